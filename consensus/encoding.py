@@ -129,10 +129,11 @@ def decode_as(data: bytes, schema: type[T], *, is_trusted: bool = False) -> T:
 
 
 def _is_complete(value: object, record: object) -> bool:
-    """Return True if the decoded `value` spells out every field of `record`.
+    """Return True if the sender omitted no field of `record`, not even one with a default.
 
-    The check compares the two values' MessagePack encodings. It runs for every action, and
-    MessagePack is much faster to write than CBOR.
+    `value` is the raw decoded data from which `record` was built. The check compares their
+    MessagePack encodings. It runs for every action, and MessagePack is much faster to write than
+    CBOR.
     """
     try:
         return msgspec.msgpack.encode(value) == msgspec.msgpack.encode(record)
@@ -197,13 +198,16 @@ _SHORT_ITEMS = re.compile(
 _STRING_HEAD = re.compile(rb"\x58[\x18-\xff] | \x59[^\0].", re.DOTALL | re.VERBOSE)
 """Matches the shortest-form header of a byte string of 24 to 65,535 bytes."""
 _STRINGS_SKIPPED_MAX = 8
-"""With more long strings than this, re-encoding the value is faster than skipping them."""
+"""Maximum number of long byte strings that the quick check `_is_shortest_form` skips over.
+
+With more of them, it is faster to check that the input is canonical by re-encoding it.
+"""
 
 
 def _is_shortest_form(data: bytes) -> bool:
-    """Return True if a quick pattern match shows that every item has its shortest form.
+    """Return True if a quick pattern match shows that all CBOR items have their shortest form.
 
-    False means only that the quick check does not apply.
+    False does not mean that `data` is invalid, only that the caller must check it the slow way.
     """
     offset = 0
     for _ in range(_STRINGS_SKIPPED_MAX):

@@ -67,11 +67,12 @@ class Evidence(Record, frozen=True):
 
 
 class FalseShare(Record, frozen=True):
-    """Evidence that a signed reveal contains a share that was not dealt.
+    """Evidence that a validator signed and revealed a secret share other than the one it was dealt.
 
-    `secrets` lists the secrets that the reveal refers to, and `position` is the index of the false
-    share. `leaf` is the Merkle leaf of the dealt share. `path` holds the root of the secret, the
-    path from the leaf to that root, and the path from there to the root of the dealing.
+    `reveal` is the signed message, `secrets` lists the secrets that it refers to, and `position` is
+    the index of the false share. `leaf` is the Merkle leaf of the true share. `path` holds the
+    Merkle root of that secret's shares, the path from the leaf to that root, and the path from
+    there to the root of the dealer's batch of secrets.
     """
 
     item: int
@@ -87,7 +88,8 @@ class FalseShare(Record, frozen=True):
 class Offence:
     """The misbehavior that a piece of evidence proves.
 
-    `number` is the view for votes, the batch for dealings, and the roll for shares.
+    `number` says where it happened: it is the view of conflicting votes, the batch number of
+    conflicting batches of secrets, or the roll number of a false share.
     """
 
     offender: ValidatorIndex
@@ -137,7 +139,11 @@ def build_evidence(domain: Domain, statement: bytes, conflicting: bytes) -> byte
 def build_false_share(
     reveal: bytes, secrets: Sequence[SecretId], position: int, leaf: bytes, path: Sequence[bytes]
 ) -> bytes:
-    """Return encoded evidence that share `position` of `reveal` does not match `leaf`."""
+    """Return encoded evidence that the signed message `reveal` contains a false secret share.
+
+    `position` is the index of that share, `leaf` is the hash of the true share, and `path` is its
+    Merkle proof.
+    """
     return encode(
         FalseShare(
             ITEM_EVIDENCE, Domain.REVEAL, reveal, tuple(secrets), position, leaf, tuple(path)

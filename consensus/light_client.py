@@ -33,8 +33,10 @@ from consensus.simplex.votes import Tally, VoteVerifier
 
 HEADER_BYTES_MAX = 1024
 PATH_MAX = 4_096
-"""Maximum number of headers between a block and its certified descendant. A busy table needs at
-most one.
+"""Maximum number of descendant headers in the proof that a block is final.
+
+The headers link the block to a descendant that has a finalization certificate. At a busy table, a
+proof needs at most one.
 """
 
 HeaderBytes = Annotated[bytes, msgspec.Meta(max_length=HEADER_BYTES_MAX)]
@@ -200,13 +202,14 @@ def check_ancestry(
     trusted: TrustedEpoch, parent: tuple[BlockHash, Header | None], header: Header, body: Body,
     verify: Verify,
 ) -> str:  # fmt: skip
-    """Verify a block's leader, parent certificate and skipped views (PROTOCOL 7, R2).
+    """Verify that a block has the right leader, and may extend its parent (PROTOCOL 7, R2).
 
+    The body must hold a certificate for the parent, and nullifications of the views skipped since.
     `parent` is the hash and header of the parent block. The header is None if the parent is the
     block at which the epoch starts.
 
     Returns:
-        An error message, or "" if the block is justified.
+        An error message, or "" if the block passes.
     """
     parent_hash, parent_header = parent
     if problem := _check_epoch(trusted, header):

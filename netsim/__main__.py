@@ -78,7 +78,7 @@ class _UsageError(click.ClickException):
 
 @contextmanager
 def _usage_errors(*types: type[Exception]) -> Iterator[None]:
-    """Report the exceptions `types` of a block as mistakes in the command line."""
+    """Turn any exception of `types` that the `with` body raises into a usage error."""
     try:
         yield
     except types as error:
@@ -86,7 +86,7 @@ def _usage_errors(*types: type[Exception]) -> Iterator[None]:
 
 
 class _Commands(BrokenPipeGroup):
-    """Reports an `OperatorError` in any command as a mistake in the command line."""
+    """The click command group, which turns an `OperatorError` into a usage error."""
 
     def invoke(self, ctx: click.Context) -> object:  # type: ignore[explicit-override]  # typing.override is 3.12
         with _usage_errors(OperatorError):
@@ -348,7 +348,7 @@ def sweep(  # noqa: PLR0917  (one parameter per option)
 
 @contextmanager
 def _until_interrupted() -> Iterator[None]:
-    """Leave the block without an error at Ctrl-C or SIGTERM."""
+    """End the `with` body without an error on Ctrl-C or SIGTERM."""
     previous = signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:
         with suppress(KeyboardInterrupt):
@@ -546,7 +546,10 @@ def _print_counters(counters: Mapping[str, int]) -> None:
 
 @contextmanager
 def _progress_line(scenario: Scenario) -> Iterator[Callable[[int], None]]:
-    """Yield a function that shows a run's virtual time on the terminal, and erase it afterwards."""
+    """Yield a function that shows a run's virtual time on a terminal line.
+
+    The line is erased when the `with` body ends.
+    """
     started = last = perf_counter()
     is_terminal = sys.stderr.isatty()
 

@@ -10,9 +10,12 @@ import time
 import trio
 
 READ_INTERVAL_SECONDS = 1.0
-"""A running process reads the clock at least this often, because trio is woken up to do so."""
+"""The longest that trio may sleep, so that a running process reads the clock this often."""
 STEP_SECONDS_MAX = 2 * READ_INTERVAL_SECONDS
-"""The most time counted between two readings. Any excess is treated as time spent suspended."""
+"""The most that `RunningClock` advances between two consecutive readings.
+
+If more real time has passed, the process is assumed to have been suspended for the excess.
+"""
 
 
 def wall_clock_ms() -> int:

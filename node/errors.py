@@ -12,7 +12,10 @@ UNEXPECTED_ERROR = "BitCraps has run into a bug"
 
 
 class ErrorCode(enum.StrEnum):
-    """Why a request failed, for programs. Only the last three are worth a retry."""
+    """The machine-readable reason why a request failed.
+
+    Only `rate_limited`, `unavailable` and `node_ended` are worth a retry.
+    """
 
     INVALID = "invalid"
     UNAUTHORIZED = "unauthorized"
@@ -30,7 +33,8 @@ class ErrorCode(enum.StrEnum):
 class OperatorError(Exception):
     """An error in a request, the configuration, files or environment, shown to the user.
 
-    The page can show the message, so it must not name a command or an option.
+    The message may appear in the web UI, so it must not name a terminal command or option. Such
+    advice belongs in the constructor's `hint`.
 
     Attributes:
         code: What the API passes on to its client.
@@ -46,7 +50,7 @@ class OperatorError(Exception):
 
 
 class RemovedError(OperatorError):
-    """Raised when a node exits normally because the validators have removed its member."""
+    """Raised when a node exits normally because the validators have voted its player out."""
 
     def __init__(self, table: str) -> None:
         """Build the message for the table named `table`."""
@@ -64,10 +68,13 @@ class NoTableError(OperatorError):
 
 
 class TableClosedError(NoTableError):
-    """Raised in a client whose node has closed the table: to stop, to move on, or by failing."""
+    """Raised in a client when its node closes the table.
+
+    The node may be stopping, moving to another table, or failing.
+    """
 
     def __init__(self) -> None:
-        """Use a fixed message, which guests can see too."""
+        """Create the error with a fixed message, which is also safe to show to guests."""
         super().__init__(
             "this game has closed on this computer, so the request was not confirmed; if that is "
             "unexpected, see `node.log` for the reason"
@@ -78,7 +85,7 @@ class NodeEndedError(NoTableError):
     """Raised in a client when its node has stopped. Only the node's own output has the reason."""
 
     def __init__(self) -> None:
-        """Use a fixed message, which guests can see too."""
+        """Create the error with a fixed message, which is also safe to show to guests."""
         super().__init__(
             "the node has stopped; see its terminal or `node.log` for the reason",
             ErrorCode.NODE_ENDED,
@@ -122,7 +129,7 @@ def unwrap_operator_error(error: BaseException) -> BaseException:
 
 
 def describe_error(error: BaseException) -> str:
-    """Return one line on any error for the player. The details of a bug belong in the log."""
+    """Describe any error to the player in one line. The details of a bug belong in the log."""
     error = unwrap_operator_error(error)
     return printable_line(str(error)) if isinstance(error, OperatorError) else UNEXPECTED_ERROR
 

@@ -45,8 +45,10 @@ OWN_COMMAND = (sys.executable, "-P", "-m", "node")
 Without -P, Python would run a `node.py` in the current directory.
 """
 BUSY_RETRIES, BUSY_RETRY_SECONDS = 200, 0.01
-"""How long Windows may refuse to replace or remove a file because another program has it open.
-Two seconds are enough for a reader or a virus scanner to finish with one of our small files.
+"""Number of retries, and the pause before each, when Windows refuses to replace or remove a file.
+
+Windows refuses while another program has the file open. The retries take two seconds in total,
+which is enough for a reader or a virus scanner to finish with one of our small files.
 """
 
 
@@ -137,8 +139,9 @@ def privacy_problem(path: Path) -> str:
 def disk_keeps_private(probe: Path, *, by_chmod: bool) -> bool:
     """Return True if the file system supports private files, which FAT does not.
 
-    `probe` is a file that `create_private` has just made there. With `by_chmod`, the file system
-    must also obey the `chmod` that `privacy_problem` advises.
+    `probe` is a file that `create_private` has just made on that file system. If `by_chmod` is
+    True, test whether `chmod` can set the file's mode, because `privacy_problem` tells the user to
+    run that command. `by_chmod` has no effect on Windows.
     """
     if IS_WINDOWS or not by_chmod:
         return not privacy_problem(probe)
@@ -229,7 +232,10 @@ def sync_directory(directory: Path) -> None:
 
 
 def replace(source: Path, target: Path) -> None:
-    """Atomically rename `source` to `target`, waiting for other programs to close them."""
+    """Atomically rename `source` to `target`.
+
+    On Windows, retry for about two seconds while another program has either file open.
+    """
     _retry_while_busy(partial(source.replace, target))
 
 
@@ -292,7 +298,10 @@ def limit_memory(extra_bytes: int) -> Iterator[None]:
 
 
 def is_terminal(stream: IO[Any]) -> bool:
-    """Return True if a standard stream is a terminal. On Windows, `isatty` is also true for NUL."""
+    """Return True if a standard stream is a terminal.
+
+    `isatty` alone is not enough on Windows, where it is also true for the NUL device.
+    """
     if sys.platform == "win32":
         if stream.isatty():
             handle = wintypes.HANDLE(msvcrt.get_osfhandle(stream.fileno()))
@@ -335,9 +344,9 @@ def has_desktop() -> bool:
 
 
 def fork_with_pipe() -> tuple[bool, int]:
-    """Fork, and return whether this is the child, and this process's end of a new pipe.
+    """Fork with a pipe from parent to child. Return (is the child, this process's pipe end).
 
-    The child reads. The parent writes, without blocking. Windows cannot fork.
+    The parent's writes do not block. Raises `OSError` on Windows, which cannot fork.
     """
     if sys.platform == "win32":
         raise OSError(errno.ENOSYS, "Windows cannot fork a process")

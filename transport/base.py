@@ -89,12 +89,16 @@ class PathInfo(NamedTuple):
     datagram_limit: int = 0
     """The UDP payload size in bytes, if the path is known to drop larger datagrams."""
     forwarder: bytes = b""
-    """The identity key of the linked member through which a forwarded link starts."""
+    """For a forwarded link, the identity key of the first member that forwards it; else empty."""
     starts_over_bluetooth: bool = False
 
 
 class MonitoredPath(Protocol):
-    """A connection that reports on its network path. By default it cannot detect a lost peer."""
+    """A connection that reports the quality of its network path.
+
+    A connection that can detect an unresponsive peer overrides `idle_seconds`, `wait_unresponsive`
+    and `send_probe`. With their defaults, the peer always appears to be responsive.
+    """
 
     @property
     def path(self) -> PathInfo:

@@ -11,7 +11,7 @@ import trio
 from transport.base import Address
 
 LOOKUP_TIMEOUT_SECONDS = 15
-"""Time limit for a lookup. It is enough if two of three name servers are dead."""
+"""Time limit for a DNS lookup. It is long enough even if two of three name servers are down."""
 ADDRESSES_PER_FAMILY_MAX = 2
 """Further addresses of a name are ignored, so that a name cannot cause many connection attempts."""
 

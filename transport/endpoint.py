@@ -42,20 +42,24 @@ NEXT_ADDRESS_SECONDS = 0.5
 """Delay before a peer's next address is dialed too. It is enough for a handshake on a LAN."""
 UNVERIFIED_TIMEOUT_SECONDS = 3
 UNVERIFIED_HELLOS = 2
-"""Limits for dialing an address at which the peer has never answered. That address then receives at
-most 3 UDP HELLOs and 3 TCP SYNs.
+"""How many UDP HELLOs are sent to an address at which the peer has never answered.
+
+One extra HELLO is sent to detect a closed port, and the dial ends after
+`UNVERIFIED_TIMEOUT_SECONDS`. Such an address thus receives at most 3 UDP HELLOs and 3 TCP SYNs per
+dial.
 """
 HEAD_START_SECONDS = 0.25
-"""Delay before a dial also tries TCP. The first transport to connect is used."""
+"""How long a dial tries only UDP before it also tries TCP. The first to connect is used."""
 UDP_GRACE_SECONDS = 1
 """How long a dial keeps trying UDP after the TCP attempt has failed."""
 STUN_GRACE_SECONDS = 0.1
-"""How long to wait for an address of the other family after the first STUN response."""
+"""Wait after the first STUN response, so that both an IPv4 and an IPv6 answer can arrive."""
 TCP_SEGMENT_BYTES_MAX = 512
 """TCP segment size outside loopback. With headers, it fits into a packet of 576 bytes.
 
-TCP hangs on a path that silently drops its segments, and a program cannot make it probe for a
-smaller size. The listener announces this size, so it applies in both directions.
+The size is small because a TCP connection hangs if the path silently drops large segments, and a
+program cannot make TCP probe for a smaller size. The listener announces this size, so it applies in
+both directions.
 """
 NON_MEMBER_LINKS_MAX = 32
 """Maximum number of open links to non-members. Links to members do not count.
@@ -71,8 +75,10 @@ The limit allows all nodes of a table to dial from one machine at the same time.
 BLUETOOTH_NETWORK = "bluetooth"
 """Pseudo source network under which all incoming Bluetooth connections are counted."""
 BROKER_NETWORK = "broker"
-"""Pseudo source network under which handshakes through a broker are counted. All non-members share
-it, and each member gets a separate one.
+"""Name that stands in for the source network of a handshake that arrives through a broker.
+
+Unfinished handshakes are limited per source network. All non-members share this name, and so one
+limit. A member's identity key is appended to the name, so each member has its own limit.
 """
 
 
@@ -404,7 +410,10 @@ class LinkListener:
         await self._handle(carrier, BLUETOOTH_NETWORK)
 
     async def accept_brokered(self, carrier: StreamCarrier, caller: bytes) -> None:
-        """Handle a connection through a broker until it closes. `caller` is a verified key."""
+        """Handle an incoming connection through an MQTT broker until it closes.
+
+        `caller` is the identity key of the dialing node, whose signature has been verified.
+        """
         suffix = f" {caller.hex()}" if self._is_member(caller) else ""
         await self._handle(carrier, BROKER_NETWORK + suffix)
 

@@ -9,14 +9,18 @@ import sys
 HAS_BLUEZ = sys.platform == "linux"
 """True if the Bluetooth stack is BlueZ, the only one on which a node can accept connections."""
 HAS_REUSEPORT = sys.platform != "win32"
-"""True if UDP sockets can share a port, and a connected one receives its peer's datagrams.
+"""True if several UDP sockets can share a port, with predictable delivery.
 
+A datagram then goes to the socket that is connected to its sender, if there is one.
 On Windows, it is undefined which of the sockets on a port receives a datagram.
 """
 TRUNCATES_DATAGRAMS = sys.platform != "win32"
 """True if receiving a datagram into a buffer that is too short is not an error."""
 IP_PKTINFO = 26 if sys.platform == "darwin" else 8
-"""Socket option of ip(7) for a datagram's local address. `socket` names it from Python 3.12 on."""
+"""Socket option of ip(7) that reports the local address to which a datagram was sent.
+
+The `socket` module has this constant only from Python 3.12 on.
+"""
 HAS_EPOLL = sys.platform == "linux"
 """True if `select.epoll` exists. Without it, each link's own task reads its socket."""
 TCP_INFO: int | None = 11 if sys.platform == "linux" else None
@@ -39,9 +43,10 @@ def request_called_host(udp_socket: socket.socket) -> None:
 
 
 def ignore_closing_connections(tcp_socket: socket.socket) -> None:
-    """Let `bind` succeed while old connections on the port are closing, but not if one listens.
+    """Let `bind` succeed on a port whose old connections are still closing (`SO_REUSEADDR`).
 
-    Windows does that by default. There, `SO_REUSEADDR` would bind a port that is in use.
+    Binding still fails if another socket listens on the port. Windows behaves this way by default,
+    so the option is not set there. On Windows it would allow binding a port that is in use.
     """
     if sys.platform != "win32":
         tcp_socket.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)

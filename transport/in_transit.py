@@ -15,7 +15,7 @@ SENT_BYTES_MAX = 2 << 20
 forgotten, so duplicates of them are no longer suppressed.
 """
 FRAME_COST_BYTES = 128
-"""Overhead counted for each remembered frame."""
+"""Overhead that each sent frame counts toward `SENT_BYTES_MAX`, in addition to its length."""
 
 
 class InTransit:
@@ -39,10 +39,11 @@ class InTransit:
         self._frames.add(frame)
 
     def on_sent(self, frames: Sequence[bytes], records_before: int, record_bytes: int) -> None:
-        """Record which encrypted record completes each of `frames`, which are being sent.
+        """Note, for each of `frames`, which encrypted record will carry its last byte.
 
-        The link has sent `records_before` records so far, and splits the frames into further
-        records of `record_bytes` each.
+        The frame counts as delivered once the peer acknowledges that record. The link has sent
+        `records_before` records so far, and is now splitting `frames` into records of
+        `record_bytes` each.
         """
         end = 0
         for frame in frames:

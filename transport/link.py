@@ -41,11 +41,14 @@ BATCH_FRAMES_MAX = 100
 HANDSHAKE_TIMEOUT_SECONDS = 5
 PING_SECONDS = 2
 PING_PAUSE_SECONDS = 0.001
-"""Reading pauses for this long per ping when several pings arrive together."""
-IDLE_TIMEOUT_SECONDS = 8
-"""A link closes when it has received nothing for this long, as from a suspended laptop.
+"""How long a link stops reading, per ping, after several pings have arrived together.
 
-A peer that was only busy reconnects immediately.
+This throttles a peer that floods the link with pings. An honest peer does not send them in bursts.
+"""
+IDLE_TIMEOUT_SECONDS = 8
+"""A link closes after receiving nothing for this long, for example from a suspended laptop.
+
+If the peer was only too busy to send, little is lost, because it reconnects immediately.
 """
 WRITE_TIMEOUT_SECONDS = 45
 """A link closes when writing one record blocks for this long, because the peer is not reading.

@@ -144,7 +144,10 @@ class Handshake:
 
     @property
     def remote_static(self) -> bytes:
-        """The peer's static public key (32 bytes). Its message must have been read."""
+        """The peer's static public key (32 bytes).
+
+        It is available only after `read` has processed the handshake message that contains it.
+        """
         assert self._remote_static is not None, "the peer has not sent its static key yet"
         return self._remote_static.public_bytes_raw()
 

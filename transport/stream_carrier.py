@@ -27,7 +27,10 @@ This point is usually reached 0.6 s after the first transmission.
 RECEIVE_BYTES = 1 << 16
 """Maximum size of one direct socket read. It equals trio's default."""
 TCP_POLL_SECONDS = 0.2
-"""Minimum TCP retransmission timeout, so polling `tcp_info` more often gains nothing."""
+"""Shortest interval between checks of the kernel's `tcp_info` for an unresponsive peer.
+
+It equals the minimum TCP retransmission timeout, so checking more often gains nothing.
+"""
 
 
 class UserspaceStream(MonitoredPath, Protocol):
@@ -54,9 +57,10 @@ class UserspaceStream(MonitoredPath, Protocol):
 
 
 def _system_socket(stream: object) -> socket.socket | None:
-    """Return the non-blocking socket that a TCP stream wraps, or None, as for a simulated one.
+    """Return the non-blocking system socket inside a trio TCP stream, or None if there is none.
 
-    trio has no public access to it, and `os.write` does not work on the sockets of Windows.
+    A simulated stream, for example, has none. This reads a private attribute, because trio has no
+    public access to the socket, and `os.write` on its descriptor does not work on Windows.
     """
     if isinstance(stream, trio.SocketStream):
         return getattr(stream.socket, "_sock", None)
@@ -69,7 +73,10 @@ class StreamCarrier:
     def __init__(
         self, stream: trio.abc.Stream | UserspaceStream, remote: str | Callable[[], str]
     ) -> None:
-        """Take ownership of `stream`. `remote` is the peer's address, or returns the latest one."""
+        """Take ownership of `stream`.
+
+        `remote` is the peer's address, or a function that returns the peer's current address.
+        """
         self._stream = stream
         self._socket = _system_socket(stream)
         self._reader = FrameReader(RECORD_BYTES_MAX)

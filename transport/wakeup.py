@@ -13,10 +13,10 @@ from typing import Any
 import trio
 
 TIMER_POSTPONE_SECONDS = 0.02
-"""If the shared timer is set earlier than the current deadline, it is rescheduled only if it would
-fire within this time.
+"""`Wakeup.wait` moves its timer to a later deadline only if the timer would fire within this time.
 
-A timer further in the future is left alone, because a later `wait` call may still need it.
+All `wait` calls share one timer. A timer that is set further in the future is left alone, because
+another `wait` call may still need it.
 """
 _EPOLLIN: int = getattr(select, "EPOLLIN", 0)
 

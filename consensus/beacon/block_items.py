@@ -48,16 +48,20 @@ DEAL_BYTES_MAX = 256
 """Maximum size of a signed deal header."""
 GRID_BYTES_MAX = VALIDATORS_MAX * BATCH * DIGEST_BYTES
 VALIDATION_CACHE_SIZE = 512
-"""Size of each validation cache. It holds the certificates of two batches per dealer, or the
-secrets of the rolls that are open in one or two views.
+"""Maximum number of entries in each of the beacon's caches of validation results.
+
+That is enough for the certificates of two batches of secrets from each dealer, or for the secrets
+of all rolls that the blocks of one or two views settle.
 """
 CERTIFICATE_KIND, SETTLE_KIND = 1, 2
 
 
 class DealCertificate(Record, frozen=True):
-    """A deal header with acknowledgements from a quorum of holders.
+    """Proof, for inclusion in a block, that a dealer has distributed a batch of secrets.
 
-    It can also publish the shares of holders that did not acknowledge.
+    It has the batch's signed header (`deal`), and signatures with which a quorum of validators
+    acknowledged their shares. It can also publish the shares of validators that did not
+    acknowledge.
     """
 
     kind: Annotated[int, msgspec.Meta(ge=CERTIFICATE_KIND, le=CERTIFICATE_KIND)]
@@ -77,10 +81,12 @@ class SecretPosition(Record, frozen=True):
 
 
 class Opening(Record, frozen=True):
-    """The proof of one secret: t shares, and the Merkle path of the secret's root.
+    """The proof of one secret's value: the t shares that reconstruct it, and a Merkle path.
 
-    `fault` is empty for a correctly shared secret. If the dealt shares are not on one polynomial of
-    degree t - 1, `fault` holds the committed root followed by each share's path to that root.
+    Each secret has a Merkle root over all its shares, and `path` leads from that root to the root
+    of the dealer's batch. `fault` is empty for a correctly shared secret. If the dealt shares are
+    not on one polynomial of degree t - 1, `fault` holds the secret's committed root followed by
+    each share's path to that root.
     """
 
     holders: Bitmap
@@ -98,7 +104,7 @@ class Opening(Record, frozen=True):
 
 
 class Settle(Record, frozen=True):
-    """The system item that settles a roll, with a proof of each of the roll's secrets in order."""
+    """The block item that settles a roll: it proves each secret behind the roll, in order."""
 
     kind: Annotated[int, msgspec.Meta(ge=SETTLE_KIND, le=SETTLE_KIND)]
     roll: Uint
@@ -106,7 +112,10 @@ class Settle(Record, frozen=True):
 
 
 class OpenedSecret(Record, frozen=True):
-    """One reconstructed secret and its position. `secret` is empty if the dealing was invalid."""
+    """One reconstructed secret, identified by its dealer, its batch and its index in that batch.
+
+    `secret` is empty if the dealing was invalid.
+    """
 
     dealer: Holder
     batch: Uint
@@ -169,7 +178,7 @@ NOTHING_PUBLISHED = PublishedShares((), b"", b"")
 
 @dataclass(frozen=True, slots=True)
 class CertifiedDealing:
-    """One certified batch of one dealer, as stored in the replicated state."""
+    """One dealer's batch of secrets, as the replicated state stores it once it is certified."""
 
     batch: int
     root: bytes
@@ -183,7 +192,7 @@ class CertifiedDealing:
 
 @dataclass(frozen=True, slots=True)
 class VerifiedDealCertificate:
-    """The dealer and the dealing of a verified deal certificate."""
+    """The result of verifying a deal certificate: the dealer and its batch of secrets."""
 
     dealer: int
     dealing: CertifiedDealing
@@ -191,7 +200,7 @@ class VerifiedDealCertificate:
 
 @dataclass(frozen=True, slots=True)
 class KnownSecret:
-    """A secret that this node reconstructed and verified, with all its shares and its path."""
+    """A secret that this node reconstructed and verified, with its shares and Merkle path."""
 
     secret: bytes
     shares: tuple[bytes, ...]
@@ -213,14 +222,16 @@ class BeaconContext:
     also forge a certificate.
     """
     published_max: int = field(init=False)
-    """Maximum number of validators whose shares a deal certificate may publish. Those shares and
-    the shares of f Byzantine validators are together still one short of t.
+    """Maximum number of validators whose secret shares a deal certificate may make public.
+
+    Even with those shares, f Byzantine validators are one share short of the t shares that
+    reconstruct a secret.
     """
     _certificates: dict[Digest, VerifiedDealCertificate | str] = field(init=False, repr=False)
     _secrets: dict[tuple[bytes, int], KnownSecret] = field(init=False, repr=False)
 
     def __post_init__(self) -> None:
-        """Derive how many shares reconstruct a secret, and how many of them may be published."""
+        """Compute the threshold `t`, and the most shares of a secret that a dealer may publish."""
         object.__setattr__(self, "t", self.validators.q)
         object.__setattr__(self, "published_max", self.validators.q - self.validators.f - 1)
         object.__setattr__(self, "_certificates", {})
@@ -327,11 +338,14 @@ def _check_certificate(context: BeaconContext, item: bytes) -> VerifiedDealCerti
 def check_counts(
     context: BeaconContext, ackers: Sequence[int], published: Sequence[int]
 ) -> str | None:
-    """Check the numbers of acknowledging and published holders in a deal certificate.
+    """Check that a deal certificate has enough acknowledgements, and publishes few shares.
 
-    Liveness: up to f acknowledgements may be false, so the remaining holders and the published
-    shares must together reach t. Secrecy: the published shares and f Byzantine holders must
-    together stay below t.
+    `ackers` are the validators that acknowledged their secret shares. `published` are those whose
+    shares the certificate makes public. It takes t shares to reconstruct a secret.
+
+    Liveness: up to f acknowledgements may be false, so the other acknowledgements and the published
+    shares must together reach t. Secrecy: the published shares and those of f Byzantine validators
+    must together stay below t.
 
     Returns:
         An error message, or None if the numbers are valid.
@@ -404,7 +418,10 @@ def check_opening(
 def recover_root(
     scheme: LeafScheme, index: int, n: int, holders: tuple[int, ...], shares: Sequence[bytes]
 ) -> tuple[bytes, tuple[bytes, ...], Digest]:
-    """Interpolate t shares of secret `index`. Return the secret, all shares and their root."""
+    """Reconstruct secret `index` of a batch from the `shares` of a threshold of `holders`.
+
+    Return the secret, the shares of all `n` holders, and the Merkle root over those shares.
+    """
     secret, values = recover(holders, [int.from_bytes(share, "big") for share in shares], n)
     all_shares = tuple([value.to_bytes(ELEMENT_BYTES, "big") for value in values])
     return secret.to_bytes(ELEMENT_BYTES, "big"), all_shares, scheme.root(index, all_shares)

@@ -27,27 +27,29 @@ from consensus.vss.dealing import BATCH, FIRST_BATCH, DealHeader, HeldShares
 from consensus.vss.keys import DiceKey, OwnDealing
 
 REFILL_SECRETS = BATCH // 2
-"""A dealer starts a new batch when at most this many secrets remain. Half a batch lasts until the
-next one is certified.
+"""A dealer starts a new batch of secrets when it has at most this many unused secrets left.
+
+The remaining half of a batch is enough for the rolls that happen until the new batch is certified.
 """
 QUIET_ROLLS = 2
-"""Until this many rolls of an epoch are settled, a dealer starts a new batch only if it has no
-secret left.
+"""Number of rolls at the start of an epoch during which a dealer postpones new batches of secrets.
 
-Sending a full batch would delay the first roll. Waiting for a second roll also protects nodes that
+Until this many rolls are settled, it starts a new batch only if it has no secret left, because
+sending a full batch would delay the first roll. The second roll is included because other nodes may
 settle the first one later than this node does.
 """
 PUBLISH_SECRETS = FIRST_BATCH // 2
-"""A dealer publishes the shares of holders that have not acknowledged them only when it has at most
-this many unused secrets left.
+"""A dealer publishes unacknowledged shares only once it has at most this many unused secrets left.
 
-Until then a slow or absent holder can still acknowledge them. Published shares make a certificate
-many times larger, and a smaller coalition can reconstruct their secrets.
+Until then, a slow or absent holder can still acknowledge its shares. Publishing is delayed because
+it makes the deal certificate many times larger, and lets a smaller coalition reconstruct the
+secrets.
 """
 ACK_TIMEOUT_DELTAS = 6
-"""Time to wait for all acknowledgements before publishing the missing holders' shares.
+"""How long a dealer waits for all holders to acknowledge their shares, in one-way network delays.
 
-The unit is the one-way delay. The value is twice a round trip plus a disk sync.
+After that, it may publish the shares of the holders that have not. The value allows for two round
+trips and for syncing to disk.
 """
 RETRY_DELTAS = 4
 """First retransmission interval, in one-way delays. It covers a round trip and a disk sync."""
@@ -61,7 +63,7 @@ class Backoff:
     __slots__ = ("_interval_ms", "due_ms")
 
     def __init__(self, now: Now, delta_ms: int) -> None:
-        """Create a timer that is due immediately."""
+        """Create a timer that is due immediately. `delta_ms` is the estimated one-way delay."""
         self.due_ms = now.mono_ms
         self._interval_ms = RETRY_DELTAS * delta_ms
 
@@ -129,10 +131,12 @@ class Dealer:
     def on_finalized(self, state: BeaconState, now: Now, delta_ms: int, *, needed: bool) -> None:
         """Handle a finalized state, and deal this validator's next batch of dice secrets if due.
 
-        A batch that the chain has recorded is no longer sent to peers. A new batch is due if
-        `needed` is True, and either few of this dealer's secrets remain unused or some of their
-        shares have been made public. During the first `QUIET_ROLLS` rolls of an epoch, it is due
-        only if no secret remains.
+        A batch that the chain has recorded is no longer sent to peers.
+
+        Nothing is dealt unless `needed` is True, which means that future rolls need secrets. A new
+        batch is then due if few of this dealer's secrets remain unused, or if some of their shares
+        have been made public. During the first `QUIET_ROLLS` rolls of an epoch, it is due only if
+        no secret remains.
         """
         batch = state.next_batch(self._me)
         if self._pending is not None and self._pending.dealing.header.batch < batch:
@@ -169,7 +173,10 @@ class Dealer:
 
     @property
     def item(self) -> tuple[int, bytes] | None:
-        """The batch number and encoded certificate that are waiting for a block, or None."""
+        """The batch number and encoded certificate of this node's newly dealt secrets, or None.
+
+        It is None unless the certificate has been built and is waiting for a block.
+        """
         if self._pending is None or self._pending.item is None:
             return None
         return self._pending.dealing.header.batch, self._pending.item
@@ -249,12 +256,12 @@ class Dealer:
                 sends.append(Send(holder, frame(FrameType.DEAL, message)))
 
     def recreate(self, state: BeaconState) -> list[tuple[OwnDealing, bytes]]:
-        """Derive this node's certified dealings in `state` again from its key.
+        """Recompute from this node's key the batches of its secrets that `state` has certified.
 
-        Return each dealing with its signed header. The results are cached.
+        Return each batch with its signed header. The results are cached.
 
-        This is safe even for a node that must not deal after losing data, because it publishes no
-        shares (PROTOCOL 11.2).
+        This is safe even for a node that must not deal new secrets after losing data, because it
+        makes no shares public (PROTOCOL 11.2).
         """
         batches = [dealing.batch for dealing in state.dealings(self._me)]
         self._dealt = {batch: self._dealt.get(batch) or self._deal(batch) for batch in batches}

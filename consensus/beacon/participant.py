@@ -101,7 +101,11 @@ class RollWaiting:
 
 @dataclass(slots=True)
 class _RollInProgress:
-    """A roll being reconstructed, with this node's reveal and its request timers."""
+    """A roll whose secrets this node is reconstructing from the validators' shares.
+
+    `reveal` is the message with this node's own shares. The timers pace the requests for missing
+    shares, and the responses to such requests.
+    """
 
     roll: RollReconstruction
     reveal: bytes
@@ -136,7 +140,7 @@ class Beacon:
             recovered: The journal contents. Records of other epochs are ignored.
         """
         self.delta_ms = DELTA_MS_DEFAULT
-        """The estimated one-way delay. The owner of the beacon updates it from measurements."""
+        """The estimated one-way network delay. The caller keeps it up to date."""
         n = context.validators.n
         self._certificate_room = max(CERTIFICATES_BYTES, 2 * n * n * SIGNATURE_BYTES)
         self._proofs: dict[tuple[ValidatorIndex, OffenceKind], bytes] = {}
@@ -147,11 +151,12 @@ class Beacon:
         self._dealer = Dealer(context, me, signer, dice_key, box_keys, recovered.deal_certificates)
         self._state: BeaconState | None = None
         self.journal_is_complete = True
-        """True if the journal has everything that this key has dealt and acknowledged."""
+        """False while this node may have lost records of the shares it dealt or acknowledged."""
         self._dealings_needed = False
         self.changes = 0
-        """Counts inputs and newly built items. The result of `items` changes only when this
-        does.
+        """A counter that grows with each input and with each newly built block item.
+
+        While it stays the same, so does the result of the method `items`.
         """
         self._processed_changes = 0  # value of `changes` at the last `advance`
         self.deadline_ms: int | None = None
@@ -265,7 +270,12 @@ class Beacon:
             self._store_own_shares(now)
 
     def peer_up(self, peer: ValidatorIndex, now: Now) -> None:
-        """Resend a reconnected peer the pending and the revealed shares, and restart backoffs."""
+        """Resend secret shares to a reconnected peer, and restart the retransmission backoffs.
+
+        If this node is dealing a batch of secrets, the peer gets its shares of that batch or the
+        batch's certificate. It also gets the shares that this node has revealed for each unsettled
+        roll.
+        """
         self.changes += 1
         self._dealer.on_peer_up(peer, now, self.delta_ms, self._effects)
         for in_progress in self._rolls.values():
@@ -300,7 +310,7 @@ class Beacon:
         return effects
 
     def waiting(self) -> tuple[RollWaiting, ...]:
-        """Return the closed rolls that this node has not fully reconstructed, oldest first."""
+        """Return the rolls that are closed to betting but still lack shares here, oldest first."""
         waiting = []
         for _, in_progress in sorted(self._rolls.items()):
             roll = in_progress.roll
@@ -679,7 +689,10 @@ class Beacon:
         return in_progress
 
     def _request_reveals(self, in_progress: _RollInProgress, now: Now) -> None:
-        """Ask all validators for missing shares of a roll, because any t of them are enough."""
+        """Request a roll's missing shares from the validators that have not sent them, if due.
+
+        All of them are asked at once, because any t shares are enough to reconstruct a secret.
+        """
         roll = in_progress.roll
         if roll.item is not None or now.mono_ms < in_progress.request_timer.due_ms:
             return
@@ -697,14 +710,18 @@ class Beacon:
     def _resend_lost_shares(self, roll: RollReconstruction, holder: ValidatorIndex) -> None:
         """Send `holder` its shares of this node's secrets again, if it seems to have lost them.
 
-        The sign of that is an empty share of this node's secret in what `holder` revealed for
-        `roll`.
+        `holder` seems to have lost them if, for `roll`, it revealed an empty share of the secret
+        that this node dealt.
         """
         if self._state is not None and roll.lacks_share(holder, self._me):
             self._dealer.resend(self._state, holder, self._effects)
 
     def _collect_evidence(self, in_progress: _RollInProgress, *, is_settled: bool = False) -> None:
-        """Build evidence for each signed reveal that the reconstructed roll proves false."""
+        """Build evidence against each validator that signed a false secret share for this roll.
+
+        This does nothing until the roll's secrets are known. `is_settled` is True if they are known
+        from a block, even if this node has not reconstructed them.
+        """
         for invalid in in_progress.roll.pop_invalid_reveals(is_settled=is_settled):
             holder, envelope = ValidatorIndex(invalid.holder), invalid.reveal
             key = (holder, OffenceKind.FALSE_SHARE)

@@ -211,10 +211,10 @@ class _Secret:
 
 @dataclass(frozen=True, slots=True)
 class InvalidReveal:
-    """Evidence that a holder revealed a false secret share at `position`.
+    """Evidence that a holder revealed a false secret share.
 
-    `leaf` is the hash of the share that it was really dealt, and `path` is that leaf's Merkle
-    proof.
+    `position` is the index of the false share in the signed message `reveal`. `leaf` is the hash of
+    the share that the holder was really dealt, and `path` is that leaf's Merkle proof.
     """
 
     holder: int
@@ -244,12 +244,13 @@ class RollReconstruction:
         assert roll.close_hash, f"roll {roll.roll} has no close hash"
         self.roll = roll
         self.item: bytes | None = None
-        """The encoded settle item, once every secret is reconstructed."""
+        """The encoded block item that settles the roll, or None until every secret is known."""
         self.revealed: dict[int, None] = {}
-        """The holders whose reveal has been received."""
+        """The validators from which this node has received revealed shares for this roll."""
         self.revealed_with_paths: dict[int, None] = {}
-        """The holders that need not be asked again for shares with Merkle paths, because they have
-        sent all of them or a false one.
+        """The holders that need not be asked again for shares with Merkle paths.
+
+        Each of these holders has either sent all its shares with paths, or sent a false share.
         """
         self._unchecked_reveals: dict[tuple[int, bool], tuple[RevealPayload, Envelope]] = {}
         self.secrets = tuple(
@@ -290,7 +291,8 @@ class RollReconstruction:
     def needs_paths(self) -> bool:
         """True if reconstructing one of the roll's secrets may need shares with Merkle proofs.
 
-        Shares are normally revealed without proofs. These help if, for example, a share was false.
+        Shares are normally revealed without proofs. The proofs are needed if, for example, a holder
+        has revealed a false share.
         """
         return any(secret.needs_paths for secret in self._secrets)
 
@@ -330,7 +332,10 @@ class RollReconstruction:
         return invalid_reveals
 
     def start(self) -> None:
-        """Try to reconstruct from local shares alone, which succeeds with a single validator."""
+        """Try to reconstruct the roll's secrets before any peer has revealed its shares.
+
+        This succeeds if this node is the only validator.
+        """
         self._try_reconstruct()
 
     def check(self, reveal: RevealPayload) -> str | None:
@@ -346,9 +351,12 @@ class RollReconstruction:
     def add_reveal(
         self, holder: ValidatorIndex, reveal: RevealPayload, signed: Envelope
     ) -> str | None:
-        """Add revealed shares that passed `check` but have no Merkle proofs, or return an error.
+        """Add the shares that a holder has revealed without Merkle proofs.
 
-        Only the first reveal of each holder counts.
+        The reveal must have passed `check`. Only the first reveal of each holder counts.
+
+        Returns:
+            An error message if a share is not a field element, otherwise None.
         """
         if holder in self.revealed:
             return None
@@ -371,7 +379,10 @@ class RollReconstruction:
         signed: Envelope,
         paths: Sequence[Path],
     ) -> tuple[SecretPosition, ...]:
-        """Add a reveal with Merkle paths, and return the positions of its invalid shares."""
+        """Add the shares that `holder` revealed with their Merkle proofs, and verify each one.
+
+        Return the positions of the secrets whose shares failed verification.
+        """
         self.revealed.setdefault(holder, None)
         self._unchecked_reveals[holder, True] = (reveal, signed)
         invalid_positions = []
@@ -394,9 +405,10 @@ class RollReconstruction:
         self._try_reconstruct()
 
     def seed(self) -> bytes | None:
-        """Return the roll's seed, or None while a secret is missing (PROTOCOL 11.6).
+        """Return the roll's random seed, or None while a secret is missing (PROTOCOL 11.6).
 
-        The settle item is verified by the same function that verifies it in a block.
+        The seed comes from `open_roll`, which verifies the reconstructed secrets just as it does
+        when they arrive in a block.
         """
         if self.item is None:
             return None

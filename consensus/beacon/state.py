@@ -34,10 +34,11 @@ A block closes at most one roll, and the settlement normally follows within a fe
 limit, no further roll closes until shares arrive.
 """
 EVERY_DEALER_MAX = 31
-"""With up to this many validators, every usable dealer contributes a secret to every roll.
+"""With up to this many validators, each of them contributes a secret to every roll.
 
-An honest dealer then knows that nobody can predict a roll without its own secret. Larger sets
-rotate through t dealers, because a roll would otherwise cost n * n shares.
+Those that are faulty or have no unused secret are left out. An honest validator thus knows that
+nobody can predict a roll without its secret. In a larger set, each roll uses the secrets of only a
+quorum of validators, chosen in rotation, because it would otherwise cost n * n shares.
 """
 
 
@@ -67,7 +68,10 @@ class _DealerState:
 
 
 class _DealerLeaf(Record, frozen=True):
-    """The Merkle leaf of one dealer. It contains the published shares, so it can be large."""
+    """The part of the beacon state that belongs to one dealer of secrets, as a Merkle leaf.
+
+    It contains the shares that the dealer made public, so it can be large.
+    """
 
     next_batch: Uint
     faulty: Annotated[int, msgspec.Meta(ge=0, le=1)]
@@ -75,7 +79,7 @@ class _DealerLeaf(Record, frozen=True):
 
 
 class _DealingCursor(Record, frozen=True):
-    """A dealing's batch number and root, and the index of its next unused secret."""
+    """A batch of secrets by its number and Merkle root, and the index of its next unused secret."""
 
     batch: Uint
     root: Bytes32
@@ -83,9 +87,10 @@ class _DealingCursor(Record, frozen=True):
 
 
 class RollsLeaf(Record, frozen=True):
-    """The Merkle leaf with the next roll number, all dealing roots and the pending rolls.
+    """The part of the beacon state that is needed to verify a roll's secrets, as one Merkle leaf.
 
-    It has everything needed to verify a settle item, so a roll proof needs no other leaf.
+    It has the next roll number, the Merkle root of each dealer's batches of secrets, and the rolls
+    that await settlement. The proof of a roll needs no other leaf of the beacon state.
     """
 
     next_roll: Uint
@@ -106,7 +111,11 @@ class RollsLeaf(Record, frozen=True):
         return open_roll(context, roll.with_close_hash(close_hash), self.roots_of(roll), settle)
 
     def roots_of(self, roll: PendingRoll) -> list[bytes]:
-        """Return the dealing root of each secret of a roll, or raise `DecodeError`."""
+        """For each secret of `roll`, return the Merkle root of the batch that contains it.
+
+        Raises:
+            DecodeError: This leaf lacks one of those batches.
+        """
         roots = {
             (dealer, entry.batch): entry.root
             for dealer, dealings in enumerate(self.dealings)
@@ -119,9 +128,10 @@ class RollsLeaf(Record, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class SettledRoll:
-    """The result of a roll that was closed at `height`: its seed and encoded `RollProof`.
+    """A settled roll: its random seed, and the encoded `RollProof` from which the seed is derived.
 
-    `faulty` lists the dealers whose dealings the settle item proved invalid.
+    `height` is that of the block that closed betting for the roll. `faulty` lists the dealers whose
+    shares the settlement proved inconsistent.
     """
 
     roll: int
@@ -273,7 +283,7 @@ class BeaconState:
         return None
 
     def check_batch(self, dealer: int, batch: int) -> str | None:
-        """Return an error message if this dealer's batch cannot be added now, otherwise None."""
+        """Return why `dealer`'s batch of secrets number `batch` cannot be added now, or None."""
         slot = self._slots[dealer]
         if slot.faulty:
             return f"dealer {dealer} was proven faulty"
@@ -288,7 +298,7 @@ class BeaconState:
         return self._slots[dealer].next_batch
 
     def inventory(self, dealer: int) -> DealerInventory:
-        """Return the numbers of a dealer's unused batches and secrets."""
+        """Return how many unused secrets a dealer has, and in how many batches."""
         batches = secrets = 0
         published = False
         for dealing, cursor in zip(
@@ -307,15 +317,15 @@ class BeaconState:
 
     @property
     def next_roll(self) -> int:
-        """The number that the next closed roll will get."""
+        """The number that the next roll will get when betting closes for it."""
         return self._next_roll
 
     def dealings(self, dealer: int) -> tuple[CertifiedDealing, ...]:
-        """Return a dealer's batches that have unused secrets or serve a pending roll."""
+        """Return a dealer's batches that have an unused secret, or one that a pending roll uses."""
         return self._slots[dealer].dealings
 
     def is_certified(self, dealer: int, batch: int) -> bool:
-        """Return True if this state holds `dealer`'s certified batch of secrets number `batch`.
+        """Return True if this state holds batch number `batch` of `dealer`'s certified secrets.
 
         A batch is held only while it has unused secrets, or a pending roll needs it.
         """
@@ -326,7 +336,7 @@ class BeaconState:
         return bool(self._slots[dealer].faulty)
 
     def dealing_at(self, position: SecretPosition) -> CertifiedDealing:
-        """Return the dealt batch that contains a pending roll's secret at `position`."""
+        """Return the dealing that holds the secret at `position`, a secret of a pending roll."""
         for dealing in self._slots[position.dealer].dealings:
             if dealing.batch == position.batch:
                 return dealing
@@ -344,7 +354,11 @@ class BeaconState:
     # Rolls.
 
     def can_close(self) -> bool:
-        """Return True if betting can close: t dealers have secrets, and few rolls are pending."""
+        """Return True if the beacon is ready for another roll, so that betting can close.
+
+        A quorum of dealers must have an unused secret, and fewer than `PENDING_ROLLS_MAX` rolls may
+        be waiting for settlement.
+        """
         if self._has_enough_dealers is None:
             self._has_enough_dealers = len(self._usable()) >= self._context.t
         return self._has_enough_dealers and len(self.pending) < PENDING_ROLLS_MAX
@@ -378,7 +392,10 @@ class BeaconState:
         return roll
 
     def bind(self, close_hash: bytes) -> None:
-        """Record the hash of the block that closed the newest roll. Call this in the next block."""
+        """Record the hash of the block that closed betting for the newest roll.
+
+        A block's state cannot contain that block's own hash, so call this in the next block.
+        """
         if self.pending and not self.pending[-1].close_hash:
             *others, newest = self.pending
             self.pending = (*others, newest.with_close_hash(close_hash))
@@ -457,7 +474,8 @@ def open_roll(
 ) -> SettledRoll | str:
     """Verify a roll's revealed secrets and compute its seed, or return an error message.
 
-    `roots` holds the root of each secret's dealing, in the order of the roll's secrets.
+    `settle` is the block item that reveals the secrets. Each secret is checked against the Merkle
+    root of the batch in which it was dealt. `roots` holds these roots, in the order of the secrets.
     """
     if len(settle.openings) != len(roll.positions):
         return f"{len(settle.openings)} openings for {len(roll.positions)} secrets"

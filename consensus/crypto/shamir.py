@@ -50,7 +50,11 @@ _Row = tuple[int, ...]
 
 @lru_cache(maxsize=_MATRIX_CACHE_SIZE)
 def _matrix(holders: tuple[int, ...], n: int) -> tuple[_Row, tuple[tuple[int, _Row], ...]]:
-    """Return the Lagrange coefficients at 0 and at each holder that is not in `holders`."""
+    """Return the Lagrange coefficients for interpolating from the shares of `holders`.
+
+    The first item is the row of coefficients that yields the secret, the value at 0. The second has
+    a (holder, row) pair for each of the `n` holders not in `holders`; that row yields its share.
+    """
     assert len(set(holders)) == len(holders), f"duplicate holders in {holders}"
     points = [holder + 1 for holder in holders]
     weights = [

@@ -139,7 +139,10 @@ def parse_envelope(data: bytes) -> Envelope:
 
 @functools.lru_cache(256)
 def _layout(size: int) -> tuple[Struct, bytes]:
-    """Return the field layout of an envelope of `size` bytes, and its payload header."""
+    """Return the `Struct` that splits an envelope of `size` bytes into its fields.
+
+    The second result is the bytes that must lie between the key id and the payload.
+    """
     for width in (0, *_WIDTHS.values()):
         length = size - _EMPTY_BYTES - width
         if length >= 0 and len(bstr_head(length)) == 1 + width:

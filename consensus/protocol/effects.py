@@ -77,7 +77,10 @@ class FinalLogged(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 
 
 class SharesLogged(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """Journal record of decrypted shares from a dealer, stored before they are acknowledged."""
+    """Journal record of the secret shares that a dealer sent to this node, in decrypted form.
+
+    The node stores it before it acknowledges the shares.
+    """
 
     epoch: int
     dealer: int
@@ -114,7 +117,7 @@ class SnapshotLogged(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 
 
 class RollLogged(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """Journal record of a settled roll, with the encoded `RollProof` that recomputes it."""
+    """Journal record of a settled roll. `proof` is the encoded `RollProof` that yields its seed."""
 
     session: int
     number: int
@@ -168,14 +171,17 @@ class FetchEnded(msgspec.Struct, frozen=True, gc=False):
 
 
 class EvidenceLogged(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """Journal record of evidence against the member at `slot`, kept until a block has it."""
+    """Journal record of evidence against member number `slot`, kept until a block includes it."""
 
     slot: int
     proof: bytes
 
 
 class EvidenceErased(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """Instruction to erase the evidence against the member at `slot`: it is used or expired."""
+    """Instruction to erase the stored evidence against member number `slot`.
+
+    It is issued when that evidence has been included in the chain or has expired.
+    """
 
     slot: int
 
@@ -271,8 +277,9 @@ PeerT = TypeVar("PeerT")
 class Send(msgspec.Struct, Generic[PeerT], frozen=True, gc=False):
     """Effect: send a frame to one peer, or to all peers if `to` is None.
 
-    The engine and the beacon address peers by their index in the epoch, validators first. A replica
-    uses its own peer identifier.
+    The type of `to` depends on the sender. The consensus engine and the beacon use the peer's index
+    in the epoch, in which validators come first. The replica, which wraps both, has a separate type
+    of peer identifier.
     """
 
     to: PeerT | None
@@ -280,7 +287,7 @@ class Send(msgspec.Struct, Generic[PeerT], frozen=True, gc=False):
 
 
 class RequestEntropy(msgspec.Struct, frozen=True, gc=False):
-    """Effect: request `size` random bytes, which the runtime passes to the `entropy` input."""
+    """Effect: ask the runtime for `size` random bytes, which it passes to `Replica.entropy`."""
 
     size: int
 

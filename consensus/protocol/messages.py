@@ -61,13 +61,17 @@ its chain later. A header with a later time is therefore malformed, whoever has 
 BlockTimeMs: TypeAlias = Annotated[int, msgspec.Meta(ge=0, le=BLOCK_TIME_MS_MAX)]
 HEADERS_PER_REQUEST_MAX = 128
 CERTIFIED_EVERY = 16
-"""Block sync includes the finalization of each block whose height is a multiple of this.
+"""Interval, in blocks, between the finalization certificates that block sync sends along.
 
-A node that catches up can then prove any block with at most 15 descendant headers, and verifies
-about one fifth of a signature per block.
+A response includes the finalization of each block whose height is a multiple of this, if the block
+has one of its own. A node that catches up can then normally prove any block final with at most 15
+descendant headers. With four validators, it verifies three signatures per 16 blocks.
 """
 TREES_MAX = 5 + 1_024
-"""Maximum number of Merkle trees in a state: five fixed trees and one seat tree per session."""
+"""Maximum number of Merkle trees in the replicated state.
+
+Five always exist (see `GetState`), and each game session has one more for its players' seats.
+"""
 LEAVES_PER_CHUNK_MAX = 1_024
 STEPS_PER_ANCHOR_MAX = 16
 CERTIFICATE_BYTES_MAX = 64 * 128 + 256
@@ -100,7 +104,7 @@ class BlockFlag(enum.IntEnum):
     SEAL = 1
     """The last block of its epoch. Its state lists the next validators."""
     TAIL = 2
-    """An empty block after the seal. Its only purpose is to get the seal finalized.
+    """An empty block after the seal (an epoch's last block), only there to get the seal finalized.
 
     Its header has the seal's hash in place of a receipts root.
     """
@@ -145,11 +149,15 @@ class Header(Record, frozen=True):
 
 
 class Body(Record, frozen=True):
-    """A block body: justification (PROTOCOL 7 R1), system items and signed actions.
+    """A block body: certificates, system items and the players' signed actions.
 
-    `parent_cert` is empty in the first block of an epoch. `skips` holds one
+    The certificates show that the block may extend its parent (PROTOCOL 7 R1). `parent_cert`
+    certifies the parent, and is empty in the first block of an epoch. `skips` holds one
     nullification for each view between the parent's view and this block's, lowest first, or for the
-    last `SKIPS_MAX` of them. Items are encoded records, stored as received.
+    last `SKIPS_MAX` of them.
+
+    System items are the beacon's entries and evidence of misbehavior. Both they and the actions are
+    encoded records, stored as received.
     """
 
     parent_cert: CertificateBytes
@@ -159,7 +167,11 @@ class Body(Record, frozen=True):
 
 
 def justified_views(parent_view: int, view: int) -> range:
-    """Return the skipped views whose nullifications a block of `view` carries (PROTOCOL 6)."""
+    """Return the skipped views for which a block must carry a nullification (PROTOCOL 6).
+
+    These are the views between `parent_view` and the block's `view`, or the last `SKIPS_MAX` of
+    them.
+    """
     return range(parent_view + 1, view)[-SKIPS_MAX:]
 
 
@@ -172,7 +184,10 @@ class Proposal(Record, frozen=True):
 
 
 DRAFT_BYTES_MAX = 4 << 10
-"""Maximum body size of a `Draft`. A larger block takes longer to send than a disk sync takes."""
+"""Maximum body size of a `Draft`, the copy of a block that a leader sends during its disk sync.
+
+Sending a larger block would take longer than that sync.
+"""
 
 
 class Draft(Record, frozen=True):
@@ -187,8 +202,9 @@ class Draft(Record, frozen=True):
 
 
 ASK_WITH_VOTES = 2
-"""Value of `Status.ask` that requests the sender's own recent votes along with the response. The
-sender uses them to check that its journal is complete (PROTOCOL 9.2).
+"""Value of `Status.ask` that also asks the peer to send back the requester's own recent votes.
+
+The requester uses them to check that none of its votes is missing from its journal (PROTOCOL 9.2).
 """
 
 
@@ -243,7 +259,10 @@ class Blocks(Record, frozen=True):
 
 
 class GetReveal(Record, frozen=True):
-    """Request for a holder's shares of a roll. `paths` is 1 to request Merkle paths too."""
+    """Request that a validator reveal its shares of the secrets of a roll.
+
+    `paths` is 1 to request the shares' Merkle proofs too.
+    """
 
     epoch: Uint
     roll: Uint
@@ -251,10 +270,11 @@ class GetReveal(Record, frozen=True):
 
 
 class GetState(Record, frozen=True):
-    """Request for leaves of the state after block `hash`, starting at leaf `first`.
+    """Request for Merkle leaves of the state after block `hash`, starting at leaf `first`.
 
-    `tree` is 0 for the chain leaf, 1 for members, 2 for accounts, 3 for sessions, 4 for the beacon,
-    and 5 + s for the seats of session slot s.
+    `tree` selects a part of the state: 0 for the single leaf about the chain itself, 1 for members,
+    2 for accounts, 3 for game sessions, 4 for the beacon, and 5 + s for the seats of the session in
+    slot s.
     """
 
     hash: Bytes32
@@ -284,7 +304,10 @@ class StateChunk(Record, frozen=True):
 
 
 class GetAnchor(Record, frozen=True):
-    """Request for the epoch changes since `epoch`, and for a block to state-sync from."""
+    """A lagging node's request for a block whose state it can download.
+
+    It also requests the proofs of all epoch changes since `epoch`.
+    """
 
     epoch: Uint
 
@@ -314,9 +337,10 @@ class SystemItems(Record, frozen=True):
 
 
 class DealMessage(Record, frozen=True):
-    """One holder's part of a dealing: the dealer's signed header and the encrypted shares.
+    """The message in which a dealer sends one validator its shares of a batch of secrets.
 
-    The header's hash is the associated data of `box`, so the shares need no separate signature.
+    `deal` is the batch's signed header, and `box` holds the encrypted shares. The header's hash is
+    the associated data of the encryption, so the shares need no separate signature.
     """
 
     deal: Annotated[bytes, msgspec.Meta(max_length=256)]
@@ -329,14 +353,20 @@ REVEAL_BYTES_MAX = 16 << 10
 
 
 class RevealPaths(Record, frozen=True):
-    """A signed reveal with the Merkle path of each share, in the order of the shares."""
+    """A validator's signed message that reveals its secret shares, plus their Merkle proofs.
+
+    `paths` has one proof for each share, in the order of the shares.
+    """
 
     reveal: Annotated[bytes, msgspec.Meta(max_length=REVEAL_BYTES_MAX)]
     paths: Annotated[tuple[tuple[Bytes32, ...], ...], msgspec.Meta(max_length=128)]
 
 
 class FrameType(enum.IntEnum):
-    """The first byte of every frame. Types below 16 carry an envelope of the equal `Domain`."""
+    """The first byte of every frame.
+
+    A type below 16 carries a signed envelope, whose signature `Domain` has the same number.
+    """
 
     VOTE = 1
     ACTION = 2
@@ -436,7 +466,11 @@ def body_hash(body: Body) -> Digest:
 
 
 def body_leaves(body: Body) -> list[bytes]:
-    """Return the tagged Merkle leaves of a body: justification, system items, then actions."""
+    """Return the Merkle leaves of a block body, each prefixed with a byte for its kind.
+
+    The first leaf holds the certificates of the parent and of skipped views. One leaf for each
+    system item follows, and then one for each action.
+    """
     skips = encode_array([*map(encode_bytes, body.skips)])
     return [
         b"j" + encode_array((encode_bytes(body.parent_cert), skips)),

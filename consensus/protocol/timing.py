@@ -13,25 +13,28 @@ DELTA_MS_MIN, DELTA_MS_MAX = 20, 10_000
 DELTA_MS_DEFAULT = 50
 """Assumed one-way delay to a peer until it has been measured."""
 TIMER_MS_MAX = 60_000
-"""Upper bound of every backoff. It is three times the round trip of the slowest link."""
+"""Upper bound of every backoff: three round trips at the largest one-way delay, `DELTA_MS_MAX`."""
 BYTES_PER_SECOND_MIN = 2_000
 """The lowest supported rate of a node, sent plus received over all of its links (PROTOCOL 8)."""
 ROUND_TRIP_BYTES = 1_000
-"""Typical traffic with each validator during one round trip. A round trip on a slow link is assumed
-to take at least as long as transferring this much for every validator.
+"""Typical number of bytes exchanged with each validator during one round trip.
 
-A round trip that is measured on an idle slow link is far shorter than one during play. Timers based
-on it would expire as soon as play begins, and their retransmissions would keep the link full.
+It sets a lower bound for the round-trip time of a slow link: the time to transfer this many bytes
+for every validator.
+
+The bound is needed because a round trip that is measured on an idle slow link is far shorter than
+one during play. Timers based on the measurement would expire as soon as play begins, and their
+retransmissions would keep the link full.
 """
 BACKOFF_STEPS_MAX = 30
 """After this many steps (a factor of 1.5**30), even the shortest timer exceeds `TIMER_MS_MAX`."""
 STATUS_REQUESTS_MAX = 2 * VALIDATORS_MAX
 """Number of Status requests tracked, two per peer. Responses to older requests are ignored."""
 CLOCK_STEP_MS_MAX = 1_000
-"""Maximum drift between the wall clock and the monotonic clock for which offsets stay valid.
+"""How far the wall clock may shift against the monotonic clock before that counts as a jump.
 
-A larger drift means that the clock was set or the node was suspended. The node then measures the
-offsets of its peers' clocks again.
+A jump means that the clock was set or the node was suspended. The node then measures the offsets of
+its peers' clocks again.
 """
 STALE_ESTIMATE_MS = 1_000
 """A measured round trip replaces the smoothed estimate outright if it is this much shorter than the
@@ -77,7 +80,10 @@ class Timing:
         self.slow_mask = 0
         """The validators to which this node's link is known to be slow, one bit for each."""
         self.expected_bytes = 0
-        """The size of the system items that the next proposal is expected to have."""
+        """Expected size of the next block's system items (those that are not players' actions).
+
+        It is used to lengthen the view timeouts on slow links.
+        """
         # the time of this node's proposal in the current view, and the validators yet to vote on it
         self._proposed_ms = self._awaited_mask = 0
         self._offsets = [0] * validators.n
@@ -98,7 +104,11 @@ class Timing:
         has responded.
         """
         self.delta_ms = self._estimate()
-        """The delay estimate Δ̂: half the round-trip time to the peer that completes a quorum."""
+        """The estimated one-way network delay Δ̂, in ms.
+
+        It is half the round-trip time to the slowest of the q - 1 fastest connected peers, which
+        form a quorum with this node.
+        """
 
     def inherit(self, previous: "Timing") -> None:
         """Carry over the previous epoch's estimate of the validators' common wall-clock time.
@@ -110,9 +120,10 @@ class Timing:
         self._discard_offsets()
 
     def detect_step(self, now: Now) -> bool:
-        """Return True once after each step of the wall clock, and discard the measured offsets.
+        """Return True if the wall clock has jumped, for example because it was set.
 
-        The caller must then send a Status request to all peers.
+        Each jump is reported once. The measured offsets of the peers' clocks are then discarded,
+        and the caller must send a Status request to all peers to measure them again.
         """
         base_ms = now.wall_ms - now.mono_ms
         if self._base_ms is None:
@@ -208,7 +219,8 @@ class Timing:
     def set_slow(self, peer: ValidatorIndex, *, is_slow: bool) -> None:
         """Record whether the link to a validator is slow, and update the network delay estimate.
 
-        A slow link may carry as little as `BYTES_PER_SECOND_MIN`. Other peers are ignored.
+        A slow link may carry as little as `BYTES_PER_SECOND_MIN`. The call does nothing if `peer`
+        is not a validator.
         """
         if peer < len(self._round_trips) and is_slow != self.is_slow(peer):
             self.slow_mask ^= 1 << peer
@@ -259,7 +271,7 @@ class Timing:
         return max(0, floor_ms, now.wall_ms + self._offset_ms)
 
     def latest_clock(self, now: Now) -> int:
-        """Return the latest time in ms that the table clock of an honest validator can show."""
+        """Return an upper bound in ms on any honest validator's estimate of the common time."""
         return max(self.table_clock(now), now.wall_ms + self._offset_ms + self._spread_ms)
 
     def _honest_range(self) -> tuple[int, int]:
@@ -285,9 +297,10 @@ class Timing:
         return median, median
 
     def _lead(self) -> int | None:
-        """Return how far the local clock is ahead of the median peer, or None without a quorum.
+        """Return how far the local clock is ahead of the median of the peers' clocks, in ms.
 
-        Of two middle values, the one closer to zero is used.
+        Return None until a quorum, counting this node, has reported its time. If the median falls
+        between two peers, the one whose clock is closer to this node's is used.
         """
         leads = sorted(
             -offset

@@ -10,13 +10,15 @@ from consensus.protocol.timing import backed_off
 from consensus.simplex.views import Views
 
 OPEN_BLOCKS_UNPAUSED_MAX = 16
-"""Number of notarized blocks that may await finalization before each view starts with a pause.
-Usually there are two.
+"""The most notarized blocks that may await finalization without slowing consensus down.
+
+With more, each view starts with a pause. Usually only two blocks await finalization.
 """
 FIRST_PAUSE_MS = 100
-"""Base of the pause at the start of a view. It is multiplied by 1.5 for each non-final block beyond
-`OPEN_BLOCKS_UNPAUSED_MAX`. It does not depend on the delay estimate, so that all nodes pause
-equally long.
+"""Base length of the pause with which each view starts while too many blocks are not final.
+
+It is multiplied by 1.5 for each non-final block beyond `OPEN_BLOCKS_UNPAUSED_MAX`. It does not
+depend on the estimated network delay, so that all nodes pause equally long.
 """
 OPEN_VIEWS_UNPAUSED_MAX, OPEN_VIEWS_PAUSE_MS = 256, 1_000
 """If more than `OPEN_VIEWS_UNPAUSED_MAX` views have passed since the final block, each view starts
@@ -51,7 +53,7 @@ class ViewBackoff:
     """
 
     def __init__(self, views: Views, f: int) -> None:
-        """Count the failed views in `views`, for a validator set that tolerates `f` faults."""
+        """Create a backoff based on the failed views in `views`, with `f` tolerated faults."""
         self._views, self._f = views, f
         self._ignored_view = 0  # failures up to this view do not count
         self._failed_below_final = 0
@@ -76,7 +78,12 @@ class ViewBackoff:
         return max(failed, 0) + max(self._failed_below_final - self._f, 0)
 
     def on_final(self, header: Header, body: Body) -> None:
-        """Count the next final block, and the views that failed between it and its parent."""
+        """Update the backoff for a newly final block.
+
+        The views that failed between the block and its parent are added to the count of failed
+        views. The count returns to zero once blocks of f + 1 different leaders have become final
+        since the last such reset.
+        """
         self.empty_blocks = 0 if body.actions or body.system else self.empty_blocks + 1
         self._final_leaders[header.proposer] = None
         if len(self._final_leaders) > self._f:

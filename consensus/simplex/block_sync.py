@@ -54,7 +54,10 @@ class Fetch:
     """
 
     def __init__(self, target: BlockHash, *, final: bool, height: int) -> None:
-        """Start at the certified block `target`. `height` is the local finalized height."""
+        """Prepare to fetch the certified block `target` and its missing ancestors.
+
+        `final` is True if `target` is known to be final. `height` is the local finalized height.
+        """
         self.target = target
         self.final = final
         self.height = height
@@ -65,7 +68,10 @@ class Fetch:
         self._blocks: dict[BlockHash, Block] = {}
 
     def next_request(self) -> GetBlocks:
-        """Return the next request: for headers until they reach the local chain, then bodies."""
+        """Return the next request of this fetch.
+
+        It asks for older headers until they connect to the local chain, and then for bodies.
+        """
         if not self.is_connected:
             if not self._hashes:
                 return GetBlocks(self._next_hash, BODIES_IN_FIRST_REQUEST, 0)
@@ -105,7 +111,10 @@ class Fetch:
         body_bytes: bytes,
         is_known: Callable[[bytes], bool],
     ) -> str | None:
-        """Return "" if the header was accepted, None if it is not needed, or an error message."""
+        """Accept a fetched header if it is the next one on the way back to the local chain.
+
+        Return "" if it was accepted, None if it is not that header, or an error message.
+        """
         if header_hash != self._next_hash:
             return None
         try:
@@ -137,7 +146,7 @@ class Fetch:
         return ""
 
     def next_block(self) -> Block | None:
-        """Remove and return the oldest block, or return None if its body has not arrived."""
+        """Remove and return the oldest block of this fetch, or None if it has not arrived yet."""
         if not self.is_connected or not self._hashes:
             return None
         block = self._blocks.pop(self._hashes[-1], None)
@@ -180,10 +189,13 @@ def serve_blocks(chain: Chain, request: GetBlocks) -> Blocks | None:
 
 
 class Fetcher:
-    """Runs one fetch at a time, and switches peer if one is slow, wrong or without a link."""
+    """Downloads missing blocks, one `Fetch` at a time, from one peer at a time.
+
+    It switches to another peer if the current one is slow, sends invalid data or is disconnected.
+    """
 
     def __init__(self, chain: Chain, peers: Peers) -> None:
-        """Start without a fetch."""
+        """Create a block fetcher with no download in progress."""
         self._chain = chain
         self._peers = peers
         self._fetch: Fetch | None = None

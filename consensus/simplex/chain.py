@@ -16,8 +16,9 @@ from consensus.protocol.effects import BlockLogged
 from consensus.protocol.messages import BlockFlag, BlockHash, Body, Header, block_hash, body_hash
 
 FINAL_BLOCKS_MAX = 256
+"""Maximum number of blocks in the in-memory cache of finalized blocks."""
 FINAL_BYTES_MAX = 16 << 20
-"""Limits of the in-memory cache of finalized blocks. Older blocks are served from the store."""
+"""Maximum size of the in-memory cache of finalized blocks. Older blocks are read from disk."""
 OPEN_BLOCKS_MAX = 64
 """Maximum number of non-final blocks in memory. Every executed block is also in the journal."""
 
@@ -29,7 +30,7 @@ The finalization is empty if the block has none of its own.
 
 
 class BuiltBlock(msgspec.Struct, frozen=True, gc=False):
-    """The contents that the application chose for a new block, and the resulting roots."""
+    """The contents that the application chose for a new block, and the Merkle roots after it."""
 
     system: tuple[bytes, ...]
     actions: tuple[bytes, ...]
@@ -65,7 +66,7 @@ class Application(Protocol):
         ...
 
     def has_work(self, tip: BlockHash) -> bool:
-        """Return True if valid input is waiting that the chain ending at block `tip` lacks."""
+        """Return True if there is valid pending input to put into a block on top of `tip`."""
         ...
 
 
@@ -171,7 +172,10 @@ class Chain:
         self._recent_bytes = 0
 
     def tip_of(self, hash_: bytes) -> Tip | None:
-        """Return the position of the finalized block or an executed descendant, or None."""
+        """Return the height, view, hash and time of the block with this hash.
+
+        Return None unless it is the newest finalized block or an executed descendant of it.
+        """
         return self._executed.get(hash_)
 
     def get(self, hash_: bytes) -> Block | None:
@@ -238,7 +242,10 @@ class Chain:
         return ""
 
     def early_ms(self, block: Block) -> int:
-        """Return how long this node must wait before it votes for an executed block, in ms."""
+        """Return how many ms the application requires this node to wait before voting for `block`.
+
+        The block must have been executed.
+        """
         return self._app.early_ms(block.hash)
 
     def build(

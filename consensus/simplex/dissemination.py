@@ -29,26 +29,36 @@ from consensus.simplex.views import Views
 from consensus.simplex.votes import VoteVerifier
 
 RETRY_DELTAS = 4
-"""First retransmission interval and certificate request timeout, in multiples of Δ̂."""
+"""First retransmission interval, and timeout of a certificate request, in one-way delays."""
 RETRY_STEPS_MAX = 5
-"""The retransmission interval grows by 8/5 this many times, to about 10 times the first."""
-IDLE_RETRIES_MAX = 8
-"""Number of retransmissions after which a node without pending work becomes idle.
+"""Maximum number of times that the retransmission interval is multiplied by 8/5.
 
-A Byzantine leader may have sent its proposal to this node only, so the view might never get a
-certificate.
+The longest interval is thus about 10 times the first.
+"""
+IDLE_RETRIES_MAX = 8
+"""Number of retransmissions after which a node with nothing to agree on stops retransmitting.
+
+Without a limit it might never stop: if a Byzantine leader sent its proposal to this node only, the
+view may never get a certificate.
 """
 FINALIZE_VOTES_RETRANSMITTED = 16
 """Number of this node's most recent finalize votes that a retransmission includes."""
 ECHOED_VOTES_MAX = 16
-"""Number of a peer's own votes, newest first, that are sent back to it on request."""
-FORWARDERS_FIRST = 2
-"""Number of nodes that forward certificates to a lagging peer after Δ̂/2.
+"""Maximum number of a peer's own votes that this node sends back to it, newest first.
 
-All other nodes do so after 2 Δ̂, in case these are faulty.
+A starting peer requests them to find out whether it has lost the record of any of its votes.
+"""
+FORWARDERS_FIRST = 2
+"""Number of nodes that are the first to forward certificates to a lagging peer.
+
+These nodes wait for half a one-way network delay before they forward. They may be faulty, so all
+other nodes forward too, after two one-way delays.
 """
 CERTIFICATE_REQUESTS_MAX = 32
-"""Number of views whose certificates are requested at once, if one request was not enough."""
+"""Maximum number of views whose missing certificates a node requests at once.
+
+It first asks for one view only, and for many if an older certificate then turns out to be missing.
+"""
 STATUS_IDLE_MS = 60_000
 """Interval at which every node requests a `Status` from all peers, whatever else it sends.
 
@@ -72,7 +82,10 @@ class Dissemination:
         *,
         sign_guard: DoubleSignGuard,
     ) -> None:
-        """Start with nothing to send. Validators have the lowest of the `peer_count` indices."""
+        """Start with nothing to send.
+
+        Peers are numbered from 0 to `peer_count` - 1, with the validators first.
+        """
         self._verifier = verifier
         self._validators = verifier.validators
         self._me = me
@@ -95,7 +108,10 @@ class Dissemination:
 
     @property
     def retries_exhausted(self) -> bool:
-        """True if a node with nothing left to agree on should stop retransmitting."""
+        """True after `IDLE_RETRIES_MAX` retransmissions in a row.
+
+        A node with nothing left to agree on then stops retransmitting.
+        """
         return self._retries >= IDLE_RETRIES_MAX
 
     # Engine events.
@@ -159,7 +175,7 @@ class Dissemination:
         self.schedule_forwarding(now)
 
     def schedule_forwarding(self, now: Now) -> None:
-        """Schedule the forwarding of certificates to the peers that will still lack them by then.
+        """Start the timers after which certificates are forwarded to peers that still lack them.
 
         To avoid duplicates, only two nodes forward to a given peer at first. The other nodes do so
         later, at staggered times, and only if that peer is still behind.
@@ -179,7 +195,11 @@ class Dissemination:
         return self._views.view, final.view if final is not None else 0
 
     def on_timers_started(self, now: Now, deltas: int) -> None:
-        """Schedule the first retransmission `deltas` message delays after view timers start."""
+        """Schedule the first retransmission, because the view timers have just started.
+
+        It is due in `deltas` times the estimated message delay. Retransmissions that are already
+        under way keep their schedule.
+        """
         if self._retries == 0 or self.retries_exhausted:
             self._retries = 0
             self._retry_ms = now.mono_ms + deltas * self.timing.delta_ms
@@ -191,6 +211,9 @@ class Dissemination:
 
         This updates the round-trip and clock estimates, replies if the peer asks for that, and
         sends a lagging peer the certificates that it needs.
+
+        `active` is True if this node has pending work. An idle node also retransmits its votes to a
+        peer in the same view that asks for a reply.
         """
         if status.epoch != self._verifier.epoch:
             return
@@ -225,7 +248,11 @@ class Dissemination:
             peer.next_catch_up_ms = now.mono_ms + self.timing.delta_ms
 
     def on_get_cert(self, sender: ValidatorIndex, request: GetCert) -> None:
-        """Respond with a finalization at or above the view, or with the view's certificates."""
+        """Respond to a peer's request for the certificates of a view.
+
+        If this node has a finalization of that view or a later one, it sends only that. Otherwise
+        it sends the certificates that it has for the view.
+        """
         if request.epoch != self._verifier.epoch:
             return
         final = self._views.pending_finalization or self._views.finalization
@@ -305,7 +332,12 @@ class Dissemination:
             self._request_status(None, now)
 
     def deadline_ms(self, *, active: bool, needs_certificate: bool) -> int | None:
-        """Return the monotonic time at which to call `send_due`, or None without peers."""
+        """Return the monotonic time at which to call `send_due`, or None without peers.
+
+        Args:
+            active: True if the engine's view timers are running.
+            needs_certificate: True if the engine must request the certificate of a view.
+        """
         if len(self.peers) == 1:
             return None
         return earliest(
@@ -318,7 +350,10 @@ class Dissemination:
         )
 
     def timers(self, *, active: bool, needs_certificate: bool) -> dict[str, int | None]:
-        """Return the monotonic time at which each timer expires, by name; None if it is off."""
+        """Return the monotonic time at which each timer expires, by name; None if it is off.
+
+        `active` and `needs_certificate` have the same meaning as in `deadline_ms`.
+        """
         if len(self.peers) == 1:
             return {}
         return {
@@ -334,7 +369,8 @@ class Dissemination:
     ) -> None:
         """Send certificates to the peers that are behind `progress`, a (view, final view) pair.
 
-        If this node has advanced further in the meantime, schedule forwarding again.
+        `progress` is where this node was when it scheduled this forwarding. If the node has
+        advanced since then, schedule forwarding again.
         """
         view, final_view = progress
         for peer, peer_state in peers:
@@ -410,7 +446,11 @@ class Dissemination:
         self._retry_ms = now.mono_ms + RETRY_DELTAS * self.timing.delta_ms * 8**steps // 5**steps
 
     def _retransmit_votes(self, to: ValidatorIndex | None) -> bool:
-        """Retransmit this node's pending votes, and its proposal to peers that have not voted."""
+        """Retransmit this node's votes that may still be needed, to peer `to` or to all peers.
+
+        If this node has proposed in the current view, peers that have not voted for the proposal
+        get that again too. Return True if any vote was sent.
+        """
         votes = [view_state.finalize for view_state in self._views.open][
             -FINALIZE_VOTES_RETRANSMITTED:
         ]

@@ -23,9 +23,11 @@ from consensus.protocol.validators import Validators, faults_tolerated
 from consensus.simplex.peers import VoteReport
 
 ABSTAIN_VIEWS = 16
-"""Number of extra views for which a node that may have lost votes does not vote, so that it can
-detect another device that votes with its key. It resumes earlier if the table is stuck without its
-vote.
+"""Number of extra views in which a node abstains if it may have lost the record of some votes.
+
+The extra views follow the last view in which the node may have voted. The node cannot have voted in
+them, so a vote signed with its key in one of them shows that another device is using the key. The
+node resumes voting earlier if the table is stuck without its vote.
 """
 
 
@@ -38,7 +40,7 @@ class SigningFloor:
 
     epoch: int = 0
     view: int | None = 0
-    """The last view of the epoch that may have such a vote, or None if that view is unknown."""
+    """The last view of `epoch` in which the node may have cast a lost vote, or None if unknown."""
 
 
 NO_SIGNING_FLOOR = SigningFloor()
@@ -217,13 +219,14 @@ class DoubleSignGuard:
     def _stop_abstaining(self, floor: int) -> None:
         """Let a node that may have forgotten some of its votes vote again, as far as is safe.
 
-        Such a node abstains in all views up to its signing floor. This is called when the table is
-        stuck without its vote, and lowers the floor to `floor` or less.
+        The node abstains in all views up to its signing floor. When the table is stuck, this method
+        lowers the floor to the last view that may hold a lost vote, or to `floor` if that is lower.
 
-        Even below the floor, the node may then vote to skip (nullify) a view, if it cannot have
-        voted to finalize that view. If the table tolerates no faulty validator (f = 0), the peers
-        are trusted to have sent any such vote back to this node. Otherwise, such a vote is ruled
-        out only in views above those in which the peers report having voted.
+        Even at or below the floor, the node may then vote to nullify a view in which it cannot have
+        voted to finalize. That view must be above all lost finalize votes that the peers have sent
+        back. If the table tolerates no faulty validator (f = 0), the peers are trusted to have sent
+        them all. If f > 0, the view must also be above the last one in which a block may have been
+        notarized, according to the peers' reports.
         """
         self.floor = min(floor, self._last_lost_view)
         finalize_view = self._unknown_views[VoteKind.FINALIZE]

@@ -76,10 +76,15 @@ empty block on top of it, in multiples of the delay estimate Δ̂. It applies on
 other work.
 """
 RETRY_OPEN_TIP_DELTAS = 2
-"""Shorter retransmission interval, in Δ̂, used when only finalize votes are outstanding."""
+"""First retransmission interval while only finalize votes are missing, in one-way delays.
+
+It is shorter than the usual `RETRY_DELTAS`.
+"""
 CLOCK_LEAD_MS_MAX = 3_000
-"""A node delays its vote while a block's timestamp is more than this far ahead of the latest time
-that an honest validator's table clock can show.
+"""How far in the future a block's timestamp may be before a node delays its vote for the block.
+
+It is measured from `Timing.latest_clock`, the latest time that any honest validator can consider
+current.
 """
 
 _VOTE = FrameType.VOTE  # most messages are votes, and Enum attribute access is slow
@@ -167,12 +172,13 @@ class Engine:
         self._certificates: list[QuorumCertificate] = []  # persisted together with the next record
         self._effects: list[Effect] = []
         self.sealed: QuorumCertificate | None = None
-        """The certificate that finalized this epoch's seal. Once set, the engine only serves
-        requests.
+        """The certificate that finalized this epoch's last block, or None until then.
+
+        Once it is set, the engine only answers requests.
         """
         self.halted = resume(self._chain, self._views, recovered, epoch=epoch, me=me)
         self.is_over = bool(self.halted)
-        """True if the engine has stopped, because the state diverged or the epoch is sealed."""
+        """True if the engine has stopped, because its state diverged or its epoch has ended."""
         self._views.journal_start_view = self._chain.final.view
         self._views.new_certificates.clear()
         self._views.unresponsive_leaders.clear()
@@ -212,7 +218,7 @@ class Engine:
             self._views.dirty = True
 
     def status_frame(self, now: Now) -> bytes:
-        """Return a frame with this node's `Status`, which asks for none in return."""
+        """Return a frame with this node's `Status`. It does not ask the receiver to respond."""
         return self._dissemination.status_frame(now)
 
     def receive(
@@ -300,7 +306,10 @@ class Engine:
 
     @property
     def is_active(self) -> bool:
-        """True if view timers run: input awaits a block, or a notarized block is not final."""
+        """True if the view timers are running, because there is something to agree on.
+
+        For example, input is waiting for a block, or a notarized block is not final yet.
+        """
         return self._timers_start_ms is not None
 
     @property
@@ -334,7 +343,10 @@ class Engine:
         return reporting >= self._validators.q
 
     def reported_final_views(self) -> list[tuple[ValidatorIndex, int]]:
-        """Return each peer that has told this node that it is in this epoch, and its final view."""
+        """Return the index and the newest finalized view of each peer known to be in this epoch.
+
+        A peer is known to be in it once it has sent a `Status` for this epoch.
+        """
         peers = self._dissemination.peers.others
         return [(index, peer.final_view) for index, peer in peers if peer.sent_status]
 
@@ -372,7 +384,10 @@ class Engine:
         self._views.dirty = True
 
     def mark_faulty(self, validator: ValidatorIndex) -> None:
-        """Mark a convicted validator as faulty, so its views are nullified immediately (R6)."""
+        """Mark a validator as proven faulty, so that this node votes to skip views it leads (R6).
+
+        The node casts those votes without waiting for a timeout.
+        """
         self._views.mark_faulty(validator)
 
     def bytes_of(self, block: bytes) -> tuple[bytes, bytes, bytes] | None:
@@ -447,7 +462,10 @@ class Engine:
         return is_unblocked
 
     def _process_certificates(self) -> None:
-        """Build certificates from quorums of votes, and process new ones (R4, R7, R8)."""
+        """Build a certificate for each quorum of matching votes, and handle all new certificates.
+
+        They are queued for the journal, and `tip` is updated (rules R4, R7, R8).
+        """
         views = self._views
         views.certify_quorums()
         if not views.new_certificates:
@@ -482,7 +500,10 @@ class Engine:
         return True
 
     def _advance_finalized(self) -> None:
-        """R8: apply a finalized block and its ancestors, or fetch the missing ones."""
+        """R8: execute and commit the chain up to the newest block that has a finalization.
+
+        If one of those blocks is missing, fetch it instead.
+        """
         self._missing = None
         finalization = self._views.pending_finalization
         if finalization is None:
@@ -529,7 +550,10 @@ class Engine:
         return problem
 
     def _execute_certified(self, path: list[Block]) -> bool:
-        """Execute certified blocks. If one fails, the local state has diverged, so halt (R5)."""
+        """Execute blocks that a quorum has accepted, and return True if all are valid (R5).
+
+        If one is invalid here, this node's state has diverged from the quorum's, so it halts.
+        """
         for block in path:
             if problem := self._execute(block):
                 self._halt(
@@ -582,7 +606,7 @@ class Engine:
             self._has_work = self._app.has_work(tip.hash)
 
     def _enter_next_view(self) -> None:
-        """R4, R7, R8: enter the view after the highest view that has a certificate."""
+        """Enter the view after the highest view that has a certificate (rules R4, R7 and R8)."""
         views = self._views
         if views.top_view < views.view:
             return
@@ -593,7 +617,10 @@ class Engine:
         self._dissemination.on_view_entered(self._now)
 
     def _try_notarize(self) -> bool:
-        """R2, R3: validate the current view's proposal and vote to notarize it."""
+        """Validate the current view's proposal and vote to notarize it (rules R2 and R3).
+
+        Return True if this node voted, or found the proposal invalid.
+        """
         self._early_ms = self._unsettled = None
         view = self._views.view
         view_state = self._views.get(view)
@@ -681,7 +708,11 @@ class Engine:
         return ""
 
     def _try_finalize(self) -> bool:
-        """R5: vote to finalize an executed, notarized block, unless this node nullified it."""
+        """R5: vote to finalize a notarized block, unless this node voted to skip the block's view.
+
+        The block is executed first, or fetched if it is missing. Return True if this cast a vote or
+        executed a block.
+        """
         executed = False
         for view_state in self._views.open:
             notarization = view_state.notarization
@@ -773,7 +804,11 @@ class Engine:
         return block
 
     def _try_nullify(self) -> bool:
-        """R6: vote to nullify the current view after a timeout, a fault or enough nullify votes."""
+        """R6: vote to nullify (skip) the current view if that is due. Return True if it voted.
+
+        It is due after a timeout, after an invalid proposal, or once the leader or f + 1 validators
+        have voted to nullify.
+        """
         view = self._views.view
         view_state = self._views.get(view)
         self._rules_ms = None

@@ -23,9 +23,11 @@ class VoteReport(NamedTuple):
     view: int
 
     def bounds(self) -> tuple[int, int]:
-        """Return a sort key that puts first the report which rules out the most lost votes.
+        """Return a sort key that orders reports by how far the validator has voted, lowest first.
 
-        The key is the last view in which the validator may have voted, and then `notarize_view`.
+        The key is a pair: the last view in which the validator may have cast any vote, and the last
+        in which it may have voted to notarize. A node keeps each peer's lowest report. If the node
+        has lost the record of its own votes, those reports bound the views of the lost votes.
         """
         return max(self), self.notarize_view
 
@@ -62,7 +64,10 @@ class Peer:
         self.next_catch_up_ms = 0  # earliest time at which to send it catch-up certificates again
 
     def on_vote(self, kind: VoteKind, view: int) -> None:
-        """Infer progress from the peer's vote. A finalize vote implies that it left the view."""
+        """Update the peer's known view from its vote.
+
+        A finalize vote for a view implies that the peer has moved on to the next view.
+        """
         if kind is _FINALIZE:
             self.final_view = max(self.final_view, view)
             view += 1
@@ -124,13 +129,17 @@ class Peers(list[Peer]):
         return self._turn
 
     def first_from(self, index: ValidatorIndex) -> ValidatorIndex:
-        """Return `index` if that is another node with a link, and otherwise the peer after it."""
+        """Return the peer to send a request to, preferring the peer `index`.
+
+        If `index` is this node, or this node has no link to it, the result is `after(index)`.
+        """
         return index if index != self.me and self[index].is_linked else self.after(index)
 
     def next_ahead(self, index: ValidatorIndex, final_view: int) -> ValidatorIndex:
-        """Return the next linked validator after `index` whose final view is above `final_view`.
+        """Return the next connected validator after `index` that has finalized beyond `final_view`.
 
-        If there is no such validator other than `index`, return the same peer as `after`.
+        If there is no such validator other than `index`, return the next peer in the normal order
+        of requests (see `after`).
         """
         ahead = [
             other
@@ -147,8 +156,8 @@ class Peers(list[Peer]):
         different one each time. Followers are asked rarely because, unlike the validators, they may
         all lack the requested block, and each failed request costs a timeout.
 
-        Peers without a link are skipped, unless no peer has one. If `others` is empty, any peer but
-        this node is returned.
+        Peers without a link are skipped, unless no peer has one. If there is no other validator
+        and no follower is present, the next index other than this node's is returned.
         """
         linked = [other for other, peer in self.others if peer.is_linked]
         candidates = linked or [other for other, _ in self.others]

@@ -32,8 +32,9 @@ class ViewProgress:
     def missing_validators(self, n: int) -> tuple[ValidatorIndex, ...]:
         """Return those of the `n` validators whose vote is still needed to end this view.
 
-        Once a view is being nullified, every running validator also nullifies it (R6). Only nullify
-        votes count from then on.
+        If `is_nullified` is True, these are the validators that have not voted to nullify (skip)
+        the view, because every running validator then does so (R6). Otherwise they are those that
+        have cast no vote in it.
         """
         voted = (
             self.nullify if self.is_nullified else (*self.notarize, *self.nullify, *self.finalize)
@@ -49,7 +50,8 @@ class EngineProgress:
         open: The notarized views above the finalized one, lowest first.
         fetching: The hash of a certified block that this node lacks, or empty.
         behind: The validators that were last seen below the finalized view.
-        restored: The validators that claim to have lost votes. Each speaks only for itself.
+        restored: The validators that report having lost the record of their own votes. These
+            reports are not verified.
         own_index: This node's validator index, or None if it may not vote in the current view.
     """
 

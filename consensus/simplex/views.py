@@ -43,8 +43,9 @@ from consensus.simplex.votes import (
 VIEWS_KEPT = 16
 """Number of views below the finalized one whose votes are kept to detect late equivocation."""
 VOTE_VIEWS_MAX = 128
-"""Number of most recent views for which single votes are accepted. For older views, only
-certificates are.
+"""Number of most recent views for which individual votes are counted.
+
+For older views, only complete certificates are accepted.
 """
 
 
@@ -170,7 +171,10 @@ class Views:
         )
 
     def entry_certificate(self) -> QuorumCertificate | None:
-        """Return the certificate that justifies entering the current view, if there is one."""
+        """Return the certificate that allowed this node to enter the current view, if any.
+
+        That is a certificate of the previous view, or else the newest final block's finalization.
+        """
         view_state = self._states.get(self.view - 1)
         certificates = view_state.certificates() if view_state is not None else []
         return certificates[0] if certificates else self.finalization
@@ -261,7 +265,7 @@ class Views:
     def _record_unknown_own_vote(
         self, kind: VoteKind, view: int, payload: bytes, signature: bytes | None = None
     ) -> None:
-        """Record a vote that bears this node's key but is missing from its journal.
+        """Add a vote to `unknown_own_votes`: this node's key signed it, but the journal lacks it.
 
         The vote is ignored if `signature` is given and invalid.
         """
@@ -345,13 +349,16 @@ class Views:
         return statement.verified.bit_count() >= required
 
     def _report_invalid_vote(self, statement: Statement, signer: ValidatorIndex) -> None:
-        """Report an invalid vote signature, and drop its tally entry if no other votes remain."""
+        """Report `signer` for an invalid vote signature. Forget `statement` if it has no votes."""
         self.faults.append((signer, "invalid vote signature"))
         if not statement.signers:
             self._statements.pop(statement.payload, None)
 
     def must_nullify(self) -> bool:
-        """Return True if the leader or f + 1 validators nullified the current view (R6)."""
+        """Return True if the leader or f + 1 validators have voted to skip the current view.
+
+        This node must then vote to skip (nullify) it too (R6).
+        """
         view_state = self._states.get(self.view)
         statement = view_state.tally.nullify if view_state is not None else None
         if view_state is None or statement is None:
@@ -388,8 +395,9 @@ class Views:
         A certificate that conflicts with recorded votes yields evidence against their signers, even
         if its view is already finalized or certified.
 
-        Unless `is_past` is True, this also looks in a new certificate for a vote by this node's key
-        that is not in the journal. Such a vote suggests that another device has the key.
+        A new certificate is also checked for a vote by this node's key that is not in the journal.
+        Such a vote suggests that another device has the key. `is_past` skips this check, and is
+        set for the certificates that arrive with fetched blocks.
         """
         kind, view = VOTE_KINDS[certificate.kind], certificate.view
         if certificate.epoch != self._verifier.epoch:
@@ -426,7 +434,11 @@ class Views:
         return True
 
     def _add_late_finalization(self, certificate: Certificate, data: bytes) -> bool:
-        """Store the finalization of a block that had become final through a descendant."""
+        """Store a finalization for the newest final block, if that block has none of its own yet.
+
+        It has none if it became final through a descendant. Return False only if the certificate is
+        needed but invalid.
+        """
         expected = (FINALIZE, self.final.hash)
         if self.finalization is not None or (certificate.kind, certificate.digest) != expected:
             return True
@@ -472,7 +484,10 @@ class Views:
         self.dirty = True
 
     def on_finalized(self, final: Tip, certificate: QuorumCertificate | None) -> None:
-        """Advance the finalized block and prune old views. `certificate` is its finalization."""
+        """Record `final` as the newest finalized block, and prune old views.
+
+        `certificate` is that block's finalization, or None if it became final through a descendant.
+        """
         previous, self.final = self.final, final
         self.finalization = certificate
         self.top_view = max(self.top_view, final.view)
@@ -555,7 +570,10 @@ class Views:
         return self._verifier.check(leader, payload, envelope.signature)
 
     def _justifies_entry(self, block: Block) -> bool:
-        """Verify and store the certificate in `block` that justifies entering its view."""
+        """Return True if `block` carries a valid certificate for the view just before its own.
+
+        That certificate allows this node to enter the block's view. It is stored if it is new.
+        """
         body, view = block.body, block.header.view - 1
         if body.skips:
             return self._proves(body.skips[-1], (NULLIFY,), view, NO_DIGEST)
@@ -588,7 +606,11 @@ class Views:
         return ""
 
     def find_missing_nullification(self, header: Header) -> int | None:
-        """Return the highest view that a block skips whose nullification is not held, or None."""
+        """Return the highest view that a block skips without a nullification known to this node.
+
+        A block skips the views between its parent's and its own. Return None if this node has a
+        nullification for each of them.
+        """
         skipped_views = range(header.view - 1, header.parent_view, -1)
         return next((view for view in skipped_views if not self.is_nullified(view)), None)
 

@@ -105,7 +105,11 @@ class Tally:
         *,
         verified: bool,
     ) -> Statement | None:
-        """Count a vote. Return None for a duplicate, or for a signer's third vote of one kind."""
+        """Count a vote, and return the `Statement` that collects all votes with its payload.
+
+        Return None and ignore the vote if it is a duplicate, or if its signer already has two votes
+        of this kind.
+        """
         bit = 1 << signer
         statement = self.statements.get(payload)
         if statement is not None and statement.signers & bit:

@@ -55,12 +55,18 @@ It is small enough that a stolen key exposes few rolls, and large enough that th
 dealing cost little per roll.
 """
 FIRST_BATCH = 8
-"""Number of secrets in a dealer's first dealing of an epoch, for which the players have to wait."""
+"""Number of secrets in a dealer's first batch of an epoch.
+
+It is small because the players have to wait for this batch before the first roll.
+"""
 ENTROPY_BYTES = 32
 OUTER_PATH_LENGTH = BATCH.bit_length() - 1
 """Length of the Merkle path from the root of one secret to the root of the dealing."""
 _COEFFICIENT_BYTES = 64
-"""Twice the size of a field element, so the bias of the modular reduction is below 2**-256."""
+"""Number of pseudorandom bytes from which one coefficient of a polynomial is derived.
+
+It is twice the size of a field element, so the bias of the modular reduction is below 2**-256.
+"""
 _PRIME = PRIME.to_bytes(ELEMENT_BYTES, "big")
 _LEAF = domain_prefix("deal/leaf")
 _NONCE_BYTES = 12
@@ -82,7 +88,11 @@ def deal_tree(roots: Sequence[bytes]) -> MerkleTree:
 
 
 class DealHeader(Record, frozen=True):
-    """The commitment that a dealer signs. There is one for each (epoch, dealer, batch)."""
+    """The header that a dealer signs to commit to a batch of secrets.
+
+    `root` is the Merkle root over all their shares. There is one header for each (epoch, dealer,
+    batch).
+    """
 
     epoch: Uint
     dealer: Holder
@@ -160,7 +170,7 @@ class LeafScheme:
 
 @dataclass(frozen=True)
 class HeldShares:
-    """One holder's shares of a dealing, with the root and Merkle path of each secret."""
+    """One validator's shares of a batch of secrets, with their Merkle roots and proofs."""
 
     header: DealHeader
     holder: int
@@ -259,9 +269,10 @@ def path_length(n: int, index: int) -> int:
 def is_dealt(  # noqa: PLR0917  # a position in a dealing and its proof
     deal_root: bytes, n: int, index: int, holder: int, leaf: bytes, path: Sequence[bytes]
 ) -> bool:
-    """Return True if `path` proves that `leaf` is `holder`'s leaf of secret `index`.
+    """Return True if `path` proves that the dealer committed to the share whose hash is `leaf`.
 
-    `path` has the form that `HeldShares.path` returns.
+    The share must be `holder`'s share of secret `index`, in the batch with the Merkle root
+    `deal_root`. `path` has the form that `HeldShares.path` returns.
     """
     inner = path_length(n, holder)
     if len(path) != 1 + inner + OUTER_PATH_LENGTH:
@@ -301,7 +312,10 @@ def derive_entropy(  # noqa: PLR0917  # identifies a dealing and its holders
 
 
 class Dealing:
-    """The dealer's view of a dealing: all shares of all holders, derived from entropy."""
+    """A batch of secrets as its dealer knows it, with every holder's shares.
+
+    All of it is derived deterministically from the dealer's entropy.
+    """
 
     def __init__(self, chain_id: bytes, epoch: int, dealer: int, batch: int, *, t: int, n: int,
                  entropy: bytes) -> None:  # fmt: skip
@@ -326,7 +340,10 @@ class Dealing:
         )
 
     def commit(self, shares: Sequence[Row]) -> None:
-        """Build the Merkle trees and the header for `shares`, indexed by holder, then secret."""
+        """Build the Merkle trees over `shares`, and the header that commits to them.
+
+        `shares[holder][index]` is that holder's share of secret `index`.
+        """
         self.shares = shares
         self.leaves = [self._scheme.leaves(j, row) for j, row in enumerate(shares)]
         self._trees = MerkleBatch(self.leaves)
@@ -371,8 +388,8 @@ class Dealing:
 def _box_nonce(holder: int) -> bytes:
     """Return the nonce for encrypting the shares of `holder`.
 
-    It differs between holders, because a cheater that registers another holder's public key would
-    get the same encryption key.
+    The nonce differs between holders, so that no key is used twice with the same nonce. Two holders
+    can have the same encryption key if a cheater registers another holder's public key.
     """
     return holder.to_bytes(_NONCE_BYTES)
 

@@ -24,7 +24,7 @@ DECRYPTION_FAILED = "dealt shares cannot be decrypted with this node's key"
 
 
 class OwnDealing(Protocol):
-    """The interface through which a dealer uses its own `Dealing`."""
+    """The interface to a batch of secrets that this node has dealt. `Dealing` implements it."""
 
     @property
     def header(self) -> DealHeader:
@@ -62,7 +62,10 @@ class DiceKey(Protocol):
         t: int,
         box_keys: Sequence[bytes],
     ) -> OwnDealing:
-        """Derive this key's dealing for a batch. `derive_entropy` describes the arguments."""
+        """Derive a batch of secrets and their shares from this key.
+
+        `derive_entropy` describes the arguments.
+        """
         ...
 
     def decrypt_shares(
@@ -74,7 +77,7 @@ class DiceKey(Protocol):
     def restore(
         self, plaintext: bytes, chain_id: bytes, header: DealHeader, holder: int, n: int
     ) -> HeldShares | str:
-        """Verify shares that were loaded from the journal, or return an error message."""
+        """Verify shares loaded from the journal. Return them, or an error message if invalid."""
         ...
 
 
@@ -99,7 +102,11 @@ class BoxKey:
         t: int,
         box_keys: Sequence[bytes],
     ) -> OwnDealing:
-        """Derive this key's dealing for a batch."""
+        """Derive a batch of secrets and their shares from this key.
+
+        Each secret is split into one share for each key in `box_keys`, and `t` shares are needed to
+        reconstruct it.
+        """
         entropy = derive_entropy(self._secret, chain_id, epoch, dealer, batch, t, box_keys)
         return Dealing(chain_id, epoch, dealer, batch, t=t, n=len(box_keys), entropy=entropy)
 
@@ -117,5 +124,5 @@ class BoxKey:
     def restore(
         self, plaintext: bytes, chain_id: bytes, header: DealHeader, holder: int, n: int
     ) -> HeldShares | str:
-        """Verify shares that were loaded from the journal, or return an error message."""
+        """Verify shares loaded from the journal. Return them, or an error message if invalid."""
         return verify_plaintext(chain_id, header, holder, n, plaintext)

@@ -15,13 +15,15 @@ from consensus.vss.dealing import (
 )
 
 PATH_DIGESTS_MAX = 1 + 7 + OUTER_PATH_LENGTH
-"""Maximum length of a share's proof: the secret's root, an inner path for 128 holders, and the
-outer path.
+"""Maximum number of hashes in the Merkle proof of one secret share.
+
+The proof has the root of that secret's tree of shares, the path from the share to that root (7
+hashes for 128 holders), and the path from there to the root of the batch.
 """
 
 
 class SecretId(Record, frozen=True):
-    """Identifies one secret of a roll by its position and the root of its dealing."""
+    """Identifies one secret by its dealer, batch and index, and by the batch's Merkle root."""
 
     dealer: Holder
     batch: Uint
@@ -30,10 +32,11 @@ class SecretId(Record, frozen=True):
 
 
 class RevealPayload(Record, frozen=True):
-    """The signed content of a reveal: a holder's share of each secret of a roll.
+    """What a validator signs to reveal its share of each secret of a roll.
 
-    A share is empty if the holder does not have it. `secrets` is the hash of the list of secrets,
-    so the signed reveal alone is enough to prove a false share.
+    A share is empty if the validator does not have it. `secrets` is the hash of the list of the
+    roll's secrets. The signature thus ties each share to one secret, so a false share can be proven
+    without looking at the chain.
     """
 
     epoch: Uint

@@ -55,7 +55,10 @@ class Adversary:
         strategy: "HonestStrategy",
         rng: random.Random | None = None,
     ) -> None:
-        """Wrap the honest node in `context`. By default, `rng` is seeded from the network's."""
+        """Wrap the honest node in `context`.
+
+        If `rng` is None, a new generator is seeded from the simulated network's generator.
+        """
         self.context = context
         self.index = context.index
         seed = f"adversary {context.index} {context.network.rng.random()}" if rng is None else ""
@@ -144,9 +147,10 @@ class Adversary:
     # Helpers for strategies.
 
     def sign(self, domain: Domain, payload: bytes) -> bytes:
-        """Return a signed envelope. An action is signed with the player key.
+        """Sign `payload` with one of the adversary's keys, and return the signed envelope.
 
-        Every other domain is signed with the validator's consensus key.
+        `domain` is the type of the message. A player's action is signed with the player key, and
+        every other type with the validator's consensus key.
         """
         key = self.context.player_key if domain is Domain.ACTION else self.context.key
         return sign_envelope(key, domain, self.context.chain_id, payload)
@@ -209,7 +213,7 @@ def send_to_all(peers: Iterable[PeerId], *frames: bytes) -> list[Send[PeerId]]:
 
 
 class HonestStrategy:
-    """A strategy that changes nothing. Other strategies inherit from it and override one hook."""
+    """The base class of Byzantine strategies. It changes nothing; subclasses override its hooks."""
 
     def on_receive(self, adversary: Adversary, sender: int, data: bytes) -> Sends:
         """Return the additional frames to send in response to a received frame."""
@@ -221,7 +225,7 @@ class HonestStrategy:
 
 
 class LeaderStrategy(HonestStrategy, ABC):
-    """A strategy that changes only the proposals among the frames that it sends."""
+    """A strategy that alters the node's block proposals, and sends all other frames unchanged."""
 
     def on_send(self, adversary: Adversary, send: Send[PeerId]) -> Sends:
         """Let the `lead` hook replace an outgoing block proposal; send other frames unchanged."""
@@ -245,11 +249,14 @@ class Equivocator(LeaderStrategy):
     """Proposes different blocks to two halves of its peers, and echoes every vote it receives."""
 
     def __init__(self) -> None:
-        """Start with no echoed votes."""
+        """Create the strategy, with an empty record of the votes that it has replied to."""
         self._echoed: dict[tuple[int, int, bytes, int], None] = {}
 
     def on_receive(self, adversary: Adversary, sender: int, data: bytes) -> Sends:
-        """Reply to a vote or proposal with matching votes, once per sender."""
+        """Reply to a peer's vote or proposal by sending that peer votes for the same block or view.
+
+        Each distinct vote or proposal of a peer is answered only once.
+        """
         vote = read_vote(data)
         block = read_proposal(data)
         if block is not None:
@@ -271,7 +278,10 @@ class Equivocator(LeaderStrategy):
 
 
 class DraftEquivocator(LeaderStrategy):
-    """Equivocates with unsigned drafts, which leave no evidence, even in other leaders' views."""
+    """Sends conflicting drafts of blocks, both in its own views and in other leaders' views.
+
+    Drafts are unsigned, so they leave no evidence of equivocation.
+    """
 
     def on_receive(self, adversary: Adversary, sender: int, data: bytes) -> Sends:
         """Answer a leader's block by broadcasting a conflicting unsigned one for its view."""
@@ -334,7 +344,10 @@ class ForkingLeader(LeaderStrategy):
 
 
 class SelectiveProposer(HonestStrategy):
-    """Sends each proposal and vote to only q - f random peers: the quorum minus the fault limit."""
+    """Sends each proposal and vote to only q - f randomly chosen peers.
+
+    q is the quorum size, and f is the number of Byzantine validators that the table tolerates.
+    """
 
     def on_send(self, adversary: Adversary, send: Send[PeerId]) -> Sends:
         """Redirect each proposal or vote to a new random subset of the peers."""
@@ -363,7 +376,10 @@ class Delayer(HonestStrategy):
     """Delays every frame, so that it arrives at around the time when view timers expire."""
 
     def on_send(self, adversary: Adversary, send: Send[PeerId]) -> Sends:
-        """Hold the frame back for up to 6 estimated message delays, at random for each peer."""
+        """Delay the frame for each peer by a random time of up to 6 times the node's `delta_ms`.
+
+        `delta_ms` is the node's estimate of the one-way message delay.
+        """
         network = adversary.context.network
         delta_ms = adversary.context.node.engine.delta_ms
         for peer in adversary.others if send.to is None else [send.to]:
@@ -461,7 +477,7 @@ class RandomVoter(HonestStrategy):
 
 
 class SyncLiar(HonestStrategy):
-    """Votes correctly, but sends false blocks, certificates and status to nodes that catch up."""
+    """Votes correctly, but sends false certificates, status messages and requested blocks."""
 
     def on_receive(self, adversary: Adversary, sender: int, data: bytes) -> Sends:
         """Answer a block request immediately with invalid blocks."""

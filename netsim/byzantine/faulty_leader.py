@@ -36,7 +36,7 @@ class LeaderAttack:
         key: The node's consensus key in the first epoch.
         peers: The slots of the other members.
         send_later: Sends a frame after a number of microseconds.
-        frames: How many frames it has ignored, withheld, delayed or replaced.
+        frames: How many frames the attack has ignored, withheld, delayed or replaced.
     """
 
     fault: FaultyLeader
@@ -72,7 +72,11 @@ class LeaderAttack:
                 yield from self._forge(effect.to, *block)
 
     def _forge(self, to: PeerId | None, header: Header, body: Body) -> Iterator[Send[PeerId]]:
-        """Yield a signed proposal for each receiver: an invalid one, or one of two versions."""
+        """Yield a signed proposal for each receiver, to replace the node's honest proposal.
+
+        If the fault's behavior is "invalid", the block has a wrong state root. Otherwise the leader
+        equivocates: every second peer gets a block whose time is 1 ms later.
+        """
         for position, peer in enumerate(self.peers):
             if to not in {None, peer}:
                 continue

@@ -1,18 +1,25 @@
-"""Sybil attack on the work budget: several non-validators request blocks at the same time.
+"""Sybil attack in which several non-validators flood the nodes with block requests at once.
 
-The flooders are admitted members that run no node. They do not count as faulty validators, because
-a table must tolerate any number of them (PROTOCOL 8).
+The attack targets the work budget, which limits the CPU time that a node spends on its peers. The
+flooders are admitted members that run no node. They do not count as faulty validators, because a
+table must tolerate any number of them (PROTOCOL 8).
 """
 
 from consensus.protocol.messages import HEADERS_PER_REQUEST_MAX, FrameType, GetBlocks, frame
 from netsim.cluster.craps_cluster import CrapsCluster
 
 INTERVAL_MS = 10
-"""Time between two requests of a flooder to one host. One flooder alone exceeds the budget."""
+"""Time between two block requests that one flooder sends to one host.
+
+At this rate, a single flooder exceeds its work budget, the CPU time that the host allows it.
+"""
 
 
 def start_follower_flood(cluster: CrapsCluster, end_ms: int) -> None:
-    """Let the validators admit all newcomers, which then flood every node until `end_ms`."""
+    """Start an attack in which non-validators flood every node with block requests until `end_ms`.
+
+    The attackers are the cluster's newcomers. The validators first admit them as members.
+    """
     network = cluster.network
     flooders = range(len(cluster.replicas), len(network.hosts))
 

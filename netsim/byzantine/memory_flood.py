@@ -43,9 +43,15 @@ from netsim.byzantine.consensus_attacks import Adversary, HonestStrategy, Sends
 from node.replica.effects import PeerId
 
 FRAMES_PER_RECEIVED = 4
-"""Frames sent per received frame. Many more would cause a growing storm of responses."""
+"""Junk frames that the attacker sends for each frame that it receives.
+
+With many more, the junk and the peers' responses to it would keep multiplying.
+"""
 SPREAD = 400
-"""The range of the views, batches, rolls and sequence numbers in the generated messages."""
+"""Bound on the random numbers in junk messages.
+
+Batch, roll and sequence numbers are below it. A view is at most this far from the current one.
+"""
 _JUNK_TAG = "hoard"  # hash tag for junk digests; changing it changes replay digests
 _SUPPRESSED_TYPES = frozenset(
     {
@@ -63,7 +69,10 @@ class MemoryFlooder(HonestStrategy):
     """Tries to fill its peers' memory: it answers every frame with junk frames of random types."""
 
     def on_send(self, adversary: Adversary, send: Send[PeerId]) -> Sends:
-        """Drop the honest node's signed messages, which could conflict with the generated ones."""
+        """Drop the wrapped honest node's signed messages, and send its other frames unchanged.
+
+        A signed message could conflict with a junk message, and so prove that the attacker cheats.
+        """
         return () if send.frame[0] in _SUPPRESSED_TYPES else (send,)
 
     def on_receive(self, adversary: Adversary, sender: int, data: bytes) -> Sends:

@@ -33,7 +33,7 @@ from netsim.byzantine.consensus_attacks import Adversary, HonestStrategy, Leader
 from node.replica.effects import PeerId
 
 ENVELOPES_MAX = 60
-"""The number of signed messages per domain that `FalseAccuser` keeps for fabricating evidence."""
+"""How many signed messages of each type `FalseAccuser` keeps for fabricating evidence."""
 
 
 def _deal_of(send: Send[PeerId]) -> DealMessage | None:
@@ -57,7 +57,10 @@ def _second_dealing(message: DealMessage, adversary: Adversary) -> Dealing:
 def _replace_deal(
     dealing: Dealing, send: Send[PeerId], adversary: Adversary
 ) -> tuple[Send[PeerId], ...]:
-    """Replace `send` with the DEAL frame that gives its recipient the shares of `dealing`."""
+    """Return a replacement for `send`: a DEAL frame with the recipient's shares of `dealing`.
+
+    `send` is returned unchanged if it is not addressed to a validator.
+    """
     membership = adversary.replica.final.membership
     if send.to not in membership.validator_slots:
         return (send,)
@@ -80,9 +83,9 @@ class DoubleVoter(HonestStrategy):
     """Votes honestly toward all peers but one, which receives a vote for a nonexistent block."""
 
     def on_send(self, adversary: Adversary, send: Send[PeerId]) -> Sends:
-        """Send one peer a conflicting vote.
+        """Replace the vote that one peer receives with a vote for a nonexistent block.
 
-        That peer later finds the real vote in a certificate.
+        That peer later finds the real vote in a certificate, and so holds two conflicting votes.
         """
         vote = a.read_vote(send.frame)
         if vote is None or vote.kind == VoteKind.NULLIFY:
@@ -127,13 +130,14 @@ class FalseDealer(HonestStrategy):
     """Deals inconsistent shares, which do not reconstruct to a single secret."""
 
     def __init__(self) -> None:
-        """Start with no batches of inconsistent secret shares."""
+        """Create the attacker, which has not dealt any shares yet."""
         self._dealings: dict[bytes, tuple[Dealing, dict[int, bytes]]] = {}
 
     def on_receive(self, adversary: Adversary, sender: int, data: bytes) -> Sends:
-        """Collect the validators' receipts for the inconsistent shares that this attacker dealt.
+        """Collect the validators' acknowledgements of the inconsistent shares that were dealt.
 
-        The attacker builds the certificate from them itself, without the honest node that it wraps.
+        Once all validators have acknowledged a batch of shares, the attacker builds and broadcasts
+        the deal certificate itself, without the honest node that it wraps.
         """
         if data[0] != FrameType.ACK:
             return ()
@@ -165,7 +169,10 @@ class FalseDealer(HonestStrategy):
         return a.send_to_all(adversary.others, items)
 
     def on_send(self, adversary: Adversary, send: Send[PeerId]) -> Sends:
-        """Replace the shares that the node deals with inconsistent ones; drop its SYSTEM_ITEMS."""
+        """Replace the secret shares that the wrapped honest node deals with inconsistent ones.
+
+        Also drop the node's SYSTEM_ITEMS frames. Other frames are sent unchanged.
+        """
         message = _deal_of(send)
         if message is None:
             return () if send.frame[0] == FrameType.SYSTEM_ITEMS else (send,)
@@ -175,7 +182,11 @@ class FalseDealer(HonestStrategy):
 
 
 def _corrupt_dealing(dealing: Dealing) -> Dealing:
-    """Zero one holder's share of every secret, and commit to the altered shares."""
+    """Make a batch of secret shares inconsistent, and return it.
+
+    One validator's share of every secret is set to zero, and the dealer's hash commitments are
+    recomputed to match.
+    """
     victim = (dealing.header.dealer + 1) % len(dealing.shares)
     dealing.commit(
         [[bytes(32)] * len(row) if j == victim else row for j, row in enumerate(dealing.shares)]

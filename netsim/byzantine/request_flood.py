@@ -1,7 +1,7 @@
 """Amplification attack: a Byzantine node sends small requests that are expensive to answer.
 
-The attacker continuously requests old block headers. It also cycles through phases for every other
-frame type, followed by a phase of randomly mixed types.
+Half of the attacker's frames request old blocks or their headers. The type of the other half
+changes every `PHASE_MS`: it is each frame type in turn, and then a random mix of types.
 """
 
 # mypy: disable-error-code="explicit-override"
@@ -23,9 +23,12 @@ from node.replica.effects import PeerId
 
 INTERVAL_MS = 10
 PAIRS_PER_INTERVAL = 4
-"""Pairs of frames sent to each host per interval, which makes 800 frames per second."""
+"""Pairs of frames that the attacker sends to each peer every `INTERVAL_MS`.
+
+A pair is one block request and one frame of a varying type. Each peer gets 800 frames per second.
+"""
 PHASE_MS = 100
-"""The duration of each frame type's phase."""
+"""How long the attacker floods with one frame type before it switches to the next."""
 EXPENSIVE_TYPES = (FrameType.GET_BLOCKS, FrameType.GET_CERT, FrameType.GET_ANCHOR, FrameType.STATUS)
 """Requests that cause storage reads, or whose responses are larger than the request."""
 FLOOD_TYPES = tuple(dict.fromkeys((*EXPENSIVE_TYPES, *JUNK_BUILDERS)))
@@ -39,7 +42,11 @@ class RequestFlooder(MemoryFlooder):
         self._is_flooding = False
 
     def on_send(self, adversary: Adversary, send: Send[PeerId]) -> Sends:
-        """Start the flood on the first call, and drop the honest node's signed messages."""
+        """Start the flood on the first call, and drop the attacker's regular signed messages.
+
+        They come from the honest node that `adversary` wraps. One of them could conflict with a
+        junk message, and so prove that the attacker cheats.
+        """
         if not self._is_flooding:
             self._is_flooding = True
             self._flood(adversary)

@@ -33,9 +33,12 @@ from node.replica.membership import RenewEpoch, ReportAbsent, SetVote
 TICK_MS = 50
 """Interval at which the cheaters act and replay frames. It is shorter than any view timeout."""
 STATUS_MS = 2_000
-"""Interval at which a liar sends its status unasked, and submits a false claim."""
+"""Interval at which a cheater with the `lie` fault sends lies that no peer has asked for.
+
+It sends a false status message, and submits a false absence report or a request for a new epoch.
+"""
 RENEWAL_SHARE = 0.25
-"""The fraction of a liar's false claims that ask for a new epoch; the rest report an absence.
+"""The probability that a lying cheater asks for a new epoch instead of reporting peers as absent.
 
 It is small, because most other faults have an effect only if an epoch lasts a while.
 """
@@ -44,11 +47,15 @@ _SILENCE = s.OmitFrames(at=Window(0, 0), direction="both")
 
 
 class Scripted(HonestStrategy):
-    """Commits the `omit`, `delay`, `replay`, `lie` and `refuse-links` faults of the scenario."""
+    """Cheats as the scenario's `omit`, `delay`, `replay`, `lie` and `refuse-links` faults say."""
 
 
 class CheatDriver:
-    """Applies the active cheats to all frames on the links of one table's `scripted` hosts."""
+    """Carries out a scenario's `Cheat` faults for the Byzantine hosts of one table.
+
+    These are the hosts with the strategy `scripted`. The driver intercepts all frames on their
+    links, and drops, delays or falsifies them as the active faults prescribe.
+    """
 
     def __init__(self, cluster: CrapsCluster, hosts: Sequence[int], rng: random.Random) -> None:
         """Intercept all frames to and from `hosts`. They act honestly until a cheat starts."""
@@ -72,7 +79,10 @@ class CheatDriver:
         self._active.append(cheat)
 
     def stop(self, cheat: s.Cheat) -> bool:
-        """End a scripted misbehavior. Return False if all faults have already been ended."""
+        """Try to end the misbehavior `cheat`, and return True if it has ended.
+
+        A cheat cannot end after `heal`, which fixes the cheaters' behavior for the rest of the run.
+        """
         if not self._is_healed:
             self._active.remove(cheat)
         return not self._is_healed
@@ -88,11 +98,15 @@ class CheatDriver:
             self._active = [_SILENCE]
 
     def stop_acting(self) -> None:
-        """Stop submitting actions, so that the table can become idle."""
+        """Make the cheaters stop submitting player actions, so that the table can become idle."""
         self._is_acting = False
 
     def replay(self, cheat: s.ReplayFrames, end_ms: int) -> None:
-        """Repeat the newest received frames of the cheat's kinds until the time `end_ms`."""
+        """Make the cheaters replay frames to honest peers until the virtual time `end_ms`.
+
+        For each kind of frame that `cheat` selects, they replay the newest one that they have
+        received from an honest node.
+        """
         network = self._network
         network.trace.count("cheats")
         frames = [
@@ -120,7 +134,10 @@ class CheatDriver:
         return [(host, peer) for host in self.hosts if self._network.is_up(host) for peer in peers]
 
     def _intercept(self, sender: int, receiver: int, data: bytes) -> bool:
-        """Return True if a frame is dropped, or replaced by a late or false one."""
+        """Apply the active cheats to a frame, and return True if the network must drop it.
+
+        If a cheat delays or falsifies the frame, this method sends the replacement itself.
+        """
         is_outgoing = sender in self.hosts
         if is_outgoing == (receiver in self.hosts) or self.is_suspended:
             return False
@@ -207,7 +224,10 @@ class CheatDriver:
                 )
 
     def _refuse_links(self, cheats: Sequence[s.RefuseLinks]) -> None:
-        """Close the links that `cheats` select, and open those that they no longer select."""
+        """Close the links between the cheaters and the peers that `cheats` target.
+
+        Links that an earlier call closed are reopened if no cheat targets them any more.
+        """
         network, refused = self._network, []
         for cheat in cheats:
             for cheater, peer in self._links(cheat):
@@ -234,7 +254,10 @@ class CheatDriver:
 
 
 def kind_of(data: bytes) -> str:
-    """Return the name in `FRAME_KINDS` of a well-formed frame."""
+    """Return the name by which scenarios refer to this kind of frame, such as "proposal".
+
+    `FRAME_KINDS` lists the names. The frame must be well-formed.
+    """
     if data[0] == FrameType.VOTE:
         return VoteKind(parse_vote(parse_envelope(data[1:]).payload).kind).name.lower()
     frame_type = FrameType.PROPOSAL if data[0] == FrameType.DRAFT else FrameType(data[0])
@@ -250,9 +273,10 @@ def _selects(cheat: s.FrameCheat, kind: str) -> bool:
 
 
 def _without_shares(data: bytes) -> bytes:
-    """Remove the encrypted shares from a DEAL frame, so that it costs less work budget to send.
+    """Remove the encrypted secret shares from a DEAL frame. Return other frames unchanged.
 
-    The frame's signature stays valid, because it does not cover the shares.
+    The smaller frame uses up less of the CPU time that its receiver allows the sender (the work
+    budget). Its signature stays valid, because the signature does not cover the shares.
     """
     if data[0] != FrameType.DEAL:
         return data

@@ -38,12 +38,15 @@ from node.replica.mempool import ACTIONS_AHEAD_MAX, ActionBody, AnyOperation, si
 from node.replica.replica import Replica
 
 FLOOD_FRAMES = 10
-"""The size of a flooder's burst. A higher rate would only slow down the simulation."""
+"""Junk frames in one burst of `Flooder`. More would only slow down the simulation."""
 HOUR_MS = 3_600_000
 INVALID_BETS_PER_ACTION = 400
 """Invalid bets per action. Up to 2,800 would fit, but would only slow down the simulation."""
 _CENTER_STAKE, _NUMBER_STAKE = 1_000, 1_980
-"""Large stakes that the default table limits allow. Six number bets exceed the default buy-in."""
+"""Large stakes, in chips, for a center bet such as any seven and for a bet on a number.
+
+The default table limits allow them. Six such bets on numbers together exceed the default buy-in.
+"""
 _REVEALS = (FrameType.REVEAL, FrameType.REVEAL_PATHS)
 _WITHHELD_BY_COALITION = (FrameType.VOTE, FrameType.CERTIFICATE, *_REVEALS)
 _PASS, _PLACE, _FIELD, _ANY_SEVEN = 1, 9, 16, 18
@@ -58,10 +61,10 @@ class ShareWithholder(HonestStrategy):
 
 
 class FalseSharer(HonestStrategy):
-    """Signs reveals in which about half of the shares are false."""
+    """Falsifies about half of the dice shares that it reveals, and signs them."""
 
     def on_send(self, adversary: Adversary, send: Send[PeerId]) -> Sends:
-        """Replace random shares in a reveal, and sign it again."""
+        """Falsify about half of the dice shares in an outgoing REVEAL frame, and sign it again."""
         if send.frame[0] != FrameType.REVEAL:
             return (send,)
         reveal = decode_as(parse_envelope(send.frame[1:]).payload, RevealPayload)
@@ -124,7 +127,11 @@ class Thief(LeaderStrategy):
     """A leader that tampers with its blocks to steal chips, for example by forging actions."""
 
     def lead(self, adversary: Adversary, send: Send[PeerId], header: Header, body: Body) -> Sends:
-        """Tamper with the actions, system items or state root of 60% of the proposals."""
+        """Corrupt 60% of the proposals, in the block's body or in its state root.
+
+        In the body, the attacker forges or repeats a player's action, or drops or corrupts a system
+        item, such as the settlement of a roll.
+        """
         if adversary.rng.random() < 0.4:
             return (send,)
         match adversary.rng.randrange(5):
@@ -191,7 +198,7 @@ class InvalidBetSpammer(HonestStrategy):
         self._seq = 0
 
     def on_receive(self, adversary: Adversary, sender: int, data: bytes) -> Sends:
-        """Keep as many actions pending as a mempool accepts from one player."""
+        """Submit actions full of invalid bets, until a mempool would accept no more of them."""
         first = _next_seq(adversary)
         for seq in range(max(self._seq, first), first + ACTIONS_AHEAD_MAX):
             self._seq = seq + 1
@@ -204,13 +211,13 @@ class FastClockLeader(HonestStrategy):
     """Tries to roll before others can bet, by running its clock as far ahead as peers tolerate."""
 
     def __init__(self) -> None:
-        """Start with no signed actions."""
+        """Create the attacker, which has not submitted any action yet."""
         self._seq = 0
 
     def on_receive(self, adversary: Adversary, sender: int, data: bytes) -> Sends:
-        """Try to cut betting short: run the clock for block times fast, and keep calling the roll.
+        """Try to end betting early: put future times into blocks, and keep requesting the roll.
 
-        After each received block, the attacker sits down, bets and calls the roll in one action.
+        After each received block, the attacker sits down, bets and requests the roll in one action.
         """
         timing = adversary.context.node.engine.timing
         if "table_clock" not in vars(timing):  # each epoch has a new `timing` object
@@ -225,7 +232,10 @@ class FastClockLeader(HonestStrategy):
 
 
 def _submit_action(adversary: Adversary, seq: int, operations: Sequence[AnyOperation]) -> Sends:
-    """Sign an action, add it to the adversary's own mempool, and return its broadcast."""
+    """Sign a player action, and return the effects that send it to all other validators.
+
+    The action is also added to the adversary's own mempool.
+    """
     context = adversary.context
     action = sign_action(context.player_key, context.chain_id, adversary.index, seq, operations)
     adversary.replica._mempool.add(action)  # noqa: SLF001  (the adversary's own node)
@@ -233,7 +243,7 @@ def _submit_action(adversary: Adversary, seq: int, operations: Sequence[AnyOpera
 
 
 def _next_seq(adversary: Adversary) -> int:
-    """Return the number of the adversary's next action in the newest finalized state."""
+    """Return the sequence number that follows that of the adversary's last finalized action."""
     return adversary.replica.final.game.accounts[adversary.index].seq + 1
 
 
@@ -251,7 +261,10 @@ class Coalition(HonestStrategy):
         self._equivocator = a.Equivocator()
 
     def on_receive(self, adversary: Adversary, sender: int, data: bytes) -> Sends:
-        """Forward honest proposals to the coalition, and echo every vote to its sender."""
+        """Forward honest leaders' proposals to the other colluding validators, and echo votes.
+
+        To echo a vote is to send its sender this validator's own vote for the same block or view.
+        """
         if data[0] in a.BLOCK_FRAME_TYPES and sender not in self._members:
             for member in self._members:
                 if member != adversary.index:

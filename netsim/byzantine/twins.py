@@ -3,7 +3,8 @@
 The method is from Bano et al., "Twins: BFT Systems Made Robust" (arXiv 2004.10617). Two honest
 nodes that share a key equivocate without any hand-written attack. In each of the first views, the
 machines are split into two groups that cannot exchange that view's messages. Then the network
-heals. Safety is checked throughout, and increments submitted after healing must become final.
+heals. The nodes replicate a counter. Safety is checked throughout, and increments of the counter
+that are submitted after healing must become final.
 
 The test enumerates every split in every view, for every position of the twins in the leader order.
 The twins are interchangeable, so scenarios that differ only by swapping them are run once.
@@ -36,7 +37,11 @@ from netsim.model.host import Disk, SimulatedNode
 from node.replica.effects import PeerId
 
 HEAL_MS = 4_000
-"""The time at which the network heals. By then, the partitioned views have ended or stalled."""
+"""The virtual time at which the partitions end.
+
+A test case splits the network only in its first few views. By this time, those views have ended or
+stalled.
+"""
 VIEWS = 3
 
 Side = int
@@ -57,7 +62,10 @@ class TwinsScenario:
 
 
 def scenarios(n: int, views: int = VIEWS) -> Iterator[TwinsScenario]:
-    """Yield all scenarios, omitting those that differ only by swapping the twins."""
+    """Yield every Twins test case for `n` validators with partitions in the first `views` views.
+
+    Test cases that differ only by swapping the two twins are yielded once.
+    """
     # The two groups are interchangeable, so machine 0 is always in group 0.
     splits = range(0, 1 << (n + 1), 2)
     for twins in range(n):
@@ -114,7 +122,7 @@ class NodePair(ABC, Generic[_Twin]):
         return self._run_both(now, lambda node: node.handle_deadline(now))
 
     def receive(self, batch: Sequence[tuple[PeerId, bytes]], now: Now) -> list[object]:
-        """Deliver each frame to the twins that are connected to its sender."""
+        """Deliver each frame to each of the two nodes that may receive it from its sender."""
         effects: list[object] = []
         for twin, node in enumerate(self.nodes):
             frames = [(peer, data) for peer, data in batch if self._is_connected(twin, peer, data)]
@@ -133,7 +141,10 @@ class NodePair(ABC, Generic[_Twin]):
         return self._route_effects(0, call(first), now) + self._route_effects(1, call(second), now)
 
     def _route_effects(self, twin: int, effects: Sequence[object], now: Now) -> list[object]:
-        """Address the frames of twin 0 or 1 to the peers that it is connected to."""
+        """Return the effects of node `twin` (0 or 1), with its frames restricted by the partition.
+
+        Each frame is addressed only to the peers that this node may reach with it.
+        """
         context, routed = self._context, list[object]()
         others = [peer for peer in range(context.validators.n) if peer != context.index]
         for effect in effects:
@@ -153,7 +164,10 @@ class NodePair(ABC, Generic[_Twin]):
 
     @abstractmethod
     def _perform(self, twin: int, effect: object, now: Now) -> Sequence[object]:
-        """Return what the network should perform for a twin's effect other than a `Send`."""
+        """Return the effects to perform instead of `effect`, which node `twin` (0 or 1) emitted.
+
+        This is called for every effect except `Send`.
+        """
 
 
 class TwinPair(NodePair[CounterNode]):

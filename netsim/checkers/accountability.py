@@ -11,11 +11,15 @@ from dataclasses import dataclass
 from netsim.checkers.invariants import InvariantViolationError
 
 EPOCHS_PROVABLE = 2
-"""Evidence is verifiable in this many epochs: that of the offence and the next (PROTOCOL 9.3)."""
-LEADER_ROTATIONS_MAX = 3
-"""The number of leader rotations within which a witness must get its evidence into a block.
+"""The number of epochs in which evidence of an offence can be verified (PROTOCOL 9.3).
 
-This leaves room for a proposal that is lost in a failed view.
+They are the epoch of the offence and the next one.
+"""
+LEADER_ROTATIONS_MAX = 3
+"""How long a node that can prove an offence may take to get its evidence into a block.
+
+The unit is leader rotations, of one block per validator. The limit leaves room for a proposal that
+is lost in a failed view.
 """
 OFFENCES = {
     "votes": "two conflicting votes",
@@ -27,7 +31,10 @@ OFFENCES = {
 
 @dataclass(frozen=True, slots=True)
 class ExpectedConviction:
-    """A required conviction: host `witness` has been able to prove an offence since `height`."""
+    """The requirement that the chain convicts host `offender`, which means recording its offence.
+
+    The honest host `witness` has been able to prove the offence since block `height`.
+    """
 
     witness: int
     offender: int

@@ -35,18 +35,26 @@ PLACE_BETS, REBUY = 15, 16
 SET_PAUSED = 26
 DONE, TOO_LATE = 0, 57
 SHORT_WINDOW_MS = 3_000
-"""The shortened betting time, counted from the last operation of a player who is not ready.
+"""A shortened wait after which the shooter may request a roll (PROTOCOL 12.4).
 
-It applies if every player who is not ready either sits out or has chosen to stay ready (PROTOCOL
-12.4).
+The shooter normally waits `betting_min_ms` for players who are not ready. The shortened wait
+applies if each of those players sits out or has chosen to stay ready for every roll. It starts at
+the last operation of any of them, or at the start of betting if that is later.
 """
 CLOCK_STEP_MS = 30_000
-"""The most by which one block advances the game clock of a timed game."""
+"""In a game with a time limit, the most playing time that one block can use up."""
 FIRST_DEALING_SECRETS, LATER_DEALING_SECRETS = 8, 64
 OPERATION_COST_MS, BURST_ALLOWANCE_MS = 10, 1_000
-"""The rate limit's cost per operation that moves no chips, and its allowance (PROTOCOL 11.9)."""
+"""The parameters of the leaky bucket that limits operations that move no chips (PROTOCOL 11.9).
+
+Each such operation adds `OPERATION_COST_MS` to the player's bucket, which drains with block time.
+No block may include the player's actions while the bucket holds more than `BURST_ALLOWANCE_MS`.
+"""
 LATE_TICK_MS = 30_000
-"""A timer that expired more than this long before a tick is restarted instead of fired."""
+"""How overdue a game timer may be and still fire.
+
+A tick, the operation that fires expired timers, restarts a timer that is more overdue than this.
+"""
 
 Key = tuple[int, int]
 
@@ -82,16 +90,20 @@ class _Session:
     ready: dict[int, None] = field(default_factory=dict)
     stays_ready: dict[int, bool] = field(default_factory=dict)
     idle: dict[int, None] = field(default_factory=dict)
-    """Players who did nothing in the betting window of the pending roll."""
+    """The players who did nothing while betting was open for the requested roll."""
     sitting_out: dict[int, None] = field(default_factory=dict)
     slow_shooter: int | None = None
-    """The shooter of the last roll, if that player did nothing in its betting window."""
+    """The shooter who was idle before the last roll but was not made to sit out, or None.
+
+    A shooter has to sit out only after doing nothing in two betting windows in a row. A seven-out
+    resets this field to None.
+    """
     is_called: bool = False
-    """True from the call of a roll until it is paid."""
+    """True from when the shooter or a timer requests a roll until the roll's bets are paid."""
     caller: int | None = None
-    """The player who called the last roll, or None if it was automatic."""
+    """The player who requested the last roll, or None if a timer started it."""
     removed: list[int] = field(default_factory=list)
-    """Removed players who keep their seat until the called roll is paid."""
+    """Players removed from the table, who keep their seat until the requested roll is paid."""
 
     def not_ready(self, caller: int | None) -> list[int]:
         """Return the players at the table, other than `caller`, who are not ready for the roll."""
@@ -151,7 +163,7 @@ class AccountingChecker:
         self.outcome_counts = [0] * 36
         """The frequency of each outcome of the first two dice, in order from 1-1 to 6-6."""
         self.bet_sums: dict[str, list[int]] = {}
-        """The running sums for each bet that `netsim.checkers.house_edge` tracks."""
+        """The four totals that estimate a bet's house edge, by bet name (see `house_edge.Sums`)."""
         self.lifecycle = LifecycleChecker(len(identities))
         self._pauses = PauseChecker()
         self._resumed_ms = self._played_ms = 0
@@ -232,10 +244,11 @@ class AccountingChecker:
         self._check_conservation()
 
     def _run_clock(self, time_ms: int) -> None:
-        """Advance the clock of a timed game to the time of a new block (PROTOCOL 12.4).
+        """In a game with a time limit, count the playing time up to a new block (PROTOCOL 12.4).
 
-        Once the time is up, this tracks the sessions that still play their last hand. The limit on
-        how long those hands may take is not modeled.
+        Once the time is up, each session may finish its shooter's turn, the last hand. This method
+        tracks the sessions that have not finished yet. The limit on how long those hands may take
+        is not modeled.
         """
         params, sessions = self._params, self._sessions
         with_bets = [slot for slot, session in sessions.items() if any(session.seats.values())]
@@ -251,14 +264,18 @@ class AccountingChecker:
             ]
 
     def is_everyone_ready(self, slot: int) -> bool:
-        """Return True if every player in a session is ready for its called roll, or called it."""
+        """Return True if all players in session `slot` were ready when its roll was requested.
+
+        The player who requested the roll counts as ready.
+        """
         session = self._sessions[slot]
         return not session.not_ready(session.caller)
 
     def _call_roll(self, session: _Session, caller: int | None) -> None:
-        """Check that a roll is not early, and note the idle players (PROTOCOL 12.4).
+        """Record the request for a roll, and check that betting was open long enough.
 
-        `caller` is the shooter, or None for an automatic roll.
+        Also record which players did nothing while it was open (PROTOCOL 12.4). `caller` is the
+        shooter, or None for an automatic roll.
         """
         is_oldest = all(
             other.since_ms >= session.since_ms
@@ -291,8 +308,8 @@ class AccountingChecker:
     def _check_next_shooter(self, session: _Session, roll: RollResult, *, seven_out: bool) -> None:
         """Check after a roll that the next shooter is not sitting out while others are active.
 
-        This first updates two records from the roll: the players who sit out because they were
-        idle, and the sessions that are still playing their last hand of the game.
+        Before the check, record which idle players now sit out. If the roll is a seven-out that
+        ends the session's last hand of the game, record that too.
         """
         for player in [p for p in session.idle if p not in roll.shooter]:
             if session.stays_ready.get(player):
@@ -352,7 +369,10 @@ class AccountingChecker:
             )
 
     def _check_cover(self) -> None:
-        """Check that the bank can pay the worst roll of all sessions at once (craps rule R29)."""
+        """Check that the bank could pay if every session rolled its most expensive dice at once.
+
+        This is craps rule R29.
+        """
         worst = sum(
             max(0, *(self._cost_of_roll(session, dice) for dice in self._distinct_rolls))
             for session in self._sessions.values()
@@ -387,10 +407,11 @@ class AccountingChecker:
             )
 
     def compare_closing(self, host: int, stacks: Sequence[int], bought_in: Sequence[int]) -> None:
-        """Check a host's figures for what each player has bought, and would keep if play ended now.
+        """Check a host's record of each player's buy-ins and closing stack.
 
-        While a roll is pending, the correct `stacks` depend on its dice. They are then saved, and
-        checked once the roll is settled.
+        A closing stack is the chips that the player would have if play ended now. While a roll is
+        pending, the correct values depend on its dice, so `stacks` is saved for a later check. Once
+        the roll is settled, no saved stack may exceed that player's actual closing stack.
         """
         if list(bought_in) != self.bought_in:
             raise InvariantViolationError(
@@ -630,7 +651,7 @@ class AccountingChecker:
         self._refund(returned.player, bets, (returned.kind, returned.number))
 
     def chips_of(self, player: int) -> int:
-        """Return a player's stack plus their bets at face value."""
+        """Return all chips of a player: the stack, plus the stake and vig of each open bet."""
         return self.chips[player] + sum(
             bet.stake + bet.vig
             for session in self._sessions.values()
@@ -638,7 +659,10 @@ class AccountingChecker:
         )
 
     def _earlier_rebuys(self, nickname: str) -> int:
-        """Return how many rebuys this nickname has used at earlier tables (PROTOCOL 12.8)."""
+        """Return how many rebuys this player has made at the tables that this one continues.
+
+        The table parameters list the counts by a hash of the nickname (PROTOCOL 12.8).
+        """
         name_id = _hash(b"name", name_key(nickname).encode())[:8]
         return dict(self._params.rebuys_used).get(name_id, 0)
 
@@ -654,7 +678,11 @@ class AccountingChecker:
         self.tally.rebuys += 1
 
     def _approve(self, player: int, join: bytes, stack: int) -> None:
-        """Count an approval, and open the applicant's account once there are enough approvals."""
+        """Count validator `player`'s approval of a request to join the table.
+
+        Once a majority has approved, add the new player to the ledger with `stack` chips. `join` is
+        the signed request or its id.
+        """
         request_id = join
         if len(join) != 32:
             (identity, *keys, nickname), is_guest = _decode(parse_envelope(join).payload)
@@ -702,13 +730,16 @@ class AccountingChecker:
                 self._settle_roll(session, roll)
 
     def new_epoch(self) -> None:
-        """Discard all dealt secrets, because they are valid only in their own epoch."""
+        """Start a new epoch: discard the dice secrets that the validators dealt in advance.
+
+        Secrets are valid only in the epoch in which they were dealt.
+        """
         self._secrets_left.clear()
 
     def _consume_secrets(self) -> tuple[int, ...]:
-        """Count one secret as used by a roll for each validator that has an unused one.
+        """Use up one dice secret of each validator that has any left, and return those validators.
 
-        Return those validators. The secrets are the ones that they dealt in advance for the dice.
+        Validators deal random secrets in advance, and a roll combines one from each of them.
         """
         available = {dealer for (dealer, _), left in self._secrets_left.items() if left}
         dealers = tuple(sorted(available))
@@ -784,7 +815,10 @@ class AccountingChecker:
         self.tally.points_made += bool(point) and not session.point and not seven_out
 
     def _update_edge_sums(self, session: _Session, dice: Sequence[int]) -> None:
-        """Add a roll to the house edge sums of the tracked bets."""
+        """Add a roll to the statistics from which the house edge of some bets is estimated.
+
+        `house_edge.BETS` lists these bets.
+        """
         for name, kind in house_edge.BETS.items():
             tracked = [bets.get((kind, 0)) for bets in session.seats.values()]
             if chips := sum(bet.stake for bet in tracked if bet is not None):

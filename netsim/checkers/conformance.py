@@ -69,12 +69,19 @@ class EpochState:
         byzantine: Collection[int],
         steps: Mapping[str, Step] = STEPS,
     ) -> None:
-        """Create a state without facts. `validators` and `byzantine` list hosts."""
+        """Create an epoch in which no host has voted yet.
+
+        `validators` and `byzantine` are host indices.
+        """
         self.validators, self.quorum, self.steps = validators, quorum, steps
         self.is_byzantine = byzantine.__contains__
         self.root = Block(0, b"")
         self.facts: dict[tuple[str, str, int], set[Subject]] = defaultdict(set)
-        """The subjects of all facts, by place, kind and host."""
+        """The facts of the formal specification, such as the votes that each host has cast.
+
+        The key is (place, kind of fact, host), where the place is memory, disk or sent. The value
+        holds the blocks or views that those facts are about.
+        """
         self._blocks: dict[int, dict[bytes, Block]] = defaultdict(dict)  # by view and hash
         self._witnesses: dict[Block, Block] = {}  # the last result of `some_extension`
         self._first_uncertified: dict[tuple[str, int], int] = {}  # by kind and lower view
@@ -191,7 +198,7 @@ class Conformance:
     """
 
     def __init__(self, byzantine: Collection[int]) -> None:
-        """Create the checker without any epoch. `byzantine` lists hosts."""
+        """Create a checker that knows no epoch yet. The hosts in `byzantine` are not checked."""
         self._byzantine = byzantine
         self._epochs: dict[int, EpochState] = {}
         self._blocks: dict[bytes, tuple[EpochState, Block]] = {}  # stored blocks, by hash
@@ -202,7 +209,10 @@ class Conformance:
             self._epochs[epoch] = EpochState(hosts, quorum, self._byzantine)
 
     def store(self, host: int, records: Sequence[LogRecord]) -> None:
-        """Check one atomic write. A vote counts as signed when it is stored."""
+        """Check the votes and final blocks that `host` stores in one atomic write.
+
+        The checker does not see a host sign a vote, so it treats storing the vote as signing it.
+        """
         for record in records:
             if isinstance(record, BlockLogged) and record.hash not in self._blocks:
                 self._add_block(record.hash, decode_as(record.header, Header))
@@ -233,7 +243,10 @@ class Conformance:
         state.take("report", host, block)
 
     def reveal(self, host: int, close_hash: bytes) -> None:
-        """Check that `host` may reveal its shares for the roll called in block `close_hash`."""
+        """Check that `host` may reveal its dice shares for a roll.
+
+        `close_hash` is the hash of the block that closed betting for that roll.
+        """
         state, block = self._stored_block(host, close_hash, "reveal")
         state.take("reveal", host, block)
 

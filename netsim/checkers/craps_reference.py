@@ -1,6 +1,7 @@
-"""The reference model of craps. See `netsim.checkers.game_reference`.
+"""An independent model of the craps rules, against which the simulator checks payouts.
 
-It covers all bets except the bonus bets, Next, Yes and No.
+See `netsim.checkers.game_reference`. The model omits the bonus bets, such as the fire bet, and the
+three bets named Next, Yes and No. It covers all other bets.
 """
 
 # mypy: disable-error-code="explicit-override"
@@ -19,7 +20,7 @@ PASS_ODDS, DONT_PASS_ODDS, COME_ODDS, DONT_COME_ODDS = 5, 6, 7, 8
 PLACE, PLACE_LOSE, BUY, LAY, PUT, PUT_ODDS, BIG = 9, 10, 11, 12, 13, 14, 15
 FIELD, HARD, ANY_SEVEN, ANY_CRAPS, HORN, HOP = 16, 17, 18, 19, 20, 21
 BONUS_RULES = ("small_tall_pay", "all_pay", "new_shooter_only", "feature", "prize_max")
-"""The house rules that affect only bets that the model does not cover."""
+"""The names of the house rules that affect only bets that this reference model omits."""
 
 _POINTS, _CRAPLESS_POINTS = (4, 5, 6, 8, 9, 10), (2, 3, 4, 5, 6, 8, 9, 10, 11, 12)
 _ON_THE_POINT = (PASS, DONT_PASS, PASS_ODDS, DONT_PASS_ODDS)
@@ -30,12 +31,15 @@ _FIXED_ODDS = {
     PLACE_LOSE: {4: (5, 11), 5: (5, 8), 6: (4, 5)},
     HARD: {4: (7, 1), 6: (9, 1)},
 }
-"""Payouts by kind and number. A number above 7 pays like 14 minus that number."""
+"""Payouts as (chips won, chips staked), by kind of bet and by the number that it is on.
+
+Only numbers below 7 are listed. 8 pays like 6, 9 like 5, and so on.
+"""
 _TRUE_ODDS = {2: (6, 1), 3: (3, 1), 4: (2, 1), 5: (3, 2), 6: (6, 5)}
 
 
 class CrapsReference(GameReference):
-    """Craps with a table's house rules."""
+    """The checkers' reference model of craps, under one table's house rules."""
 
     dice_tag = b"craps/dice"
     rolls = tuple(product(range(1, 7), repeat=2))
@@ -84,7 +88,10 @@ class CrapsReference(GameReference):
         return Resolution("wins", *self._odds(kind, target), stays=stays)
 
     def _odds(self, kind: int, number: int) -> tuple[int, int]:
-        """Return the payout of a bet on a number as (win, per), or 1 to 1 for any other bet."""
+        """Return a bet's payout as (chips won, chips staked).
+
+        This covers place, buy, lay, hardway and odds bets. For other kinds, it returns (1, 1).
+        """
         number = min(number, 14 - number)
         if kind in _FIXED_ODDS:
             return _FIXED_ODDS[kind][number]
@@ -132,7 +139,8 @@ class CrapsReference(GameReference):
     def limits(self, kind: int) -> StakeLimits:
         """Return the smallest and largest stake for a kind of bet.
 
-        The limits for odds are very wide, because their real limit depends on the flat bet.
+        The limits for an odds bet are very wide, because its real limit depends on the stake of the
+        line, come or put bet that it backs.
         """
         rules = self._rules
         if kind in self.flat_kinds:
@@ -142,7 +150,10 @@ class CrapsReference(GameReference):
         return rules.number if kind < FIELD else rules.field if kind == FIELD else rules.center
 
     def is_legal(self, kind: int, number: int, stake: int, point: int, flat: int) -> bool:
-        """Return True if the bet is offered now, is within its limits, and pays whole chips."""
+        """Return True if the bet is offered now, is within its limits, and pays whole chips.
+
+        For an odds bet, `flat` is the stake of the bet that it backs, which sets its maximum.
+        """
         if kind > HOP:
             return True  # `resolve_bet` ends the run.
         rules, limits = self._rules, self.limits(kind)

@@ -51,7 +51,7 @@ class Invariant:
         """Check the table once per simulated second."""
 
     def on_end(self, table: TableView) -> None:
-        """Check the table after it has healed and become idle."""
+        """Check the table at the end of the run, once all faults have ended and it is idle."""
 
 
 class InvariantMonitor:
@@ -63,7 +63,10 @@ class InvariantMonitor:
         self._invariants: list[Invariant] = []
 
     def start(self) -> None:
-        """Create the plug-ins' invariants. The caller must report an exception as a violation."""
+        """Create an instance of each invariant class that the plug-ins define.
+
+        If a constructor raises an exception, the caller must report it as a violation.
+        """
         self._invariants = [kind() for kind in self._kinds.values()]
 
     def observe(self, node: int, effect: object) -> None:

@@ -5,9 +5,13 @@ from collections.abc import Sequence
 OUTCOMES = 36
 """The ordered outcomes of two dice, from 1-1 to 6-6. The test has 35 degrees of freedom."""
 ROLLS_MIN = 5 * OUTCOMES
-"""The chi-square approximation requires an expected count of at least five per outcome."""
+"""The fewest rolls for which the chi-square test is valid: five expected per outcome."""
 CHI_SQUARE_MAX = 95.0
-"""The five-sigma threshold. Fair dice exceed it in about one of three million sweeps."""
+"""The chi-square value above which the dice count as biased.
+
+It corresponds to five standard deviations. Fair dice exceed it in about one of three million
+sweeps.
+"""
 
 
 def chi_square(counts: Sequence[int]) -> float:

@@ -1,7 +1,8 @@
-"""What the ledger needs to know about a game, written independently of the game's code.
+"""The base class of reference models: independent implementations of a game's betting rules.
 
-A reference model reads the values of a table's house rules, but calls none of the game's functions.
-A change to a payout in the game must also be made in its model.
+The simulator's accounting checker uses a reference model to recompute stakes and payouts. A model
+reads the values of a table's house rules, but calls none of the game's functions. A change to a
+payout in the game must also be made in its model.
 """
 
 from abc import ABC, abstractmethod
@@ -40,10 +41,11 @@ class GameReference(ABC):
     `point` is the point before the roll, or 0 if there is none.
 
     Attributes:
-        dice_tag: The hash tag under which a seed is extended (PROTOCOL 11.6).
+        dice_tag: The domain separation tag for hashing a roll's seed into more random bytes
+            (PROTOCOL 11.6).
         rolls: Every ordered roll of the dice. All are equally likely.
         numbers: The kinds that the model covers, each with the numbers that any table may offer.
-        flat_kinds: The kind of flat bet that each kind of odds backs.
+        flat_kinds: For each kind of odds bet, the kind of bet that it backs, such as the pass line.
         vig_on_win: True if the vig is paid from a win, and not when the bet is placed.
     """
 
@@ -59,7 +61,7 @@ class GameReference(ABC):
     ) -> Resolution:
         """Return the effect of a roll on a bet.
 
-        `working` is 1 if the player has called the bet on, 2 if off, and 0 for the bet's default.
+        `working` is the player's setting for the bet: 0 for the default, 1 for on, or 2 for off.
         """
 
     @abstractmethod
@@ -68,7 +70,10 @@ class GameReference(ABC):
 
     @abstractmethod
     def is_legal(self, kind: int, number: int, stake: int, point: int, flat: int) -> bool:
-        """Return True if a bet may total `stake`. Odds back a flat bet whose stake is `flat`."""
+        """Return True if the rules allow this bet with a total of `stake` chips on it.
+
+        For an odds bet, `flat` is the stake of the bet that it backs, such as a pass line bet.
+        """
 
     def vig(self, kind: int, number: int, stake: int) -> int:
         """Return the commission on a bet, in chips."""

@@ -1,7 +1,7 @@
-"""The safety invariants of a group (PROTOCOL 15), checked against what each player saw and clicked.
+"""Check that a node starts tables and admits players only with its player's consent (PROTOCOL 15).
 
-The checker keeps its own record of each player's screens and clicks, independent of the roster and
-lobby code that it checks.
+The checker keeps its own record of the lobby screens that each player saw and the buttons that they
+pressed. That record is independent of the roster and lobby code that it checks.
 """
 
 from collections.abc import Callable, Collection
@@ -20,7 +20,10 @@ from node.replica.membership import Member
 
 
 def require(condition: object, text: str) -> None:
-    """Raise `InvariantViolationError` unless `condition` holds. `text` starts with the rule."""
+    """Raise `InvariantViolationError` with the message `text` unless `condition` holds.
+
+    `text` must start with the name of the violated invariant.
+    """
     if not condition:
         raise InvariantViolationError(text)
 
@@ -47,8 +50,9 @@ class PlayerRecord:
         """Record that the player agreed to start a table, and so approved the devices on `screen`.
 
         `without` holds the identity keys of the devices that the player excludes. If `screen` shows
-        a table that the host has proposed for signing, excluding anyone rejects that proposal. The
-        player's earlier agreement, if there is one, then stays in force with its own screen.
+        a table that the host has proposed for signing, excluding anyone rejects that proposal. If
+        the player has agreed before, the screen of that earlier agreement is then recorded instead
+        of `screen`.
         """
         if self.click is not None and screen.shows_draft and without:
             screen = self.click[0]

@@ -19,20 +19,28 @@ from node.game.odds import entry_statistics
 from node.game.rules import Bet, BetKey, CatalogEntry
 
 UNIT = 990
-"""Units per chip, chosen so that the tracked bets have integer expected values: 495 x 2."""
+"""Gains are counted in units of 1/990 chip, so that the expected values of `BETS` are integers.
+
+The expected gain per chip is -7/495 for the pass line and -1/18 for the field. 990 is the least
+common multiple of those denominators.
+"""
 SIGMAS_MAX = 5
-"""The alarm threshold. With fair dice, about one in two million sums exceeds it."""
+"""How many standard deviations a bet's total gain may be from its expected value.
+
+With fair dice, about one in two million totals is further away.
+"""
 BETS = {"pass line": PASS, "field": FIELD}
-"""The tracked bets: one multi-roll bet and one single-roll bet."""
+"""The bets whose house edge is measured: one multi-roll bet and one single-roll bet."""
 ALL_TABLES, HONEST = "all", "honest"
 """The keys in `Sums` for all tables, and for the tables without Byzantine nodes."""
 _STAKE = 10
 
 Sums = dict[str, dict[str, list[int]]]
-"""Running sums by Byzantine strategy, then by bet name.
+"""Statistics for estimating the house edge, by Byzantine strategy and then by bet name.
 
-A bet's sums are the rolls with a stake on it, the chips wagered, the gain in `UNIT`s, and 36 times
-the gain's variance. The additional key "rolls" holds the frequency of each dice outcome.
+Each bet has four totals: the rolls with a stake on it, the chips wagered, the gain in `UNIT`s, and
+36 times the gain's variance. Besides the bet names, the key "rolls" holds the frequency of each
+dice outcome.
 """
 
 
@@ -56,7 +64,10 @@ def _expected_values(kind: int) -> Mapping[int, int]:
 
 @cache
 def gains(kind: int, point: int) -> Sequence[int]:
-    """Return the change in a bet's expected value per chip for each outcome, in `UNIT`s."""
+    """Return how each of the 36 dice outcomes changes a bet's expected value.
+
+    The changes are per chip staked, in `UNIT`s.
+    """
     values = _expected_values(kind)
     changes = []
     for dice in STANDARD_CRAPS.rolls:
@@ -76,7 +87,11 @@ def _variance(kind: int, point: int) -> int:
 
 
 def roll_increments(name: str, point: int, dice: Sequence[int], chips: int) -> list[int]:
-    """Return what one roll adds to a bet's totals of rolls, stakes, gain and variance."""
+    """Return what one roll adds to each of a bet's four totals in `Sums`.
+
+    The totals are the rolls, the chips wagered, the gain and the variance. `name` is a key of
+    `BETS`, `point` is the point before the roll (0 for the come-out), and `chips` is the stake.
+    """
     kind, outcome = BETS[name], 6 * dice[0] + dice[1] - 7
     is_new_stake = kind == FIELD or not point
     gain = chips * gains(kind, point)[outcome]
@@ -97,7 +112,7 @@ def combine_sums(parts: Iterable[Mapping[str, Mapping[str, Sequence[int]]]]) -> 
 
 @dataclass(frozen=True, slots=True)
 class EdgeEstimate:
-    """The expected and observed gain per chip of a bet, and their difference in sigmas."""
+    """A bet's expected and observed gain per chip, and their difference in standard deviations."""
 
     rolls: int
     chips: int
@@ -121,7 +136,10 @@ def estimate_edge(name: str, sums: Sequence[int]) -> EdgeEstimate:
 
 
 def validate_edges(sums: Mapping[str, Mapping[str, Sequence[int]]]) -> str:
-    """Return a violation message for the first bet with an implausible gain, otherwise ""."""
+    """Describe the first bet that won or lost more than fair dice can explain, or return "".
+
+    `sums` holds the bets' statistics, in the format of `Sums`. The text is a violation message.
+    """
     for strategy, counts in sums.items():
         for name in BETS:
             if name in counts and (estimate := estimate_edge(name, counts[name])).is_implausible:
@@ -137,9 +155,10 @@ def validate_edges(sums: Mapping[str, Mapping[str, Sequence[int]]]) -> str:
 def table_sums(
     strategies: Sequence[str], outcome_counts: Sequence[int], bets: Mapping[str, Sequence[int]]
 ) -> Sums:
-    """Return a table's bet statistics, under `ALL_TABLES` and under each of its `strategies`.
+    """Return one table's roll and bet statistics as `Sums`.
 
-    A table without Byzantine strategies is listed under `HONEST` instead of a strategy.
+    The same statistics appear under the key `ALL_TABLES` and under each of `strategies`, the
+    Byzantine strategies used at the table. If there are none, the second key is `HONEST`.
     """
     counts = {"rolls": list(outcome_counts), **{name: list(sums) for name, sums in bets.items()}}
     return combine_sums({name: counts} for name in (ALL_TABLES, *(strategies or (HONEST,))))

@@ -114,7 +114,10 @@ class Invariants:
         self._is_signed = functools.lru_cache(VOTE_CACHE_MAX)(self._verify_vote)
         self.byzantine = tuple(byzantine)
         self.version_skewed: dict[int, None] = {}
-        """Hosts that have simulated another version. Peer faults against them are allowed."""
+        """The hosts that have simulated another software version.
+
+        An honest node may report their messages as invalid without violating an invariant.
+        """
         self.players: dict[bytes, int] = {}
         """Maps the key id of each player's identity key to its host."""
         self._seen_actions: dict[bytes, None] = {}  # actions that any host has stored or sent
@@ -302,7 +305,7 @@ class Invariants:
         return offenders
 
     def check_conviction(self, host: int, offender: int) -> None:
-        """Check that a conviction in an honest host's chain is not of an honest `offender`."""
+        """Check that `offender`, which the chain of honest `host` has convicted, is Byzantine."""
         if host not in self.byzantine and offender not in self.byzantine:
             raise InvariantViolationError(f"blame: the chain convicted honest host {offender}")
 
@@ -327,7 +330,10 @@ class Invariants:
             self._check_stored_with_vote(host)
 
     def _check_sent_action(self, host: int, envelope: bytes) -> None:
-        """Check that a host has sent at most one own action that is not on its disk yet (I7)."""
+        """Check that a host has sent at most one action that it has not yet stored on its disk.
+
+        Only the actions of the host's own player count. This is part of invariant I7.
+        """
         if envelope not in self._seen_actions:
             self._seen_actions[envelope] = None
             is_own = self.players.get(parse_envelope(envelope).kid) == host
@@ -382,7 +388,11 @@ class Invariants:
             )
 
     def _check_sent_draft(self, host: int, draft: Draft) -> None:
-        """Check that a host stored its own votes before sending them in an early proposal (I6)."""
+        """Check the certificates in a draft, the unsigned copy of a block that a leader sends.
+
+        Like any sent certificate, they may contain only votes that their honest signers have
+        already stored (invariant I6).
+        """
         body = decode_as(draft.body, Body)
         for data in filter(None, (body.parent_cert, *body.skips)):
             self._check_certificate("G1", host, "sent", data)
@@ -394,9 +404,10 @@ class Invariants:
         self._conformance.reveal(host, decode_as(reveal.payload, RevealPayload).close_hash)
 
     def _check_certificate(self, rule: str, host: int, verb: str, data: bytes) -> _Statement:
-        """Check a certificate that a host has stored, sent or reported, and return its statement.
+        """Check a certificate that a host has stored, sent or reported.
 
-        `rule`, `host` and `verb` form the start of the violation message.
+        Return what it certifies: the vote kind, the (epoch, view) and the block hash. `rule`,
+        `host` and `verb` form the start of the violation message.
         """
         statement = self._verified_certificates.get(data)
         if statement is None:
@@ -415,7 +426,10 @@ class Invariants:
         return statement
 
     def _verify_certificate(self, prefix: str, data: bytes) -> _Statement:
-        """Verify a new certificate, check it against all earlier ones, and return its statement."""
+        """Verify a new certificate's signatures, and check that no earlier one conflicts with it.
+
+        Return what it certifies: the vote kind, the (epoch, view) and the block hash.
+        """
         try:
             certificate = decode_as(data, Certificate)
         except DecodeError as error:
@@ -455,7 +469,11 @@ class Invariants:
     def _check_stored_final(
         self, host: int, record: FinalLogged, group: Sequence[LogRecord]
     ) -> None:
-        """Check a host's next stored final block against its own chain and those of the others."""
+        """Check a block that a host stores as final.
+
+        It must follow the host's last stored height, unless it comes with a snapshot. It must also
+        equal the block that other hosts have finalized at its height.
+        """
         height = record.height
         stored = self._stored[host]
         if height != stored + 1 and not (
@@ -543,7 +561,11 @@ class Invariants:
             )
 
     def _check_promotions(self, header: Header) -> None:
-        """Check that no member has become a validator more than 6 + (hours since block 1) times."""
+        """Check the rate limit on how often a member may become a validator (PROTOCOL 13.2).
+
+        The limit is 6 times, plus once for each hour of block time since block 1. `header` belongs
+        to the first block of a new epoch.
+        """
         allowed = 6 + (header.time_ms - self._chain[0][1].time_ms) // 3_600_000
         for host in self._hosts[header.epoch]:
             self._promotions[host] += host not in self._hosts.get(header.epoch - 1, (host,))

@@ -1,6 +1,7 @@
-"""An independent model of a table's admissions, removals, lock and end (PROTOCOL 13).
+"""An independent model of who joins and leaves a table, and of when it locks or ends (PROTOCOL 13).
 
-The model does not know of convictions, so it requires that convicted validators approve nothing.
+A locked table admits no new players. The model does not track which validators are convicted of
+cheating, so it is correct only if convicted validators submit no approvals.
 """
 
 from collections.abc import Sequence
@@ -34,7 +35,17 @@ class LifecycleChecker:
         self._is_locked = self.must_end = False
 
     def on_block(self, epoch: int, validators: Sequence[int], *, closes_betting: bool) -> None:
-        """Record the start of a block, with the member slots of its epoch's validators."""
+        """Record the start of a block, and check that the table may still be running.
+
+        Args:
+            epoch: The block's epoch.
+            validators: The member slots of that epoch's validators.
+            closes_betting: True if the block closes betting for a roll.
+
+        Raises:
+            InvariantViolationError: The block closes betting or starts an epoch although the table
+                must end, or the epoch has too few validators.
+        """
         if self.must_end and (closes_betting or epoch != self._epoch):
             raise InvariantViolationError(
                 "lifecycle: the table is still open after a majority or its clock ended it"

@@ -1,8 +1,11 @@
-"""Check that honest validators keep their votes, are heard, and recover quickly from an outage.
+"""Liveness checks for honest nodes.
 
-The caller samples the simulated network several times per second, and passes on what it finds.
-Times are virtual milliseconds, and a host's number is its member slot. Every check raises
-`InvariantViolationError` when it fails.
+They check that honest validators stay in the validator set, that their messages are not postponed
+for long, and that nodes recover quickly from an outage.
+
+The caller samples the simulated network several times per second, and passes the current links and
+replicas to the checks. Times are virtual milliseconds, and a host's number is its member slot.
+Every check raises `InvariantViolationError` when it fails.
 """
 
 from collections.abc import Collection, Mapping, Sequence
@@ -16,17 +19,20 @@ from node.views.diagnosis import explain
 
 GRACE_MS = 15_000
 GRACE_ROTATIONS = 3
-"""Length of a validator's grace period in blocks, as a multiple of the number of validators.
+"""Length of a reconnected validator's grace period in blocks, as a multiple of the validator count.
 
-A validator that has reconnected may still lose its vote until both these blocks and `GRACE_MS` have
-passed. A true report of its absence can still be in flight, and the validator needs an honest
-leader to get its answer into a block.
+The table may still drop the validator as absent until both these blocks and `GRACE_MS` have passed.
+A true report of its absence can still be in flight, and the validator needs an honest leader to get
+its answer into a block.
 """
 RECOVERY_MS = 15_000
-"""The recovery bound for a LAN without cheaters."""
+"""The longest that a node linked to a quorum may wait for progress, on a LAN without cheaters."""
 POSTPONED_MS_PER_FAULT = 500
-"""Limit on how long a node postpones one frame of an honest validator, per tolerated fault. A
-validator's share of a node's time shrinks in proportion to f (PROTOCOL 8).
+"""A node may postpone a frame of an honest validator for up to f times this many milliseconds.
+
+f is the number of Byzantine validators that the table tolerates, and counts as at least 1 here. The
+limit grows with f, because each validator's share of a node's CPU time shrinks in proportion to f
+(PROTOCOL 8).
 """
 
 Links: TypeAlias = Mapping[int, Collection[int]]
@@ -37,13 +43,14 @@ class VoteChecker:
     """Checks that a well-connected honest validator is never dropped from the validator set.
 
     Well-connected means linked to more than half of the honest validators, counting itself.
-    Dropping a validator takes a quorum that reports it as absent, and the cheaters plus the honest
-    validators without a link to it are then too few. The check is suspended while there are more
-    than max(f, 1) cheaters, where f is the number that the validator set tolerates.
+    A validator is dropped only if a quorum reports it as absent. For a well-connected one, the
+    cheaters and the honest validators without a link to it are too few to form that quorum. The
+    check is suspended while there are more than max(f, 1) cheaters, where f is the number that the
+    validator set tolerates.
     """
 
     def __init__(self, byzantine: Collection[int]) -> None:
-        """Start by requiring that every host keeps its vote, except those in `byzantine`."""
+        """Create a checker that requires all validators outside `byzantine` to stay validators."""
         self._byzantine = byzantine
         self._validators: Sequence[int] = ()
         self._resigned: dict[int, None] = {}  # validators that gave up their vote in this epoch
@@ -51,7 +58,12 @@ class VoteChecker:
         self._graces: dict[int, tuple[int, int]] = {}  # host -> time and height at which it ends
 
     def on_links(self, links: Links, now_ms: int, height: int) -> None:
-        """Start the grace period again for each validator that is not connected now."""
+        """Restart the grace period of each honest validator that has too few links now.
+
+        A validator has too few links if `links` lists at most half of the honest validators for it.
+        During its grace period, it may be dropped from the validator set. All grace periods also
+        restart while more than max(f, 1) validators are Byzantine.
+        """
         n = len(self._validators)
         honest = [host for host in self._validators if host not in self._byzantine]
         is_outnumbered = n - len(honest) > max((n - 1) // 3, 1)
@@ -61,7 +73,10 @@ class VoteChecker:
                 self._graces[host] = now_ms + GRACE_MS, height + GRACE_ROTATIONS * n
 
     def on_state(self, membership: Membership, now_ms: int, height: int) -> None:
-        """Check the members after a new final block. Call this at least once for each epoch."""
+        """Check that no well-connected honest validator has been dropped or marked as absent.
+
+        `membership` is the state after a new final block. Call this at least once for each epoch.
+        """
         for host in self._validators:
             if not membership.members[host].wants_vote:
                 self._resigned[host] = None
@@ -138,7 +153,7 @@ class RecoveryChecker:
     """
 
     def __init__(self) -> None:
-        """Start with no waits."""
+        """Create a checker in which no node is waiting for progress yet."""
         self._since_ms: dict[tuple[int, tuple[int, ...], str], int] = {}
 
     def check(

@@ -16,30 +16,43 @@ from consensus.simplex.engine import Engine
 from node.replica.replica import Replica
 
 ACTIONS_MAX = 16
-"""Actions of one player in the mempool (PROTOCOL 11.8)."""
+"""The most actions of one player that a mempool may hold (PROTOCOL 11.8)."""
 OPEN_BLOCKS_MAX = 64
-"""Blocks above the newest finalized block."""
+"""The most blocks that a node may hold above its newest finalized block."""
 ENGINE_OFFENCE_KINDS, BEACON_OFFENCE_KINDS = 3, 3
-"""The kinds of offences that the engine and the beacon can prove.
+"""How many kinds of offence the consensus engine and the dice beacon can each prove.
 
-Each stores at most one piece of evidence per kind and validator (PROTOCOL 9.3).
+Each of the two stores at most one piece of evidence per kind and validator (PROTOCOL 9.3).
 """
 VIEWS_BELOW = 16
-"""Views below the final view for which votes are retained (PROTOCOL 7 R0)."""
+"""A node discards the votes of views that are this far or further below its final view.
+
+The final view is that of its newest finalized block (PROTOCOL 7 R0).
+"""
 STATEMENTS_MAX = 2
-"""Votes of one kind by one signer in one view (PROTOCOL 7 R0)."""
+"""The most different votes of one kind that a node keeps per signer and view (PROTOCOL 7 R0)."""
 BATCHES_AHEAD = 2
-"""Upcoming batches of one dealer that a node accepts (PROTOCOL 11.2)."""
+"""How many upcoming batches of dice secrets a node accepts from one validator (PROTOCOL 11.2)."""
 EARLY_ROLLS, PENDING_ROLLS = 8, 64
-"""Rolls whose closing block is not final yet, and rolls awaiting shares (PROTOCOL 11.3, 11.4)."""
+"""Limits on the rolls for which a node keeps dice shares (PROTOCOL 11.3, 11.4).
+
+`EARLY_ROLLS` applies to each validator's shares that arrive before the block that closes betting is
+final. `PENDING_ROLLS` applies to the rolls that are waiting for shares.
+"""
 STATUS_REQUESTS_MAX = 256
-"""A node's own STATUS requests that await a response."""
+"""The most STATUS requests that a node may remember per peer while it awaits responses."""
 HASHES_MAX, BODIES_MAX = 100_000, 2 * 16
-"""Hashes in one block fetch, and bodies at both ends of the gap (PROTOCOL 10)."""
+"""The most block hashes and block bodies that a node may hold while it fetches missing blocks.
+
+It may hold 16 bodies of the newest missing blocks, and 16 of the oldest (PROTOCOL 10).
+"""
 STATES_SERVED = 2
-"""Recent snapshots that a node serves for state sync (PROTOCOL 10)."""
+"""The most snapshots that a node may keep for peers that catch up by state sync (PROTOCOL 10)."""
 CACHED_CHECKS_MAX = 512
-"""Cached verification results, for deal certificates and for secrets separately."""
+"""The most entries in each of the dice beacon's two caches of verification results.
+
+One cache is for deal certificates, and the other is for secrets.
+"""
 
 Measurements: TypeAlias = list[tuple[str, int, int]]
 """A list of (description, actual size, maximum size)."""
@@ -161,7 +174,10 @@ def _measure_beacon(beacon: Beacon, validator_count: int) -> Measurements:
 
 
 def _dealers_over_limit(batches: Iterable[tuple[int, int]]) -> list[tuple[int, int]]:
-    """Return (dealer, batch count) for each dealer with more than `BATCHES_AHEAD` batches."""
+    """Return (dealer, count) for each validator with more than `BATCHES_AHEAD` of `batches`.
+
+    `batches` identifies batches of dice secrets by (dealer, batch number).
+    """
     dealers = [dealer for dealer, _ in batches]
     if len(dealers) <= BATCHES_AHEAD:
         return []

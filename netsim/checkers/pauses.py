@@ -42,18 +42,22 @@ class PauseChecker:
             raise InvariantViolationError("pause: a timer fired while the table was paused")
 
     def on_roll(self, *, is_counted: bool) -> None:
-        """Record the call of a roll, and check that no player has paused the table.
+        """Record that a roll was requested, and check that no player had paused the table.
 
-        A table pauses itself after several rolls that a timer, and not a player, has called.
-        `is_counted` is True if this roll counts toward that: a timer called it, in the session that
-        had been taking bets for the longest time.
+        A table also pauses itself after several automatic rolls. `is_counted` is True if this roll
+        counts toward that limit. A roll counts if a timer requested it, and its session is the one
+        that had been taking bets for the longest time.
         """
         if self.is_manual:
             raise InvariantViolationError("pause: a roll was called while the table was paused")
         self._automatic_rolls += is_counted
 
     def on_close(self) -> None:
-        """Record that a block has closed betting, and forget who paused if that pause is over."""
+        """Record that a block has closed betting for a roll.
+
+        A player may pause the table only once per roll. Closing the betting lets every player pause
+        again, unless a player's pause is still in force.
+        """
         if not self.is_manual:
             self._pausers.clear()
 

@@ -44,9 +44,12 @@ from consensus.vss.reveal import RevealPayload
 from netsim.checkers.invariants import quorum_of
 
 BATCHES_ACCEPTED = 2
-"""A node accepts a dealer's next batch and the one after it (PROTOCOL 11.2)."""
+"""How many upcoming batches of dice secrets a node accepts from one validator (PROTOCOL 11.2)."""
 EARLY_ROLLS = 8
-"""A node keeps reveals for this many rolls whose closing block is not final (PROTOCOL 11.4)."""
+"""For how many future rolls a node keeps dice shares that arrive early (PROTOCOL 11.4).
+
+Shares are early if the block that closes betting for their roll is not final yet.
+"""
 FIELD_ORDER = 2**255 - 19
 """The order of the prime field over which secrets are shared (PROTOCOL 11.1)."""
 SHARE_BYTES = 32
@@ -189,7 +192,11 @@ class OffenceTracker:
     def _check_voted_block(
         self, received: _Received, vote: VotePayload
     ) -> Iterator[ProvableOffence]:
-        """Process the certificates in a block, which a node verifies before it votes (rule R2)."""
+        """Yield the offences that a node can prove from the certificates in a block it voted for.
+
+        The node must have seen those certificates, because it verifies them before it votes to
+        notarize the block (consensus rule R2).
+        """
         if vote.kind == VoteKind.NOTARIZE and vote.digest in self._bodies:
             body = decode_as(self._bodies[vote.digest], Body)
             for data in (body.parent_cert, *body.skips):
@@ -293,7 +300,11 @@ class OffenceTracker:
     def _check_certificate(
         self, received: _Received, certificate: Certificate
     ) -> Iterator[ProvableOffence]:
-        """Compare the votes in a valid certificate with those received from its signers."""
+        """Yield an offence for each signer whose vote in a certificate conflicts with another.
+
+        The other vote is one that the node has `received` directly from that signer. An invalid
+        certificate yields nothing.
+        """
         votes, validators = received.votes, self._validator_sets.keys_at(certificate.epoch)
         mask = int.from_bytes(certificate.signers, "little")
         signers = [validators[index] for index in range(len(validators)) if mask >> index & 1]
@@ -349,10 +360,11 @@ class OffenceTracker:
     def _record_reveal(
         self, window: ReceiveWindow, sender: int, envelope: Envelope, *, with_paths: bool = False
     ) -> None:
-        """Record the first shares of a roll that an honest node receives from a Byzantine one.
+        """Record the dice shares that a Byzantine validator reveals to an honest node.
 
-        If the message is unsigned or has Merkle paths, only its arrival is recorded, so its shares
-        are not checked for an offence later.
+        Only the validator's first message for each roll counts. Its shares are kept for a later
+        check for offences, unless it lacks a valid signature or carries Merkle paths
+        (`with_paths`). In those two cases, only its arrival is recorded.
         """
         reveal = decode_as(envelope.payload, RevealPayload)
         _, host, is_signed = self._signer(window.epoch, Domain.REVEAL, envelope)

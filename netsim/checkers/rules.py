@@ -68,4 +68,4 @@ RULES = {
     "vote": "A connected honest validator keeps its vote, unless it gives it up or is removed.",
     "window": "Betting stays open for the required time, unless a quorum is faulty or restarts.",
 }
-"""Descriptions by name. The name is the first word of a violation's message."""
+"""Maps each invariant's name to its description. A violation's message starts with that name."""

@@ -34,7 +34,7 @@ class SicboReference(GameReference):
     def resolve_bet(
         self, kind: int, number: int, working: int, point: int, dice: Sequence[int]
     ) -> Resolution:
-        """Decide a bet. A triple loses the four bets that pay even money."""
+        """Return the effect of a roll on a bet. Small, big, odd and even lose on any triple."""
         rules, total, shown = self._rules, sum(dice), dice.count(number)
         is_triple = min(dice) == max(dice)
         if kind <= EVEN:
@@ -53,7 +53,10 @@ class SicboReference(GameReference):
         return Resolution("wins", pays) if won else LOSES
 
     def limits(self, kind: int) -> StakeLimits:
-        """Return the limits of the even-money bets, the triples, or the other bets."""
+        """Return the table's smallest and largest stake for a kind of bet.
+
+        There is one pair of limits for even-money bets, one for triples, and one for all others.
+        """
         rules = self._rules
         return rules.even_money if kind <= EVEN else rules.number if kind < TRIPLE else rules.triple
 

@@ -22,7 +22,7 @@ Node: TypeAlias = Any
 Block: TypeAlias = Any
 View: TypeAlias = Any
 Subject: TypeAlias = Any
-"""What a fact is about: a view for a nullify vote, and a block for all other kinds."""
+"""What a vote or another recorded fact refers to: a view for a nullify vote, or else a block."""
 
 MEMORY, DISK, SENT = "memory", "disk", "sent"
 NOTARIZE, NULLIFY, FINALIZE = VOTES = "notarize", "nullify", "finalize"
@@ -43,7 +43,7 @@ class State(Protocol):
         """Return a block's parent."""
 
     def extends(self, block: Block, ancestor: Block, /) -> Formula:
-        """State that `block` is `ancestor` or a descendant of it."""
+        """Return the formula "`block` is `ancestor` or a descendant of it"."""
 
     def is_seal(self, block: Block, /) -> Formula:
         """Return the condition that a block is the last of its epoch, a seal (PROTOCOL 13.2)."""
@@ -55,10 +55,14 @@ class State(Protocol):
         """
 
     def is_byzantine(self, node: Node, /) -> Formula:
-        """State that a node is Byzantine."""
+        """Return the formula "`node` is Byzantine"."""
 
     def has(self, place: str, kind: str, node: Node, subject: Subject, /) -> Formula:
-        """State that `node` holds a fact, such as a vote, in `place`: memory, disk or sent."""
+        """Return the formula "`node` holds the fact `kind` about `subject` in `place`".
+
+        An example of a fact is a notarize vote for a block. `place` is the node's memory, its disk,
+        or the messages that it has sent.
+        """
 
     def all_of(self, *formulas: Formula) -> Formula:
         """Return the conjunction."""
@@ -70,22 +74,25 @@ class State(Protocol):
         """Return the negation."""
 
     def some_node(self, holds: Callable[[Node], Formula], /) -> Formula:
-        """State that `holds` is true of some node."""
+        """Return the formula "`holds` is true of some node"."""
 
     def some_quorum(self, holds: Callable[[Node], Formula], /) -> Formula:
-        """State that `holds` is true of all validators in some quorum."""
+        """Return the formula "`holds` is true of all validators in some quorum"."""
 
     def some_block(self, holds: Callable[[Block], Formula], /) -> Formula:
-        """State that `holds` is true of some block."""
+        """Return the formula "`holds` is true of some block"."""
 
     def some_block_in(self, view: View, holds: Callable[[Block], Formula], /) -> Formula:
-        """State that `holds` is true of some block of `view`."""
+        """Return the formula "`holds` is true of some block proposed in `view`"."""
 
     def some_extension(self, block: Block, holds: Callable[[Block], Formula], /) -> Formula:
-        """State that `holds` is true of `block` or of some descendant of it."""
+        """Return the formula "`holds` is true of `block` or of some descendant of it"."""
 
     def all_certified_between(self, kind: str, low: View, high: View, /) -> Formula:
-        """State that `is_certified` is true of each view above `low` and below `high`."""
+        """Return the formula "every view between `low` and `high` has a quorum of `kind` votes".
+
+        `low` and `high` themselves are excluded.
+        """
 
 
 @dataclass(frozen=True, slots=True)
@@ -173,14 +180,18 @@ IS_FINAL = Condition(
     lambda s, _, b: s.some_extension(b, lambda d: is_certified(s, FINALIZE, d)),
 )
 IS_VALID = (PARENT_IS_CERTIFIED, SKIPS_ARE_NULLIFIED, TAILS_FOLLOW_SEAL)
-"""The parts of a block's validity on which safety depends (R2 and PROTOCOL 13.2)."""
+"""The conditions for a valid block on which the safety proof depends.
+
+They come from consensus rule R2 and PROTOCOL 13.2.
+"""
 
 
 def held_in(place: str, kind: str, rule: str = "I6") -> Condition:
     """Return a precondition for a protocol step: the node must have a given vote in `place`.
 
-    `place` is the node's memory, its disk or its sent messages. `kind` is the kind of vote. If it
-    is `FINAL`, the node must instead have a record that the block is final.
+    `place` is the node's memory, its disk or its sent messages. `kind` is the kind of vote, or
+    `FINAL` to require a record that the block is final instead of a vote. `rule` names the
+    invariant that is violated if the precondition does not hold.
     """
     text = f"its {place} holds the {'finality' if kind == FINAL else 'vote'}"
     return Condition(rule, text, lambda s, n, subject: s.has(place, kind, n, subject))
@@ -200,9 +211,10 @@ STEPS: Mapping[str, Step] = {
 
 
 def _no_conflict(s: State, conflict: Callable[[Block, Block], Formula]) -> Formula:
-    """State that `conflict` is false for every two blocks that honest nodes have acted on.
+    """Return the formula "`conflict` is false for any two blocks that honest nodes have acted on".
 
-    A node has acted on a block if it has reported it as final, or has revealed shares for it.
+    A node has acted on a block if it has reported it as final, or has revealed its dice shares for
+    a roll that the block closed.
     """
 
     def is_used(b: Block) -> Formula:
@@ -220,14 +232,19 @@ def _no_conflict(s: State, conflict: Callable[[Block, Block], Formula]) -> Formu
 
 
 def one_chain(s: State) -> Formula:
-    """Guarantee that the blocks that honest nodes report or reveal shares for lie on one chain."""
+    """Return the safety property that all blocks that honest nodes act on lie on one chain.
+
+    A node acts on a block by reporting it as final, or by revealing its dice shares for a roll that
+    the block closed.
+    """
     return _no_conflict(s, lambda a, b: s.no(s.any_of(s.extends(a, b), s.extends(b, a))))
 
 
 def one_seal(s: State) -> Formula:
-    """Guarantee that honest nodes act on at most one seal, so that an epoch has one successor.
+    """Return the safety property that honest nodes act on at most one seal of an epoch.
 
-    A seal is an epoch's last block. A node acts on it by reporting it as final or by revealing
-    shares for it.
+    A seal is an epoch's last block, so the epoch then has only one successor. A node acts on a
+    block by reporting it as final, or by revealing its dice shares for a roll that the block
+    closed.
     """
     return _no_conflict(s, lambda a, b: s.all_of(a != b, s.is_seal(a), s.is_seal(b)))

@@ -11,7 +11,10 @@ from statistics import fmean, stdev
 from netsim.checkers.house_edge import SIGMAS_MAX
 
 TRIALS_MIN = 50
-"""With fewer trials, the sample's standard deviation is too uncertain for a test."""
+"""Minimum number of trials from which a cheater's strategy can be reported as profitable.
+
+With fewer trials, the sample's standard deviation is too uncertain for a statistical test.
+"""
 
 
 def _estimate(gains: Sequence[float]) -> tuple[float, float]:

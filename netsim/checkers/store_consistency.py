@@ -125,7 +125,7 @@ def check_final_state(node: int, root: Path) -> None:
 
 @contextmanager
 def _reading(node: int) -> Iterator[None]:
-    """Report an unreadable store as a violation."""
+    """Turn an `OperatorError` from reading a node's store into an `InvariantViolationError`."""
     try:
         yield
     except OperatorError as error:

@@ -82,7 +82,7 @@ class Counter:
         return None
 
     def early_ms(self, block: BlockHash) -> int:
-        """Return 0, because counter blocks never have to wait."""
+        """Return how long a node must wait before it votes for `block`: always 0 for a counter."""
         return 0
 
     def finalize(self, block: BlockHash) -> None:

@@ -18,7 +18,7 @@ from netsim.model.network_model import Links
 SIGNATURE_CACHE_MAX = 4_096
 """Size of the cache of valid signatures. All nodes verify a signature at about the same time."""
 LIVENESS_MS = 400_000
-"""Time within which a healed cluster must make progress.
+"""Time within which a cluster must make progress once all injected faults have ended.
 
 It is several times the longest timeout, which exponential backoff may have reached.
 """
@@ -91,7 +91,7 @@ class AdversaryContext:
     epoch: Callable[[], int] = lambda: 0
 
     def note_attack(self) -> None:
-        """Record that the host departs from the protocol now, so that its attack has happened."""
+        """Record in the trace that this Byzantine host has just deviated from the protocol."""
         self.network.trace.note_attack(self.network.now_ms, self.index)
 
 

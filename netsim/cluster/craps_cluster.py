@@ -160,9 +160,15 @@ class CrapsCluster:
         self.chain_id = chain_id if self.table is None else self.table.chain_id
         self._checked_members: tuple[Member, ...] = ()
         self.floors: dict[int, SigningFloor] = {}
-        """Signing floors that override those of the hosts' disks at boot, by host index."""
+        """By host index, the view up to which a node must not vote after it boots.
+
+        An entry replaces the signing floor that the host's disk would supply.
+        """
         self.on_record: Callable[[int, EntryValues], None] | None = None
-        """If set, replicas are recorded, and this is called with each host index and entry."""
+        """If set, each replica's inputs are recorded for replay, and passed to this callback.
+
+        It is called with the host index and each entry of the recording.
+        """
         self.replicas: list[Replica] = []
         self.answers: list[list[SubmissionResult]] = [[] for _ in self._keys]
         self.state_synced: list[int] = []
@@ -184,7 +190,10 @@ class CrapsCluster:
             else Network(seed, len(self._keys), self._boot, links=links, observe=self._observe)
         )
         self.on_replayed: Callable[[BlockResult, Header, Body], None] = lambda *_block: None
-        """Called for each block that a host first reports by replaying it after a restart."""
+        """Called for a block whose result is first seen when a restarted host re-executes it.
+
+        This happens if the host stored the block, but crashed before it reported the result.
+        """
         if begin:
             self.begin()
 
@@ -213,7 +222,7 @@ class CrapsCluster:
         self._members, self.newcomers = tuple(members[:n]), members[n:]
 
     def _inherit_members(self, earlier: "CrapsCluster", descriptor: Descriptor) -> Digest:
-        """Take the founders' keys from an earlier table, and return the new chain id."""
+        """Reuse the founders' keys from the `earlier` table, and return this table's chain id."""
         hosts = {earlier.identity_of(host): host for host in range(len(earlier.replicas))}
         founders = [hosts[member.identity] for member in descriptor.members]
         self._keys = [earlier._keys[host] for host in founders]  # noqa: SLF001  (same class)
@@ -239,7 +248,10 @@ class CrapsCluster:
         return (*self._members, *self.newcomers)[index].nickname
 
     def admission_of(self, index: int) -> Admit:
-        """Return the operation that proposes a newcomer's signed join request for admission."""
+        """Return the operation that asks the table to admit newcomer `index`.
+
+        It contains the newcomer's signed join request.
+        """
         member = self.newcomers[index - len(self._members)]
         request = encode(Join(_keys_of(member), member.guest))
         signed = sign_envelope(self.key_of(index), Domain.JOIN, self.chain_id, request)
@@ -256,10 +268,11 @@ class CrapsCluster:
         return Admit(request, self.params.buy_in, ()) if is_proposed else self.admission_of(index)
 
     def approve_newcomers(self, newcomers: range) -> None:
-        """Let each running honest validator submit the approvals that it still owes.
+        """Make each running honest validator approve the join requests of `newcomers`.
 
-        A validator waits until its earlier operations are final. The newcomers are admitted in
-        order, so that their slots equal their host indices.
+        A validator skips requests that it has already approved, and waits until its earlier
+        operations are final. The newcomers are admitted in order, so that their slots equal their
+        host indices.
         """
         for host, replica in self.running_honest().items():
             membership = replica.final.membership

@@ -59,7 +59,7 @@ class RunCounts:
 
 @dataclass(slots=True)
 class _Outbox:
-    """The queue of frames that wait on one stream link while the network rejects them."""
+    """The send queue of one stream link, for frames that the network cannot carry yet."""
 
     since_ms: int
     """When the outbox was created, or last succeeded in sending a frame."""
@@ -108,7 +108,7 @@ class Network:
         self.take_cpu_us: Callable[[int], int] | None = None
         """If set, this returns a host's CPU time since the previous call, in microseconds."""
         self.on_countdown_crash: Callable[[int], None] = lambda _index: None
-        """Called with a host that has lost power because its `crash_after` ran out."""
+        """Called with a host's index after a crash that `Host.crash_after` scheduled."""
         self.version_skews: dict[int, VersionSkew] = {}
         """The hosts that simulate a different software version, by index."""
         self._boot = boot
@@ -196,7 +196,10 @@ class Network:
                 self.reconnect(other, index)
 
     def recover(self, hosts: int, offline: Sequence[int] = ()) -> None:
-        """Heal all links, and run the first `hosts` hosts, except those that stay `offline`."""
+        """Repair all links, and boot each stopped host with an index below `hosts`.
+
+        The hosts in `offline` are stopped instead, or stay stopped.
+        """
         self.links = Links()
         self.heal()
         for index, host in enumerate(self.hosts[:hosts]):
@@ -304,7 +307,10 @@ class Network:
         self.heal_links(self.model.cuts())
 
     def heal_links(self, pairs: Iterable[tuple[int, int]]) -> None:
-        """Undo one cut of each given link, and notify both ends of those with no cuts left."""
+        """Undo one cut of each given link, and notify both ends of each link that reopens.
+
+        Overlapping faults can cut a link several times. It reopens when all its cuts are undone.
+        """
         for a, b in self.model.unblock(pairs):
             self.reconnect(a, b)
 
@@ -433,7 +439,7 @@ class Network:
     ) -> None:
         """Send one frame on one link after `delay_us`. Adversaries may call this directly.
 
-        If `may_drop` is False, `should_drop` is not consulted.
+        If `may_drop` is False, the frame bypasses the filter `should_drop`.
         """
         if may_drop and self.should_drop is not None and self.should_drop(index, peer, data):
             return

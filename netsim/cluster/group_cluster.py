@@ -1,8 +1,9 @@
-"""Simulate a group's computers with the real `Lobby`, `Desk`, `Roster` and `Membership`.
+"""Simulate how the computers of a group of players start tables and admit newcomers.
 
-`GroupNode` replaces the I/O code in `node/lifecycle`. No consensus runs: a table is one shared
-`Membership` object, and at any time its players can admit others or agree on a new table. A link
-delivers status messages in order, and loses those in transit when it closes.
+The simulation uses the real `Lobby`, `Desk`, `Roster` and `Membership`, and `GroupNode` replaces
+the I/O code in `node/lifecycle`. No consensus runs: a table is one shared `Membership` object, and
+at any time its players can admit others or agree on a new table. A link delivers status messages in
+order, and loses those in transit when it closes.
 """
 
 from collections import Counter, defaultdict, deque
@@ -83,7 +84,9 @@ class GroupNode:
         self.enter(None)
 
     def enter(self, table: Table | None, host: bytes = b"") -> None:
-        """Move this node to `table`, or to the lobby of `host`.
+        """Set this node's table and, if `host` is given, put the node in that host's lobby.
+
+        `table` is None for a node without a table, and `host` is an identity key.
 
         The node forgets its pending join requests, and its player's agreement to start a new table.
         """
@@ -94,7 +97,7 @@ class GroupNode:
             self.attended.append(table.chain_id)
 
     def restart(self) -> None:
-        """Crash, and start again at the stored table."""
+        """Simulate a crash and restart: close all links, and return to the table stored on disk."""
         self.cluster.close_links(self, self.cluster.nodes)
         self.enter(self.table)
 
@@ -144,7 +147,7 @@ class GroupNode:
             self.roster = self.roster.let_back(entry.name)
 
     def venue(self) -> Venue | None:
-        """Return the lobby or table at which this node takes requests, or None."""
+        """Return the lobby or table for which this node handles join requests, or None."""
         if self.host == self.identity:
             keys = self.own.member.consensus_key, self.own.member.dealing_key
             alone = Membership.genesis(
@@ -257,12 +260,13 @@ class GroupNode:
 
 
 class GroupCluster:
-    """The nodes, their links and their tables.
+    """The simulated computers of one group of players, with their links and their tables.
 
     Attributes:
         nodes: The computers, in the order of `names`.
         cut: The nodes on one side of a partition.
-        crash_rate: The probability of a crash between storing the roster and the table.
+        crash_rate: The probability that a node crashes while it moves to a new table, after it has
+            stored its list of approved devices (the roster) but before it has stored the table.
     """
 
     def __init__(self, random: Random, names: Sequence[str], *, sorts_keys: bool = False) -> None:
@@ -295,16 +299,17 @@ class GroupCluster:
             node.enter(table)
 
     def membership(self, table: Table) -> Membership:
-        """Return the replicated state of a table."""
+        """Return the membership state of a table, creating it from the descriptor on first use."""
         if table.chain_id not in self._memberships:
             members, validators = genesis_members(table.descriptor), table.descriptor.validators
             self._memberships[table.chain_id] = Membership.genesis(members, validators)
         return self._memberships[table.chain_id]
 
     def admit(self, table: Table, approver: bytes, applicant: Member) -> None:
-        """Apply one member's approval of `applicant`, and check that any admission had a majority.
+        """Apply one member's approval of `applicant`.
 
-        An admitted computer becomes a validator at once.
+        If this admits the applicant, check that it has at least as many approvals as a majority of
+        the validators. An admitted computer becomes a validator at once.
         """
         membership = self.membership(table)
         slot = membership.slot_of(key_id(approver))
@@ -323,7 +328,7 @@ class GroupCluster:
                 membership.seal(self.now_ms)
 
     def close_links(self, node: GroupNode, others: Sequence[GroupNode]) -> None:
-        """Close the links between `node` and `others`, and drop the presences in flight.
+        """Close the links between `node` and `others`, and drop the status messages in transit.
 
         The next step opens new links, unless a partition separates the nodes.
         """
@@ -340,7 +345,11 @@ class GroupCluster:
             self.close_links(node, [other for other in self.nodes if other not in cut])
 
     def step(self, node: GroupNode, delay_rate: float = 0.0) -> None:
-        """Let a node read its links, run the lobby protocol once, and send peers its new status."""
+        """Let a node read its links, run the lobby protocol once, and send peers its new status.
+
+        `delay_rate` is the probability that a message, and all behind it on its link, stay unread
+        in this step.
+        """
         self.now_ms += STEP_MS
         for sender in self.nodes:
             link = self._links[sender.identity, node.identity]
@@ -365,7 +374,10 @@ class GroupCluster:
             self._links[link].append(presence_frame(presence))
 
     def settle(self, nodes: Sequence[GroupNode], wait_ms: int = GRACE_MS) -> None:
-        """Step these nodes until they send nothing new. Then wait `wait_ms`, and do so again."""
+        """Run `nodes` until they stop sending new status messages.
+
+        Then advance the clock by `wait_ms`, and run them until they stop again.
+        """
         for pause_ms in (0, wait_ms):
             self.now_ms += pause_ms
             is_silent = False
@@ -380,5 +392,8 @@ class GroupCluster:
 
 @lru_cache(maxsize=64)
 def signed_request(keys: Keys, name: str, chain_id: bytes, guest: int = 0) -> SignedRequest:
-    """Return the join request of a computer or phone that has the group's link."""
+    """Return the signed request of a computer, or of a guest's phone, to join `chain_id`.
+
+    The request is marked as coming from an invited device.
+    """
     return SignedRequest(sign_join(keys, chain_id, Join(member_of(keys, name), guest)), 1)

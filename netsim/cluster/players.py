@@ -39,24 +39,37 @@ _PLACE, _BUY, _LAY, _FIELD, _HARD = 9, 11, 12, 16, 17
 _PLACE_SIX = (_PLACE, 6)
 _LINE_BETS = frozenset({(_PASS, 0), (_DONT_PASS, 0)})
 CREATE_SESSION_PROBABILITY = 0.2
-"""The probability per decision that a player creates a session while there are too few."""
+"""The probability per decision that a player creates a game session.
+
+It applies while the table has fewer sessions than the scenario's workload asks for.
+"""
 RESUME_PROBABILITY = 0.2
 """The probability per decision that a player resumes a paused table, or unlocks a locked one."""
 STAY_PROBABILITY = 0.05
-"""The probability per decision that a player in a timed game starts or stops staying ready."""
+"""The probability per decision that a player toggles the option to be ready for every roll.
+
+Simulated players use this option only in games with a time limit.
+"""
 BETS_MAX = 8
 """A simulated player with this many bets adds only line bets."""
 BETS_PER_BUY_IN = 200
-"""Under house rules, a stake exceeds the minimum by at most the buy-in divided by this."""
+"""Limits the size of a simulated player's random stakes at a table with house rules.
+
+A stake is the table minimum plus a random amount of up to the buy-in divided by this number. Odds
+bets and deliberately illegal stakes can be larger.
+"""
 STAKES_DRAWN = 12
-"""Under house rules, the number of random stakes among which a player looks for a legal one."""
+"""How many random stakes a player draws to find a legal one, at a table with house rules."""
 _SIDE_BETS = (
     (_FIELD, 0, 5), (_HARD, 4, 1), (_HARD, 6, 2), (_HARD, 8, 1), (_HARD, 10, 2), (18, 0, 1),
     (19, 0, 1), (20, 2, 1), (20, 11, 2), (21, 13, 1), (21, 66, 1), (_PLACE, 4, 5), (_PLACE, 5, 10),
     (_PLACE, 6, 12), (_PLACE, 8, 6), (_PLACE, 9, 5), (_PLACE, 10, 10), (10, 5, 8), (10, 6, 5),
     (_BUY, 4, 20), (_BUY, 9, 40), (_LAY, 10, 40), (_LAY, 6, 24), (15, 6, 5), (13, 8, 10),
 )  # fmt: skip
-"""(kind, number, stake) of bets that need no other bet. The put bet requires a point."""
+"""The (kind, number, stake) of the extra bets from which a random player chooses.
+
+None of them requires another bet. The put bet is legal only while a point is set.
+"""
 _ODDS_STAKES = {4: (5, 10), 5: (4, 6), 6: (5, 6), 8: (5, 6), 9: (4, 6), 10: (5, 10)}
 """The stakes of pass line odds and of don't pass odds, by point."""
 
@@ -88,7 +101,7 @@ class Spectator(Behavior):
 
 
 class RandomPlayer(Behavior):
-    """Sits down, places a random mix of all bets, and rolls when it has the dice."""
+    """Sits down, places a random mix of many kinds of bet, and rolls when it has the dice."""
 
     def __init__(self, slot: int, rng: random.Random, workload: WorkloadSection) -> None:
         """Create the player, who leaves, pauses and rebuys as often as `workload` specifies."""
@@ -163,7 +176,10 @@ class RandomPlayer(Behavior):
         return [*operations, *self._change_a_bet(slot, seat)]
 
     def _try_house_rules(self, slot: int, session: GameSession, seat: Seat) -> list[AnyOperation]:
-        """Return random bets of any kind in the reference model, some with illegal stakes."""
+        """Return random bets for a table with house rules. Some have illegal stakes on purpose.
+
+        The bets can be of any kind that the game's reference model covers.
+        """
         rng, point, game = self.rng, _point_of(session), reference_for(session.rules.options)
         # In craps, the shooter needs a line bet. In sic bo, the same kinds are small and big.
         kinds = [] if point or seat.bets.keys() & _LINE_BETS else [rng.choice((_PASS, _DONT_PASS))]
@@ -185,7 +201,7 @@ class RandomPlayer(Behavior):
         return [*operations, *self._change_a_bet(slot, seat)]
 
     def _change_a_bet(self, slot: int, seat: Seat) -> Sequence[AnyOperation]:
-        """Sometimes take a bet down, or call it on or off."""
+        """Sometimes return an operation that takes a random bet down, or turns it on or off."""
         if not seat.bets or self.rng.random() >= 0.15:
             return ()
         key = self.rng.choice(list(seat.bets))
@@ -218,9 +234,10 @@ class BetsOnlyPlayer(Behavior):
 
 
 class PacedPlayer(BetsOnlyPlayer):
-    """A simulated player who submits each decision as its own signed action.
+    """A simulated player whose caller decides when it bets and when it rolls.
 
-    The player keeps a pass line bet up, because the shooter must have one.
+    Each decision is submitted as its own signed action. The player keeps a pass line bet up,
+    because the shooter must have one.
     """
 
     def is_seated(self, replica: Replica) -> bool:
@@ -229,7 +246,11 @@ class PacedPlayer(BetsOnlyPlayer):
         return bool(sessions) and sessions[0] is not None and self.slot in sessions[0].seat_of
 
     def bet(self, replica: Replica) -> Sequence[AnyOperation]:
-        """Return a pass line bet if the player has none on the come-out, else `next_operations`."""
+        """Return the player's next bet operation.
+
+        Before a come-out roll, that is a pass line bet if the player has none. Otherwise it is the
+        result of `next_operations`.
+        """
         session = replica.final.game.sessions[0] if self.is_seated(replica) else None
         if session is not None and not session.board[POINT]:
             seat = self._seat_in(session)
@@ -248,7 +269,10 @@ BEHAVIORS: Mapping[str, type[Behavior]] = {
     "bets-only": BetsOnlyPlayer,
     "spectator": Spectator,
 }
-"""The built-in player behaviors by name. The first line of each docstring describes one."""
+"""The built-in player behaviors by name.
+
+The reference page describes each behavior with the first paragraph of its class's docstring.
+"""
 
 
 def create_session(params: GameParams) -> CreateSession:

@@ -80,7 +80,7 @@ class SimulatedSession:
         self._raise_if_closed()
 
     def publish(self, topic: str, payload: bytes) -> None:
-        """Publish a message with QoS 0. On a closed or silent connection, it is lost."""
+        """Publish a message with QoS 0. It is lost if the connection is closed or `is_silent`."""
         broker, now = self._broker, trio.current_time()
         broker.published.append(Publication(now, self.host, topic, payload))
         if self.is_silent or self._closes_at < math.inf:
@@ -103,12 +103,16 @@ class SimulatedSession:
         return self._inbox.popleft()[1:]
 
     def deliver(self, at: float, topic: str, payload: bytes) -> None:
-        """Queue a message that arrives at the trio time `at`, or after all earlier messages."""
+        """Queue a message to arrive at the trio time `at`, but not before those already queued."""
         self._inbox.append((at, topic, payload))
         self._changed.set()
 
     def cut(self, *, silent: bool) -> None:
-        """Lose all messages in flight, and either close the connection or make it silent."""
+        """Break the connection, and drop the messages that are on their way to this client.
+
+        If `silent` is True, the connection appears open but carries nothing. Otherwise it closes
+        after one network delay.
+        """
         self._inbox.clear()
         if silent:
             self.is_silent = True
@@ -182,7 +186,10 @@ class SimulatedBroker:
             session.deliver(at + self.draw_delay(), topic, bytes(copy))
 
     def disconnect(self, hosts: Collection[int] | None = None, *, silent: bool = False) -> None:
-        """End the connections of `hosts`, or of all hosts. With `silent`, they appear open."""
+        """End the connections of `hosts`, or of all hosts.
+
+        With `silent`, the connections still appear open to the clients, but carry nothing.
+        """
         for session in list(self.sessions):
             if hosts is None or session.host in hosts:
                 self.disconnects += 1
@@ -190,7 +197,11 @@ class SimulatedBroker:
                 session.cut(silent=silent)
 
     def stop(self, *, silent: bool = False) -> None:
-        """End all connections, and refuse new ones until `start`. With `silent`, ignore them."""
+        """End all connections, and refuse new ones until `start` is called.
+
+        With `silent`, the broker stops responding instead: existing connections appear open but
+        carry nothing, and attempts to connect hang.
+        """
         self._is_stopped, self._is_silent = True, silent
         self.disconnect(silent=silent)
 

@@ -49,7 +49,11 @@ FORBIDDEN_IN_NODE_TIER: ForbiddenCalls = {
     os: ("fork", "system", "getrandom"),
     type(os.environ): _ENVIRON_METHODS,
 }  # fmt: skip
-"""Functions that no in-process tier may call."""
+"""Nondeterministic functions that no simulation in virtual time may call.
+
+They are forbidden both in the node tier, which runs complete nodes, and in the core tier, which
+runs only their replicas.
+"""
 
 FORBIDDEN_IN_CORE_TIER: ForbiddenCalls = {
     **FORBIDDEN_IN_NODE_TIER,
@@ -66,9 +70,10 @@ FORBIDDEN_IN_CORE_TIER: ForbiddenCalls = {
     builtins: ("open",),
     socket.socket: ("__init__",),
 }
-"""Functions that the core tier may not call.
+"""Nondeterministic functions that the core tier, which simulates only replicas, may not call.
 
-The node tier allows the additional ones, because `netsim.tiers.node` controls how nodes use them.
+This adds to `FORBIDDEN_IN_NODE_TIER`. The node tier, which simulates complete nodes, allows the
+added functions, because `netsim.tiers.node` controls how nodes use them.
 """
 
 

@@ -43,7 +43,10 @@ def format_duration(duration_us: int) -> str:
 
 
 class _Time:
-    """A time in scenario syntax. It is no dataclass, because msgspec must read it from a string."""
+    """The base class of time values that a scenario file writes as strings, such as "20ms".
+
+    It is not a dataclass, because msgspec must decode it from a string.
+    """
 
     __slots__ = ()
 

@@ -88,17 +88,19 @@ class Disk:
         self.records: list[LogRecord] = []
         self.lying = False
         self.tears_writes = False
-        """True if a power cut tears the cached writes, which the next startup detects as
-        corruption.
+        """True if a power cut leaves the cached writes partly written.
+
+        The next startup detects that as corruption.
         """
         self.write_error = ""
         """The error with which every write currently fails, or "" if writes succeed."""
         self.is_corrupt = False
-        """True if a sector is corrupt. The startup check and every block read then fail."""
+        """True if a sector is corrupt. `check` and every read of a block then fail."""
         self.is_copy = False
-        """True if the watermark is missing or belongs to another disk.
+        """True if the signing watermark is missing or from another disk, as after a restore.
 
-        The node must then run the recovery check before it votes (PROTOCOL 9.2).
+        The watermark bounds the views in which the node may have voted. Without it, the node must
+        run the recovery check with its peers before it votes (PROTOCOL 9.2).
         """
         self.writes = self.failed_writes = self.misdirected_writes = 0
         self.watermark = (0, 0)
@@ -154,7 +156,8 @@ class Disk:
     def misdirect(self, rng: random.Random, *, overwrites: bool) -> None:
         """Misdirect the next write: acknowledge it, then lose it when another write follows.
 
-        If no write follows, nothing is lost. Use `lying` to lose the most recent writes.
+        If no write follows, nothing is lost. To lose the most recent writes instead, set the
+        attribute `lying` and then cut the power.
 
         Args:
             rng: Selects the record that is overwritten.
@@ -265,7 +268,10 @@ class Disk:
         return backup
 
     def quarantine(self) -> int:
-        """Discard all records but keep the signing watermark. Return the number of records lost."""
+        """Discard all records of a damaged disk, and return the number of records lost.
+
+        The signing watermark, which bounds the views in which the node may have voted, is kept.
+        """
         lost, watermark = self._expected_records, self.watermark
         self._cached.clear()
         self.is_corrupt = False
@@ -361,7 +367,7 @@ class Host:
     booted_ms: int = 0
     """The virtual time of the last boot."""
     crash_after: int | None = None
-    """The number of effects that the node can still perform before the power fails, or None."""
+    """If set, the host loses power after its node has performed this many more effects."""
     frozen_until_ms: int = 0
     """The virtual time until which the node is paused or busy. Its inputs are queued until then."""
     cost_us: int = 0

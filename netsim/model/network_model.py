@@ -160,7 +160,7 @@ class NetworkModel:
         self._update_fast_path()
 
     def set_topology(self, topology: Topology) -> None:
-        """Replace the topology. Healing does not undo this."""
+        """Replace the topology. `heal` does not restore the previous one."""
         self.topology, self._is_full_mesh = topology, isinstance(topology, FullMesh)
 
     def set_rates(self, nodes: Iterable[int], rates: Rates | None) -> None:
@@ -189,7 +189,7 @@ class NetworkModel:
         return healed
 
     def cuts(self) -> list[tuple[int, int]]:
-        """Return each blocked link as many times as it was cut."""
+        """Return the blocked links. A link with several active cuts is listed once per cut."""
         return [pair for pair, cuts in self.blocked.items() for _ in range(cuts)]
 
     def clog(self, pairs: Iterable[tuple[int, int]], until_us: int) -> None:
@@ -199,7 +199,10 @@ class NetworkModel:
         self._update_fast_path()
 
     def spike(self, pairs: Iterable[tuple[int, int]], extra_us: int, until_us: int) -> None:
-        """Add `extra_us` of latency to the given links until `until_us`. The largest applies."""
+        """Add `extra_us` of latency to the given links until `until_us`.
+
+        If several such spikes overlap on a link, only the largest applies.
+        """
         self._add_fault(self._spikes, pairs, extra_us, until_us)
 
     def add_black_hole(self, pairs: Iterable[tuple[int, int]], mtu: int, until_us: int) -> None:
@@ -219,13 +222,13 @@ class NetworkModel:
         self._update_fast_path()
 
     def prolong(self, now_us: int, by_us: int) -> None:
-        """Postpone the end of every active clog, latency spike and MTU black hole."""
+        """Extend by `by_us` each active fault from `clog`, `spike` and `add_black_hole`."""
         faults: list[dict[Any, int]] = [*self._spikes.values(), *self._black_holes.values()]
         for ends in (self._clogs, *faults):
             ends.update({key: end_us + by_us for key, end_us in ends.items() if end_us > now_us})
 
     def describe_faults(self, now_us: int) -> str:
-        """Describe the links that are cut, clogged or MTU black holes.
+        """Describe the links that are cut, hold back all traffic, or drop large packets.
 
         Return "" if there are none.
         """

@@ -35,7 +35,11 @@ class Process:
         self.write_us = 0
         """The time for which each write to the disk blocks the process."""
         self.uncounted_ms = 0
-        """The suspended time that the node's `RunningClock` would not have counted."""
+        """The total time by which suspensions have set back the node's monotonic clock.
+
+        A real node's `RunningClock` counts at most `STEP_SECONDS_MAX` of each suspension. This is
+        the sum of the remainders.
+        """
         self.blocked_until_us = 0
         """The virtual time at which the process runs again, or 0 while it runs."""
         self.held_tasks: list[trio.lowlevel.Task] = []
@@ -45,8 +49,9 @@ class Process:
     def suspend(self, duration_us: int) -> None:
         """Suspend the process, or extend its suspension.
 
-        A task that suspends its own process runs on until its next checkpoint, but `process_time`
-        already returns the end of the suspension. The data that it sends leaves only then.
+        A task that suspends its own process keeps running until its next trio checkpoint. During
+        that time, `process_time` already returns the end of the suspension, and any data that the
+        task sends is delayed until that end.
         """
         if not duration_us:
             return

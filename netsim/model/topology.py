@@ -47,7 +47,7 @@ class Cities:
         self._delays_us = [[_cable_us(a, b) for b in locations] for a in locations]
 
     def route(self, now_us: int, a: int, b: int) -> tuple[int, int]:
-        """Return a single hop with the delay between the two nodes' cities."""
+        """Return the delay in microseconds between two nodes' cities, and a hop count of 1."""
         return self._delays_us[a][b], 1
 
 
@@ -62,7 +62,7 @@ def _cable_us(a: tuple[float, float], b: tuple[float, float]) -> int:
 
 
 class DistantNodes:
-    """Another topology, in which all links of some nodes have an additional delay."""
+    """A topology that wraps another one and adds a delay to all links of the given nodes."""
 
     def __init__(self, base: Topology, nodes: Sequence[int], delay_us: int) -> None:
         """Add `delay_us` to every route of `base` that starts or ends at one of `nodes`."""
@@ -105,7 +105,7 @@ class Room:
         return self._rng.random() * self._area[0], self._rng.random() * self._area[1]
 
     def route(self, now_us: int, a: int, b: int) -> tuple[int, int]:
-        """Return no delay and the current number of hops between two phones."""
+        """Return a delay of 0 and the current number of hops between the phones `a` and `b`."""
         self._move(now_us)
         return 0, self._hops[a][b]
 

@@ -1,7 +1,7 @@
 """The trace of a simulation: a hash of all events, and optionally the events for a report.
 
-The hash includes the kind and text of each note. Rewording a note changes the digest of every run
-that records it.
+The hash, or digest, includes the kind and text of each event that `Trace.note` records. Rewording
+such a text changes the digest of every run that records it.
 """
 
 import json
@@ -37,18 +37,21 @@ class Trace:
     """Hashes the events of a run, and retains them for reports in an `EventLog`."""
 
     def __init__(self, keep: int = 0) -> None:
-        """Create a trace that retains up to `keep` messages and all other events; nothing if 0."""
+        """Create a trace that retains events for a report, with at most `keep` network messages.
+
+        Other events are not limited. If `keep` is 0, no events are retained.
+        """
         self.keep = keep
         self.events = 0
         """The number of inputs delivered to nodes: frames, timers, operations, entropy, new
         links.
         """
         self.counters: dict[str, int] = {}
-        """Coverage counters by name. A scenario can state expectations about them."""
+        """Counts of what happened in the run, by name. A scenario can require nonzero counts."""
         self.attacks: dict[int, tuple[int, int]] = {}
         """The first and the last time at which each Byzantine host departed from the protocol."""
         self.on_note: Callable[[int, str], None] = lambda _host, _kind: None
-        """Called with the host and the kind of each note."""
+        """Called with the host and the kind of each event that `note` records."""
         self._hash = blake2b(digest_size=DIGEST_BYTES)
         self._unhashed = bytearray()
         self._log = EventLog(keep)
@@ -73,7 +76,7 @@ class Trace:
         self._unhashed += _HEAD.pack(ms, host, kind, count)
 
     def sent(self, ms: int, host: int, data: bytes) -> None:
-        """Hash the contents of a sent frame. Call this once, regardless of the recipient count."""
+        """Add a sent frame to the trace's hash. Call this once per frame, not per recipient."""
         self._unhashed += _HEAD.pack(ms, host, 0xFFFF, len(data))
         self._unhashed += data
         if len(self._unhashed) > _UNHASHED_BYTES_MAX:
@@ -88,13 +91,19 @@ class Trace:
             self._log.add(TraceEvent(ms, host, kind, peer, at_ms, len(data), text, view, block))
 
     def segment(self, ms: int, host: int, peer: int, at_ms: int, size: int) -> None:
-        """Record a segment of an encrypted stream, whose contents the simulator cannot read."""
+        """Record a segment of an encrypted stream, whose contents the simulator cannot read.
+
+        `host` sends it to `peer` at time `ms`. `at_ms` is its arrival time, or -1 if it is lost.
+        """
         self.events += 1
         if self.keep:
             self._log.add(TraceEvent(ms, host, "encrypted", peer, at_ms, size))
 
     def note(self, ms: int, host: int, kind: str, text: str = "") -> None:
-        """Record any other event, such as a crash. Host -1 stands for the whole table."""
+        """Record an event that is neither an input nor a message, such as a crash.
+
+        A `host` of -1 stands for the whole table.
+        """
         self._unhashed += f"{ms} {host} {kind} {text}".encode()
         if self.keep:
             self._log.add(TraceEvent(ms, host, kind, text=text))
@@ -133,7 +142,10 @@ class Trace:
             self._log.add(TraceEvent(ms, slot, kind, text=text, block=result.height))
 
     def note_convictions(self, ms: int, membership: Membership) -> None:
-        """Retain the convictions that are new in a finalized membership, without hashing them."""
+        """Add an event to the report for each member that `membership` newly shows as convicted.
+
+        `membership` must be finalized. The events do not affect the digest of the trace.
+        """
         for slot, member in enumerate(membership.members) if self.keep else ():
             if member.offence:
                 event = TraceEvent(ms, slot, "conviction", text=offence_text(member))

@@ -411,7 +411,7 @@ class VirtualUdpSocket:
             await self._changed.wait()
 
     def wake(self) -> None:
-        """Wake the task that is waiting in `readable`."""
+        """Wake the task that is waiting in `wait_readable`."""
         self._changed.set()
 
     def deliver(self, datagram: bytes, source: SocketAddress) -> None:

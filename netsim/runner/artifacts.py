@@ -22,7 +22,7 @@ _RUN_COLUMNS = (
     "name TEXT, seed INTEGER, verdict TEXT, digest TEXT, token TEXT, events INTEGER,"
     " sim_seconds REAL, wall_seconds REAL"
 )
-"""Each column holds the attribute of `Outcome` that has its name."""
+"""The SQL columns that summarize a run. Each holds the `Outcome` attribute of the same name."""
 
 
 def start_results(directory: Path, scenario: Scenario, result: object) -> None:
@@ -47,8 +47,9 @@ def start_results(directory: Path, scenario: Scenario, result: object) -> None:
 def replay_command(token: str, seed: int, plugins: Iterable[str], directory: Path) -> str:
     """Return the shell command that repeats a run, or a seed of a sweep, saved in `directory`.
 
-    Without a token, it runs the saved scenario. It uses the saved copy of each plug-in, because the
-    original may have been edited since. If there is no copy, it names a file in the current folder.
+    The command replays `token`, or runs the saved scenario with `seed` if `token` is empty. It
+    loads the copy of each plug-in in `directory`, because the original may have been edited since.
+    A plug-in without such a copy is loaded from the current folder.
     """
     words = (
         ["replay", token] if token else ["run", str(directory / SCENARIO_FILE), f"--seed={seed}"]

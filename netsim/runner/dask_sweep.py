@@ -17,7 +17,10 @@ CONNECT_TIMEOUT_SECONDS = 30
 NO_WORKERS_SECONDS_MAX = 120
 """A sweep stops if the cluster has no worker for this long. A restart of a worker takes less."""
 _TASK_CODE = "__import__('netsim.runner.dask_sweep').runner.dask_sweep.run_task(*arguments)"
-"""A task is text, because a Dask worker exits if it receives a function that it cannot import."""
+"""The Python expression that a Dask worker evaluates to run one seed.
+
+It is sent as text, because a Dask worker exits if it receives a function that it cannot import.
+"""
 
 
 @contextmanager

@@ -1,4 +1,7 @@
-"""Identify the code that decides a seed's result, so that a sweep can refuse a different one."""
+"""Fingerprint the code and libraries on which the result of a simulation depends.
+
+A sweep (many seeds of one scenario) refuses a worker whose fingerprint differs from its own.
+"""
 
 import ast
 import sys
@@ -18,8 +21,8 @@ def fingerprint_code(plugins: Iterable[str]) -> dict[str, str]:
     """Return the version or hash of each part of this installation, by the part's name.
 
     The parts are Python (without its patch level, as in a replay token), `LIBRARIES`, the packages
-    of this project, and the other modules that the source codes `plugins` import, except those of
-    the standard library. Files are read from disk, so uncommitted edits count.
+    of this project, and every module outside the standard library that a plug-in imports. `plugins`
+    holds the source code of each plug-in. Files are read from disk, so uncommitted edits count.
     """
     modules = set(PROJECT_PACKAGES)
     for statement in (each for source in plugins for each in ast.walk(ast.parse(source))):

@@ -61,14 +61,21 @@ class Bug:
     description: str
     plant: Plant
     rule: str
-    """The first word of the finding, so that the bug does not count as found by accident.
+    """The name of the rule that the simulator must report as violated for the bug to be found.
+
+    It is the first word of the failure message. A failure of any other rule is an accident, and
+    does not count.
 
     Some bugs show only through another safeguard. For example, nodes whose states differ reject
-    each other's blocks, which violates `blame`. A bug with the rule `digests` shows only as
-    differing digests of processes with different hash seeds.
+    each other's blocks, which violates the rule `blame`. A bug with the rule `digests` shows only
+    as different trace hashes in processes with different values of PYTHONHASHSEED.
     """
     scenario: str
-    """The name of a scenario or of a stopping strategy, or "groups" for `netsim stress groups`."""
+    """The name of the test that exposes the bug.
+
+    It is the name of a scenario, the name of an attacker's strategy in `netsim stress stopping`, or
+    the word "groups", which stands for `netsim stress groups`.
+    """
     seeds: int
 
 
@@ -77,7 +84,11 @@ DECLARED_BUGS: list[Bug] = []
 
 
 def bug(name: str, *, rule: str, scenario: str, seeds: int) -> Callable[[Plant], Plant]:
-    """Declare the bug that a function plants. The first line of its docstring describes the bug."""
+    """Return a decorator that registers a function as planting the bug `name`.
+
+    The first line of that function's docstring becomes the bug's description. The arguments are the
+    fields of `Bug` with the same names.
+    """
 
     def declare(plant: Plant) -> Plant:
         description = (plant.__doc__ or "").partition("\n")[0]

@@ -105,7 +105,7 @@ class Finding:
 
 @bug("small-quorum", rule="G1", scenario="no-faults", seeds=3)
 def _small_quorum(patcher: Patcher) -> None:
-    """Two of four votes form a certificate."""
+    """With four validators, two votes form a certificate instead of the required three."""
     # The invariant checker computes the quorum independently, so it detects every short
     # certificate.
     patcher.patch(
@@ -184,7 +184,10 @@ def _certificate_not_stored(patcher: Patcher) -> None:
 
 @bug("finalize-nullified", rule="I2", scenario="unstable", seeds=30)
 def _finalize_nullified(patcher: Patcher) -> None:
-    """A node finalizes a view that it nullified."""
+    """A node finalizes a view that it nullified.
+
+    That is, it votes to finalize a consensus view although it has already voted to skip that view.
+    """
     vote = Engine._try_finalize
 
     def finalize_ignoring_nullify(self: Engine) -> bool:
@@ -217,7 +220,7 @@ def _no_catch_up_help(patcher: Patcher) -> None:
 
 @bug("state-root-unchecked", rule="G6", scenario="thief", seeds=10)
 def _root_unchecked(patcher: Patcher) -> None:
-    """A proposal may carry any state root."""
+    """A node accepts a proposed block without checking its state root."""
     execute = Execution.execute
 
     def execute_unchecked(self: Execution, block: Any, header: Any, body: Any) -> Any:
@@ -231,7 +234,11 @@ def _root_unchecked(patcher: Patcher) -> None:
 
 @bug("early-reveal", rule="reveal", scenario="no-faults", seeds=5)
 def _early_reveal(patcher: Patcher) -> None:
-    """Shares are revealed before the closing block is final."""
+    """Shares are revealed before the closing block is final.
+
+    The shares are the secret shares that determine a roll's dice. The closing block is the block
+    that ends betting for that roll.
+    """
     advance = Epoch.advance
 
     def reveal_at_tip(self: Epoch, now: Any) -> Any:
@@ -246,7 +253,7 @@ def _early_reveal(patcher: Patcher) -> None:
 
 @bug("dice-before-final", rule="early-dice", scenario="no-faults", seeds=5)
 def _dice_before_final(patcher: Patcher) -> None:
-    """A node shows dice before the closing block is final."""
+    """A node shows dice before the block that closes betting is final."""
     advance = Replica._advance_components
 
     def show_dice_at_tip(self: Replica, now: Any) -> Any:
@@ -272,7 +279,10 @@ def _other_early_dice(patcher: Patcher) -> None:
 
 @bug("too-few-dealers", rule="dice", scenario="no-faults", seeds=5)
 def _too_few_dealers(patcher: Patcher) -> None:
-    """A roll uses fewer dealers than required."""
+    """A roll uses fewer dealers than required.
+
+    A dealer is a validator that contributes a random secret to the dice.
+    """
 
     def too_few_dealers(self: BeaconState, _roll: int) -> Any:
         return self._usable()[: self._context.t]
@@ -296,7 +306,10 @@ def _secret_reused(patcher: Patcher) -> None:
 
 @bug("loaded-dice", rule="dice", scenario="no-faults", seeds=5)
 def _loaded_dice(patcher: Patcher) -> None:
-    """Dice sampling rejects half of all byte values."""
+    """A die shows 1 and 2 slightly more often than its other faces.
+
+    Sampling accepts 128 byte values instead of 252, and 128 is not a multiple of 6.
+    """
     patcher.patch(dice, "_UNBIASED_BYTE_LIMIT", 128)
 
 
@@ -360,7 +373,7 @@ def _ignore_rule(patcher: Patcher, module: ModuleType, function: str, **default:
 
 @bug("wrong-sicbo-payout", rule="payout", scenario="guests", seeds=2)
 def _wrong_sicbo_payout(patcher: Patcher) -> None:
-    """A sic bo pair pays 5 to 1, not 6."""
+    """A sic bo pair pays 5 to 1, although the house rules say 6 to 1."""
     _ignore_rule(patcher, sicbo, "_payout", pair_pay=5)
 
 
@@ -377,13 +390,13 @@ def _change_odds(patcher: Patcher, kind: CrapsBet, number: int, odds: Odds) -> N
 
 @bug("wrong-place-payout", rule="payout", scenario="no-faults", seeds=20)
 def _wrong_place_payout(patcher: Patcher) -> None:
-    """Place 6 pays 8 to 6."""
+    """A place bet on 6 pays 8 to 6 instead of 7 to 6."""
     _change_odds(patcher, CrapsBet.PLACE, 6, Odds(8, 6))
 
 
 @bug("wrong-hardway-payout", rule="payout", scenario="no-faults", seeds=40)
 def _wrong_hardway_payout(patcher: Patcher) -> None:
-    """Hard 8 pays 10 to 1."""
+    """Hard 8 pays 10 to 1 instead of 9 to 1."""
     _change_odds(patcher, CrapsBet.HARD, 8, Odds(10, 1))
 
 
@@ -459,7 +472,11 @@ def _contract_taken_down(patcher: Patcher) -> None:
 
 @bug("shared-seat", rule="blame", scenario="unstable", seeds=20)
 def _shared_seat(patcher: Patcher) -> None:
-    """Forks of the state share a mutable seat."""
+    """Forks of the state share a mutable seat.
+
+    A fork is a copy-on-write copy of the game state. With this bug, changing a player's seat in one
+    copy also changes it in the others.
+    """
 
     def own_seat(self: GameSession, index: int) -> Any:
         self.touched[index] = None
@@ -494,7 +511,7 @@ def _signature_unchecked(patcher: Patcher) -> None:
 
 @bug("set-order", rule="digests", scenario="fast-players", seeds=5)
 def _set_order(patcher: Patcher) -> None:
-    """Actions are ordered by iterating over a set."""
+    """Actions are ordered by iterating over a set, so their order differs between processes."""
     rotation = mempool.rotation
 
     def by_hash(players: Iterable[int], height: int) -> Any:
@@ -508,7 +525,10 @@ def _set_order(patcher: Patcher) -> None:
 
 @bug("impure-execution", rule="blame", scenario="no-faults", seeds=10)
 def _impure_execution(patcher: Patcher) -> None:
-    """The state depends on more than the block."""
+    """The state depends on more than the block.
+
+    Block execution is no longer deterministic: every 97th execution adds 1 ms to the block's time.
+    """
     begin = GameState.begin_block
     count = [0]
 
@@ -521,13 +541,16 @@ def _impure_execution(patcher: Patcher) -> None:
 
 @bug("no-spam-delay", rule="rate-limit", scenario="invalid-bet-spammer", seeds=3)
 def _no_spam_delay(patcher: Patcher) -> None:
-    """Actions that move no chips are not delayed."""
+    """Actions that move no chips are not delayed.
+
+    This disables the rate limit that keeps a player from spamming the table at no cost.
+    """
     patcher.patch(Account, "free_ms", property(lambda _account: 0))
 
 
 @bug("absent-shooter", rule="dice", scenario="offline-player", seeds=4)
 def _absent_shooter(patcher: Patcher) -> None:
-    """An absent player keeps getting the dice."""
+    """An absent player keeps getting the dice instead of being marked as sitting out."""
     perform = GameSession.perform
 
     def keep_idle_players(self: GameSession, transition: Any, context: Any) -> None:
@@ -545,7 +568,11 @@ def _short_window_after_pause(patcher: Patcher) -> None:
 
 @bug("early-close", rule="window", scenario="fast-clock-leader", seeds=5)
 def _early_close(patcher: Patcher) -> None:
-    """The leader's clock alone can close betting."""
+    """Nodes trust the leader's timestamp for the minimum betting time.
+
+    They should also measure that time on their own clocks, so that a leader with a fast clock
+    cannot close betting early.
+    """
     patcher.patch(Execution, "close_ms", lambda *_args: 0)
 
 
@@ -578,7 +605,11 @@ def _honest_signature_rejected(patcher: Patcher) -> None:
 
 @bug("unbounded-actions", rule="bounded", scenario="overspender", seeds=5)
 def _unbounded_actions(patcher: Patcher) -> None:
-    """Actions with any sequence number are stored."""
+    """The mempool stores actions whose sequence numbers are far too high.
+
+    Without the bug, an action may be at most `ACTIONS_AHEAD_MAX` ahead of its player's last
+    finalized one.
+    """
     patcher.patch(mempool, "ACTIONS_AHEAD_MAX", 1_000_000)
 
 
@@ -590,7 +621,10 @@ def _no_peer_budget(patcher: Patcher) -> None:
 
 @bug("budget-per-member", rule="budget", scenario="follower-flood", seeds=1)
 def _budget_per_member(patcher: Patcher) -> None:
-    """Each non-validator has its own work budget."""
+    """Each non-validator has its own work budget.
+
+    Without the bug, all non-validators share one limit on how much of a node's CPU time they use.
+    """
     set_validators = PeerBudget.set_validators
 
     def give_everyone_a_budget(self: Any, slots: Any) -> None:
@@ -617,7 +651,7 @@ def _unsigned_votes_stored(patcher: Patcher) -> None:
 
 @bug("unbounded-views", rule="bounded", scenario="memory-flooder", seeds=3)
 def _unbounded_views(patcher: Patcher) -> None:
-    """Votes for far future views are stored."""
+    """Votes for views far in the future are stored instead of dropped."""
     note = Views.add_vote
 
     def accept_future_views(self: Views, sender: Any, envelope: Any) -> Any:
@@ -632,13 +666,21 @@ def _unbounded_views(patcher: Patcher) -> None:
 
 @bug("unbounded-batches", rule="bounded", scenario="memory-flooder", seeds=3)
 def _unbounded_batches(patcher: Patcher) -> None:
-    """Dealings for any batch are stored."""
+    """Dealings for any batch are stored.
+
+    A dealing is a numbered batch of one validator's secrets for the dice, split into shares.
+    Without the bug, a node bounds its storage by accepting only each validator's next few batches.
+    """
     patcher.patch(Beacon, "_is_upcoming", lambda *_args: True)
 
 
 @bug("unbounded-reveals", rule="bounded", scenario="memory-flooder", seeds=3)
 def _unbounded_reveals(patcher: Patcher) -> None:
-    """Reveals for any future roll are stored."""
+    """Reveals for any future roll are stored.
+
+    A reveal is a validator's message with its secret shares for one roll. This bug lifts the limit
+    on how many rolls ahead a node accepts such messages.
+    """
     patcher.patch(consensus.beacon.participant, "EARLY_ROLLS_MAX", 1_000_000)
 
 
@@ -669,7 +711,10 @@ def _proposal_vote_ignored(patcher: Patcher) -> None:
 
 @bug("certificate-not-compared", rule="attribution", scenario="double-voter", seeds=10)
 def _certificate_not_compared(patcher: Patcher) -> None:
-    """Votes in certificates produce no evidence."""
+    """Votes in certificates produce no evidence.
+
+    A node thus misses an equivocation if one of the conflicting votes arrives inside a certificate.
+    """
     patcher.patch(Views, "_collect_evidence", lambda *_args: None)
 
 
@@ -686,7 +731,11 @@ def _discard_evidence(patcher: Patcher, kind: OffenceKind) -> None:
 
 @bug("double-dealing-ignored", rule="attribution", scenario="double-dealer", seeds=3)
 def _double_dealing_ignored(patcher: Patcher) -> None:
-    """Evidence of two dealings is discarded."""
+    """Evidence of two dealings is discarded.
+
+    Such evidence proves that a validator signed two different versions of one batch of dice
+    secrets.
+    """
     _discard_evidence(patcher, OffenceKind.TWO_DEALINGS)
 
 
@@ -698,7 +747,11 @@ def _false_share_ignored(patcher: Patcher) -> None:
 
 @bug("false-dealing-ignored", rule="attribution", scenario="false-dealer", seeds=3)
 def _false_dealing_ignored(patcher: Patcher) -> None:
-    """A false dealing leads to no conviction."""
+    """A false dealing leads to no conviction.
+
+    A dealing is a validator's batch of dice secrets, split into shares. It is false if the shares
+    are inconsistent. With this bug, the chain does not record the validator as a cheater.
+    """
     convict = Membership.convict
 
     def skip_false_dealings(self: Membership, slot: int, kind: OffenceKind) -> Any:
@@ -709,7 +762,10 @@ def _false_dealing_ignored(patcher: Patcher) -> None:
 
 @bug("wrong-offender", rule="blame", scenario="equivocator", seeds=3)
 def _wrong_offender(patcher: Patcher) -> None:
-    """Evidence convicts the member in the next slot."""
+    """Evidence convicts the member in the next slot.
+
+    That is, a proof of cheating convicts the member whose number follows the offender's.
+    """
     find = node.replica.execution.find_offender
 
     def find_next_slot(proof: bytes, membership: Any, *rest: Any) -> Any:
@@ -794,7 +850,11 @@ _KEY_LABELS = {
     "small-bank": "poor",
     "unstable": "stormy",
 }
-"""The `key_label` of each scenario that has one. The seed budgets in `BUGS` depend on these."""
+"""The `key_label` of some selftest scenarios, by scenario name.
+
+The simulated nodes' keys are derived from this label, so it affects every run. Changing one can
+therefore change how many seeds a bug in `BUGS` needs to be found.
+"""
 
 
 def load_selftest_scenario(name: str) -> Scenario:
@@ -868,7 +928,10 @@ def _find_failures(bug: Bug) -> Iterator[tuple[int, str]]:
 
 
 def _digest_in_subprocess(bug: Bug, seed: int, hash_seed: int) -> str:
-    """Run with a planted bug in a subprocess with this hash seed; return the trace hash."""
+    """Run `bug`'s scenario in a subprocess with the bug planted, and return the trace hash.
+
+    `hash_seed` is the subprocess's PYTHONHASHSEED.
+    """
     code = (
         f"from netsim.runner.planted_bugs import print_digest; print_digest({bug.name!r}, {seed})"
     )

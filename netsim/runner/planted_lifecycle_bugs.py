@@ -19,7 +19,11 @@ from node.replica.membership import Membership
 
 @bug("roll-refunded", rule="stopping", scenario="withhold-share", seeds=12)
 def _roll_refunded(patcher: Patcher) -> None:
-    """A pending roll's bets are refunded."""
+    """A pending roll's bets are refunded.
+
+    A roll is pending if betting has closed but no block has settled it. With this bug, the closing
+    stacks of a game that stops at that point ignore the roll's outcome.
+    """
 
     def value_before(rules: Any, rake_bp: int, board: Any, bets: Any, _outcome: int) -> int:
         return cash_out._value(rules, rake_bp, board, bets)
@@ -29,7 +33,12 @@ def _roll_refunded(patcher: Patcher) -> None:
 
 @bug("roll-repeated", rule="stopping", scenario="withhold-share", seeds=24)
 def _roll_repeated(patcher: Patcher) -> None:
-    """A pending roll is rolled again."""
+    """A pending roll is rolled again.
+
+    A roll is pending if betting has closed but no block has settled it. If a game stops then and
+    the roll's dice cannot be recovered, the game's result must leave the roll unsettled. With this
+    bug, the result settles it with new dice.
+    """
     settle_offline = evidence.settle_offline
 
     def roll_again(proved: evidence.ProvedState) -> Any:
@@ -45,13 +54,17 @@ def _roll_repeated(patcher: Patcher) -> None:
 
 @bug("contract-refunded", rule="stopping", scenario="freeze", seeds=4)
 def _contract_refunded(patcher: Patcher) -> None:
-    """A stopped game refunds contract bets."""
+    """A stopped game refunds contract bets instead of paying their expected value."""
     patcher.patch(cash_out, "bet_value", lambda *arguments: arguments[-1].stake + arguments[-1].vig)
 
 
 @bug("earlier-block-counts", rule="stopping", scenario="continue-earlier", seeds=12)
 def _earlier_block_counts(patcher: Patcher) -> None:
-    """A table's earliest result counts, not its latest."""
+    """A table's earliest result counts, not its latest.
+
+    A result lists each player's chips at one block. Of two results for the same table, this bug
+    keeps the one with the lower block height.
+    """
     merge_result = evidence.merge_result
 
     def keep_earlier(proved: evidence.ProvedState, stored: Any, *rest: Any) -> Any:
@@ -65,7 +78,7 @@ def _earlier_block_counts(patcher: Patcher) -> None:
 
 @bug("rebuy-miscounted", rule="conservation", scenario="short-lifecycle", seeds=3)
 def _rebuy_miscounted(patcher: Patcher) -> None:
-    """A rebuy counts as another player's buy-in."""
+    """Every rebuy is added to player 0's buy-ins instead of the buyer's."""
     rebuy = GameState._rebuy
 
     def charge_player_0(self: GameState, player: int, operation: Any, index: int) -> Any:
@@ -87,7 +100,7 @@ def _lone_motion(patcher: Patcher) -> None:
 
 @bug("sole-validator", rule="lifecycle", scenario="one-of-two-leaves", seeds=3)
 def _sole_validator(patcher: Patcher) -> None:
-    """A table stays open with one validator."""
+    """A table that is down to one validator stays open instead of ending."""
     patcher.patch(membership, "VALIDATORS_MIN", 1)
 
 
@@ -100,4 +113,4 @@ LIFECYCLE_SCENARIOS = {
     '[[fault]]\nkind = "leave"\nat = "5s"\nfor = "10s"\nreturns = true\n'
     '[expect]\ncounters = ["departures", "endings"]\n',
 }
-"""The TOML of the short scenarios in which these bugs show."""
+"""The TOML text of short scenarios that expose this module's planted bugs, by scenario name."""

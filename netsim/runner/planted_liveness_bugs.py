@@ -1,4 +1,8 @@
-"""Planted bugs that take a vote, silence a player or stop the table. See `planted_bugs`."""
+"""Planted bugs that break liveness. See `planted_bugs`.
+
+They take away a validator's right to vote, keep a player's actions from becoming final, or stall
+the table.
+"""
 
 # ruff: noqa: ANN401, SLF001
 # Planting a bug means patching private attributes with loosely typed functions.
@@ -20,22 +24,25 @@ from node.replica.peer_budget import PeerBudget
 from node.replica.state_sync import StateSync
 
 _MISSED_PERIODS_MAX = 4
-"""The number of periods with a missed turn after which `_skipped_leader_dropped` takes a vote.
+"""The threshold at which the planted bug `_skipped_leader_dropped` makes a validator inactive.
 
-A period is half the absence time, so four of them span at least the whole absence time.
+The bug divides time into periods, and counts those in which the validator missed a turn as leader.
+A period is half of `ABSENT_MS`, the time after which a validator counts as absent. Misses in four
+different periods therefore span at least `ABSENT_MS`.
 """
 _FETCHED_OPEN_BLOCKS_MAX = 48
 
 
 @bug("skipped-leader-dropped", rule="vote", scenario="omission", seeds=10)
 def _skipped_leader_dropped(patcher: Patcher) -> None:
-    """Skipped views cost their leader its vote.
+    """A leader whose views are skipped loses its right to vote.
 
-    Make a validator inactive if its views are skipped for the absence time, without any report.
+    This bug makes a validator inactive, so that it loses its right to vote, if the views that it
+    leads are skipped for `ABSENT_MS`. No other validator has to report it as absent.
 
     The count of missed turns must survive forks, restarts and state sync, so it is stored in the
-    validator's `reported_absent` field. That field gets one entry for each period in which the
-    validator missed a turn since its last block.
+    validator's `reported_absent` field. That field gets one entry for each period (half of
+    `ABSENT_MS`) in which the validator missed a turn since its last block.
     """
     begin_block = _Transition.__init__
 
@@ -78,7 +85,10 @@ def _long_fetch_abandoned(patcher: Patcher) -> None:
 
 @bug("backoff-ends-early", rule="L", scenario="own-blocks-only", seeds=5)
 def _backoff_ends_early(patcher: Patcher) -> None:
-    """One final block ends the backoff of the view timeouts."""
+    """One final block ends the backoff of the view timeouts.
+
+    A correct node waits until blocks of f + 1 different leaders are final.
+    """
     on_final = ViewBackoff.on_final
 
     def forget_failures(self: ViewBackoff, *block: Any) -> None:
@@ -90,13 +100,21 @@ def _backoff_ends_early(patcher: Patcher) -> None:
 
 @bug("old-snapshot-blamed", rule="blame", scenario="false-heights", seeds=3)
 def _old_snapshot_blamed(patcher: Patcher) -> None:
-    """A peer is blamed for an older snapshot."""
+    """A peer is blamed for an older snapshot.
+
+    During state sync, a node treats an outdated snapshot as misbehavior, although an honest peer
+    that is behind can offer one.
+    """
     patcher.patch(StateSync, "_is_outdated", lambda *_args: False)
 
 
 @bug("replay-charged-to-dealer", rule="budget", scenario="replayed-dealings", seeds=3)
 def _replay_charged_to_dealer(patcher: Patcher) -> None:
-    """Replayed dealings use up their dealer's work budget."""
+    """Replayed dealings use up their dealer's work budget.
+
+    A dealing is a message with dice secrets from one validator, its dealer. With this bug, an
+    attacker who resends it exhausts the CPU time that the receiver allows for that validator.
+    """
     is_responding = PeerBudget._is_responding
 
     def charge_validators_always(self: PeerBudget, peer: int, now_ms: int) -> bool:
@@ -121,4 +139,4 @@ LIVENESS_SCENARIOS = {
     '[[fault]]\nkind = "replay"\nat = "3s"\nfor = "1500ms"\npeers = "one"\nframes = ["deal"]\n'
     "per_s = 3000\n",
 }
-"""The TOML of scenarios with only the faults that one bug needs."""
+"""Scenarios as TOML, by name. Each has only the faults needed to trigger one planted bug."""

@@ -42,7 +42,7 @@ _FAILURES = (Exception, NondeterminismError, SystemExit)
 def attach_plugins(
     scenario: Scenario, plugins: Sequence[PluginFile], text: str = "", source: str = ""
 ) -> Scenario:
-    """Return `scenario` with these plug-ins, after checking that they supply all that it names.
+    """Return `scenario` with `plugins` attached, and check that every name in it is defined.
 
     `text` and `source` are the scenario's TOML and its name, for line numbers in error messages.
 
@@ -194,10 +194,11 @@ def _register(kind: type[Any], plugin: PluginFile, registry: Registry) -> bool:
 
 
 def _guard(kind: type[Any], hook: str, plugin: PluginFile, rule: str | None) -> Callable[..., Any]:
-    """Wrap a method, so that a mistake in it is not mistaken for a bug in a node.
+    """Wrap the plug-in method `kind.hook`, so that its errors are not blamed on a node.
 
-    A failed assertion violates `rule`, if that is set. Any other failure violates the rule
-    `plugin`. Printed text goes to standard error, because standard output carries results.
+    A failed assertion is reported as a violation of `rule`, if that is set. Any other failure is
+    reported as a violation of the rule named "plugin". Printed text goes to standard error, because
+    standard output carries results.
     """
     method = getattr(kind, hook)
 
@@ -218,7 +219,10 @@ def _guard(kind: type[Any], hook: str, plugin: PluginFile, rule: str | None) -> 
 
 
 def _check_result(hook: str, result: Any, arguments: Sequence[Any]) -> list[Any] | None:
-    """Return a hook's result as a list, or None if it has none. Raise `TypeError` if invalid."""
+    """Validate the value that a plug-in's hook returned, and return it as a list.
+
+    Return None for a hook that must not return anything. Raise `TypeError` if the value is invalid.
+    """
     if hook not in {"on_send", "on_receive", "next_operations"}:
         if result is not None:
             raise TypeError(f"it returned {result!r:.80}, but must return None; use assert")
@@ -248,7 +252,10 @@ def _describe(error: BaseException, plugin: PluginFile) -> str:
 
 
 def _locate(error: BaseException, plugin: PluginFile) -> str:
-    """Return the plug-in's name, with its innermost line in the traceback if there is one."""
+    """Return the plug-in's file name, with the line in that file at which `error` arose.
+
+    The line is the plug-in's innermost one in the traceback. It is omitted if there is none.
+    """
     lines = [
         line
         for frame, line in traceback.walk_tb(error.__traceback__)

@@ -29,11 +29,17 @@ from node.system import limit_memory
 from node.views.wording import plural
 
 JSON_BYTES_MAX = 16 << 20
-"""Limit for reading a result or a run's traffic, which has room for thousands of tables."""
+"""Size limit of a JSON file with a saved result or with a run's message statistics.
+
+It is enough for a run with thousands of tables.
+"""
 MEMORY_BYTES_MAX = 512 << 20
 """Limit on the memory for one report, which has room for about half a million blocks."""
 TABLES_MAX = 20
-"""Limit on the tables in one report, which share its limits on messages and events."""
+"""Limit on the tables that one report shows.
+
+A report holds a limited number of messages and events, which all its tables share.
+"""
 REPORT_FILE = "report.html"
 _VERDICT_TEXTS = {"ok": "PASSED", "violated": "VIOLATED", "unknown": "INCONCLUSIVE"}
 _COUNTER_LABELS = {
@@ -49,9 +55,10 @@ class ReportError(OperatorError):
 
 
 def report_on(path: Path) -> str:
-    """Return the report of a sweep, or write that of a run and return the path of its file.
+    """Report on a saved simulation run, or on a sweep (many seeds of one scenario).
 
-    `path` is the directory of either, or a sweep's `result.json` or `--json` output.
+    For a sweep, return the text of the report. For a run, write an HTML file and return its path.
+    `path` is the directory of the run or sweep, or a sweep's `result.json` or `--json` output.
 
     Raises:
         ReportError: `path` is none of these, or `write_report` fails.
@@ -130,7 +137,8 @@ def _write_report(directory: Path) -> Path:
 def _read_report(directory: Path) -> Report:
     """Build the report of a saved run.
 
-    It shows the first tables that have a violation, or else the run's first table.
+    It shows the tables of the first `TABLES_MAX` violations. If there is no violation, it shows the
+    run's first table.
     """
     # The run may be someone else's, so the type of every value is checked.
     outcome = msgspec.json.decode(_read_json(directory / RESULT_FILE), type=Outcome)

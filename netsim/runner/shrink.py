@@ -199,13 +199,19 @@ def _fewer_nodes(scenario: Scenario) -> Iterator[Scenario]:
 
 
 def _drop_spare_behaviors(scenario: Scenario) -> Scenario:
-    """Shorten the list of behaviors to the number of players, so that the scenario stays valid."""
+    """Shorten the list of player behaviors (`workload.players`) to the number of players.
+
+    A scenario with more behaviors than players would be invalid.
+    """
     players = scenario.workload.players[: scenario.player_count]
     return replace(scenario, workload=replace(scenario.workload, players=players))
 
 
 def _narrower_cheats(scenario: Scenario) -> Iterator[Scenario]:
-    """Yield variants in which one cheat applies to half as many peers or kinds of frame."""
+    """Yield variants of `scenario` in which one Byzantine fault (`Cheat`) is narrowed.
+
+    In each variant, that fault applies to only half of its peers, or half of its kinds of frame.
+    """
     for index, fault in enumerate(scenario.fault):
         for key in ("frames", "peers") if isinstance(fault, Cheat) else ():
             items = getattr(fault, key, ())

@@ -127,8 +127,8 @@ def _run_core_tier(
 def merge_results(run: Run, tables: Iterable[TableResult], lost: Sequence[str] = ()) -> Outcome:
     """Combine the results of a run's tables, and store their trace events in `run`.
 
-    `tables` must be in index order, which the digest depends on. `lost` describes the tables that
-    produced no result.
+    `tables` must be sorted by table index, because the run's digest depends on their order. `lost`
+    describes the tables that produced no result.
     """
     results, counters = list(tables), Counter[str]()
     for result in results:
@@ -194,9 +194,10 @@ def _find_missing_coverage(scenario: Scenario, counters: Mapping[str, int]) -> l
 
 
 def _find_unmet(requests: Iterable[Request], records: Sequence[FaultRecord]) -> Iterator[str]:
-    """Describe each requested fault or attack that did not happen at one of its tables.
+    """Describe each fault or attack that the scenario asked for, but that did not happen.
 
-    A request is also unmet if it did not happen to one of the nodes that it lists.
+    Each request is for one table, and `records` lists what really happened. A request that lists
+    nodes is met only if it happened to every one of them.
     """
     happened: dict[tuple[int, int | None], list[int]] = {}
     for record in records:

@@ -48,7 +48,12 @@ RERUN_EVERY = 20
 SEED_TIMEOUT_SECONDS = 300
 """A seed that runs longer than this counts as hung, which is a violation."""
 LISTED_MAX = 20
-"""Limit on the seeds per rule and on the missing events in a summary. The database has them all."""
+"""Limit on the length of the lists in a sweep's summary. The SQLite database has every seed.
+
+The summary lists at most this many failing seeds for each violated rule. The same limit applies to
+its `missing` and `skipped` lists, which name the coverage that runs lacked, and the faults and
+attacks that did not happen.
+"""
 _VARYING = re.compile(r"^\d+| (?:at table|on node) \d.*")
 _KILLED = (-9, -15)
 """Exit codes after SIGKILL and SIGTERM, which come from outside, as when a machine shuts down."""
@@ -72,10 +77,11 @@ def run_seed(text: str, seed: int, plugins: Mapping[str, str]) -> dict[str, Any]
 
 
 def run_worker() -> None:
-    """Main loop of a sweep worker, which answers each line of standard input with one of JSON.
+    """Main loop of a sweep worker, which answers each line of standard input with a line of JSON.
 
-    The first line is the request that `run_sweep` builds. Its answer lists how this installation
-    differs from that of the sweep. Each further line is a seed, and its answer is the result.
+    The first input line holds the scenario, its plug-ins, and a fingerprint of the code that
+    started the sweep. The worker answers with a list of the ways in which its own code differs.
+    Each further input line is a seed, which the worker runs and answers with the result.
     """
     text, plugins, expected = json.loads(sys.stdin.readline())
     differences = [
@@ -105,7 +111,10 @@ class Sweep:
     """True if `run_sweep` has started and has not received all results, including reruns."""
 
     def add_result(self, seed: int, result: dict[str, Any], *, is_rerun: bool) -> None:
-        """Store a seed's result. If a rerun crashed or hung, it replaces the first result."""
+        """Store the result of a seed's first run, or the digest of its rerun.
+
+        A rerun that crashed or hung has no digest. Its result then replaces that of the first run.
+        """
         if is_rerun and result["digest"]:
             self.rerun_digests[seed] = result["digest"]
         else:
@@ -172,7 +181,7 @@ class Sweep:
         return [*unreached, *unchecked_rules(self.scenario)]
 
     def _group_failures(self) -> dict[str, Any]:
-        """Group the violated seeds by rule, and list the shortest runs of each."""
+        """Count failed runs by the first rule they violated, and list each rule's shortest runs."""
         rules: dict[str, dict[str, Any]] = {}
         failures = []
         for result in self.results_with_verdict("violated"):
@@ -280,7 +289,10 @@ class _SeedWorker(Worker):
 
     @classmethod
     def acquire(cls, request: bytes, *, is_rerun: bool) -> "_SeedWorker":
-        """Return an idle worker for this kind of run, or a new one."""
+        """Return an idle worker with the same `request` and `is_rerun`, or start a new one.
+
+        `request` holds the run settings. Idle workers with other settings are stopped.
+        """
         cls.stop_idle(keep=request)
         with cls._idle_lock:
             for worker in cls._idle:
@@ -298,7 +310,9 @@ class _SeedWorker(Worker):
                 worker.stop()
 
     def run(self, seed: int, timeout_s: int, is_cancelled: Callable[[], bool]) -> dict[str, Any]:
-        """Return the seed's result and become idle. After an exception, the caller must `stop`.
+        """Run one seed in this worker, return the result, and put the worker in the idle pool.
+
+        After an exception, the caller must call `stop`.
 
         Raises:
             EOFError: The process has ended.
@@ -365,7 +379,10 @@ class Engine:
     """The threads that run the seeds of a sweep."""
 
     submit: Callable[[bytes, int, bool, int], Future[dict[str, Any]]]
-    """Calls `run_isolated` in a thread, with these as its last arguments."""
+    """Starts `run_isolated(..., request, seed, is_rerun, timeout_s)` in a thread.
+
+    It takes those four arguments, and returns a future for the seed's result.
+    """
     count_slots: Callable[[], int]
     """Returns how many seeds can run at a time now."""
 

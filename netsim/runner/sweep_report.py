@@ -1,7 +1,8 @@
 """The report of a sweep, which `netsim sweep` prints at its end and `netsim report` prints again.
 
-It is made from the sweep's JSON summary alone. That may be someone else's, so the type of every
-value is checked, and nothing in it can control a terminal or add to a shell command.
+The report is made from the sweep's JSON summary alone. That file may come from an untrusted source,
+so the type of every value is checked. No value can inject terminal control codes, or extra text
+into the shell commands that the report prints.
 """
 
 import textwrap
@@ -21,12 +22,15 @@ from netsim.scenario.replay_token import TOKEN_PATTERN
 from node.views.wording import plural
 
 PRINTED_SEEDS_MAX = 3
-"""Limit on the seeds that are printed with a command, for each rule."""
+"""For each violated rule, the most failing seeds that the report lists with a replay command."""
 WRAP_CHARS = 100
 
 
 class _Example(Struct):
-    """A seed and what went wrong in it. Its token is empty if its worker returned no result."""
+    """A seed, a description of what went wrong in its run, and the token that replays the run.
+
+    The token is empty if the worker process returned no result for the seed.
+    """
 
     seed: int
     token: Annotated[str, Meta(pattern=rf"\A(?:{TOKEN_PATTERN.pattern})?\Z")]

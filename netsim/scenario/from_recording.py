@@ -93,7 +93,11 @@ def _format_operations(source: Recording, begin_ms: int, end_ms: int) -> Iterato
 
 
 def _format_command(operation: AnyOperation) -> Iterator[str]:
-    """Yield the TOML keys for an operation: one entry per bet, none for a non-player one."""
+    """Yield the TOML keys of each `[[operation]]` entry that repeats a recorded operation.
+
+    An operation that places several bets yields one entry per bet. An operation for which scenarios
+    have no `command` yields nothing.
+    """
     for bet in bets_of(operation):
         yield f'command = "bet"\nkind = {bet.kind}\nnumber = {bet.number}\nchips = {bet.amount}\n'
     match operation:

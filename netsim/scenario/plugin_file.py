@@ -31,7 +31,7 @@ class PluginFile:
     __slots__ = ("name", "source")
 
     def __init__(self, name: str, source: str | None = None) -> None:
-        """Raise `ValueError` if `name` is not a plain Python file name."""
+        """Store the name and source. Raises `ValueError` unless `name` is a plain `.py` name."""
         if not re.fullmatch(NAME_PATTERN, name, re.ASCII):
             raise ValueError(
                 f"{name[:80]!r} is not a plug-in name; use at most 60 ASCII letters, digits, "

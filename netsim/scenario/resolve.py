@@ -17,7 +17,11 @@ from netsim.model.distributions import DURATION_US_MAX, Duration, DurationDistri
 from netsim.scenario import schema as s
 
 CRASH_EFFECTS_MAX = 8
-"""A crash at a random point happens within this many effects of the fault's start."""
+"""Bound on the random number of effects that a node performs before a `crash` fault stops it.
+
+An effect is an output of the node, such as a disk write or a sent message. They are counted from
+the start of the fault.
+"""
 
 _SWARM_DRAW_ORDER: tuple[type[s.Fault], ...] = (
     s.BlackHole, s.ClockStep, s.Clog, s.Crash, s.Departure, s.DiskFull, s.LyingDisk,
@@ -26,7 +30,7 @@ _SWARM_DRAW_ORDER: tuple[type[s.Fault], ...] = (
     s.Removal, s.GameEnd, s.DegradedRelay, s.RelayDown, s.RelayDisconnect, s.FaultyLeader,
     s.Distance, s.HonestRestore, s.OmitFrames, s.DelayFrames, s.ReplayFrames, s.Lie, s.RefuseLinks,
 )  # fmt: skip
-"""Order in which a swarm decides whether to omit each kind of fault.
+"""Order in which swarm testing draws, for each kind of fault, whether a seed omits it.
 
 Another order would change the run of every seed. Append new kinds at the end.
 """
@@ -35,9 +39,11 @@ _SWARM_SEED_LABELS: Mapping[type[s.Fault], str] = {
     s.MisdirectedWrite: "Misdirected",
     s.VersionChange: "Version",
 }
-"""Fault kinds whose omission is decided by a separate random generator, with its seed label.
+"""Seed labels of the fault kinds that have their own random generator in swarm testing.
 
-Adding one of these kinds to a scenario does not change what a seed draws for the other kinds.
+Swarm testing decides at random which fault kinds to omit from a run. For each kind listed here, it
+uses a separate generator, seeded from the run's seed and the label. Adding one of these kinds to a
+scenario therefore does not change what a seed draws for the other kinds.
 """
 
 Item = TypeVar("Item")
@@ -49,7 +55,8 @@ class Request:
     """What one `[[fault]]` or `[[byzantine]]` entry asks for at one table.
 
     Attributes:
-        name: Names the entry to the tester, by its position in the file, counted from 1.
+        name: The entry's label in messages, such as `fault 2 (restore)`. The number is its position
+            in the file, counted from 1.
         table: The index of the table.
         nodes: The nodes that the fault must affect, or the nodes that must attack.
         is_optional: True if a seed may leave the entry out, so a run need not carry it out.
@@ -272,7 +279,7 @@ def _constant(length_us: int) -> DurationDistribution:
 
 
 def _part_of(fault: Kind, offset_us: int, length_us: int) -> Kind:
-    """Return a resolved fault with another duration, and a start that is `offset_us` later."""
+    """Return a copy of a resolved fault that starts `offset_us` later and lasts `length_us`."""
     fault = replace(fault, duration=_constant(length_us))
     if fault.on:
         return replace(fault, after=_constant(fault.after.mean_us + offset_us))
@@ -281,7 +288,7 @@ def _part_of(fault: Kind, offset_us: int, length_us: int) -> Kind:
 
 
 def _draw_items(amount: object, items: Sequence[Item], rng: random.Random) -> tuple[Item, ...]:
-    """Draw one of `items` if `amount` is "one", and otherwise a subset of any size but zero."""
+    """Draw one of `items` if `amount` is "one", and otherwise a nonempty subset of random size."""
     count = 1 if amount == "one" else rng.randint(1, max(len(items), 1))
     chosen = rng.sample(items, min(count, len(items)))
     return tuple(item for item in items if item in chosen)
@@ -317,7 +324,11 @@ def _split_hosts(mode: str, n: int, rng: random.Random) -> tuple[tuple[int, ...]
 
 
 def _resolve_swizzle(fault: s.Clog, n: int, rng: random.Random) -> Iterator[s.AnyFault]:
-    """Yield traffic delays for random nodes, which start in one order and end in another."""
+    """Split a `Clog` fault, which holds back traffic, into faults that each affect one node.
+
+    The nodes are a random, nonempty subset of all `n`. Their faults start one by one, and end in an
+    independent random order.
+    """
     length_us = fault.duration.mean_us
     nodes = rng.sample(range(n), rng.randrange(1, n + 1))
     offsets_us = sorted(rng.randrange(length_us // 2 + 1) for _ in nodes)

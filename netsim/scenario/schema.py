@@ -41,17 +41,19 @@ TABLE_MAX = 64
 FAULTS_MAX = 20_000
 """Limit on faults in a resolved scenario. Later faults are dropped; they would add no coverage."""
 DRAWN_FAULTS_MAX = 10 * FAULTS_MAX
-"""Limit on the expected number of faults, before the list is cut to `FAULTS_MAX`.
+"""The most faults that a scenario's fault entries may be expected to generate.
 
-All of them are drawn first, which takes time and memory.
+A scenario above this limit is invalid. All faults are generated before the list is cut to
+`FAULTS_MAX`, and generating them takes time and memory.
 """
 
 SCENARIO_CHARS_MAX = 4 << 20
 """Size limit of a scenario. It leaves room for the operations of a converted recording."""
 SEED_MAX = 2**63 - 1
 PLAYER_PARAMS = GameParams(betting_min_ms=3_000, betting_max_ms=10_000)
-"""Table parameters for simulated players, who decide faster than people. An offline shooter delays
-two rolls until `betting_max_ms`.
+"""Table parameters with short betting times, since simulated players decide faster than people.
+
+An offline shooter keeps the dice for two rolls, and each of them waits the full `betting_max_ms`.
 """
 
 Probability = Annotated[float, msgspec.Meta(ge=0, le=1)]
@@ -68,7 +70,10 @@ EVENTS: Mapping[str, str] = {
     "view_changes": "A view times out: a certificate skips it.",
     "epochs": "The first block of a new epoch becomes final.",
 }
-"""The events at which a fault can start. Each happens when a node first sees it."""
+"""The events that can trigger a fault, each with its description.
+
+An event counts once, at the moment when the first node reports it.
+"""
 Tier: TypeAlias = Literal["core", "node", "process"]
 PROCESS_NODES_MAX = 16
 """Limit on node processes in the process tier: what a laptop can run along with their proxies."""
@@ -83,7 +88,10 @@ FRAME_KINDS = tuple(
     for kind in (*VoteKind, *sorted({*ENVELOPE_TYPES, *RECORD_TYPES}))
     if kind is not FrameType.VOTE and kind is not FrameType.DRAFT
 )
-"""The kinds of frame that a cheat can select. A draft counts as a proposal."""
+"""The message types that a `FrameCheat` fault can select with its key `frames`.
+
+A draft, the unsigned copy of a proposed block, counts as a proposal.
+"""
 
 
 class ScenarioError(OperatorError):
@@ -106,7 +114,8 @@ class NodesSection(_Section, frozen=True):
         newcomers: Additional hosts per table, for `join` faults or a `follower-flood`.
         cpu: Processing time for each input.
         write: Latency of each disk write.
-        message_costs: If true, each message also costs the CPU time that the peer budget charges.
+        message_costs: If true, an honest node also spends CPU time on each message, as estimated by
+            its per-peer work budget.
     """
 
     count: Annotated[int, msgspec.Meta(ge=1, le=NODES_MAX)] = 4
@@ -209,9 +218,9 @@ class TableSection(_Section, frozen=True):
 
     Attributes:
         game: The game: `craps` or `sicbo`.
-        rules: Each entry is `NAME=VALUE`, for a name of `bitcraps rules`, `buy_in` or `bank`.
-            Unlike a real table, this one starts from `buy_in=10000`, `betting_min_ms=3000` and
-            `betting_max_ms=10000`, and in craps from wider bet limits.
+        rules: Each entry is `NAME=VALUE`. The name is `buy_in`, `bank`, or one that
+            `bitcraps rules` lists. The defaults differ from a real table's: `buy_in=10000`,
+            `betting_min_ms=3000`, `betting_max_ms=10000`, and in craps wider bet limits.
         guests: The host of each guest. A guest has no node and no vote, and plays only while its
             host runs. The guests are the next players after those of the nodes.
     """
@@ -301,12 +310,12 @@ class Fault(_Section, tag_field="kind", frozen=True):
 
     @property
     def tag(self) -> str:
-        """The value of the key `kind`."""
+        """The name of this type of fault, as the key `kind` gives it in a scenario file."""
         return str(self.__struct_config__.tag)
 
 
 class NodeFault(Fault, frozen=True):
-    """Base class of the faults that affect one random node unless they select others."""
+    """Base class of the faults that affect the selected `nodes`, by default one random node."""
 
     nodes: Nodes = "random"
 
@@ -395,7 +404,9 @@ class LatencySpike(NodeFault, tag="latency-spike", frozen=True):
 
 
 class Distance(NodeFault, tag="distance", frozen=True):
-    """Some nodes are far away for the rest of the run. Neither `for` nor healing ends this fault.
+    """Some nodes are far away for the rest of the run.
+
+    The fault ignores its duration (the key `for`), and does not end when the other faults heal.
 
     Attributes:
         delay: The additional one-way delay of their links, drawn once.
@@ -467,9 +478,9 @@ class Crash(NodeFault, tag="crash", frozen=True):
 
     Attributes:
         effects: In the core tier, how many more effects (such as writes and sends) the node
-            performs before it loses power, within at most 500 ms. The fault's duration, `for`,
-            counts from the power loss. -1 means 0 if the fault starts at one exact time or at an
-            event, and a random number otherwise.
+            performs before it loses power. The fault waits at most 500 ms for them. Its duration,
+            `for`, counts from the power loss. With -1, the simulator chooses the number: 0 if the
+            fault starts at one exact time or at an event, and a random number otherwise.
     """
 
     effects: Annotated[int, msgspec.Meta(ge=-1, le=1_000)] = -1
@@ -516,9 +527,10 @@ class DiskFull(NodeFault, tag="full", frozen=True):
 class LyingDisk(NodeFault, tag="lying-disk", frozen=True):
     """A disk acknowledges writes that are not durable. The fault ends with a power cut.
 
+    The power cut loses a random number of the newest unsynced writes.
+
     Attributes:
-        torn: If true, part of the unsynced writes survives, and the node refuses to start.
-            Otherwise all of them are lost.
+        torn: If true, the lost writes also corrupt the store, and the node refuses to start.
     """
 
     torn: bool = False
@@ -566,12 +578,13 @@ class Restore(NodeFault, tag="restore", frozen=True):
 
 
 class HonestRestore(NodeFault, tag="honest-restore", frozen=True):
-    """A host is restored from a backup, but keeps its player and does not count as faulty.
+    """A host is restored from a backup, but does not count as faulty.
 
     The node detects that its data directory is a copy, so any number of nodes may be restored.
+    Unlike a faulty host, this one still has a simulated player.
 
     Attributes:
-        age: The age of the backup, drawn once.
+        age: The distribution from which the backup's age is drawn, once per occurrence.
     """
 
     age: DurationDistribution = DurationDistribution("3s")
@@ -627,7 +640,7 @@ class Departure(NodeFault, tag="leave", frozen=True):
 
 
 class Removal(NodeFault, tag="remove", frozen=True):
-    """The validators approve the removal of a member, one at a time."""
+    """The validators remove a member. They submit their approvals one after another."""
 
 
 class GameEnd(Fault, tag="end-game", frozen=True):
@@ -654,8 +667,8 @@ class FrameCheat(Cheat, frozen=True):
     """Base class of the cheats that apply to some kinds of frame.
 
     Attributes:
-        frames: The [kinds of frame](#kinds-of-frame). `"one"` and `"some"` are drawn for each
-            repetition.
+        frames: The [kinds of frame](#kinds-of-frame) that the cheat affects. `"one"` draws one
+            kind at random and `"some"` draws a subset, again for each repetition of the fault.
     """
 
     frames: tuple[str, ...] | Literal["all", "one", "some"] = "all"
@@ -672,7 +685,9 @@ class OmitFrames(FrameCheat, tag="omit", frozen=True):
 
 
 class DelayFrames(FrameCheat, tag="delay", frozen=True):
-    """The `scripted` cheaters send frames late, and serve only one block or leaf per response.
+    """Byzantine hosts with the strategy `scripted` send their frames late.
+
+    They also serve only one block or state leaf per response.
 
     Attributes:
         delay: How long they hold each frame back, drawn once.
@@ -701,7 +716,7 @@ class Lie(FrameCheat, tag="lie", frozen=True):
 
 
 class RefuseLinks(Cheat, tag="refuse-links", frozen=True):
-    """The `scripted` cheaters close their links, and open them again when the fault ends."""
+    """Byzantine hosts with the strategy `scripted` close their links until the fault ends."""
 
 
 AnyFault: TypeAlias = (
@@ -764,10 +779,12 @@ class LivenessSection(_Section, frozen=True):
         rolls: Number of rolls required after healing.
         down: Number of hosts per table that crash at healing time and never restart.
         cheaters: What the `scripted` cheaters do after healing. They `continue` the cheats of that
-            moment, or fall `silent` with their links open. The seed draws a `random` choice.
-        hold: If set, the schedule of the faults and of healing pauses while views pass in which a
-            connected honest validator gets no block finalized. The table is healed at once when
-            one pause has lasted this long, or for 120 views. Core tier only.
+            moment, or stay `silent` with their links open. With `random`, the seed picks one of the
+            two.
+        hold: If set, the current faults are extended while they keep a connected honest validator
+            from getting its own blocks finalized. Later faults and healing are postponed meanwhile.
+            Once one extension has lasted this long, or for 120 views, the table is healed at once.
+            Core tier only.
     """
 
     at: Duration | None = None
@@ -782,9 +799,10 @@ class SwarmSection(_Section, frozen=True):
     """The `[swarm]` section: settings that each seed draws at random (swarm testing).
 
     Attributes:
-        omit_fault: Probability that a seed omits all faults of one kind. 1 is refused.
+        omit_fault: Probability, for each kind of fault, that a seed omits all faults of that kind.
+            It must be below 1 if the scenario has faults.
         omit_byzantine: Probability that a seed has no Byzantine hosts. In half of those seeds, f
-            hosts stay down after healing.
+            hosts (as many as a table tolerates) crash when the faults heal, and never restart.
         loss: The range from which `loss` under `[link]` is drawn.
         duplication: The range from which `duplication` under `[link]` is drawn.
         replay: The range from which `replay` under `[link]` is drawn.
@@ -975,7 +993,10 @@ def load_scenario(name: str) -> Scenario:
 
 
 def read_scenario_text(name: str) -> str:
-    """Return the TOML that `load_scenario` parses. Raises `ScenarioError`."""
+    """Return the TOML text of the built-in scenario `name`, or else of the file at that path.
+
+    Raises `ScenarioError` if there is no such scenario or the file cannot be read.
+    """
     if name in list_builtin_scenarios():
         return read_builtin_scenario(name)
     path = Path(name)
@@ -1105,9 +1126,11 @@ def _validate_relays(scenario: Scenario) -> Iterator[tuple[str, str]]:
 
 
 def _validate_drawn_size(scenario: Scenario) -> Iterator[tuple[str, str]]:
-    """Repeat the checks that depend on the table size, for a size that `[swarm]` can draw.
+    """Yield the path and message of each error in a scenario with a randomly drawn table size.
 
-    The number of faulty hosts is not checked, because `resolve` limits it.
+    `scenario` has one of the sizes that its `[swarm]` section can draw. Only the checks that depend
+    on the size are repeated. The number of faulty hosts is not checked, because `resolve` limits
+    it.
     """
     if (count := scenario.nodes.count) > NODES_MAX:
         yield "$.nodes.count", f"{count:,} nodes exceed the limit of {NODES_MAX:,}"
@@ -1143,7 +1166,7 @@ _HIDDEN_BY_TCP = ("duplication", "replay", "reorder")
 
 
 def _validate_tier(scenario: Scenario) -> Iterator[tuple[str, str]]:
-    """Yield an error for each setting or fault that the chosen kind of simulation lacks."""
+    """Yield an error for each setting or fault that the scenario's tier does not support."""
     tier = scenario.tier
     if scenario.link.transport == "udp" and tier != "node":
         yield "$.link.transport", "transport udp needs tier node"
@@ -1274,7 +1297,7 @@ def _validate_faults(scenario: Scenario) -> Iterator[tuple[str, str]]:
 
 
 def _changes_nothing(scenario: Scenario, fault: Fault) -> bool:
-    """Return True if a fault has no effect, because its settings equal those of the scenario."""
+    """Return True if a fault only sets values, such as loss rates, that apply even without it."""
     link, swarm = scenario.link, scenario.swarm
     match fault:
         case DegradedLinks(latency=None):
@@ -1405,12 +1428,12 @@ def listed_nodes(fault: Fault) -> tuple[int, ...]:
 
 
 def damaged_nodes(faults: Sequence[Fault]) -> list[int]:
-    """Return the nodes that are listed in those faults that can make a host lose signed votes."""
+    """Return the nodes that may lose signed votes because a fault lists them explicitly."""
     return [node for fault in faults if fault.counts_as_faulty for node in listed_nodes(fault)]
 
 
 def role_of(fault: Fault) -> Role | None:
-    """Return the role by which a fault selects its node, if it does."""
+    """Return the role, such as "leader", by which a fault selects its node, or else None."""
     return next((role for role in ROLES if role == getattr(fault, "nodes", ())), None)
 
 
@@ -1444,7 +1467,10 @@ def format_scenario(scenario: Scenario) -> str:
 
 
 def _format_keys(section: _Section, skipped: Sequence[str] = ()) -> str:
-    """Return a line for each key that differs from its default, and for `format` and `at`."""
+    """Return a section's keys as TOML lines, omitting `skipped` and keys with default values.
+
+    The keys `format` and `at` are written even if they have their default.
+    """
     defaults = _defaults_of(type(section))
     # These values are written alike in JSON and TOML, except that TOML needs DEL escaped.
     return "".join(

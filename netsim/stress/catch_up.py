@@ -25,14 +25,19 @@ BLOCKS = 10_000
 CORRUPTING, DROPPED, TOGGLING, OFFLINE, NEWCOMER = range(1, 6)
 """Host indexes by role. Host 0 is the only usable source of blocks and state.
 
-`CORRUPTING` corrupts its sync responses. Those of `DROPPED` and `TOGGLING` are lost, and `TOGGLING`
-also leaves and rejoins the validator set. `OFFLINE` misses the blocks, and `NEWCOMER` joins at the
-end.
+- `CORRUPTING` corrupts its sync responses.
+- `DROPPED` sends sync responses that are lost.
+- `TOGGLING` sends sync responses that are lost, and also leaves and rejoins the validator set.
+- `OFFLINE` is offline while the blocks are produced.
+- `NEWCOMER` joins at the end.
 """
 SYNC_RESPONSES = (FrameType.ANCHOR, FrameType.STATE_CHUNK, FrameType.BLOCKS)
 TIMEOUT_MS = 3_600_000
 EPOCH_MS = EPOCH_MS_MIN + 5_000
-"""Time after which a pending epoch change takes effect with the next block."""
+"""How long the test waits after it has requested a change of the validator set.
+
+This exceeds the minimum duration of an epoch, so the change is due by the next block.
+"""
 VOTE_CHANGES = 4
 """Number of times that `TOGGLING` leaves or rejoins the validator set. Each starts an epoch."""
 
@@ -41,7 +46,7 @@ class CorruptingPeer(Adversary):
     """Wraps an honest node, and flips one bit in each of its block and state responses."""
 
     def __init__(self, seat: AdversaryContext) -> None:
-        """Wrap the honest node that `seat` provides."""
+        """Wrap the honest node from the adversary context `seat`."""
         super().__init__(seat, HonestStrategy(), Random(0))
 
     def _apply_strategy(self, effects: Sequence[object]) -> list[object]:  # type: ignore[explicit-override]  # typing.override is 3.12
@@ -66,7 +71,7 @@ class SyncCost:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CatchUpResult:
-    """Result of a catch-up test. `faults` counts the peer faults that nodes reported."""
+    """Result of a catch-up test. `faults` counts the invalid peer messages that nodes reported."""
 
     blocks: int
     epochs: int

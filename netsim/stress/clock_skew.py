@@ -14,7 +14,11 @@ HOUR_NS = 3_600_000_000_000
 
 
 def install_clock_jumps(jumps: str) -> None:
-    """Patch `time.time_ns` in this process to apply a JUMPS list of clock offsets."""
+    """Patch `time.time_ns` in this process, so that the wall clock jumps at given times.
+
+    `jumps` lists SECONDS:HOURS pairs, such as `0:5,3:-7`. From SECONDS after this call, the clock
+    is off by HOURS.
+    """
     offsets = [tuple(map(int, jump.split(":"))) for jump in jumps.split(",")]
     real_time_ns, started = time.time_ns, time.monotonic()
 

@@ -240,7 +240,11 @@ def run_twins(
 def _exit_on_failure(
     case: str, failure: type[Exception] = InvariantViolationError
 ) -> Iterator[None]:
-    """Print a `failure` of one test case and exit. Any other error gets the case as a note."""
+    """Print the error and exit with code 1 if the `with` body raises a `failure` exception.
+
+    `case` names the test case, and is printed before the error. Any other exception propagates,
+    with `case` added as a note.
+    """
     try:
         yield
     except failure as error:

@@ -48,7 +48,7 @@ from node.storage.watermark import WATERMARK_FILE, SigningWatermark
 from node.views.table import TableView
 
 PARAMS = GameParams(betting_min_ms=0, betting_max_ms=600_000)
-"""The shooter may roll at once, and the table never rolls by itself during a trial."""
+"""Table parameters under which the shooter may roll at once, and no timer rolls during a trial."""
 TRIAL_TIMEOUT_SECONDS = 90
 POLL_SECONDS = 0.05
 TABLES = 4
@@ -58,7 +58,10 @@ REQUIRED_FILES = (
     "current.txt", "results/result", "results/roster", "new/table.bin", f"new/{WATERMARK_FILE}",
     f"new/{STORE_FILE}.new", "old/statistics.json",
 )  # fmt: skip
-"""Files that the faults must hit, so that the test cannot pass without covering the move."""
+"""The test passes only if it has injected a fault into a system call on each of these files.
+
+This ensures that the test really covers a node's move from the stalled table to the new one.
+"""
 _BETS = CrapsBet.PASS, CrapsBet.FIELD
 _TRACED_PATH = re.compile(r'[<"](/[^>"]*)')
 
@@ -127,7 +130,10 @@ class _Node:
 
 
 class StalledTable:
-    """A table of three that has permanently lost one node, with a backup of the other two."""
+    """A test table of three nodes that is stalled because one of them is permanently lost.
+
+    The data directories of the other two are backed up, so that every trial starts from that state.
+    """
 
     def __init__(self, root: Path, servers: Sequence[ForkServer]) -> None:
         """Create the data directories of three nodes under `root`, for `open_stalled_table`."""
@@ -220,7 +226,7 @@ class StalledTable:
         )
 
     async def _continue(self, nodes: Sequence[_Node]) -> None:
-        """Make both `nodes` agree in turn to continue the game, and wait for their new table."""
+        """Have two nodes agree to continue the game, and wait until both are at the new table."""
         faulty = self._nodes[0]
 
         async def step(views: Sequence[TableView]) -> bool:
@@ -238,7 +244,11 @@ class StalledTable:
         await _poll(nodes, step)
 
     def _check_directories(self) -> None:
-        """Check that the old game is intact, and that exactly one new game took its stacks."""
+        """Check the nodes' data directories after a stalled game has moved to a new table.
+
+        The old table's blocks and result must be intact. The nodes must have opened exactly one new
+        table, at which each player starts with their closing stack from the old one.
+        """
         new = load_table(self._nodes[0].data_dir.require_current().table)
         descriptor = new.descriptor
         opening = dict(
@@ -346,9 +356,10 @@ async def _play(nodes: Sequence[_Node]) -> None:
 
 @asynccontextmanager
 async def _inject(pid: int, sweep: Sweep, number: int, trace: Path) -> AsyncIterator[None]:
-    """Attach strace to a node, to make the system call `sweep.call` fail at its `number`th use.
+    """Attach strace to a node, to inject a fault at the `number`th use of the call `sweep.call`.
 
-    Only the main thread is traced, because it writes all files that a restart needs.
+    Depending on `sweep.kind`, the fault kills the node or makes the system call fail. Only the main
+    thread is traced, because it writes all files that a restart needs.
     """
     injection = f"inject={sweep.call}:{STRACE_ACTIONS[sweep.kind]}:when={number}"
     options = "-qq", "-y", "-s", "0", "-o", str(trace), "-e", f"trace={sweep.call}", "-e", injection
@@ -373,7 +384,10 @@ def _find_injected_path(trace: Path) -> str:
 
 @dataclass(slots=True)
 class _Progress:
-    """The progress of a sweep over crash points, shared by the tables that run it."""
+    """The progress of one series of fault-injection trials (`Sweep`).
+
+    Several test tables run the trials in parallel, and share this object.
+    """
 
     numbers: Iterator[int] = field(default_factory=lambda: itertools.count(1))
     counts: Counter[str] = field(default_factory=Counter)

@@ -71,13 +71,17 @@ SWEEPS: tuple[tuple[FaultKind, tuple[DiskCalls, ...]], ...] = (
     ),
     ("sync-error", (DiskCalls("fsync", (".",)),)),
 )
-"""One entry for each tested node: a kind of fault, and the sets of calls to inject it into.
+"""The disk fault tests. Each is a kind of fault, and the sets of system calls to inject it into.
 
-The sets are used in order. The first one applies to the node's very first start.
+Each test runs its own node, and goes through its sets in order. The faults of the first set are
+injected before the node has ever finished starting.
 """
 
 OnSweep = Callable[[str, Mapping[str, int]], None]
-"""Called after each sweep with its title and the number of injected faults per file."""
+"""Callback for the end of each series of fault injections into one system call.
+
+It receives the title of the series, and the number of injected faults per file.
+"""
 
 
 class CrashPointRun(CrashRecoveryRun):
@@ -88,7 +92,7 @@ class CrashPointRun(CrashRecoveryRun):
     ) -> None:
         """Create a run that injects faults into each set of disk calls in `sweeps`, in turn.
 
-        The first set is used before the node's first complete start.
+        The faults of the first set are injected before the node has ever finished starting.
         """
         super().__init__(0, root, (), SOLO_SCENARIO)
         self._kind = kind

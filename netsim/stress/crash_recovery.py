@@ -89,17 +89,20 @@ STRACE_ACTIONS: Mapping[FaultKind, str] = {
 }
 """The strace `inject` action for each kind of disk fault."""
 INJECTED_CALL = re.compile(r"\(INJECTED\)|= \?")
-"""Matches the strace output for a call that was failed or interrupted by a kill."""
+"""Matches strace's output for a system call that strace made fail, or that a kill interrupted."""
 FILE_PATH = re.compile(r"<(/[^>]*)>")
 RECOVERY_TIMEOUT_SECONDS = 30
 """Time allowed for a node to respond again after a fault."""
 STARTUP_SECONDS = 2
-"""Time after its first response by which a node has made all system calls of its startup."""
+"""Time that a node needs after its first response to finish the system calls of its startup."""
 TAKEOVER_TIMEOUT_SECONDS = 3
-"""Time without a running process after which a node's standby is assumed dead too."""
+"""How long to wait for a killed node's standby process to take over before assuming it dead."""
 STOP_TIMEOUT_SECONDS = 10
 COMMIT_SAMPLE_INTERVAL = 10
-"""One in this many commits of a traced node is tested for recovery, at each of its writes."""
+"""Sampling interval for the store commits in a node's strace log: one in this many is tested.
+
+The test checks that the store recovers from a crash after each write of that commit.
+"""
 FLIPS = 600
 BIT_FLIP_BLOCKS = 20
 """Minimum chain length for the bit-flip test. It is short, because each flip rereads all blocks."""
@@ -165,7 +168,10 @@ class CrashRecoveryRun(ProcessTierRun):
         self.bets: list[tuple[int, PlaceBet]] = []
         """A (block height, bet) pair for each accepted bet."""
         self.power_cuts: list[tuple[TracedDisk, Path]] = []
-        """A pair for each power cut: the node's files before its traced run, and the strace log."""
+        """A (disk, strace log) pair for each simulated power cut.
+
+        The node runs under strace until the cut. The disk holds its files from before that run.
+        """
         self._votes: dict[tuple[int, int, int, int], bytes] = {}
         self._killed_pids: dict[int, int] = {}  # by node index: the process that was killed last
         self._fork_server: ForkServer
@@ -442,7 +448,10 @@ async def _wait_after_startup(node: ManagedNode, seconds: float) -> None:
 
 
 def _find_running_pid(node: ManagedNode) -> int:
-    """Return the PID of the process that holds a node's lock, or 0 if none of ours does."""
+    """Return the PID of the process that has locked a node's data directory.
+
+    Return 0 if there is none, or if it is outside the process group that the test started.
+    """
     root, parent = node.process.data_dir.root, node.process.process
     with suppress(ProcessLookupError, ValueError, OSError):
         pid = lock_holder(root)

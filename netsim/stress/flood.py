@@ -49,15 +49,17 @@ START_TIMEOUT_SECONDS = 60
 FRAMES_PER_WRITE = 20
 """Number of frames that the attacker builds per write."""
 FOLLOWER_REPEATS = 50
-"""Copies of each frame in a follower's write. The attacker runs on the same machine as the nodes,
-and large writes fill the socket buffers with little CPU time.
+"""How many copies of each frame the attacker sends per write when it acts as a non-validator.
+
+The attacker runs on the same machine as the nodes, and large writes fill the socket buffers with
+little CPU time.
 """
 FLOOD_MIB_MAX = 64
 """Limit on the growth of a node's resident memory during a datagram flood."""
 RECOVERY_SECONDS = 6
 """Time after a flood within which the table must be back at its normal block rate."""
 _FIRST_FRAME = frame(FrameType.GET_BLOCKS, GetBlocks(bytes(32), 1, 1))
-"""The first frame on a follower's link. Until a frame arrives, a node takes it for a newcomer."""
+"""A small request that the attacker sends first on each link that it opens as a non-validator."""
 _SEED = "siege"
 TIP_POLL_SECONDS = 0.25
 """Interval at which the attacker reads the current chain tip, to keep its messages relevant."""
@@ -173,7 +175,11 @@ class FloodRun:
                     await process.stop()
 
     async def _measure_rate(self, phases: Sequence[tuple[FrameType, ...]], seconds: float) -> float:
-        """Send each phase's frame types for an equal part of `seconds`; return blocks/s."""
+        """Flood the nodes for `seconds`, and return the blocks that they finalized per second.
+
+        The time is divided equally among `phases`. Each phase lists the frame types to send during
+        it.
+        """
         start_height, started = self._read_tip()[0], trio.current_time()
         for kinds in phases:
             self._kinds.set(kinds)
@@ -223,7 +229,10 @@ class FloodRun:
                 await link.send(next(self._batches) * repeats)
 
     def _generate_frames(self) -> Iterator[list[bytes]]:
-        """Yield batches of frames of the current types. All links share one generator."""
+        """Yield endless batches of attack frames. All links share one generator.
+
+        Each frame's type is chosen at random from the types of the flood's current phase.
+        """
         rng, adversary, refresh_at = Random(_SEED), self._build_adversary(), 0.0
         while True:
             if trio.current_time() > refresh_at:
@@ -235,7 +244,11 @@ class FloodRun:
             ]
 
     def _build_adversary(self) -> Adversary:
-        """Return an `Adversary` at the current chain tip, as the simulator's attacks require."""
+        """Return a simulator `Adversary` that knows the latest finalized block.
+
+        The flood borrows the simulator's code for building expensive frames, which needs this
+        object.
+        """
         height, block_hash = self._read_tip()
         final = SimpleNamespace(hash=block_hash, view=height)
         node = SimpleNamespace(engine=SimpleNamespace(view=height + 1, final=final))

@@ -45,7 +45,10 @@ class ForkServer:
         self._process = process
 
     async def start(self, log: Path, arguments: Sequence[str], strace: Sequence[str] = ()) -> None:
-        """Start `bitcraps ARGUMENTS`, under strace if it has options. Call `wait` afterwards."""
+        """Start `bitcraps ARGUMENTS`. Call `wait` afterwards.
+
+        If `strace` is not empty, the command runs under strace with those options.
+        """
         assert self._process.stdin is not None, "opened as a pipe"
         request = str(log), strace, (*arguments, "--exit-on-eof")
         await self._process.stdin.send_all(f"{json.dumps(request)}\n".encode())

@@ -1,9 +1,9 @@
-"""Random game nights of one group, which check the rules for founding and admission (PROTOCOL 15).
+"""Randomized test of how a group of players founds tables and admits members (PROTOCOL 15).
 
 Four honest players press buttons at random while links close, nodes crash and backups are restored.
-The attacker, Mal, has three keys. The first runs a node, and each can send any status message and
-approve anyone. Then the faults end, and the honest players must all meet at one table, three times
-in a row.
+The attacker, Mal, has three keys. The first key runs a node, and each key can send any status
+message and approve anyone. Then the faults end, and the honest players must all meet at one table,
+three times in a row.
 """
 
 from collections import Counter
@@ -40,13 +40,22 @@ T = TypeVar("T")
 HONEST, HOSTILE = ("Ann", "Bob", "Cy", "Dan"), ("Mal", "Max", "Moe")
 OTHER_TERMS = Terms("friday", encode_params(GameParams(rake_bp=100)))
 EVENTS = 500
-"""The number of steps, attacks and clicks before the faults end."""
+"""The number of random events in a run's first phase, after which the faults end.
+
+An event is a step of a node, an attack, a player's button press, or a fault.
+"""
 ROUNDS_MAX = 6
-"""The most clicks that a player may need to get past a stalling attacker."""
+"""How many times an honest player may have to press the start button again to get a new table.
+
+The attacker meanwhile disrupts the lobby. The test fails if more presses are needed.
+"""
 
 
 class GroupRun:
-    """One run, which depends only on its seed. With an odd seed, the players have met before."""
+    """One run of the randomized founding and admission test, determined by its seed.
+
+    With an odd seed, all players start at the same table. With an even seed, they start at two.
+    """
 
     def __init__(self, seed: int) -> None:
         """Create the honest and the hostile nodes, and seat them at their first tables."""
@@ -69,7 +78,10 @@ class GroupRun:
             cluster.seat(party)
 
     def run(self) -> Counter[str]:
-        """Return how often each event happened. Raises `InvariantViolationError`."""
+        """Run the test, and return how often each kind of event happened.
+
+        Raises `InvariantViolationError` if a check fails.
+        """
         cluster, random = self._cluster, self._random
         with determinism_guard():
             cluster.crash_rate = 0.05
@@ -161,9 +173,10 @@ class GroupRun:
     # The attacker.
 
     def _attack(self, victim: GroupNode, names: Sequence[str] = HONEST[:1]) -> None:
-        """Choose a random forged status message that one of the attacker's nodes sends to `victim`.
+        """Send `victim` a random forged status message from one of the attacker's nodes.
 
-        That node may pose under one of `names`. Sometimes it stops lying instead.
+        The sender is chosen at random, and may use one of `names` as a false name. One time in
+        five, it sends nothing and instead discards the messages that it forged earlier.
         """
         random, venue, click = self._random, victim.venue(), victim.lobby.click
         liar = random.choice((*self._hostile, *self._hostile[:1] * 4))
@@ -209,7 +222,7 @@ class GroupRun:
         self._cluster.step(victim)
 
     def _forge_draft(self, victim: GroupNode, sender: Computer) -> Descriptor:
-        """Return a descriptor of the table that `victim` last agreed to, randomly changed."""
+        """Return a randomly falsified descriptor of the table to which `victim` last agreed."""
         click, nodes = victim.lobby.click, self._cluster.nodes
         assert click is not None, "a draft is for a click"
         terms = OTHER_TERMS if self._chance(0.1) else click.consent.terms
@@ -238,7 +251,7 @@ class GroupRun:
     def _signed_tables(self) -> list[Table]:
         """Return the fully signed tables that the attacker can build from proposed descriptors.
 
-        A recent descriptor qualifies if every honest founder in it has signed it.
+        Each of the last six descriptors qualifies if all of its honest founders have signed it.
         """
         nodes, tables = {node.identity: node for node in self._cluster.nodes}, []
         for draft in self._drafts[-6:]:

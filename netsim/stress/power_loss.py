@@ -92,7 +92,9 @@ class TracedDisk:
         }
 
     def replay(self, trace: Path) -> Iterator[None]:
-        """Apply the calls in an strace log in order, yielding after each one on a store file.
+        """Apply the system calls in an strace log to this model of the disk, in order.
+
+        Yield after each call that affects one of `STORE_FILES`.
 
         Raises:
             InvariantViolationError: The node sent data while its store had unsynced writes.
@@ -175,7 +177,8 @@ def check_crash_states(
         The number of crash states that were tested.
 
     Raises:
-        InvariantViolationError: Synced data was lost, or the node sent data too early.
+        InvariantViolationError: Synced data was lost, or the node sent data while it had unsynced
+            writes.
         OperatorError: The store cannot be opened, although the disk behaved correctly.
     """
     durable = recovered = ((0, 0), 0)

@@ -35,9 +35,12 @@ TRIALS_PER_RUN = 25
 STAKE = 100
 """The attacker's stake. It is large, so that rounding to whole chips hides no gain."""
 WITHHOLD_MS = 500
-"""How long the attacker withholds its share: enough for all other shares to arrive."""
+"""How long the attacker withholds its secret share of the dice, in virtual time.
+
+This is long enough for it to receive the shares of all other validators.
+"""
 CONTINUE_MS = 10_000
-"""The virtual time within which the next table must roll."""
+"""The virtual time within which the table that replaces a stopped one must complete a roll."""
 _PARAMS = GameParams(betting_min_ms=0)
 _VOTING_FRAMES = frozenset({FrameType.VOTE, FrameType.CERTIFICATE})
 
@@ -110,7 +113,8 @@ class StoppingRun:
     def continue_earlier(self) -> Fraction:
         """Return the attacker's gain from trying to undo a lost roll by starting the next game.
 
-        The attacker starts that game alone, with the stack that it had before the roll if it lost.
+        The attacker bets on one roll, and then starts the next game alone. It starts from its
+        result before the roll or after it, whichever is better for it.
         """
         fair_net = self._bet(craps_reference.FIELD)
         before = self._result_of(ATTACKER)
@@ -210,7 +214,11 @@ class StoppingRun:
         return [self._result_of(host) for host in self._honest]
 
     def _merge(self, results: Sequence[Result]) -> Result:
-        """Verify and merge results as the victim node does; check that order does not matter."""
+        """Verify several results of one game and merge them, as the honest host `VICTIM` would.
+
+        A result records each player's final chips. Raises `InvariantViolationError` if a result is
+        rejected, or if the merged result depends on the order of merging.
+        """
         cluster = self._cluster
         identity, disk = cluster.identity_of(VICTIM), cluster.network.hosts[VICTIM].disk
         proved = [evidence.verify_result(result, cluster.verify) for result in results]

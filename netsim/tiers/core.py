@@ -45,7 +45,10 @@ from node.replica.replica import Replica
 POLL_MS = 250
 """Interval, in virtual time, at which a run checks its end conditions and moves mobile hosts."""
 QUORUM_RULES = frozenset({"G1", "G2", "G3", "G4", "G5", "G6", "halt", "L"})
-"""Rules that hold only with at most f faulty validators. All other rules must always hold."""
+"""The invariants that hold only with at most f faulty validators. All others must always hold.
+
+`netsim/checkers/rules.py` describes each of these names.
+"""
 
 
 class CoreTierRun:
@@ -140,7 +143,10 @@ class CoreTierRun:
         self._players.schedule(operation)
 
     def schedule_fault(self, fault: s.AnyFault) -> None:
-        """Schedule a fault whose random choices are made. It must start in the future."""
+        """Schedule an additional fault, which must start in the future.
+
+        The fault must be resolved: it may leave no time or node to chance.
+        """
         self._injector.schedule(Injection(len(self.scenario.fault), fault))
 
     def advance(self, until_ms: int) -> None:

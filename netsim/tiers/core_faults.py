@@ -23,15 +23,20 @@ from node.replica.membership import SetVote
 ADMISSION_POLL_MS = 250
 """Interval at which the injector checks whether a joining member has been admitted."""
 CRASH_WAIT_MS = 500
-"""Limit on the time for which a crash waits for its effects. An idle node performs none."""
+"""Longest time for which a `crash` fault waits for its node to perform a set number of effects.
+
+Effects are outputs such as disk writes and sent messages. An idle node performs none, so without
+this limit it would not crash.
+"""
 REBOOT_MS = 500
 """Delay before a host restarts after a disk fault has ended in a power cut."""
 _OUTAGES = (
     s.Crash, s.Partition, s.HonestRestore, s.NewMember, s.Departure, s.Removal, s.GameEnd,
 )  # fmt: skip
-"""The faults that do not count for `is_degraded`.
+"""The kinds of fault that only stop hosts, cut links or change the members.
 
-They stop hosts, cut links or change the members, but slow down nothing that still works.
+They do not slow down the remaining hosts and links, so they do not make `FaultInjector.is_degraded`
+true.
 """
 
 
@@ -300,7 +305,10 @@ class FaultInjector:
                 stop_waiting()
 
     def _begin_outage(self, node: int) -> None:
-        """Schedule the restart of a host that has just crashed, one fault duration from now."""
+        """Schedule the restart of a host that a crash fault has just stopped.
+
+        The host stays down for the fault's `duration`, counted from now.
+        """
         if (injection := self._due_crashes.pop(node, None)) is not None:
             self._log.start(injection, node, ends_at=("boot",))
             end_ms = self._network.now_ms + injection.fault.duration.mean_us // US_PER_MS
@@ -375,10 +383,11 @@ class FaultInjector:
             self._backups[fault, node] = disk.copy(len(disk.records)), epoch
 
     def _would_trust_a_cheater(self, fault: s.HonestRestore, node: int) -> bool:
-        """Return True if only a Byzantine host could tell a restored one which votes it has lost.
+        """Return True if `node`, restored from a backup, would depend on a Byzantine host's report.
 
-        That is so if the two were the only validators in an epoch since the backup. The protocol
-        promises the restored node nothing in that case (PROTOCOL 9.2).
+        A restored node asks its peers which of its own votes it has lost. It has no honest peer to
+        ask if it and a Byzantine host were the only validators in an epoch since the backup. The
+        protocol promises the restored node nothing in that case (PROTOCOL 9.2).
         """
         invariants, (_, first_epoch) = self._cluster.invariants, self._backups[fault, node]
         for epoch in range(first_epoch, self._cluster.replicas[node].final.membership.epoch + 1):

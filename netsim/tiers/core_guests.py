@@ -24,7 +24,7 @@ class Guest:
     """
 
     def __init__(self, cluster: CrapsCluster, index: int, host: int) -> None:
-        """Create the guest that has the keys of the cluster's newcomer `index`."""
+        """Create a guest that plays through `host` and has the keys of newcomer `index`."""
         self._cluster, self._index, self.host = cluster, index, host
         self.player: int | None = None
         self.pending: tuple[Action, ...] = ()

@@ -58,7 +58,11 @@ class LifecycleDriver:
         return {host: replica.final.membership for host, replica in running.items()}
 
     def _approve(self, motion: Motion, on_passed: Callable[[], None]) -> bool:
-        """Let one more validator approve a motion. Return True if nothing is left to decide."""
+        """Let one more validator approve a motion to remove a member or to end the game.
+
+        If the motion has already passed, call `on_passed` and return True instead. If the game has
+        ended, a motion to remove a member also returns True, but without that call.
+        """
         for host, membership in self._running().items():
             if membership.has_ended:
                 if isinstance(motion, EndGame):
@@ -109,11 +113,15 @@ class LifecycleDriver:
         return True
 
     def _return(self, node: int, height: int) -> None:
-        """Restart the node of a member who has left, and let the member ask for its vote again.
+        """Restart the node of a member who has left, and let the member ask to vote again.
 
-        `height` is the finalized height when the member left, or -1 to skip the following check. If
-        the table is healthy and still playing, a block must have become final since then. Otherwise
-        this raises `InvariantViolationError`.
+        Args:
+            node: The member's node.
+            height: The finalized height when the member left, or -1 to skip the check for progress.
+
+        Raises:
+            InvariantViolationError: No block has become final since `height`, although the table is
+                healthy and still playing.
         """
         has_ended = any(replica.final.membership.has_ended for replica in self._cluster.replicas)
         is_expected = self._is_healthy and self._players.is_playing and not has_ended

@@ -28,20 +28,29 @@ from node.replica.replica import Replica
 SAMPLE_MS = 250
 """Interval, in virtual time, at which the links and the replicas are sampled."""
 LAN_LATENCY_US_MAX = 20 * US_PER_MS
-"""Limit on the mean latency of a LAN, and on its hosts' time for one input or write."""
-HOLD_VIEWS_MAX = 120
-"""Limit on the views of one hold, which bounds the cost of a run."""
-NO_QUORUM_MS = 30_000
-"""Time after which a healed table that lacks the votes or shares to go on has lost its quorum.
+"""The highest mean link latency at which a scenario still counts as a fast LAN.
 
-This applies only if the protocol allows the loss. The players must then continue at a new table.
+The same limit applies to a host's time to process one input, and to make one disk write.
+"""
+HOLD_VIEWS_MAX = 120
+"""The most consecutive views for which the monitor keeps faults active beyond their schedule.
+
+The monitor prolongs faults while they keep a connected validator's blocks from becoming final. This
+limit bounds the cost of a run.
+"""
+NO_QUORUM_MS = 30_000
+"""How long a table must stay stalled after all faults have ended to count as without a quorum.
+
+This applies only if the table lacks the votes or dice shares to go on, for a reason that the
+protocol allows. The players must then continue at a new table.
 """
 
 
 class LivenessMonitor:
     """Checks periodically that a simulated table makes progress when it should.
 
-    It also prolongs the injected faults that hinder the table's progress.
+    If injected faults keep a connected validator from getting its blocks finalized, the monitor
+    prolongs those faults, to test whether the validator recovers while they last.
     """
 
     def __init__(
@@ -100,7 +109,10 @@ class LivenessMonitor:
         self._actions_at_heal = dict(enumerate(map(final_actions, self._cluster.replicas)))
 
     def waiting_players(self) -> list[int]:
-        """Return the honest players that have an action pending, and none final since healing."""
+        """Return the honest players that have made no progress since the faults ended.
+
+        Each has a pending action, and none of its actions has become final in that time.
+        """
         return [
             host
             for host, replica in self._cluster.running_honest().items()
@@ -177,12 +189,12 @@ class LivenessMonitor:
         return {host: [peer for peer in hosts if network.is_linked(host, peer)] for host in hosts}
 
     def _check_quorum(self, validators: Sequence[int]) -> None:
-        """Suspend all cheating while the honest nodes lack the votes or shares to play alone.
+        """Suspend all cheating while the honest nodes alone lack the votes or dice shares to play.
 
-        This also restarts the timer after which `has_lost_quorum` accepts a stalled table as
-        legitimate, unless a stall is expected. A stall is expected if votes or shares would be
-        missing even with the cheaters' help, for a reason that the protocol allows, such as a
-        restore from a backup.
+        This method also decides whether the table may legitimately stall. It may if votes or shares
+        would be missing even with the cheaters' help, and the protocol allows the cause, such as a
+        restore from a backup. Otherwise the method resets the stall timer, so that
+        `has_lost_quorum` stays False.
         """
         quorum, stay_down = quorum_of(len(validators)), self._injector.stay_down
         honest = [host for host in self._cluster.honest if host not in stay_down]
@@ -196,12 +208,12 @@ class LivenessMonitor:
             self._progress_ms = self._network.now_ms
 
     def _hold_harmful_faults(self, newest: Replica, links: Links, voters: Sequence[int]) -> None:
-        """Keep the current faults active while they stop a connected validator from leading.
+        """Prolong the current faults while a connected validator gets none of its blocks finalized.
 
-        Such a validator gets none of its blocks finalized. Pausing the scenario's schedule of
-        faults tests whether it recovers. Once a pause has lasted for the scenario's `liveness.hold`
-        time or for `HOLD_VIEWS_MAX` views, the rest of the schedule is dropped and all faults are
-        ended.
+        The scenario's schedule of faults is paused, to test whether the validator recovers while
+        the faults last. The pause is limited to the scenario's `liveness.hold` time and to
+        `HOLD_VIEWS_MAX` views. At either limit, all faults end and the rest of the schedule is
+        dropped.
         """
         invariants, now_ms = self._cluster.invariants, self._network.now_ms
         membership, view = newest.final.membership, newest.engine.view

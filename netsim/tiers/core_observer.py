@@ -37,9 +37,15 @@ BOUNDS_CHECK_MS = 1_000
 IN_FLIGHT_FRAMES_MAX = 200_000
 """Limit on one table's frames in flight. More means that the protocol caused a message storm."""
 FOLLOWERS_TIME_DIVISOR, BURST_MS = 4, 250
-"""Non-validators share a quarter of a node's time, and can save it up for 250 ms (PROTOCOL 8)."""
+"""The limit on the CPU time that a node spends on all non-validators together (PROTOCOL 8).
+
+They get a quarter of its time. Their unused allowance accumulates for at most 250 ms.
+"""
 _INSPECTED_FRAMES = frozenset({FrameType.GET_BLOCKS, FrameType.GET_REVEAL})
-"""Frame types that are inspected for every sender. Others are inspected only for faulty hosts."""
+"""Frame types that update the coverage counters whichever host sends them.
+
+Frames of other types are passed to `_inspect_frame` only if a faulty host sends them.
+"""
 _BLOCKS = int(FrameType.BLOCKS)  # compared with every frame, and Enum attribute access is slow
 
 
@@ -113,7 +119,7 @@ class EffectObserver:
                 pass
 
     def post_block(self, result: BlockResult, header: Header, body: Body) -> None:
-        """Apply the next finalized block to the checker's own ledger, and trace it."""
+        """Apply the next final block to the checker's own ledger, and record it in the trace."""
         now_ms = self._network.now_ms
         if header.parent_view == 0 and header.epoch:
             self._ledger.new_epoch()

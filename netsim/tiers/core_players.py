@@ -12,7 +12,7 @@ from netsim.tiers.registry import Registry
 FIRST_TURN_MS = 200
 """Earliest virtual time at which a simulated player acts."""
 _PLAYER_INPUT = 9
-"""Input kind under which the trace records operations that a simulated player submits."""
+"""The code that marks a simulated player's operations among the inputs in the run's trace."""
 
 
 class PlayerDriver:
@@ -49,7 +49,10 @@ class PlayerDriver:
         """False once `stop` has been called."""
 
     def add_player(self, slot: int) -> None:
-        """Start a guest or a host's player, unless that host is faulty or the workload is idle."""
+        """Start the simulated player in `slot`, who is a guest or has a node of their own.
+
+        Do nothing if that node is faulty, or if the scenario's workload is `idle`.
+        """
         workload = self._scenario.workload
         if workload.kind == "idle" or slot in self._faulty:
             return

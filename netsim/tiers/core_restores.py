@@ -24,10 +24,10 @@ class RestoreLosses:
     def __init__(
         self, cluster: CrapsCluster, restored: Collection[int], group: Collection[int]
     ) -> None:
-        """Assess the losses of the hosts in `group`, as of the newest final state among them.
+        """Prepare to find the votes and dice shares that the hosts in `group` have lost.
 
-        Those hosts must be linked to each other and follow the protocol. `restored` lists the hosts
-        that have been restored from a backup.
+        The newest final state among those hosts is used. They must be linked to each other and
+        follow the protocol. `restored` lists the hosts that have been restored from a backup.
         """
         self._cluster, self._restored = cluster, restored
         replicas = [cluster.replicas[host] for host in group if host < len(cluster.replicas)]
@@ -37,10 +37,10 @@ class RestoreLosses:
 
     @property
     def voters(self) -> list[int]:
-        """The assessed validators that can still vote despite any restore from a backup.
+        """The validators among the assessed hosts that a restore has not stopped from voting.
 
         This includes a validator that may only vote to skip (nullify) its current view. Together
-        with the others, it can end that view once the view has timed out.
+        with the other validators, it can end that view once the view has timed out.
         """
         return [host for host in self._present if not self.bars(host) or self._may_skip_view(host)]
 
@@ -51,8 +51,13 @@ class RestoreLosses:
     def bars(self, host: int) -> bool:
         """Return True if `host` is a validator that was restored from a backup and cannot vote.
 
-        Either `host` has lost its key, or too few of the validators that it can reach can confirm
-        that a vote in its current view would not conflict with one that it has forgotten.
+        There are three possible reasons:
+
+        - `host` has lost its key.
+        - `host` may have forgotten votes, and too few reachable validators can confirm that a vote
+          in its current view would not conflict with them.
+        - There are fewer than four validators, and a false report by a Byzantine validator may have
+          made `host` disable its signing.
         """
         if host not in self._restored or host not in self._present or self._is_behind(host):
             return False
@@ -70,11 +75,12 @@ class RestoreLosses:
         return witnesses < (2 * f + 1 if f else max(n - 1, 1))
 
     def _is_witness(self, host: int, view: int, f: int) -> bool:
-        """Return True if `host` can help a validator restored from backup to vote to skip `view`.
+        """Return True if a report from `host` helps a restored validator vote to skip `view`.
 
-        A validator must not vote both to finalize a view and to skip (nullify) it, but a restored
-        one may have forgotten its votes. It relies on its peers' reports of how far they have voted
-        to rule out that it voted to finalize `view`.
+        A validator must not vote both to finalize a view and to skip (nullify) it. One that was
+        restored from a backup may have forgotten its votes. Before it votes to skip `view`, it must
+        rule out that it voted to finalize `view`. For that it needs enough peers to report how far
+        they have voted. `f` is the number of Byzantine validators that the table tolerates.
         """
         engine = self._cluster.replicas[host].engine
         if self._is_behind(host):
@@ -125,7 +131,8 @@ class RestoreLosses:
 def abstains(replica: Replica) -> bool:
     """Return True if a node must not vote in its current view, because it may have lost votes.
 
-    That is so if its signing floor, the last view closed to it, is unknown or not yet passed.
+    The node must not vote in any view up to its signing floor. It abstains while that floor is
+    unknown, or is at or above its current view.
     """
     floor = replica.engine.sign_guard.floor
     return floor is None or floor >= replica.engine.view

@@ -121,9 +121,10 @@ class EvidenceMonitor:
         network.at(network.now_ms + 1, register)
 
     def _record_false_dealers(self, record: RollLogged) -> None:
-        """Record each dealer whose secret a roll failed to reconstruct (PROTOCOL 11.5).
+        """Record each validator whose dice secret could not be reconstructed (PROTOCOL 11.5).
 
-        The block that settles the roll must convict these dealers.
+        Such a validator distributed inconsistent shares. The block that settles the roll in
+        `record` must convict it.
         """
         proof = decode_as(record.proof, RollProof)
         for entry in proof.secrets:
@@ -143,12 +144,16 @@ class EvidenceMonitor:
     def check_convictions(
         self, reference: int, running: Sequence[int], *, since: int
     ) -> dict[str, int]:
-        """Check that an idle table has convicted the provable cheaters, and return the counts.
+        """Check that an idle table has convicted the provable cheaters.
 
         Args:
             reference: The host whose finalized state is checked.
             running: The hosts that are up. Only their evidence has to lead to a conviction.
             since: The height at which all faults had ended.
+
+        Returns:
+            Counters by name: the number of offenders whose conviction was required and has
+            happened, and the convictions for each kind of offence that occurred.
 
         Raises:
             InvariantViolationError: A provable offence did not lead to a conviction.

@@ -23,9 +23,13 @@ from node.replica.replica import Replica
 VERSION_RESTART_MS = 300
 """Time that a node needs to restart as another protocol version."""
 VERSION_SEED_LABEL = "dialect"
-"""Seeds the random choices of a version fault. Another label would change every such run."""
+"""A label in the seed of the random generator that a `VersionChange` fault uses.
+
+That fault makes a node act like another protocol version. Changing this label would change the
+random choices of every run with that fault.
+"""
 WHOLE_TABLE = -1
-"""Stands for the node of a fault that has none, as in the trace."""
+"""The node number of a fault that affects no particular node. The trace uses the same value."""
 
 
 @dataclass(slots=True)
@@ -62,9 +66,11 @@ class FaultLog:
         now_ms: Callable[[], int],
         replicas: Callable[[], Mapping[int, Replica]] = dict,
     ) -> None:
-        """Create the log of table number `table`, and subscribe to the notes of `trace`.
+        """Create the fault log of table number `table`.
 
-        `replicas` returns the replicas of the running nodes that are not faulty, by node.
+        It watches `trace` for the events that end a fault, such as a node's boot or the healing of
+        all faults. `replicas` returns the replicas of the running nodes that are not faulty, by
+        node.
         """
         self.injections = [
             Injection(index, fault)
@@ -72,7 +78,10 @@ class FaultLog:
             if not fault.tables or table in fault.tables
         ]
         self.needs_effects = any(each.fault.on for each in self.injections)
-        """True if a fault waits for an event, so that the tier must call `observe`."""
+        """True if some fault starts at an event, such as a roll.
+
+        The simulation must then pass the nodes' effects to `observe`, which detects the events.
+        """
         self._scenario, self._table, self.trace = scenario, table, trace
         self._now_ms, self._replicas = now_ms, replicas
         self._open: list[Span] = []
@@ -89,13 +98,16 @@ class FaultLog:
     def wait_for_event(self, fault: s.AnyFault, callback: Callable[[], None]) -> None:
         """Call `callback` when the event `fault.on` has happened `fault.nth` more times.
 
-        The call may come between two effects of a node.
+        `callback` may run while a node is partway through its effects (writes and sends).
         """
         number = self._events[fault.on] + fault.nth
         self._waiting.setdefault((fault.on, number), []).append(callback)
 
     def on_event(self, name: str, count: int = 1) -> None:
-        """Count `count` occurrences of an event, and run the callbacks that are now due."""
+        """Record that the event `name` has happened `count` more times.
+
+        This runs each `wait_for_event` callback whose number of occurrences is now reached.
+        """
         before = self._events[name]
         self._events[name] += count
         for key in [key for key in self._waiting if key[0] == name and key[1] <= before + count]:
@@ -105,9 +117,8 @@ class FaultLog:
     def observe(self, effect: object) -> None:
         """Count the events that can trigger a fault, such as rolls and view changes (`EVENTS`).
 
-        `effect` is an output of a node, which must not be a faulty one.
-
-        An event counts once, even if several nodes report it.
+        `effect` must be the output of a non-faulty node. An event counts once, even if several
+        nodes report it.
         """
         match effect:
             case BlockExecuted(height, result) if self._is_new("height", height):
@@ -212,14 +223,17 @@ class FaultLog:
         return span
 
     def start_all(self, injection: Injection) -> list[Span]:
-        """Record that a fault is in force until healing, on its nodes or else the whole table."""
+        """Record the start of a fault on each node that it lists, or on the whole table if none.
+
+        Each returned span lasts until `stop` is called for it, or until all faults are healed.
+        """
         nodes = s.listed_nodes(injection.fault) or (WHOLE_TABLE,)
         return [self.start(injection, node) for node in nodes]
 
     def stop(self, span: Span, undo: Callable[[], object] = lambda: None) -> None:
-        """End the fault `span` on its node, and log it if it has taken effect.
+        """End the ongoing fault that `span` tracks on one node, and log it if it has taken effect.
 
-        Then call `undo` to reverse the fault, unless a later fault has replaced this one.
+        This method then calls `undo` to reverse the fault, unless a later fault has replaced it.
         """
         if span in self._open:
             self._open.remove(span)

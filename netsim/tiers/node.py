@@ -503,7 +503,10 @@ class NodeTierRun:
         return skew
 
     async def _restart_as(self, skews: Mapping[int, VersionSkew | None]) -> None:
-        """Restart nodes as other protocol versions; None selects the current version."""
+        """Crash nodes, and restart them so that they simulate other protocol versions.
+
+        `skews` maps each node's index to the version to simulate, or to None for the current one.
+        """
         for index, skew in skews.items():
             self._crash(self._nodes[index])
             self._nodes[index].skew = skew
@@ -554,7 +557,10 @@ class NodeTierRun:
         self.trace.count("hole_punches", list(self._link_paths().values()).count("punched") // 2)
 
     def _record_totals(self) -> None:
-        """Copy the totals into the coverage counters, also after a violation."""
+        """Store the run's totals, such as rolls and restarts, in the trace's coverage counters.
+
+        This is done even if the run ended with a violation.
+        """
         counters = self.trace.counters
         counters.update(self.relays.counters() | self._registry.counts())
         counters["rolls"] = self._count_rolls()

@@ -20,13 +20,19 @@ from node.storage.table_file import Table
 from transport.link import Credentials
 
 LONG_WAIT_SECONDS = 1.0
-"""A player notices a wait of this length for the result of an action or a roll."""
+"""A wait of this length for the result of an action or a roll counts as noticeable to a player."""
 HANDSHAKE_VERSION = (RULES_VERSION, 0, 1, 0)
-"""Simulated nodes state a fixed release, so that a digest does not depend on the installed one."""
+"""The fixed software version that simulated nodes announce in their handshakes.
+
+It keeps the hash of a run's trace independent of the installed release.
+"""
 
 
 class ObservedJournal:
-    """Wraps a node's journal. Each write blocks the process, and durable records are reported."""
+    """Wraps a node's journal (its durable store), to simulate write latency and to observe writes.
+
+    Each write suspends the simulated process. The written records are then passed to a callback.
+    """
 
     def __init__(
         self,
@@ -40,13 +46,13 @@ class ObservedJournal:
         self._on_durable = on_durable
 
     def append(self, records: Sequence[LogRecord]) -> None:
-        """Write the records, and report them."""
+        """Write the records, simulate the disk's latency, and pass the records to `on_durable`."""
         self._journal.append(records)
         self._process.suspend(self._process.write_us)
         self._on_durable(records)
 
     def checkpoint(self) -> None:
-        """Checkpoint the journal, which costs as much as one write."""
+        """Checkpoint the journal, and suspend the node for the simulated time of one disk write."""
         self._journal.checkpoint()
         self._process.suspend(self._process.write_us)
 

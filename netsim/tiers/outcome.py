@@ -62,8 +62,8 @@ def rule_of(error: BaseException) -> str:
 def note_violation(error: BaseException, table: int, trace: Trace, now_ms: int) -> Violation:
     """Add the exception that ended a table's run to its trace, and return it as a violation.
 
-    Any exception other than `InvariantViolationError` violates the rule `raised`. A group counts as
-    its first violation, or else as its first exception.
+    Any exception other than `InvariantViolationError` violates the rule `raised`. For an exception
+    group, its first `InvariantViolationError` is used, or else its first exception.
     """
     while isinstance(error, BaseExceptionGroup):
         error = (error.subgroup(InvariantViolationError) or error).exceptions[0]
@@ -145,7 +145,10 @@ class Outcome:
     violation, this makes the verdict `unknown`.
     """
     skipped: tuple[str, ...] = ()
-    """Faults and attacks that did not happen, but that the seed was free to leave out anyway."""
+    """Optional faults and attacks that were drawn for this run, but did not happen.
+
+    They are optional because the scenario lets a seed omit them. They do not affect the verdict.
+    """
     faults: tuple[FaultRecord, ...] = ()
     """The faults and attacks that happened, in the order of their start."""
     note: str = ""

@@ -50,8 +50,8 @@ POLL_SECONDS = 0.5
 LAG_BLOCKS_MAX = 10
 """Number of blocks by which a node may lag and still count as caught up.
 
-A run waits for this before it stops the nodes. A node that is still fetching blocks could be
-stopped after storing a block, but before receiving the later certificate that finalizes it.
+A run waits for the nodes to catch up before it stops them. Otherwise it could stop a node that has
+fetched and stored a block, but has not yet received the later certificate that finalizes it.
 """
 ERROR_CHARS_MAX = 300
 VERIFY_JOBS = 2
@@ -123,7 +123,7 @@ class ProcessTierRun:
         self.missing: list[str] = []
         """Final checks that could not be completed."""
         self.faults: tuple[FaultRecord, ...] = ()
-        """The faults that happened, once the nodes have played."""
+        """The faults that really happened. Empty until the nodes have finished playing."""
         self._log = FaultLog(scenario, 0, self.trace, lambda: self._proxies.now_ms)
         self._seed = seed
         self._root = root

@@ -27,10 +27,11 @@ SEGMENT_BYTES = 16 << 10
 SEGMENTS_MAX = 16
 """Limit on segments in flight per direction of a connection. At the limit, reading pauses."""
 QUEUE_US_MAX, PACKET_BYTES = 500_000, 1_400
-"""While a bandwidth limit queues data for longer than this, a proxy reads one packet at a time.
+"""The queueing delay above which a proxy waits and then reads only `PACKET_BYTES` at a time.
 
-A segment's arrival time is fixed when it is read. The rest of a backlog therefore waits in the
-socket, where the end of the limit or a partition still affects it.
+A bandwidth limit causes such a delay. A segment's arrival time is fixed when the proxy reads it.
+The proxy therefore leaves the rest of a backlog in the socket, so that a later partition, or the
+end of the bandwidth limit, still affects that data.
 """
 UNDETECTED_BYTES_MAX = 256 << 10
 """A node that accepts this many bytes after a flipped bit has failed to detect it.
@@ -66,12 +67,17 @@ class Proxies:
     """The proxies between all node processes of one table. Call `listen`, then `run`."""
 
     def __init__(self, model: NetworkModel, trace: Trace, ports: Sequence[int]) -> None:
-        """Create the proxies between nodes that listen on the loopback `ports`; start the clock."""
+        """Create the proxies between the nodes, and start counting `now_us` from zero.
+
+        `ports` has the loopback port on which each node listens.
+        """
         self.model = model
         self.resets = 0
         self.on_undetected_corruption: Callable[[int, int], None] = lambda _a, _b: None
-        """Called with the sender and the receiver if a node keeps reading a corrupted
-        connection.
+        """Called with the sender and the receiver if the receiver misses a flipped bit.
+
+        The bit counts as missed once the receiver has accepted over `UNDETECTED_BYTES_MAX` more
+        bytes on that connection.
         """
         self._trace = trace
         self._ports = ports
@@ -113,7 +119,10 @@ class Proxies:
                 nursery.start_soon(trio.serve_listeners, partial(self._connect, a, b), [listener])
 
     def unblock(self, pairs: Sequence[tuple[int, int]]) -> None:
-        """Remove one cut from each of these links, and retry the segments that were waiting."""
+        """Undo one cut of each of these links, and retry the segments that were waiting.
+
+        A link that several faults have cut stays blocked until every cut is undone.
+        """
         self.model.unblock(pairs)
         self._wake_waiters()
 

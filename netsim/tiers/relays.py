@@ -28,10 +28,13 @@ class Relays:
             relay_only=int(section.only),
         )
         self.internet = settings if self.brokers else None
-        """The settings with which a node uses the brokers."""
+        """The settings that connect a node to the simulated brokers, or None if there are none."""
 
     async def inject(self, injection: Injection, log: FaultLog) -> None:
-        """Inject a fault, and undo it at its end."""
+        """Apply a fault to one of the simulated MQTT brokers, and record it in `log`.
+
+        If the broker is degraded or stopped, wait for the fault's duration and then restore it.
+        """
         fault = injection.fault
         assert isinstance(fault, s.RelayFault), f"{fault} does not affect a relay"
         broker, seconds = self.brokers[fault.relay], fault.duration.mean_us / US_PER_S
@@ -76,7 +79,7 @@ class Relays:
         return [message for broker in self.brokers for message in broker.published]
 
     def counters(self) -> dict[str, int]:
-        """Return the coverage counters."""
+        """Return the counts of relay messages and faults by name, or {} if there is no broker."""
         if not self.brokers:
             return {}
         return {

@@ -33,18 +33,21 @@ from node.replica.names import name_key, validate_name
 from node.views.lobby import JoinRequestView
 
 GUEST_SEATS_MAX = 64
-"""The highest number of guest seats that a player can offer.
+"""The most seats that a player can offer to guests, who play in a browser without a node.
 
-A guest who has gone home keeps their seat, so this is well above the size of one party.
+A guest who has gone home keeps their seat, so the limit is well above the size of one party.
 """
 SECONDED_MAX = 16
-"""The most phones that this node approves only because another validator has proposed them.
+"""The most guests that this node approves only because another validator has proposed them.
 
-The limit applies to each proposing validator at each table.
+A guest plays on a phone, without a node. The limit applies to each proposing validator at each
+table.
 """
 DECLINES_PER_SOURCE = 3
-"""After this many declined requests, an IP address needs an invite. Keys and names cost nothing,
-so a stranger could otherwise refill the list as fast as the player clears it.
+"""After this many declined join requests, an IP address needs an invite to ask again.
+
+Keys and names cost nothing, so a stranger could otherwise refill the queue of join requests as fast
+as the player declines them.
 """
 
 
@@ -60,7 +63,10 @@ class Standing(enum.IntEnum):
 
 
 WAITING_MAX = {Standing.KNOWN: 24, Standing.INVITED: MEMBERS_MAX, Standing.UNINVITED: 8}
-"""The most join requests of each `Standing` that may wait, for computers and for phones each."""
+"""The most join requests that may be queued from known, invited and uninvited applicants.
+
+Each limit applies separately to computers and to phones.
+"""
 
 
 class Approves(enum.IntEnum):
@@ -139,7 +145,7 @@ class Request:
 
 @dataclass(slots=True)
 class _Waiting:
-    """A request that was made to this node, from the IP address `source`."""
+    """A pending join request that this node received from the IP address `source`."""
 
     request: Request
     source: str
@@ -151,11 +157,16 @@ class Desk:
 
     Attributes:
         approves: Whose requests are approved without asking the player.
-        guest_seats: New phones are refused while the table has this many that were not removed.
+        guest_seats: The limit on guests (phones) at a running table. Removed guests do not count,
+            but known or invited phones that wait to join do. A phone that is on the roster or
+            takes over an existing seat is exempt from the limit.
     """
 
     def __init__(self, approves: Approves = Approves.NOBODY) -> None:
-        """Start with an empty queue."""
+        """Start with an empty queue of join requests.
+
+        `approves` selects the applicants that the node approves without asking its player.
+        """
         self.approves = approves
         self.guest_seats = 0
         self._waiting: dict[bytes, _Waiting] = {}
@@ -176,9 +187,9 @@ class Desk:
     ) -> Answer | None:
         """Queue or renew a join request from the IP address `source`, and return the answer.
 
-        Returns None if the applicant is already a member. The request waits for `lifetime_ms`. In a
-        lobby, the request of an invited phone stays until the queue is full, because the phone may
-        sleep until the game starts.
+        Returns None if the applicant is already a member. The request expires after `lifetime_ms`
+        unless it is renewed. In a lobby, an invited phone may sleep until the game starts, so its
+        expired request is dropped only to make room in a full queue.
         """
         request = _request_of(signed, venue)
         if isinstance(request, str):
@@ -281,10 +292,10 @@ class Desk:
     def _make_room(self, venue: Venue, new: _Waiting, now_ms: int) -> str:
         """Make room in the queue of join requests for `new`. Return "", or why it is refused.
 
-        `WAITING_MAX` sets separate limits for approved, invited and uninvited applicants. At the
+        `WAITING_MAX` sets separate limits for known, invited and uninvited applicants. At the
         limit, an expired request is dropped, such as that of a phone that has gone to sleep. If
-        none has expired, the IP address with the most requests loses its newest one. But if that
-        would leave this address with fewer requests than the sender of `new`, then `new` is refused
+        none has expired, the IP address with the most requests loses its newest one. That address
+        must have at least two more queued requests than the sender of `new`, or `new` is refused
         instead.
         """
         applicant, standing = new.request.applicant, new.request.standing(venue.roster)
@@ -309,7 +320,10 @@ class Desk:
     # The other members.
 
     def forwarded(self, roster: Roster) -> tuple[SignedRequest, ...]:
-        """Return the requests that this node passes on to the other members of its table."""
+        """Return the queued join requests that this node forwards to the table's other members.
+
+        At most `FORWARDED_MAX` are returned, with those of known and invited applicants first.
+        """
         requests = sorted(self.waiting, key=lambda request: request.standing(roster))
         return tuple(
             SignedRequest(request.envelope, int(request.standing(roster) != Standing.UNINVITED))
@@ -325,7 +339,7 @@ class Desk:
 
     @property
     def waiting(self) -> list[Request]:
-        """The requests that were made to this node, oldest first."""
+        """The pending join requests that were made to this node, oldest first."""
         return [waiting.request for waiting in self._waiting.values()]
 
     def requests(self, venue: Venue) -> list[Request]:
@@ -441,7 +455,7 @@ class Desk:
         return approvals
 
     def view(self, venue: Venue, request: Request) -> JoinRequestView:
-        """Describe a request to the player."""
+        """Return the details of a join request, for display to this node's player."""
         applicant, membership = request.applicant, venue.membership
         standing = request.standing(venue.roster)
         return JoinRequestView(

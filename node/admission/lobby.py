@@ -48,16 +48,22 @@ from node.views.lobby import Agreement
 from node.views.wording import join_names
 
 GRACE_MS = 2_000
-"""How long a draft descriptor may stay unsigned before the player sees the reason.
+"""How long a node waits for a new table to start before it tells its player what is in the way.
 
-The delay is needed because a node may be a block behind its host.
+The wait starts once all players have agreed, or once the host has drafted a table. A node may be a
+block behind the host, so a draft that the node cannot sign at first may become acceptable a moment
+later.
 """
 SCREENS_KEPT = 32
-"""The number of recent `Screen`s that are kept, so that a player can still agree to one."""
-MINUTES_APART_MAX = 1
-"""How far a draft's `minutes_played` may differ from the value that this node expects.
+"""How many of the latest lobby screens are kept, so that the player can still agree to them.
 
-A node may be a block behind its host, and one block can start another minute.
+A `Screen` is the proposed table as the player saw it. The proposal may change before they click.
+"""
+MINUTES_APART_MAX = 1
+"""How many minutes the host and this node may disagree on the time that a game has been played.
+
+The host puts its value, `minutes_played`, into the descriptor of a table that continues the game. A
+node may be a block behind the host, and one block can start another minute.
 """
 
 
@@ -89,7 +95,10 @@ class Screen:
 
     @property
     def shows_draft(self) -> bool:
-        """True if this shows a table from the host that differs from what the player agreed to."""
+        """True if this screen shows the host's draft of the new table.
+
+        The draft is shown only if it differs from what the player has agreed to.
+        """
         return self.rebuys is not None
 
     @property
@@ -175,14 +184,17 @@ class Lobby:
         self._since_ms: int | None = None  # When everyone on the list had clicked.
 
     def screen(self, shown: str) -> Screen | None:
-        """Return a proposed table that was recently shown to the player, or None if unknown.
+        """Return the recent `Screen` with the id `shown`, or None if it is not stored.
 
-        `shown` is the id of that `Screen`, or "" for the latest one.
+        A `Screen` is a proposed table as the player saw it. An empty `shown` selects the latest.
         """
         return self._screens.get(shown or next(reversed(self._screens), ""))
 
     def others_named(self, screen: Screen, name: str) -> list[bytes]:
-        """Return the identity keys of the other computers with this name, to leave them out."""
+        """Return the identity keys of the other computers in the lobby that use the name `name`.
+
+        This finds the computers to exclude when the player asks to start without that person.
+        """
         return [
             computer.identity
             for computer in (*screen.computers, *self._listed.values())
@@ -200,14 +212,14 @@ class Lobby:
     ) -> None:
         """Record a click: the player's agreement to start the table that `screen` shows.
 
-        The caller has checked the rules in `terms`. After a first click, the screen may show a
-        host's proposal that differs from what the player agreed to. Leaving someone out (`without`)
-        rejects that proposal, so the click then applies to the screen that the player agreed to
-        before.
+        A player can click again, for example when the host drafts a table that differs from the one
+        that the player agreed to. If `screen` shows such a draft and `without` is not empty, the
+        click rejects the draft. It then applies to the screen of the previous click instead.
 
         Args:
             screen: What the player saw.
-            terms: The terms that the player chose or was offered.
+            terms: The table's name and rules, which the player chose or was offered. The caller has
+                checked the rules.
             nonce: 16 random bytes. A further click keeps the nonce of the first.
             without: The identity keys of the computers to leave out.
             is_proposal: The player chose the terms, instead of agreeing to an offer.
@@ -297,8 +309,8 @@ class Lobby:
     def _is_outdated(self, click: Click, situation: Situation) -> bool:
         """Return True if the player's agreement to start a new table must be withdrawn.
 
-        The host withdraws it when a computer that the lobby showed at that moment has disconnected.
-        The other nodes withdraw it when the host has changed the terms.
+        The host withdraws it if a computer that was shown when the player agreed has since
+        disconnected. The other nodes withdraw it if the host has changed the terms.
         """
         if situation.host == self._identity:  # Its player may not want to start without them.
             linked = {*situation.peers, self._identity}
@@ -310,10 +322,11 @@ class Lobby:
     ) -> dict[bytes, Computer]:
         """Return the computers with which this node expects to found a new table, by identity key.
 
-        These are the computers that were on the screen when the player agreed to the table. If it
-        follows an earlier game, approved computers are added that are still at the old table or
-        have agreed to the same rules. A computer from the screen is updated from its latest status
-        message, unless that message gives a different nickname.
+        These are the computers that were on the screen when the player agreed to the table. Each
+        one's record is taken from its latest status message, unless that gives another nickname.
+
+        If the new table follows an earlier game, the result also includes approved computers that
+        are still at the old table or have agreed to the same rules.
         """
         shown = (c for c in click.screen.computers if not situation.roster.is_removed(c.identity))
         listed = {computer.identity: computer for computer in shown}
@@ -419,7 +432,8 @@ class Lobby:
     ) -> list[str]:
         """Return a sentence for each way in which `draft` differs from what the player agreed to.
 
-        `draft` is the host's proposed table descriptor, and must be acceptable otherwise.
+        `draft` is the host's proposed table descriptor. It must have passed `_acceptable_params`,
+        which returns `params`.
         """
         assert self.click is not None, "only a click has a draft"
         screen, terms = self.click.screen, self.click.consent.terms
@@ -452,11 +466,12 @@ class Lobby:
     # What the player sees.
 
     def offer(self, situation: Situation) -> tuple[Terms, list[bytes]] | None:
-        """Return the most widely accepted terms for the next table, and the keys of its supporters.
+        """Return the most widely accepted terms for the next table, and their supporters' keys.
 
-        Returns None if no terms are proposed. Terms whose proposer has withdrawn are skipped,
-        unless this node has agreed to them. They are skipped because bots agree to any terms, and
-        would keep them alive forever.
+        The terms are the table's name and rules. Returns None if nobody proposes any.
+
+        Terms whose proposer has withdrawn are skipped, unless this node has agreed to them. Bots
+        agree to any terms, so abandoned terms would otherwise stay on offer forever.
         """
         backers = defaultdict[Terms, list[tuple[bool, bytes]]](list)
         consents = {key: peer.consent for key, peer in situation.peers.items()}
@@ -566,8 +581,8 @@ class Lobby:
     def _waiting_for(self, situation: Situation, *, is_late: bool, differs: bool) -> list[bytes]:
         """Return the identity keys of the computers that seem to hold up the next table's start.
 
-        `is_late` means that they have had `GRACE_MS` to respond. `differs` means that the proposed
-        table differs from the one to which this node's player agreed.
+        `is_late` is True if the other computers have had `GRACE_MS` to respond. `differs` is True
+        if the proposed table differs from the one to which this node's player agreed.
         """
         if self.click is None or not self._listed:
             return []
@@ -691,7 +706,7 @@ def joining_situation(
 
 
 def with_valid_terms(presence: Presence, continuing: Terms) -> Presence:
-    """Return a peer's status message, with its consent removed if that is to invalid terms.
+    """Return a peer's status message, without its consent if the peer agreed to invalid terms.
 
     The consent is the peer's agreement to start a next table, and the terms are that table's name
     and rules. They are valid if they equal `continuing`, the terms for continuing the current game,
@@ -769,7 +784,11 @@ def validate_terms(terms: Terms) -> str | None:
 
 
 def stack_notes(screen: Screen, situation: Situation) -> list[str]:
-    """Return a warning if the opening stacks in the lobby differ from this node's results."""
+    """Return a warning if the lobby proposes other opening stacks than this node expects.
+
+    The node computes the expected stacks from the buy-in or from its stored results of earlier
+    games. The list is empty if there is nothing to warn about.
+    """
     if (terms := screen.terms) is None or not screen.stacks:
         return []
     stacks = dict(screen.stacks)
@@ -813,10 +832,9 @@ def _draft_of(host: bytes, consents: Mapping[bytes, Consent], nonce: bytes) -> D
 
 
 def _all_must_vote(draft: Descriptor, computers: Iterable[Computer]) -> bool:
-    """Return True if all members of the proposed table `draft` have to be validators.
+    """Return True if none of `computers` asked to vote and `draft` makes all members validators.
 
-    That is the case if `draft` makes them validators although none of `computers` has asked to be
-    one, because a table needs validators.
+    A table needs validators, so the proposed table `draft` may then override their wish.
     """
     return len(draft.validators) == len(draft.members) and not any(c.votes for c in computers)
 
@@ -862,9 +880,10 @@ def _params_for(
 
 
 def _with_known_addresses(table: Table, situation: Situation) -> Table:
-    """Return `table` with the addresses that the founders themselves have sent to this node.
+    """Return `table` with each founder's addresses replaced by those that it reported itself.
 
-    They are preferred because the addresses in a table file are not signed.
+    The reported addresses are preferred because those in a table file are not signed. A founder
+    that has reported nothing to this node keeps its addresses from `table`.
     """
     computers = (*(peer.sender for peer in situation.peers.values()), situation.own)
     known = {computer.identity: computer.addresses for computer in computers}

@@ -30,28 +30,33 @@ from transport.link import Link
 log = logging.getLogger(__name__)
 
 LINKS_PER_PEER = 2
-"""The most group links to one peer. There can be two, because both ends may dial at once.
+"""The most simultaneous links to one peer that is in this node's group but not at its table.
 
-A further link closes the oldest, which a restart of the peer has left behind.
+There can be two, because both ends may dial at once. A further link closes the oldest one, which is
+taken to be left over from before a restart of the peer.
 """
 STRANGER_SECONDS = 10
-"""How long an unknown key may keep a group link without asking for a seat."""
+"""How long an unknown peer that is not at the table may stay connected without asking to join."""
 FRAMES_PER_SECOND = 50
 BYTES_PER_SECOND = 1 << 20
-"""The rates at which a group link is read, so that it cannot slow down the table."""
-BURST_SECONDS = 2.0
-"""The processing pause that group links may skip after they have been idle.
+"""The most frames and bytes per second that are read from a link to a peer outside the table.
 
-`_Turns` pauses the links in proportion to the time that their frames take to process.
+The limits keep such a peer from slowing down play at the table.
+"""
+BURST_SECONDS = 2.0
+"""The burst allowance of the CPU limit on links to peers that are not at this node's table.
+
+After each status message, `_Turns` pauses these links in proportion to the time that the message
+took to process. Links that have been idle may skip up to this many seconds of such pauses.
 """
 COPY_SECONDS = 30.0
-"""How long an identity key counts as used by two programs after the last sign of that.
+"""How long an identity key counts as copied after two running nodes were last seen to use it.
 
-Two such programs replace each other's links to a table about every 5 s.
+Two such nodes replace each other's links to a table's members about every 5 s.
 """
 KEYS_WATCHED = 256
 PROGRAMS_WATCHED = 4
-"""Limits on what is remembered to detect copied keys: identity keys, and programs per key."""
+"""How many identity keys, and how many processes per key, are tracked to detect copied keys."""
 
 Send: TypeAlias = Callable[[bytes], Awaitable[None]]
 
@@ -159,7 +164,11 @@ class _Programs:
 
 
 class Peers:
-    """A node's open links in one group. It implements `GroupLinks`."""
+    """A node's open links to the other computers in its group of players.
+
+    These include the members of the node's table and computers that are not at that table. For the
+    latter, this class implements the `GroupLinks` interface.
+    """
 
     def __init__(
         self,
@@ -188,14 +197,14 @@ class Peers:
         return iter(list(self._peers.values()))
 
     def heard(self) -> dict[bytes, tuple[Peer, Presence]]:
-        """Return the newest link on which each peer has sent a presence, and that presence.
+        """Map each peer's identity key to its link and the status message received on that link.
 
-        The result is keyed by identity key.
+        Of several links to one peer, the newest that has delivered a status message is chosen.
         """
         return {peer.link.peer: (peer, peer.presence) for peer in self if peer.presence is not None}
 
     def presences(self) -> dict[bytes, Presence]:
-        """Return the presence from each peer's newest link that has one, by identity key."""
+        """Return each peer's status message by identity key, from its newest link that has one."""
         return {identity: presence for identity, (_, presence) in self.heard().items()}
 
     def check_copies(self) -> set[bytes]:
@@ -252,7 +261,10 @@ class Peers:
             self._remove(peer)
 
     async def serve(self, link: Link) -> LinkFault | None:
-        """Run a group link until it ends, and return its fault, if any. The caller closes it."""
+        """Serve a link to a computer that is not at this node's table, until the link ends.
+
+        Returns the fault that ended the link, if any. The caller closes the link.
+        """
         for old in self._group_links(link.peer)[: 1 - LINKS_PER_PEER]:
             old.scope.cancel()
         peer = Peer(link, is_member=False, is_stranger=not self.knows(link.peer))

@@ -43,12 +43,17 @@ from node.storage.table_file import SignedTable, validate_addresses
 from transport.link import NO_CHAIN
 
 PRESENCE_BYTES_MAX = 128 << 10
-"""Size limit of a presence, unless it includes the member list of a table.
+"""Size limit of a peer's status message (`Presence`).
 
-The largest valid presence without that list takes about 100 KiB.
+The largest valid message takes about 100 KiB, unless it lists the members of a table. That list may
+come from a peer outside this node's table to which this node is sending a join request, so the
+limit does not apply to such a peer.
 """
 FORWARDED_MAX = 16
-"""The most join requests that a node passes on at a time. The others follow as these finish."""
+"""The most join requests that a node forwards to the other members of its table at a time.
+
+Further requests are forwarded as earlier ones leave the node's queue.
+"""
 DECLINED_MAX = 64
 LEFT_OUT_MAX = 64
 REFUSAL_CHARS_MAX = 200
@@ -77,7 +82,11 @@ class Terms(Record, frozen=True):
 
 
 class Computer(Record, frozen=True):
-    """A node's name and first keys, its addresses, and 1 if it wants to be a validator."""
+    """A node as it introduces itself to its peers, for example to found a table with them.
+
+    `member` has its nickname and its initial public keys, before any key rotation. `votes` is 1 if
+    the node wants to be a validator.
+    """
 
     member: MemberKeys
     addresses: Addresses = ()
@@ -141,9 +150,11 @@ class SignedRequest(Record, frozen=True):
 
 
 class Answer(Record, frozen=True):
-    """The state of the recipient's join request.
+    """A node's reply to a join request: how far its approval has come, or why it is refused.
 
-    `refusal` is worded for the player. `members` is in slot order, and is sent only to a member.
+    The request has `approvals` of the `needed` approvals by validators. `refusal` is worded for the
+    applicant to read. `members` lists the table's members in slot order, and is sent only once the
+    applicant is a member.
     """
 
     approvals: Uint = 0
@@ -200,10 +211,12 @@ def presence_frame(presence: Presence) -> bytes:
 
 
 def parse_presence(frame: bytes, sender: bytes) -> Presence:
-    """Decode a frame from the identity key `sender`, and check every name that may be shown.
+    """Decode the status message in a frame, and validate every name in it that may be displayed.
+
+    `sender` is the identity key of the peer from which the frame came.
 
     Raises:
-        DecodeError: The frame is malformed, or speaks for another key.
+        DecodeError: The frame is malformed, or claims to come from another key.
     """
     presence = decode_as(frame[1:], Presence)
     if presence.sender.identity != sender:

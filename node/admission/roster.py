@@ -63,8 +63,9 @@ class Entry(Record, frozen=True):
 class Roster(Record, frozen=True):
     """The devices that a player has approved for a group or removed from it, oldest first.
 
-    `invite_salt` goes into the secret of the player's invites. `declines_phones` is 1 if the player
-    has declined to let the group's phones connect to this computer.
+    The secret in the player's invites is derived from `invite_salt`, so a new salt invalidates all
+    earlier invites. `declines_phones` is 1 if the player has declined to let the group's phones
+    connect to this computer.
     """
 
     entries: Annotated[tuple[Entry, ...], msgspec.Meta(max_length=ENTRIES_MAX)] = ()
@@ -90,7 +91,7 @@ class Roster(Record, frozen=True):
 
     @property
     def removed_names(self) -> tuple[str, ...]:
-        """The names of the removed keys, each once."""
+        """The player names of the devices that were removed from the group, without duplicates."""
         return tuple(dict.fromkeys(entry.name for entry in self.removed))
 
     @property

@@ -17,7 +17,10 @@ from node.recording.run_summary import SLOW_ROUND_MS, Stall
 from node.views.wording import join_names
 
 FAILED_VIEWS_SHOWN = 4
-"""Limit on the failed views that a phase lists by name. If there are more, it gives their count."""
+"""The most failed consensus views that the report on a bet's delays lists one by one.
+
+If more views ended without a block while the bet waited, the report gives only their count.
+"""
 _PROPOSAL_TYPES = frozenset({FrameType.PROPOSAL, FrameType.DRAFT})
 _BETTING = "waiting for the players to finish betting"
 _STALLED = "waiting for the table, which was stalled while betting was open"
@@ -34,7 +37,7 @@ class Phase:
 
 
 class DelayTracker:
-    """Collects the phases of one bet from the steps of a replay."""
+    """Follows one bet through a replay, and times each phase, such as waiting in a queue."""
 
     def __init__(self, height: int) -> None:
         """Track a bet that is placed in the block at `height`."""
@@ -73,11 +76,14 @@ class DelayTracker:
                     self._proposed_ms.setdefault(block_hash(message.header), self._ms)
 
     def proposed_ms(self, block: Committed) -> int | None:
-        """Return when the node first saw the bet's block, or None if it had to fetch the block."""
+        """Return when the node first saw `block`, which holds the bet, as a proposal.
+
+        Return None if the node missed the proposal and fetched the block later.
+        """
         return self._proposed_ms.get(block.hash)
 
     def on_final(self, block: Committed, submitted_ms: int | None, seen_ms: int | None) -> None:
-        """Add the phases from the bet's submission until its block became final.
+        """Split the time from a bet's submission to its block's finalization into `phases`.
 
         `submitted_ms` is when the player submitted the action, and `seen_ms` when this node first
         saw it. Each is None if the recording does not show it.
@@ -107,11 +113,11 @@ class DelayTracker:
         )
 
     def on_betting_closed(self) -> None:
-        """End a phase in which the table took bets."""
+        """Add a phase in which the bet waited for betting to close, from the last phase to now."""
         self.phases.append(Phase(_BETTING, self.phases[-1].until_ms, self._ms))
 
     def on_roll(self) -> None:
-        """Record a roll: the time since the bet's last phase was spent on producing the dice."""
+        """Add a phase in which the bet waited for the dice, from the previous phase until now."""
         self.phases.append(Phase(_ROLLING, self.phases[-1].until_ms, self._ms))
 
 

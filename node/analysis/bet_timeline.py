@@ -81,7 +81,7 @@ class _BetTimeline:
         self.player = 0
         """The slot of the player who placed the bet."""
         self.is_own = False
-        """True if the recording node belongs to that player."""
+        """True if the recording comes from the node of the player who placed the bet."""
         self.observer = "a new player"
         self.delays = DelayTracker(bet_id.height)
         self._bet_id = bet_id
@@ -145,7 +145,10 @@ class _BetTimeline:
     # Placing the bet.
 
     def _on_bet_block(self, executed: BlockExecuted, replica: Replica) -> None:
-        """Find the bet's operation in its block, and add its history so far to the timeline."""
+        """Find the bet in the block that placed it, and add its submission to the timeline.
+
+        The timeline ends here if the table refused the bet.
+        """
         assert self._block is not None, "a block is finalized before it is executed"
         self.final_ms = self._ms
         index, wanted_index = 0, self._bet_id.index
@@ -205,7 +208,7 @@ class _BetTimeline:
         self._add_line(f"it became final in block {block.height}, proposed by {leader}{votes}")
 
     def _start_tracking(self, operation: AnyOperation, player: int, replica: Replica) -> None:
-        """Start tracking the bet, or end the timeline if the operation is not a bet."""
+        """Start tracking the bet that `operation` placed, or end the timeline if it placed none."""
         bets = bets_of(operation)
         if len(bets) > 1 and (self._bet_id.part is None or self._bet_id.part >= len(bets)):
             names = ", ".join(f"{self._bet_id.text}.{part}" for part in range(len(bets)))

@@ -18,9 +18,15 @@ from node.storage.archive import ArchiveError, add_compressed, extract
 from node.storage.files import atomic_file
 
 MEMORY_BYTES_MIN, MEMORY_BYTES_MAX = 256 << 20, 2 << 30
-"""Range of the memory for analyzing bundles. The maximum is what a small laptop can spare."""
+"""The lower and upper bound on the memory limit for analyzing a bundle (ZIP) of recordings.
+
+The upper bound is what a small laptop can spare.
+"""
 MEMORY_PER_BYTE = 16
-"""Additional memory for each byte of a bundle, because a timeline is held in memory."""
+"""Bytes by which the memory limit of an analysis grows for each byte of the bundle file.
+
+The limit must grow, because the timeline of the bundle's recordings is held in memory.
+"""
 _ENTRY_NAME = re.compile(rf"\d{{1,2}}/{RING_DIR}/\d{{8}}\.rec")
 
 

@@ -28,7 +28,7 @@ _ABSENCES = frozenset({Kind.CRASH, Kind.STOP, Kind.PAUSE})
 
 
 def find_incidents(table: Table, stalls: Sequence[SharedStall]) -> list[Incident]:
-    """Return the incidents of a table, ordered by the time that they cost, and then by start."""
+    """Return a table's incidents, sorted by lost time (longest first) and then by start time."""
     skews = [*find_clock_skew(table)]
     slow = [*find_slow_disks(table), *find_slow_links(table)]
     slow += [*find_byzantine_leaders(table, [*slow, *skews])]
@@ -85,8 +85,9 @@ def _with_lost_time(table: Table, incidents: Sequence[Incident]) -> Iterator[Inc
 def _waits(table: Table) -> Iterator[tuple[int, list[Period]]]:
     """Yield each member's slot, and the periods in which that member waited too long for a block.
 
-    A wait lies between two consecutive votes of the member to finalize a block. It begins only when
-    some node votes in a later view than that of the first vote, so an idle table causes no wait.
+    A wait lies between two consecutive finalize votes of the member. It begins only once some node
+    has voted in a view after that of the first vote, so an idle table causes no wait.
+
     Stalls that the member's node recorded count as waits too, because a node that is cut off may
     see no view begin. The first `SLOW_ROUND_MS` of each wait are normal, and are left out.
     """
@@ -139,7 +140,7 @@ def _unknown_cause(table: Table, stall: SharedStall) -> Incident:
 
 
 def _with_ranges(table: Table, incidents: Iterable[Incident]) -> Iterator[Incident]:
-    """Add the heights and views in which the recorded nodes voted during each incident."""
+    """Yield each incident with the ranges of heights and views that nodes voted in during it."""
     views, heights = [], []
     for traffic in table.traffic.values():
         for (_, view), log in traffic.views.items():

@@ -13,8 +13,8 @@ from node.recording.run_summary import ClockLead, NodeReport
 def find_clock_skew(table: Table) -> Iterator[Incident]:
     """Yield an incident for each period in which a member's clock was wrong.
 
-    A clock is wrong only if most validators agree on another time. Otherwise the incident has the
-    kind `unknown`.
+    The member is blamed only if the clocks of most validators agree on another time. Without such a
+    majority, nobody can tell which clock was wrong, and the incident has the kind `unknown`.
     """
     skews = [skew for slot in range(len(table.names)) for skew in _skewed_periods(table, slot)]
     for skew in skews:
@@ -41,9 +41,9 @@ def _skewed_periods(table: Table, slot: int) -> list[ClockLead]:
     """Return the periods in which one member's clock was wrong.
 
     Periods with the same offset are joined. The member's own recording is used if there is one,
-    because it shows exactly when the clock jumped. Peers notice a jump only at their next
-    measurement of that clock. Among their recordings, the one that shows the clock wrong for the
-    longest time is therefore used.
+    because it shows exactly when the clock jumped. Otherwise the peers' recordings are used.
+    A peer notices a jump only when it next measures that clock, so the recording that shows the
+    clock wrong for the longest time is chosen.
     """
     own = [report for report in table.reports if report.me == slot]
     return max(

@@ -24,9 +24,17 @@ from node.recording.entries import TIME_MS_MAX, Input, WallMs
 from node.recording.run_summary import ClockLead, NodeReport, RunReport
 
 SKEW_MS_MIN = 5_000
-"""Clocks closer than this agree. It exceeds the lead that validators accept in a proposal."""
+"""The smallest difference between two clocks that counts as clock skew.
+
+It exceeds `CLOCK_LEAD_MS_MAX`, by which a proposed block's timestamp may be ahead of the
+validators' clocks.
+"""
 STALE_BLOCKS_MAX = 3
-"""After a table resumes, this many blocks may still carry timestamps from before the stall."""
+"""After a stall, up to this many newly finalized blocks may have timestamps from before the stall.
+
+After a node's clock has jumped, block timestamps are therefore used to check that clock only if the
+node has finalized more than this many blocks since the jump.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,7 +51,10 @@ class _Correction:
     lead_ms: int
     set_back_ms: int
     step_ms: int
-    """How much of the clock's jump at `since_ms` came from setting it. The rest was sleep."""
+    """How far the wall clock was set forward (or back, if negative) at `since_ms`.
+
+    If the clock jumped further forward than this, the computer was asleep for the difference.
+    """
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,9 +79,10 @@ class RunClock:
         return min(max(steady_ms - correction.set_back_ms - correction.lead_ms, 0), TIME_MS_MAX - 1)
 
     def input_corrector(self) -> Callable[[Input], Input]:
-        """Return a function that corrects `wall_ms` in each input of the run, given in order.
+        """Return a function that converts an input's `wall_ms` to the common timeline of all nodes.
 
-        A corrected input must not be replayed.
+        Call that function on each recorded input of this run, in order. It returns a copy, which
+        must not be replayed, because its time is not the one that the node saw.
         """
         clock = SteadyClock()
         return lambda entry: msgspec.structs.replace(
@@ -131,7 +143,10 @@ class RunClock:
 
 
 def run_clocks(runs: Sequence[Sequence[RunReport]]) -> list[RunClock]:
-    """Return the clock of each run of one recording, given the runs' reports, oldest first."""
+    """Return a `RunClock` for each run of a node, to convert its times to the validators' clock.
+
+    `runs` holds the runs of one recording, oldest first. Each run is given as a list of reports.
+    """
     corrections: list[list[_Correction]] = []
     lead_ms, is_measured = 0, False
     for reports in runs:

@@ -71,7 +71,10 @@ class Breakpoint:
 
 
 class ReplayDebugger:
-    """Cursor over the inputs of one recording, with the replica's state after that input."""
+    """Steps through the inputs of a recording, and holds the replica as of the current input.
+
+    The replica has already processed the current input.
+    """
 
     def __init__(self, source: Recording) -> None:
         """Load a recording and replay its first input; raise `OperatorError` if it has none."""

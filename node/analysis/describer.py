@@ -39,7 +39,10 @@ HASH_CHARS = 8
 
 
 class MessageInfo(NamedTuple):
-    """A message's type and contents, and the view and block height that it concerns, or 0."""
+    """The description of one protocol message: its type (`kind`) and its contents (`text`).
+
+    `view` and `block` are the consensus view and the block height that the message concerns, or 0.
+    """
 
     kind: str
     text: str
@@ -60,7 +63,10 @@ class Describer:
     def __init__(self) -> None:
         """Start with no known blocks or members."""
         self.replica: Replica | None = None
-        """Supplies the game's rules and the members' names. Without it, no bet is described."""
+        """The replica from which the game's rules and the members' names are read.
+
+        While this is None, no bet is described.
+        """
         # Height of each proposed block by hash, because a vote contains only the hash.
         self._heights: dict[bytes, int] = {}
 
@@ -77,10 +83,11 @@ class Describer:
         return MessageInfo(kind.name.lower(), text, view, self._heights.get(digest, block))
 
     def play(self, body: Body, result: BlockResult) -> Iterator[tuple[str, int, str]]:
-        """Yield the kind, the player's slot or -1, and the text of each game event in a block.
+        """Yield (kind, player's slot, text) for each game event in a block.
 
-        The kinds are `bet`, once for each player who placed or changed any, `betting-closed`, and
-        `roll`, whose text has the dice and what each player won or lost.
+        A `bet` event lists all of one player's operations on bets, including refused ones. A
+        `betting-closed` event names the session. A `roll` event gives the dice and what each player
+        won or lost. The last two kinds have the slot -1.
         """
         if self.replica is None:
             return
@@ -107,7 +114,11 @@ class Describer:
             yield "roll", -1, text
 
     def validator_name(self, index: int) -> str:
-        """Return the name of a current validator. A peer may send an invalid index."""
+        """Return the nickname of the validator with this index in the current validator set.
+
+        Return "validator N" if no such validator is known, because a peer may send an invalid
+        index.
+        """
         membership = self.replica and self.replica.final.membership
         if not membership or index >= len(membership.validator_slots):
             return f"validator {index}"

@@ -36,7 +36,7 @@ class _NodeHistory:
     blocks: dict[int, tuple[str, str]] = field(default_factory=dict)
     """Block hash and state root by height, in hexadecimal."""
     divergence: str = ""
-    """Description of the first decision that differs from this version's, or ""."""
+    """Describes where the replay with the current code first differs from the recording, or ""."""
     divergence_ms: int = 0
     last_events: deque[TimelineEvent] = field(default_factory=lambda: deque(maxlen=CONTEXT_EVENTS))
     """The last events before the replay stopped."""
@@ -55,11 +55,13 @@ class Comparison:
 
 
 def compare(sources: Sequence[Recording]) -> Comparison:
-    """Compare the recordings of two or more nodes of one table.
+    """Replay the recordings of two or more nodes of one table, and report the first divergence.
+
+    If there is none, report the height up to which the nodes agree.
 
     Raises:
-        OperatorError: No divergence was found, but one recording shares no block with the longest
-            one.
+        OperatorError: No divergence was found, but agreement cannot be shown either: one recording
+            has no block height in common with the recording that has the most blocks.
     """
     histories = [_replay_history(source) for source in sources]
     if diverged := [history for history in histories if history.divergence]:

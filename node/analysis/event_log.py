@@ -11,13 +11,18 @@ from typing import NamedTuple
 import msgspec
 
 LOST, UNKNOWN = -1, -2
-"""Values of `TraceEvent.at_ms`: the message never arrived, or only one end of it was recorded."""
+"""Special values for a message's arrival time, `TraceEvent.at_ms`.
+
+`LOST` means that the message never arrived. `UNKNOWN` means that only its sender or only its
+receiver has a recording of that time.
+"""
 TRAFFIC_BUCKETS_MAX = 400
 """Limit on time buckets in the traffic plot; about as many as its width can resolve."""
 MESSAGES_PER_BUCKET = 16
-"""An `EventLog` gets one time bucket for this many messages of its limit.
+"""An `EventLog` divides its message limit by this number to get its limit on traffic buckets.
 
-Logs with a small limit thus stay small, which matters when a run has thousands of them.
+A bucket holds the traffic statistics of one interval of time. A log with a low message limit thus
+stays small, which matters when a simulation has thousands of logs.
 """
 TEXT_CHARS_MAX = 300
 """Limit on the text of a message or of an event in a block, which may list dozens of bets."""
@@ -30,9 +35,10 @@ same recipient of every broadcast.
 
 
 class TraceEvent(NamedTuple):
-    """One event of a table, `ms` milliseconds after the start. Host -1 stands for the whole table.
+    """One event at a table, `ms` milliseconds after the start of the log.
 
-    A message has a `peer`, a `size` in bytes and an arrival time `at_ms`, or `LOST` or `UNKNOWN`.
+    `host` is the node at which it happened, or -1 for the whole table. If the event is a message,
+    it has a `peer` and a `size` in bytes, and `at_ms` is its arrival time, `LOST` or `UNKNOWN`.
     `view` and `block` are the view and the block height that an event concerns, or 0.
     """
 
@@ -72,10 +78,11 @@ class MessageStatistics(msgspec.Struct):
 
 
 class EventLog:
-    """Retains a bounded number of messages, and every other event.
+    """A log of a table's events that keeps a bounded number of messages, and all other events.
 
-    Half of the limit holds the most recent messages, which lead up to a violation. The other half
-    holds an even sample of all earlier messages. The sample is deterministic.
+    Half of the capacity for messages holds the most recent ones, because in a failed simulation
+    they lead up to the failure. The other half holds an even sample of all earlier messages. The
+    sample is deterministic.
     """
 
     def __init__(self, messages_max: int) -> None:
@@ -126,6 +133,6 @@ class EventLog:
         totals.lost += message.at_ms == LOST
 
     def events(self) -> list[TraceEvent]:
-        """Return the retained events by time, and those of one time in the order of addition."""
+        """Return the retained events in time order. Ties stay in the order of addition."""
         numbered = [*self._others, *self._recent, *(entry[1:] for entry in self._sample)]
         return [event for _, event in sorted(numbered, key=lambda item: (item[1].ms, item[0]))]

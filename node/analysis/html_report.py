@@ -18,9 +18,15 @@ from node.analysis.event_log import EventLog, MessageStatistics, TraceEvent
 MESSAGES_MAX = 10_000
 """Limit on message arrows per report, so that a browser can draw them without delay."""
 EVENTS_PER_KIND_MAX = 4_000
-"""Limit on the blocks, the bets and so on in a report. An hour of play has fewer of each."""
+"""The most events of each kind, such as blocks or bets, that one report shows.
+
+An hour of play has fewer of each kind.
+"""
 _UNSAMPLED_KINDS = frozenset({"boot", "crash", "stop"})
-"""The page pairs these events to show when a node was down, so a sample would mislead."""
+"""The kinds of events that a report always shows in full, however many there are.
+
+The page pairs these events to show when a node was down, so a sample of them would mislead.
+"""
 MARGIN_MS = 50
 """How long the timeline continues after the last event."""
 
@@ -40,7 +46,11 @@ class Period:
 
 @dataclass(frozen=True, slots=True)
 class ShownViolation:
-    """A violated rule with its one-sentence explanation, and the nodes that `text` names."""
+    """A violation of an invariant in a simulation, as the HTML report shows it.
+
+    `rule` names the invariant, and `explanation` is a short description of it. `text` says what
+    happened, and `nodes` are the nodes that it mentions.
+    """
 
     rule: str
     explanation: str

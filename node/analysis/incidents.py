@@ -19,7 +19,10 @@ from node.views.wording import join_names, name_at
 CONNECT_MS = 8_000
 """Time that two nodes may need to open a link, once both are running and can reach each other."""
 DATING_ERROR_MS = 2_000
-"""A fault can have begun this much earlier or ended this much later than the recordings show."""
+"""Margin for a fault's times: it may have begun this much earlier, or ended this much later.
+
+The recordings show only approximately when a fault began and ended.
+"""
 
 
 class Kind(enum.StrEnum):

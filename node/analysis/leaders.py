@@ -23,21 +23,22 @@ PROMPT_MS = 250
 A later vote also counts as prompt if the node's own slow disk accounts for the wait.
 """
 LATE_BLOCK_MS = 100
-"""Margin for judging a proposal late.
+"""The fixed part of the time by which a proposal may be overdue before it counts as late.
 
-A proposal is late if it took longer than this plus `LAG_FACTOR` times the delay of its leader's
-votes in the neighboring views.
+The other part is `LAG_FACTOR` times the leader's lag: how long after this node's own votes the
+leader's votes arrived in the neighboring views.
 """
 LAG_FACTOR = 3
-"""A leader's proposal may take this many times as long to arrive as its votes.
+"""A leader's proposal is not late if its delay is at most this multiple of its votes' delay.
 
-The action must reach the leader and the block must come back, which takes about twice as long as
-one vote.
+A player's action must reach the leader, and the block with that action must come back. This round
+trip takes about twice as long as the delivery of one vote.
 """
 SILENT_MS = 1_000 * (IDLE_TIMEOUT_SECONDS + 2 * PING_SECONDS)
 """A leader counts as silent if its link stays up for this long without delivering a frame.
 
-The link would have timed out unless the leader was running and its pings arrived.
+This is longer than a link's idle timeout. A link that stays up this long therefore shows that the
+leader was running and that its pings arrived.
 """
 FAILED_TURNS_MIN, RECENT_TURNS = 3, 5
 """A leader is accused only if it fails in three of five consecutive views that it leads.
@@ -45,20 +46,25 @@ FAILED_TURNS_MIN, RECENT_TURNS = 3, 5
 One conclusive failure, an equivocation or an invalid block, is also enough.
 """
 GOOD_TURNS_MAX = 4
-"""This many of a leader's views in a row without a failure end an incident."""
+"""An incident of a misbehaving leader ends once it has led this many views in a row correctly."""
 EXCUSE_MS = 30_000
-"""Another fault of the leader can affect it this long before and after the recordings show it.
+"""Margin around a known fault, such as clock skew, within which it excuses a leader's failures.
 
-For example, a clock that is corrected disturbs the node until it has measured its peers again.
+A fault can affect a node this long before and after the recordings show it. For example, a clock
+that is corrected disturbs the node until it has measured its peers' clocks again.
 """
 FAILED_VIEW_MS_MIN, FAILED_VIEW_MS_MAX = 1_000, 3_000
-"""The range of the delay that one failed view causes.
+"""The shortest and longest delay that one failed consensus view is assumed to cause.
 
-Another fault of a leader excuses a failed view only if it can cause a wait of at least the minimum.
-A Byzantine leader accounts for at most the maximum of any one wait.
+A known fault of the leader, such as a slow disk, excuses a failed view only if the fault is clock
+skew or can delay a block by at least the minimum. When a node waits for a block, the part of the
+wait that is blamed on a Byzantine leader is limited to the maximum.
 """
 WITNESSES_MIN = 2
-"""The recordings that must agree before a leader is named. A single one may be the liar's."""
+"""The number of nodes whose recordings must agree before a leader is reported as Byzantine.
+
+One is not enough, because that recording may come from a dishonest node.
+"""
 
 
 class _Failure(enum.Enum):
@@ -198,8 +204,9 @@ def _turns_by_leader(table: Table, faults: Sequence[Incident]) -> dict[int, list
 
 
 def _was_cut_off(table: Table, leader: int, turn: _Turn) -> bool:
-    """Return True if the leader received nothing from the voters of its view `turn` at the time.
+    """Return True if `leader` was cut off from the other nodes during the view `turn` that it led.
 
+    That is so if, around the time of the view, it received no frame from any of `turn.witnesses`.
     The result is False if there is no recording of the leader.
     """
     return leader in table.traffic and not any(
@@ -211,9 +218,9 @@ def _was_cut_off(table: Table, leader: int, turn: _Turn) -> bool:
 def _judge(witnesses: Mapping[int, "_Witness"]) -> _Turn:
     """Decide whether the leader of one view misbehaved, from what the other nodes recorded.
 
-    `witnesses` holds each node's observations, by slot. The leader has failed if they received
-    different blocks, or if most of them rejected its block. Any other failure counts only if all of
-    them observed it. For censorship, all but one is enough.
+    `witnesses` holds the observations of those nodes, by slot. The leader has misbehaved if the
+    nodes received different blocks, or if most of them rejected its block. Censorship counts if at
+    most one node did not observe it. Any other misbehavior counts only if every node observed it.
     """
     ms = min(witness.voted_ms for witness in witnesses.values())
     blocks = {slot: witness.block for slot, witness in witnesses.items() if witness.block}
@@ -243,7 +250,7 @@ class _Witness(NamedTuple):
     has_rejected_leader: bool
     """True if the node reported an invalid proposal from this leader at any time."""
     slow_disks: Sequence[Incident]
-    """The incidents of the node's own disk, which make every peer seem slow to it."""
+    """The periods in which this node's own disk was slow, so that every peer seemed slow to it."""
 
     @property
     def block(self) -> ReceivedBlock | None:
@@ -259,7 +266,11 @@ class _Witness(NamedTuple):
 
     @property
     def has_rejected_block(self) -> bool:
-        """True if the node had the block, voted only to nullify, and reported the leader."""
+        """True if this node seems to have rejected the leader's block as invalid.
+
+        That is so if it received the block before it voted, still voted only to skip (nullify) the
+        view, and at some time reported an invalid proposal from this leader.
+        """
         has_block = self.block is not None and self.block.ms <= self.voted_ms
         return has_block and self.has_only_nullified and self.has_rejected_leader
 

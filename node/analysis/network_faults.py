@@ -25,9 +25,12 @@ from node.analysis.traffic import Traffic
 from transport.link import IDLE_TIMEOUT_SECONDS, PING_SECONDS, TIMEOUT_POLL_SECONDS
 
 GAP_MS_MIN = 2_000
-"""A shorter time without frames is no gap, because a few retransmissions take as long."""
+"""The shortest time without frames from a peer that counts as a gap in the link's traffic.
+
+A few retransmissions can explain a shorter silence.
+"""
 OVERDUE_MS_MIN = 900
-"""A gap is an outage only if a frame was overdue for this long."""
+"""How long an expected frame must be overdue for a gap in a link's traffic to be an outage."""
 IN_FLIGHT_MS = 300
 """The longest normal transit time of a frame.
 
@@ -38,9 +41,10 @@ RECOVERY_MS = 1_000
 LINK_TIMEOUT_MS = 1_000 * (IDLE_TIMEOUT_SECONDS + TIMEOUT_POLL_SECONDS)
 """A link that delivers nothing at all closes within this time."""
 OPEN_LINK_MS_MAX = LINK_TIMEOUT_MS + 1_000 * PING_SECONDS
-"""The longest gap on an open link that is blamed on the network.
+"""The longest gap in a peer's frames that is blamed on the network if the link stayed open.
 
-A link that stays open for longer must be delivering pings, so the network works.
+A link that delivers nothing closes within this time. If it stayed open during a longer gap, pings
+were still arriving, so the network was working.
 """
 
 
@@ -127,9 +131,10 @@ def _is_explained(gap: _Gap, slow: Sequence[Incident]) -> bool:
 def _gaps(
     table: Table, sender: int, receiver: int, absent: Sequence[Period]
 ) -> Iterator[tuple[_Gap, bool]]:
-    """Yield the gaps in the frames from `sender` to `receiver`, outside the `absent` periods.
+    """Yield the periods in which `receiver` got no frames from `sender` although it should have.
 
-    Each comes with True if the sender's own recording shows that it was running meanwhile.
+    The `absent` periods, in which either node was down or paused, are left out. Each gap is paired
+    with a flag that is True if the sender's own recording shows that it was running during the gap.
     """
     traffic, runs = table.traffic[receiver], table.recorded[receiver].runs
     links = merge_periods(traffic.links.get(sender, ()))
@@ -163,7 +168,7 @@ def _gaps(
 
 
 def _next_after(times_ms: Sequence[int], after_ms: int, latest_ms: int) -> int:
-    """Return the first of some ordered times after `after_ms`, but at most `latest_ms`."""
+    """Return the first time in the sorted `times_ms` after `after_ms`, capped at `latest_ms`."""
     index = bisect_right(times_ms, after_ms)
     return min((latest_ms, *times_ms[index : index + 1]))
 
@@ -250,7 +255,11 @@ def _is_one_way(table: Table, lost: _Gap, gaps: Sequence[_Gap]) -> bool:
 
 
 def _is_simultaneous(gap: _Gap, other: _Gap) -> bool:
-    """Return True if two periods of silence on links can have one cause and last about as long."""
+    """Return True if the network fault that silenced one link (`other`) can also explain `gap`.
+
+    The two silences must have begun at about the same time, and `gap` must not end much earlier
+    than `other`.
+    """
     slack_ms = CONNECT_MS if gap.has_closed and other.has_closed else RECOVERY_MS
     return max(gap.start_ms, other.start_ms) <= min(
         gap.due_ms, other.due_ms
@@ -299,7 +308,8 @@ def _partition(
 
     Two nodes are on different sides if the traffic between them had a gap: one of `outages`, or one
     of `gaps` that coincides with the longest outage. A validator without such a gap is added to a
-    side if it reached only that side.
+    side if it reached only that side. `doubtful` has the gaps that slow nodes explain or whose
+    sender has no recording. They only serve to rule out that a validator reached a side.
     """
     longest = max(outages, key=lambda gap: gap.overdue_ms)
     sides = _sides([*outages, *(gap for gap in gaps if _is_simultaneous(gap, longest))])
@@ -392,7 +402,11 @@ def _reached_sides(
 
 
 def _is_between_sides(gap: _Gap, incident: Incident) -> bool:
-    """Return True if `gap` lies between two sides of an incident."""
+    """Return True if a partition or one-way loss (`incident`) explains a silence on a link.
+
+    That is so if the link's two nodes are on different sides of the incident, and `gap` overlaps
+    the incident in time.
+    """
     return (
         sum(not gap.link.isdisjoint(side) for side in incident.sides) == len(gap.link)
         and incident.start_ms <= gap.end_ms

@@ -11,7 +11,10 @@ from node.recording.clock_log import CLOCK_JUMP_MS_MIN
 from node.recording.run_summary import FREEZE_MS_MIN, LOST, STOPPED, NodeReport
 
 SESSION_END_WINDOW_MS = 60_000
-"""A node that stops within this time of the end is assumed to have stopped with the others."""
+"""A node that stops cleanly this close to the end of the recordings is not reported as a fault.
+
+Its player is assumed to have stopped because the play session was over.
+"""
 WRITE_PAUSE_MS_MIN = 2_000
 """A single disk write that blocks a node for at least this long is reported as a pause.
 
@@ -104,12 +107,17 @@ def _ended_runs(
 
 
 def _pauses(table: Table, report: NodeReport) -> list[Period]:
-    """Return the periods in which a node's process was suspended, rather than waiting for its disk.
+    """Return the periods in which a node's process was suspended.
 
-    A gap in the node's activity counts only if a peer voted during it, because otherwise it was
-    harmless or only a small adjustment of the clock. A sleep of the computer always counts. A
-    suspension in the middle of a disk write is recorded as a slow write, so a long write counts
-    too, unless the disk was generally slow at that time.
+    Three kinds of period count as a suspension:
+
+    - A gap in the node's activity during which a peer voted. Any other gap was harmless, or only a
+      small adjustment of the clock.
+    - A sleep of the computer.
+    - A long disk write while the disk was not generally slow. A suspension in the middle of a write
+      is recorded as such a write.
+
+    A gap or sleep is left out if the node spent a third of it or more waiting for its disk.
     """
     freezes = [
         (since_ms, until_ms)

@@ -18,7 +18,10 @@ _ARROW_KINDS = frozenset({"proposal", "vote", "certificate", "reveal"})
 def trace_events(
     events: Iterable[tuple[TimelineEvent, Sequence[str]]],
 ) -> Iterator[dict[str, object]]:
-    """Yield trace events for timeline events. Trace times are in microseconds."""
+    """Convert timeline events to Perfetto trace events, whose times are in microseconds.
+
+    Each item of `events` is a timeline event and the members' names by slot.
+    """
     processes: dict[str, int] = {}
     proposed: dict[tuple[int, int], int] = {}
     for event, names in events:

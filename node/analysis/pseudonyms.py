@@ -33,13 +33,21 @@ from node.replica.names import NAME_CHARS_MAX, name_key, validate_name
 _KEY, _TEXT, _LONG_TEXT = b"\x58\x20", 0x60, 0x78
 _KEY_SIZE = len(_KEY) + 32
 _PATH_OR_ADDRESS = re.compile(r"\S*[/.:@\\]\w(?:.*[/.:@\\]\w)?\S*")
-"""Matches from the first to the last word that looks like a path or address, because a path may
-contain spaces.
+"""Matches the file paths and network addresses in an error message, so that they can be removed.
+
+One match extends from the first to the last word that looks like a path or address, because a path
+may contain spaces.
 """
 ERROR_CHARS_MAX = 2_000
-"""Errors are cut to this length first, because `_PATH_OR_ADDRESS` takes quadratic time."""
+"""The length to which an error message is cut before paths and addresses are removed from it.
+
+The limit is needed because matching `_PATH_OR_ADDRESS` takes quadratic time.
+"""
 PLAYER_RECORDS_MAX = 4 * PLAYERS_MAX
-"""Limit on distinct member records and join requests. Each costs a pass over the recordings."""
+"""The most distinct member records and join requests whose names are replaced by pseudonyms.
+
+There is a limit because each replacement costs a pass over the recordings.
+"""
 _FIRST_EMOTICON = 0x1F600
 """First code point of the Unicode emoticons block. Each emoticon takes four bytes in UTF-8."""
 
@@ -65,7 +73,8 @@ class Pseudonyms:
     def rewrite_segment(self, segment: RingSegment, hashes: bytes) -> bytes | None:
         """Return the content of a recording segment, with its names replaced by pseudonyms.
 
-        If the segment records the start of a run, the encoded `hashes` are stored in that entry.
+        `hashes` is the encoded list of original hashes that a replay needs once the names are
+        replaced. It is stored in the segment's `RunStart` entry, if there is one.
 
         Returns None for a run report that cannot be rewritten, for example because its stall
         explanations mention players. A reader then replays the run to rebuild the report.
@@ -176,7 +185,9 @@ def with_pseudonyms(
 def hashes_of_run(pseudonyms: Pseudonyms, run: RecordedRun) -> bytes:
     """Return the encoded hash substitutions needed to replay a run with pseudonyms.
 
-    Each pair is the hash of the pseudonymized data and the hash of the original data.
+    Replacing names with pseudonyms changes the hash of any data that contains them. The result is
+    a list of (hash of the pseudonymized data, hash of the original data) pairs. A replay uses the
+    second hash of a pair wherever it computes the first.
     """
     # The consensus code caches key ids, so the replay below may not hash the keys again.
     hashes = {
@@ -199,7 +210,11 @@ def _sha256(data: bytes) -> bytes:
 
 
 def generate_pseudonyms(contents: Iterable[bytes], report_names: Iterable[str] = ()) -> Pseudonyms:
-    """Create pseudonyms for the players found in segment `contents` and in `report_names`."""
+    """Create pseudonyms for all players who appear in recordings or in their saved reports.
+
+    `contents` is the bytes of each recording segment, and `report_names` is the player names in the
+    reports.
+    """
     replacements: dict[bytes, bytes] = {}
     names: dict[str, str] = {}
     numbers: dict[str, int] = {}
@@ -242,7 +257,7 @@ class _Player(NamedTuple):
 
     identity: bytes
     key: bytes
-    """The key that directly precedes the name in the encoding."""
+    """The public key that directly precedes the player's name in the encoded record or request."""
     name: str
 
 

@@ -27,7 +27,11 @@ DELIVERY_MS_MAX = 60_000
 LAST_MESSAGES_MS = 1_000
 """A message that was sent this close to the end of its receiver's recording is not called lost."""
 _OMITTED_KINDS = frozenset({"submit", "forward", "entropy", "deadline", "receipt", "gap"})
-"""Routine inputs, which `log show` lists, and gaps, which the summary describes."""
+"""The kinds of timeline events that the HTML report leaves out.
+
+They are routine inputs, which `bitcraps log show` lists, and gaps in a recording, which the summary
+describes.
+"""
 _REPORT_KINDS = {"start": "boot", "end": "stop", "fault": "peer-fault"}
 
 
@@ -105,7 +109,10 @@ def _periods(summary: RecordingSummary, start_ms: int, end_ms: int) -> Iterator[
 
 @dataclass(slots=True)
 class _Message:
-    """A message as one of its ends recorded it. `arrival_ms` is a Unix time, LOST or UNKNOWN."""
+    """A message between two nodes, as its sender or its receiver recorded it.
+
+    `arrival_ms` is the Unix time of its arrival, or `LOST` or `UNKNOWN`.
+    """
 
     event: TimelineEvent
     transmission: Transmission
@@ -113,7 +120,11 @@ class _Message:
 
 
 class _TimelineConverter:
-    """Matches sends with receipts, and keeps one copy of the events that every node records."""
+    """Converts the merged timeline of several nodes to an `EventLog` for the HTML report.
+
+    It matches each sent message with its arrival. Of an event that every node records, such as a
+    final block, it keeps one copy.
+    """
 
     def __init__(self, start_ms: int, spans: Mapping[int, tuple[int, int]]) -> None:
         """Start an empty event log at the Unix time `start_ms`.
@@ -121,7 +132,10 @@ class _TimelineConverter:
         `spans` maps a member's slot (member number) to the first and last time in its recording.
         """
         self.nodes = set(spans)
-        """The slots of the members that are known to run a node. Guests receive no messages."""
+        """The slots of the members that are known to run a node, which excludes browser guests.
+
+        A broadcast is shown as a message to each of these members except its sender.
+        """
         self._start_ms = start_ms
         self._spans = spans
         self._log = EventLog(MESSAGES_MAX)
@@ -131,7 +145,7 @@ class _TimelineConverter:
         self._seen: set[tuple[int, int, str, int, str]] = set()
 
     def add(self, event: TimelineEvent, names: Sequence[str]) -> None:
-        """Add the next event in causal order."""
+        """Add one timeline event to the event log. Events must be added in causal order."""
         slot = names.index(event.node)
         if event.direction == ">":
             for peer in sorted(self.nodes - {slot}) if event.peer < 0 else (event.peer,):

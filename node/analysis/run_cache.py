@@ -28,11 +28,18 @@ from node.storage.files import write_file
 CACHE_BYTES_MAX = 128 << 20
 """Cache size beyond which the oldest files are deleted. It holds about ten full recordings."""
 DISK_BLOCK_BYTES = 4_096
-"""The space that even the smallest file takes. Counting it limits the number of cache files."""
+"""The disk space that even the smallest file takes.
+
+Each cache file counts as at least this much toward `CACHE_BYTES_MAX`, which limits the number of
+files. The result of a run that is smaller than this is not cached.
+"""
 _CACHE_NAME = re.compile(r"\.?[0-9a-f]{32}\.[\w.-]+")
 """Matches cached results and their temporary files. Other files in the cache are not ours."""
 REPORT_BYTES_MAX = 1 << 20
-"""A longer saved report is ignored, because decoding may take 100 times its size in memory."""
+"""Size limit for the report that a node saved in its recording. A larger report is ignored.
+
+Decoding a report may take 100 times its size in memory.
+"""
 CHECKSUM_BYTES = 16
 PARALLEL_BYTES_MIN = 2 << 20
 """Below this total size, replaying in one process is faster than starting worker processes."""
@@ -135,7 +142,10 @@ def map_runs_cached(
 
 @contextmanager
 def _safe_import_path() -> Iterator[None]:
-    """Keep new worker processes from importing Python's own modules from the current directory."""
+    """Keep the current directory off the import path of worker processes started in this context.
+
+    Otherwise a file there could be imported in place of a standard library module.
+    """
     previous = os.environ.get("PYTHONSAFEPATH", "")  # Python treats an empty value as unset.
     os.environ["PYTHONSAFEPATH"] = "1"
     try:
@@ -178,9 +188,10 @@ def _cache_key(run: RecordedRun) -> str:
 
 @cache
 def _source_fingerprint() -> bytes:
-    """Return a hash of the source files; changed code may replay differently.
+    """Return a hash of this program's source files, for use in the keys of cached replay results.
 
-    Paths and times do not count, because the standalone file is unpacked anew at each start.
+    Changed code may replay differently. Only the files' contents are hashed. Their paths and
+    modification times are not, because the single-file executable unpacks them again at each start.
     """
     root = Path(__file__).parent.parent.parent
     paths = sorted(path for name in ("consensus", "node") for path in (root / name).rglob("*.py"))

@@ -17,7 +17,7 @@ SLOW_BLOCKS_MIN = 5
 
 
 def node_report(source: Recording) -> NodeReport:
-    """Return the report of a whole recording."""
+    """Return a summary of what one node observed during its whole recording."""
     (report,) = node_reports([source])
     return report
 
@@ -29,7 +29,9 @@ def node_reports(
     *,
     force_replay: bool = False,
 ) -> list[NodeReport]:
-    """Return one report per recording for a range of times, all on the common timeline.
+    """Return one report per recording, covering the period from `since_ms` to `until_ms`.
+
+    All times are on the common timeline of the recordings.
 
     A run is replayed if the node saved no report for it, if the range covers only part of one of
     its play sessions, or if `force_replay` is set.
@@ -58,9 +60,10 @@ def node_reports(
 
 
 def _append_run(report: NodeReport, later: RunReport, last: tuple[int, int] | None) -> None:
-    """Append a run's report to a node's report, and record any sleep between them.
+    """Append the report of a later run to a node's report.
 
-    `last` is the (monotonic, wall-clock) time of the last input of the previous run.
+    If the computer slept between that run and the previous one, the sleep is recorded too. `last`
+    is the (monotonic, wall-clock) time of the last input of the previous run.
     """
     report.extend(later.report, same_process=later.same_process)
     if later.same_process and last is not None:
@@ -70,7 +73,11 @@ def _append_run(report: NodeReport, later: RunReport, last: tuple[int, int] | No
 
 
 def slow_validators(reports: Sequence[NodeReport]) -> dict[int, tuple[int, int]]:
-    """Return each slow validator's number of slow blocks and median round trip in ms, by slot."""
+    """Return the validators whose round-trip time was far above the others', by slot.
+
+    Each value is the number of blocks during which the validator was slow, and its median
+    round-trip time in ms during those blocks.
+    """
     slow: dict[int, tuple[int, int]] = {}
     for report in reports:
         for slot, late_ms in report.late_ms.items():

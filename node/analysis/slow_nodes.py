@@ -21,12 +21,15 @@ from node.analysis.traffic import Traffic
 from node.recording.entries import TIME_MS_MAX
 
 EPISODE_GAP_MS = 30_000
-"""Slow writes or late votes that are closer together belong to one incident.
+"""Slow disk writes that are at most this far apart belong to one incident.
 
-A table writes and sends nothing while its players think.
+The interval is long because a table writes and sends nothing while its players think.
 """
 SLOW_SYNCS_MIN = 3
-"""Fewer slow writes are not reported. A single one can be a pause of the whole process."""
+"""The number of slow writes that it takes to report a disk as slow.
+
+A single slow write can also mean that the whole process was paused.
+"""
 SLOW_DISK_MS_MIN = 1_000
 """A disk is slow if its slow writes take this long in total within `SLOW_DISK_WINDOW_MS`."""
 SLOW_DISK_WINDOW_MS = 10_000
@@ -36,36 +39,47 @@ DELAYS_PER_WAIT = 5
 A block takes about this many writes or messages in a row.
 """
 WRITES_PER_VOTE = 3
-"""The most disk writes that can delay one vote, at the sender and the receiver together.
+"""The most disk writes that can delay one vote, at its sender and its receiver together.
 
-Further writes during the vote's transit only coincide with it.
+Any further writes while the vote is in transit are not counted as a cause of its delay.
 """
 LATE_MS_MIN = 150
 """A vote is late if its one-way delay is at least this, and far above the usual delay."""
 LATE_FACTOR = 3
-"""A late vote takes at least this many times the usual delay of the table's links.
+"""A vote counts as late only if it takes this many times the usual delay of the table's links.
 
-The same factor separates the slow writes of one incident from those of a worse one.
+The same factor separates disk incidents. In a series of slow writes, those that take more than this
+many times as long as a typical one are reported as a separate incident.
 """
 TIMELY_VOTES_MAX = 8
 """This many timely votes in a row end a period of late votes."""
 LATE_BURSTS_MIN = 4
-"""The late votes of a slow link arrive in at least this many separate bursts."""
+"""A link counts as steadily slow only if its late votes arrive in at least this many bursts.
+
+After a single outage, in contrast, all delayed votes arrive together.
+"""
 BURST_MS = 300
-"""Votes that arrive within this time of a burst's first vote belong to that burst."""
+"""Late votes count as one burst if they arrive within this time of the first of them."""
 RECOVERY_MS = 2_000
 """After an outage, a pause or a lost packet, all delayed frames arrive within this time.
 
 A slow link keeps delivering late frames for longer.
 """
 SKIPPED_PROPOSALS_MIN = 5
-"""Fewer skipped proposals in a row are not reported. A short outage can cause them."""
+"""How many of a node's proposals in a row its peers must skip before that is reported.
+
+A short outage can cause fewer skips than this.
+"""
 
 _Item = TypeVar("_Item")
 _Route = tuple[int, int]
 """The slots of a sender and a receiver."""
 _Clocks = tuple[int, int, int, int]
-"""The slot and `Stamp.clock` of a sender, and those of a receiver."""
+"""Identifies the clocks that timed the signing and the arrival of a vote.
+
+The fields are the sender's slot and clock period, then the receiver's slot and clock period. A
+period (`Stamp.clock`) is a numbered span of time in which a node's clock did not jump.
+"""
 
 
 def split_where(
@@ -144,9 +158,9 @@ class _Transit(NamedTuple):
 
     Attributes:
         sent_ms: When the vote was signed, on the sender's clock.
-        arrived_ms: When this vote or a later one arrived, or else when the link closed, on the
-            receiver's clock. A later vote ends the wait because a link delivers in order: if this
-            vote is still missing then, it was not merely delayed by the link.
+        arrived_ms: When this vote or a later one arrived, on the receiver's clock. If neither did,
+            it is when the link closed. A later vote counts because a link delivers in order, so the
+            link cannot be delaying this vote any longer.
         delay_ms: The time from `sent_ms` to `arrived_ms`, minus any slow disk writes that can have
             delayed the vote.
         is_in_order: True if the vote itself arrived, and no later one did before it.
@@ -187,7 +201,8 @@ class _SlowRoute:
     def delay_ms(self) -> int:
         """The median delay of the late votes that arrived in order.
 
-        The other votes are left out, because an outage may have delayed them.
+        Votes that were lost or overtaken by a later one are left out, because an outage may have
+        delayed them.
         """
         return median_low(vote.delay_ms for vote in self.late if vote.is_in_order)
 
@@ -272,7 +287,10 @@ def _transits(
 def _late_periods(
     route: _Route, transits: Sequence[_Transit], receiver: Traffic, late_ms: int
 ) -> Iterator[_SlowRoute]:
-    """Yield each period in which most votes on a route were late, for whatever reason."""
+    """Yield each period in which most votes from one node to another were late, for any reason.
+
+    A vote is late if its delay is `late_ms` or more.
+    """
     late = [index for index, transit in enumerate(transits) if transit.delay_ms >= late_ms]
     for indices in split_where(late, lambda group, index: index - group[-1] > TIMELY_VOTES_MAX):
         votes = [transits[index] for index in indices]
@@ -341,9 +359,10 @@ def _is_due_to_disk(table: Table, period: _SlowRoute) -> bool:
 
 
 def _describe_directions(table: Table, node: int, slow: Sequence[_SlowRoute]) -> dict[str, str]:
-    """Describe the delays on a node's "uplink" and "downlink", for those that were slow.
+    """Describe how slow the messages from a node ("uplink") and to it ("downlink") were.
 
-    A far smaller delay in the opposite direction is a side effect, and is left out.
+    The result has a key for each direction that was slow. If one direction's delay is far smaller
+    than the other's, it is taken for a side effect and left out.
     """
     texts, medians_ms = {}, {}
     for part, end in (("uplink", 0), ("downlink", 1)):

@@ -54,14 +54,20 @@ class TimedRun:
 
     recorded: RecordedRun
     reports: ReplayedReports
-    """The reports that the node saved, or else those of a replay. Their times are not corrected."""
+    """The reports on this run that the node saved, or else reports produced by replaying the run.
+
+    Their times are by the node's own clock, and are not converted to the common timeline.
+    """
     clock: RunClock
     play_sessions: Sequence[tuple[int, int]]
     is_partial: bool = False
-    """True if the requested time range covers only part of one of the play sessions."""
+    """True if the requested time range begins or ends within a play session of this run."""
 
     def read(self, until_ms: int | None = None) -> Iterator[Entry | Gap]:
-        """Yield the run's entries as they were recorded, up to a time on the timeline."""
+        """Yield the run's entries up to `until_ms`, with the times that the node's own clock gave.
+
+        `until_ms` itself is a time on the common timeline of all nodes' recordings.
+        """
         correct = self.clock.input_corrector()
         for entry in self.recorded.read():
             if (
@@ -119,7 +125,11 @@ class Recording:
         return {each.report.me for run in self._runs for each in run.reports.run_reports}
 
     def replay(self, until_ms: int | None = None) -> Iterator["ReplayItem"]:
-        """Replay the recording up to a time. Each item's `entry.wall_ms` is on the timeline."""
+        """Replay the recording up to `until_ms`, and yield each step of the replay.
+
+        `until_ms` and each item's `entry.wall_ms` are times on the common timeline of all nodes'
+        recordings.
+        """
         for run in self.runs(None, until_ms):
             yield from with_corrected_times(replay_entries(run.read(until_ms)), [run.clock])
 
@@ -195,7 +205,7 @@ def _sources_at(path: Path) -> list[Recording]:
 
 @dataclass(frozen=True, slots=True)
 class RunStarted:
-    """Replay item: a run has started and can be replayed."""
+    """Marks the start of a recorded run during a replay, and holds the run's `Playback`."""
 
     start: RunStart
     playback: Playback
@@ -203,7 +213,7 @@ class RunStarted:
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """Replay item: one input, its effects, and the messages parsed while processing it."""
+    """One step of a replay: a recorded input, its effects, and the messages parsed for it."""
 
     playback: Playback
     entry: Input
@@ -213,7 +223,7 @@ class Step:
 
 @dataclass(frozen=True, slots=True)
 class Divergence:
-    """Replay item: at this input, this version behaves differently from the recorded one."""
+    """Replay item: at this input, the current code behaves differently from the recorded node."""
 
     entry: Input
     error: Exception
@@ -225,7 +235,10 @@ ReplayItem: TypeAlias = RunStarted | Step | Divergence | Gap
 
 @dataclass(frozen=True, slots=True)
 class Span:
-    """Time range of recordings in Unix ms, with the start of the last play session."""
+    """The time range that recordings cover, in milliseconds since the Unix epoch.
+
+    `last_session_ms` is the time at which the last play session in that range started.
+    """
 
     first_ms: int
     last_session_ms: int
@@ -235,7 +248,8 @@ class Span:
 def span_of(sources: Sequence[Recording]) -> Span:
     """Return the time range of recordings, and the start of their last play session.
 
-    Recordings that ended long before the newest one do not affect that start.
+    To find the start of that session, only recordings that ended within `PLAY_SESSION_GAP_MS` of
+    the newest recording are used.
     """
     spans = []
     for source in sources:
@@ -374,7 +388,7 @@ class _SkippedInputs:
 
 
 def replayed_reports(runs: Sequence[RecordedRun]) -> Generator[ReplayedReports, None, None]:
-    """Yield the reports of each run from a replay, or from the cache of an earlier one."""
+    """Replay each run and yield its reports. Cached reports are used instead, if there are any."""
     for encoded in map_runs_cached("report", encode_replayed_reports, runs, parallel=True):
         yield decode_reports(encoded, ReplayedReports)
 

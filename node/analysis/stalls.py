@@ -1,4 +1,4 @@
-"""Combine the stalls that single nodes recorded, and tell them from stalls of the whole table.
+"""Combine the stalls that the nodes recorded, and decide which ones affected the whole table.
 
 A node that is cut off waits for everyone else while the others keep playing. A stall therefore
 counts as the table's only if the recordings show that no quorum of validators was left.
@@ -16,7 +16,7 @@ from node.analysis.time_format import format_duration
 from node.recording.run_summary import STALL_MS, NodeReport, Stall
 
 STALL_OVERLAP_MS = 1_000
-"""Stalls that overlap within this tolerance are reported as one."""
+"""Stalls of different nodes are reported as one if they overlap or are less than this far apart."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,9 +28,9 @@ class SharedStall:
         end_ms: The Unix time at which it ended, or None if it outlasted the recordings.
         nodes: The slots of the nodes that recorded it.
         is_table_wide: True if the remaining validators were too few to finalize a block.
-        text: Which nodes stalled, for a reader.
-        reason: One node's explanation, which names that node because it is only its view. Empty
-            once an incident gives the cause.
+        text: A human-readable description of which nodes stalled and for how long.
+        reason: The explanation that one node reported. It starts with that node's name, because
+            other nodes may disagree. Empty once an incident gives the cause.
     """
 
     start_ms: int
@@ -96,11 +96,12 @@ def _group(stalls: Iterator[_ObservedStall]) -> list[list[_ObservedStall]]:
 def _combine(
     table: Table, group: Sequence[_ObservedStall], away: Sequence[Sequence[Period]]
 ) -> SharedStall:
-    """Merge overlapping stalls, periods in which a node saw no new block, into one incident.
+    """Merge the overlapping stalls of several nodes into one `SharedStall`.
 
-    The incident counts as a stall of the whole table if, during one of these stalls, too few
-    validators were working to form a quorum. It then has the times of the longest such stall.
-    Otherwise it has the times of the longest stall of all.
+    A stall is a period in which a node had pending work but finalized no block. The result counts
+    as a stall of the whole table if, during one of these stalls, too few validators were working to
+    form a quorum. It then has the times of the longest such stall. Otherwise it has the times of
+    the longest stall of all.
     """
     by_length = sorted(group, key=lambda seen: seen.period[0] - seen.period[1])
     shown, is_table_wide = by_length[0], False
@@ -155,11 +156,12 @@ def _has_progress(table: Table, period: Period) -> bool:
 
 
 def _main_reason(stall: Stall) -> tuple[str, bool]:
-    """Return the main explanation of a stall, and whether it names the awaited members.
+    """Return a node's main explanation of a stall, and whether it names members being waited for.
 
-    The node sampled an explanation repeatedly during the stall, and the most frequent one wins. If
-    at least half of the samples name members, only those compete. They are counted together because
-    their wording changes as votes arrive and links close.
+    The node sampled an explanation repeatedly during the stall, and the most frequent one is
+    returned. If at least half of the samples name members, the choice is limited to those samples.
+    Their wording changes as votes arrive and links close, so without this rule a vaguer explanation
+    could outnumber each of them.
     """
     named = Counter({reason: count for reason, count in stall.reasons.items() if reason[1]})
     reasons = named if 2 * named.total() >= stall.reasons.total() else stall.reasons

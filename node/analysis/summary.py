@@ -89,9 +89,10 @@ def incident_text(incident: Incident) -> str:
 
 
 def stall_text(stall: SharedStall) -> str:
-    """Describe a stall: which nodes stalled, and one node's own explanation if it has one.
+    """Describe a stall: which nodes stalled, followed by `stall.reason` if that is not empty.
 
-    A stall has no such explanation once the analysis has found the fault that caused it.
+    The reason is one node's own diagnosis. The analysis clears it if it finds the fault that caused
+    the stall.
     """
     return f"{stall.text}; {stall.reason}" if stall.reason else stall.text
 
@@ -140,7 +141,11 @@ def summarize(
     live: Sequence[bool],
     traffic: Mapping[int, Traffic] | None = None,
 ) -> RecordingSummary:
-    """Summarize the reports of one or more nodes; `live[i]` is True if node i still runs."""
+    """Summarize the reports of one or more nodes.
+
+    `live[i]` is True if the node of `reports[i]` still runs. `traffic` has the timing of each
+    node's messages and disk writes, by slot.
+    """
     table = Table(reports, live, traffic or {})
     stalls = find_stalls(table)
     incidents = find_incidents(table, stalls)

@@ -80,7 +80,7 @@ class TimelineEvent:
     block: int = 0
     text: str = ""
     frame_hash: bytes = b""
-    """Hash of the message's frame, which matches a receipt to its send."""
+    """Hash of the message's frame, used to pair the sender's event with the receiver's."""
     size: int = 0
     """Length of the message's frame in bytes."""
 
@@ -89,7 +89,7 @@ class TimelineBuilder:
     """Converts the items of a replay to timeline events."""
 
     def __init__(self) -> None:
-        """Start before the first run, with no members known."""
+        """Create a builder that has read nothing of the recording, and so knows no members yet."""
         self.name = "?"
         """Name of the recording node's player, or "?" until it is known."""
         self.slot: int | None = None

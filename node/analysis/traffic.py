@@ -28,9 +28,10 @@ from node.analysis.sources import Recording
 from node.recording.entries import TIME_MS_MAX, Input, InputKind, RunStart
 
 CLOCK_PERIOD_MS = 600_000
-"""The time after which a new `Stamp.clock` starts, so that clock offsets are estimated again.
+"""The longest period for which the analysis treats the offset between two clocks as constant.
 
-The clocks of two computers drift apart by up to 60 ms in this time.
+The offset is estimated again for each such period. The clocks of two computers drift apart by up to
+60 ms in this time.
 """
 
 ViewId: TypeAlias = tuple[int, int]
@@ -42,10 +43,10 @@ _BLOCK_TYPES = frozenset({int(FrameType.DRAFT), int(FrameType.PROPOSAL)})
 
 
 class Stamp(NamedTuple):
-    """A time in Unix ms, and the number of the stretch of the node's clock in which it was read.
+    """A time in Unix ms, together with the number of the clock period in which it was read.
 
-    The clock does not jump within a stretch. The difference between two stamps of one node with the
-    same `clock` is therefore the time that really elapsed.
+    A node's clock does not jump within one period. If two stamps of one node have the same period
+    number (`clock`), their difference is therefore the time that really elapsed.
     """
 
     ms: int
@@ -132,7 +133,10 @@ class Traffic:
 
     @cached_property
     def signed_ms(self) -> list[int]:
-        """The times at which the node signed votes, in order. Read the whole recording first."""
+        """The times at which the node signed votes, in order.
+
+        The list is cached, so use it only after the whole recording has been read.
+        """
         return sorted(stamp.ms for stamp in self.signed.values())
 
     def has_voted(self, start_ms: int, end_ms: int) -> bool:
@@ -269,9 +273,9 @@ class _TrafficReader:
     def _read_block(self, height: int, encoded_body: bytes) -> ReceivedBlock:
         """Return the `ReceivedBlock` for a new proposal, and note what the previous block left out.
 
-        An action in this block counts as left out if it reached this node between the two preceding
-        proposals, and the later of those had no action by its author. The action's arrival time is
-        then stored in that block's `omitted_ms`.
+        An action in the new block counts as left out if it reached this node between the two
+        preceding proposals, and the previous block had no action by the same author. The action's
+        arrival time is then stored in the previous block's `omitted_ms`.
         """
         body = decode_as(encoded_body, Body)
         authors, waiting_ms = set(), []

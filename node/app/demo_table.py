@@ -45,7 +45,10 @@ GAME = next(iter(NUMBERS))
 DEMO_STRATEGIES = 4
 """The demo's bots cycle through the first `DEMO_STRATEGIES` strategies of the game."""
 CHIPS_PER_ROLL = 10
-"""The least buy-in for each roll of a long demo, because bots without chips cannot roll."""
+"""A demo's buy-in is this many chips for each planned roll, but at least the usual `BUY_IN`.
+
+A long demo needs the extra chips, because a bot that has run out of chips cannot roll.
+"""
 START_TIMEOUT_SECONDS = 60
 """Time for 16 Python processes to start and fill the lobby on a small machine."""
 STOP_TIMEOUT_SECONDS = 10
@@ -395,7 +398,10 @@ async def _show_rolls(
 
 
 async def _wait_for_roll_after(nodes: Sequence[NodeProcess], rolls: int) -> TableView:
-    """Return the first running node's table view once it has more than `rolls` rolls."""
+    """Wait until the table has had more than `rolls` rolls, and return a view of its state.
+
+    The view comes from the first of `nodes` that is running.
+    """
     while True:
         for node in nodes:
             with suppress(OperatorError):
@@ -406,7 +412,11 @@ async def _wait_for_roll_after(nodes: Sequence[NodeProcess], rolls: int) -> Tabl
 
 
 async def _wait_for_equal_heights(nodes: Sequence[NodeProcess]) -> list[tuple[float, float]]:
-    """Wait up to 10 s for all nodes to reach one height; return each node's p50 and p99 in ms."""
+    """Wait up to 10 s for all nodes to reach the same block height, and return their latencies.
+
+    The result has each node's median and 99th percentile in milliseconds, measured from submission
+    to finalization.
+    """
     statuses: list[Mapping[str, Any]] = []
     with trio.move_on_after(SYNC_TIMEOUT_SECONDS):
         heights: set[int] = set()

@@ -19,9 +19,9 @@ from node.web.server import listen_on_loopback, new_token
 from node.web.static_files import CONTENT_TYPES, static_response
 
 BROWSER_TIMEOUT_SECONDS = 30
-"""How long a browser may take to start and ask for the page."""
+"""How long a browser may take to start and request the error page."""
 STYLE_TIMEOUT_SECONDS = 1
-"""How long it may then take to load the style sheet."""
+"""How long the error page's server keeps running for the style sheet after sending the page."""
 _PAGE = """<!doctype html><html lang="en"><title>BitCraps</title><link rel="icon" href="icon.svg">
 <link rel="stylesheet" href="base.css">
 <main class="ended"><h1>BitCraps has stopped.</h1>{}</main>"""

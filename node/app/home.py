@@ -1,7 +1,8 @@
 """Home: the screen from which the app's player opens, joins and resumes tables, or practices.
 
-A request from the page is validated at once, and changes nothing if it is refused. What it begins
-runs in other tasks, because an HTTP handler can be cancelled at any time.
+A request from the page is validated at once, and changes nothing if it is refused. The work that
+an accepted request starts runs in other tasks, because an HTTP handler can be cancelled at any
+time.
 """
 
 import traceback
@@ -53,17 +54,17 @@ If it raises an error, the page returns to Home and shows that error.
 """
 
 GAMES_LISTED = 100
-"""Number of earlier games on Home. `bitcraps tables` lists all of them."""
+"""The most past games that the Home screen lists. `bitcraps tables` lists all of them."""
 
 
 class Home(OwnerPage):
-    """The app's page, including its Home screen.
+    """The server side of the app's web page. It adds the Home (start) screen to `OwnerPage`.
 
     Each method that carries out a request raises `OperatorError` to refuse it.
     """
 
     def __init__(self, node: Node, routes: Sequence[Route], nursery: trio.Nursery) -> None:
-        """Create the page. Call `start` before anyone asks for its link."""
+        """Create the app's web page. Call `start` before `link`, which returns the page's URL."""
         super().__init__(node, routes, nursery)
         self._data_dir = node.data_dir
         self._update(nickname=_saved_nickname(node.data_dir))
@@ -105,9 +106,10 @@ class Home(OwnerPage):
             await self._show_home(message)
 
     async def _scan_bluetooth(self) -> tuple[DiscoveredTable, ...]:
-        """Return the tables in Bluetooth range, or none if no visible tab shows the page.
+        """Scan for tables in Bluetooth range, but only while the app is in a visible browser tab.
 
-        A scan costs power, and slows down those who are playing over Bluetooth.
+        Otherwise return no tables, because a scan costs power and slows down games that use
+        Bluetooth.
         """
         if not self._viewers.value:
             return ()
@@ -119,7 +121,10 @@ class Home(OwnerPage):
         return tables
 
     async def _follow_decisions(self) -> None:
-        """Refresh the Home screen when the player confirms or rejects a result or sets an alias."""
+        """Refresh the Home screen whenever the player edits the standings, until cancelled.
+
+        An edit is the confirmation or rejection of a game result, or the renaming of a device.
+        """
         while True:
             await self._node.decisions.changed.wait()
             with suppress(OperatorError):
@@ -134,9 +139,10 @@ class Home(OwnerPage):
             raise stage.error
 
     async def _serve_activity(self) -> None:
-        """Start the web server for phones if the player asked for it.
+        """Start the web server for phones if requested, then save the settings to resume the game.
 
-        Once the node is at a table, save the settings with which a restarted app resumes the game.
+        The settings are saved once the node is at a table. A restarted app uses them to return to
+        that table, and to serve phones again if the player had let them in.
         """
         guests = await self._own_pages.wait_for_guests()
         if self._opens_guests:
@@ -280,7 +286,7 @@ class Home(OwnerPage):
         self._remember(config.nickname)
 
     def resume(self, game_id: str) -> None:
-        """Begin to return to an unfinished game."""
+        """Start rejoining the table of an unfinished game, without waiting for the result."""
         self._require_home()
         tables = {game.chain_id.hex(): game.unfinished_table for game in self._games}
         if (table := tables.get(game_id)) is None:
@@ -296,7 +302,10 @@ class Home(OwnerPage):
         return load_app_settings(self._data_dir).guest_group == group and not is_declined
 
     def delete_game(self, game_id: str, *, force: bool) -> None:
-        """Delete all tables of the game that has a table with this id. Its result stays."""
+        """Delete the files of a game, but keep its result.
+
+        A game can span several tables. `game_id` is the id of any one of them, and all are deleted.
+        """
         self._require_home()
         games = {table.game for table in self._games if table.chain_id.hex() == game_id}
         if not games:
@@ -305,7 +314,7 @@ class Home(OwnerPage):
         self._update(groups=self._load_groups())
 
     def delete_group(self, group_id: str, *, force: bool) -> None:
-        """Delete the tables, results and labels of a group."""
+        """Delete a group's tables and game results, and the player's local notes on that group."""
         self._require_home()
         tables = [table for table in self._games if table.group and table.group.hex() == group_id]
         if not tables:
@@ -314,7 +323,7 @@ class Home(OwnerPage):
         self._update(groups=self._load_groups())
 
     def practice(self, nickname: str) -> None:
-        """Begin to open a practice table. It has its own keys, and leaves no result."""
+        """Start opening a practice table against bots. It has its own keys, and keeps no result."""
         self._require_home()
         if nickname:
             with invalid_input():
@@ -349,14 +358,17 @@ class Home(OwnerPage):
             nursery.cancel_scope.cancel()
 
     async def go_home(self) -> None:
-        """Close the lobby or the table, and wait until the page shows Home. The seat is kept."""
+        """Close the lobby or the table, and wait until the page shows the Home screen.
+
+        The player keeps their seat, and can resume the game later.
+        """
         self._away_task_scope.cancel()
         self._node.go_home()
         await self.state.wait_for(lambda state: state.stage == "home")
         self._update(error="")
 
     async def replace_player(self) -> None:
-        """Go to Home and start as a new player, with new keys.
+        """Return to the Home screen, and start over as a new player with new keys.
 
         This is refused unless the node has warned that another computer uses the player's keys.
         """
@@ -394,7 +406,7 @@ def _saved_nickname(data_dir: DataDir) -> str:
 
 
 def _report(error: BaseException) -> str:
-    """Log and print an error, and return a sentence on it for Home."""
+    """Log and print an error, and return a sentence that describes it on the Home screen."""
     log_failure(error)
     if not isinstance(error, OperatorError):
         traceback.print_exception(error)

@@ -17,14 +17,15 @@ from node.terminal.console import tell
 def game_to_follow(
     games: Sequence[StoredGame], results: ResultStore, name: str | None, group: str | None
 ) -> StoredGame | None:
-    """Return the latest game of the group that the next game belongs to, or None for a new group.
+    """Return the earlier game that `bitcraps host` follows on from, or None to start a new group.
 
-    `group` selects a group by the start of its id. Otherwise `name` selects by game name, but only
-    among the groups that this player has hosted, because a stranger's group may use the same name.
-    With neither, the latest game of any group is returned.
+    A group is a series of games with shared standings, and the result is the latest game of the
+    selected group. `group` selects a group by a prefix of its id. Otherwise `name` selects by game
+    name, but only among the groups that this player has hosted, because a stranger's group may use
+    the same name. With neither, the latest game of any group is returned.
 
     Raises:
-        OperatorError: `group` is not the start of exactly one group's id.
+        OperatorError: `group` is not a prefix of exactly one group's id.
     """
     if group is not None:
         return find_group(games, group)
@@ -52,7 +53,8 @@ def plan_table(
 ) -> Table | NewTable:
     """Decide what `bitcraps host` opens: an unfinished table, or a lobby for a new one.
 
-    Returns that table or the new table's settings. A group's next game is announced to the user.
+    Returns the unfinished table, or the settings of the new one. If the new table is a group's next
+    game, this function also prints its rules for the user.
 
     Args:
         name: The table's name, if it is the first of a new group.

@@ -74,7 +74,7 @@ class LobbyConsole:
                 tell("You are not at the table yet. Wait, or press Ctrl-C to quit.")
 
     def show(self, change: StageChanged) -> None:
-        """Print what has changed: the invite to standard output, the rest to standard error."""
+        """Print the lobby's changes: the invite to standard output, the rest to standard error."""
         lobby = self._lobby = change.lobby
         if lobby is not None and lobby.seats > 1 and lobby.invite not in {"", self._invite}:
             self._invite = lobby.invite
@@ -86,7 +86,10 @@ class LobbyConsole:
         self._sentences = {text for line in lines for text in line}
 
     def _describe(self, lobby: LobbyView) -> list[list[str]]:
-        """Return the lobby as lines of sentences. Only new sentences are printed."""
+        """Return the text that describes the lobby, as a list of sentences for each output line.
+
+        The sentences are kept apart so that `show` can skip those that it printed last time.
+        """
         agreement, params = lobby.agreement, decode_params(lobby.params)
         names = ", ".join(player.name for player in lobby.players)
         people = f"{len(agreement.computers)} of {lobby.seats} seats taken: {names}."

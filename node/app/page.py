@@ -31,18 +31,22 @@ class NodePages:
     """Serves the table of one node to browsers.
 
     Attributes:
-        feed: The node's updates for all viewers.
-        guests: The guest server of the node's current activity, or None.
+        feed: The source of the table updates that all browsers receive.
+        guests: The server for guests (players who have only a browser), or None while the node is
+            in no lobby or game.
     """
 
     def __init__(self, node: Node, routes: Sequence[Route]) -> None:
-        """Create the feed of the node's updates, without a guest server."""
+        """Create the feed of table updates for browsers. `run` creates the guest server later."""
         self.feed = TableFeed(node)
         self.guests = Watched[GuestServer | None](None)
         self._routes = routes
 
     async def run(self) -> None:
-        """Update the page, and serve phones during any lobby or game, until cancelled."""
+        """Keep the web page up to date until cancelled.
+
+        During each lobby or game, also run the web server for guests' phones.
+        """
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self.feed.run)
             await self.feed.node.for_each_activity(self._serve_guests)
@@ -58,25 +62,28 @@ class NodePages:
             self.guests.set(None)
 
     def require_guests(self) -> GuestServer:
-        """Return the guest server. Raises `NoTableError` if the node is at Home."""
+        """Return the web server for guests. Raises `NoTableError` outside a lobby or game."""
         if self.guests.value is None:
             raise NoTableError("you are not at a table: open or join one first")
         return self.guests.value
 
     async def wait_for_guests(self) -> GuestServer:
-        """Wait until the node has left Home and created its guest server, and return that."""
+        """Wait until the node is in a lobby or game, and return its web server for guests."""
         await self.guests.wait_for(bool)
         return self.require_guests()
 
     async def invite_guests(self, seats: int) -> str:
-        """Admit up to `seats` guests, and return their link. Raises `OperatorError`."""
+        """Admit up to `seats` browser-only guests, and return the URL at which they join.
+
+        Raises `OperatorError` if the node is not at a table, or the guest server cannot start.
+        """
         await self.feed.node.at_table()
         await (await self.wait_for_guests()).open(seats)
         return self.guest_link
 
     @property
     def guest_link(self) -> str:
-        """The link that phones open: that of the table's site, or else of the guest server."""
+        """The URL at which phones join: on the group's website if any, else on the guest server."""
         return self.feed.site_link or guest_link(self.feed.guest_address, self.feed.guest_invite)
 
 
@@ -88,11 +95,11 @@ class Owner(Visitor):
 
 
 class OwnerPage:
-    """The web page of the player who runs the node. The app's start screen is separate.
+    """The web page of the player who runs the node. The subclass `Home` adds the start screen.
 
     Attributes:
-        state: Selects the page's screen.
-        shown: The node whose table the page shows.
+        state: The `AppState`, which determines the screen that the page shows.
+        shown: The `NodePages` of the node whose table the page shows.
         has_quit: Set when the process should end.
         log_file: The file that errors are written to.
     """
@@ -114,7 +121,10 @@ class OwnerPage:
         self._show_stage()
 
     async def run(self) -> None:
-        """Keep the state up to date with the node, until cancelled."""
+        """Update the page's `state` whenever the node's stage, warnings or group change.
+
+        This runs until cancelled.
+        """
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._own_pages.run)
             with self._node.events.subscribe(StageChanged, WarningsChanged, GroupChanged) as events:
@@ -123,10 +133,11 @@ class OwnerPage:
                     await events.wait()
 
     async def link(self, port: int, option: str) -> str:
-        """Return the owner's private link, and start its server unless that is running.
+        """Return the private URL of the player's web page, and start its server if necessary.
 
         Raises:
-            OperatorError: `port` is not available. The hint names `option`, which sets it.
+            OperatorError: `port` is not available. The error's hint names `option`, the
+                command-line option that sets the port.
         """
         async with self._listening:
             if not self._link:
@@ -138,7 +149,10 @@ class OwnerPage:
         return self._link
 
     def quit(self) -> None:
-        """Tell the open tabs, and then end the process as Ctrl-C does. The seat is kept."""
+        """Tell the open browser tabs that the program is quitting, and then end it as Ctrl-C does.
+
+        The player keeps their seat, and can resume the game later.
+        """
 
         async def stop() -> None:
             await trio.sleep(QUIT_DELAY_SECONDS)

@@ -1,4 +1,4 @@
-"""The requests of the owner's page that open and close tables, let players in, and quit."""
+"""API requests from the app's web page, such as to open a table, let players in, or quit."""
 
 from dataclasses import dataclass
 from pathlib import Path
@@ -58,7 +58,11 @@ class CreateTable(Request, frozen=True):
 
 @ROUTES.add("POST /app/join", body=ALL_FIELDS)
 class JoinTable(Request, frozen=True):
-    """Join the lobby or running table in a pasted `link`, or else the nearby one with this id."""
+    """Join a lobby or a running table.
+
+    `nearby` is the id of a table in the list of nearby tables. If it is "", the invite in the
+    pasted text `link` is used.
+    """
 
     nickname: str
     link: str = ""
@@ -116,7 +120,10 @@ class DeleteGame(Request, frozen=True):
 
 @ROUTES.add("POST /app/groups/{id}/delete")
 class DeleteGroup(Request, frozen=True):
-    """Delete a group's games, results and labels. With an unsettled roll, this needs `force`."""
+    """Delete a group's games and results, and the player's local notes on that group.
+
+    If one of the games has an unsettled roll, this needs `force`.
+    """
 
     id: str
     force: bool = False
@@ -148,7 +155,7 @@ class DoctorReply:
 
     Attributes:
         findings: The result of each check.
-        can_switch: Whether the lobby has no internet play, and can turn it on.
+        can_switch: True if internet play is off in this lobby and can be turned on.
         internet_notice: Which servers internet play uses or would use, or why it cannot be used.
     """
 
@@ -181,7 +188,10 @@ class CheckConnections(Request, frozen=True):
 
 @ROUTES.add("POST /app/internet")
 class SwitchToInternet(Request, frozen=True):
-    """Turn on internet play in the hosted lobby. Everyone stays, and the link gains the relays."""
+    """Turn on internet play in the lobby that this node hosts.
+
+    Players in the lobby stay connected, and the invite then also lists the relay servers.
+    """
 
     async def handle(self, caller: Owner) -> None:
         _hosted_lobby(caller).switch_to_internet()
@@ -198,7 +208,10 @@ class Quit(Request, frozen=True):
 
 @ROUTES.add("GET /app/problem-report", media_type="application/zip")
 class GetProblemReport(Request, frozen=True):
-    """Get the bundle of the current or latest table's recording, with pseudonyms."""
+    """Get a zip file for a bug report, with the recording of the current or latest table.
+
+    The players appear in it under pseudonyms.
+    """
 
     async def handle(self, caller: Owner) -> Response:
         # Making a bundle replays the game. In this process, that would hold up the table.
@@ -218,9 +231,9 @@ class GetProblemReport(Request, frozen=True):
 
 @ROUTES.add("GET /app/log-file", media_type="text/plain")
 class GetLogFile(Request, frozen=True):
-    """Get the contents of the log file that `log_file` in the app's state names.
+    """Get the contents of the log file, whose path is `log_file` in the app's state.
 
-    The page offers it because file managers hide the folder that it is in.
+    The page offers the file because file managers hide the folder that it is in.
     """
 
     async def handle(self, caller: Owner) -> Response:

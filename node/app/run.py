@@ -1,7 +1,7 @@
-"""Assembles a process: a node, its servers, and whoever plays at it.
+"""Assembles a process from a node, its servers, and a user interface or bot.
 
-`app`, `host`, `join`, `run` and `play` differ only in the node's first activity and in the user
-interface that they attach.
+The commands `app`, `host`, `join`, `run` and `play` differ only in what the node does first, such
+as hosting or joining a table, and in the user interface that they attach.
 """
 
 import os
@@ -44,7 +44,7 @@ if TYPE_CHECKING:
     from node.app.page import NodePages
 
 RECONNECT_TIMEOUT_SECONDS = 10
-"""How long a client waits for a node that is starting, or for the standby of one that stopped."""
+"""How long a client waits for a node to start, or for a standby process to replace the node."""
 RECONNECT_POLL_SECONDS = 0.1
 QUIT_ENDS_DEMO = QuitTexts(
     "end the demo and stop its bots", "Game over. The demo table is closed.", ends_table=True
@@ -53,7 +53,7 @@ QUIT_ENDS_DEMO = QuitTexts(
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RunOptions:
-    """What a terminal command runs beside its node.
+    """Options for a terminal command that runs a node, and for the services beside the node.
 
     Attributes:
         node: How the node takes part in its tables.
@@ -63,7 +63,7 @@ class RunOptions:
         guests: The number of seats for players who have only a browser.
         metrics: The loopback port for `/metrics` and `/health`.
         qr: Print a lobby's invite as a QR code too.
-        how_to_start: The start of the sentence that tells a host how to start the game.
+        how_to_start: The words shown to a host before "to begin when everyone is here".
     """
 
     node: NodeOptions = field(default_factory=NodeOptions)
@@ -83,7 +83,10 @@ class RunOptions:
 
 @asynccontextmanager
 async def _printing(node: Node, show_stage: Callable[[StageChanged], None]) -> AsyncIterator[None]:
-    """Print the node's notices while the context is active, and any still queued on exit."""
+    """Print the node's notices, and pass its `StageChanged` events to `show_stage`.
+
+    This lasts while the context is active. Events that are still queued on exit are shown too.
+    """
 
     def show(event: Event | EventsDropped) -> None:
         if isinstance(event, Notice):
@@ -122,7 +125,7 @@ async def run_node(
         data_dir: The node's data directory.
         keys: The node's unlocked keys, or None if the node can load or create them itself.
         options: What to run beside the node.
-        begin: Begins the node's activity.
+        begin: Called once the node runs, to make it host, join or resume a table.
         has_terminal: Whether to take commands from standard input.
         at_table: A further task, which starts once the first table runs.
 
@@ -270,10 +273,11 @@ async def run_app(
 
 
 async def _ask_for_link(data_dir: DataDir) -> str:
-    """Return the link to the page of another process's node, or "" if that process has ended.
+    """Ask the node that already runs in `data_dir` for the private URL of its web page.
 
-    The link comes through the local socket, and never from the page's port: whatever listens on the
-    port of an app that was killed must not receive the token.
+    Return "" if that node's process has ended. The URL contains an access token, so it is requested
+    through the local socket. The page's port is never contacted, because if the app was killed,
+    another program may listen there and must not receive the token.
     """
     with trio.move_on_after(RECONNECT_TIMEOUT_SECONDS):
         while is_locked(data_dir.root):
@@ -297,7 +301,9 @@ async def _play_demo(pages: "NodePages", *, guests: int | None, has_quit: trio.E
 async def attach_terminal(
     data_dir: DataDir, client: ControlClient, options: RunOptions, quit_texts: QuitTexts
 ) -> None:
-    """Run the terminal for a node in another process, and follow it to a standby process.
+    """Run the terminal interface for a node that runs in another process.
+
+    If that process stops and its standby process takes over, the terminal reconnects.
 
     Raises:
         NoTableError: The node is at no table, or it has stopped and nothing has replaced it.

@@ -1,4 +1,4 @@
-"""The servers of a process's node, which outlive its tables: the local socket and the page."""
+"""Starts a node's local control socket and its web page, which stay up from table to table."""
 
 from contextlib import suppress
 from dataclasses import dataclass
@@ -36,7 +36,10 @@ class Servers:
         self._node, self._nursery = node, nursery
 
     async def open_socket(self) -> None:
-        """Let other processes make requests. Raises `OperatorError` if that is impossible."""
+        """Open the local socket through which other processes control the node.
+
+        Raises `OperatorError` if the socket cannot be opened.
+        """
         await self._nursery.start(
             serve_control,
             self._node.data_dir.root,
@@ -104,7 +107,7 @@ class LocalCaller(Caller):
 
 @dataclass(frozen=True, slots=True)
 class Links:
-    """The owner's private link, and the guests' link if it was asked for."""
+    """The private URL of the player's web page, and the URL for guests ("" unless requested)."""
 
     owner: str
     guests: str
@@ -112,10 +115,11 @@ class Links:
 
 @ROUTES.add()
 class GetLinks(Request, frozen=True):
-    """Get the link to the node's page, whose server starts if necessary.
+    """Get the link to the node's web page, and start the page's server if it is not running.
 
     Attributes:
-        port: The port for a server that is not running yet, or 0 for the previous or any one.
+        port: The port on which to start the server. 0 selects the port of the previous run if that
+            is free, and otherwise any free port.
         guests: If not 0, also admit this many guests at the table.
         version: The version of the requesting program. If the node's version differs, the page
             shows a warning, because a player who double-clicked the program sees only the page.

@@ -85,11 +85,11 @@ class Heartbeat:
 
 
 def fork_standby(data_dir: DataDir) -> Heartbeat:
-    """Fork a standby process and return the heartbeat with which the caller must keep it waiting.
+    """Fork a standby process, and return the `Heartbeat` that keeps it from taking over.
 
-    The call returns immediately in the parent. In the child it returns only if the parent fails,
-    after the child has forked a standby of its own. Call this before starting any thread or event
-    loop.
+    The caller must run `Heartbeat.beat`. The call returns immediately in the parent. In the child
+    it returns only if the parent fails, after the child has forked a standby of its own. Call this
+    before starting any thread or event loop.
 
     Raises:
         OperatorError: The process cannot be forked, as on Windows.

@@ -1,4 +1,4 @@
-"""The tasks that a node runs at each table: a bot, or else advertising the table nearby."""
+"""Run a node's bot at each table, or advertise the table nearby if the node has no bot."""
 
 import secrets
 from dataclasses import dataclass
@@ -27,8 +27,8 @@ class BotOptions:
 
     Attributes:
         strategy: The name of its strategy, or the path of its file.
-        rolls: It stops betting once this many rolls are settled.
-        pace_seconds: The time between its bets and its roll.
+        rolls: The number of settled rolls after which it stops betting, or None for no limit.
+        pace_seconds: The minimum time between its bets and its roll.
     """
 
     strategy: str
@@ -37,7 +37,7 @@ class BotOptions:
 
 
 async def serve_table(node: Node, table: OpenTable, *, bot: BotOptions | None = None) -> None:
-    """Run the tasks of one table until cancelled."""
+    """Run `bot` at the table or, without a bot, advertise the table nearby, until cancelled."""
     if bot is None:  # A bot's table is only for those who have its invite.
         await _advertise(table)
         return

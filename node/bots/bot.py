@@ -53,7 +53,10 @@ def next_moves(
 def _with_shooter_bet(
     moves: tuple[Move, ...], view: TableView, rules: GameRules
 ) -> tuple[Move, ...]:
-    """Return `moves`, preceded by a qualifying bet if the bot is the shooter and has none."""
+    """Return `moves`, preceded by a bet that entitles the bot to roll if it needs one.
+
+    It needs one if it is the shooter, and neither its current bets nor `moves` allow it to roll.
+    """
     bets = dict(view.own_bets)
     for operation in operations_of(moves, view, rules):
         for bet in bets_of(operation):

@@ -26,16 +26,22 @@ log = logging.getLogger(__name__)
 RETRY_SECONDS = 1
 """Delay before a bot retries without a new event, because a rejection may be temporary."""
 REJOIN_DELAY_SECONDS = 2.0
-"""How long a bot waits before it leaves for another table. Its node may have just started."""
+"""How long a bot at an ended or stalled table waits before it joins its group's other table.
+
+The wait is needed because a node that has just started may only seem to be stalled.
+"""
 OPEN_SESSION_DELAY_SECONDS = 0.3
 """Delay per player index before a bot opens a session, so that only one bot opens it.
 
-The bot's pace is added, so that a human player at the table opens the session and shoots first.
+The bot also waits for its `pace_seconds`, so that a human player at the table can open the session
+and shoot first.
 """
 
 
 async def agree_to_offers(node: NodeAccess) -> None:
-    """Agree to whatever next game another player proposes, and rejoin the group. Never propose.
+    """Agree to every next game that another player proposes, but never propose one.
+
+    If this table has ended or stalled while the group plays at another table, ask to join that one.
 
     Raises:
         NoTableError: The node stopped, or moved to the next game.

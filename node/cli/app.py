@@ -43,7 +43,8 @@ def app(
 def ask_for_passphrase(data_dir: DataDir) -> Keys | None:
     """Unlock an encrypted key file in the terminal, so that the page never sees the passphrase.
 
-    Returns None if there is nothing to ask or no terminal. Home then shows any problem.
+    Returns None if no passphrase is needed now, or if there is no terminal. The app's Home screen
+    then shows any problem with the key file.
     """
     with suppress(OperatorError):
         if (

@@ -35,7 +35,10 @@ DEFAULT_BOT_ROLLS = 20
 """Number of rolls that bots play when there is no terminal and no `--rolls`."""
 ROLLS_MAX = 10_000
 HOST = "host"
-"""The user's nickname in a demo with guests, who would otherwise read "waiting for you"."""
+"""The user's nickname in a demo that guests join from their phones.
+
+With the usual nickname, "you", the guests would read "waiting for you" about the user.
+"""
 QUICK_RULES = ("betting_min_ms=2000", "betting_max_ms=4000")
 """Short timers for a bots-only table, so that an offline shooter delays play only briefly."""
 

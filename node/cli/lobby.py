@@ -153,14 +153,17 @@ def _load_player(
     listen: str | None,
     public: Sequence[str],
 ) -> tuple[Config, Keys | None]:
-    """Return the player's settings, and their keys unless the node has yet to create them."""
+    """Return the player's settings and keys. The keys are None if they do not exist yet."""
     ask = ask_nickname if options.is_interactive else None
     config = player_config(data_dir, nickname, listen, public, ask_nickname=ask)
     return config, None if is_new_player(data_dir) else unlock(data_dir)
 
 
 def _read_games(data_dir: DataDir, keys: Keys | None) -> tuple[ResultStore, list[StoredGame]]:
-    """Call `read_games`, and print why the previous table cannot be used, if it cannot."""
+    """Return the player's stored results and games, as `read_games` does.
+
+    If the data directory's current table cannot be used, also print the reason.
+    """
     results, games = read_games(data_dir, keys if data_dir.table_ids() else None)
     for game in games:
         if game.is_current and game.error:
@@ -246,7 +249,10 @@ def join(
 def _choose_table(
     arguments: tuple[str, ...], current: Table | None, config: Config, options: NodeOptions
 ) -> Table | Invite:
-    """Return the invite that the player gives or picks, or `current` if they give none."""
+    """Return what to join: an invite from `arguments` or the prompt, or the `current` table.
+
+    `current` is the table to rejoin if the player gives no invite, or None if there is none.
+    """
     if current is not None and not arguments:
         return current
     nearby = () if arguments else discover_tables(config.listen, bluetooth=options.bluetooth)

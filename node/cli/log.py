@@ -54,7 +54,8 @@ class InconclusiveError(click.ClickException):
 def _inconclusive_on_error(paths: Sequence[Path]) -> Iterator[None]:
     """Convert errors from reading or replaying a recording to `InconclusiveError`.
 
-    If `paths` include a bundle, also limit the memory.
+    If `paths` include a bundle file of recordings, which may be forged, also limit the memory that
+    the process may use inside the `with` block.
     """
     bundles = [path for path in paths if path.is_file()]
     allowance = memory_allowance(bundles)
@@ -124,7 +125,10 @@ def _to_range(
 
 
 def _reads_recordings(body: Callable[..., int | None]) -> Callable[..., int | None]:
-    """Add the paths and `--data` to a command, whose body gets the recordings that they name."""
+    """Decorate a `log` subcommand so that `body` receives the recordings to analyze.
+
+    The decorator adds the path arguments and the `--data` option, and finds the recordings there.
+    """
 
     @_paths_argument
     @data_option

@@ -43,8 +43,10 @@ COMMAND_GROUPS: Mapping[str, Mapping[str, str]] = {
     "Verifying results": {"fairness": "fairness", "verify": "proofs", "prove": "proofs"},
     "Running and debugging a node": {"run": "play", "doctor": "doctor", "log": "log"},
 }  # fmt: skip
-"""Sections of `bitcraps --help`, by title. Each has its commands in the order of their typical use,
-with the module of `node.cli` that defines them.
+"""The sections of `bitcraps --help`, by title.
+
+Each section maps the name of a command to the module of `node.cli` that defines it. The commands
+are in the order of their typical use.
 """
 _MODULES = {name: module for group in COMMAND_GROUPS.values() for name, module in group.items()}
 
@@ -112,7 +114,10 @@ def commands() -> None:
 
 
 def _run_app() -> object:
-    """Run plain `bitcraps`, which a double-click starts. Show its error in a browser too."""
+    """Run the `app` command, for `bitcraps` without arguments, as started by a double-click.
+
+    If the command fails, its error is also shown in a browser.
+    """
     try:
         return commands.main(["app"], prog_name="bitcraps", standalone_mode=False)
     except click.Abort:

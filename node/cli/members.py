@@ -53,7 +53,11 @@ The approval remains valid after a timeout.
 
 
 def table_command(body: Callable[..., Awaitable[None]]) -> Callable[..., None]:
-    """Turn a function that takes a `ControlClient` into the body of a command with `--data`."""
+    """Decorate an async command that talks to the running node through a `ControlClient`.
+
+    The decorator adds the `--data` option, connects to the node in that data directory, and passes
+    the client to `body`.
+    """
 
     @data_option
     @wraps(body)
@@ -238,7 +242,10 @@ async def leave(client: ControlClient, *, force: bool) -> None:
 
 @contextmanager
 def _until_final() -> Iterator[None]:
-    """Raise `OperatorError` if the body takes longer than finalizing an operation should."""
+    """Limit a `with` block that waits for an operation to become final.
+
+    Raises `OperatorError` if the block takes longer than `FINALIZE_TIMEOUT_SECONDS`.
+    """
     with trio.move_on_after(FINALIZE_TIMEOUT_SECONDS) as timeout:
         yield
     if timeout.cancelled_caught:

@@ -66,7 +66,10 @@ def new_game(
 
 
 async def _announce_check(node: NodeAccess) -> None:
-    """Print a notice as soon as the node is checking unusual rules, which delays its reply."""
+    """Print a notice once the node starts to check the house edges of the next game's rules.
+
+    For unusual rules that check takes seconds, which delays the node's reply.
+    """
     with suppress(OperatorError):  # The request itself reports a node that has gone.
         view = await node.wait_for_view(lambda view: view.next_game.is_checking)
         click.echo(view.next_game.text, err=True)

@@ -77,7 +77,7 @@ def odds(  # noqa: PLR0917  # click passes every option by keyword
 def _cells(row: OddsRow) -> list[tuple[str, str]]:
     """Return (title, text) for each column of one row of the odds table.
 
-    The columns that repeat the previous value as an exact fraction have no title.
+    Some values take two columns: a rounded number, and then the exact fraction, which has no title.
     """
     cells = [("bet", row.bet), ("chips", f"{row.chips:,}"), ("pays", row.pays)]
     shares = {"edge": row.house_edge, "win": row.win, "lose": row.lose, "push": row.push}

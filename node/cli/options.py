@@ -30,7 +30,11 @@ from transport.base import Address
 DATA_VARIABLE = "BITCRAPS_HOME"
 DEFAULT_DATA_DIR = platformdirs.user_data_dir("bitcraps", appauthor=False)
 REDIRECTS_MAX = 8
-"""The most `REDIRECT_FILE`s that are followed to find the data directory. They may form a loop."""
+"""The most redirects that are followed to find the data directory, in case they form a loop.
+
+A redirect is a text file (`REDIRECT_FILE`) in a data directory that names another directory to use
+instead.
+"""
 PATH_BYTES_MAX = 4096
 
 
@@ -42,7 +46,11 @@ class NoInviteError(OperatorError):
 
 
 def _follow_redirects(path: Path) -> Path:
-    """Return the directory that `REDIRECT_FILE` names in place of `path`, or else `path`."""
+    """Return the data directory to use for `path`, after following any redirects.
+
+    A redirect is a text file (`REDIRECT_FILE`) in a directory that names another directory to use
+    instead.
+    """
     for _ in range(REDIRECTS_MAX):
         if not (file := path / REDIRECT_FILE).is_file():
             return path
@@ -148,7 +156,9 @@ session_option = click.option(
 
 
 def select_table(data_dir: DataDir, table_id: str | None) -> TableDir:
-    """Return the table whose hexadecimal id starts with `table_id`, or else the current table.
+    """Return the table whose hexadecimal id starts with `table_id`.
+
+    If `table_id` is None, return the current table.
 
     Raises:
         OperatorError: There is no such table, or more than one. The message names the next step.
@@ -277,6 +287,6 @@ def ask_new_passphrase() -> str:
 
 
 def unlock(data_dir: DataDir) -> Keys:
-    """Call `unlock_keys`, with a prompt for the passphrase if there is a terminal."""
+    """Load the player's keys. If a passphrase is needed and there is a terminal, prompt for it."""
     ask = partial(click.prompt, "Passphrase", hide_input=True, err=True)
     return unlock_keys(data_dir, ask if is_terminal(sys.stdin) else None)

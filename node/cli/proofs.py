@@ -353,7 +353,11 @@ def _result_text(result: dict[str, Any]) -> str:
 
 
 def _limit_text(house: str, rolls: int) -> str:
-    """Say what a successful verification cannot show."""
+    """Return the caveat that follows a successful verification: what it cannot prove.
+
+    `house` is the name of the table's only validator at the start, or "" if it had several. `rolls`
+    is the number of rolls whose dice that validator generated alone, and so could have chosen.
+    """
     if rolls:
         return (
             f"this cannot show that the dice were fair: {house}'s computer made "

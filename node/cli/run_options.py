@@ -34,7 +34,10 @@ class NodeCommand(click.Command):
     """A command that runs a node. Its help has the sections of `OPTION_SECTIONS`."""
 
     def help_sections(self, context: click.Context) -> dict[str, list[tuple[str, str]]]:
-        """Return each option's usage and help by section, with those for players first."""
+        """Return the (usage, help text) of each option, by the title of its section in `--help`.
+
+        The general options come first, followed by the sections of `OPTION_SECTIONS`.
+        """
         options = (each for each in self.get_params(context) if isinstance(each, click.Option))
         rows = {each.name: row for each in options if (row := each.get_help_record(context))}
         sections = {
@@ -44,7 +47,7 @@ class NodeCommand(click.Command):
         return {"Options": list(rows.values()), **sections}
 
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:  # type: ignore[explicit-override]  # typing.override is 3.12
-        """Write the options in their sections."""
+        """Write the options to the `--help` text, grouped under section titles."""
         for title, rows in self.help_sections(ctx).items():
             with formatter.section(title):
                 formatter.write_dl(rows)
@@ -53,7 +56,8 @@ class NodeCommand(click.Command):
 def page_options(command: Callable[..., R]) -> Callable[..., R]:
     """Add `--page` and `--page-port` to a command, combined in the parameter `page_port`.
 
-    It is None if neither option is given, and 0 if any free port will do.
+    `page_port` is the value of `--page-port`, 0 (any free port) if only `--page` is given, or None
+    if neither option is given.
     """
 
     @click.option("--page", is_flag=True, help="Also show the table in your browser.")

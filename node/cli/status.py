@@ -91,7 +91,10 @@ def status(
 
 
 def roll_to_dict(roll: SettledRoll) -> dict[str, object]:
-    """Return a roll as a JSON-serializable dict; `check_command` recomputes the dice."""
+    """Return a roll as a JSON-serializable dict.
+
+    Its key `check_command` holds a shell command that recomputes the dice from the roll's proof.
+    """
     return {
         "session": roll.session,
         "number": roll.number,

@@ -72,7 +72,11 @@ def _files_text(game: StoredGame) -> str:
 
 
 def _lines(games: Sequence[StoredGame]) -> Iterator[str]:
-    """Yield each group with its games, oldest first, under the name of its latest game."""
+    """Yield the lines of `bitcraps tables`: a heading for each group, then its games.
+
+    A group is a series of games with shared standings. Its heading is the name of its latest game,
+    and its games are listed oldest first.
+    """
     for group, name in {game.group: game.name for game in games}.items():
         yield (
             f"{printable_line(name)} (group {group.hex()[:ID_CHARS]})" if group else "unknown group"

@@ -25,7 +25,7 @@ OPERATIONS_PER_SECOND = 2_000
 OPERATIONS_BURST = 8_192
 ERROR_CHARS_MAX = 400
 ALL_FIELDS = "*"
-"""The `body` of a route whose HTTP body is a JSON object with the request's fields."""
+"""Value of `Route.body` that means that the HTTP body is a JSON object of the request's fields."""
 
 Caller_contra = TypeVar("Caller_contra", contravariant=True)
 Reply_co = TypeVar("Reply_co", covariant=True)
@@ -53,7 +53,7 @@ class Caller:
     rate: TokenBucket = field(default_factory=operation_rate)
 
     def charge(self, operations: int) -> None:
-        """Count operations toward the rate limit. Raises `OperatorError` beyond it."""
+        """Count operations toward this client's rate limit; raise `OperatorError` if over it."""
         if wait_ms := self.rate.take(operations, monotonic_ms()):
             raise OperatorError(
                 f"rate limit exceeded: a client may submit {OPERATIONS_PER_SECOND} "
@@ -63,14 +63,18 @@ class Caller:
 
 
 class Request(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Base class of requests. The docstring of each becomes its description in the OpenAPI file.
+    """Base class of API requests. The docstring of each is its description in the OpenAPI file.
 
-    A name starts with `Get` only if the request is safe to repeat, as `ControlClient` assumes.
+    Start the name of a subclass with `Get` only if the request is safe to repeat, because
+    `ControlClient` sends such requests again after a disconnect.
     """
 
 
 class Handled(Protocol[Caller_contra, Reply_co]):
-    """The protocol of a request, generic in the types of its caller and of its reply."""
+    """Structural type of an API request: any object with a `handle` method.
+
+    It is generic in the type of the caller and in the type of the reply.
+    """
 
     async def handle(self, caller: Caller_contra) -> Reply_co:
         """Carry out the request. Raises `OperatorError` to refuse it."""
@@ -91,8 +95,9 @@ class Route:
         method: The HTTP method, or "" if only the local socket serves the request.
         path: The URL path below the API's root. A segment `{name}` is a field of the request.
         callers: Who may make the request.
-        body: The field that the HTTP body holds, `ALL_FIELDS`, or "" if there is no body. A field
-            of type `bytes` is sent as it is. The other fields are parameters in the URL.
+        body: The name of the request field that is sent as the HTTP body: raw if it is `bytes`,
+            otherwise as JSON. `ALL_FIELDS` puts all fields in the body, and "" means no body.
+            Fields that are not in the body are parameters in the URL.
         media_type: The media type of a reply that is not JSON, or "".
     """
 
@@ -121,7 +126,11 @@ class Routes(list[Route]):
         body: str = "",
         media_type: str = "",
     ) -> Callable[[RequestType], RequestType]:
-        """Return the decorator that declares a request. `http` is like `GET /table`."""
+        """Return a class decorator that registers a type of request as a route.
+
+        `http` is the HTTP method and path, such as `GET /table`, or "" if only the local socket
+        serves the request. `Route` describes the other arguments.
+        """
         method, _, path = http.partition(" ")
 
         def declare(request: RequestType) -> RequestType:

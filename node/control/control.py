@@ -52,7 +52,10 @@ class NodeAccess(ABC):
         return valid_rules(await self.call(GetEncodedRules()))
 
     async def submit(self, operations: Sequence[AnyOperation]) -> list[SubmissionResult]:
-        """Submit a batch of operations and return their results in order, with tickets from 0."""
+        """Submit a batch of operations and return their results in the same order.
+
+        The `ticket` of each result is the index of its operation in `operations`.
+        """
         answers = await self.call(Submit(tuple(operations)))
         return [SubmissionResult(ticket, *answer) for ticket, answer in enumerate(answers)]
 

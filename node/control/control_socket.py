@@ -30,15 +30,15 @@ CLIENTS_MAX = 64
 REQUESTS_MAX = 64
 """Maximum concurrent requests per client. At the limit, reading pauses until one completes."""
 LINE_BYTES_MAX = 256 << 10
-"""Size limit of one request, which allows more operations than fit in one action."""
+"""Size limit of one request line. It is enough for more operations than one signed action holds."""
 REPLY_BYTES_MAX = 4 << 20
-"""Size limit of one reply at the client, which fits the view of a table with every bet placed."""
+"""The largest reply that a client accepts. It is enough for a table view with every bet placed."""
 WRITE_TIMEOUT_SECONDS = 10
 """A client that reads nothing for this long is disconnected. It may reconnect."""
 BUFFERED_EVENTS_MAX = 256
 """Maximum number of unread events that a client buffers. The oldest are dropped first."""
 ATTEMPTS_MAX = 3
-"""How often a client sends a `Get` request if its connection is lost each time."""
+"""The most times that a client sends one `Get` request, retrying after each lost connection."""
 CONNECTION_LOST = (
     "lost the connection to the node; check the table to see whether your request went through"
 )
@@ -183,7 +183,10 @@ class LineReader:
     """Splits a stream into lines of bounded length. `next` can safely be cancelled and retried."""
 
     def __init__(self, stream: trio.SocketStream, bytes_max: int) -> None:
-        """Read from `stream`. `next` raises `LineTooLongError` beyond `bytes_max` bytes."""
+        """Create a reader for the lines of `stream`.
+
+        The method `next` raises `LineTooLongError` if a line is longer than `bytes_max` bytes.
+        """
         self._stream = stream
         self._bytes_max = bytes_max
         self._buffer = bytearray()
@@ -297,7 +300,10 @@ async def _reconnect(data_dir: Path) -> "_ClientConnection":
 
 
 class _RemoteEvents:
-    """Event stream from a node in another process. Every reconnect yields `EventsDropped`."""
+    """Event stream from a node in another process, which reconnects if the connection is lost.
+
+    After each reconnect, the stream yields `EventsDropped`, because events may have been missed.
+    """
 
     def __init__(self, data_dir: Path, request: Watch) -> None:
         self._data_dir = data_dir

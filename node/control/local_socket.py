@@ -31,16 +31,22 @@ PROC_FD_DIR = Path("/proc/self/fd")
 LOOPBACK = "127.0.0.1"
 TOKEN_BYTES = 32
 UNAUTHENTICATED_MAX = 64
-"""Maximum connections that have not sent a token yet. Another one closes the oldest, so that idle
-connections of other users cannot lock out the owner.
+"""Maximum number of connections that have not sent a token yet.
+
+At this limit, the server closes the oldest of them when a new one arrives, so that idle connections
+of other users cannot lock out the owner.
 """
 HANDSHAKE_ATTEMPTS_MAX = 5
 """The most attempts that a client makes to connect.
 
-A flood of other connections can evict it before it has sent its token.
+A client may need several, because a flood of other connections can make the server close the
+client's connection before the client has sent its token.
 """
 HANDSHAKE_TIMEOUT_SECONDS = 10
-"""How long a client waits for the server's token. After a crash, the port may be someone else's."""
+"""How long a client waits for the server to authenticate itself with its token.
+
+After the server has crashed, its port may belong to another program that never replies.
+"""
 _TOKEN = rb"([0-9a-f]{%d})" % (2 * TOKEN_BYTES)
 _PORT_LINE = re.compile(rb"([0-9]{1,5}) %b %b\n" % (_TOKEN, _TOKEN))
 _PORT_LINE_BYTES_MAX = 256
@@ -110,7 +116,10 @@ def _unix_address(path: Path) -> Iterator[str | None]:
 
 
 def _publish_port(path: Path, port: int, handler: Handler) -> Handler:
-    """Write the port and new tokens to `path`, and return a handler that requires the token."""
+    """Write the port and two new tokens to `path`, and return `handler` with authentication added.
+
+    A client must send the first token. The server replies with the second, and then runs `handler`.
+    """
     client_token, server_token = (secrets.token_hex(TOKEN_BYTES).encode() for _ in range(2))
     with atomic_file(path, replace=True) as file:
         file.write(b"%d %b %b\n" % (port, client_token, server_token))
@@ -124,7 +133,11 @@ async def _authenticate(
     handler: Handler,
     stream: trio.SocketStream,
 ) -> None:
-    """Run `handler` if the client sends its token. `unauthenticated` is ordered oldest first."""
+    """Run `handler` if the client sends `client_token`, after replying with `server_token`.
+
+    `unauthenticated` holds the cancel scopes of the connections that have not sent a token yet,
+    oldest first. If it is full, the oldest is cancelled.
+    """
     if len(unauthenticated) >= UNAUTHENTICATED_MAX:
         unauthenticated.pop(0).cancel()
     is_owner = False

@@ -1,4 +1,7 @@
-"""The requests that need only the node. Those that serve the page are in `node.web.requests`."""
+"""The API requests that work without the web page, such as submitting operations or leaving.
+
+The requests that serve the page are in `node.web.requests`.
+"""
 
 import logging
 from dataclasses import dataclass
@@ -24,9 +27,12 @@ log = logging.getLogger(__name__)
 ROUTES = Routes()
 OPERATIONS_MAX = 4_096
 GAME_OVER_NOTICE_SECONDS = 2
-"""How long a node that ends the game by leaving keeps running, so that guests get the result."""
+"""How long a node keeps running after its player's leaving has ended the game.
+
+The delay lets the guests, who play in a browser through this node, receive the result.
+"""
 RULES_MAX = 128
-"""Maximum changes to the rules in one request; more than any game has rules."""
+"""The most rule changes that one request may contain. No game has this many rules."""
 
 Name = Annotated[str, Meta(max_length=96)]
 Names = Annotated[tuple[Name, ...], Meta(max_length=MEMBERS_MAX)]
@@ -39,9 +45,10 @@ class GetView(Request, frozen=True):
     """Get the table after the last finalized block, as the local player sees it.
 
     Attributes:
-        session: The game to show, or -1 for any.
-        since: Include the rolls after this roll number, at least six and at most 64; -1 for the
-            last six only.
+        session: The session to show. A table can have several, each with its own dice and bets.
+            -1 selects the first one in which the player is seated, or else the first open one.
+        since: The number of the last roll that the caller has seen, or -1. The reply has the last
+            six rolls. If more than six follow `since`, it has those, up to the latest 64.
     """
 
     session: Annotated[int, Meta(ge=-1)] = -1
@@ -80,7 +87,10 @@ class GetStatus(Request, frozen=True):
 
 @ROUTES.add()
 class GetDiagnosis(Request, frozen=True):
-    """Get what the table is waiting for, explained for a `player` and for a `developer`."""
+    """Get an explanation of what the table is waiting for.
+
+    The reply has one wording for players and one for developers, in `player` and `developer`.
+    """
 
     async def handle(self, caller: Caller) -> dict[str, Any]:
         return diagnosis_to_dict((await caller.node.at_table()).diagnose())
@@ -104,9 +114,10 @@ class GetStandings(Request, frozen=True):
 
 @ROUTES.add("POST /results/{result}/{decision}")
 class DecideResult(Request, frozen=True):
-    """Confirm or reject a result that a peer has sent (PROTOCOL 16.3).
+    """Confirm or reject a game result that a peer has sent (PROTOCOL 16.3).
 
-    The reply is the standings that show the result.
+    The decision determines whether the result counts in this node's standings. The reply is the
+    standings that show the result.
     """
 
     result: str
@@ -157,8 +168,8 @@ class Submit(Request, frozen=True):
 class DecideRequest(Request, frozen=True):
     """Approve or decline a request to join the lobby or the table (PROTOCOL 15.3).
 
-    `id` is that of an entry in the view's `join_requests` or in the lobby. It covers the
-    applicant's keys, name and role, the opening stack, and the seat that would be replaced. The
+    `id` identifies a request in the table view's `join_requests` or in the lobby. It is a hash of
+    the applicant's keys, name and role, the opening stack, and the seat that would be replaced. The
     reply comes at once, and the view then shows the approvals.
     """
 
@@ -184,8 +195,9 @@ class RemoveReply:
 class RemovePlayer(Request, frozen=True):
     """Remove all devices of a person from the group, and from the table (PROTOCOL 15.6).
 
-    This node votes to remove them. If they are one of two or three validators, it stops voting
-    instead, and proposes to continue at a new table without them.
+    This node votes to remove the person. A table with only two or three validators cannot vote a
+    validator out. In that case, this node stops voting instead, and proposes to continue at a new
+    table without the person.
     """
 
     name: Name
@@ -196,9 +208,10 @@ class RemovePlayer(Request, frozen=True):
 
 @ROUTES.add("POST /let-back", body=ALL_FIELDS)
 class LetBack(Request, frozen=True):
-    """Undo the removal of a person in the view's `removed_names`, so that they can ask to join.
+    """Undo the removal of a person, so that they can ask to join again.
 
-    A table that has barred their key still refuses it.
+    `name` is one of the table view's `removed_names`. A table that has barred the person's key
+    still refuses that key.
     """
 
     name: Name
@@ -219,7 +232,8 @@ class GuestSeatsReply:
 class SetGuestSeats(Request, frozen=True):
     """Set the number of guest seats. This node admits no more guests once they are all taken.
 
-    0 closes the guest server, and keeps it from opening by itself for this group.
+    Setting 0 closes the guest server. The node then no longer opens that server automatically for
+    this group.
     """
 
     seats: int
@@ -239,7 +253,10 @@ class SetGuestSeats(Request, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class InviteReply:
-    """This node's invite to the group, as part of a URL if the group has a web site for phones."""
+    """This node's invite to the group.
+
+    If the group has a web site for phones, `invite` is a URL on that site that contains the invite.
+    """
 
     invite: str
 
@@ -254,7 +271,10 @@ class GetInvite(Request, frozen=True):
 
 @ROUTES.add("POST /invite/reset")
 class ResetInvite(Request, frozen=True):
-    """Replace the invite and the QR code. Known players do not need the new ones."""
+    """Replace this node's invite and its QR code, so that earlier ones stop working.
+
+    Players that this node already knows can still join without the new invite.
+    """
 
     async def handle(self, caller: Caller) -> InviteReply:
         place = await caller.node.place()
@@ -264,7 +284,10 @@ class ResetInvite(Request, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class StartReply:
-    """The names of the computers that will start the game as soon as all of them have agreed."""
+    """The reply to `StartGame`: the names of the computers that will play.
+
+    The game starts as soon as all of them have agreed.
+    """
 
     players: tuple[str, ...]
 
@@ -274,7 +297,8 @@ class StartGame(Request, frozen=True):
     """Approve the players in the lobby that this node hosts, and start the game with them.
 
     Attributes:
-        shown: The `shown` of the lobby that the player saw, or "" for the current one.
+        shown: The id of the lobby screen that the player saw (the lobby's `agreement.shown`), or ""
+            for the current one.
         without: The names of the computers to leave out.
     """
 
@@ -332,9 +356,10 @@ class LeaveReply:
 
 @ROUTES.add("POST /leave")
 class LeaveTable(Request, frozen=True):
-    """Give up the player's seats and vote, wait until the table can spare this node, and close it.
+    """Leave the table: give up the player's seats and validator role, then close the table here.
 
-    If leaving would stall the other players, nothing happens unless `force` is set.
+    The node first waits until the table no longer needs it. If leaving would stall the other
+    players, nothing happens unless `force` is set.
     """
 
     force: bool = False
@@ -367,9 +392,11 @@ class NextGame(Request, frozen=True):
             game, `start` starts without the players who have not agreed, and `cancel` withdraws the
             agreement. If the table view has an `offer` to join another table, `continue` asks for a
             seat there, and `cancel` declines it unless there is an agreement to withdraw.
-        shown: The table view's `next_game.shown` that the player saw, or "" for the current one.
+        shown: The id of the screen that the player saw and agrees to, copied from `next_game.shown`
+            in the table view. "" means the current screen.
         without: The names of the computers to leave out.
-        offer: With `continue`: the table view's `next_game.offer`, to agree to those terms instead.
+        offer: With `continue`: the id of proposed terms to accept instead of the same rules and
+            stacks, copied from `next_game.offer` in the table view.
         keep_stacks: With `new`: players keep their stacks instead of getting the buy-in.
         rules: With `new`: the changes to the rules, as `NAME=VALUE`. The names include `game`,
             `buy_in` and `bank`.
@@ -399,7 +426,10 @@ class NextGame(Request, frozen=True):
 
 @ROUTES.add()
 class CloseTable(Request, frozen=True):
-    """Close the lobby or the table, and keep the seat. A node without Home then stops."""
+    """Close the lobby or the table on this node. The player keeps their seat.
+
+    The app then returns to its Home screen. A node that has no Home screen stops.
+    """
 
     async def handle(self, caller: Caller) -> None:
         log.info("stop requested by a client")

@@ -79,13 +79,14 @@ async def run_diagnostics(
 async def check_local_network(
     addresses: Sequence[Address], guest_host: str, guest_port: int, *, can_listen: bool = True
 ) -> list[DiagnosticResult]:
-    """Check that devices on the local network can reach this node. The first result is "network".
+    """Check that devices on the local network can reach this node.
 
-    This contacts no other computer, apart from one empty multicast query on the local network.
+    The first result is always that of the basic check, which is named "network". This contacts no
+    other computer, apart from one empty multicast query on the local network.
 
     Args:
         addresses: The addresses that the node gives to other computers.
-        guest_host: The IP address in the guests' QR code, or "" for the one that it has by default.
+        guest_host: The IP address in the guests' QR code, or "" for the default address.
         guest_port: The guest server's port, or 0 if that is not known.
         can_listen: False if the node cannot bind its port.
     """
@@ -133,7 +134,11 @@ def _check_network(
 
 
 def check_paths(peers: Iterable[Mapping[str, Any]]) -> Iterator[DiagnosticResult]:
-    """Report each path of a running node that drops large packets, given its `PeerStatus` dicts."""
+    """Yield a result for each peer to which the network seems to drop large packets.
+
+    `peers` are the running node's `PeerStatus` dicts. The check fails if the link to a peer keeps
+    stalling, and passes if the node has adapted by sending smaller packets.
+    """
     for peer in peers:
         if peer["keeps_stalling"]:
             yield DiagnosticResult("path", False, stalling_text(peer["name"]))
@@ -146,7 +151,7 @@ def check_paths(peers: Iterable[Mapping[str, Any]]) -> Iterator[DiagnosticResult
 
 
 def _check_guests(address: LocalAddress) -> DiagnosticResult:
-    """Report the address that the guests' QR code holds."""
+    """Report the address in the QR code that phones scan to join. A VPN address fails the check."""
     if address.is_tunnel:
         message = f"only phones on your VPN can use the address in the QR code, {address.ip}"
         return DiagnosticResult("guests", False, message, "connect to the guests' Wi-Fi")

@@ -29,19 +29,25 @@ from node.game.shared_state import SharedState
 from node.game.stakes import apply_settlement, rake_of
 
 VALUES_CACHED_MAX = 1 << 14
-"""The number of bet values that are cached; a few MiB."""
+"""The most entries in the cache of bets' expected values. A full cache takes a few MiB."""
 REFERENCE_UNITS = 10_000
-"""The stake, in units of the bet, at which payouts are compared. It exceeds any minimum vig."""
+"""The size of a trial stake, in multiples of the bet's unit.
+
+A bet with this stake is settled against each roll, to find the rolls that give the same settlement.
+A bet's unit is the smallest stake that pays in whole chips. The trial stake is large, so that it
+exceeds any minimum vig (commission).
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class CashOut:
-    """The owners of all chips of a table. The three fields add up to the chips minted.
+    """How a table's chips are divided if its game stops. The fields add up to the chips minted.
 
     Attributes:
-        stacks: The closing stack of each player.
+        stacks: Each player's chips, including the value of their open bets.
         bank: The closing balance of the bank.
-        on_hold: The chips whose owner depends on a closed roll that is not settled yet.
+        on_hold: The chips whose owner depends on a roll whose betting has closed, but whose dice
+            are not known yet.
     """
 
     stacks: tuple[int, ...]
@@ -129,9 +135,9 @@ class _BetState(NamedTuple):
 
 
 _Decision: TypeAlias = tuple[_BetState, int]
-"""One way in which a bet is decided: its state, and the outcome of the deciding roll.
+"""One way in which a bet is decided, as (the bet's state before the roll, the roll's outcome).
 
-One such pair stands for all rolls that settle the bet in the same way.
+If several such pairs lead to the same settlement, the first one found represents all of them.
 """
 
 

@@ -46,7 +46,10 @@ class BettingArea(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class CombinationPart(msgspec.Struct, frozen=True, kw_only=True):
-    """One bet of a `Combination`, with its `chips` for each unit."""
+    """One of the bets that make up a `Combination`.
+
+    A player bets a combination in whole units. Each unit adds `chips` to the stake of this bet.
+    """
 
     name: str
     kind: int
@@ -55,10 +58,11 @@ class CombinationPart(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Combination(msgspec.Struct, frozen=True, kw_only=True):
-    """Several bets that a player makes together, such as the horn, for one seat right now.
+    """A set of bets that are made together, such as the horn, with one seat's current limits.
 
-    `name` is the command, and `title` is what a dealer calls it. The player may add `min_units` to
-    `max_units` times each part's chips, unless `closed_reason` is set.
+    `name` is the command, and `title` is what a dealer calls it. The combination is bet in units,
+    and one unit adds each part's `chips` to that part's bet. The player may add from `min_units` to
+    `max_units` units, unless `closed_reason` is set.
     """
 
     name: str
@@ -73,8 +77,8 @@ class Combination(msgspec.Struct, frozen=True, kw_only=True):
 class BetControl(msgspec.Struct, frozen=True, kw_only=True):
     """The actions that a player can take on one of their bets.
 
-    `can_call` is true if the bet can be called on or off. `is_working` is false if it is off for
-    the next roll, by a call or by default.
+    `can_call` is true if the player may turn the bet on or off. `is_working` is false if the bet is
+    off for the next roll, by the player's choice or by default, so that it cannot win or lose.
     """
 
     name: str
@@ -86,7 +90,10 @@ class BetControl(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class BoxLabel(NamedTuple):
-    """The fields of a `BettingArea` that do not depend on the seat's stakes."""
+    """The description of one betting area, such as its name and payout, without its limits.
+
+    These are the fields of a `BettingArea` that do not depend on the seat's stakes.
+    """
 
     key: BetKey
     name: str
@@ -141,7 +148,10 @@ def boxes(
 def bet_controls(
     rules: GameRules, board: Board, bets: Bets, off: Container[BetKey]
 ) -> Iterator[BetControl]:
-    """Yield a `BetControl` for each of a seat's `bets`, of which those in `off` are not working."""
+    """Yield a `BetControl` with the available actions for each of a seat's `bets`.
+
+    `off` holds the keys of the bets that are turned off for the next roll.
+    """
     for key, bet in bets.items():
         yield BetControl(
             name=rules.bet_name(key),

@@ -9,14 +9,16 @@ from node.game.params import SESSIONS_MAX, GameParams
 
 MINUTE_MS = 60_000
 CLOCK_TICK_MS = 20_000
-"""The playing time after which validators submit a tick, so that an idle table's clock runs.
+"""The interval, in playing time, at which validators submit a `Tick` in a timed game.
 
-It divides a minute, so every whole minute gets a block.
+Only a block advances the game clock, so without these operations it would stop at an idle table.
+The interval divides a minute, so there is a block for every whole minute.
 """
 CLOCK_STEP_MS_MAX = 30_000
 """The most playing time that one block adds to the game clock.
 
-A longer gap between two blocks is an outage or a jump of block time.
+A longer gap between two blocks means an outage or a jump in the blocks' timestamps, and should not
+use up the players' time.
 """
 OVERTIME_MS = 30 * MINUTE_MS
 """The longest that play continues after a game's time is up, so that hands can finish.
@@ -62,5 +64,8 @@ class GameClock(Record, frozen=True):
         return self.is_up(params) and (not self.last_hands or self.left_ms(params) <= -OVERTIME_MS)
 
     def without_hand(self, slot: int) -> "GameClock":
-        """Return a copy that no longer waits for the last hand of session `slot` to end."""
+        """Return a copy in which session `slot` is removed from `last_hands`.
+
+        The end of a timed game then no longer waits for that session's shooter to finish the hand.
+        """
         return GameClock(self.played_ms, tuple(other for other in self.last_hands if other != slot))

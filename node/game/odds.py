@@ -29,11 +29,15 @@ The largest single bet has about 1,500 states.
 """
 DECIMALS = 6
 CHIPS_WITH_RAKE = 100
-"""The minimum stake analyzed when there is a rake, which rounds down to 0 on a small win."""
-AMOUNTS_TRIED = 12
-"""When a wager is refused, the stakes below this number are tried on the same bet.
+"""The smallest total stake for which odds are computed if the bank takes a rake from wins.
 
-If the rules accept one, only the amount was wrong. Every odds bet has a smaller unit than this.
+The rake is rounded down, so with a small stake it would be 0 and not show in the odds.
+"""
+AMOUNTS_TRIED = 12
+"""A refused bet is checked again with every stake below this number, to find out why it failed.
+
+If the rules accept one of these stakes, only the bet's amount was wrong. The smallest valid stake
+of every odds bet is below this number.
 """
 
 Wager: TypeAlias = tuple[BetKey, int]
@@ -102,9 +106,13 @@ def wager_statistics(
 ) -> BetStatistics | str:
     """Return the combined statistics of the wagers, or an error message.
 
-    Each wager is made once, as soon as the rules accept it, and is skipped on paths where that can
-    no longer happen. It is an error if a wager can never be made, or is refused only because of its
-    amount. A bet that would stay up after a win is treated as decided and taken down.
+    The statistics cover every possible sequence of rolls. In each sequence, a wager is made once,
+    as soon as the rules accept it. The remaining wagers are skipped once no bet is up and no
+    further rolls could make the rules accept any of them. A bet that would stay up after a win is
+    treated as decided and taken down.
+
+    It is an error if the rules accept a wager in no sequence, or refuse it only because of its
+    amount.
 
     Args:
         rules: The game's rules.
@@ -202,7 +210,10 @@ def validate_house_edge(rules: GameRules, rake_bp: int = 0) -> str | None:
 
 
 def entry_statistics(rules: GameRules, entry: CatalogEntry, rake_bp: int = 0) -> BetStatistics:
-    """Return the combined statistics of a catalog entry's bets, starting from its board."""
+    """Return the statistics of one entry in a game's odds table.
+
+    The entry's bets are made on `entry.board`, and are evaluated together until all are decided.
+    """
     paid = sum(bet.stake + bet.vig for _, bet in entry.bets)
     chain = _ChainBuilder(rules, rake_bp)
     transitions = chain.explore(_State(entry.board, entry.bets, (), -paid, paid))
@@ -227,7 +238,7 @@ def _odds_row(entry: CatalogEntry, chips: int, statistics: BetStatistics) -> Odd
 
 
 def _decimal(value: Fraction, places: int) -> str:
-    """Format a fraction as a decimal, rounded to the nearest of `places` digits."""
+    """Format a fraction as a decimal number, rounded to `places` digits after the point."""
     units = round(value * 10**places)
     integer_part, fraction_digits = divmod(abs(units), 10**places)
     return f"{'-' if units < 0 else ''}{integer_part}.{fraction_digits:0{places}d}"
@@ -274,8 +285,8 @@ class _ChainBuilder:
     def never_placed_reason(self, key: BetKey) -> str:
         """Return the message that explains why the rules refused a bet in every state of the game.
 
-        If they gave several reasons, the second one encountered is used, because the first may
-        apply only before the first roll.
+        If the rules gave different reasons in different states, the second reason found is used.
+        The first one may apply only before the game's first roll.
         """
         refusals = list(self._refusals[key].values())
         return self._rules.describe(refusals[min(1, len(refusals) - 1)])
@@ -316,7 +327,7 @@ class _ChainBuilder:
         )
 
     def _canonical(self, state: _State) -> _State:
-        """Return `state` without the board data that no placed or pending bet depends on."""
+        """Reduce the board in `state` to the parts that its placed and pending bets depend on."""
         keys = [key for key, _ in (*state.layout, *state.pending)]
         return state._replace(board=self._rules.visible_board(state.board, keys))
 

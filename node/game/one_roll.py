@@ -45,7 +45,10 @@ class BetFamily(NamedTuple):
 
 
 class Outcomes(NamedTuple):
-    """A game's outcomes and weights. `roll` maps a 32-byte seed to (outcome index, dice)."""
+    """The possible outcomes of a game's roll, with their names and relative probabilities.
+
+    `roll` maps a 32-byte seed to (outcome index, dice).
+    """
 
     names: tuple[str, ...]
     weights: tuple[int, ...]
@@ -80,7 +83,15 @@ class OneRollRules:
         options: Record,
         allows_unsound: bool = False,
     ) -> None:
-        """Build the rules from `families`, keyed by bet kind, with one payout per outcome."""
+        """Build a game's rules from its possible outcomes and its bets.
+
+        Args:
+            name: The name of the game.
+            outcomes: The possible outcomes of a roll.
+            families: The bets, by bet kind. Each bet must list one payout per outcome.
+            options: The house options.
+            allows_unsound: True to allow bets whose house edge is negative or above 25%.
+        """
         self.name = name
         self.options = options
         self.allows_unsound = allows_unsound
@@ -167,7 +178,7 @@ class OneRollRules:
         return self._check_total(key, bet.stake - amount) if amount < bet.stake else None
 
     def check_working(self, board: Board, bets: Bets, key: BetKey, working: int) -> Refusal | None:
-        """Refuse every on or off call, because one-roll bets are always working (R9)."""
+        """Refuse to turn a bet on or off, because one-roll bets are always on (R9)."""
         return Refusal(
             OneRollRefusal.NOT_CALLABLE if key in bets else OneRollRefusal.NO_SUCH_BET, tuple(key)
         )
@@ -193,7 +204,10 @@ class OneRollRules:
         return False
 
     def exposure(self, board: Board, key: BetKey, working: int) -> Exposure:
-        """Return the chips the bank must hold per unit of this bet, for each outcome (R29)."""
+        """Return the chips that the bank must hold to cover a bet, per unit of stake (R29).
+
+        The result has one amount for each outcome of the next roll.
+        """
         return self._exposures[key]
 
     def prize(self, key: BetKey, stake: int) -> int:

@@ -13,9 +13,10 @@ Session = Annotated[int, msgspec.Meta(ge=0, le=1023)]
 BetKind = Annotated[int, msgspec.Meta(ge=0, le=255)]
 Amount = Annotated[int, msgspec.Meta(ge=0, le=2**53 - 1)]
 RollNumber = Annotated[int, msgspec.Meta(ge=0, le=2**32 - 1)]
-"""The roll of its session for which an operation was made, counted from 1, or 0 for any roll.
+"""The number of the roll that an operation is meant for, or 0 if it is valid for any roll.
 
-The operation is refused once betting for that roll has closed (PROTOCOL 12.4).
+Each session counts its rolls from 1. The operation is refused once betting for that roll has closed
+(PROTOCOL 12.4).
 """
 STAY_READY, STOP_STAYING_READY = 1, 2
 PARTS_MAX = 64
@@ -23,13 +24,19 @@ PARTS_MAX = 64
 
 
 class CreateSession(Record, frozen=True, tag=1):
-    """Open a new session of the game with this registry number."""
+    """Open a new session, which has its own dice, seats and bets.
+
+    `game` is the number of the game to play, as listed in `node.game.registry`.
+    """
 
     game: Annotated[int, msgspec.Meta(ge=0, le=255)]
 
 
 class Sit(Record, frozen=True, tag=2):
-    """Take the lowest free seat in a session. If none is open, sitting at session 0 opens it."""
+    """Take the lowest free seat in a session.
+
+    If the table has no open session, a `Sit` for session 0 first opens that session.
+    """
 
     session: Session
 
@@ -71,7 +78,10 @@ class TakeDown(Record, frozen=True, tag=6):
 
 
 class Working(Record, frozen=True, tag=7):
-    """Call a bet on (1) or off (2), or restore the game's default (0)."""
+    """Turn a bet on (1) or off (2), or restore the game's default (0).
+
+    A bet that is off neither wins nor loses.
+    """
 
     session: Session
     kind: BetKind
@@ -130,7 +140,10 @@ class PlaceBets(Record, frozen=True, tag=15):
 
 
 class Rebuy(Record, frozen=True, tag=16):
-    """Top the player's stack and bets up to the buy-in. It counts as a buy-in."""
+    """Give the player new chips, so that their stack and bets add up to the table's buy-in.
+
+    The new chips count as bought, not as winnings.
+    """
 
 
 class SetPaused(Record, frozen=True, tag=26):

@@ -115,7 +115,11 @@ def format_field_error(error: str, names: Sequence[str], values: Sequence[object
 
 
 def parse_options(kind: type[P], game: str, overrides: Mapping[str, object]) -> P | str:
-    """Build an options record from values by name and defaults, or return an error message."""
+    """Build a game's options as a record of type `kind`, or return an error message.
+
+    `overrides` maps option names to values, and all other options get their defaults. `game` is the
+    name of the game for error messages.
+    """
     names = kind.__struct_fields__
     if unknown := [name for name in overrides if name not in names]:
         return f"{unknown[0]!r} is not an option of {game}; the options are {', '.join(names)}"

@@ -21,7 +21,10 @@ _HALF = 1 << (_LANE_BITS - 1)
 
 @lru_cache
 def _lane_format(lanes: int) -> tuple[struct.Struct, int]:
-    """Return a struct that splits a vector into lanes, and a bias that makes them unsigned."""
+    """Return a `struct.Struct` that splits a packed vector's bytes into entries, and a bias.
+
+    Adding the bias to the packed vector first makes every entry nonnegative.
+    """
     return struct.Struct(f"{LANE_BYTES}s" * lanes), pack([_HALF] * lanes)
 
 

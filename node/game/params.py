@@ -16,8 +16,10 @@ CHIPS_MAX = 2**53 - 1
 """The most chips a table can have in total: the largest safe integer in JavaScript."""
 PLAYERS_MAX = 1_024
 OPENING_STACK_MAX = CHIPS_MAX // (2 * PLAYERS_MAX)
-"""The largest opening stack of a late joiner, unless the buy-in is larger. All such stacks together
-stay below half of `CHIPS_MAX`, so they cannot use up the chips for other players' buy-ins.
+"""The most chips that a player who joins late may start with, unless the buy-in is larger.
+
+Even if every player starts with this many, the total stays below half of `CHIPS_MAX`. Late joiners
+therefore cannot use up the chips that other players need for their buy-ins.
 """
 REBUYS_MAX = 1_000
 """Upper bound of `GameParams.rebuys_max`. It is far more than one game needs."""
@@ -38,10 +40,13 @@ Timer = Annotated[int, msgspec.Meta(ge=0, le=TIMER_MS_MAX)]
 Minutes = Annotated[int, msgspec.Meta(ge=0, le=MINUTES_MAX)]
 
 PEOPLE_MAX = 64
-"""The number of people whose colors and rebuys a table passes on to the next one."""
+"""The most players whose display colors and rebuy counts carry over to the next table."""
 NAME_ID_BYTES = 8
 BARRED_MAX = 512
-"""The most keys that a table can bar: 32 removed keys from each of 16 founders."""
+"""The most keys on a table's list of banned players, `GameParams.barred`.
+
+Each of a table's up to 16 founders can contribute the 32 keys that it has removed.
+"""
 BarredId = Annotated[bytes, msgspec.Meta(min_length=8, max_length=8)]
 _NameId = Annotated[bytes, msgspec.Meta(min_length=NAME_ID_BYTES, max_length=NAME_ID_BYTES)]
 
@@ -66,7 +71,7 @@ class GameParams(Record, frozen=True):
     bank: Chips = 1_000_000
     """The chips that the bank starts with."""
     reserve_bp: Annotated[int, msgspec.Meta(ge=BASIS, le=RESERVE_BP_MAX)] = BASIS
-    """The share of its worst possible loss that the bank must hold (R29)."""
+    """The reserve that the bank must hold, in basis points of its worst possible loss (R29)."""
     rake_bp: Annotated[
         int,
         msgspec.Meta(ge=0, le=RAKE_BP_MAX),
@@ -134,9 +139,12 @@ class GameParams(Record, frozen=True):
         tuple[tuple[_NameId, Annotated[int, msgspec.Meta(ge=1, le=REBUYS_MAX)]], ...],
         msgspec.Meta(max_length=PEOPLE_MAX),
     ] = ()
-    """At a table that continues a game: each `name_id` with its rebuys at the earlier tables."""
+    """The rebuys that each player made at earlier tables, if this table continues their game.
+
+    Each entry is a short hash of the player's name (`name_id`) and the number of rebuys.
+    """
     barred: Annotated[tuple[BarredId, ...], msgspec.Meta(max_length=BARRED_MAX)] = ()
-    """The key ids that the table never admits, because a founder has removed them."""
+    """The ids of the keys that may never join, because a founder of the table has banned them."""
     minutes: Annotated[
         Minutes,
         RuleHelp(
@@ -146,7 +154,7 @@ class GameParams(Record, frozen=True):
         ),
     ] = 0
     minutes_played: Minutes = 0
-    """At a table that continues a game: how many of `minutes` the earlier tables have used."""
+    """The part of the time limit `minutes` that this game has used up at earlier tables."""
 
 
 def encode_params(params: GameParams) -> bytes:

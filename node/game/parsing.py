@@ -11,7 +11,10 @@ EXAMPLE_STAKES = (
     10, 12, 15, 5, 20, 6, 30, 25, 24, 11, 8, 40, 50, 60, 100, 110, 120, 1, 2, 3, 4,
     200, 500, 600, 1_000, 3_000,
 )  # fmt: skip
-"""Stakes to suggest in examples, most common first. Every bet pays exactly on at least one."""
+"""Stakes to suggest in example commands, most common first.
+
+For every bet, at least one of them gives a payout in whole chips.
+"""
 _THOUSANDS = re.compile(r"(?<![\w.,])(\$?\d{1,3}(?:,\d{3})+)(?![\w,]|\.\d)")
 _SEPARATORS = re.compile(r"(?<=[^\W_])[-/](?=[^\W_])|[,;:!?]|\.(?=\s|$)")
 """Punctuation that separates tokens, as in `hop 6-4` or `yo 5!`. The sign of `-5` is kept."""

@@ -4,14 +4,16 @@ from consensus.encoding import Record, Uint
 from node.game.options import Bit
 
 AUTOMATIC_ROLLS_MAX = 2
-"""The table pauses after this many automatic rolls in a row without a player's operation. One such
-roll may be a slow shooter's; two mean that nobody is watching.
+"""The number of automatic rolls in a row, with no player acting, after which a table pauses.
+
+One automatic roll may only mean that the shooter is slow. Two mean that nobody is watching.
 """
 TICK_LATE_MS_MAX = 30_000
-"""How late a tick may be. One that comes later restarts the timers instead of firing them.
+"""The longest time after a timer expires in which a `Tick` operation still fires it.
 
-Block time has then jumped, or the table has stalled, so the players did not have that time to act.
-The limit is three message delays on the slowest link.
+A later `Tick` restarts the timers instead. Such a delay means that the blocks' timestamps have
+jumped or that the table has stalled, so the players did not have that time to act. The limit is
+three message delays on the slowest link.
 """
 
 
@@ -21,9 +23,10 @@ class Pause(Record, frozen=True):
     Attributes:
         manual: 1 if the last player in `pausers` has paused the table and nobody has resumed it.
         automatic_rolls: The number of automatic rolls since a player's last operation.
-        resumed_ms: The block time at which the end of a pause or a late tick last restarted the
-            timers.
-        pausers: The players who have used their pause for the coming roll, oldest first.
+        resumed_ms: The block time at which the timers were last restarted. They restart when a
+            pause ends, and when a `Tick` operation is more than `TICK_LATE_MS_MAX` late.
+        pausers: The players who have paused the table and may not do so again until the coming
+            roll is made, oldest first.
     """
 
     manual: Bit = 0

@@ -14,12 +14,17 @@ from node.game.params import Chips
 HISTORY_ROLLS = 16
 """The number of rolls in an account's history: enough for the UI, and small in a Merkle leaf."""
 OPERATION_COST_MS = 10
-"""Rate-limit cost, in block time, of an operation that moves no chips, such as a refused one.
+"""The rate-limit cost of one operation that moves no chips, such as a refused one.
 
-A player can thus add about 100 such operations per second to the chain, instead of thousands.
+The limit is a leaky bucket for each player: each such operation adds this cost to the player's
+rate-limit debt, which drains as block timestamps advance. A player can thus add about 100 such
+operations per second to the chain, instead of thousands.
 """
 BURST_ALLOWANCE_MS = 1_000
-"""Rate-limit debt allowed without a delay: 100 operations at once, more than a person can enter."""
+"""The rate-limit debt that a player may build up before their next action is delayed.
+
+It allows a burst of 100 operations, which is more than a person can enter at once.
+"""
 _ENTRY = struct.Struct(">QQQQ")
 _OLDER_HISTORY_BYTES = (HISTORY_ROLLS - 1) * _ENTRY.size
 
@@ -49,9 +54,15 @@ class Account(msgspec.Struct, gc=False):
     won: int = 0
     lost: int = 0
     owed_ms: int = 0
-    """The block time at which the player's rate-limit debt is paid off (PROTOCOL 11.9)."""
+    """The block time at which the player's full rate-limit allowance is back (PROTOCOL 11.9).
+
+    Each operation that moves no chips pushes this time ahead by `OPERATION_COST_MS`.
+    """
     history: bytes = b""
-    """Recent rolls, oldest first. They are kept packed, because they are encoded more than read."""
+    """The player's recent rolls as packed `RollHistoryEntry` values, oldest first.
+
+    They are kept as bytes, because an account is encoded more often than its history is read.
+    """
     bought_in: int = 0
     """The chips minted for this player: the opening stack and all rebuys."""
     rebuys: int = 0
@@ -66,7 +77,7 @@ class Account(msgspec.Struct, gc=False):
         return max(self.owed_ms - BURST_ALLOWANCE_MS, 0)
 
     def charge(self, operations: int, time_ms: int) -> None:
-        """Add rate-limit debt for a number of operations that moved no chips."""
+        """Count a number of operations that moved no chips against the player's rate limit."""
         self.owed_ms = min(max(self.owed_ms, time_ms) + operations * OPERATION_COST_MS, INT_MAX)
 
     def record_roll(self, session: int, number: int, won: int, lost: int) -> None:

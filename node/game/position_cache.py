@@ -32,14 +32,18 @@ from node.game.stakes import (
 )
 
 CACHE_SIZE_MAX: Final = 1 << 14
-"""The capacity of a `PositionCache`, which then takes a few MiB.
+"""The most items in a `PositionCache`. A full cache takes a few MiB.
 
-Each position, bet in a position, result and request that was seen only once counts toward it.
+An item is a cached set of bets (a `Position`), a bet in such a set, a cached result, or the key of
+a result that has been requested only once so far.
 """
 MISSES_BEFORE_RESET: Final = 1 << 18
 """The number of misses after which a full cache is cleared."""
 CACHES_MAX: Final = 8
-"""The number of (rules, rake) pairs with a cache. A process runs only a few tables."""
+"""The most `PositionCache` objects that a process keeps, one for each pair of rules and rake.
+
+It is small, because a process runs only a few tables.
+"""
 
 
 class PositionCache:
@@ -60,9 +64,11 @@ class PositionCache:
     def stake_change(
         self, bets: Bets, position: Position | None, board: Board, operation: StakeOperation
     ) -> StakeChange | Refusal:
-        """Return the effect of a stake operation on `bets`, or a `Refusal`.
+        """Return the effect of raising, reducing or taking down one of `bets`, or a `Refusal`.
 
-        `position` is the interned position of `bets`, or None if it is unknown.
+        `position` is the shared object that stands for `bets` in cache keys. If it is None, the
+        result is computed without the cache. The exception is empty `bets`, for which the cache has
+        its own `Position`.
         """
         if position is None and not bets:
             position = self._empty

@@ -143,7 +143,10 @@ class ReceiptCode(RefusalCode):
         "your loss limit is {} chips in 24 hours, and you have lost or bet {}, so a bet of {} "
         "would exceed it: bet less, or wait {} minutes",
     )
-    """Codes from this one on are refusals by the player's own node, and never appear in a block."""
+    """The player's own node refused a bet that would exceed the player's loss limit.
+
+    This code and all higher ones in this enum are produced locally, and never appear in a block.
+    """
     TIME_LIMIT = (
         91,
         "you have reached your time limit of {} minutes in 24 hours: you can bet again in {} "

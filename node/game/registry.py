@@ -26,7 +26,7 @@ from node.game.sicbo.rules import GAME_NAME as SICBO_NAME, load_rules as load_si
 GameFactory: TypeAlias = Callable[[bytes], GameRules | str]
 """Builds rules from encoded options (empty for the defaults), or returns an error message."""
 OnProgress: TypeAlias = Callable[[str], None]
-"""A callback that tells the player what they are waiting for, or clears that if given ""."""
+"""A callback that shows the player what they are waiting for. An empty string clears the text."""
 
 CHECKING_EDGES = "Checking the house edge of every bet…"
 
@@ -38,11 +38,11 @@ OPTIONS: Mapping[int, type[Record]] = {CRAPS: CrapsParams, SICBO: SicboParams}
 OPTION_FORMATS: Mapping[int, Mapping[str, OptionFormat]] = {CRAPS: CRAPS_FORMATS, SICBO: {}}
 """Text formats of the options that are not simple numbers, by game number and option name."""
 NUMBERS: Mapping[str, int] = {CRAPS_NAME: CRAPS, SICBO_NAME: SICBO}
-"""Game numbers by game name."""
+"""The numeric id of each kind of game, by the game's name."""
 _OTHER_LIMITS: Mapping[type[Record], tuple[str, ...]] = {
     CrapsParams: ("odds", "odds_round_up", "prize_max")
 }
-"""The options that only limit stakes, besides those of type `StakeLimits`."""
+"""For each game, the names of the options that limit stakes but are not of type `StakeLimits`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -130,7 +130,7 @@ def load_games(
 
 
 def valid_rules(choice: bytes) -> GameRules:
-    """Like `rules_of_table`, for table parameters that have been validated."""
+    """Load the game rules from `choice`, a `GameParams.rules` value that is known to be valid."""
     rules = rules_of_table(choice)
     assert not isinstance(rules, str), rules
     return rules

@@ -87,7 +87,8 @@ class Odds(NamedTuple):
     def text(self) -> str:
         """The exact ratio formatted for players.
 
-        An example is `7:6`. A ratio in tenths or hundredths is given to 1: `16.66:1`, not `833:50`.
+        An example is `7:6`. If `per` is 10, 20, 25, 50 or 100, the ratio is written as a decimal
+        number to 1, such as `16.66:1` instead of `833:50`.
         """
         if self.per < 10 or 100 % self.per:
             return f"{self.win}:{self.per}"
@@ -102,7 +103,10 @@ class Odds(NamedTuple):
 
 
 class RefusalCode(IntEnum):
-    """Base of the enums of wire codes, whose members are written as `NAME = code, message`."""
+    """Base class of the enums that list the reasons to refuse an operation.
+
+    Each member is declared as `NAME = code, message`, with its wire code and its text for players.
+    """
 
     message: str
     """The text for players, with a placeholder for each value of the refusal."""
@@ -140,7 +144,7 @@ class Exposure:
     __slots__ = ("packed", "packed_nonnegative", "per_unit", "unit")
 
     def __init__(self, unit: int, per_unit: tuple[int, ...]) -> None:
-        """Store the bank's cost of each outcome per `unit` chips, also as packed integers."""
+        """Store `per_unit`: what each outcome costs the bank for every `unit` chips staked."""
         self.unit = unit
         self.per_unit = per_unit
         self.packed = pack(per_unit)
@@ -267,10 +271,11 @@ class GameRules(Hashable, Protocol):
         ...
 
     def is_valid(self, board: Board, bets: Bets) -> bool:
-        """Return True if the other methods can handle this board and these bets of one seat.
+        """Return True if all methods of these rules can handle this board and one seat's bets.
 
-        Decoders call this on any integers, because the founder of a fake table can sign any state.
-        It must accept every position that play can reach.
+        Decoders call this to check untrusted state. The arguments may hold arbitrary integers,
+        because the founder of a fake table can sign any state. The result must be True for every
+        position that play can reach.
         """
         ...
 
@@ -281,8 +286,9 @@ class GameRules(Hashable, Protocol):
     def check_bet(self, board: Board, bets: Bets, key: BetKey, amount: int) -> Refusal | None:
         """Return a `Refusal` if `amount` chips cannot be added to bet `key`, or None.
 
-        The caller checks whether the bank can cover the bet. A refusal for a minimum or maximum
-        must have four values: the kind, the number, the total stake and the limit.
+        The caller checks whether the bank can cover the bet. If the stake is below the minimum or
+        above the maximum, the refusal's values must be the bet's kind, the bet's number, the total
+        stake and the limit.
         """
         ...
 
@@ -294,7 +300,11 @@ class GameRules(Hashable, Protocol):
         ...
 
     def check_working(self, board: Board, bets: Bets, key: BetKey, working: int) -> Refusal | None:
-        """Return a `Refusal` if the bet cannot be called on (1), off (2) or default (0)."""
+        """Return a `Refusal` if the player may not turn the bet `key` on or off, or None.
+
+        `working` is the requested setting: 1 for on, 2 for off, or 0 for the default. A bet that is
+        off neither wins nor loses.
+        """
         ...
 
     def vig(self, key: BetKey, stake: int) -> int:
@@ -330,8 +340,9 @@ class GameRules(Hashable, Protocol):
     def prize(self, key: BetKey, stake: int) -> int:
         """Return the most that a bet of this stake can win, on any board.
 
-        The result must be at least every entry of the bet's `exposure`, and cheap to compute. While
-        the bank holds the sum of all prizes, the session skips the exact exposure calculation.
+        This is a quick upper bound: it must be cheap to compute, and no entry of the bet's
+        `exposure` may exceed it. While the bank has enough chips to pay the prizes of all bets, the
+        session skips the exact exposure calculation.
         """
         ...
 
@@ -372,8 +383,8 @@ class GameRules(Hashable, Protocol):
     def visible_board(self, board: Board, keys: Sequence[BetKey]) -> Board:
         """Return the game state reduced to the parts that the bets in `keys` depend on.
 
-        Two boards (game states) may give the same result only if the bets fare the same on both,
-        now and after any rolls. The reduction keeps the odds analyzer's state space small.
+        Two game states may be reduced to the same value only if those bets behave identically in
+        both, now and after any rolls. The reduction keeps the odds analyzer's state space small.
         """
         ...
 

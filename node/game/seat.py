@@ -20,7 +20,10 @@ _SIX_FIELDS = array_head(6)
 """The CBOR header of a six-element array. A seat and a bet each have six fields."""
 
 _Call = Annotated[int, msgspec.Meta(ge=0, le=2)]
-"""A bet's on or off call. It is part of a key in the rules' caches, so it must be bounded."""
+"""A bet's on/off setting: 0 for the default, 1 for on, or 2 for off.
+
+The rules use it in cache keys, so its range must be limited to keep those caches bounded.
+"""
 _BetFields = tuple[Uint, Uint, Uint, Uint, _Call, Uint]
 _Readiness = Annotated[int, msgspec.Meta(ge=0, le=3)]
 """A seat's two ready flags as one number: 1 for `Seat.ready`, plus 2 for `Seat.stays_ready`."""
@@ -29,8 +32,9 @@ _Readiness = Annotated[int, msgspec.Meta(ge=0, le=3)]
 class Position:
     """One seat's bets with all bet ids set to 0, for use as a cache key.
 
-    Equal sets of bets share one object, so they are compared by identity. The game's
-    `history_dependent_bets` are never included.
+    Equal sets of bets share one object, so they are compared by identity. A seat has no
+    `Position` while it holds a bet whose result depends on earlier rolls
+    (`history_dependent_bets`).
     """
 
     __slots__ = ("bets",)
@@ -57,11 +61,20 @@ class Seat(msgspec.Struct, gc=False):
     """
     bets: dict[BetKey, Bet] = {}
     position: Position | None = None
-    """The interned position of `bets`, or None after an uncached change."""
+    """The shared object that stands for `bets` in the keys of the `PositionCache`.
+
+    It becomes None when `bets` changes and the result of that change is not cached.
+    """
     reserved: int | None = None
-    """Cached total by which the bets' prizes exceed their stakes; None after a change."""
+    """The chips of the bank that this seat's bets reserve, or None if they must be recomputed.
+
+    Each bet reserves the amount by which its largest possible win exceeds its stake.
+    """
     stays_ready: bool = False
-    """True if the player has asked not to be waited for. Unlike `ready`, it outlasts a roll."""
+    """True if the player has asked the table never to wait for their bets before a roll.
+
+    Unlike `ready`, this flag is not cleared after each roll.
+    """
 
     def leaf(self) -> bytes:
         """Encode the seat as its leaf in the session's Merkle tree, with bets in key order."""

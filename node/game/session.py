@@ -4,10 +4,10 @@ The transition table `TRANSITIONS` defines a session's life cycle. A session doe
 It reports chip movements to `GameState`, which records them in the ledger.
 
 One seat has the dice. After rolling once, that seat keeps them until the hand ends, even while it
-has no bet (R4). Before that, the shooter is the first seat clockwise from there that has a
-qualifying bet (R2). If no seat qualifies, the dice stay where they are. They move on when the hand
-ends, or when the shooter passes them or leaves (R5). A player who is sitting out gets the dice only
-if all players are sitting out.
+has no bet (R4). Until its first roll, the shooter is the first seat that has a qualifying bet,
+counting clockwise from the seat with the dice (R2). If no seat qualifies, the dice stay where they
+are. They move on when the hand ends, or when the shooter passes them or leaves (R5). A player who
+is sitting out gets the dice only if all players are sitting out.
 
 Timers use block time, and run only while there are bets on the layout and the table is not paused:
 
@@ -43,9 +43,10 @@ from node.game.state_machine import StateMachine, Transition, Transitions
 
 NOBODY = -1
 SHORT_WINDOW_MS = 3_000
-"""The time to bet for a player who sits out or stays ready, unless `betting_min_ms` is shorter.
+"""The shortened time to bet for a player who is sitting out or has asked not to be waited for.
 
-It is enough to see the payout and tap a bet (PROTOCOL 12.4).
+It is enough to see the payout and tap a bet (PROTOCOL 12.4). If the table's `betting_min_ms` is
+shorter, that applies instead.
 """
 
 
@@ -60,7 +61,7 @@ class Phase(enum.IntEnum):
     BETTING = 2
     """Betting is open, there are bets, and the timers run."""
     CLOSING = 3
-    """The roll has been called. Bets are accepted until the end of this block (R7)."""
+    """The roll has been requested. Bets are still accepted until the end of this block (R7)."""
     CLOSED = 4
     """Waiting for the dice. Players cannot bet, change bets or leave."""
     SETTLING = 5
@@ -129,7 +130,7 @@ def guard_qualifying_bet(context: GuardContext) -> Refusal | None:
 
 
 def guard_min_betting_time(context: GuardContext) -> Refusal | None:
-    """Refuse the roll until the others have had their time to bet, or are all ready (R7)."""
+    """Refuse the roll until the other players have had time to bet, or are all ready (R7)."""
     session = context.session
     wait_ms = session.roll_allowed_ms(context.seat, context.params) - context.time_ms
     if wait_ms <= 0 or not session.seats_not_ready(context.seat):
@@ -163,7 +164,10 @@ def guard_other_player(context: GuardContext) -> Refusal | None:
 
 
 def guard_empty(context: GuardContext) -> Refusal | None:
-    """Refuse to end the session while a seat is taken. Phase OPEN already implies no bets."""
+    """Refuse to end the session while a seat is taken.
+
+    Bets need no check, because this guard runs only in the phase OPEN, which has no bets.
+    """
     taken, layout = context.session.occupancy()
     return Refusal(ReceiptCode.NOT_EMPTY, (taken, layout)) if taken else None
 
@@ -194,14 +198,17 @@ class GameSession(msgspec.Struct, gc=False):
     """The state of one session: its phase, board, seats and timers.
 
     Seats are copy-on-write: copies of a session share them until `writable_seat` is called.
-    `touched` lists the seats that this copy has created or copied since the last call to `leaf`.
-    Only those may be modified in place.
+    `touched` lists the seats that this copy has created or copied since `leaf` last encoded the
+    session. Only those seats may be modified in place.
     """
 
     rules: GameRules
     game: int
     serial: int
-    """The session's unique id, `ordinal` of the operation that created it. Slots are reused."""
+    """The session's unique id, which is the `ordinal` of the operation that created it.
+
+    The session's index at the table cannot serve as an id, because later sessions reuse it.
+    """
     creator: int
     board: Board
     phase: Phase = Phase.OPEN
@@ -210,9 +217,13 @@ class GameSession(msgspec.Struct, gc=False):
     dice: int = 0
     """The index of the seat that has the dice."""
     held: bool = False
-    """True if that seat has rolled in this hand, and therefore keeps the dice."""
+    """True if the shooter keeps the dice even when they no longer have a qualifying bet.
+
+    A qualifying bet is one that the game's rules require of a shooter. At each roll, the flag is
+    set to whether the shooter has one. It is cleared when the dice move on.
+    """
     caller: int = NOBODY
-    """The seat that called the roll in the current block, or NOBODY."""
+    """The seat that requested the roll in the current block, or NOBODY."""
     since_ms: int = 0
     """The block time at which the current betting window started."""
     missed: bool = False
@@ -220,16 +231,20 @@ class GameSession(msgspec.Struct, gc=False):
     active_ms: int = 0
     """The block time at which a bet was last placed on an empty layout, or a pause ended."""
     idle_ms: int = 0
-    """The block time at which the session was opened or a player last left."""
+    """The block time at which a player last left, or at which the session opened if nobody has."""
     layout: int = 0
     """The total chips on the layout, including vig."""
     seats: list[Seat | None] = []
     seat_of: dict[int, int] = {}
-    """Seat index by player, including players with riding bets. Replaced, never modified in
-    place.
+    """Each player's seat index, including players who have left but still have undecided bets.
+
+    The dict is replaced on every change, and never modified in place.
     """
     prizes: int = 0
-    """The sum of the top prizes of all bets; an upper bound of `worst_case`."""
+    """The sum of each bet's largest possible win.
+
+    It is an upper bound on `worst_case`, the most that the next roll can cost the bank.
+    """
     exposure_cache: tuple[int, int] | None = None
     """Cached `exposure` and `worst_case`, or None if not computed since the last roll."""
     touched: dict[int, None] = {}
@@ -284,9 +299,10 @@ class GameSession(msgspec.Struct, gc=False):
         self.since_ms = self.active_ms = context.time_ms
 
     def take_dice(self, context: GuardContext) -> None:
-        """Record that the shooter has the dice, and whether they have a bet that lets them roll.
+        """Give the dice to the shooter, and record whether the shooter has a qualifying bet.
 
-        A shooter who has such a bet now may keep the dice even if that bet is later decided (R4).
+        A qualifying bet is one that allows a player to roll. A shooter who has one now may keep the
+        dice even after that bet has won or lost (R4).
         """
         shooter = self.shooter_seat()
         if shooter != NOBODY:
@@ -294,11 +310,11 @@ class GameSession(msgspec.Struct, gc=False):
             self.held = self.can_shoot(shooter)
 
     def set_caller(self, context: GuardContext) -> None:
-        """Record which seat has called the roll."""
+        """Record which seat has requested the roll in this block."""
         self.caller = context.seat
 
     def clear_caller(self, _context: GuardContext) -> None:
-        """Forget which seat has called the roll."""
+        """Reset the record of which seat has requested the roll."""
         self.caller = NOBODY
 
     def move_dice(self, _context: GuardContext) -> None:
@@ -357,7 +373,8 @@ class GameSession(msgspec.Struct, gc=False):
     def sit(self, player: int, time_ms: int) -> int:
         """Seat a player and return the seat index.
 
-        A player whose bets are still riding gets that seat back. Others get the lowest free seat.
+        A player who left a seat that still has undecided bets gets that seat back. Any other player
+        gets the lowest free seat.
         """
         index = self.seat_of.get(player)
         if index is not None:
@@ -412,7 +429,7 @@ class GameSession(msgspec.Struct, gc=False):
         return seat is not None and seat.sitting_out
 
     def can_shoot(self, index: int) -> bool:
-        """Return True if the seat's player is present and has a qualifying bet to roll (R2)."""
+        """Return True if the seat's player has not left, and their bets allow them to roll (R2)."""
         seat = self.seats[index]
         return seat is not None and not seat.riding and self.rules.may_shoot(self.board, seat.bets)
 
@@ -421,7 +438,7 @@ class GameSession(msgspec.Struct, gc=False):
         return sum(seat is not None for seat in self.seats), self.layout
 
     def seats_not_ready(self, shooter: int) -> list[Seat]:
-        """Return the seated players, other than in seat `shooter`, not ready for this roll."""
+        """Return the seats whose players are not ready for this roll, except the seat `shooter`."""
         return [
             seat
             for index, seat in enumerate(self.seats)
@@ -454,7 +471,7 @@ class GameSession(msgspec.Struct, gc=False):
         return shooter
 
     def has_shooter(self) -> bool:
-        """Return True if a seated player holds the dice. Otherwise, a timer rolls them."""
+        """Return True if the seat with the dice has a player. If not, only a timer can roll."""
         return self.dice < len(self.seats) and self.is_seated(self.dice)
 
     def end_hand(self) -> None:
@@ -480,7 +497,7 @@ class GameSession(msgspec.Struct, gc=False):
 
     @property
     def worst_case(self) -> int:
-        """The bank's liability for the most expensive outcome; at least 0."""
+        """What the bank must pay for the costliest outcome of the next roll; at least 0."""
         return (self.exposure_cache or self._compute_exposure())[1]
 
     def bet_exposure(self, key: BetKey, working: int, stake: int) -> int:
@@ -500,7 +517,10 @@ class GameSession(msgspec.Struct, gc=False):
         return stake // exposure.unit * packed
 
     def reserved_by(self, index: int) -> int:
-        """Return the chips of the bank that a seat's bets reserve: top prizes minus stakes."""
+        """Return how many of the bank's chips the bets of seat `index` reserve.
+
+        Each bet reserves the amount by which its largest possible win exceeds its stake.
+        """
         seat = self.seats[index]
         assert seat is not None, f"seat {index} is free"
         if seat.reserved is None:
@@ -564,7 +584,11 @@ class GameSession(msgspec.Struct, gc=False):
         self.prizes = sum(self.rules.prize(key, bet.stake) for key, bet in bets)
 
     def _compute_exposure(self) -> tuple[int, int]:
-        """Recompute and cache the exposure from the seats' bets."""
+        """Recompute and cache what each outcome of the next roll would cost the bank.
+
+        The costs are computed from the seats' bets. Returns them packed into one integer, and the
+        highest cost.
+        """
         stakes: dict[tuple[BetKey, int], int] = {}
         for seat in self.seats:
             for key, bet in () if seat is None else seat.bets.items():
@@ -585,7 +609,8 @@ class GameSession(msgspec.Struct, gc=False):
                 the same new id to all winners.
 
         Returns:
-            The seat index and key of the newest such bet that adds to the worst case, or None.
+            The seat index and key of the newest bet in `won` that adds to the bank's payout on its
+            costliest outcome of the next roll, or None. Contract bets are never chosen.
         """
         exposure = unpack(self.exposure, len(self.rules.outcome_names))
         outcome = exposure.index(max(exposure))
@@ -653,7 +678,10 @@ class GameSession(msgspec.Struct, gc=False):
         return max(last_ms, self.active_ms) + params.absent_ms
 
     def first_absent_ms(self, params: GameParams) -> int | None:
-        """Return the earliest time at which a seated player becomes absent, or None."""
+        """Return the earliest time at which a seated player will lose the seat for being idle.
+
+        Returns None if betting is not open, or if no player is seated.
+        """
         if self.phase != _BETTING:
             return None
         last_ms = [seat.last_ms for seat in self.seats if seat is not None and not seat.riding]

@@ -93,9 +93,9 @@ class SharedState(msgspec.Struct, eq=False):
         return clone
 
     def use_private_caches(self) -> None:
-        """Give this state its own position caches, so that another thread can execute on it.
+        """Give this state its own caches of bet results, so that another thread can use the state.
 
-        By default, all states in a process share those caches.
+        By default, all states in a process share the same `PositionCache` objects.
         """
         self._games = {
             number: PositionCache(cache.rules, self.params.rake_bp)
@@ -191,19 +191,23 @@ class SharedState(msgspec.Struct, eq=False):
         return earliest
 
     def total_exposure(self) -> int:
-        """Return the bank's total exposure: the sum of all sessions' worst cases (R29)."""
+        """Return the most that the next rolls of all sessions together can cost the bank (R29)."""
         return sum(session.worst_case for session in self.sessions if session is not None)
 
     def covers(self) -> bool:
-        """Return True if the bank holds the required reserve for all bets.
+        """Return True if the bank holds the chips that it must keep in reserve for all open bets.
 
-        The cheap upper bound, the sum of all prizes, is tried before the exact exposure.
+        The sum of each bet's largest possible win is tried first, because it is a cheap upper
+        bound. The exact worst case is computed only if the bank does not cover that sum.
         """
         treasury = self.treasury
         return treasury.covers(treasury.prizes) or treasury.covers(self.total_exposure())
 
     def is_solvent(self) -> bool:
-        """Return True if the bank can pay all sessions' worst cases, ignoring the reserve ratio."""
+        """Return True if the bank can pay all bets even if every session rolls its worst outcome.
+
+        Unlike `covers`, this ignores any safety margin that `GameParams.reserve_bp` requires.
+        """
         bank = self.treasury.bank
         return self.treasury.prizes <= bank or self.total_exposure() <= bank
 
@@ -292,7 +296,10 @@ class SharedState(msgspec.Struct, eq=False):
         return None
 
     def _force(self, slot: int, event: SessionEvent) -> GameSession:
-        """Send an event that cannot be refused to a session, and return the writable session."""
+        """Apply `event` to the session in `slot`, and return the writable session.
+
+        The event must be one that the session cannot refuse.
+        """
         session = self._writable_session(slot)
         context = GuardContext(session, NOBODY, self.time_ms, self.can_close, self.params)
         transition = MACHINE.fire(session.phase, event, context)
@@ -329,7 +336,10 @@ class SharedState(msgspec.Struct, eq=False):
         return self._session_tree.root()
 
     def leaf(self) -> bytes:
-        """Encode the treasury leaf: height, time, the bank's totals, the pause and the clock."""
+        """Encode the Merkle leaf with the state that belongs to no account or session.
+
+        It holds the block's height and time, the bank's totals, the pause state and the game clock.
+        """
         treasury = self.treasury
         totals = treasury.bank, treasury.minted, treasury.vig, treasury.rake
         timers = astuple(self.pause), astuple(self.clock)

@@ -28,12 +28,15 @@ class StakeChange(msgspec.Struct, frozen=True, gc=False):
     bets: int
     """The change in the seat's number of bets."""
     removed: tuple[BetKey, ...] = ()
-    """The bets removed: `key` if it is taken down completely, and its dependents."""
+    """The bets that are removed: `key` if it is taken down, and the bets that depend on it."""
     receipt: Receipt = DONE
     after: Position | None = None
 
     def apply(self, bets: dict[BetKey, Bet], now: int) -> None:
-        """Apply the change to `bets` in place. A new bet gets the ordinal `now` as its id."""
+        """Apply the change to `bets` in place.
+
+        `now` is the operation's position in the table's history. A new bet gets it as its id.
+        """
         if self.removed:
             for key in self.removed:
                 del bets[key]
@@ -51,7 +54,10 @@ class SeatSettlement(msgspec.Struct, frozen=True, gc=False):
     collected: int
     """Chips moved from the layout to the bank: lost stakes and vig."""
     stakes: int
-    """Chips moved from the layout to the stack; negative if a win pays the bet's next vig."""
+    """Chips moved from the layout back to the player's stack, not counting winnings.
+
+    It can be negative, because a bet that wins and stays up pays its next vig out of the win.
+    """
     won: int
     """Chips moved from the bank to the stack, after the rake."""
     vig: int
@@ -160,9 +166,10 @@ def settle_seat(
 
 
 def apply_settlement(bets: dict[BetKey, Bet], row: Settlement, now: int) -> None:
-    """Apply one settlement to `bets`: remove the bet, and put any remainder at its new key.
+    """Update `bets` with `row`, the result of one roll for one bet.
 
-    If the seat already has a bet at that key, the two are merged.
+    The bet is removed. Any stake that stays on the layout becomes a bet at `row.key`, with the id
+    `now`. If the seat already has a bet at that key, the two are merged and keep that bet's id.
     """
     bet = bets.pop(row.before)
     if not row.left:
@@ -177,5 +184,9 @@ def apply_settlement(bets: dict[BetKey, Bet], row: Settlement, now: int) -> None
 
 
 def rake_of(row: Settlement, rake_bp: int) -> int:
-    """Return the rake on a win. It is charged only on profit that is left after the vig."""
+    """Return the rake, which is the part of a win that the bank keeps.
+
+    It is `rake_bp` basis points of the profit, rounded down. If a bet stays up and pays its vig out
+    of the win, only the profit that is left after the vig counts.
+    """
     return min(row.profit, row.returned) * rake_bp // BASIS

@@ -32,11 +32,12 @@ from node.game.stakes import StakeChange, settle_seat
 from node.game.treasury import FIRST_STACK, LAYOUT, Payment
 
 INDEX_MAX = 0xFFFF
-"""The highest operation index in a block; `ordinal` has 16 bits for it."""
+"""The highest operation index in a block. The function `ordinal` packs the index into 16 bits."""
 BANK_SHARES_MIN = 2
-"""The bank is divided into at least this many shares, one of which a player may reserve (R29).
+"""The smallest number of equal shares into which the bank is divided (R29).
 
-A player who sits alone thus gets half of the bank, so that the next one to sit down can bet too.
+One player's bets may reserve at most one share. A player who is seated alone thus gets half of the
+bank, so that the next player to sit down can bet too.
 """
 
 # Enum member lookup is slow, and these members are read for every bet.
@@ -62,7 +63,11 @@ class GameState(SharedState):
     # Block execution.
 
     def begin_block(self, height: int, time_ms: int, can_close: bool) -> None:
-        """Start a block with its height and time. `can_close` is True if dice can be generated."""
+        """Start executing the block with this height and timestamp.
+
+        `can_close` is True if dice can be generated, so that this block may close betting for a
+        roll.
+        """
         self._run_clock(time_ms)
         self.height, self.time_ms, self.can_close = height, time_ms, can_close
         self._operation_counts = {}
@@ -116,9 +121,10 @@ class GameState(SharedState):
         return self._change_stakes(player, operations, first)
 
     def end_block(self) -> tuple[int, ...]:
-        """Close betting in the sessions that called a roll, and return their slots.
+        """Close betting in each session whose roll was requested in this block.
 
-        Also asserts that the ledger balances and that the bank is solvent.
+        Returns the indexes of those sessions. Also asserts that the ledger balances and that the
+        bank is solvent.
         """
         layouts = prizes = 0
         closed = []
@@ -246,14 +252,18 @@ class GameState(SharedState):
         return Receipt(ReceiptCode.DONE, (self._vacate(operation.session, seat_or_refusal[1]),))
 
     def awaits_dice(self, player: int) -> bool:
-        """Return True if the player cannot leave a seat because its roll is unsettled (R7)."""
+        """Return True if the player cannot leave a seat until a roll is settled (R7)."""
         slots = range(len(self.sessions))
         return any(
             self._seat_for_change(player, slot) in (_NO_MORE_BETS, _OWN_ROLL) for slot in slots
         )
 
     def evict(self, player: int) -> None:
-        """Remove a player from all seats as `Leave` would (R30), except where a roll is pending."""
+        """Remove a player from their seat in every session, as the operation `Leave` would (R30).
+
+        The player stays seated in a session that has closed betting for a roll, or in which they
+        have requested the roll.
+        """
         for slot in range(len(self.sessions)):
             self._leave(player, op.Leave(slot), 0)
 
@@ -281,9 +291,9 @@ class GameState(SharedState):
     ) -> list[ReturnedBet]:
         """Refund bets that just won and stayed up, newest first, until the bank can cover all bets.
 
-        Such a bet can win again, but the bank reserved chips only for its first win. No other bet
-        needs a refund, because the bank has reserved chips for all of those. `before` is the
-        session before the roll.
+        Such a bet can win again, but the bank reserved chips only for its first win. Bets that
+        depend on a refunded bet, such as its odds, are refunded with it. The bank has reserved
+        chips for all other bets. `before` is the session before the roll.
         """
         returned: list[ReturnedBet] = []
         while won and not self.covers():
@@ -312,6 +322,8 @@ class GameState(SharedState):
         self, player: int, operations: Sequence[op.StakeOperation], first: int
     ) -> list[Receipt]:
         """Apply a player's operations that raise, reduce or take down bets.
+
+        `first` is the index in the block of the first of `operations`.
 
         Only a raise is checked against what the bank can pay. Reducing a bet needs no such check,
         because the bank never counts on winning a removable bet in order to pay another bet.
@@ -362,11 +374,12 @@ class GameState(SharedState):
     def _check_affordable(
         self, session: GameSession, seat: Seat, change: StakeChange, share: int
     ) -> Receipt | None:
-        """Return a refusal if the bet count limit, the player's chips or the bank forbids a raise.
+        """Return a refusal if a new or increased bet exceeds a limit, otherwise None.
 
-        Each player's bets may tie up only a part of the bank. `share` is a lower bound of that
-        part, in chips. The exact checks of the bank are skipped if `share` covers all prizes at the
-        table.
+        The limits are the number of bets per seat, the player's chips, the bank's reserve, and the
+        share of the bank that one player's bets may reserve. `share` is a lower bound on that
+        share, in chips. The last two checks are skipped if `share` covers the prizes of all bets at
+        the table, including this one.
         """
         if change.bets and len(seat.bets) >= self.params.bets_per_seat:
             return Receipt(ReceiptCode.TOO_MANY_BETS, (self.params.bets_per_seat,))
@@ -416,7 +429,10 @@ class GameState(SharedState):
     def _check_bank_share(
         self, session: GameSession, seat: Seat, change: StakeChange
     ) -> Receipt | None:
-        """Return a refusal if the player's bets would reserve more than their bank share (R29)."""
+        """Return a refusal if `change` would let one player tie up too much of the bank (R29).
+
+        The limit for each player is `bank_share`.
+        """
         player, key = seat.player, change.key
         before = 0 if change.bets else seat.bets[key].stake
         added_reserve = session.excess_prize(key, change.stake) - session.excess_prize(key, before)
@@ -432,7 +448,10 @@ class GameState(SharedState):
         )
 
     def reserved_by(self, player: int) -> int:
-        """Return how much of the player's bank share their bets in all sessions use (R29)."""
+        """Return how many of the bank's chips the player's bets reserve, in all sessions (R29).
+
+        Each bet reserves the amount by which its largest possible win exceeds its stake.
+        """
         return sum(
             session.reserved_by(session.seat_of[player])
             for session in self.sessions
@@ -440,9 +459,10 @@ class GameState(SharedState):
         )
 
     def bank_share(self, session: GameSession) -> int:
-        """Return the most that a player who bets in `session` may reserve (R29).
+        """Return how many of the bank's chips one player who bets in `session` may reserve (R29).
 
-        The only player of a table has no limit, which is returned as `CHIPS_MAX`.
+        What the bank can cover is divided equally among the players, so that nobody can tie up all
+        of it. The only player of a table has no limit, which is returned as `CHIPS_MAX`.
         """
         if len(self.accounts) == 1:
             return CHIPS_MAX
@@ -468,7 +488,11 @@ class GameState(SharedState):
         return treasury.spare_capacity(exposed)
 
     def _check_bank_reserve(self, session: GameSession, exposure: int) -> Receipt | None:
-        """Return a refusal if the bank cannot cover the session at this new exposure (R29)."""
+        """Return a refusal if the bank could not cover all bets after a change in `session` (R29).
+
+        `exposure` is what each outcome of that session's next roll would then cost the bank, packed
+        into one integer.
+        """
         exposed = self.total_exposure()
         added_exposure = session.worst_case_of(exposure) - session.worst_case
         if self.treasury.covers(exposed + added_exposure):
@@ -621,7 +645,10 @@ class GameState(SharedState):
         return DONE
 
     def _end_automatic_pause(self) -> None:
-        """Reset the count of automatic rolls, and end any pause, because a player has acted."""
+        """Reset the count of automatic rolls, because a player has acted.
+
+        If the table has paused itself after too many automatic rolls, it resumes.
+        """
         if self.pause.is_paused:  # never a manual pause, during which the count stays 0
             self._resume()
         else:
@@ -681,7 +708,7 @@ class GameState(SharedState):
     }
 
     def dice_for(self, slot: int, seed: bytes) -> tuple[int, ...]:
-        """Return the dice that `settle` would roll, or () if the game's rules fail."""
+        """Return the dice that `settle` would roll, or () if the game's rules raise an error."""
         session = self.sessions[slot]
         assert session is not None, f"no session {slot}"
         try:
@@ -811,9 +838,10 @@ def _roll_dice(session: GameSession, seed: bytes) -> DiceRoll:
 
 
 def _combined_refusal(refusal: Receipt, operation: op.PlaceBets, chips: int, left: int) -> Receipt:
-    """Convert one part's refusal into a refusal of the whole `PlaceBets` operation.
+    """Convert the refusal of one bet in a `PlaceBets` into a refusal of the whole operation.
 
-    `chips` is the stack before the operation, and `left` is the stack when the part was refused.
+    `chips` is the player's stack before the operation, and `left` is their stack when that bet was
+    refused.
     """
     if refusal.code != ReceiptCode.NOT_ENOUGH_CHIPS:
         return refusal

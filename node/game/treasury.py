@@ -18,9 +18,10 @@ number of seated players. Only the part of a prize above the bet's stake counts,
 has put up as many chips for the rest.
 
 Shortfall. Only a roll can leave the bank short. Winning bets that stay up count as new bets, and
-the bank may not cover them after paying the roll. The newest of them that adds to the worst case is
-refunded, with its vig, until the rest are covered. All other prizes were reserved before the roll,
-so no other bet, and no contract bet, is ever refunded.
+the bank might not cover them after paying the roll. They are then refunded with their vig, newest
+first, until the rest are covered. A bet is skipped if it does not add to its session's worst case.
+All other prizes were reserved before the roll, so no contract bet is ever refunded. The only other
+bets that are refunded are those that depend on a refunded bet, such as its odds.
 """
 
 from typing import Final
@@ -49,7 +50,7 @@ class TreasuryManager(msgspec.Struct, eq=False, gc=False):
     reserve_bp: int
     layout: int = 0
     prizes: int = 0
-    """The sum of the top prizes of all bets; an upper bound of the bank's exposure."""
+    """The sum of each bet's largest possible win; an upper bound of what the bank may owe."""
     vig: int = 0
     """The total vig that the bank has collected."""
     rake: int = 0
@@ -60,17 +61,21 @@ class TreasuryManager(msgspec.Struct, eq=False, gc=False):
         return msgspec.structs.replace(self)
 
     def spare_capacity(self, exposed: int) -> int:
-        """Return how much exposure the bank can accept beyond `exposed`; negative if short."""
+        """Return how many more chips of possible payouts the bank can cover, beyond `exposed`.
+
+        The result is negative if the bank cannot even cover `exposed`.
+        """
         return self.bank * BASIS // self.reserve_bp - exposed
 
     def covers(self, exposed: int) -> bool:
-        """Return True if the bank holds the required reserve for `exposed` chips of exposure."""
+        """Return True if the bank holds the reserve required for a possible loss of `exposed`."""
         return exposed * self.reserve_bp <= self.bank * BASIS
 
     def stake(self, account: Account, chips: int, prize: int) -> None:
-        """Move chips from a player to the layout, and add `prize` to the total of all prizes.
+        """Move `chips` from a player's stack to the layout, for a new or raised bet.
 
-        Both amounts are negative when a bet is reduced.
+        `prize` is the change in the bet's largest possible win, and is added to `prizes`. Both
+        amounts are negative when a bet is reduced.
         """
         account.chips -= chips
         self.layout += chips
@@ -101,7 +106,13 @@ class TreasuryManager(msgspec.Struct, eq=False, gc=False):
         account.chips += chips
 
     def check(self, stacks: int, layouts: int, prizes: int) -> None:
-        """Assert that the ledger matches the given totals and that chips are conserved."""
+        """Assert that the ledger matches the given totals and that chips are conserved.
+
+        Args:
+            stacks: The chips in all players' stacks.
+            layouts: The chips in all bets.
+            prizes: The sum of each bet's largest possible win.
+        """
         assert self.layout == layouts, f"layout {self.layout} in the ledger, {layouts} in bets"
         assert self.prizes == prizes, f"prizes {self.prizes} in the ledger, {prizes} in bets"
         assert self.bank >= 0, f"bank is negative: {self.bank}"
@@ -130,7 +141,7 @@ def bet_result(player: int, row: Settlement, rake_bp: int) -> BetResult:
 
 
 class Payment:
-    """Pays out one roll: moves each seat's chips, and collects bet results and postings."""
+    """Pays out one roll: moves each seat's chips, and records the bet results and transfers."""
 
     __slots__ = ("_now", "_rake_bp", "_transfers", "_treasury", "bets", "won")
 
@@ -140,7 +151,7 @@ class Payment:
         self._transfers: dict[tuple[int, int], int] = {}
         self.bets: list[BetResult] = []
         self.won: dict[tuple[int, BetKey], None] = {}
-        """The seat index and key of every bet that won and stays up."""
+        """The seat index and key of every bet that won and remains on the layout."""
 
     def pay_seat(
         self, session: GameSession, index: int, account: Account, settlement: SeatSettlement

@@ -1,1 +1,1 @@
-"""The results of a group's games, and the standings that they add up to (PROTOCOL 16)."""
+"""The results of the games that a group of players has played, and their totals (PROTOCOL 16)."""

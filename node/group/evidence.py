@@ -48,11 +48,11 @@ from node.storage.table_file import Table
 log = logging.getLogger(__name__)
 
 WORK_MAX = 1 << 16
-"""The most work that evaluating a received result may take.
+"""The limit on the work of verifying a game result that a peer has sent.
 
-A unit of work is one share, or one bet in one outcome. The founder of a fake table could otherwise
-sign a state that takes many minutes to evaluate. The limit allows 16 players with 100 bets each on
-a pending roll.
+A unit of work is one secret share of the dice, or one bet valued under one dice outcome. Without a
+limit, the founder of a fake table could sign a state that takes many minutes to evaluate. The limit
+allows 16 players with 100 bets each on a roll that is not settled yet.
 """
 _BUG = "a bug in BitCraps; the log has the details"
 
@@ -94,7 +94,10 @@ class ProvedState:
     seals: tuple[bytes, ...]
 
     def pending_rolls(self) -> list[PendingRoll]:
-        """Return the pending rolls, oldest first, each with the hash of its closing block."""
+        """Return the rolls whose betting has closed but which are not settled, oldest first.
+
+        Each includes the hash of the block that closed its betting.
+        """
         return [
             roll
             if roll.close_hash
@@ -161,7 +164,9 @@ def verify_result(result: Result, verify: Verify) -> ProvedState | str:
 
 
 def read_evidence(data: bytes, verify: Verify, *, is_trusted: bool = False) -> ProvedState:
-    """Decode evidence, and verify all of it except its shares.
+    """Decode and verify the evidence for a table's result, and return the state that it proves.
+
+    The dice shares in the evidence are not verified here.
 
     Pass `is_trusted=True` for evidence that this node built or has verified before. The signatures
     of votes are then not verified again.

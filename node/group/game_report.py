@@ -1,4 +1,4 @@
-"""The report that ends a game: its standings, and charts from the histories of its tables."""
+"""The report shown at the end of a game: the players' standings, and charts of the play."""
 
 from collections import Counter
 from collections.abc import Callable, Sequence

@@ -50,7 +50,8 @@ class ResultView:
         time_ms: The time of that block, in milliseconds since the Unix epoch, or 0.
         status: "open", "roll_pending" or "ended". It is "superseded" instead of "open" if the group
             has gone on to a later table.
-        state: The result counts if this is "played", "verified" or "confirmed".
+        state: "played", "verified" or "confirmed" if the result counts in the standings; otherwise
+            "waiting" (for the player's confirmation) or "rejected".
         trust: Sentences on where the result comes from, and on whether it counts.
     """
 
@@ -80,7 +81,11 @@ class GameTable:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GroupView:
-    """A group's id in hexadecimal, the name of its latest game, and how many games count."""
+    """A group of players who share standings across games, as a report lists it.
+
+    `id` is in hexadecimal, and `name` is the name of the group's latest game. `games` is the number
+    of games that count in its standings.
+    """
 
     id: str
     name: str
@@ -131,9 +136,10 @@ def build_report(
         stored: The stored results of all groups.
         current: The latest state of the player's current table, if there is one.
         group: The name of a group, or the start of its id. By default, the current or latest one.
-        result: The id of a result of the game to show, or the whole id of a table whose result
-            counts. By default, the group's current or latest game.
-        aliases: See `standings`.
+        result: Selects the game to show. It is the id of one of the game's results, or the full
+            chain id of one of its tables that counts in the standings. By default, the group's
+            current or latest game is shown.
+        aliases: The name under which a device counts instead of its own, by identity key.
         damaged: Messages about files that were skipped.
 
     Raises:
@@ -205,7 +211,10 @@ def _game_table(
 
 
 def find_result(held: Iterable[HeldResult], result: str) -> HeldResult:
-    """Return the result with the id of a `ResultView`. Raises `OperatorError` if there is none."""
+    """Return the game result whose displayed id (`ResultView.id`) is `result`.
+
+    Raises `OperatorError` if `held` has no such result.
+    """
     for entry in held:
         if entry.id.hex()[:ID_CHARS] == result.lower():
             return entry
@@ -262,7 +271,15 @@ def _result_views(
     latest: HeldResult | None,
     me: bytes,
 ) -> dict[bytes, ResultView]:
-    """Return a `ResultView` for each of a group's game results, by result id, oldest first."""
+    """Return a `ResultView` for each of a group's game results, by result id, oldest first.
+
+    Args:
+        results: All results of the group.
+        counts: The results that count in the standings.
+        latest: The counted result of the group's latest table. Any other counted result whose
+            table was still open is shown as superseded.
+        me: The local player's identity key.
+    """
     names = {player.identity: player.name for held in counts for player in held.summary.players}
     attended = {held.summary.chain_id for held in results if held.source == Source.OWN}
     counting, my_names = {held.id for held in counts}, own_names(results, me)

@@ -39,19 +39,28 @@ from node.views.table import Carried
 __all__ = ["ResultStore", "Source"]
 
 SENDER_BYTES_MAX = 16 << 20
-"""The space for the results from one peer that the player has not confirmed."""
+"""The most disk space for game results that one peer sent and the player has not confirmed."""
 RECEIVED_BYTES_MAX = 128 << 20
-"""The disk space for unconfirmed results from all peers together, except rejected ones."""
-RESULT_BYTES_MIN = 64 << 10
-"""The least space that one result counts toward its sender's limit.
+"""The most disk space for game results that peers sent and the player has not confirmed.
 
-One peer can thus supply 256 results, which is a weekly game for five years.
+The limit applies to all peers together. Results that the player has rejected do not count.
+"""
+RESULT_BYTES_MIN = 64 << 10
+"""Each game result counts as at least this many bytes against its sender's storage quota.
+
+One peer can thus supply at most 256 results, which is a weekly game for five years.
 """
 PLAYER_BYTES = 512
-"""The space charged for each player of a summary, which covers its longest encoding."""
+"""The bytes that each player in a game result counts against the sender's storage quota.
+
+It is at least the size of the longest encoding of one player's entry.
+"""
 FILE_BYTES_MAX = EVIDENCE_BYTES_MAX + (1 << 20)
 STACKS_CACHED = 8
-"""The number of `closing_stacks` that are kept. A peer's offers can name any number of tables."""
+"""The most return values of `ResultStore.closing_stacks` that are cached.
+
+The cache must be bounded, because a peer can cause lookups for any number of tables.
+"""
 SUFFIX = ".result"
 _TAG = "result-file"
 LABELS_FILE = "labels.bin"
@@ -74,15 +83,20 @@ class Labels(Record, frozen=True):
 
 
 class ResultStore:
-    """The results of all groups of one player. Only one process at a time may change them.
+    """The game results that this node stores on disk, for all groups in which its player plays.
+
+    Only one process at a time may change them.
 
     Attributes:
-        labels: What the player has said about devices and groups.
+        labels: The player's local notes on devices, groups and tables.
         damaged: One message for each file that could not be read and was skipped.
     """
 
     def __init__(self, directory: Path, identity: bytes) -> None:
-        """Load the results in `directory`, which is created by the first write."""
+        """Load the results stored in `directory`. The first write creates the directory.
+
+        `identity` is this node's identity key, which is recorded as the sender of its own results.
+        """
         self._directory, self._own_identity = directory, identity
         self._tables: dict[bytes, list[HeldResult]] = {}
         self._counted: dict[bytes, list[HeldResult]] = {}
@@ -107,7 +121,10 @@ class ResultStore:
                 self.damaged.append(f"{path} is damaged")
 
     def groups(self) -> list[bytes]:
-        """Return the ids of the groups with a result that counts, the last one played first."""
+        """Return the ids of the groups that have standings, most recently played first.
+
+        A group has standings if at least one of its stored results counts in them.
+        """
         groups = dict.fromkeys(held.summary.group for held in self.all())
         latest = {
             group: counts[-1].summary.time_ms for group in groups if (counts := self._counts(group))
@@ -159,7 +176,7 @@ class ResultStore:
         )
 
     def counting(self, chain_id: bytes) -> HeldResult | None:
-        """Return the result of this table that enters the standings, or None."""
+        """Return the result of table `chain_id` that counts toward the standings, or None."""
         best = self.best(chain_id)
         counts = () if best is None else self._counts(best.summary.group)
         return next((held for held in counts if held.summary.chain_id == chain_id), None)
@@ -198,10 +215,10 @@ class ResultStore:
     def closing_stacks(
         self, group: bytes, *, before: bytes = b"", game: bytes = b""
     ) -> dict[str, int]:
-        """Return each person's last closing stack in a group, by `name_key`.
+        """Return the chips with which each person finished their latest table in a group.
 
-        The table whose chain id is `before` is ignored. With `game`, only the tables of that game
-        count.
+        The keys are normalized player names (`name_key`). The table whose chain id is `before` is
+        ignored. If `game` is given, only the tables of that game are considered.
         """
         if (key := (group, before, game)) not in self._stacks:
             if len(self._stacks) >= STACKS_CACHED:
@@ -221,9 +238,10 @@ class ResultStore:
 
         Args:
             result: The result. Unless it is unverified, the caller has computed its summary.
-            source: The reason to trust it.
-            sender: The identity of the peer that sent it.
-            floor: See `HeldResult`.
+            source: The reason to trust the result.
+            sender: The identity of the peer that sent the result.
+            floor: If this node played at the table, the chips that its player had not bet or
+                offered to bet. See `HeldResult`.
 
         Raises:
             OperatorError: The file cannot be written. The store is unchanged.
@@ -291,14 +309,14 @@ class ResultStore:
         return result if held.id in kept else kept[0].hex()[:ID_CHARS]
 
     def set_alias(self, device: str, name: str) -> None:
-        """Count a device under `name` from now on, or under its own name again if that is "".
+        """Credit a device's results to the player `name` in the standings from now on.
 
         Args:
             device: The start of the device's identity key, in hexadecimal.
-            name: A nickname.
+            name: A nickname, or "" to go back to the name under which the device played.
 
         Raises:
-            OperatorError: `device` names no key or several, `name` is invalid, or writing fails.
+            OperatorError: `device` matches no key or several, `name` is invalid, or writing fails.
         """
         name = normalize_name(name)
         if name and (problem := validate_name("name", name)):

@@ -1,7 +1,7 @@
 """Merge the results of a group's games, and add up the ones that count (PROTOCOL 16.3).
 
-A node can hold several summaries of one table, but at most one of them counts. Every function here
-depends only on the set of results, not on the order in which they arrived.
+A node can hold several summaries of one table, but at most one of them counts. Which one
+counts depends only on the set of results, not on the order in which they arrived.
 """
 
 import enum
@@ -15,8 +15,11 @@ from node.group.summary import PlayerResult, Result, Status, Summary
 from node.replica.names import name_key
 
 KNOWN_FOUNDERS_MIN = 2
-"""A verified result of a table that this node did not attend counts without confirmation if this
-many of its founding validators are known. One computer alone can fix its dice.
+"""How many of a table's founders must be known for its result to count in the standings.
+
+This applies to a verified result of a table that this node did not attend, unless the player has
+confirmed it. A founder is one of the table's first validators. It is known if it is a player in
+another result that counts. One is not enough, because a single computer can rig its own dice.
 """
 
 
@@ -24,15 +27,15 @@ class Source(enum.IntEnum):
     """The reason to trust a result, from the weakest to the strongest."""
 
     UNVERIFIED = 0
-    """A peer sent it, and this node cannot check its evidence."""
+    """A peer sent the result, and this node cannot check its evidence."""
     VERIFIED = 1
-    """A peer sent it, and this node recomputed the summary from the evidence."""
+    """A peer sent the result, and this node recomputed its chip counts from the evidence."""
     OWN = 2
     """This node attended the table, and computed the summary from its own chain."""
 
 
 class Decision(enum.IntEnum):
-    """The player's decision about a result that a peer has sent."""
+    """Whether the player has confirmed or rejected a game result that a peer has sent."""
 
     NONE = 0
     CONFIRMED = 1
@@ -40,10 +43,10 @@ class Decision(enum.IntEnum):
 
 
 class HeldResult(Record, frozen=True):
-    """The final or latest chip counts of a table as a node stores them, with their origin.
+    """A table's result (its final or latest chip counts) that a node stores, with its origin.
 
     Attributes:
-        id: The `summary_id`.
+        id: The result's id, as computed by `summary_id`.
         sender: The identity of the node that sent or computed it.
         floor: If this node played at the table, the chips that its player had not bet or offered to
             bet. A later result from a peer is suspect if it leaves the player with fewer.
@@ -77,10 +80,10 @@ class HeldResult(Record, frozen=True):
 
 
 def progress(summary: Summary) -> tuple[int, bool, int]:
-    """Return a sort key by which a more advanced summary of the same table compares greater.
+    """Return a key that sorts results of one table by how much of the game they cover.
 
-    The higher block wins. At the same block, a summary wins if it has no pending roll, and then if
-    fewer of its chips depend on pending rolls.
+    The result of a higher block is greater. At the same block, a result without an unsettled roll
+    is greater, and after that the one in which fewer chips depend on unsettled rolls.
     """
     return summary.height, summary.status != Status.ROLL_PENDING, -summary.on_hold
 
@@ -88,13 +91,18 @@ def progress(summary: Summary) -> tuple[int, bool, int]:
 def merge(results: Iterable[HeldResult]) -> list[HeldResult]:
     """Choose which of several reports of one table's result to keep, and return them best first.
 
-    Verified results rank highest, and then those of later blocks. The best verified result replaces
-    all others, except the best one that this node computed itself and the best one that its player
-    confirmed. Those two stay until a better result may count in the standings.
+    Verified results rank above unverified ones, and then later blocks above earlier ones. The best
+    result that this node computed itself is always kept. If it covers at least as much of the game
+    as the top-ranked result, nothing else is kept.
 
-    Unverified results do not replace each other until the player confirms one, because anyone can
-    claim a later block. Results with the same summary become one. It takes the evidence and sender
-    of the later result, if that one is verified and has different evidence.
+    Otherwise the top-ranked result is kept too. It might not count in the standings, so the best
+    result that the player confirmed is also kept, unless the node's own ranks higher. If no result
+    is verified, all those above the confirmed one are kept, because anyone can claim a later block.
+    With no confirmed result either, all are kept.
+
+    Two results with the same summary are first merged into one. If the later one in `results` is
+    verified and has different evidence, its evidence is used. So is its sender, unless one of the
+    two is this node's own result.
     """
     by_id: dict[bytes, HeldResult] = {}
     for held in results:
@@ -127,7 +135,10 @@ def merge(results: Iterable[HeldResult]) -> list[HeldResult]:
 
 
 def own_identity(results: Iterable[HeldResult]) -> bytes:
-    """Return the identity of the player who holds these results, or b"" if none is their own."""
+    """Return this node's identity key, taken from a result that it computed itself.
+
+    Returns b"" if all of `results` came from peers.
+    """
     return next((held.sender for held in results if held.source == Source.OWN), b"")
 
 
@@ -179,10 +190,13 @@ def counted(results: Sequence[HeldResult], me: bytes) -> list[HeldResult]:
     There is one per table, oldest first. A result counts if this node computed it from its own
     chain, or if the player confirmed it.
 
-    Any other result must be verified, and must take no chips from the player that they have not
-    bet. In addition, either this node attended its table, or `KNOWN_FOUNDERS_MIN` of the table's
-    first validators played in another result that counts. Accepting one result can therefore make
-    further ones count.
+    Any other result counts only if all of these hold:
+
+    - It is verified, and the player has not rejected it.
+    - It takes no chips from the player that they have not bet.
+    - This node attended its table, or at least `KNOWN_FOUNDERS_MIN` of the table's first validators
+      are players in other results that count. Accepting one result can thus make further ones
+      count.
     """
     own = {held.summary.chain_id: held for held in results if held.source == Source.OWN}
     names = own_names(results, me)
@@ -233,7 +247,8 @@ def games_of(results: Iterable[HeldResult]) -> list[list[HeldResult]]:
 def table_order(summary: Summary) -> tuple[bool, bool, int]:
     """Return a sort key that puts the tables of one game in the order of play.
 
-    A later table without any block has no time yet, and comes last.
+    The game's first table comes first. The tables that continue it follow in the order of their
+    results' block times. One that has no block yet has no time, and comes last.
     """
     return bool(summary.continues), not summary.time_ms, summary.time_ms
 

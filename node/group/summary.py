@@ -20,7 +20,10 @@ ENTRIES_MAX = 1_024
 EVIDENCE_BYTES_MAX = 4 << 20
 """Size limit of a result's evidence, most of which is one snapshot."""
 NO_COLOR = 2 * ENTRIES_MAX - 1
-"""The color of a computer that only serves phones, such as a table screen. It is not a player."""
+"""The value of `PlayerResult.color` that marks a member who is not a player.
+
+Such a member is a computer that only hosts players on phones, for example a shared screen.
+"""
 
 _Name = Annotated[str, msgspec.Meta(min_length=1, max_length=96)]
 _Flag = Annotated[int, msgspec.Meta(ge=0, le=1)]
@@ -33,7 +36,7 @@ class Status(enum.IntEnum):
 
     OPEN = 0
     ROLL_PENDING = 1
-    """A roll is closed but not settled, so chips may be on hold."""
+    """Betting has closed for a roll that is not settled, so some chips may have no owner yet."""
     ENDED = 2
 
 

@@ -1,10 +1,12 @@
-"""The group in which a node is playing, and the lobby or table where it is (PROTOCOL 15).
+"""A node's state within a group of players, from the lobby through each table (PROTOCOL 15).
 
-An `OpenGroup` lasts from the moment that the node leaves Home until it returns. It owns the roster,
-the queue of join requests and the links. Its `Place` is first a lobby or an invite that the node
-follows, and then each table in turn. The `Place` runs the protocols in `node/admission`. Each of
-its steps reads the peers' status messages (presences), answers join requests, advances the founding
-of the next table, and sends each peer this node's new status.
+An `OpenGroup` lasts from when the node leaves the Home screen until it returns there. It owns the
+roster (the devices that the player approved or removed), the queue of join requests and the links.
+
+A `Place` is the node's current position in the group: first hosting a lobby or following an invite,
+and then each table in turn. It runs the protocols in `node/admission`. Each of its steps reads the
+peers' status messages (presences), answers join requests, advances the agreement on the next table,
+and sends each peer this node's new status.
 """
 
 import hmac
@@ -74,12 +76,18 @@ STEP_SECONDS_MIN = 0.02
 TICK_SECONDS = 1.0
 """The longest time between two calls of `Place.step`.
 
-Only timers depend on it, because every change causes a step at once.
+It affects only how promptly timers fire, because every change triggers a step without this wait.
 """
 HANDOVER_SECONDS = 3.0
-"""How long a founder keeps its links open for the other founders to store the new table."""
+"""How long a node that has agreed on a new table waits for the other founders to store it.
+
+The node keeps its links to them open during that time.
+"""
 FAREWELL_SECONDS = 1.0
-"""How long the link of a stranger who has no waiting request stays open, to deliver a refusal."""
+"""How long a link to an unknown peer stays open if that peer has no pending join request.
+
+The delay gives a refusal time to reach the peer.
+"""
 LINGER_MS = 5_000
 """How long the request of an uninvited computer stays listed after its link has closed.
 
@@ -120,11 +128,11 @@ class LocalPlayer:
 
 
 class OpenGroup:
-    """What a node keeps of one group from table to table.
+    """The state that a node keeps while it plays with one group, across all of its tables.
 
     Attributes:
         id: The group id.
-        roster: The player's roster. Change it with `set_roster`.
+        roster: The devices that the player has approved or removed. Change it with `set_roster`.
         desk: The queue of join requests.
         peers: The links to the other computers.
         place: The lobby or table that the node is at or is joining, or None at first.
@@ -175,7 +183,7 @@ class OpenGroup:
         self.woken.set()
 
     def set_roster(self, roster: Roster) -> None:
-        """Store a changed roster, and then use it. Raises `OperatorError`."""
+        """Save and apply a new list of approved and removed devices. Raises `OperatorError`."""
         if roster != self.roster:
             save_roster(self.player.data_dir.roster(self.id), roster)
             self.roster = roster
@@ -199,9 +207,13 @@ class OpenGroup:
         self.events.publish(GroupChanged())
 
     def set_guest_seats(self, seats: int) -> None:
-        """Admit up to `seats` phones, or with 0 decline to serve any. Raises `OperatorError`.
+        """Set the number of seats that this node offers to guests, who play on their phones.
 
-        Phones that are already at the table keep their seats.
+        With 0, the node declines to serve any. Guests who are already at the table keep their
+        seats.
+
+        Raises:
+            OperatorError: `seats` is out of range, or the roster cannot be saved.
         """
         if not 0 <= seats <= GUEST_SEATS_MAX:
             raise OperatorError(
@@ -243,7 +255,7 @@ class Place(ABC):
         agreement: The state of the agreement on the next table, as of the last call of `step`.
         progress: A status message while unusual house rules are being validated, otherwise "".
         version_text: A notice that an invited player was refused for their version, or "".
-        is_advertised: Whether nearby computers may ask without an invite.
+        is_advertised: Whether nearby computers may ask to join without an invite.
         stepped: Counts the calls of `step`, so that tasks can wait for the next one.
     """
 
@@ -254,7 +266,7 @@ class Place(ABC):
         internet: InternetSettings | None,
         inherited: InternetSettings | None,
     ) -> None:
-        """Create the object for the node's lobby or table, and store it in `group.place`.
+        """Make this lobby or table the node's current one, by storing it in `group.place`.
 
         `internet` holds the settings for internet play that are in use now. `inherited` holds the
         settings that will be stored with the group's next table.
@@ -295,17 +307,27 @@ class Place(ABC):
         return None
 
     def knows(self, identity: bytes) -> bool:
-        """Return True for a computer on the roster, or at the player's last table of the group."""
+        """Return True if the player knows the computer with this identity key.
+
+        That is a computer that the player has approved, or that was at the player's last table of
+        the group, unless the player has removed it since.
+        """
         return bool(self._known_name(identity))
 
     def _known_name(self, identity: bytes) -> str:
-        """Return the name under which the player knows a computer, or "" for any other key."""
+        """Return the name under which the player knows the computer with this identity key.
+
+        Return "" if the key is unknown, was removed by the player, or belongs to a guest.
+        """
         roster = self.group.roster
         entries = () if roster.is_removed(identity) else (*roster.entries, *self._earlier_members)
         return next((e.name for e in entries if e.identity == identity and not e.guest), "")
 
     def open_session(self, _identity: bytes) -> Session | None:
-        """Return a session that exchanges game results with a new peer; by default None."""
+        """Return a session that exchanges game results with a newly linked peer, or None.
+
+        This base class exchanges no results, and always returns None.
+        """
         return None
 
     def _members_for(self, _newcomer: Computer) -> tuple[AddressEntry, ...]:
@@ -334,7 +356,7 @@ class Place(ABC):
 
     @property
     def link(self) -> str:
-        """The invite as text. If the group has a web site for phones, it is part of a URL there."""
+        """The invite as text, embedded in a URL of the group's website for phones if it has one."""
         group = self.group
         return site_link(self.internet, group.identity, group.secret, format_invite(self.invite()))
 
@@ -379,7 +401,8 @@ class Place(ABC):
     ) -> Request | str | None:
         """Handle a phone's new or repeated join request, from the IP address `source`.
 
-        If `withdraws` is True, the phone cancels its request instead.
+        The phone counts as invited if `secret` matches this node's current invite. If `withdraws`
+        is True, the phone cancels its request instead.
 
         Returns:
             The request if it awaits approval, the reason if it is refused, and otherwise None.
@@ -404,10 +427,10 @@ class Place(ABC):
         return next(request for request in group.desk.waiting if request.envelope == envelope)
 
     def _answer(self, peer: Peer, venue: Venue | None) -> Answer | None:
-        """Return the answer to a peer's join request, or None if there is none to answer.
+        """Return the answer to a peer's join request, or None if no request needs an answer.
 
-        A peer that is already a member of this node's table gets no answer, because any request
-        that it sends is someone else's, which it only forwards.
+        A peer that is already a member of this node's table gets no answer, because it only
+        forwards the requests of others.
         """
         presence = peer.presence
         if venue is None or peer.is_member or presence is None or not presence.requests:
@@ -444,7 +467,10 @@ class Place(ABC):
         return Answer(members=members) if members else Answer(refusal="this key has a phone's seat")
 
     def _may_watch(self, peer: Peer) -> bool:
-        """Return True if a peer may see this node's status: it is a member, known or invited."""
+        """Return True if a peer may receive this node's status.
+
+        The peer must be a member of the table, be known to the player, or hold a valid invite.
+        """
         if peer.is_member or self.knows(peer.link.peer):
             return True
         has_invite = peer.presence is not None and self.group.is_secret(peer.presence.secret)
@@ -482,7 +508,10 @@ class Place(ABC):
             self.group.wake()
 
     async def _take_seat(self, presence: Presence, members: Sequence[AddressEntry]) -> None:
-        """Verify, store and move to the table that a peer has sent on admitting this node to it."""
+        """Move to the table in `presence`, the status message of a peer that admitted this node.
+
+        The table is first verified, and stored together with the addresses of its `members`.
+        """
         for signed in presence.table:
             table = Table(signed.descriptor, signed.accepts, signed.addresses)
             if problem := table.validate():
@@ -501,9 +530,10 @@ class Place(ABC):
                 self._move_to(table)
 
     def _has_run(self, chain_id: bytes) -> bool:
-        """Return True if this node has run a table before, so that the table's store exists.
+        """Return True if this node has run the table `chain_id` before, and so has its database.
 
-        The table file does not show that, because a crash can leave one without a store.
+        The table file would not prove that, because a crash can leave a table file without a
+        database.
         """
         return (self.group.player.data_dir.table_dir(chain_id).root / STORE_FILE).exists()
 
@@ -519,12 +549,14 @@ class Place(ABC):
     ) -> None:
         """Record that the player agrees to start the table that the lobby showed them.
 
-        `shown` is the id of the proposal (a `Screen`) that the player saw, or "" for the current
-        one. `terms` default to those of that proposal, and `without` names the computers to leave
-        out.
+        Args:
+            shown: The id of the lobby `Screen` that the player saw, or "" for the current one.
+            terms: The table's name and rules. The default is the terms on that screen.
+            without: The names of the computers to leave out.
+            is_proposal: True if the player chose the terms, False if they agree to an offer.
 
         Raises:
-            OperatorError: The proposal is outdated, a name is not in it, or the rules are unsound.
+            OperatorError: The screen is outdated, a name is not in it, or the rules are unsound.
         """
         self.step()
         screen = self._screen(shown)
@@ -557,9 +589,10 @@ class Place(ABC):
         return screen
 
     async def _check_params(self, params: bytes) -> None:
-        """Raise `OperatorError` if the encoded game parameters `params` are not fit to play with.
+        """Raise `OperatorError` if this node must reject the encoded game parameters `params`.
 
-        The check runs in a worker thread, because it can take seconds.
+        They are rejected if they are invalid, or if a bet's house edge is out of bounds (see
+        `validate_offered_params`). The check runs in a worker thread, because it can take seconds.
         """
 
         def show(text: str) -> None:
@@ -691,10 +724,11 @@ class Place(ABC):
         return Presence(self.own, self._chain_id, removed=removed, consent=consent)
 
     def _address(self, presence: Presence, peer: Peer, answer: Answer | None) -> Presence:
-        """Return the version of this node's status message `presence` that `peer` may see.
+        """Return this node's status message `presence`, reduced to the parts that `peer` may see.
 
-        This adds any join request or `answer` for the peer. It also sets a deadline for closing the
-        link if the peer is a stranger with whom no join request is in progress.
+        If this node is asking the peer for a seat, its join request is added. `answer`, the reply
+        to the peer's own join request, is added too. If the peer is a stranger and no join request
+        is in progress, this also sets a deadline for closing the link.
         """
         identity, secret = self._asking or (b"", b"")
         is_asked = identity == peer.link.peer and not peer.is_member

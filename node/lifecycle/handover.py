@@ -44,7 +44,11 @@ class Handover:
 
 
 def _cash_outs(game: GameState) -> dict[int, tuple[str, ...]]:
-    """Return for each player slot the sentences that report the outcome of their open bets."""
+    """Return one message for each open bet, grouped by the slot of its player.
+
+    The message gives the chips for which the bet was cashed out, or says that the bet is on hold
+    until the last roll can be settled.
+    """
     texts: dict[int, tuple[str, ...]] = {}
     for session in filter(None, game.sessions):
         rules = session.rules

@@ -34,16 +34,20 @@ LOG_BYTES_MAX = 4 << 20
 LOG_FILES_KEPT = 3
 """Number of rotated log files; enough for weeks of normal play or an hour of errors."""
 REPEAT_SECONDS = 60
-"""Repeated messages are collapsed into one line with a count per interval of this length."""
+"""Repeats of a log message within this time are collapsed into one line that gives their count."""
 STATE_CHANGE_PREFIXES = ("link up", "link down", "stall", "clock jumped")
 """Prefixes of messages that report a change of state."""
 STATE_CHANGES_MAX = 5
 """The number of similar state changes that are logged before further ones are only counted.
 
-A single line would not do, because the reader takes the last line for the current state.
+Logging only the first change would mislead, because a reader assumes that the last line shows the
+current state.
 """
 GROUPS_MAX = 256
-"""Beyond this many distinct messages, all those with the same format string count as one group."""
+"""The most groups of similar messages that are tracked separately to suppress repeats.
+
+Beyond this limit, new messages are grouped only by their logger and format string.
+"""
 _VARIABLE_PARTS = re.compile(r"\[[^]]*\]:\d+|\d+(\.\d+){3}:\d+|\b(?=[a-f]*\d)[0-9a-f]{3,}\b")
 """Matches the parts ignored when grouping messages: addresses, long numbers and keys.
 
@@ -125,7 +129,10 @@ class _LogFile(RotatingFileHandler):
             group.repeats += 1
 
     def _write_repeats(self, now: float, until: float) -> None:
-        """Write the repeat count of each message group that was last written before `until`."""
+        """Log how many repeats were suppressed for each group of similar messages.
+
+        This covers only the groups that were last written at or before the monotonic time `until`.
+        """
         while self._groups:
             key, group = next(iter(self._groups.items()))
             if group.written_at > until:
@@ -200,9 +207,9 @@ def log_failure(error: BaseException) -> None:
 
 @contextmanager
 def app_log(data_dir: Path) -> Iterator[None]:
-    """Write the app's log during a `with` block, including the error that ends the block.
+    """Write the app's log file during a `with` block, and log any error that ends the block.
 
-    That error gets a note that names the log.
+    A note that names the log file is added to that exception.
 
     Raises:
         OperatorError: The log file cannot be opened for writing.

@@ -80,9 +80,9 @@ class AtHome:
 
 @dataclass(frozen=True, slots=True)
 class Joining:
-    """Stage: the node is opening its lobby, or waits for a seat.
+    """Stage: the node is opening a lobby of its own, or waits for a seat at another node's table.
 
-    `progress` is a sentence or "".
+    `progress` is a sentence that tells the player what the node is waiting for, or "".
     """
 
     lobby: LobbyView | None = None
@@ -247,7 +247,7 @@ class Node:
             activity.scope.cancel()
 
     def require_home(self) -> None:
-        """Raise `OperatorError` unless the node is at Home."""
+        """Raise `OperatorError` unless the node is in the stage `AtHome` (no lobby or table)."""
         if not isinstance(self.stage.value, AtHome):
             raise OperatorError("you already have a table open: go to Home first")
 
@@ -315,7 +315,11 @@ class Node:
             self.events.close()
 
     async def _carry_out(self, activity: _Activity) -> None:
-        """Run `_play` until it ends or `go_home` stops it. Raise the error of a failed service."""
+        """Run `_play` until it ends or is cancelled, for example by `go_home`.
+
+        The failure of a task started by `for_each_activity` or `for_each_table` also cancels
+        `_play`. This method then raises that task's error.
+        """
         with activity.scope:
             await self._play(activity)
             return
@@ -334,7 +338,11 @@ class Node:
             table, handover = await self._play_at(group, table, handover)
 
     async def _check_bluetooth(self) -> None:
-        """Check the adapter. If it does not work, a terminal command fails and the app warns."""
+        """Check that the Bluetooth adapter works.
+
+        If it does not, the app only shows a warning, but a terminal command fails with
+        `OperatorError`.
+        """
         try:
             await self.adapter.check()
         except OperatorError as error:
@@ -352,7 +360,11 @@ class Node:
     async def _play_at(
         self, group: OpenGroup, table: Table, handover: Handover | None
     ) -> tuple[Table | None, Handover | None]:
-        """Run one table until it closes. Return its successor, if the node moves to one."""
+        """Run one table until it closes, and return the next table and the `Handover` for it.
+
+        Both are None if the node does not move to another table. The argument `handover` is what
+        the node remembers of its previous table, if any.
+        """
         self._enter(Starting())
         limits = PersonalLimits(self.data_dir.root, cache(self._closing_net))
         async with open_table(group, table, limits=limits, handover=handover) as opened:
@@ -430,10 +442,11 @@ class Node:
             delete_files(self.data_dir, table.chain_id)
 
     def delete_group(self, tables: Sequence[StoredGame], *, force: bool) -> None:
-        """Delete all tables of one group as `delete` does, and then its results, labels and roster.
+        """Delete a group's tables as `delete` does, and then its results, local notes and roster.
 
         Raises:
-            OperatorError: As for `delete`, or the player's loss limit still needs a result.
+            OperatorError: As for `delete`, or one of the results still counts toward the player's
+                daily loss limit.
         """
         limits = PersonalLimits(self.data_dir.root, self._closing_net)
         if any(limits.needs_result(table.chain_id, wall_clock_ms()) for table in tables):
@@ -518,14 +531,21 @@ class Node:
                 await self._serve_until(activity.ended, serve)
 
     async def for_each_table(self, serve: Callable[[OpenTable], Awaitable[None]]) -> None:
-        """Run `serve` at each table and cancel it when the table closes, until cancelled."""
+        """Run `serve` for each table that the node opens, and cancel it when that table closes.
+
+        This repeats until cancelled.
+        """
         while True:
             await self.stage.wait_for(lambda _: self.table)
             if (table := self.table) is not None:
                 await self._serve_until(table.runtime.ended, partial(serve, table))
 
     async def _serve_until(self, ended: trio.Event, serve: Callable[[], Awaitable[None]]) -> None:
-        """Like `_run_until`, but an error makes the current activity fail instead of the caller."""
+        """Run `serve` until `ended` is set, and then cancel it.
+
+        If `serve` fails, its error ends the node's current lobby or game, instead of being raised
+        to the caller.
+        """
         activity = self._activity.value
         assert activity is not None, "a service starts during an activity"
         try:

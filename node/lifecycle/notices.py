@@ -6,7 +6,10 @@ from node.errors import printable_line
 from node.runtime.events import EventDispatcher, Notice, WarningsChanged
 
 WARNINGS_MAX = 8
-"""Number of warnings from `warn` that are kept. A host can cause a new one with each lobby."""
+"""The most warnings from `Notices.warn` that are kept.
+
+The limit is needed because a remote host can cause a new warning with each lobby that it opens.
+"""
 
 
 class Notices:
@@ -17,7 +20,7 @@ class Notices:
     """
 
     def __init__(self, events: EventDispatcher) -> None:
-        """Publish to `events`."""
+        """Start with no warnings. Notices will be published to `events`."""
         self._events = events
         self._told_last = ""
         self._by_topic: dict[Hashable, str] = {}
@@ -36,17 +39,20 @@ class Notices:
         return self._by_topic.get("copy", "")
 
     def tell(self, text: str) -> None:
-        """Publish a notice for terminals. The web page ignores it, as it shows the same facts."""
+        """Publish a notice for terminals to print.
+
+        The web page ignores the notice, because it already shows that information in other ways.
+        """
         self._events.publish(Notice(text))
 
     def tell_once(self, text: str) -> None:
-        """Like `tell`, but do nothing if the previous call had the same text."""
+        """Publish a notice for terminals, unless the last `tell_once` call had the same text."""
         if text != self._told_last:
             self._told_last = text
             self.tell(text)
 
     def warn(self, text: str) -> None:
-        """Publish a warning that stands until `clear`, unless it already applies."""
+        """Publish a warning and keep it until `clear`. Do nothing if it is already kept."""
         line = printable_line(text)
         older = [topic for topic, kept in self._by_topic.items() if topic == kept != line]
         for topic in older[: 1 - WARNINGS_MAX]:

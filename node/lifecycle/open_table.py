@@ -93,10 +93,11 @@ class OpenTable:
         self._is_seating = handover is not None and handover.was_seated
 
     async def run(self) -> None:
-        """Handle join requests and next-game proposals, and request the player's vote and seat.
+        """Handle join requests and next-game proposals, and ask to be seated and to vote.
 
-        A seat is requested only if the player had one at the previous table. Neither a vote nor a
-        seat is requested while the table has a member whom this player has removed from the group.
+        The node asks for a seat only if its player had one at the previous table. It asks to become
+        a validator or to stop being one, as `player.votes` says. It makes neither request while the
+        table has a member that this player has removed from the group.
         """
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self.place.serve)
@@ -124,9 +125,11 @@ class OpenTable:
     def view(
         self, session: int | None = None, since: int | None = None, member: bytes = b""
     ) -> TableView:
-        """Return `table_view`, plus join requests, the next game and any other table to join.
+        """Return the table's state for display, with join requests and proposals for a next game.
 
-        `member` is the identity key of a guest, who sees no join request but their own.
+        The result also names any other table that the player could join. `session` and `since`
+        select the session and the rolls to show, as in `table_view`. `member` is empty for the
+        local player, or is the identity key of a guest, who sees no join request but their own.
         """
         view = table_view(self.runtime, session, since, member)
         place, requests = self.place, self.place.join_requests()
@@ -185,7 +188,11 @@ class OpenTable:
         return node_status(self.runtime) | {"next_game": next_game, "offer": self.place.offer_text}
 
     def diagnose(self) -> Diagnosis:
-        """Return `diagnose_table`, with advice on other versions and on the next table."""
+        """Explain what the table is waiting for.
+
+        This extends `diagnose_table` with advice on peers that run another version, and on moving
+        to another table.
+        """
         diagnosis = diagnose_table(self.runtime)
         if offer := self.place.offer_text:
             return replace(diagnosis, player=offer.removesuffix("."))
@@ -218,7 +225,11 @@ class OpenTable:
         return await trio.to_thread.run_sync(build)
 
     async def game_report(self, result: str = "") -> GameReport:
-        """Return the report of the game that `result` names, or of this table if it is ""."""
+        """Return the report of one game, by default the one at this table.
+
+        `result` selects another game. It is the id of one of that game's results, or the whole id
+        of one of its tables.
+        """
         live = {self.runtime.table.chain_id: self.runtime.counters.history.copy()}
         standings = await self.standings(result=result)
         read = partial(read_history, self.player.data_dir)

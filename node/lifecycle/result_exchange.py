@@ -4,9 +4,9 @@ Each side offers the game results that are in its standings, and offers a table'
 it has a better one. The other side fetches what it lacks, one chunk at a time, then verifies,
 merges and stores it.
 
-A peer can delay only its own session. It occupies at most one upload, one download and
-`OFFERS_QUEUED_MAX` offers of memory. Its results are verified in a worker thread, and the time that
-this takes is charged to it.
+A peer can delay only its own exchange. For each peer, this node holds at most one upload, one
+download and `OFFERS_QUEUED_MAX` offers in memory. A peer's results are verified in a worker thread,
+and the time spent on them counts against that peer's time budget.
 """
 
 import logging
@@ -36,26 +36,36 @@ from transport.link import Link
 log = logging.getLogger(__name__)
 
 CHUNK_BYTES = 16 << 10
-"""Size of a chunk. On a slow link, a vote waits for at most one chunk."""
-OFFERS_PER_FRAME = 12
-"""The most offers in one frame.
+"""Bytes of a game result that are sent in one frame.
 
-Such a frame stays below 1 KiB, so frames with offers never overtake each other.
+On a slow link, a consensus vote is queued behind at most one such chunk.
+"""
+OFFERS_PER_FRAME = 12
+"""The most game results that one frame offers to a peer.
+
+A link may send small frames ahead of large ones. This limit keeps every frame of offers small
+(below 1 KiB), so that one cannot overtake another.
 """
 OFFERS_QUEUED_MAX = 4_096
-"""Offers from one peer that wait to be fetched; far more games than a group plays."""
+"""The most results offered by one peer that are queued for download.
+
+This is far more games than a group plays.
+"""
 UPLOAD_BYTES_PER_SECOND = 1 << 20
 ENCODING_SPEEDUP = 16
-"""How many times faster a result is assumed to be encoded than uploaded.
+"""How many times faster encoding a game result is assumed to be than uploading it.
 
-Encoding a result counts toward the upload rate with its size divided by this number.
+Encoding a result of n bytes counts as n / `ENCODING_SPEEDUP` bytes toward the upload rate limit.
 """
 WORK_BURST_SECONDS = 1.0
 """The processing time that a peer's results may take before the peer has to wait."""
 WORK_PAUSE_FACTOR = 10
-"""After the burst, a peer waits this many times as long as its results took to process."""
+"""Seconds that a peer must wait for each second spent on processing its game results.
+
+The first `WORK_BURST_SECONDS` of processing cause no wait.
+"""
 RESCAN_SECONDS = 5
-"""Interval at which a session looks for new results to offer, such as newly confirmed ones."""
+"""Interval between checks for new game results to offer to a peer, such as newly confirmed ones."""
 
 SendFrame: TypeAlias = Callable[[bytes], Awaitable[None]]
 
@@ -100,7 +110,11 @@ def result_frame(message: ResultMessage) -> bytes:
 
 @dataclass(slots=True)
 class _Work:
-    """Seconds of processing that a peer has caused. Each field is written by only one thread."""
+    """Seconds of processing that a peer has caused, in the worker thread and in the event loop.
+
+    `waited_for` is the part of that time for which the peer has already been delayed. Each field is
+    written by only one thread.
+    """
 
     in_worker: float = 0.0
     in_event_loop: float = 0.0
@@ -169,11 +183,15 @@ class ResultExchange:
         )
 
     def open(self, peer: bytes, *, is_at_table: bool = False) -> "ResultSession":
-        """Return the session for a new link to the computer with the identity key `peer`."""
+        """Return a session that exchanges game results with a peer over a new link.
+
+        `peer` is the peer's identity key. If the peer is at this node's table (`is_at_table`), it
+        is not offered that table's result while the table makes progress.
+        """
         return ResultSession(self, peer, is_at_table=is_at_table)
 
     def announce(self) -> None:
-        """Make all sessions offer the results that have changed."""
+        """Offer each connected peer the game results that are new or have changed."""
         changed, self.changed = self.changed, trio.Event()
         changed.set()
 
@@ -275,7 +293,11 @@ class ResultSession:
         self._expects_chunk = False
 
     def receive(self, frame: bytes) -> bool:
-        """Handle a frame without blocking. Return False if it is malformed or out of turn."""
+        """Handle a frame from the peer without blocking.
+
+        Return False if it is malformed, is a chunk that was not requested, or is a request that
+        arrives while another is still queued.
+        """
         if len(frame) > CHUNK_BYTES + 16:
             return False
         try:

@@ -56,10 +56,13 @@ def is_stored(results: ResultStore, chain_id: bytes, height: int) -> bool:
 class _Draft:
     """The inputs from which a table's result is computed and written.
 
-    `state` is the state after a final block. `evidence` proves that state, or is empty if the
-    journal cannot prove it yet. `stored` is the best verified result on disk up to that block,
-    which is merged into the new one. `best` is the best verified result on disk for any block, even
-    a later one.
+    Attributes:
+        state: The state after a final block.
+        evidence: The proof of `state`. It is empty if the journal cannot prove that state yet.
+        stored: The best verified result on disk for that block or an earlier one. It is merged into
+            the new result.
+        best: The best verified result on disk for any block, even a later one.
+        floor: The chips that the local player has neither bet nor offered to bet.
     """
 
     state: ChainState
@@ -185,7 +188,7 @@ class ResultKeeper:
         return self._results.verified(self._table.chain_id, state.height)
 
     def _complete(self, draft: _Draft) -> tuple[Result, str]:
-        """Compute a table's result from the final state in `draft`, merged with the stored one.
+        """Compute a table's result from the final state in `draft`, and merge in the stored result.
 
         If `draft` has no usable proof of that state, the result has only the summary of the
         players' chips, and no evidence.

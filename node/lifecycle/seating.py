@@ -65,15 +65,19 @@ from transport.link import NO_CHAIN, Link
 
 REDIAL_SECONDS = 0.5
 ANSWER_SECONDS = 10
-"""How long a joiner waits for the host's first presence, however often the link closes."""
+"""How long a joining node waits for the host's first status message, across all redials."""
 ASLEEP_SECONDS = 600.0
-"""How long a joiner redials a computer that has stopped responding, and may be asleep."""
+"""How long a joining node redials an inviter that has stopped responding, and may be asleep."""
 MOVING_SECONDS = 60.0
-"""How long a joiner redials a computer that has a table. It may be restarting, or moving on."""
-REPORT_SECONDS = 3
-"""How long a joiner tries to tell the inviter that their protocol versions differ.
+"""How long a joining node redials an inviter that closed the link while it had a table.
 
-It shows its own error afterwards.
+The inviter may be restarting, or moving to its next table. The same wait applies once this node has
+signed the descriptor of a new table.
+"""
+REPORT_SECONDS = 3
+"""How long a joining node tries to tell the inviter that their protocol versions differ.
+
+Afterwards the joining node shows the error to its own player.
 """
 
 _UNKNOWN_HOST = (
@@ -84,9 +88,10 @@ _OWN_LINK = (
     "this link names you as the host: use another player's link. If your BitCraps folder was "
     "copied to the computer that sent it, open the link again with both on the same Wi-Fi"
 )
-"""The error for an invite that names this player as the host, if no copy of this node answers.
+"""The error shown when an invite names this player as the host, and dialing that host fails.
 
-Such an invite may be outdated or forged, or name only a relay.
+Such an invite may be outdated or forged, or it may list only a relay. A different error is shown if
+the dial reaches a computer that has a copy of this player's keys.
 """
 
 Show = Callable[[LobbyView | None, str], None]
@@ -121,7 +126,10 @@ class NewTable:
 
 
 class HostedLobby(Place):
-    """The lobby of a new table, at its host. Starting the game approves everyone shown in it."""
+    """The host's side of the lobby in which players gather for a new table.
+
+    By starting the game, the host approves all players that the lobby lists.
+    """
 
     def __init__(
         self,
@@ -151,7 +159,10 @@ class HostedLobby(Place):
         return self._own
 
     def venue(self) -> Venue:  # type: ignore[explicit-override]  # typing.override is 3.12
-        """Return the data needed to decide on join requests, as if only the host were a member."""
+        """Return the data needed to decide on requests to join this lobby.
+
+        A lobby has no chain yet, so the result has a stand-in membership that lists only the host.
+        """
         group = self.group
         return Venue(
             chain_id=lobby_id_of(group.id), membership=self._membership, me=0,
@@ -161,7 +172,10 @@ class HostedLobby(Place):
         )  # fmt: skip
 
     async def serve(self, listen: Address, task_status: "trio.TaskStatus[None]") -> None:
-        """Accept links on every path until cancelled. Raises `OperatorError` if listening fails."""
+        """Accept incoming links over the network, relays and Bluetooth, until cancelled.
+
+        Each of these is used only if it is enabled. Raises `OperatorError` if listening fails.
+        """
         group, internet, player = self.group, self.internet, self.group.player
         is_hidden = internet is not None and bool(internet.relay_only)
         self.is_advertised = self._plan.advertises and not is_hidden
@@ -293,7 +307,7 @@ class Joiner(Place):
         internet: InternetSettings | None,
         show: Show,
     ) -> None:
-        """Create the joiner. `follow` starts it."""
+        """Prepare to join the lobby or table that `invite` leads to. `follow` does the joining."""
         super().__init__(group, NO_CHAIN, internet, internet)
         self._invite, self._own, self._show = invite, own, show
         self._host: Presence | None = None  # The latest, even if its link has closed.
@@ -353,10 +367,11 @@ class Joiner(Place):
         return table
 
     async def _dial_here_or_nearby(self, dial: Callable[[], Awaitable[Link]]) -> Link:
-        """Dial the inviter. If that fails, look for it or a known computer of the group on the LAN.
+        """Dial the inviter at the invite's addresses, and search the LAN if that fails.
 
-        The fallback is needed because the addresses in an old invite may be outdated, and a
-        different player of the group may be hosting this time.
+        The search looks for the inviter and for other known computers of the group. It is needed
+        because the addresses in an old invite may be outdated, and a different player of the group
+        may be hosting this time.
         """
         try:
             return await dial()
@@ -385,7 +400,11 @@ class Joiner(Place):
         return []
 
     async def _keep_linked(self, link: Link, dial: Callable[[], Awaitable[Link]]) -> None:
-        """Serve the link to the inviter, and redial if it closes while the inviter may return."""
+        """Serve the link to the inviter, and redial whenever it closes.
+
+        Failed dials are repeated for `ASLEEP_SECONDS` or `MOVING_SECONDS` if the inviter may be
+        asleep or moving to another table. Raises `OperatorError` on giving up.
+        """
         while True:
             async with aclosing(link):
                 fault = await self.group.peers.serve(link)
@@ -410,7 +429,7 @@ class Joiner(Place):
             raise OperatorError("the host did not respond to the join request")
 
     async def _confirm(self) -> None:
-        """Agree to whatever the lobby shows, as a bot or a script does."""
+        """Agree automatically to each table that the host proposes, for bots and scripts."""
         while True:
             await self.stepped.changed.wait()
             agreement, screen = self.agreement, self._screen()
@@ -510,7 +529,8 @@ class Joiner(Place):
     def _adopt_relays(self, table: Table) -> None:
         """Save the invite's internet settings for `table`, if this player knows the inviter.
 
-        Two of the player's own settings are kept: `site` and `relay_only`.
+        `Place.knows` decides that. If internet settings are already stored for `table`, they are
+        replaced except for `site` and `relay_only`.
         """
         table_dir = self.group.player.data_dir.table_dir(table.chain_id)
         if (internet := self._invite.internet) is None or not self.knows(self._invite.host):
@@ -536,7 +556,10 @@ def _waiting_text(host: Presence) -> str:
 
 
 def make_current(data_dir: DataDir, table: Table) -> None:
-    """Make a stored table current. Raises `OperatorError` if it has been deleted meanwhile."""
+    """Record a stored table as the data directory's current table.
+
+    Raises `OperatorError` if the table has been deleted meanwhile.
+    """
     if not data_dir.table_dir(table.chain_id).table.exists():
         raise OperatorError(f"{table.descriptor.name!r} was deleted: open a new table instead")
     if data_dir.current() != data_dir.table_dir(table.chain_id):
@@ -679,7 +702,10 @@ def _joiner_internet(invite: Invite, group: OpenGroup) -> InternetSettings | Non
 
 
 def lobby_status(lobby: LobbyView | None, progress: str = "") -> str:
-    """Return the message with which other commands explain that there is no table yet."""
+    """Return a message that explains why the node has no table yet, such as missing players.
+
+    Commands in other processes show this message.
+    """
     if lobby is None:
         waiting = f": {progress[0].lower()}{progress[1:].rstrip('.…')}" if progress else ""
         return f"this node has no seat yet{waiting}"

@@ -32,7 +32,7 @@ STALL_MS = 10_000
 CLOCK_JUMP_MS = 5_000
 """A wall-clock jump of at least this size means that the clock was set or the computer slept."""
 PROGRESS_INTERVAL_MS = 600_000
-"""Interval between progress lines."""
+"""Interval between the log lines that report the block height and the number of new rolls."""
 FREE_BYTES_MIN = 256 << 20
 _NORMAL_CAUSES = frozenset({Cause.PLAYERS, Cause.CONSENSUS})
 """Normal reasons for waiting, which are not stalls: players' input, or consensus in progress."""

@@ -116,7 +116,7 @@ def recover_results(
 def _write_result(
     results: ResultStore, table: Table, store: Store, data_dir: DataDir, keys: Keys
 ) -> None:
-    """Write the result of a table that is not running. Its replica only executes stored blocks."""
+    """Save the result of a table that is not running, computed from its stored blocks."""
     replica = Replica(replica_setup(table, keys), without_secrets(store.load()), store.block)
     load = partial(own_shares, data_dir, keys, table.chain_id)
     ResultKeeper(results, table, store, lambda: replica, load).write_now()
@@ -142,11 +142,13 @@ def store_admitted(
     *,
     internet: InternetSettings | None = None,
 ) -> None:
-    """Store a running table that has admitted this node, after the member list that a peer sent.
+    """Store a running table that has admitted this node, and the list of its members' addresses.
 
-    The table is marked as one at which this key may have voted before (see `store_new_table`) if
-    the player is one of its founders, has announced an address at it, or has used any table in this
-    data directory.
+    `members` comes from a peer, and is validated and stored first.
+
+    This node's key may have voted at the table before if the player is one of its founders, has
+    announced an address at it, or has used any table in this data directory. In these cases, the
+    table is stored with `may_have_voted` set (see `store_new_table`).
 
     Raises:
         OperatorError: The list is invalid, or a file cannot be written.

@@ -4,8 +4,8 @@ The commands Play again and Continue open a lobby for the next table. They work 
 table, which is one that has ended or cannot make progress.
 
 If a node cannot play with other computers at its own table, its player may instead join a table
-that a known computer is playing at. This excludes tables at which the node has been before
-(PROTOCOL 15.5).
+that a known computer is playing at. The node cannot return in this way to a table at which it has
+been before (PROTOCOL 15.5).
 """
 
 import logging
@@ -59,33 +59,38 @@ from transport.base import parse_address
 log = logging.getLogger(__name__)
 
 STALL_SECONDS = 30
-"""How long a table is stalled before `continue` is suggested.
+"""How long a table is stalled before the player is advised to continue the game at a new table.
 
-It is also how long a table with a connected quorum must be stuck before `continue` is allowed.
+If a quorum is connected, the `continue` command is also refused until a stall has lasted this long.
 """
 SAMPLE_SECONDS = 1.0
 """Interval between checks whether the table makes progress."""
 ALONE_SECONDS = 7.0
-"""Time without any link before a node founds a table alone.
+"""How long a node must have had no link to a member before it may start a new table alone.
 
-It lets a node that has just started, or whose peers have just moved on, find their table first. The
-node with the greater key dials only after 5 s (`backoff.DIRECT`).
+The wait lets the node find the other players' table first, if it has just started or they have just
+moved to a new table. It must exceed 5 s, because of two nodes, the one with the greater key waits
+that long before it dials (`backoff.DIRECT`).
 """
 PENDING_ROLL_SECONDS = 10.0
-"""How long a node waits for a pending roll before it suspends its voting.
+"""The longest time that a node waits for a pending roll to settle before it stops voting.
 
-It suspends voting when its player has removed a validator that the table is too small to vote out.
+A node stops voting if its player has removed another validator from the group, and the table is too
+small to vote that validator out.
 """
 RETRY_SECONDS = 1.0
-"""Pause after the table has refused an approval."""
+"""Pause before this node resubmits its approval of a join request that the table has refused."""
 JOIN_SECONDS = 45.0
-"""How long a node that has accepted an offer waits to be admitted."""
+"""How long a node that has asked to join another table of its group waits to be admitted."""
 FAILED_OFFER_SECONDS = 30.0
-"""How long a computer's offers are ignored after one fails, so that it cannot block `continue`."""
-DECLINED_OFFER_SECONDS = 300.0
-"""How long a computer's offers of a table are ignored after the player has declined one.
+"""How long a peer's table is not offered to the player after an attempt to join it has failed.
 
-That is long enough to agree on a next game without that computer.
+Otherwise `continue` would keep trying to join that table instead of starting a new one.
+"""
+DECLINED_OFFER_SECONDS = 300.0
+"""How long a peer's table is not offered to the player again after they have declined to join it.
+
+That is long enough to agree on a next game without that peer.
 """
 SEARCH_DELAY_SECONDS = 6.0
 """The delay before a node first searches the LAN for other tables of its group.
@@ -93,7 +98,10 @@ SEARCH_DELAY_SECONDS = 6.0
 It is also the pause between searches while the node's table has no quorum.
 """
 SEARCH_SECONDS = 30.0
-"""The pause between searches for a node whose table has ended, or that plays alone."""
+"""The pause between searches of the LAN for the group's other tables.
+
+It applies if the node's own table has ended, or if the node plays there alone.
+"""
 GAME_IS_LIVE = "this game is still running: end the game for everyone first"
 
 
@@ -114,7 +122,11 @@ class TablePlace(Place):
         exchange: ResultExchange,
         inherited: InternetSettings | None,
     ) -> None:
-        """Handle admissions and the next game for `runtime`, which has not started yet."""
+        """Set up the handling of join requests and of the next game for the table of `runtime`.
+
+        `runtime` must not have started yet. `inherited` holds the settings for internet play that
+        will be stored with the group's next table.
+        """
         table = runtime.table
         super().__init__(group, table.chain_id, runtime.mesh.internet, inherited)
         self.next_game = NextGameView()
@@ -179,7 +191,8 @@ class TablePlace(Place):
         """Return the nickname of a computer that the local player knows, or "" for an unknown one.
 
         A member of this table is known, unless it is a phone or was removed by the player or the
-        table. A key that the table has barred from joining is unknown.
+        table. Any other computer is known if `Place._known_name` finds it, unless this table has
+        barred it from joining.
         """
         if self.group.roster.is_removed(identity):
             return ""
@@ -202,10 +215,10 @@ class TablePlace(Place):
         return self._exchange.open(identity)
 
     def _present(self) -> dict[bytes, Presence]:
-        """Return the status message of each linked member of this table that the player knows.
+        """Return the status messages of this table's connected members, by identity key.
 
-        The result is keyed by identity key. A message is left out if its sender gives another name
-        than the one that it has at the table.
+        A member is left out if the player does not know its computer (see `knows`), or if the
+        nickname in its message differs from its nickname at the table.
         """
         return {
             identity: presence
@@ -412,13 +425,14 @@ class TablePlace(Place):
     async def continue_game(self, offer: str, shown: str, without: Collection[str]) -> None:
         """Agree to continue a stopped game at a new table.
 
-        `offer` is the id of the game settings that another player has proposed, and to which the
-        local player agrees. If `offer` is "", the node itself proposes the old table's settings,
-        unless the player was shown a new table at which the others already play. In that case the
-        node asks for a seat there. `shown` and `without` are passed to `press`.
+        If `offer` is not "", the player accepts the settings with that id, which another player has
+        proposed. Otherwise, if the player's screen showed a new table at which the others already
+        play, the node asks for a seat there. Otherwise the node proposes the old table's settings.
+
+        `shown` is the id of the screen that the player saw. It and `without` are passed to `press`.
 
         Raises:
-            OperatorError: The game is running, or as for `press`.
+            OperatorError: The game is running, the offer has changed, or `press` failed.
         """
         self._require_stopped()
         if offer:
@@ -438,12 +452,17 @@ class TablePlace(Place):
     async def new_game(
         self, rules: Sequence[str], shown: str, without: Collection[str], *, keeps_stacks: bool
     ) -> None:
-        """Propose a new game with this table's rules, changed by the `NAME=VALUE` strings `rules`.
+        """Propose a new game, based on this table's rules.
+
+        Args:
+            rules: Changes to this table's rules, as `NAME=VALUE` strings.
+            shown: The id of the lobby screen that the player saw.
+            without: The names of the computers to leave out.
+            keeps_stacks: If True, players start with their closing stacks instead of the buy-in.
 
         Raises:
-            OperatorError: The game is still running, a rule is invalid, the lobby screen with the
-                id `shown` is outdated, or `without`, the computers to leave out, has a name that is
-                not on that screen.
+            OperatorError: The game is still running, a rule is invalid, the screen is outdated, or
+                a name in `without` is not on that screen.
         """
         self._require_stopped()
         params = change_params(decode_params(self._same_terms.params), rules)
@@ -517,13 +536,13 @@ class TablePlace(Place):
         return has_ended or self._lacks_quorum or self._is_stalled_for_long or bool(self._offers())
 
     def _note_progress(self) -> None:
-        """Time any stall of the table, and withdraw a needless agreement to replace the table.
+        """Update the stall timer, and withdraw the player's agreement to a new table if it is moot.
 
-        The stall timer restarts whenever the table makes progress or is not held up. If the player
-        has agreed to start a new table, that agreement is withdrawn when the current table
-        recovers. Once this node has signed the new table's descriptor, only a roll counts as
-        recovery. An agreement to continue alone is also withdrawn when the player could join
-        another table of the group.
+        The timer restarts whenever the current table makes progress or is not held up.
+
+        The agreement is withdrawn when the current table recovers. Once this node has signed the
+        new table's descriptor, only a roll counts as recovery. An agreement to continue alone is
+        also withdrawn when the player could join another table of the group.
         """
         runtime, now, click = self._runtime, trio.current_time(), self._lobby.click
         has_rolled = runtime.progress[1] != self._rolls
@@ -694,7 +713,10 @@ class TablePlace(Place):
         return self._stall_text if self._is_stalled_for_long else ""
 
     def _terms_text(self, terms: Terms) -> str:
-        """Describe how a proposed game differs from continuing this one unchanged, or return ""."""
+        """Describe the stacks and the changed settings of a proposed next game.
+
+        Return "" if the proposal is to continue the current game unchanged.
+        """
         if terms == self._same_terms:
             return ""
         stacks = "the same stacks" if terms.keeps_stacks else "fresh stacks"

@@ -33,7 +33,7 @@ def hosting_warning() -> str:
 
 
 class Adapter:
-    """The adapter that all scans and links of a node share. It is opened when it is first used."""
+    """The Bluetooth adapter that all scans and links of a node share, opened on first use."""
 
     def __init__(self, on_scanned: Callable[[str], None] = lambda _problem: None) -> None:
         """Create the adapter, which can be used only inside the `running` context.
@@ -65,10 +65,11 @@ class Adapter:
                 await self._closed.wait()
 
     async def check(self) -> "Bluetooth":
-        """Return the adapter if it works now.
+        """Check that Bluetooth works now, and return the open adapter.
 
         Raises:
-            OperatorError: It does not. The message names what to install, turn on or allow.
+            OperatorError: Bluetooth is unusable. The message names what to install, turn on or
+                allow.
         """
         try:
             from transport.ble.adapter import NoBluetoothError

@@ -99,7 +99,10 @@ class _Entry:
     envelope: bytes = b""
     issued_ms: int = -1
     budget_used_until: float = -math.inf
-    """Rate limit state: each accepted announcement adds `ANNOUNCEMENT_INTERVAL_SECONDS`."""
+    """The monotonic time at which the member's allowance of announcements is full again.
+
+    Each accepted announcement moves it `ANNOUNCEMENT_INTERVAL_SECONDS` further into the future.
+    """
 
 
 class AddressBook:
@@ -155,7 +158,10 @@ class AddressBook:
         return entry.addresses if entry is not None else ()
 
     def verified_address_of(self, identity: bytes) -> str:
-        """Return the address at which a member last answered a dial, or "" if not listed."""
+        """Return the address at which a member last answered a dial.
+
+        Return "" if there is none, or if it is no longer one of the member's stored addresses.
+        """
         address = self._verified.get(identity, "")
         return address if address in self.addresses_of(identity) else ""
 
@@ -169,11 +175,13 @@ class AddressBook:
                 return
 
     def mark_host_verified(self, identity: bytes, remote: str) -> None:
-        """Mark a member's stored address as verified if the member has connected from its host.
+        """Mark a member's stored address as verified if the member connected from the same IP.
 
-        `remote` is the address from which the member connected. It is ignored if its host is a
-        public IP address. This speeds up reconnecting to a member that this node has never had to
-        dial, because unverified addresses are dialed only every few minutes.
+        Dials to unverified addresses are up to two minutes apart, so the mark speeds up
+        reconnecting to a member that this node has never had to dial.
+
+        `remote` is the source address of the member's connection. Nothing is marked if it is a
+        public address (`Address.is_public`).
         """
         source, verified = parse_address(remote), self.verified_address_of(identity)
         if source.is_public or (verified and parse_address(verified).host == source.host):
@@ -235,7 +243,10 @@ class AddressBook:
         return frame(FrameType.PEER_ADDRS, self._entries[signer.public_key].envelope)
 
     def prefer_addresses(self, identity: bytes, preferred: Sequence[str]) -> None:
-        """Put addresses from an invite first in a member's entry, until its next announcement."""
+        """Put `preferred`, the addresses from an invite, first among a member's known addresses.
+
+        They stay first until the member next announces its addresses.
+        """
         if (addresses := self._prepend_addresses(identity, preferred)) is not None:
             self._entries[identity] = _Entry(addresses)
             self.save()
@@ -392,5 +403,8 @@ def load_address_book(path: Path, table: Table) -> AddressBook:
 
 
 def dialable(addresses: Iterable[str]) -> list[str]:
-    """Return `addresses` without the wildcard that a node announces in order to hide its own."""
+    """Return the addresses that can be dialed, which are all except wildcards such as 0.0.0.0.
+
+    A node that hides its IP address announces a wildcard in its place.
+    """
     return [text for text in addresses if not parse_address(text).is_wildcard]

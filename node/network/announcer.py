@@ -15,12 +15,11 @@ from transport.base import Address
 log = logging.getLogger(__name__)
 
 BURST_SECONDS = (ANNOUNCEMENT_BURST - 1) * ANNOUNCEMENT_INTERVAL_SECONDS - 1
-"""Limits a burst of this node's announcements, so that peers accept them all.
+"""Rate limit for this node's address announcements, as the most seconds of debt allowed.
 
 Each announcement adds `ANNOUNCEMENT_INTERVAL_SECONDS` to a debt that shrinks in real time. The next
-one waits while the debt exceeds this value, which is 1 s below the limit of the peers.
-
-A peer drops an announcement that comes too early, and would then keep the outdated addresses.
+one waits while the debt exceeds this value, which is 1 s below the limit that peers enforce. A peer
+drops an announcement that comes too early, and would then keep the outdated addresses.
 """
 OUTAGE_MS_MIN = 3 * ADDRESS_POLL_SECONDS * 1000
 """If no poll has found a network for this much wall-clock time, the computer was offline or asleep.
@@ -38,7 +37,10 @@ class AddressAnnouncer:
         self._changed = trio.Event()
 
     def set_guest_address(self, address: str) -> None:
-        """Announce this node's guest server, so that other members' guests can fail over to it."""
+        """Announce the address of this node's web server for guests, who play in a browser.
+
+        Guests of other members can then fail over to this server.
+        """
         self._book.guest_address = "" if self._mesh.is_relay_only else address
         self._changed.set()
 

@@ -54,7 +54,10 @@ BROKERED =  RetryPolicy(  0.2,    1,     0.1,     5,     5,  15, growth=4)
 BLUETOOTH = RetryPolicy(  0,     10,     1,      30,    10,   0)
 # fmt: on
 DIRECT_RETRY_SECONDS = 15.0
-"""Interval between direct dials to a member that has a worse link."""
+"""Interval between attempts to dial a member directly while it is linked in another way.
+
+The other ways are Bluetooth, a forwarding member and an MQTT broker.
+"""
 
 
 def jittered(seconds: float) -> float:
@@ -72,7 +75,7 @@ class Pacer:
     """
 
     def __init__(self, interval_seconds: float) -> None:
-        """Allow one retry per interval, in the order of arrival."""
+        """Allow one retry per interval across all callers, in the order in which they ask."""
         self._interval_seconds = interval_seconds
         self._turn = -math.inf
 

@@ -104,10 +104,11 @@ class BleDialSchedule:
         )
 
     def _head_start(self, other: bytes) -> float:
-        """Return the wait before dialing `other`, which is 0 for one member of each pair.
+        """Return the seconds to wait before dialing `other`. In each pair, one member waits 0 s.
 
         An adapter makes one connection at a time, so the members share the dials evenly. They form
-        a ring in the order of their keys, and each dials the half that follows it.
+        a ring in the order of their identity keys. Each one dials the half of the ring that follows
+        it at once, and gives the other half time to dial first.
         """
         if not self._can_listen:
             return BLUETOOTH.first_dial
@@ -150,7 +151,11 @@ class BleLinks:
         self._name = advertised_name(prologue, credentials.identity)
 
     def advertise(self, listen: Address, advertise: Advertise) -> None:
-        """Advertise a table over Bluetooth, or stop if `advertise` returns None."""
+        """Set the table description that nearby devices can read over Bluetooth.
+
+        `advertise` is called with this node's address, which is derived from `listen`, and returns
+        the table. The description is cleared if it returns None or the description is too long.
+        """
         info = b""
         if table := advertise(str(announced_addresses(listen, ())[0])):
             fields = format_invite(table.invite), table.name, table.member

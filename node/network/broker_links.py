@@ -28,14 +28,14 @@ from transport.link import Credentials, Link, open_link
 
 HTTPS_PORT = 443
 OUTAGE_CHECK_SECONDS = 2
-"""Interval between checks that a relay is connected."""
+"""Interval between checks that at least one relay (MQTT broker) is reachable."""
 FAILOVER_SECONDS = 1.0
-"""How long a better link may be unresponsive before the broker is tried."""
+"""How long a peer's link may be unresponsive before the peer is dialed through an MQTT broker."""
 ASK_MEMBERS_SECONDS = 8.0
-"""How long a link through a broker runs before another member is first asked to forward it instead.
-The delay lets hole punching go first.
+"""Delay before the first attempt to replace a link through a broker with a forwarded link.
 
-Later waits grow like those of hole punching.
+A forwarded link runs through another member. The delay gives NAT hole punching time to open a
+direct link first. The delays before later attempts grow as in `backoff.PUNCHED`.
 """
 
 
@@ -43,7 +43,10 @@ Later waits grow like those of hole punching.
 async def open_rendezvous(
     internet: InternetSettings | None, credentials: Credentials
 ) -> AsyncIterator[Rendezvous | None]:
-    """Yield a running `Rendezvous` for a node that only dials, or None without `internet`."""
+    """Connect to the MQTT brokers in `internet`, and yield a `Rendezvous` for outgoing streams.
+
+    Incoming streams are refused. If `internet` is None, this yields None.
+    """
     if internet is None:
         yield None
         return
@@ -85,7 +88,7 @@ async def watch_outage(rendezvous: Rendezvous, show: Callable[[str], None]) -> N
 
 
 def relay_advice(failures: Mapping[BrokerUrl, BrokerError]) -> str:
-    """Return what the player can do about these failed connections."""
+    """Return advice for the player on how to fix these failed connections to MQTT brokers."""
     obstacles = {error.obstacle for error in failures.values()}
     if obstacles == {Obstacle.DNS}:
         return "check your internet connection and this computer's DNS settings"
@@ -175,7 +178,7 @@ class BrokerLinks:
         await trio.sleep(-(trio.current_time() + self._head_start(peer)) % interval)
 
     async def watch_link(self, peer: PeerState, channel: Channel) -> None:
-        """Watch a peer's link, and try another path when that may be better.
+        """Watch a peer's link, and try to replace it if it uses a broker or stops responding.
 
         If the link runs through an MQTT broker, the end with the smaller identity key asks other
         members, at growing intervals, to forward the connection instead. If any other link stops

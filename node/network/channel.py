@@ -23,24 +23,26 @@ Writing inline saves a task switch per peer. Larger amounts are left to the link
 IDLE_SECONDS = 0.5
 """A link that has received nothing for this long may be replaced by a link on a worse path."""
 PROBE_TIMEOUT_SECONDS = 0.1
-"""How long to wait for an idle link to answer a probe before a worse link replaces it."""
+"""How long an idle link has to answer a probe before a link on a worse path may replace it."""
 SIMULTANEOUS_DIAL_SECONDS = 5
 """Two links that open within this time count as a simultaneous dial by both peers.
 
 A handshake cannot take longer than this.
 """
 SLOW_INLINE_BYTES_MAX = 4 << 10
-"""The most queued bytes that are written inline to a Bluetooth or forwarded link.
+"""The most queued bytes that the event loop itself writes to a link that is not direct.
 
-The limit is low because votes cannot overtake data that has already been written.
+Larger amounts are left to the link's sender task, which sends small frames such as votes first. The
+limit is low because a vote cannot overtake data that has already been written.
 """
 SHORT_QUEUE_BYTES, BUSY_QUEUE_SECONDS = 16 << 10, 0.05
 """`send_when_free` waits until at most this many bytes are queued, and polls at this interval."""
 PRIORITY_FRAME_BYTES_MAX = 8 << 10
-"""Frames up to this size are sent before larger ones on a Bluetooth or forwarded link.
+"""Frames up to this size are sent before larger ones, except on a direct TCP or UDP link.
 
-Votes and ordinary blocks are below this size, and full dealings are above it. A vote that overtook
-its block would make the peer request that block.
+Votes and ordinary blocks are below this size, and full dealings (batches of secret shares) are
+above it. Blocks get the same priority as votes, because a vote that overtook its block would make
+the peer request that block.
 """
 
 
@@ -164,8 +166,9 @@ class Channel:
     def _take_next_batch(self) -> list[bytes]:
         """Remove and return the frames for the next write.
 
-        On a direct link that is the whole queue. On any other it is all small frames, or one
-        large frame if there are no small ones.
+        A direct link writes its whole queue. Any other link writes all small frames, or one large
+        frame if there are no small ones. A frame is small if it has at most
+        `PRIORITY_FRAME_BYTES_MAX` bytes. Forwarding frames always count as small.
         """
         small, large = self.queued_frames, list[bytes]()
         if self.sends_small_first:

@@ -1,7 +1,8 @@
 """Backoff for dialing addresses at which a member has never answered (PROTOCOL 14).
 
-A member can announce any address, including that of an uninvolved host. Such a host should receive
-about as many bytes from this node as the member has sent to it.
+A member can announce any address, including that of an uninvolved host. The backoff prevents an
+amplification attack: this node should send such a host only about as many bytes as the member has
+sent to this node.
 """
 
 import math
@@ -20,10 +21,10 @@ node listens before it announces an address, so an early retry rarely helps.
 """
 PAUSE_SECONDS_MAX = 120.0
 EARLY_ROUNDS_MAX = 3
-"""How many of a member's announcements may trigger an immediate dial. A link to that member resets
-the count.
+"""How many address announcements of one member may trigger an immediate dial.
 
-An announcement reaches every node by gossip, whereas a link costs the member a handshake with each.
+A new link to that member resets the count. The limit exists because announcements are cheap for an
+attacker: gossip carries one to every node, whereas a link costs a handshake with each node.
 """
 
 
@@ -56,6 +57,9 @@ class DialSchedule:
         The result has at most one address per IP network. A member therefore cannot direct more
         traffic at a third party by announcing many of its ports or neighboring addresses. The
         addresses within a network take turns from call to call.
+
+        `are_announced` is True if the member has announced the addresses, and False if they come
+        from its join request. The first wait is much longer for announced addresses.
         """
         if now < self._due_at or not addresses:
             return []

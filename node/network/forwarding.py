@@ -30,30 +30,37 @@ BYTES_PER_SECOND = 1 << 20
 FRAME_COST_BYTES = 512
 """Overhead charged for each forwarded frame, so that tiny frames also count against the limit."""
 DELIVERY_COST_DIVISOR = 16
-"""A frame that a forwarder delivers to this node counts against that forwarder's rate limit with
-its cost divided by this.
+"""Divisor of the rate-limit cost of a frame that a forwarder delivers to this node.
 
-The forwarder did not originate that traffic. Processing it is still several times cheaper than the
-reduced charge.
+The cost is charged to the forwarder. It is reduced because the forwarder did not originate the
+traffic. The reduced cost is still several times what it takes to process the frame.
 """
 HANDSHAKE_COST_BYTES = 16 << 10
-"""Cost charged to a forwarder for each incoming link, which requires a handshake."""
+"""Bytes counted against a forwarder's rate limit for each new link that it brings to this node.
+
+The charge covers the work of the link's handshake.
+"""
 HANDSHAKE_INTERVAL_SECONDS = 0.1
 """Minimum interval between incoming forwarded links from one member.
 
-Faster attempts are refused, because their cost is charged to the forwarder.
+Faster attempts are refused. Each handshake counts against the rate limit of the forwarder, so the
+member could otherwise use up that limit.
 """
 FIRST_RECORD_BYTES = 32
 """The size of the first handshake message, which starts a connection."""
 LOAD_REFUSALS_MAX = 1
-"""How many requests to forward over Bluetooth a member declines because it already forwards for
-others. This gives less busy members the chance to accept first.
+"""Maximum number of times that a busy member declines to forward one link over Bluetooth.
+
+A member is busy if it already forwards other links. Declining lets less busy members accept first.
+A member with an indirect route declines additional times.
 """
 BACKOFF_PAUSE_SECONDS = 8, 45
-"""A request to forward that arrives this long (minimum, maximum) after the pair's previous one
-shows that its sender is backing off after an outage.
+"""A sender is backing off if the pause between its forwarding requests is in this range.
 
-Such a request is accepted at once, because each refusal would cost another long pause.
+A member may refuse requests to forward a Bluetooth link, so that a member with a better route
+accepts first. But it accepts at once if the time since the previous request for the same two
+endpoints is in this range (minimum, maximum). The sender is then backing off after an outage, and
+each refusal would cost it another long pause.
 """
 
 
@@ -76,15 +83,19 @@ def forwarding_frame(direction: Direction, other: bytes, record: bytes = b"") ->
 
 
 class ForwardedCarrier(MonitoredPath):
-    """One endpoint of a forwarded connection. A frame with an empty record closes it.
+    """One endpoint of a connection that a third member forwards.
 
-    It is not probed, because the underlying direct links detect unresponsive peers.
+    Each frame carries one record, and an empty record closes the connection. The connection sends
+    no liveness probes, because the underlying direct links detect unresponsive peers.
     """
 
     def __init__(
         self, via: Link, name: str, header: bytes, on_close: Callable[["ForwardedCarrier"], None]
     ) -> None:
-        """Send records over `via`, the link to the member `name`, each prefixed with `header`."""
+        """Create an endpoint that sends each record over `via`, with `header` in front of it.
+
+        `via` is the link to the forwarder, and `name` is the forwarder's nickname.
+        """
         self.via = via
         self.header = header
         self.bytes_received = 0
@@ -102,7 +113,7 @@ class ForwardedCarrier(MonitoredPath):
 
     @property
     def path(self) -> PathInfo:  # type: ignore[explicit-override]  # typing.override is 3.12
-        """The path type, "forwarded", and what is known of its first hop."""
+        """The transport name, "forwarded", and the round-trip time of the link to the forwarder."""
         via = self.via.path
         return PathInfo(
             "forwarded",
@@ -199,7 +210,10 @@ class Forwarding:
     def open(
         self, via: Link, name: str, other: bytes, *, initiator: bool = True
     ) -> ForwardedCarrier:
-        """Return a carrier to the member `other` through `via`, the link to the member `name`."""
+        """Create this node's end of a forwarded connection to the member with identity key `other`.
+
+        `via` is the link to the forwarder, and `name` is the forwarder's nickname.
+        """
         direction, reply_direction = (
             (Direction.FROM_INITIATOR, Direction.FORWARDED_FROM_RESPONDER)
             if initiator
@@ -219,7 +233,9 @@ class Forwarding:
         return carrier
 
     def handle_frame(self, via: Link, name: str, frame: bytes) -> int:
-        """Pass a peer's forwarding frame on, or deliver it to the local endpoint.
+        """Forward a peer's frame to another member, or deliver it if it is for this node.
+
+        `via` is the link to the peer that sent the frame, and `name` is that peer's nickname.
 
         Returns:
             The cost in bytes to charge to that peer, or 0 if the frame is malformed.

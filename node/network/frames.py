@@ -13,4 +13,8 @@ class ServiceFrame(enum.IntEnum):
     RESULT = 140
     """A message of the result exchange (PROTOCOL 16.6)."""
     PRESENCE = 141
-    """The sender's current lobby or table, its join requests and its consent (PROTOCOL 15.2)."""
+    """The sender's status message (PROTOCOL 15.2).
+
+    It holds the sender's current lobby or table, its join requests, and its player's agreement to
+    start a new table.
+    """

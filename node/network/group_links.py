@@ -1,7 +1,8 @@
 """Group links: links between nodes of one group that are not at the same table (PROTOCOL 14.5).
 
-The mesh hands over every link whose handshake names another chain id. No frame of such a link
-reaches the replica or is forwarded. `node/admission/peers.py` serves them.
+A link is a group link if the peer's handshake names another table's chain id, or none. The mesh
+passes such a link to a `GroupLinks` object, and `node/admission/peers.py` serves it. Its frames
+never reach the replica and are never forwarded.
 """
 
 from typing import Protocol
@@ -13,7 +14,10 @@ class GroupLinks(Protocol):
     """Handles links to computers that are in this node's group of players but not at its table."""
 
     def knows(self, identity: bytes, /) -> bool:
-        """Return True if the peer is known, and so exempt from the limit on links to strangers."""
+        """Return True if the player knows this identity key from the group.
+
+        Such a peer is exempt from the limit on the number of links to strangers.
+        """
         ...
 
     async def serve(self, link: Link, /) -> object:
@@ -35,7 +39,10 @@ class NoGroupLinks:
     """
 
     def knows(self, _identity: bytes) -> bool:
-        """Return False, because no key is exempt from the limit on strangers' links."""
+        """Return False, because without a group the player knows no identity key from one.
+
+        No peer is therefore exempt from the limit on the number of links to strangers.
+        """
         return False
 
     async def serve(self, _link: Link) -> None:

@@ -20,9 +20,10 @@ _HEADER_BYTES = 28
 OBSERVED_ADDRESSES_FRAME_BYTES = (
     OBSERVED_ADDRESSES_MAX * HELLO_ATTEMPTS_MAX * (WELCOME_BYTES + _HEADER_BYTES)
 )
-"""Padded size of an observed-addresses frame.
+"""Padded size of the frame in which a member lists its external addresses for hole punching.
 
-An attacker that lists a victim's address must send as many bytes as the victim receives.
+The recipient sends probes to those addresses. The padding prevents amplification: an attacker that
+lists a victim's address must send as many bytes as the victim receives.
 """
 
 

@@ -25,7 +25,7 @@ INTERFACE_ADDRESSES_MAX = ADDRESSES_MAX - 1
 external address from UPnP.
 """
 _TUNNEL_NAME = re.compile(r"u?tun|tap|wg|zt|feth|ham|tailscale|ipsec|zerotier|.*vpn", re.IGNORECASE)
-"""VPN interfaces, for those that emulate Ethernet and so lack the point-to-point flag."""
+"""Matches the names of VPN interfaces. Those that emulate Ethernet lack the point-to-point flag."""
 _HOST_ONLY_NAME = re.compile(
     r"docker|br-[0-9a-f]{12}|virbr|vboxnet|vmnet|lx[cd]br|podman|cni"
     r"|vEthernet \((WSL|Default Switch)|VMware|VirtualBox"
@@ -78,7 +78,10 @@ def local_addresses() -> tuple[LocalAddress, ...]:
 
 
 def local_networks() -> dict[str, str]:
-    """Return each interface's best address as the host of a URL, ranked like `local_addresses`."""
+    """Map the name of each network interface to its best IP address, best interface first.
+
+    The ranking is that of `local_addresses`. An IPv6 address is in brackets, as in a URL.
+    """
     networks: dict[str, str] = {}
     for address in local_addresses():
         ip = address.ip
@@ -89,8 +92,9 @@ def local_networks() -> dict[str, str]:
 def is_port_free(port: int) -> bool:
     """Return True if no program listens on this TCP port at any of this computer's addresses.
 
-    Binding a wildcard address does not show that. On macOS and Windows it succeeds next to a
-    program that has bound one address, and that program then gets the connections to it.
+    Each address is tested, because binding a wildcard address is not enough. On macOS and Windows
+    that succeeds even if another program has bound the port at one specific address. The other
+    program then gets the connections to that address.
     """
     own = (str(address.ip) for address in local_addresses())
     for host in "0.0.0.0", "::", "127.0.0.1", "::1", *own:  # noqa: S104  (it does not listen)

@@ -21,9 +21,16 @@ INVITE_BYTES_MIN = 48
 _CHECKSUM_BYTES = 4
 _ANY_PREFIX = re.compile(r"bitcraps([1-9][0-9]{0,3}):", re.IGNORECASE)
 _LINE_BREAK = re.compile(r"=?\s[\s>|]*")
-"""White space with the quote markers after it, or a soft line break (RFC 2045, section 6.7)."""
+"""Matches what line wrapping and email quoting insert into an invite, so that it can be removed.
+
+That is white space and any quote markers (`>` or `|`) after it. A leading `=` is included, because
+it marks a soft line break in quoted-printable text (RFC 2045, section 6.7).
+"""
 _QUOTED_BYTE = re.compile(r"=[0-9A-F]{2}")
-"""A byte in quoted-printable. No character of an invite needs that encoding."""
+"""Matches a byte that an email has escaped as quoted-printable, such as `=20`.
+
+No character of an invite needs escaping, so such a byte is not part of the invite.
+"""
 _FOREIGN = re.compile(r"&(?:amp|gt|nbsp|#[0-9]+);|[^A-Za-z0-9_:-]")
 """An HTML entity, or a character that no invite contains."""
 _PHONE_LINK = re.compile(r"#(invite|node)=(?!.*table=)")
@@ -33,8 +40,9 @@ _COPY_AGAIN = "copy the whole link again, or ask the host for a new one"
 class Invite(Record, frozen=True):
     """An invitation: the data needed to reach one node of a group, at this or any later game.
 
-    It lets its holder ask for a seat, and admits nobody. `host` is that node's identity key, and
-    `secret` is empty in an advertisement to nearby players. An invite for internet play also has
+    Its holder can ask for a seat, but still needs an approval. `host` is the identity key of the
+    node to reach. `secret` proves to that node that the holder was invited. It is empty in the
+    public invite that is advertised to nearby players. An invite for internet play also has
     `relays`, `stun` servers and the group's `rendezvous` secret. Only such an invite may lack
     addresses.
     """
@@ -55,7 +63,11 @@ class Invite(Record, frozen=True):
         return InternetSettings(self.relays, self.stun, "", self.rendezvous)
 
     def with_internet(self, internet: InternetSettings | None) -> "Invite":
-        """Return this invite with the servers and the secret of `internet`, or without any."""
+        """Return a copy of this invite with the relays, STUN servers and secret of `internet`.
+
+        If `internet` is None, the copy has none of these. If it is set to relay only, the copy has
+        no addresses.
+        """
         if internet is None:
             return msgspec.structs.replace(self, relays=(), stun=(), rendezvous=b"")
         return msgspec.structs.replace(
@@ -65,7 +77,7 @@ class Invite(Record, frozen=True):
 
 
 class OtherRulesError(OperatorError):
-    """The invite is intact, but it is for another rules version."""
+    """The invite is well-formed, but comes from a program with a different `RULES_VERSION`."""
 
     def __init__(self, message: str, invite: Invite) -> None:
         """Keep `invite`, so that the player can tell its sender that the rules versions differ."""

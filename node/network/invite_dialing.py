@@ -107,7 +107,7 @@ def _failure_text(failures: Mapping[str, LinkRefused], *, has_bluetooth: bool) -
 
 
 def _is_neighbor(text: str) -> bool:
-    """Return True if `HOST:PORT` is that of another computer in one of this one's subnets."""
+    """Return True if the address `text` (`HOST:PORT`) is in a local subnet and is not loopback."""
     address = parse_address(text)
     with suppress(ValueError):  # It is a host name.
         return not address.is_loopback and is_in_own_subnet(address.host)

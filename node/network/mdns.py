@@ -57,7 +57,10 @@ class DiscoveredTable:
 
 
 Advertise: TypeAlias = Callable[[str], DiscoveredTable | None]
-"""Returns what a node with this address advertises, or None if its table accepts no players."""
+"""Callback that is given this node's address and returns the table to advertise.
+
+It returns None if the table accepts no players.
+"""
 
 
 def distinct_games(tables: Iterable[DiscoveredTable]) -> tuple[DiscoveredTable, ...]:
@@ -228,7 +231,10 @@ def parse_advertisement(
 
 
 def multicast_works() -> bool:
-    """Return True if a multicast datagram on the LAN loops back despite any local firewall."""
+    """Send a test mDNS multicast on the LAN, and return True if this computer receives it back.
+
+    A local firewall that blocks multicast makes the test fail.
+    """
     if not (addresses := local_addresses()):
         return False
     lan = addresses[0]

@@ -66,7 +66,8 @@ BAN_SECONDS = 5.0
 BACKLOG_SECONDS_MAX = 3
 """How long a throttled peer may have frames waiting before its backlog is discarded.
 
-Socket buffers hold many minutes of requests, and only closing the link empties them at no cost.
+The backlog is discarded by closing the link. The socket buffers can hold many minutes' worth of
+requests, and there is no other way to empty them without the cost of reading them.
 """
 FRAME_COST_SECONDS = 0.001
 """Default pause in reading from a peer after each of its frames for a registered service. It is
@@ -77,7 +78,10 @@ PAUSE_FACTOR = 10
 multiple of the CPU time that the frame took.
 """
 DEPARTED_LINK_SECONDS = 60.0
-"""How long a removed member's link stays open, so that it sees its removal. It gets no new link."""
+"""How long the link to a removed member stays open, so that the member learns of its removal.
+
+No new link to that member is accepted.
+"""
 
 
 _FRAME_TYPE = operator.itemgetter(0)
@@ -104,7 +108,7 @@ class Contact:
 
 
 class LocalLinkProvider(Protocol):
-    """Provides links to nearby members without a network address, such as over Bluetooth."""
+    """Provides links to nearby members over a transport without IP addresses, such as Bluetooth."""
 
     async def run(self, mesh: "Mesh", listener: LinkListener) -> None:
         """Maintain links to nearby members until cancelled; `listener` accepts incoming ones."""
@@ -128,7 +132,7 @@ LocalLinkFactory: TypeAlias = Callable[[bytes, bytes], LocalLinkProvider]
 
 
 class Mesh:
-    """Maintains one link to every other reachable member: the best of those in `PathRank`."""
+    """Maintains one link to every other reachable member, over the best path by `PathRank`."""
 
     def __init__(
         self,
@@ -160,7 +164,7 @@ class Mesh:
         """
         self.counters = Counters()
         self.changes: list[tuple[PeerId, bool]] = []
-        """Link changes that `take_changes` has not returned yet."""
+        """Link changes that `take_changes` has not returned yet, as (peer, is_up) pairs."""
         self.local_links, self.internet = local_links, internet
         self.is_relay_only = internet is not None and bool(internet.relay_only)
         """True if this node hides its address, and so neither listens nor dials directly."""
@@ -219,9 +223,11 @@ class Mesh:
 
         Args:
             frame_type: The first byte of the frames. Each type has one service.
-            handler: Handles a frame. The replica counts those that it rejects as faults.
-            cost_seconds: How long each frame pauses reading from its sender, unless `PAUSE_FACTOR`
-                gives more. With 0, the service charges for its frames itself.
+            handler: Handles a frame. If it returns False, the frame is passed on to the replica,
+                which counts it as a fault of the sender.
+            cost_seconds: The minimum pause in reading from a peer after each of these frames. The
+                pause is `PAUSE_FACTOR` times the handler's CPU time if that is longer. With 0,
+                there is no such pause, and the service must limit its own load.
             on_link: Called for each new link to a member, before its first frame is handled. The
                 nursery is cancelled when the link closes.
         """
@@ -231,7 +237,11 @@ class Mesh:
             self._link_hooks.append(on_link)
 
     def update(self, contacts: Sequence[Contact]) -> None:
-        """Set the member list, and close the link to any peer that no longer has its slot."""
+        """Set the table's member list to `contacts`.
+
+        If the list does not have a known peer under the same member slot as before, that peer is
+        forgotten and its link is closed.
+        """
         current = {(contact.slot, contact.identity, contact.guest) for contact in contacts}
         for slot, peer in list(self._peers.items()):
             if (slot, peer.identity, peer.guest) not in current:
@@ -310,7 +320,8 @@ class Mesh:
     def take_changes(self) -> Sequence[tuple[PeerId, bool]]:
         """Return the link changes since the last call, in order, as (peer, is_up) pairs.
 
-        A link reports True again when it replaces another one, and when `is_slow` changes.
+        A peer that is already up is reported as up again when a new link replaces its old one, and
+        when its `is_slow` changes.
         """
         changes, self.changes = self.changes, []
         return changes
@@ -470,7 +481,7 @@ class Mesh:
         """Dial a peer, with backoff, whenever there is no direct link to it.
 
         The side with the smaller identity key dials at once. The other side waits before its first
-        dial. `PeerState.should_dial` ends the backoff.
+        dial. Setting the event `PeerState.should_dial` cuts the current backoff pause short.
         """
         head_start = backoff.DIRECT.head_start(self._credentials.identity, peer.identity)
         pauses, links_at_last_dial = backoff.DIRECT.pauses(), None
@@ -504,7 +515,7 @@ class Mesh:
                 await self._follower_dials.wait_turn()
 
     def _is_hidden_from(self, peer: PeerState) -> bool:
-        """Return True if the peer has a public address, but this node announces none itself."""
+        """Return True if the address book has a public address for the peer but not this node."""
         is_local_public, is_peer_public = (
             any(parse_address(text).is_public for text in self._book.addresses_of(identity))
             for identity in (self._credentials.identity, peer.identity)
@@ -512,7 +523,10 @@ class Mesh:
         return is_peer_public and not is_local_public
 
     async def _dial_all(self, peer: PeerState) -> float:
-        """Dial a peer's verified address, and then those of its other addresses that are due.
+        """Dial a peer at its known addresses, and run the first link that opens.
+
+        The address at which the peer last answered is tried first. Its other addresses follow, if
+        its `DialSchedule` says that they are due.
 
         Returns:
             The lifetime in seconds of the first link that opens, or 0 if none does.
@@ -547,7 +561,10 @@ class Mesh:
         self._spawned.send_nowait(task)
 
     def path_ranks(self) -> dict[bytes, PathRank]:
-        """Return each peer's link quality by identity key, except banned and departed peers."""
+        """Return the rank of the network path to each peer, by identity key.
+
+        Banned peers are left out, and so are removed members whose votes are no longer needed.
+        """
         now = trio.current_time()
         eligible = (
             peer for peer in self.other_peers if not peer.discharged and peer.banned_until <= now
@@ -557,7 +574,8 @@ class Mesh:
     async def dial_group_member(self, identity: bytes, address: Address) -> None:
         """Dial a known member of the group at an unverified address, and run the link.
 
-        A member of this table gets an ordinary link, over which both announce their addresses.
+        If that member is at this node's table, the link is an ordinary mesh link, over which both
+        nodes announce their addresses. Otherwise it is passed to the `GroupLinks` object.
         """
         peer = self.peers_by_identity.get(identity)
         if self.is_relay_only or (peer is not None and peer.is_direct):
@@ -575,7 +593,10 @@ class Mesh:
 
     @contextlib.contextmanager
     def _surviving_link_errors(self, peer: int | str) -> Iterator[None]:
-        """Log the errors of a link to this slot or address. None may crash the node."""
+        """Catch and log every exception from a link, so that a link cannot crash the node.
+
+        `peer` is the slot or address that appears in the log.
+        """
         try:
             yield
         except LinkRefused as error:

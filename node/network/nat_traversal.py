@@ -34,7 +34,10 @@ UNREACHABLE_SECONDS = 2.0
 Forwarders are then used for it until a direct link is established.
 """
 BLUETOOTH_GRACE_SECONDS = 7.0
-"""Extra delay before forwarding to a never-linked peer, because Bluetooth connects slowly."""
+"""Delay before the first attempt to reach a peer through a forwarder, if Bluetooth is on.
+
+It gives Bluetooth, which connects slowly, time to open a link first.
+"""
 RESPONSE_TIMEOUT_SECONDS = 3.0
 """How long to wait for a peer to respond with its observed addresses."""
 DISCOVERY_PEERS_MAX = 4
@@ -46,7 +49,11 @@ PROBE_INTERVAL_SECONDS = 5.0
 FAILOVER_POLL_SECONDS = 0.25
 """Interval between checks whether an unresponsive link has recovered or a forwarder is usable."""
 FORWARDER_ACTIVITY_MARGIN_SECONDS = 0.3
-"""A forwarder's link must have been active this much more recently than the unresponsive link."""
+"""Margin for choosing a forwarder when the link to a peer has stopped responding.
+
+A member is tried only if its own link last received data at least this much later than the
+unresponsive link did. If both stopped at the same time, this node itself is probably cut off.
+"""
 FAILOVER_HEAD_START_SECONDS = 0.2
 """How long the node with the greater identity key waits before it replaces a failed link through a
 forwarder, so that both ends do not try at once.
@@ -78,7 +85,11 @@ class LinkOwner(Protocol):
     async def run_link_attempt(
         self, peer: PeerState, opening: Awaitable[Link], *, dialed: bool
     ) -> float:
-        """Open a link and run it until it closes. Return its lifetime in seconds, 0 on failure."""
+        """Await the link from `opening`, and run it until it closes.
+
+        `dialed` is True if this node initiated the link. Return the link's lifetime in seconds, or
+        0 if it failed to open.
+        """
         ...
 
 
@@ -93,7 +104,10 @@ class NatTraversal:
         prologue: bytes,
         stun_servers: Sequence[Address],
     ) -> None:
-        """Hand new links to `mesh`. All UDP probes leave through the socket of `listener`."""
+        """Set up NAT traversal for `mesh`, which receives each link that this object opens.
+
+        All UDP probes are sent from the socket of `listener`.
+        """
         self.forwarding = Forwarding(mesh.send_now, mesh.peers_by_identity)
         self.observed_addresses: tuple[Address, ...] = ()
         """Where peers and STUN servers last saw this node's UDP port, public addresses first."""
@@ -109,7 +123,10 @@ class NatTraversal:
         self._prologue = prologue
 
     def receive_forwarding(self, peer: PeerState, link: Link, frame: bytes) -> bool:
-        """Handle a forwarding frame and charge it to `peer`. Return False if it is malformed."""
+        """Handle a frame of a forwarded link, and count it against the rate limit of `peer`.
+
+        Return False if the frame is malformed.
+        """
         cost = self.forwarding.handle_frame(link, peer.name, frame)
         peer.forwarding_bytes += cost
         while self.forwarding.incoming:
@@ -117,9 +134,10 @@ class NatTraversal:
         return cost > 0
 
     def on_direct_link(self, peer: PeerState, channel: Channel, *, dialed: bool) -> None:
-        """Mark whether a new direct link was hole-punched, and use it for address discovery.
+        """Record whether a new direct link was hole-punched, and start address discovery if needed.
 
-        Discovery is repeated on new links until this node has a public observed address.
+        `dialed` is True if this node dialed the link. Each dialed or hole-punched link starts
+        discovery again, until a peer has observed this node at a public address.
         """
         channel.is_punched = channel.link.remote in map(str, peer.observed_addresses)
         channel.is_listen_address = dialed or channel.is_punched
@@ -170,7 +188,10 @@ class NatTraversal:
     async def _link_via(
         self, peer: PeerState, carrier: ForwardedCarrier, *, initiator: bool
     ) -> float:
-        """Run the handshake and the link over `carrier`. Return its lifetime in seconds."""
+        """Open a link over `carrier`, and run the link until it closes.
+
+        Return how many seconds the link was open, or 0 if it did not open.
+        """
         if carrier.path.forwarder == peer.identity:  # It would replace the link that carries it.
             await carrier.aclose()
             return 0.0
@@ -268,7 +289,7 @@ class NatTraversal:
         return bool(self.stun_servers) or not peer.channel.link.path.starts_over_bluetooth
 
     async def _answer_punch(self, peer: PeerState) -> None:
-        """Answer a peer's hole-punching request: send the local addresses and probe its own.
+        """Answer a hole-punching request: send this node's observed addresses, and probe the peer.
 
         The outgoing probes open the local NAT, if there is one, for the peer's datagrams.
         """
@@ -281,8 +302,9 @@ class NatTraversal:
     async def discover_addresses(self) -> tuple[Address, ...]:
         """Return the addresses at which STUN servers and peers see this node's UDP port.
 
-        Returns the previous result if nobody responds. Peers linked over TCP are queried too, but
-        last, because UDP may work for them and merely have lost the race when dialing.
+        Returns the previous result if nobody responds. Peers with a UDP link are preferred. Peers
+        with a TCP link are queried too, because UDP may also work for them: TCP may merely have
+        connected first.
         """
         channels = (peer.channel for peer in self._mesh.other_peers)
         links = [

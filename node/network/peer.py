@@ -18,21 +18,25 @@ INBOX_FRAMES_MAX = 200
 INBOX_BYTES_MAX = 1 << 20
 """When a peer's inbox reaches this size, reading from that peer pauses until frames are taken."""
 STALL_MEMORY_SECONDS = 40
-"""A path counts as broken while two of its links have stalled within this time.
+"""The path to a peer counts as broken if two links to it have stalled within this time.
 
-A handshake succeeded between the two, so the peer is running. On a path that drops large packets,
-a link stalls about every 10 s, or every 15 s if only the second dialer can connect.
+A link has stalled if it stopped delivering data. The second link's handshake succeeded, so the peer
+itself is running. On a path that drops large packets, a link stalls about every 10 s. One of the
+two nodes waits 5 s before it dials. If only that node can connect, a link stalls every 15 s.
 """
 SLOW_ROUND_TRIP_SECONDS = 1.0
 """A path counts as slow once its smoothed round-trip time reaches this value. It then stays slow
 while the round-trip time is at least half of it.
 """
 SLOW_MEMORY_SECONDS = 60
-"""How long a path still counts as slow after its last long round trip. A slow path gets longer
-timers, which empty its queue and shorten the round trips, but do not make it any faster.
+"""How long a path still counts as slow after its last long round trip.
+
+Nodes use longer timers on a slow path. That empties the path's queue and shortens the round trips,
+although its bandwidth is as low as before. A short round trip therefore does not prove that the
+path has recovered.
 """
 SLOW_IDLE_TIMEOUT_SECONDS = 60
-"""Idle timeout of a link whose pings may wait in a long queue."""
+"""Idle timeout of a slow link. It is long because keepalive pings may wait in a long queue."""
 NEW_LINKS_BURST = 10
 """Number of new links with one peer that are accepted in quick succession. After those, the limit
 is one per second. Each link makes this node send its status, its pending actions and other catch-up
@@ -55,11 +59,17 @@ class PeerStatus:
     loss_percent: int
     """Packet loss: over the whole life of a TCP link, or over the recent past of a UDP link."""
     datagram_limit: int
-    """The UDP payload size in bytes, if the path is known to drop larger datagrams, or 0."""
+    """The largest UDP payload that this node sends to the peer, in bytes.
+
+    It is 0 unless the path is known to drop larger datagrams.
+    """
     keeps_stalling: bool
     """True if links to the peer open, but then stop delivering data."""
     version: tuple[int, ...]
-    """The peer's software version on its latest link, or () if it had none or is discharged."""
+    """The software version that the peer stated on its latest link.
+
+    It is () if the peer has had no link, or has been removed and its votes are no longer needed.
+    """
     queued_bytes: int
     counters: PeerCounters
 
@@ -95,7 +105,10 @@ class PeerState:
     for example because it has no address.
     """
     forwarding_bytes: int = 0
-    """Cost in bytes of this peer's forwarding traffic since reading from it was last paused."""
+    """Bytes of forwarding frames received from this peer, plus a fixed overhead for each frame.
+
+    Above `FORWARDING_BURST_BYTES`, the mesh pauses reading from the peer and then resets the count.
+    """
     should_dial: trio.Event = field(default_factory=trio.Event)
     """Set if the peer's address or this node's network has changed since the last dial."""
     has_new_network: bool = False
@@ -124,7 +137,10 @@ class PeerState:
 
     @property
     def is_slow(self) -> bool:
-        """True if the link starts over Bluetooth, or recently had a long queue (PROTOCOL 14)."""
+        """True if the link's first hop is Bluetooth, or a recent round trip was long.
+
+        See `SLOW_ROUND_TRIP_SECONDS` and PROTOCOL 14.
+        """
         is_bluetooth = self.channel is not None and self.channel.link.path.starts_over_bluetooth
         return is_bluetooth or trio.current_time() < self.slow_until
 
@@ -178,9 +194,7 @@ class PeerState:
     async def let_dial_first(self, seconds: float) -> None:
         """Wait `seconds` for the peer to dial this node, or until this node's network changes.
 
-        The wait continues even if the peer announces a new address. It is better that the peer
-        dials, because a second device with a copy of this node's key cannot displace a link that
-        the peer has dialed.
+        The wait continues even if the peer announces a new address.
         """
         with trio.move_on_after(seconds):
             while not self.has_new_network:
@@ -195,7 +209,11 @@ class PeerState:
             await self.unlinked.wait()
 
     def refuse_new_link(self) -> str:
-        """Count a new link to this peer, and return why it is refused, or "" if it is not."""
+        """Return the reason to refuse a new link to this peer, or "" to accept it.
+
+        A link is refused while the peer is banned, or if it exceeds the rate limit on new links.
+        Each accepted link counts toward that limit.
+        """
         now = trio.current_time()
         if now < self.banned_until:
             return "banned after too many faults"

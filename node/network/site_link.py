@@ -9,7 +9,7 @@ from consensus.encoding import digest
 from node.storage.internet import InternetSettings
 
 API_VERSION = "v1"
-"""The version of the web API. A site has one folder for each version."""
+"""The version of the web API. The static website for guests has one folder for each version."""
 NO_SITE = (
     "Friends in other homes must run BitCraps and paste your link into Join. For their phones to "
     "open it, see “Let phones join from anywhere” in the documentation."
@@ -17,7 +17,10 @@ NO_SITE = (
 
 
 def guest_secret(rendezvous_secret: bytes) -> bytes:
-    """Return the secret of a group's guest links. It does not reveal the rendezvous secret."""
+    """Derive the secret with which browser guests connect to a group's nodes through its relays.
+
+    It is a hash of the rendezvous secret that the nodes share, and does not reveal that secret.
+    """
     return digest("guest-link", rendezvous_secret)[:16]
 
 
@@ -46,9 +49,11 @@ def site_link(
 def guest_link(address: str, invite: str, table_invite: str = "") -> str:
     """Return the URL with which players join through the guest server at `address`.
 
-    A phone opens the URL and presents `invite`, the invite secret. A player at a computer pastes
-    the URL, and that node uses `table_invite`. Each is a parameter in the fragment, which a browser
-    never sends, and is omitted if empty. Readers ignore the parameters that they do not know.
+    `invite` is the secret that a phone presents to the server after it opens the URL.
+    `table_invite` is the invite that another computer's node uses when its player pastes the URL.
+
+    Both are parameters in the URL's fragment, which a browser never sends. An empty one is omitted.
+    Code that parses the URL ignores unknown parameters.
     """
     parameters = {"invite": invite, "table": table_invite}
     fragment = "&".join(f"{name}={value}" for name, value in parameters.items() if value)

@@ -110,8 +110,9 @@ async def add_port_mapping(port: int, created: dict[str, _Service]) -> Address |
 
     Args:
         port: The port number, used both externally and internally.
-        created: Receives the service for each protocol that the router has mapped. Only those may
-            be deleted, because a port that it has refused can belong to another computer.
+        created: Output parameter. For each protocol (TCP, UDP) that the router has mapped, it gets
+            the UPnP service that made the mapping. Only these mappings may be deleted later,
+            because a port that the router has refused can belong to another computer.
 
     Returns:
         None if no router created the mapping, or if the router is itself behind another NAT.
@@ -128,7 +129,8 @@ async def find_router() -> str | None:
 async def _request_mapping(port: int, created: dict[str, _Service]) -> str:
     """Map `port` on the router and return its external IP address, or "" on failure.
 
-    With port 0, only the address is queried.
+    With port 0, only the address is queried. For each protocol (TCP, UDP) that gets mapped, the
+    router's service that mapped it is stored in `created`.
     """
     if os.environ.get(DISABLE_VARIABLE):
         return ""
@@ -179,8 +181,9 @@ async def _discover() -> tuple[_Router, str]:
 async def _use_service(service: _Service, port: int, created: dict[str, _Service]) -> str:
     """Map `port` through one of the router's services, and return its external IP address.
 
-    With port 0, only the address is queried. Raises `ValueError` if the router has no usable
-    external address, and otherwise like `_fetch`.
+    With port 0, only the address is queried. For each protocol (TCP, UDP) that is mapped, `service`
+    is stored in `created`. Raises `ValueError` if the router has no usable external address. Errors
+    from `_fetch` are passed on.
     """
     response = await service.call("GetExternalIPAddress")
     host = ipaddress.IPv4Address(response.findtext(".//NewExternalIPAddress", "").strip())

@@ -116,7 +116,10 @@ def read_node_summary(table_dir: TableDir) -> NodeSummary:
 
 
 def read_members(table_dir: TableDir) -> dict[str, list[dict[str, object]]]:
-    """Return the replicated parts of a node's `members` and `players` status from its store."""
+    """Read a table's members and players from its database, in the format of the node's status.
+
+    Only the replicated fields are included, which are the same on every node.
+    """
     with open_store(table_dir) as store:
         final = _replica_of(load_table(table_dir.table), store).final
     membership = final.membership
@@ -130,7 +133,7 @@ def read_members(table_dir: TableDir) -> dict[str, list[dict[str, object]]]:
 
 
 def read_lowest_net(table_dir: TableDir, identity: PublicKey) -> int:
-    """Return the chips that a player has won at a stored table if all of their open bets lose.
+    """Return a player's net winnings at a stored table, counting all of their open bets as lost.
 
     Raises:
         OperatorError: The table file or the store is missing or corrupt.
@@ -157,7 +160,10 @@ def read_result_summary(table_dir: TableDir) -> Summary | None:
 
 
 def read_diagnosis(table_dir: TableDir) -> Diagnosis:
-    """Explain from its store why a stopped node made no progress. Raises `OperatorError`."""
+    """Diagnose a node that is not running, from its database: where it stopped, and its votes.
+
+    Raises `OperatorError` if the table cannot be read.
+    """
     table = load_table(table_dir.table)
     with open_store(table_dir) as store:
         recovered = without_secrets(store.load())

@@ -1,9 +1,9 @@
-"""Move a player's seat to another computer through a single archive file.
+"""Move a player's seat (their keys, tables and results) to another computer in one archive file.
 
 Two data directories with the same keys could sign conflicting votes. Export therefore disables the
 old directory before the archive is complete, and import deletes the archive. Export disables a
-directory by writing a marker file with two lines: the path of the archive, and how far the exported
-data had signed and stored at each table (`_Progress`).
+directory by writing a marker file with two lines: the path of the archive, and how far the node had
+got at each table (`_Progress`).
 """
 
 import os
@@ -62,13 +62,13 @@ _SEAT_NAME = re.compile(
     )),
     re.ASCII,
 )  # fmt: skip
-"""Matches the relative path of each file that moves with a seat."""
+"""Matches the relative path of each file that is exported when a player changes computers."""
 
 
 class _Progress(NamedTuple):
-    """How far one copy of a player's data has signed and stored at one table.
+    """How far one table's signing watermark, database and write-ahead log have advanced.
 
-    A more recent copy compares greater.
+    If a player's data exists in two copies, the more recent copy has the greater `_Progress`.
     """
 
     watermark: tuple[int, int]
@@ -77,7 +77,7 @@ class _Progress(NamedTuple):
 
 
 _SeatProgress: TypeAlias = dict[str, _Progress]
-"""The progress at each table, by hexadecimal chain id."""
+"""How far a copy of a player's data has advanced at each table, by hexadecimal chain id."""
 
 
 def export_seat(data_dir: DataDir, file: Path) -> None:
@@ -122,7 +122,7 @@ def _is_node_path(data_dir: DataDir, file: Path) -> bool:
 
 
 def _seat_names(seat: DataDir) -> list[str]:
-    """Return the relative paths of the existing files that move with a seat, the key first."""
+    """Return the relative paths of the files in `seat` that are exported, the key file first."""
     paths = [seat.root / name for name in SEAT_FILES]
     paths += sorted(path for name in SEAT_DIRS for path in (seat.root / name).rglob("*"))
     names = (path.relative_to(seat.root).as_posix() for path in paths if path.is_file())
@@ -217,7 +217,7 @@ def _staging_dir(data_dir: DataDir) -> Iterator[DataDir]:
 
 
 def _check_seat(seat: DataDir) -> _SeatProgress:
-    """Verify the files that move a player to another computer.
+    """Verify a player's files for an export or import, and return the progress at each table.
 
     Statistics and results are skipped, because damage to them cannot stop a node.
 
@@ -285,7 +285,11 @@ def _require_no_active_seat(data_dir: DataDir) -> None:
 def _check_destination(
     data_dir: DataDir, seat: DataDir, file: Path, progress: _SeatProgress
 ) -> None:
-    """Raise `OperatorError` unless the directory is unused or `seat` can safely replace it."""
+    """Raise `OperatorError` unless the exported files in `seat` can be imported into `data_dir`.
+
+    `data_dir` must be unused, or be a disabled copy of the same player's data that is no newer than
+    `seat`.
+    """
     _require_no_active_seat(data_dir)
     marker = _read_marker(data_dir)
     if data_dir.identity.exists():

@@ -30,7 +30,7 @@ from node.storage.watermark import WATERMARK_FILE, SigningWatermark
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StoredGame:
-    """One table of which a data directory has the files, this player's own result, or both.
+    """A table that this player attended, as known from its files, its stored result, or both.
 
     Attributes:
         group: The group id, or b"" if neither the table file nor a result can be read.
@@ -72,7 +72,10 @@ class StoredGame:
 
     @property
     def has_unsettled_roll(self) -> bool:
-        """True if the table's last roll is unsettled, and its stored dice shares may be needed."""
+        """True if the last roll is unsettled, and settling it may need the dice shares stored here.
+
+        It is False if the table's files are gone or are from another version of the rules.
+        """
         # No node of this version can settle a roll of another.
         is_usable = self.has_files and not isinstance(self.error, OtherVersionError)
         return is_usable and self.summary is not None and self.summary.status == Status.ROLL_PENDING
@@ -225,8 +228,8 @@ def delete_empty_games(data_dir: DataDir, results: ResultStore) -> None:
 def _is_empty(data_dir: DataDir, tables: Sequence[StoredGame], results: ResultStore) -> bool:
     """Return True if `tables` are all the tables of a game that ended without a roll.
 
-    Every player's net result must be 0 too, because a node that caught up from a snapshot has not
-    stored the rolls that it skipped.
+    Finding no stored roll is not enough, because a node that caught up from a snapshot has not
+    stored the rolls that it skipped. Every player's net result must therefore be 0 as well.
     """
     group, game = tables[0].game
     summaries = [held.summary for held in results.held(group) if held.summary.game == game]

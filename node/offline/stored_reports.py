@@ -31,7 +31,10 @@ class StoredReports:
         return await trio.to_thread.run_sync(self._read_standings, group, result)
 
     async def game_report(self, result: str = "") -> GameReport:
-        """Return the report of a game. See `GetReport`."""
+        """Return a game's standings and charts, as the request `GetReport` does.
+
+        `result` is the id of a result or of a table, or "" for the current or latest game.
+        """
         standings = await self.standings(result=result)
         read = partial(read_history, self._data_dir)
         return await trio.to_thread.run_sync(build_game_report, standings, read)
@@ -51,7 +54,10 @@ class StoredReports:
             return self._open_results().decide(result, counts=counts)
 
     def set_alias(self, device: str, name: str) -> None:
-        """Set the name under which a device counts in the standings, while no node is running."""
+        """Set the player name under which a device's results count in the standings.
+
+        No node may be running on the data directory.
+        """
         with (
             lock_data_dir(self._data_dir.root) if self._data_dir.results.exists() else nullcontext()
         ):

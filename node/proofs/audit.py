@@ -62,7 +62,8 @@ class Conviction:
 class AuditResult:
     """Result of a successful data directory audit: counts of everything that was verified.
 
-    `sole_rolls` counts the rolls that a single validator made, and so could have chosen.
+    `sole_rolls` counts the rolls made while the table had only one validator, which could therefore
+    have chosen the dice.
     """
 
     table: Table

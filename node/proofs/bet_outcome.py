@@ -4,10 +4,10 @@ Each bet has exactly one provable end: the first roll that decided it, or the bl
 taken down before that.
 
 A proof need not contain every roll since the bet was made. Each bet on the layout carries a
-position in the chain (`Bet.id`), and no roll after that position has affected it. If a later layout
-shows a position that is not after the making of the bet, the proof can omit all rolls in between.
-When a roll moves the bet, as it moves a come bet to its number, the same check restarts from that
-roll.
+position in the chain (`Bet.id`), and no roll after that position has affected it. Suppose that a
+later layout still shows the bet with a position at or before the operation that made it. Then no
+roll in between has affected the bet, and the proof can omit those rolls. If a roll moves the bet,
+such as a come bet to its number, later layouts are compared with that roll's position instead.
 """
 
 from collections.abc import Sequence
@@ -39,7 +39,10 @@ class BetId:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ProvedSession:
-    """Verified state of a session slot after a block; `session` is None for an empty slot."""
+    """The verified state of the game session in `slot` after the block at `height`.
+
+    `session` is None if no session was using that slot.
+    """
 
     height: int
     slot: int
@@ -66,14 +69,17 @@ class BetTracker:
         self.height = bet_id.height
         """The height of the last block that affected the bet, or in which the bet ended."""
         self.stake = placed.amount
-        """Total stake on the bet in the last layout that contained it."""
+        """The total chips on the bet, in the last block that proved the bet to be on the layout."""
         self.rows: list[BetResult] = []
         """The bet's result in each roll that affected it."""
         self._last_roll_had_no_effect = False
 
     @property
     def is_decided(self) -> bool:
-        """True if a roll decided the bet. Chips that stay up afterward count as a new bet."""
+        """True if a roll won, lost or pushed the bet.
+
+        Chips that stay on the layout after that roll count as a new bet.
+        """
         return bool(self.rows) and is_decided(self.rows[-1])
 
     def find(self, proved: ProvedSession) -> Bet | None:
@@ -96,8 +102,8 @@ class BetTracker:
     def apply_roll(self, roll: ProvedRoll) -> None:
         """Apply the next roll of a proof to the bet.
 
-        A roll that did not affect the bet is allowed only as the last one, for a bet that was taken
-        down immediately after it.
+        Every roll in the proof must affect the bet, except the last. That exception is for a bet
+        that was taken down immediately after a roll that did not affect it.
 
         Raises:
             RefutedError: The bet was already decided, or was not on the layout unchanged when

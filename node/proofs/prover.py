@@ -73,7 +73,10 @@ class _BetProofBuilder:
         self._previous_block: ReplayedBlock | None = None
 
     def process_block(self, block: ReplayedBlock) -> None:
-        """Add the block's roll to the proof if it affected the bet, or if the bet is now gone."""
+        """Add the roll that `block` settled in the bet's session to the proof, if it is needed.
+
+        It is needed if it affected the bet, or if the bet is no longer on the layout after `block`.
+        """
         for result in block.state.result.rolls:
             if result.session == self._slot and (
                 self._tracker.row_of(result) or not self._tracker.find(self._proved_session(block))
@@ -132,10 +135,11 @@ def prove_roll(
 def prove_operation(
     table: Table, context: ChainContext, chain: StoredChain, height: int, index: int
 ) -> bytes:
-    """Return an encoded proof bundle for the receipt of operation `index` in block `height`.
+    """Return an encoded proof of the result of operation `index` in block `height`.
 
     Raises:
-        OperatorError: The operation does not exist, or is a bet that the table accepted.
+        OperatorError: The operation does not exist. Also raised for a bet that the table accepted,
+            which needs a bet proof instead.
         RefutedError: The stored chain is invalid.
         MissingError: The stored chain is incomplete.
     """
@@ -178,7 +182,10 @@ def list_bets(table: Table, context: ChainContext, chain: StoredChain) -> Iterat
 
 @dataclass(frozen=True, slots=True)
 class AcceptedOperation:
-    """An operation that the table accepted, and the members' names by slot after its block."""
+    """An operation that the table accepted.
+
+    `names` maps each member's slot to their name, as of the end of the operation's block.
+    """
 
     id: BetId
     player: int
@@ -333,7 +340,10 @@ class _Prover:
         )
 
     def closing_block(self, block: ReplayedBlock, slot: int) -> ReplayedBlock:
-        """Return the block that closed betting on the roll of session `slot` settled in `block`."""
+        """Return the earlier block that closed betting for a roll.
+
+        The roll is the one that `block` settled in the game session at `slot`.
+        """
         beacon_roll = _beacon_roll_of(block, slot)
         return self._closing_blocks[
             next(
@@ -364,5 +374,8 @@ class _Prover:
 
 
 def _beacon_roll_of(block: ReplayedBlock, slot: int) -> int:
-    """Return the beacon's number for the roll that `block` settled in session `slot`."""
+    """Return the number by which the dice beacon knows the roll that `block` settled.
+
+    `slot` selects the game session. The session numbers its rolls separately.
+    """
     return next(roll for roll, sessions in block.before.closed.items() if slot in sessions)

@@ -140,7 +140,10 @@ def names_in(descriptor: Descriptor, part: OperationPart) -> dict[int, str]:
 
 
 def outcome_text(proved: ProvedReceipt, names: Mapping[int, str], rules: GameRules) -> str:
-    """Describe an operation and its result in one line. `names` must have its player's slot."""
+    """Describe an operation and its result in one line.
+
+    `names` maps member slots to names, and must include the player who sent the operation.
+    """
     return (
         f"{names[proved.player]} asked to {operation_text(proved.operation, rules, names)} "
         f"{when_text(proved.height, proved.time_ms)}: {describe(proved.receipt, rules)}"

@@ -223,7 +223,8 @@ def _next_epoch(
 def finality_of(chain: StoredChain, height: int) -> FinalHeader | None:
     """Return an unverified proof that block `height` is final, or None if none is stored.
 
-    A finalization counts only if it is near enough for the path to fit into a `FinalHeader`.
+    The proof is a finalization of the block or of a descendant, with the headers that link the two.
+    A descendant that is too far away for the limit of `PATH_MAX` headers is not used.
     """
     target = chain.final(height)
     if target is None:

@@ -49,9 +49,10 @@ ROLLS_MAX = 64
 
 
 class SessionPart(Record, frozen=True):
-    """Proof of one session's state after a block: the session leaf and all its seats.
+    """Proof of one game session's state after a block.
 
-    The leaf is empty if the session had ended.
+    It contains the session's Merkle leaf, which is empty if the session had ended, and the seats of
+    all players in the session.
     """
 
     block: FinalHeader
@@ -92,9 +93,9 @@ class Bundle(Record, frozen=True):
             of a roll.
         part: The zero-based index of the bet, if the operation placed several.
         rolls: The rolls that affected the bet, or the single proved roll.
-        down: For a bet that was taken down, the session after the block of the takedown. The
-            session after the previous block comes first, unless the operation or the last roll is
-            in the same block as the takedown.
+        down: Empty unless the bet was taken down. It then holds the session's state just before and
+            just after the block of the takedown. The state before is omitted if the bet was placed,
+            or last affected by a roll, in that same block.
     """
 
     descriptor: Descriptor
@@ -146,7 +147,8 @@ class VerifiedBundle:
     """The facts that a valid proof bundle establishes, and the table they belong to.
 
     `times_ms` maps the height of each block in the bundle to its block time. `sole_rolls` counts
-    the rolls that a single validator made, and so could have chosen.
+    the rolls made while the table had only one validator, which could therefore have chosen the
+    dice.
     """
 
     table: Table
@@ -198,10 +200,12 @@ def read_table_params(descriptor: Descriptor) -> tuple[GameParams, Mapping[int, 
 
 
 def prove_epochs(table: Table, changes: Sequence[bytes], verify: Verify) -> list[TrustedEpoch]:
-    """Verify a table and its encoded epoch change proofs, and return all epochs from the first.
+    """Verify a table's founding data and each change of epoch, and return all epochs in order.
+
+    `changes` holds the encoded proofs of those changes.
 
     Raises:
-        RefutedError: The descriptor, an acceptance or a proof is invalid.
+        RefutedError: The table's descriptor, a founder's signature or a proof is invalid.
         DecodeError: A proof is malformed.
     """
     if problem := table.validate():
@@ -339,10 +343,10 @@ class _BundleVerifier:
     def _check_result(
         self, slot: int, session: GameSession, seed: bytes, result: RollResult
     ) -> None:
-        """Recompute the dice and the payouts, and compare them with `result`.
+        """Recompute the dice and the payouts of a roll, and compare them with `result`.
 
-        A roll that was voided by an error in the rules has neither. For such a failure, the
-        verifier relies on the validators' signatures.
+        If an error in the game rules voided the roll, there are no dice or payouts to compare. The
+        verifier then relies on the validators' signatures that the error happened.
         """
         rules, number = session.rules, session.rolls + 1
         roll_identity = (result.session, result.serial, result.number, result.board_before)
@@ -365,7 +369,7 @@ class _BundleVerifier:
     # Bets.
 
     def _check_bet(self, operation: ProvedOperation, rolls: Sequence[ProvedRoll]) -> ProvedBet:
-        """Check that a verified operation placed a bet, and follow the bet to its end."""
+        """Verify that `operation` placed a bet, and that the bet was decided or taken down."""
         proved = operation.proved
         bets, part_index = bets_of(proved.operation), self._bundle.part
         bet_id = BetId(proved.height, proved.index, part_index if len(bets) > 1 else None)

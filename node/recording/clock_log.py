@@ -19,7 +19,10 @@ from node.recording.entries import TIME_MS_MAX, WallMs
 CLOCK_JUMP_MS_MIN = 2_000
 """Difference between elapsed wall-clock and monotonic time that counts as a clock jump."""
 PEER_SAMPLES_MAX = 8
-"""Samples kept per peer and period. A peer that reports ever new times cannot add more."""
+"""The most samples of one peer's clock that are kept in one `ClockPeriod`.
+
+Each jump of the peer's clock adds a sample, so without a limit a peer could add any number.
+"""
 
 OffsetMs: TypeAlias = Annotated[int, msgspec.Meta(gt=-TIME_MS_MAX, lt=TIME_MS_MAX)]
 """The difference between two clock readings."""
@@ -51,7 +54,10 @@ class SteadyClock:
 
 
 class ClockSample(msgspec.Struct, array_like=True, frozen=True):
-    """At steady time `ms`, a peer's clock was `offset_ms` ± `error_ms` ahead of this node's."""
+    """One measurement of a peer's clock: it was `offset_ms` ± `error_ms` ahead of this node's.
+
+    `ms` is the time of the measurement, as converted by `SteadyClock`.
+    """
 
     ms: WallMs
     offset_ms: OffsetMs
@@ -79,10 +85,13 @@ class ClockPeriod(msgspec.Struct, array_like=True):
 
 
 class ClockLog(SteadyClock):
-    """Collects the clock measurements of one run. It adds one period per clock jump."""
+    """Collects the clock measurements of one run.
+
+    They are grouped into `ClockPeriod`s. A new period starts whenever the wall clock jumps.
+    """
 
     def __init__(self) -> None:
-        """Start before the first input."""
+        """Create an empty log. The first clock reading starts its first period."""
         super().__init__()
         self.periods: list[ClockPeriod] = []
 
@@ -120,7 +129,11 @@ class ClockLog(SteadyClock):
                 samples[-1] = ClockSample(last.ms, sample.offset_ms, error_ms)
 
     def on_block(self, time_ms: int, steady_ms: int) -> None:
-        """Compare the wall clock with the timestamp of a block that has just become final."""
+        """Record the age of a newly final block, if it is the smallest in the current period.
+
+        The age is the wall-clock time minus the block's timestamp, `time_ms`. `steady_ms` is the
+        current time as `SteadyClock` reports it.
+        """
         period = self.periods[-1]
         period.blocks += 1
         period.block_age_ms = min(period.block_age_ms, steady_ms - self.set_back_ms - time_ms)

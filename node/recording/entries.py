@@ -37,15 +37,18 @@ from node.game.params import PLAYERS_MAX
 from node.replica.replica import Setup
 
 TIME_MS_MAX = 253_402_128_000_000
-"""Unix time two days before the year 10,000, which `datetime` cannot represent."""
+"""Exclusive upper bound on the Unix times in a recording.
+
+It is two days before the year 10,000, because `datetime` cannot represent that year.
+"""
 WallMs: TypeAlias = Annotated[int, msgspec.Meta(ge=0, lt=TIME_MS_MAX)]
 CallResult: TypeAlias = bytes | tuple[bytes, ...]
 """Result of a replica's call to its environment: a signer, the block store or a dice key."""
 Overrides: TypeAlias = tuple[tuple[Uint, Uint], ...]
-"""Results that differed from their default, as (call number, result) pairs.
+"""The recorded call results that differ from their expected value, as (call number, result).
 
-These are signatures that failed verification and messages that took longer than their estimated
-cost.
+There are two cases: a signature that failed verification, and a message that took longer to process
+than estimated.
 """
 
 
@@ -75,7 +78,10 @@ class InputKind(enum.IntEnum):
 
 
 SLOW_LINK = b"slow"
-"""The data of a `PEER_UP` input for a slow link. It is empty for any other link."""
+"""The data of a recorded `PEER_UP` input if the new link is slow, for example over Bluetooth.
+
+For any other link, the data is empty.
+"""
 _PEER_KINDS = {InputKind.PEER_UP, InputKind.PEER_DOWN, InputKind.RECEIVE}
 _SINGLE_ARGUMENT_KINDS = {
     InputKind.PEER_UP, InputKind.PEER_DOWN, InputKind.ENTROPY, InputKind.SLOW_SYNC
@@ -103,14 +109,21 @@ class RunStart(Record, frozen=True, tag=RUN_START):
     """The public identity key, consensus key and dice key."""
     slots: Annotated[int, msgspec.Meta(ge=0, le=PLAYERS_MAX)]
     signing_floor: tuple[Uint, ...]
-    """Epoch and view of the `SigningFloor`, or only the epoch if the view is unknown."""
+    """The (epoch, view) up to which the node may have cast votes that its journal lacks.
+
+    This is the node's `SigningFloor`. If its view is unknown, the tuple has only the epoch.
+    """
     recovered: tuple[tuple[Uint, bytes], ...]
     results: tuple[CallResult, ...]
     overrides: Overrides
     error: str
     """The exception that startup raised, or ""."""
     hashes: tuple[tuple[Bytes32, Bytes32], ...] = ()
-    """For a pseudonymized recording: pairs of (hash of the changed data, original hash)."""
+    """Hashes that let a recording be replayed after its names were replaced by pseudonyms.
+
+    Each pair is (hash of the data with pseudonyms, hash of the original data). A recording that
+    still has its real names has no pairs.
+    """
 
 
 class Input(Record, frozen=True, tag=INPUT):

@@ -35,7 +35,10 @@ _state = _HashState()
 
 
 def set_substitutions(hashes: Mapping[bytes, bytes]) -> None:
-    """Replace the active substitutions with `hashes`, a map from computed to original hash."""
+    """Set the original hashes that the consensus code gets in place of the ones it computes.
+
+    `hashes` maps each computed hash to the original one. It replaces any earlier map.
+    """
     if hashes is not _state.substitutions and hashes != _state.substitutions:
         _state.substitutions = hashes
         signing.key_id.cache_clear()  # Its cache may hold hashes from before the change.

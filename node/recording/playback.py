@@ -30,7 +30,7 @@ from node.replica.replica import Replica, Setup
 
 
 class PlaybackTape:
-    """Tape that returns the recorded results of a replica's calls to its environment."""
+    """The `Tape` for replay: answers a replica's calls to its environment from a recording."""
 
     def __init__(self) -> None:
         """Create a source of recorded call results for replay, with none loaded yet."""
@@ -106,9 +106,9 @@ class Playback:
         setup, load_block = attach_tape(setup, lambda _hash: None, self._tape)
         recovered = decode_recovered(start.recovered)
         self.expired: tuple[int, tuple[str, ...]] = 0, ()
-        """The view and the names of the expired timers, just before the last input.
+        """The consensus view, and the names of the expired timers, just before the last input.
 
-        Any input to the replica fires the timers that have expired, not only a deadline.
+        This is noted for inputs of any kind, because each of them fires the expired timers.
         """
         self.replica = Replica(setup, recovered, load_block, _signing_floor_of(start))
 

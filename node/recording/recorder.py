@@ -37,7 +37,10 @@ log = logging.getLogger(__name__)
 
 BITCRAPS_VERSION = version("bitcraps")
 SLOW_SYNC_MS = 50
-"""Faster writes are not recorded. A healthy disk takes up to about 30 ms to write and sync."""
+"""The shortest disk write that is recorded as slow.
+
+A healthy disk takes up to about 30 ms to write and sync.
+"""
 _START, _PEER_UP, _RECEIVE, _SUBMIT, _FORWARD, _ENTROPY, _DEADLINE = map(int, tuple(InputKind)[:7])
 _PEER_DOWN = int(InputKind.PEER_DOWN)
 EntryValues: TypeAlias = Sequence[Value]
@@ -45,7 +48,10 @@ EntryValues: TypeAlias = Sequence[Value]
 
 
 class RecordingTape:
-    """Tape that records a live replica and emits one entry per run start and per input."""
+    """The `Tape` of a live replica: records its inputs and its calls to its environment.
+
+    It emits one entry of the recording at the start of each run, and one for each input.
+    """
 
     def __init__(self, emit: Callable[[EntryValues], None]) -> None:
         """Create a recorder of inputs and call results that passes each entry to `emit`."""
@@ -79,7 +85,10 @@ class RecordingTape:
     def begin_input(
         self, kind: int, now: Now, arguments: Sequence[tuple[int, bytes]] = ()
     ) -> "RecordingTape":
-        """Begin an input and return a context manager that records it on exit, even on error."""
+        """Return a context manager within which the replica handles one input.
+
+        The input is recorded on exit, even if handling it raised an exception.
+        """
         self._input = (kind, now.mono_ms, max(0, now.wall_ms), arguments)
         self.effects = ()
         if self._observer is not None and now.mono_ms >= self._observer.next_sample_ms:
@@ -91,11 +100,18 @@ class RecordingTape:
 
     @property
     def observer(self) -> RunObserver | None:
-        """The observer of the current run, or None if it has failed."""
+        """The `RunObserver` that summarizes the current run.
+
+        It is None if the observer has raised an error, or if the replica could not be created.
+        """
         return self._observer
 
     def encode_reports(self) -> bytes:
-        """Return the encoded reports of the current run so far, or b"" if it has no observer."""
+        """Return the encoded `RunReport`s of the current run so far.
+
+        Return b"" if no reports are being collected, because the replica has not been created or
+        the `RunObserver` has failed.
+        """
         return b"" if self._observer is None else msgspec.msgpack.encode(self._observer.reports())
 
     def _observe(self, error: str | None = None) -> None:
@@ -127,7 +143,7 @@ class RecordingTape:
         error: BaseException | None,
         _traceback: TracebackType | None,
     ) -> None:
-        """Emit the entry for the input, with any exception, and update the run summary."""
+        """Record the replica input just processed and any exception, and update the run summary."""
         self._call_count, error_text = 0, "" if error is None else describe_error(error)
         self._observe(error_text)
         if not self._results and not self._overrides and error is None:
@@ -232,12 +248,15 @@ class RecordedReplica(Replica):
             return super().submit(batch, now)
 
     def forward(self, envelopes: Sequence[bytes], now: Now) -> list[ReplicaEffect]:
-        """Record and handle actions that members signed elsewhere."""
+        """Record and handle actions that were not signed by this node, such as those of guests."""
         with self.tape.begin_input(_FORWARD, now, [(0, envelope) for envelope in envelopes]):
             return super().forward(envelopes, now)
 
     def entropy(self, data: bytes, now: Now) -> list[ReplicaEffect]:
-        """Handle the response to `RequestEntropy`, recording only the derived public keys."""
+        """Handle the random bytes that the replica requested for its new keys.
+
+        The bytes are secret, so only the public keys that are derived from them are recorded.
+        """
         secrets = data[:VOTE_SEED_BYTES], data[VOTE_SEED_BYTES:]
         public = b"".join(derive_public_keys(*secrets, self._untaped))
         with self.tape.begin_input(_ENTROPY, now, [(0, public)]):

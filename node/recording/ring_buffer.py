@@ -30,26 +30,36 @@ log = logging.getLogger(__name__)
 
 RING_DIR = "recorder"
 RING_BYTES_MAX = 64 << 20
-"""Size limit of the files of all tables together. A roll with four players takes about 27 kB, so
-this holds more than one play session.
+"""Size limit of the recording files of all of a node's tables together.
+
+A roll with four players takes about 27 kB, so this holds more than one play session.
 """
 FILE_BYTES_MAX = 4 << 20
 READ_BYTES_MAX = 4 * FILE_BYTES_MAX
-"""Size limit for reading a file. A real one exceeds `FILE_BYTES_MAX` only by its last segment."""
+"""The most bytes that are read from one recording file.
+
+A file that a node wrote exceeds `FILE_BYTES_MAX` only by its last segment.
+"""
 DAMAGED_SEGMENTS_MAX = 8
-"""Damaged segments after which a reader skips the rest of a file. Trying to repair one may hash the
-file many times.
+"""The number of damaged segments after which a reader skips the rest of a recording file.
+
+There is a limit because each attempt to repair a segment may hash the file many times.
 """
 RUN_BYTES_MAX = RING_BYTES_MAX // 8
-"""Size after which a new run starts: about 300 rolls. Replay begins at the start of a run, so this
-limits the time to reach any input to a few seconds.
+"""Size at which the recorder ends a run and starts the next. It holds about 300 rolls.
+
+A run is a part of a recording that can be replayed on its own. Replay begins at the start of a run,
+so this limits the time to reach any input to a few seconds.
 """
 SEGMENT_ENTRIES_MAX = 100
 """Maximum entries per segment. Encoding and hashing in batches is faster."""
 FLUSH_SECONDS = 0.5
 """Time for which entries are buffered. A killed node loses at most this much of its recording."""
 SMALL_REPORT_BYTES = 1_024
-"""A run report up to this size is written with every flush; a larger one less often."""
+"""The size up to which the node's summary of its run is appended to the recording at each flush.
+
+A larger summary is written less often, to save space.
+"""
 MAGIC = b"BCrec\3\0\0"
 CHAIN_HASH_BYTES = 16
 HEADER_BYTES = len(MAGIC) + CHAIN_HASH_BYTES
@@ -58,8 +68,10 @@ SEGMENT_BYTES_MIN = 5
 _SEGMENT_HEADER = Struct(f">I{CHAIN_HASH_BYTES}s")
 _SIZE = Struct(">I")
 _LONG_ARRAY = 0xDC
-"""The msgpack prefix of an array with 16 or more items. Its header is two bytes longer, which moves
-the first entry's type tag.
+"""The first byte of a msgpack array with 16 or more items.
+
+The reader uses it to locate the type tag of the first entry in a segment, which is an array of
+entries. The tag is at offset 4 in such an array, and at offset 2 in a shorter one.
 """
 _ENTRIES = msgpack.Decoder(
     Annotated[tuple[Entry | BareInput | RunReportEntry, ...], Meta(max_length=SEGMENT_ENTRIES_MAX)]
@@ -67,7 +79,10 @@ _ENTRIES = msgpack.Decoder(
 
 
 class RecordingRing:
-    """Writes a running node's entries to the ring. Only one process may use the directory."""
+    """Writes a running node's recording to a size-limited ring of files, deleting the oldest.
+
+    Only one process may use the directory.
+    """
 
     def __init__(
         self, data_dir: Path, bytes_max: int = RING_BYTES_MAX, others: Sequence[Path] = ()
@@ -147,8 +162,9 @@ class RecordingRing:
     def _write_report(self, *, ends_run: bool) -> None:
         """Append a summary of the node's current run, if anything was recorded since the last one.
 
-        To save space, a large summary is skipped if it exceeds a quarter of the bytes recorded
-        since the last one. It is never skipped if `ends_run` is true.
+        To save space, the summary is skipped if it is larger than both `SMALL_REPORT_BYTES` and a
+        quarter of the bytes recorded since the last summary. If `ends_run` is true, it is written
+        regardless of its size.
         """
         report = self.get_report() if self._bytes_since_report else b""
         if report and (

@@ -41,14 +41,17 @@ STALL_SAMPLE_MS = 1_000
 FREEZE_MS_MIN = 1_000
 """A timer that fires this late shows that the process did not run."""
 BACKLOG_MS_MIN = 10_000
-"""Frames from several peers at once, after this long without input, show a paused process.
+"""The shortest time without input that can show that this process was paused.
 
-After a shorter time they could follow a network outage. An outage this long would close the links.
+The process counts as paused if such a period ends with a burst of frames from several peers. After
+a shorter period, the cause could also be a network outage. An outage this long would have closed
+the links.
 """
 SKIPPED_MS_MIN = 200
-"""If the wall clock advances this much more than the monotonic clock, the process was paused.
+"""Smallest gain of the wall clock over the monotonic clock that counts as a pause of the process.
 
-The clocks are compared between two inputs. The monotonic clock does not count long pauses.
+The gain is measured from one input to the next. It reveals a long pause, because the monotonic
+clock does not count such pauses and the wall clock does.
 """
 PLAY_SESSION_GAP_MS = 4 * 3_600_000
 """A pause of this length without any input starts a new play session."""
@@ -61,10 +64,14 @@ SLOW_ROUND_TRIP_MS = 300
 SLOW_ROUND_TRIP_FACTOR = 3
 """A slow validator's round-trip time is at least this many times the median."""
 ROUND_TRIP_RESOLUTION_MS = 100
-"""Resolution at which the round-trip times of slow validators are counted."""
+"""Bucket width of the report's histogram of each slow validator's round-trip times."""
 
 ROUND_BYTES_MAX = 4 << 20
-"""Limit on the frames retained for one round. A peer can send a lot during a stall."""
+"""Limit on the bytes of received frames that are kept while waiting for one block to be final.
+
+The frames show which validator delayed the block. A limit is needed because a peer can send a lot
+during a stall.
+"""
 
 _RECEIVE, _END = int(InputKind.RECEIVE), int(InputKind.END)
 _STATUS = bytes((FrameType.STATUS,))
@@ -84,7 +91,11 @@ class Stall(msgspec.Struct, array_like=True):
     since_ms: WallMs
     until_ms: WallMs | None = None
     reasons: Counter[tuple[str, bool]] = msgspec.field(default_factory=Counter)
-    """Number of samples for each (explanation for players, whether it names members) pair."""
+    """How often each explanation of the stall was sampled while the stall lasted.
+
+    Each key is a pair: the explanation as players see it, and a flag that is True if the
+    explanation names members that the table is waiting for.
+    """
 
 
 class NodeRun(msgspec.Struct, array_like=True):
@@ -99,7 +110,10 @@ class NodeRun(msgspec.Struct, array_like=True):
 
 
 class ClockLead(msgspec.Struct, array_like=True, frozen=True):
-    """A period in which a member's clock was `lead_ms` ± `error_ms` ahead of the table's."""
+    """A period in which a member's clock was `lead_ms` ± `error_ms` ahead of the common time.
+
+    The common time is the median of the validators' clocks.
+    """
 
     slot: _Slot
     since_ms: WallMs
@@ -122,21 +136,33 @@ class NodeReport(msgspec.Struct, array_like=True):
     runs: list[NodeRun] = []
     stalls: list[Stall] = []
     freezes: list[tuple[WallMs, WallMs]] = []
-    """Periods in which the process did not run, but that may be too short for `clock_jumps`."""
+    """The start and end of each period in which the process did not run.
+
+    This includes pauses that are too short to be listed in `clock_jumps`.
+    """
     clock_jumps: list[tuple[WallMs, OffsetMs]] = []
     """(time, jump in ms) for each time that this computer slept.
 
-    Until the report's times are corrected, this also lists each time the clock was set forward.
+    Setting the clock forward also adds an entry, which `RunClock.correct_report` later removes.
     """
     clock_leads: list[ClockLead] = []
-    """The leads of this node's clock and its peers' clocks. Empty until the times are corrected."""
+    """How far this node's clock and its peers' clocks were ahead of the validators' median clock.
+
+    The list is empty until `RunClock.correct_report` has converted the report's times.
+    """
     rolls: int = 0
     height: int = 0
     slow_rounds_by_slot: Counter[int] = msgspec.field(default_factory=Counter)
-    """Number of slow rounds attributed to each member, by slot."""
+    """The number of slow consensus rounds that each member delayed, by slot.
+
+    A round is slow if it takes at least `SLOW_ROUND_MS`, but less than `STALL_MS`.
+    """
     slow_rounds: int = 0
     late_ms: dict[int, Counter[int]] = {}
-    """For each slow validator, the number of blocks at each rounded round-trip time in ms."""
+    """A histogram of each slow validator's round-trip time, by slot.
+
+    It maps a rounded round-trip time in ms to the number of blocks at which that was measured.
+    """
     faults: Counter[tuple[int, str]] = msgspec.field(default_factory=Counter)
     halt_reason: str = ""
     gaps: list[str] = []
@@ -145,7 +171,11 @@ class NodeReport(msgspec.Struct, array_like=True):
     """For each epoch, the slots of the leaders of views 0, 1 and so on. The order then repeats."""
 
     def extend(self, later: "NodeReport", *, same_process: bool) -> None:
-        """Merge the report of the same node's next run into this report."""
+        """Merge the report of the same node's next run into this report.
+
+        `same_process` is True if the node did not restart in between. The two runs then count as
+        one.
+        """
         until_ms = self.runs[-1].until_ms if self.runs else 0
         if same_process and self.runs and later.runs:
             run, *rest = later.runs
@@ -183,11 +213,11 @@ class RunReport(msgspec.Struct, array_like=True):
 
     report: NodeReport
     same_process: bool
-    """True if the previous report came from the same process."""
+    """True if the node did not restart between the previous report and this one."""
     first: tuple[int, WallMs]
     last: tuple[int, WallMs]
     clock: list[ClockPeriod] = []
-    """The clock measurements of the whole run. Only its last report has them."""
+    """The clock measurements of the whole run, if this is its last report. Otherwise empty."""
 
 
 def decode_reports(data: bytes, kind: type[_Decoded]) -> _Decoded:
@@ -201,7 +231,11 @@ def _decode_counter(kind: type, value: object) -> Counter[object]:
 
 
 def is_valid_report(report: NodeReport) -> bool:
-    """Return True if a report has a run and valid names and slots, so it is safe to analyze."""
+    """Return True if a report is well-formed, so that it is safe to analyze.
+
+    It must cover at least one run of the node, and no leader order may be empty. All nicknames must
+    be valid, and every member slot that it uses must have a nickname.
+    """
     if not report.runs or not all(report.leaders.values()):
         return False
     slots = {
@@ -221,7 +255,10 @@ class RunObserver:
     """
 
     def __init__(self, replica: Replica, *, same_process: bool) -> None:
-        """Start an empty summary. `same_process` is True if no restart preceded this run."""
+        """Start an empty summary of one run of `replica`.
+
+        `same_process` is True if the node did not restart between the previous run and this one.
+        """
         self.report = NodeReport()
         self.next_sample_ms = _NEVER_MS
         """Monotonic time from which the caller should call `sample_stall` before an input."""

@@ -107,7 +107,7 @@ class TapedStopwatch(Stopwatch):
     """Stopwatch whose measurements are recorded, so that a replay gets the same ones.
 
     The caller supplies an estimate of each duration. To save space, a measurement is recorded only
-    if it exceeds that estimate.
+    if it exceeds that estimate. Otherwise the estimate is used, both live and in a replay.
     """
 
     __slots__ = ("_expect", "_measure_us")
@@ -166,14 +166,18 @@ class TapedDiceKey:
     ) -> HeldShares | str:
         """Rebuild a holder's shares from the journal, and wrap them so that reveals are recorded.
 
-        `plaintext` is not recorded here, because the recording starts with the journal's records.
+        `plaintext` holds the shares as read from the journal. It is not recorded here, because the
+        recording already starts with the journal's records.
         """
         held = self._key.restore(plaintext, chain_id, header, holder, n)
         return held if isinstance(held, str) else TapedShares.of(held, self._tape)
 
 
 class TapedDealing:
-    """Wraps a batch of dice secrets that this node deals, to record or replay what peers get."""
+    """Wraps a batch of dice secrets that this node deals, to record or replay its outputs.
+
+    The outputs are the shares for each holder, their encrypted form, and the published shares.
+    """
 
     def __init__(
         self, header: DealHeader, n: int, dealing: Sequence[OwnDealing], tape: Tape
@@ -206,7 +210,7 @@ class TapedDealing:
         return DealMessage(envelope, *fields) if fields else None
 
     def grid(self, published: Sequence[int]) -> bytes:
-        """Return the dice shares of the validators in `published`, and the hashes of all others.
+        """Return the dice shares of the validators in `published`, and hashes of the other shares.
 
         The result is stored when recording, and read back when replaying.
         """

@@ -11,23 +11,29 @@ from consensus.protocol.validators import faults_tolerated
 from node.replica.membership import Membership, ReportAbsent
 
 ABSENT_MS = 120_000
-"""How long a validator must be out of contact before it is reported. With a few seconds, a poor
-connection could drop honest validators, which would raise the proportion of Byzantine ones. It is
-twice `STATUS_IDLE_MS`, so a linked validator is asked for a frame before it is reported.
+"""How long a validator must be out of contact before this node reports it as absent.
+
+If a few seconds were enough, a poor connection could get honest validators dropped from the
+validator set, which would raise the proportion of Byzantine ones. The value is twice
+`STATUS_IDLE_MS`, so a connected validator is asked for a frame before it is reported.
 """
 SILENT_BLOCKS_MAX = 32
-"""Number of blocks that may become final without any frame from a linked validator before it counts
-as out of contact. Elapsed time would not show that, because an idle table is quiet. The number
-exceeds the views for which a validator abstains after a restore from a backup.
+"""How many blocks may become final while a connected validator sends no frame at all.
+
+After that, the validator counts as out of contact. Blocks are counted instead of time, because
+validators send little while a table is idle. The number exceeds the number of views for which a
+validator abstains after it is restored from a backup.
 """
 RECENT_BLOCK_MS = 1_000
-"""A validator is added to a report only within this time after a block became final. Reports about
-different absences could otherwise pile up at a stalled table, and take effect together much later.
+"""A node newly reports a validator as absent only if a block became final within this time.
+
+Without this limit, reports about absences at different times could pile up while a table is
+stalled, and all take effect together much later.
 """
 
 
 class AbsenceWatch:
-    """Tracks which validators are out of contact, and keeps this node's report up to date."""
+    """Tracks which validators are out of contact, and decides when to report them as absent."""
 
     def __init__(self) -> None:
         """Start with no final block seen, and no validator out of contact."""

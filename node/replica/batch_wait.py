@@ -14,27 +14,40 @@ from node.game.receipts import BlockResult
 from node.replica.mempool import Mempool
 
 BATCH_SIZES = range(4, 2_049)
-"""Numbers of operations for which an action counts as large, and so extends its player's streak of
-large actions. The range starts above what a person submits at once, and ends where a block can
-still hold several such actions.
+"""An action (a player's signed batch) counts as large if its number of operations is in this range.
+
+After a player has sent many large actions in a row, the leader waits briefly for that player's next
+action before it proposes. The minimum is more than a person submits at once. The maximum is low
+enough that several such actions fit in one block.
 """
 BUSY_STREAK = 8
-"""Number of large actions in a row after which the leader waits for a player's next action."""
+"""Number of large actions in a row after which the leader waits for a player's next action.
+
+An action is large if its number of operations is in `BATCH_SIZES`.
+"""
 STREAK_MAX = 3 * BUSY_STREAK
-"""Maximum length counted for a player's streak of large actions. Each action that arrives too late
-subtracts `BUSY_STREAK`, so a player that is rarely late still counts as busy.
+"""The cap on a player's streak, which is the count of large actions that it has sent in a row.
+
+The leader waits for the next action of a player whose streak is at least `BUSY_STREAK`. Each action
+that arrives too late subtracts `BUSY_STREAK`, so a player that is rarely late is still waited for.
 """
 STREAK_GAP_BLOCKS = 4
-"""A player's streak of large actions continues if the next one follows within this many blocks."""
+"""The most blocks by which a player's large action may follow their last one to count as in a row.
+
+A longer gap resets the player's streak, the count that decides whether the leader waits for them.
+"""
 BATCH_WAIT_DELTAS = 2
-"""Maximum batching delay, in multiples of Δ̂, counted from when this node saw the parent block. It
-is shorter than the proposal timeout.
+"""The longest that a leader delays its proposal to wait for the next actions of busy players.
+
+It is in multiples of the estimated message delay (Δ̂), counted from when this node saw the parent
+block. It is shorter than the proposal timeout.
 """
 SLOW_DELTA_MS = 1_000
-"""Estimated message delay (Δ̂) from which a network counts as slow. After a roll, the leader then
-waits up to Δ̂/2 for the next action of each player who acted before that roll.
+"""The estimated message delay (Δ̂) at or above which a network counts as slow.
 
-Players who bet again at once then share one block, where each further block would take longer.
+On a slow network, the leader waits up to Δ̂/2 after a roll for the next action of each player who
+acted before that roll. Players who bet again at once then share one block. That is faster than
+making further blocks for their bets.
 """
 
 

@@ -18,7 +18,7 @@ class EarlyDice:
     def __init__(self) -> None:
         """Start without any dice."""
         self.by_session: dict[int, DiceRevealed] = {}
-        """The dice of the sessions that are closed in the final state, by session slot."""
+        """The dice of each roll that is already known but not yet settled, by game session slot."""
 
     def reveal(self, final: ChainState, beacon: Beacon) -> list[DiceRevealed]:
         """Return the dice that `beacon` has newly determined for rolls not yet settled.
@@ -44,5 +44,5 @@ class EarlyDice:
         return revealed
 
     def discard(self, slot: int) -> None:
-        """Drop the dice shown early for session `slot`, once their settlement is final."""
+        """Drop the dice stored for session `slot`. Call this once a final block settles them."""
         self.by_session.pop(slot, None)

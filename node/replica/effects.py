@@ -1,4 +1,8 @@
-"""Player submissions, and the effects that a replica adds to those of the consensus core."""
+"""Types for a replica's input and output: player submissions, and effects for the runtime.
+
+An effect is an instruction or a report that the replica returns instead of performing I/O. The
+effects defined here are in addition to those of the consensus core.
+"""
 
 from collections.abc import Iterable
 from dataclasses import dataclass
@@ -19,8 +23,9 @@ from node.game.receipts import BlockResult, Receipt
 from node.replica.mempool import AnyOperation
 
 PeerId = NewType("PeerId", int)
-"""Identifies a peer by its member slot. Only the engine and the beacon use another numbering, the
-per-epoch `ValidatorIndex`.
+"""Identifies a peer by its slot, which is its permanent member number at the table.
+
+Only the consensus engine and the dice beacon use another numbering, the per-epoch `ValidatorIndex`.
 """
 
 

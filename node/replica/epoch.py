@@ -51,7 +51,7 @@ _BEACON_FRAME_TYPES = frozenset(
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LocalNode:
-    """The data about this node that each epoch needs: its keys, stored blocks and voting limit.
+    """The data about this node that each epoch needs: its keys, stored blocks and signing floor.
 
     `signing_floor` marks the last view in which the node may have cast a vote that its journal
     lacks.
@@ -61,7 +61,11 @@ class LocalNode:
     keys: KeyRing
     load_block: LoadBlock
     slot_count: int
-    """Number of member slots known from outside the replicated state, which may lag behind."""
+    """The number of members that this node knows of.
+
+    It can exceed the number in this node's copy of the replicated state, because the node may not
+    yet have executed the blocks that admit the newest members.
+    """
     signing_floor: SigningFloor
 
 
@@ -172,11 +176,18 @@ class Epoch:
                 self._peers.append(slot)
 
     def reported_final_views(self) -> dict[int, int]:
-        """Map the slot of each peer that is known to be in this epoch to its newest final view."""
+        """Return the latest finalized view that each peer has reported, by the peer's member slot.
+
+        Only peers that are known to be in this epoch are included.
+        """
         return {self._peers[index]: view for index, view in self.engine.reported_final_views()}
 
     def rolls_waiting(self) -> tuple[RollWaiting, ...]:
-        """Return the closed rolls for which this node has not yet reconstructed all secrets."""
+        """Return the rolls whose betting has closed but whose dice this node cannot compute yet.
+
+        For each of them, the node has not yet reconstructed all the secrets that determine the
+        dice.
+        """
         return self.beacon.waiting() if self.beacon is not None else ()
 
     def update_members(self, membership: Membership) -> None:
@@ -185,7 +196,7 @@ class Epoch:
             self._index_members(membership)
             self.engine.add_followers(len(self._peers))
         self.is_discharged = self.slot is not None and membership.is_discharged(self.slot)
-        """True if this node's member has been removed and is no longer a validator."""
+        """True if this node was removed from the table, and its votes are no longer needed."""
         for slot in self._membership.validator_slots:
             if membership.members[slot].offence:
                 self.engine.mark_faulty(self._index[slot])
@@ -278,7 +289,7 @@ class Epoch:
 
     @property
     def has_pending_work(self) -> bool:
-        """True if `advance` has work to do before its deadline."""
+        """True if `advance` should be called now, without waiting for `deadline_ms`."""
         return self.engine.has_pending_work or self._change_count() != self._processed_changes
 
     def timers(self) -> dict[str, int | None]:
@@ -353,7 +364,11 @@ class Epoch:
     # Evidence.
 
     def inherit(self, previous: "Epoch") -> None:
-        """Carry over evidence, clocks and voting restrictions from the previous epoch."""
+        """Carry over this node's local state from the previous epoch.
+
+        That is the evidence of misbehavior, the estimate of the validators' common time, the start
+        times of open betting windows, and any reason why this node must not vote.
+        """
         previous_engine, engine = previous.engine, self.engine
         self.execution.inherit(previous.execution)
         engine.timing.inherit(previous_engine.timing)
@@ -444,7 +459,10 @@ class Epoch:
             self.engine.mark_faulty(self._index[slot])
 
     def _extract_evidence(self, sender: ValidatorIndex, message: SystemItems) -> SystemItems:
-        """Add the evidence in a peer's message to the pool, and return the remaining items."""
+        """Move the evidence of misbehavior from a peer's message into this node's evidence pool.
+
+        Returns the message with its remaining items.
+        """
         for item in filter(is_evidence, message.items):
             epoch = epoch_of(item)
             # Not a peer fault: the peer may be in an earlier or later epoch.

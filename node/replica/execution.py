@@ -68,7 +68,11 @@ from node.replica.state import (
 )
 
 SYSTEM_ITEMS_MAX = 256
-"""Maximum system items per block: two dealings from every dealer, plus room for settlements."""
+"""The most entries in a block that are not player actions.
+
+That is enough for two deal certificates (each for one batch of dice secrets) from every validator,
+plus the settlements of rolls.
+"""
 MEMBER_OPERATIONS_MAX = 8
 """Maximum membership operations per player and block. Each may require a key or signature check,
 which takes 0.1 ms or more.
@@ -216,11 +220,11 @@ class Execution:
         return 0 if open_ms < needed_ms or seen_ms is None else seen_ms + needed_ms
 
     def _close_times_ms(self, block: BlockHash, state: ChainState) -> dict[int, int]:
-        """Return the earliest monotonic time at which each session may close its betting.
+        """For each session in which `block` closes betting, return the earliest time allowed.
 
-        The keys are the slots of the sessions that were closed by the block that produced `state`.
-        `close_ms` explains how the times enforce the minimum betting time. A session is left out if
-        its shooter has called the roll and all other players are ready.
+        `state` is the state after that block. The result maps session slots to local monotonic
+        times. `close_ms` explains how these enforce the minimum betting time. A session is left out
+        if its shooter has called the roll and all other players are ready.
         """
         times_ms = {}
         for slot in state.result.closed:
@@ -251,9 +255,10 @@ class Execution:
         return bool(early)
 
     def _execution_time_ms(self, block: BlockHash, time_ms: int) -> int | None:
-        """Return when this node executed the block whose timestamp is `time_ms`.
+        """Return the monotonic time at which this node executed the block stamped `time_ms`.
 
-        Return None if that is unknown, for example because the node started later.
+        That block is `block` or one of its ancestors. Return None if the time is unknown, for
+        example because the node started later.
         """
         while block != self.base:
             if self._states[block].time_ms == time_ms:
@@ -330,10 +335,10 @@ class Execution:
         return self._finalized.popleft()
 
     def has_work(self, tip: BlockHash) -> bool:
-        """Return True if valid input is waiting that the chain ending at block `tip` lacks.
+        """Return True if there is valid content for a new block on top of the block `tip`.
 
-        Pending evidence of misbehavior does not count as input, because often only one node has it.
-        That node would run its view timers alone while the others stay idle (PROTOCOL 8).
+        Pending evidence of misbehavior does not count, because often only one node has it. That
+        node would run its view timers alone while the other nodes stay idle (PROTOCOL 8).
         """
         state = self._states[tip]
         if state.is_sealed or state.membership.has_ended:
@@ -438,7 +443,10 @@ class _Transition:
         return error
 
     def _convict(self, item: bytes) -> str | None:
-        """Convict the offender in evidence from the current or the previous epoch."""
+        """Verify evidence of misbehavior and convict the offender. Return an error, or None.
+
+        The evidence must be from the current or the previous epoch.
+        """
         offender = find_offender(item, self.membership, self._validators, self._chain_context)
         return offender if isinstance(offender, str) else self.membership.convict(*offender)
 
@@ -629,7 +637,11 @@ class _Transition:
         return DONE
 
     def finish(self) -> ChainState:
-        """Close betting, end the epoch if that is due, and return the resulting state."""
+        """Finish executing the block, and return the resulting state.
+
+        This closes betting in each session whose roll was requested in the block. It also ends the
+        epoch if a validator change is due and no roll is pending.
+        """
         closed = self.game.end_block()
         if closed:
             self.closed[self.beacon.close(self.height)] = closed

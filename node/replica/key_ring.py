@@ -24,7 +24,10 @@ class EpochKeys:
     signer: Signer
     dice: DiceKey
     is_new: bool = False
-    """True if the keys were generated since startup, so none of their votes can have been lost."""
+    """True if these keys were generated since the node started.
+
+    In that case, no vote signed with them can have been lost in a crash or a restore from a backup.
+    """
 
 
 class KeyRing:

@@ -33,8 +33,11 @@ from node.replica.genesis import Descriptor, Join
 from node.replica.names import name_key, validate_name
 
 TABLE_VALIDATORS_MAX = 64
-"""Maximum number of validators. With 80, the proofs of f false dealings would not fit into one
-block, and the roll could not be settled.
+"""The most validators that a table can have.
+
+Settling a roll may require proof against each of f validators that dealt invalid secret shares,
+where f is the number of faults tolerated. With 80 validators, those proofs would not fit into one
+block.
 """
 EPOCH_MS_MIN = 20_000
 """Minimum duration, in block time, of an epoch with bets. It is long enough to deal secrets and
@@ -55,8 +58,10 @@ is long enough to discuss it, but an approval that the others have forgotten can
 hours later.
 """
 VALIDATORS_MIN = 2
-"""A table that has ever had this many validators ends rather than continue with fewer, because a
-sole validator could choose the dice and forge every later block.
+"""The fewest validators with which a table continues, once it has had at least this many.
+
+With fewer, the table ends, because a sole validator could choose the dice and forge every later
+block.
 """
 JOIN_BYTES_MAX = 1024
 NAME_BYTES_MAX = 96
@@ -80,14 +85,17 @@ class _RateLimit(NamedTuple):
 
 
 MEMBER_VOTE_REQUESTS = _RateLimit(burst=6, interval_ms=60 * 60_000)
-"""How often one member may ask to become a validator, or for a new epoch. Each request can cause
-two epochs, and each epoch makes every later proof longer. Six are enough for a game night on a bad
-connection.
+"""Rate limit on one member's requests to become a validator or to start a new epoch.
+
+Each request can cause two epoch changes, and each epoch change makes every later proof about the
+chain longer. A burst of six is enough for a game night on a bad connection.
 """
 TABLE_VOTE_REQUESTS = _RateLimit(burst=TABLE_VALIDATORS_MAX, interval_ms=10 * 60_000)
-"""Rate limit on repeated requests to become a validator, shared by all members, so that taking
-turns does not evade `MEMBER_VOTE_REQUESTS`. Its burst lets every validator return at once after an
-outage, and six members cannot use it up.
+"""Rate limit, shared by all members, on repeated requests to become a validator.
+
+It keeps members from evading their individual limit, `MEMBER_VOTE_REQUESTS`, by taking turns. Its
+burst lets every validator return at once after an outage. Six members who each ask as often as
+their individual limit allows cannot use it up.
 """
 
 Bit = Annotated[int, msgspec.Meta(ge=0, le=1)]
@@ -99,9 +107,9 @@ ValidatorSlots = Annotated[tuple[Slot, ...], msgspec.Meta(max_length=TABLE_VALID
 class Admit(Record, frozen=True, tag=20):
     """Operation that submits or approves a request to join the table.
 
-    `join` is a `Join` signed for this chain. To approve a pending request, its `request_id` is
-    enough. `stack` is the applicant's opening stack, which counts as a buy-in. Only approvals with
-    the same stack count together.
+    `join` is a `Join` signed for this chain. To approve a pending request, `join` may hold just
+    that request's `request_id`. `stack` is the applicant's opening stack, which counts as a buy-in.
+    Approvals add up only if they name the same stack.
 
     `replaces` names a guest whose seat a new guest key takes over. That works even at a locked
     table. The old key is removed as by `Remove`. `stack` is then ignored: the new key buys in for
@@ -132,28 +140,33 @@ def key_proof_bytes(consensus_key: bytes, identity: bytes, chain_id: bytes) -> b
 
 
 def has_valid_proof(keys: NextKeys, identity: bytes, chain_id: bytes, verify: Verify) -> bool:
-    """Return True if the consensus key is valid, and has signed the proof for `identity`."""
+    """Return True if the consensus key in `keys` is valid and proves that it belongs to `identity`.
+
+    The proof, `keys.proof`, is that key's signature over `identity` and `chain_id`.
+    """
     message = key_proof_bytes(keys.consensus_key, identity, chain_id)
     key = PublicKey(keys.consensus_key)
     return is_acceptable_key(key) and verify(key, message, keys.proof)
 
 
 class SetVote(Record, frozen=True, tag=22):
-    """Operation that asks to be a validator (1) or only a player (0) from the next epoch on.
+    """Operation that sets whether its sender wants to be a validator from the next epoch on.
 
-    Repeating the current setting changes nothing, but it does cause a block. A validator uses this
-    at an idle table when the epoch is due to end, because only a block can end an epoch.
+    `vote` is 1 to be a validator, or 0 to be only a player. Repeating the current setting changes
+    nothing, but it does cause a block. A validator therefore repeats its setting when an idle
+    table's epoch is due to end, because only a block can end an epoch.
     """
 
     vote: Bit
 
 
 class Remove(Record, frozen=True, tag=23):
-    """Operation that approves the permanent removal of the member in `slot`.
+    """Operation by which a validator approves the permanent removal of the member in `slot`.
 
-    It takes a majority of the validators, or a quorum if the member is a validator. The member's
-    seats are vacated as by `Leave` (R30), each after any roll that it waits for. Its chips stay in
-    the ledger.
+    The removal needs the approval of a majority of the validators, or of a quorum if the member is
+    a validator. The member then leaves each of its game sessions as if it had submitted `Leave`
+    (craps rule R30). If a roll is pending in a session, it leaves after that roll. Its chips stay
+    in the ledger.
     """
 
     slot: Slot
@@ -219,7 +232,8 @@ class Member(Record, frozen=True):
         removed: 1 if the validators have removed the member. Its operations are then refused.
         guest: 1 if the member has no node. A guest never votes, because a phone that went offline
             could halt the table.
-        vote_owed_ms: The state of `MEMBER_VOTE_REQUESTS`, or 0 before the first request.
+        vote_owed_ms: The block time at which the rate limit `MEMBER_VOTE_REQUESTS` again allows
+            this member a full burst of requests, or 0 before its first request.
         opening_stack: The chips with which the member started at this table.
         replaces: The slot of the guest whose seat this member took over, if any.
     """
@@ -251,7 +265,7 @@ def new_member(
     votes: bool,
     stack: int = 0,
 ) -> Member:
-    """Return the record of a new member, whose next keys are the same as its current keys."""
+    """Return the record of a new member, with the same keys for this epoch and the next."""
     keys = consensus_key, dealing_key
     return Member(identity, nickname, *keys, *keys, wants_vote=int(votes), opening_stack=stack)
 
@@ -320,8 +334,9 @@ class _EpochLeaf(Record, frozen=True):
 class Membership(msgspec.Struct, eq=False):
     """The replicated list of members, validators and pending join requests.
 
-    Create one with `genesis`, `from_leaves` or `fork`. A method that returns a refusal leaves the
-    membership unchanged. `_EpochLeaf` describes the fields that it stores.
+    Create one with `genesis`, `from_leaves` or `fork`. A method that refuses an operation leaves
+    the membership unchanged. The fields that concern the epoch are described in `_EpochLeaf`, the
+    record in which they are stored.
     """
 
     members: tuple[Member, ...]
@@ -334,7 +349,10 @@ class Membership(msgspec.Struct, eq=False):
     join_requests: tuple[JoinRequest, ...] = ()
     _vote_owed_ms: int = 0
     approvals: tuple[Approval, ...] = ()
-    """The approvals of open motions, oldest first. Some may have expired."""
+    """The validators' approvals of undecided motions to remove a member or end the game.
+
+    They are listed oldest first. Some may have expired.
+    """
     is_locked: bool = False
     """True while the table admits no new members."""
     _must_end: bool = False
@@ -345,7 +363,11 @@ class Membership(msgspec.Struct, eq=False):
     _must_renew: bool = False
     _root: Digest | None = None
     _next_cache: tuple[tuple[Member, ...], tuple[int, ...], bool] | None = None
-    """Member records, the next validators by them, and whether those differ from the current."""
+    """Cache for `next_validators`.
+
+    It holds the member records from which the result was computed, the slots of the next
+    validators, and whether those differ from the current validators.
+    """
 
     @classmethod
     def genesis(cls, members: Sequence[Member], validator_slots: Sequence[int]) -> "Membership":
@@ -475,7 +497,7 @@ class Membership(msgspec.Struct, eq=False):
                 return DONE
 
     def _request_vote(self, slot: int, time_ms: int) -> Receipt:
-        """Make a follower a candidate for the next validator set, if the rate limits allow it."""
+        """Record a non-voting member's request to become a validator, unless it is rate limited."""
         if refusal := self._request_refusal(slot, time_ms):
             return refusal
         member = self.members[slot]
@@ -488,7 +510,7 @@ class Membership(msgspec.Struct, eq=False):
         return DONE
 
     def _renew_epoch(self, slot: int, epoch: int, time_ms: int) -> Receipt:
-        """Make a new epoch due at a validator's request, if its rate limit allows that."""
+        """Record a validator's request to start a new epoch, unless it is rate limited."""
         if epoch != self.epoch or self._must_renew:
             return DONE
         if refusal := self._request_refusal(slot, time_ms):
@@ -649,8 +671,8 @@ class Membership(msgspec.Struct, eq=False):
     def approvals_needed(self, motion: Motion) -> int:
         """Return how many validators must approve a motion.
 
-        Removing a validator takes a quorum. Otherwise a bare majority could drop the validators
-        that keep it from finalizing blocks alone.
+        Removing a validator takes a quorum, and any other motion takes a majority. If a bare
+        majority could remove validators, it could shrink the set until it was a quorum by itself.
         """
         count = len(self.validator_slots)
         if isinstance(motion, Remove) and motion.slot in self.validator_slots:
@@ -705,7 +727,7 @@ class Membership(msgspec.Struct, eq=False):
         self.approvals = (*others, Approval(slot, motion, time_ms))
 
     def end(self) -> None:
-        """Mark the table as due to end, because a majority wants that or its time is over."""
+        """Mark the table as due to end, after a majority vote or when its playing time is up."""
         self._must_end, self._root = True, None
         self._drop_approvals(EndGame())
 
@@ -823,7 +845,7 @@ class Membership(msgspec.Struct, eq=False):
 
     @property
     def needs_new_epoch(self) -> bool:
-        """True if the next validator set differs from this one, or a validator asked to renew."""
+        """True if the validator set is about to change, or a validator asked for a new epoch."""
         return self._must_renew or self._cached_next_validators()[2]
 
     @property

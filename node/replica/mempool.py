@@ -38,8 +38,10 @@ OPERATIONS_PER_ACTION_MAX = 2_800
 limit.
 """
 ACTIONS_AHEAD_MAX = 16
-"""How many sequence numbers past a player's last final action are accepted. That is more than a
-player needs between two blocks. It is also the limit of one player's actions in a block.
+"""How far an action's sequence number may be ahead of its player's last finalized action.
+
+That is more actions than a player sends between two blocks. It is also the most actions that one
+player may have in a block.
 """
 OPERATIONS_PER_BLOCK_MAX = 8_192
 """Maximum number of operations in a block. It keeps the block's execution near 40 ms on a laptop
@@ -80,7 +82,10 @@ class Action(msgspec.Struct, frozen=True, gc=False):
     operations: tuple[AnyOperation, ...]
     envelope: bytes
     weight: int
-    """The number of operations that the action counts as toward the size limits."""
+    """The number of operations in the action, as counted for the action and block limits.
+
+    A `PlaceBets` operation counts once for each of its bets.
+    """
 
     def is_same(self, envelope: bytes) -> bool:
         """Return True if `envelope` has this action's payload, whatever its signature.
@@ -104,8 +109,10 @@ class Mempool:
         self._by_envelope: dict[bytes, Action] = {}
         self._final_seqs: tuple[int, ...] = ()
         self.changes = 0
-        """Counts added actions. A result computed for a state stays valid while this is unchanged,
-        because only finalized actions are removed.
+        """The number of actions added so far, which tells callers when a cached result is stale.
+
+        A result that was computed from the mempool and a chain state stays valid while this number
+        is unchanged. Removals need not be counted, because only finalized actions are removed.
         """
 
     def __len__(self) -> int:
@@ -285,7 +292,10 @@ class Mempool:
 
 
 def rotation(players: Iterable[int], height: int) -> Sequence[int]:
-    """Return distinct player slots in block order. The first position rotates with the height."""
+    """Return `players`, which are distinct member slots, in the order of their turns in a block.
+
+    The slots are sorted and then rotated by `height`, so the players take turns at being first.
+    """
     ordered = sorted(players)
     start = height % max(len(ordered), 1)
     return (*ordered[start:], *ordered[:start])

@@ -78,8 +78,9 @@ _LOOK_ALIKES = {
 }  # fmt: skip
 """For each ASCII character, the case-folded characters that look like it in upper or lower case.
 
-Most are Cyrillic or Greek. "i" counts as "l" because of its capital. The list is short on purpose:
-the complete one in Unicode Technical Standard 39 has thousands of entries and changes every year.
+Most are Cyrillic or Greek. "i" is listed under "l", because a capital "I" looks like "l". The list
+is short on purpose: the complete one in Unicode Technical Standard 39 has thousands of entries and
+changes every year.
 """
 _TO_ASCII = {ord(char): plain for plain, chars in _LOOK_ALIKES.items() for char in chars}
 

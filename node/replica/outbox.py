@@ -26,9 +26,10 @@ from node.replica.mempool import (
 from node.replica.state import ChainContext, ChainState
 
 PREVIEWED_MAX = 16
-"""New operations are tried out locally before signing only while at most this many are pending. A
-person never has more, and each trial costs as much as execution in a block. Above this limit,
-invalid operations are refused by the block instead.
+"""Maximum number of pending operations for which new ones get a local dry run before signing.
+
+A dry run costs as much as execution in a block, and a human player never has more operations
+pending. Above this limit, an invalid operation is refused only when its block is executed.
 """
 QUEUED_MAX = 65_536
 """Maximum number of queued operations. Further submissions are refused."""
@@ -52,7 +53,11 @@ class Outbox:
         player: int | None,
         logged: Sequence[ActionLogged] = (),
     ) -> None:
-        """Restore the actions in `logged` that the `final` state has not executed."""
+        """Start the outbox with the player's signed actions that are not final yet.
+
+        `logged` has the player's actions from the journal. Those that the finalized state, `final`,
+        has already executed are skipped.
+        """
         self._identity = identity
         self._chain_context = context
         self._mempool = mempool
@@ -207,11 +212,10 @@ class Outbox:
     ) -> list[SubmissionResult]:
         """Return the results of the local player's operations in a finalized action.
 
-        An action is a signed batch of operations. The finalized one may differ from the one that
-        this node signed with the sequence number `seq`. If this node may itself have signed the
-        finalized action and forgotten it in a crash, the operations of its newer action are queued
-        again (PROTOCOL 9.1). Otherwise another device is signing as this player, and they are
-        refused.
+        An action is a signed batch of operations. This node may be waiting for a different action
+        with the same sequence number `seq`. If the node could have signed the finalized action and
+        lost it in a crash, the waiting operations are queued again (PROTOCOL 9.1). Otherwise
+        another device is signing as this player, and the waiting operations are refused.
         """
         signed, tickets = self._signed.pop(seq, None), self._tickets.pop(seq, ())
         if signed is not None and not signed.is_same(envelope):

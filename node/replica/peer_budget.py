@@ -23,41 +23,49 @@ from node.replica.effects import PeerId
 
 # CPU time on one core of a rented server, in microseconds, from `python -m bench.messages`.
 MESSAGE_US = 60
-"""Base cost of any message: receiving, parsing and dispatching it."""
+"""Base CPU cost of any message, in microseconds: receiving, parsing and dispatching it."""
 SIGNATURE_US = 180
 """Cost of one Ed25519 signature verification."""
 BLOCK_US = 25
-"""Cost of adding one block to a response."""
+"""CPU cost, in microseconds, of adding one block to the response to a peer's request."""
 READ_US = 90
-"""Additional cost of reading a block from the store and verifying its row hash."""
+"""CPU cost, in microseconds, of reading one block from the store and verifying its row hash."""
 KIB_US = 8
 """Cost of parsing 1 KiB, or of reading, encoding and encrypting it."""
 STATE_KIB_US = 40
-"""Cost of serving 1 KiB of a snapshot as leaves with Merkle paths."""
+"""CPU cost, in microseconds, of building 1 KiB of a state sync response (leaves, Merkle paths)."""
 MALFORMED_KIB_US = 40
 """Worst-case cost of rejecting 1 KiB of malformed data."""
 
 COALITION_TIME_DIVISOR = 3
-"""The largest tolerated coalition of Byzantine validators may use one third of a node's time.
-Network and disk overhead cannot be measured per message and comes on top.
+"""Limits any f Byzantine validators together to one third of a node's processing time.
+
+Network and disk overhead is not included, because it cannot be measured per message.
 """
 FOLLOWERS_TIME_DIVISOR = 4
-"""All non-validators together may use a quarter of a node's time. That is enough for about 1,000
-actions per second, and leaves 5/12 of the time if Byzantine validators flood as well.
+"""Limits all non-validator peers together to a quarter of a node's processing time.
+
+That is enough for about 1,000 actions per second. Byzantine validators may use another third of the
+time (`COALITION_TIME_DIVISOR`), which leaves 5/12 for other work.
 """
 FOLLOWER_CREDIT_US = 50_000
-"""CPU time that a non-validator which has been quiet may use before it has to take turns with the
-busy ones.
+"""CPU time for which a previously idle non-validator is served ahead of busy non-validators.
+
+Once that peer's frames have used this much time, it takes turns with the busy peers.
 """
 MEASURED_US_MAX = 250_000
-"""Limit on the measured time that is charged for one message. No message takes this long, so the
-node was suspended or not scheduled, and the sender must not be ignored for a multiple of that time.
+"""The most measured time that is charged to a peer for one of its messages.
+
+No message takes this long to handle, so a longer measurement means that the node was suspended or
+not scheduled. Charging all of it would make the node ignore the sender for a multiple of that time.
 """
 BURST_MS = 250
 """A peer can save up the unused CPU budget of this many milliseconds for a later burst."""
 POSTPONED_FRAMES_MAX = 256
-"""Maximum postponed frames per peer; further frames are dropped. A runtime that stops reading from
-a postponed peer never reaches this limit.
+"""The most frames that are queued for a peer that is over its CPU budget.
+
+Further frames are dropped. The limit is never reached if the runtime stops reading from such a
+peer.
 """
 
 _SYNC_REQUESTS = frozenset(
@@ -202,9 +210,10 @@ class PeerBudget:
         self._used_us[peer] = start_us + work_us
 
     def _postpone(self, peer: int, frame: bytes) -> None:
-        """Queue a frame. A sync request replaces the peer's earlier one of the same type.
+        """Queue a peer's frame for later handling, or drop it if that peer's queue is full.
 
-        Otherwise the requests of a flood would keep the node busy long after the flood has ended.
+        A sync request replaces the peer's queued request of the same type. Without this rule, a
+        flood of requests would keep the node busy long after the flood has ended.
         """
         queue = self.postponed.setdefault(peer, deque())
         if (kind := frame[:1]) in _SYNC_REQUESTS:

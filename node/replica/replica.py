@@ -94,16 +94,20 @@ from node.replica.table_timers import TableTimers
 SNAPSHOT_BLOCKS = 1_000
 """Number of blocks between snapshots. A restart executes at most this many blocks again."""
 QUIET_BLOCKS = 50
-"""The replica may be restarted while idle if its newest snapshot is fewer than this many blocks
-old. Executing them again takes less time than peers wait for a validator.
+"""An idle replica is cheap to restart if its last snapshot is fewer than this many blocks old.
+
+A restart executes the blocks since that snapshot again. With so few blocks, it finishes before the
+peers time out waiting for this validator. See `Replica.is_quiet`.
 """
 DEFER_MS_MAX = 50
 """Maximum time for which a journal record that is not urgent waits, so that it can share a disk
 write with the next vote.
 """
 _DEFERRABLE = frozenset({ActionLogged, CertificateLogged, FinalLogged})
-"""Record types that may be written late. Losing them in a crash is safe, because either nothing has
-been confirmed yet or a quorum's stored votes imply them (PROTOCOL 9.1).
+"""The types of journal records whose write to disk may be deferred (PROTOCOL 9.1).
+
+Losing one in a crash is safe. Either nothing that depends on the record has been confirmed yet, or
+the record follows from the votes that a quorum has stored.
 """
 # Frame types that the replica handles before the epoch does. Enum attribute access is slow.
 _ACTION = FrameType.ACTION
@@ -134,11 +138,16 @@ class Setup:
     parse: Parse = parse_frame
     """Decodes frames. Nodes in the same process can share a caching implementation."""
     slot_count: int = 0
-    """Number of member slots that this node knows of. It accepts messages from these slots even
-    before its own state includes their admission.
+    """The number of member slots that this node knows of.
+
+    The node accepts messages from the members in these slots, even before it has executed the
+    blocks that admit them.
     """
     stopwatch: Stopwatch = field(default_factory=Stopwatch)
-    """Measures the time spent on each peer's messages. By default, only estimates are charged."""
+    """Measures the time spent on each peer's messages, which counts against that peer's CPU budget.
+
+    The default stopwatch has no clock, so only the estimated cost of each message counts.
+    """
 
 
 class Replica:
@@ -194,7 +203,7 @@ class Replica:
         self.early_dice = EarlyDice()
         """The dice that this node has reconstructed for rolls that are not settled yet."""
         self.linked: dict[int, bool] = {}
-        """Whether each link is slow, by the slot of its peer, oldest link first."""
+        """Maps each connected peer's member slot to True if its link is slow, oldest link first."""
         self._transfer = StateTransfer(self._chain_context, recovered, self.linked)
         self.snapshot_height = state.height
         """The height of the newest snapshot, from which a restart executes the blocks again."""
@@ -284,8 +293,8 @@ class Replica:
     def submit(self, batch: Sequence[Submission], now: Now) -> list[ReplicaEffect]:
         """Submit operations for the local player, and return the resulting effects.
 
-        While few operations are in flight, one that would fail in the current state is refused
-        immediately.
+        Each operation first gets a dry run on the current state, and is refused immediately if that
+        fails. The dry runs are skipped if more than `PREVIEWED_MAX` operations would be in flight.
         """
         time_ms = max(self.engine.timing.table_clock(now), self._tip.time_ms + 1)
         self._effects += self._outbox.submit(batch, self.player, self._tip, time_ms)
@@ -397,10 +406,10 @@ class Replica:
 
     @property
     def is_caught_up(self) -> bool:
-        """True if this node has finalized as much as a quorum of validators has reported.
+        """True if a quorum of validators is known to have finalized no more than this node has.
 
-        The node counts toward that quorum if it is a validator. The result is False during state
-        sync.
+        This rests on the finalized views that the validators have reported. The node counts toward
+        the quorum if it is a validator. The result is False during state sync.
         """
         reported, final_view = self._epoch.reported_final_views(), self.engine.final.view
         level = [
@@ -412,7 +421,7 @@ class Replica:
 
     @property
     def is_quiet(self) -> bool:
-        """True if the replica is idle and a restart would execute only a few blocks again."""
+        """True if the replica is idle and cheap to restart, because its last snapshot is recent."""
         if self.engine.sign_guard.disabled_reason:
             return False  # A restart would forget that another device has this node's key.
         is_syncing = self._transfer.is_syncing
@@ -590,7 +599,7 @@ class Replica:
         )
 
     def _collect(self, effects: Sequence[ReplicaEffect], now: Now) -> bool:
-        """Queue the effects and records that a component returned; True if a block became final."""
+        """Queue a component's effects and journal records. Return True if a block became final."""
         committed = False
         for effect in effects:
             if type(effect) is Persist:

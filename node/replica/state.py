@@ -78,7 +78,7 @@ class ChainState(msgspec.Struct, frozen=True, kw_only=True):
     beacon: BeaconState
     membership: Membership
     closed: dict[int, tuple[int, ...]]
-    """Maps each pending beacon roll to the slots of the sessions that are waiting for it."""
+    """Maps each unsettled roll's number to the slots of the game sessions that await its dice."""
     root: Digest
     receipts_root: Digest
     result: BlockResult
@@ -152,7 +152,8 @@ class ChainContext:
     def beacon_context(self, membership: Membership) -> BeaconContext:
         """Return the chain id, epoch and validators that the dice beacon uses under `membership`.
 
-        The beacon does not depend on the order in which the validators lead.
+        The leader order of the returned validators is not meaningful, because the beacon does not
+        use it.
         """
         validators = membership.validators(self.chain_id)
         return BeaconContext(self.chain_id, membership.epoch, validators, self.verify)
@@ -185,8 +186,9 @@ def encode_snapshot(state: ChainState) -> bytes:
 def decode_snapshot(data: bytes, context: ChainContext, *, is_trusted: bool = False) -> ChainState:
     """Rebuild a state from an encoded snapshot. Raises `DecodeError` if it is invalid.
 
-    Every seat is an item, so a valid state can exceed the decoder's limit on items. `is_trusted`
-    lifts that limit for a snapshot that this node has encoded itself.
+    The decoder limits the number of items in its input. Each player's seat is one item, so a valid
+    state can exceed that limit. `is_trusted` lifts the limit, for a snapshot that this node has
+    encoded itself.
     """
     record = decode_as(data, Snapshot, is_trusted=is_trusted)
     membership = Membership.from_leaves(record.membership)
@@ -214,7 +216,9 @@ def assemble_state(
 ) -> ChainState:
     """Build a `ChainState` from its parts, and compute its state root and receipts root.
 
-    `result` is the result of executing the block at `position`. It defaults to an empty one.
+    `closed` maps each unsettled roll's number to the slots of the sessions that await its dice.
+    `result` is the result of executing the block at `position`, and defaults to an empty result.
+    `rolls` holds the rolls that this block settled, with their proofs.
     """
     result = result or BlockResult(position.height, position.time_ms, (), (), ())
     return ChainState(

@@ -75,19 +75,22 @@ SNAPSHOTS_SERVED = 2
 new one is taken.
 """
 FIRST_TURN_MS = 5_000
-"""Time that each peer gets to serve a snapshot in the first round of a download. It doubles with
-each round up to `TIMER_MS_MAX`, for the sake of slow links. It is also the shortest break between
-two rounds.
+"""Time that each peer gets to serve a snapshot in the first round of a download.
+
+In a round, the node asks each peer in turn. The time doubles with each round up to `TIMER_MS_MAX`,
+to allow for slow links. `FIRST_TURN_MS` is also the shortest pause between two rounds.
 """
 BREAK_DIVISOR = 4
-"""The break between two rounds of a download lasts at least the round's duration divided by this.
-Block sync runs during breaks, and thus gets a fifth of the time, however many peers are slow.
+"""Sets the minimum pause between two rounds of asking each peer for a snapshot.
+
+The pause lasts at least the round's duration divided by this number. Ordinary block sync runs
+during the pauses, and thus gets at least a fifth of the time, however many peers are slow.
 """
 
 CHAIN, MEMBERS, ACCOUNTS, SESSIONS, BEACON, SEATS = range(6)
 _NO_BLOCK, _NO_PEER = bytes(32), -1
 _NOT_SERVED = Anchor(0, (), _NO_BLOCK, b"")
-"""The response to a request for leaves that a node does not serve."""
+"""The empty reply that a node sends when it cannot serve the requested part of a snapshot."""
 
 
 def snapshot_to_trees(snapshot: Snapshot) -> list[tuple[bytes, ...]]:
@@ -298,11 +301,19 @@ class StateSync:
         self._turn_ms = FIRST_TURN_MS
         self._round_start_ms = 0
         self.deadline_ms: int | None = None
-        """Monotonic time at which the current turn or break ends, or None during neither."""
+        """Monotonic time at which the current peer's turn to serve a snapshot ends.
+
+        During the pause after all peers have had a turn, it is the end of that pause. It is None if
+        neither is in progress.
+        """
         self.is_syncing = False
-        """True from the start of a download to the end of the round. Consensus is then paused."""
+        """True while consensus is paused for a snapshot download.
+
+        That lasts from the start of the download until every connected peer has had its turn to
+        serve the snapshot.
+        """
         self.has_given_up = False
-        """True once the last round has ended without a snapshot that is worth downloading."""
+        """True once state sync is abandoned because no peer offered a snapshot far ahead."""
         self._seals: list[SealLogged] = []
         self._seal: FinalHeader | None = None  # from the last verified epoch change
         self._anchors: list[Anchor] = []  # the verified epoch changes, one per anchor
@@ -312,11 +323,11 @@ class StateSync:
         self._trees: list[list[bytes]] = []
         self._pending_trees: deque[int] = deque()
         self.block: Block | None = None
-        """The target block. It is set once the whole state has been downloaded."""
+        """The block to which the downloaded state belongs. None until the download is complete."""
 
     @property
     def height(self) -> int:
-        """The height of the target block, or 0 if there is none yet."""
+        """The height of the block whose state is being downloaded, or 0 if none is chosen yet."""
         return 0 if self._target is None else self._target.header.height
 
     @property
@@ -327,8 +338,8 @@ class StateSync:
     def resume(self, fetched: Sequence[FetchedLogged]) -> bool:
         """Verify and apply the responses that were stored before a restart.
 
-        Return True if they are valid and identify a target. Otherwise the caller must discard this
-        object.
+        Return True if they are valid and identify the snapshot to download. Otherwise the caller
+        must discard this object.
         """
         for record in sorted(fetched, key=lambda record: record.part):
             parts = self._parts
@@ -430,10 +441,13 @@ class StateSync:
     def on_response(self, sender: int, message: Anchor | StateChunk | Blocks) -> str:
         """Process a state sync response; return an error message or "". Ignore an unexpected one.
 
-        After an invalid response, the next peer is asked. State chunks are accepted only from the
-        peer that was asked last. Otherwise another peer could send just the first leaf of each
-        requested chunk, so that the full chunk would no longer fit. Chunks are accepted even while
-        this node pauses before asking its peers again, because on a slow link they may arrive late.
+        If the current peer sends an invalid response, this node asks the next peer.
+
+        State chunks are accepted only from the peer that was asked last. Otherwise another peer
+        could send just the first leaf of each requested chunk. The full chunk would then be
+        ignored, because it would no longer start at the first missing leaf. Chunks are accepted
+        even while this node pauses before asking its peers again, because on a slow link they may
+        arrive late.
         """
         if self.block is not None:
             return ""
@@ -452,7 +466,9 @@ class StateSync:
         """Verify a peer's offer of a snapshot, and make the snapshot's block the download target.
 
         The snapshot is downloaded only if its block is far above `base`, the height of this node's
-        own chain. Otherwise this node stops asking that peer for now, as peers are asked in turn.
+        own chain. Otherwise that peer's turn ends; peers are asked one at a time.
+
+        Return the reason why the offer is invalid, or "".
         """
         if sender != self._peer:
             return ""
@@ -498,10 +514,12 @@ class StateSync:
         return self._set_target(anchor.hash, proof, anchor.final)
 
     def _is_outdated(self, header: Header) -> bool:
-        """Return True if a peer's snapshot is no newer than the block that verification builds on.
+        """Return True if a peer's snapshot is no newer than the latest block this node trusts.
 
-        Such a snapshot cannot be verified, but offering it is no offence. Its sender may simply be
-        behind, or this node may be syncing only because another peer lied about its height.
+        `header` is that of the snapshot's block. Verification works only forward from the trusted
+        block, so such a snapshot cannot be verified. Offering it is no offence: its sender may
+        simply be behind, or this node may be syncing only because another peer lied about its
+        height.
         """
         return header.height <= self._trusted.height
 
@@ -578,7 +596,10 @@ class StateSync:
         return seats_root_of(self._trees[SESSIONS][tree - SEATS])
 
     def _add_seats(self) -> None:
-        """Queue the seats tree of every open session for download. Free slots have no seats."""
+        """Queue the download of the Merkle tree of player seats for each open game session.
+
+        An unused session slot has an empty leaf in the sessions tree, and no seats to download.
+        """
         for slot, leaf in enumerate(self._trees[SESSIONS]):
             self._trees.append([])
             if leaf:
@@ -708,9 +729,10 @@ class StateTransfer:
             self.sync.on_peer_up(peer)
 
     def advance(self, height: int, now: Now) -> list[ReplicaEffect]:
-        """Send the next request, or end state sync because it has completed or given up.
+        """Advance state sync by one step, and return the resulting effects.
 
-        `height` is that of this node's final block.
+        The step sends the next request, or ends the sync if it is complete or has given up.
+        `height` is the height of this node's newest final block.
         """
         sync = self.sync
         if sync is None:

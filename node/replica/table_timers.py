@@ -14,10 +14,15 @@ from node.replica.mempool import AnyOperation
 from node.replica.state import NO_SESSION, ChainState
 
 SCAN_INTERVAL_MS = 50
-"""The game timers are scanned within this time after a block, and at most once per interval."""
+"""The minimum interval between two searches of the state for the next game timer to expire.
+
+It is also the longest delay from a final block to the next search.
+"""
 REQUEST_RETRY_MS = 2_000
-"""Minimum interval between automatic requests for a vote or a new epoch. A request may need
-repeating even if it waited for its rate limit, because the leader's clock can differ.
+"""Minimum interval between a node's automatic requests for voting rights or a new epoch.
+
+The table limits the rate of these requests by block time. The leader's clock can differ from this
+node's, so even a request that waited for the limit may be refused and need repeating.
 """
 
 

@@ -22,13 +22,20 @@ log = logging.getLogger(__name__)
 
 POLL_SECONDS = 0.1
 LEAVE_SECONDS_MAX = 45
-"""How long leaving may take. A pending roll must settle first, and an epoch lasts at least 20 s."""
+"""How long a node that leaves the table waits at most for the table to stop needing it.
+
+It allows for a pending roll to settle, and for the current epoch to end, because the validators
+change only between epochs. An epoch lasts at least 20 s.
+"""
 FOLLOWER_WAIT_SECONDS = 3
-"""How long a node that leaves an ended table waits for followers to learn that it has ended."""
+"""Longest wait before a node leaves a table whose game is over.
+
+The wait lets the other members, including those that do not vote, learn that the game has ended.
+"""
 
 
 class Departure:
-    """Requests and gives up this node's role as a validator, from startup until it leaves."""
+    """Asks for this node to become or stop being a validator, and handles leaving the table."""
 
     def __init__(
         self,
@@ -58,12 +65,16 @@ class Departure:
     async def request_vote(
         self, *, votes: bool, may_ask: Callable[[], bool] = lambda: True
     ) -> None:
-        """Ask to become a validator if `votes`, and otherwise ask to stop being one.
+        """Ask the table to make this node a validator, or a follower if `votes` is False.
 
-        This waits until the node has caught up and `may_ask` returns True. The node stays a
-        validator if the game would end or stall without it. Returns once the table has recorded the
-        request, the request cannot be granted, or a later call asks for the opposite. Raises
-        `NoTableError` if the node stops during a request.
+        The request is sent once the node has caught up and `may_ask` returns True. The node stays a
+        validator if the game would end or stall without it.
+
+        The call returns when the table has recorded the request, when the request cannot be
+        granted, or when a later call asks for the opposite.
+
+        Raises:
+            NoTableError: The node stopped during a request.
         """
         self.wants_vote = votes
         while self.wants_vote == votes and not (self.is_leaving or self._membership.has_ended):
@@ -84,9 +95,10 @@ class Departure:
                 await trio.sleep(max(wait_ms, REQUEST_RETRY_MS) / 1000)
 
     def would_stall_on(self) -> tuple[str, ...]:
-        """Return the names of the offline validators that would block the table after leaving.
+        """Return the names of the offline validators that would stall the table if this node left.
 
-        The result is empty if play would continue, the game would end, or it is stalled already.
+        Without this node's vote, a quorum would need some of them. The result is empty if play
+        would continue, if the game would end, or if the table is stalled already.
         """
         me, membership = self._replica().player, self._membership
         if me not in membership.validator_slots or membership.has_ended or self._is_stalled:

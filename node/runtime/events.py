@@ -89,9 +89,10 @@ class GroupChanged:
 
 @dataclass(frozen=True, slots=True)
 class StageChanged:
-    """Event: the node has moved on in its life cycle, for example to another table.
+    """Event: the node has entered another stage of its life cycle, such as a lobby or a new table.
 
-    Before a table runs, `lobby` is its lobby, and `progress` says what the node waits for.
+    Until a table has started, `lobby` describes the lobby in which its players gather, and
+    `progress` says what the node is waiting for.
     """
 
     lobby: LobbyView | None = None
@@ -150,9 +151,10 @@ VIEW_EVENTS = (
     GroupChanged,
     StageChanged,
 )
-"""The events that change the table view.
+"""The events after which a client must refresh its `TableView`, the table state that it shows.
 
-`BlockExecuted` is left out, because the `BlockFinalized` of the same block already signals that.
+`BlockExecuted` is left out, because the `BlockFinalized` of the same block already causes a
+refresh.
 """
 
 
@@ -181,7 +183,10 @@ class Subscription:
         self._available = trio.Event()
 
     def put(self, event: Event) -> bool:
-        """Queue an event if its type is subscribed. Return True if the oldest was dropped."""
+        """Queue an event if the subscriber wants its type.
+
+        Return True if the queue was full, so that its oldest event was dropped.
+        """
         if self._types and not isinstance(event, self._types):
             return False
         is_full = len(self._events) >= EVENTS_MAX
@@ -211,7 +216,7 @@ class Subscription:
         self._events.clear()
 
     async def receive(self) -> Event | EventsDropped:
-        """Wait for the next event. A gap is reported first, as one `EventsDropped`.
+        """Wait for the next event. If events were dropped, first return one `EventsDropped`.
 
         Raises:
             NodeEndedError: The node has stopped and all queued events have been received.

@@ -21,14 +21,23 @@ from node.replica.mempool import ACTIONS_AHEAD_MAX, Action
 from transport.rate_limit import TokenBucket
 
 RESULT_TIMEOUT_SECONDS = 20
-"""How long a request waits for its result. The guest may have disconnected, and it can retry."""
+"""How long a node waits for the result of an action that it forwards for a guest (a browser).
+
+The wait is limited because the guest may have disconnected. A guest that has not can resend the
+action.
+"""
 
 FORWARDED_BYTES_MAX = 4_096
-"""Size limit of an action signed in a browser: 200 operations, more than any one tap produces."""
+"""Size limit of an action signed in a browser.
+
+It fits 200 operations, more than a player can cause with one tap on the screen.
+"""
 
 FORWARDED_BYTES_PER_SECOND = 2_000
-"""Sustained rate of one guest's new actions: 20 taps per second. The table itself does not limit
-operations that move chips, so a guest could otherwise fill every node's disk.
+"""Limit on the sustained rate at which a guest (a player in a browser) can send new actions.
+
+It allows 20 taps on the screen per second. The table's rules do not limit how often a player moves
+chips, so a guest could otherwise fill every node's disk.
 """
 FORWARDED_BYTES_BURST = 4 * FORWARDED_BYTES_MAX
 
@@ -50,11 +59,11 @@ class _PendingAction:
 
 
 class GuestActions:
-    """Tracks actions forwarded for guests until they are finalized.
+    """Tracks the actions that this node forwards for guests (players in a browser) until final.
 
-    It holds at most one action per member and sequence number, and only for the numbers that may
-    execute next. Only a member's latest request waits for a result, because a guest could otherwise
-    keep any number of requests open with actions that never execute.
+    It holds at most one action per member and sequence number, and only for the sequence numbers
+    that may execute next. A member's new request ends the wait of their previous one. Otherwise a
+    guest could keep any number of requests open with actions that never execute.
     """
 
     def __init__(self, wake: Callable[[], None]) -> None:

@@ -9,7 +9,7 @@ class HealthMonitor:
     """Tracks whether this node can vote and whether its wall clock agrees with its peers."""
 
     def __init__(self, events: EventDispatcher) -> None:
-        """Publish changes to `events`."""
+        """Create a monitor that publishes an event to `events` when a problem starts or ends."""
         self.no_vote_text = ""
         """The reason why this node does not vote, worded for the player; empty if there is none."""
         self.clock_text = ""

@@ -1,4 +1,7 @@
-"""The limit on each peer's faults. The replica's work budget limits the rate of valid messages."""
+"""Count each peer's protocol faults, and temporarily ban a peer that commits too many.
+
+The rate of valid messages is limited elsewhere, by the replica's work budget.
+"""
 
 import logging
 from collections import defaultdict

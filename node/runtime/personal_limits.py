@@ -66,7 +66,10 @@ class Limit(msgspec.Struct, frozen=True):
 
 
 class LimitSettings(msgspec.Struct, frozen=True, kw_only=True):
-    """The local player's limits: chips lost per day of play, and minutes since its first bet."""
+    """The limits that the local player has set for each day of play.
+
+    `loss` limits the chips lost. `minutes` limits how long after the day's first bet they may bet.
+    """
 
     loss: Limit = Limit()
     minutes: Limit = Limit()
@@ -205,7 +208,10 @@ class PersonalLimits:
         return None
 
     def needs_result(self, chain_id: bytes, wall_ms: int) -> bool:
-        """Return True if the result of a table counts toward a loss limit at this time."""
+        """Return True if the player's result at table `chain_id` counts toward a loss limit now.
+
+        It does if a loss limit is in effect, and they have bet there in the current day of play.
+        """
         is_today = self._day.began_ms <= wall_ms < self._day.began_ms + DAY_MS
         has_limit = bool(self._limits.loss.at(wall_ms))
         return is_today and has_limit and chain_id.hex() in self._day.opening_nets

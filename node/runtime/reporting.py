@@ -25,9 +25,10 @@ _CONNECTIONS = {
     PathRank.BLUETOOTH: "bluetooth",
     PathRank.DIRECT: "direct",
 }
-"""The word for each kind of path in `TableView.connections`.
+"""The word that a player sees for each way in which this node can be connected to a peer.
 
-Forwarded links have no entry, because each has its own text, such as "through Ben".
+It goes into `TableView.connections`. A link that another member forwards has no entry, because it
+has its own text, such as "through Ben".
 """
 
 
@@ -82,7 +83,10 @@ def table_view(
 
 
 def _connections(runtime: ProtocolRuntime) -> tuple[str, ...]:
-    """Return `TableView.connections`. Guests see it too, so it has no addresses."""
+    """Return how this node is connected to each member, such as "direct", or "" if it is not.
+
+    The texts contain no network addresses, because guests see them too.
+    """
     paths = {
         peer.identity: _CONNECTIONS.get(peer.rank, peer.channel.link.remote)
         for peer in runtime.mesh.other_peers
@@ -93,10 +97,11 @@ def _connections(runtime: ProtocolRuntime) -> tuple[str, ...]:
 
 
 def welcome_text(runtime: ProtocolRuntime, slot: int) -> str:
-    """Return a "Welcome back" message for a player who joined late and played here before.
+    """Return a "Welcome back" message for the player at `slot`, or "" if none is due.
 
-    "Before" means at an earlier table of the same group. The message names the player's opening
-    stack, so the result is "" once that stack has changed, as it is for all other players.
+    It is for a player who joined this table after its start, and has played at an earlier table of
+    the same group. The message states the chips with which they start, so it is due only while they
+    have exactly that many.
     """
     final = runtime.replica.final
     member = final.membership.members[slot]

@@ -79,14 +79,20 @@ from transport.wakeup import Wakeup
 log = logging.getLogger(__name__)
 
 BATCH_FRAMES_MAX = 100
-"""Maximum frames per step: enough to share one commit, few enough to keep latency low."""
+"""Maximum number of received frames that one step of the event loop processes.
+
+The frames of a step share one write to the disk. The limit keeps the latency of a step low.
+"""
 STEPS_WITHOUT_YIELD_MAX = 4
 """While input keeps arriving, the event loop yields to other tasks after this many steps."""
 ENTROPY_BYTES_MAX = 1024
 ROLLS_KEPT = 256
-"""The number of recent rolls kept for table views; enough for a hundred sessions."""
+"""The number of recent rolls kept for table views, for all sessions together."""
 SHUTDOWN_LINGER_SECONDS = 1
-"""Delay before a discharged member closes its links, so that replies can be sent."""
+"""How long the node of a removed member keeps its links open once it is no longer needed.
+
+The delay lets its last replies be sent.
+"""
 CHECKPOINT_WAITS_SECONDS = (0.1, 0.1, 0.3, 0.5)
 """Successive waits before the journal is checkpointed.
 
@@ -264,7 +270,10 @@ class ProtocolRuntime:
         self._scope.cancel()
 
     def flush(self) -> None:
-        """Write the records that were deferred until the next vote. Call before shutdown."""
+        """Write the journal records that are still in memory. Call this before shutdown.
+
+        Records that are not urgent normally wait to be written together with the node's next vote.
+        """
         for persist in self.replica.flush():
             self._journal.append(persist.records)
 
@@ -305,10 +314,11 @@ class ProtocolRuntime:
         return await self._guest_actions.forward(action, final_seq)
 
     def submit_nowait(self, operation: AnyOperation, callback: Callback) -> int:
-        """Submit an operation without waiting for its result, and return its ticket.
+        """Submit an operation without waiting, and return the ticket number of its result.
 
         The event loop calls `callback` with the result. The callback must not block, but it may
-        submit more operations. Operations submitted before the loop's next step share one action.
+        submit more operations. Operations submitted before the loop's next step are signed
+        together, as one action.
 
         Raises:
             OperatorError: 65,536 operations are already pending, or the node has stopped.

@@ -37,7 +37,7 @@ FILE_BYTES_MAX = 16 << 20
 SAVE_INTERVAL_SECONDS = 20
 """Interval between saves, which bounds the counts that are lost if the node is killed."""
 POLL_SECONDS = 1
-"""Interval between checks for a new snapshot."""
+"""Interval between checks for a new snapshot of the table's state, which triggers a save."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,7 +106,11 @@ def read_history(data_dir: DataDir, chain_id: bytes) -> GameHistory | None:
 
 
 def _read(path: Path, chain_id: str, height: int) -> SavedStatistics | None:
-    """Read the statistics file. Return None if it is missing, corrupt or does not match."""
+    """Read the statistics file. Return None if it is missing, corrupt or unusable.
+
+    It is unusable if it has another format version, belongs to a table other than `chain_id`, or
+    was saved at a block above `height`.
+    """
     try:
         if (data := read_if_present(path, FILE_BYTES_MAX + 1)) is None:
             return None
@@ -147,7 +151,8 @@ def _snapshot(runtime: ProtocolRuntime) -> SavedStatistics:
 async def save_statistics_periodically(runtime: ProtocolRuntime, data_dir: Path) -> None:
     """Save the node's statistics every 20 s, and once more on shutdown or cancellation.
 
-    They are also saved after each snapshot, because a restart executes only the blocks after it.
+    They are also saved after each snapshot of the table's state. A restarted node re-executes only
+    the blocks after the snapshot, so it could not count the earlier ones again.
     """
     height = runtime.replica.snapshot_height
     try:

@@ -23,10 +23,13 @@ Each power of two is split into 16 buckets, so a quantile is at most 6% too high
 """
 _BUCKETS = 64 << _SUB_BUCKET_BITS
 FAULT_NAMES_MAX = 64
-"""Maximum number of distinct peer faults counted separately. The rest count as `other`."""
+"""Maximum number of kinds of peer fault that get their own counter. The rest count as `other`."""
 FORMAT_VERSION = 1
 SESSION_SCAN_INTERVAL_MS = 1_000
-"""Interval in table time between scans of the open sessions, of which there may be a thousand."""
+"""Minimum block time between two scans for game sessions that have opened or ended.
+
+Scanning after every block would be costly, because a table may have a thousand sessions.
+"""
 
 
 class LatencyHistogram:
@@ -150,7 +153,7 @@ class LifetimeCounts(msgspec.Struct, kw_only=True):
     outcomes: dict[int, int] = {}
     faults: dict[str, int] = {}
     games: dict[int, int] = {}
-    """The table time at which each open session was first seen, by the session's serial number."""
+    """The block time at which each open game session was first seen, by its serial number."""
 
 
 @dataclass(slots=True)

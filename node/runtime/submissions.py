@@ -17,7 +17,10 @@ from node.replica.mempool import AnyOperation
 from node.runtime.statistics import RuntimeCounters
 
 PENDING_MAX = 65_536
-"""Maximum number of pending operations; more than a table finalizes while a player would wait."""
+"""Maximum number of operations submitted at this node that may await their results.
+
+A table could not finalize more than this in the time that a player is willing to wait.
+"""
 RESULT_UNKNOWN = (
     "this node was far behind and downloaded the current table; check the table to see "
     "whether your request went through"
@@ -67,7 +70,10 @@ class PendingSubmissions:
         return [answers[ticket] for ticket in tickets]
 
     def submit_nowait(self, operation: AnyOperation, callback: Callback) -> int:
-        """Submit one operation without waiting, and return the ticket of its future result."""
+        """Submit one operation without waiting, and return the ticket number of its result.
+
+        `callback` is called with the result, which carries the same number in `ticket`.
+        """
         if self._make_error is not None:
             raise self._make_error()
         if len(self._pending) >= PENDING_MAX:
@@ -110,6 +116,9 @@ class PendingSubmissions:
             callback(None)
 
     def close(self, make_error: Callable[[], OperatorError]) -> None:
-        """Fail all pending and future submissions. The error of the first call is retained."""
+        """Fail all pending and future submissions, with an error that `make_error` creates.
+
+        If this is called again, the `make_error` of the first call stays in use.
+        """
         self._make_error = self._make_error or make_error
         self.fail_all()

@@ -1,1 +1,4 @@
-"""The settings of a new table: its rules as text and as a form, and their only defaults."""
+"""The settings of a new table: their defaults, and their text and form representations.
+
+The app and the command line both take their defaults from here.
+"""

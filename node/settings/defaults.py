@@ -17,21 +17,26 @@ BUY_INS_PER_BANK = 100
 
 
 def default_bank(buy_in: int) -> int:
-    """Return the chips that a new table's bank starts with.
+    """Return the number of chips that a new table's bank starts with.
 
-    They grow with a large buy-in, so that the bank can still cover the bets.
+    The number grows with a large buy-in, so that the bank can still cover the bets.
     """
     return max(BANK_MIN, BUY_INS_PER_BANK * buy_in)
 
 
 def stake_limits(options: msgspec.Struct) -> dict[str, StakeLimits]:
-    """Return the bet limits in a game's house rules, by name. The first are for its main bets."""
+    """Return the bet limits among a game's house rules (`options`), by the name of the rule.
+
+    The first entry is the limit for the game's main bets.
+    """
     values = msgspec.structs.asdict(options)
     return {name: value for name, value in values.items() if isinstance(value, StakeLimits)}
 
 
 def bet_limits(game: str, min_bet: int, max_bet: int) -> dict[str, StakeLimits]:
-    """Return the stake limits of each class of bets in a game, by the name of its rule.
+    """Return the stake limits of each class of bets in a game.
+
+    The keys are the names of the house rules that set these limits.
 
     The main bets get `min_bet` and `max_bet`. Classes with other default limits, such as the center
     bets, keep those, but with a maximum of at most `max_bet`.

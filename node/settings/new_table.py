@@ -1,7 +1,8 @@
-"""The app's New table form: its presets and rules, and the table settings that a request gives.
+"""The app's New table form: what it offers, and how a filled-in form becomes table settings.
 
-A preset, the two bet limits and a pace are short forms of `NAME=VALUE` rules, which
-`node.settings.table_rules` parses. The labels and explanations come from each rule's `RuleHelp`.
+The form has a preset of house rules, a minimum and a maximum bet, and a pace of play. Each is short
+for some `NAME=VALUE` rules, which `node.settings.table_rules` parses. The labels and explanations
+come from each rule's `RuleHelp`.
 """
 
 import re
@@ -48,7 +49,11 @@ _RULE_REFERENCE = re.compile(r" \(R\d+(, R\d+)*\)")
 
 @dataclass(frozen=True, slots=True)
 class Pace:
-    """The time to bet before the shooter may roll, and before the dice roll automatically."""
+    """A choice of game speed in the New table form.
+
+    It sets how long players can bet before the shooter may roll, and how long before the dice roll
+    automatically.
+    """
 
     id: str
     label: str
@@ -95,11 +100,12 @@ class TableRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 @dataclass(frozen=True, slots=True)
 class RuleField:
-    """An input field of the New table form for one additional table rule.
+    """An input field of the New table form that sets one table rule or game option.
 
-    The form has separate controls for the preset, the minimum and maximum bet, and the pace. If the
-    rule limits the stake of particular bets, `default` is "", because the default is then derived
-    from the table's minimum and maximum bet.
+    The preset, the minimum and maximum bet, and the pace have their own controls instead.
+
+    `is_limit` is True if the rule limits the stake of particular bets. `default` is then "",
+    because such a limit is by default derived from the table's minimum and maximum bet.
     """
 
     name: str
@@ -112,10 +118,11 @@ class RuleField:
 
 @dataclass(frozen=True, slots=True)
 class TableForm:
-    """The contents of the New table form.
+    """Everything that the page needs to show the New table form.
 
-    `rules` has the other rules of each game, by its name. `internet_notice` names the servers that
-    a table with internet play would use, or says why there are none.
+    `rules` maps the name of each game to the input fields for its rules, apart from the preset, bet
+    limits and pace. `internet_notice` names the servers that a table with internet play would use,
+    or says why there are none.
     """
 
     defaults: TableRequest
@@ -129,7 +136,7 @@ class TableForm:
 
 @cache
 def table_form() -> TableForm:
-    """Return the presets, the paces and the other rules, with their defaults and explanations."""
+    """Return the contents of the New table form: its defaults, presets, paces and rule fields."""
     return TableForm(TableRequest(""), PRESETS, PACES, {game: _fields(game) for game in NUMBERS})
 
 
@@ -237,7 +244,7 @@ def _with_labels(problem: str, game: str) -> str:
 
 
 def table_summary(params: GameParams, rules: GameRules) -> str:
-    """Return one line with a table's game, its main bet limits, its buy-in and any length."""
+    """Return one line with a table's game, main bet limits, buy-in and any time limit."""
     limits = next(iter(stake_limits(rules.options).values()))
     bets = f"Bets {limits.minimum:,}-{limits.maximum:,}"
     length = f" · {params.minutes} min" if params.minutes else ""

@@ -16,7 +16,7 @@ class TableArguments:
     game: str
     buy_in: int
     bank: int | None
-    """None if the bank's chips follow from the buy-in."""
+    """The chips that the bank starts with, or None to derive that number from the buy-in."""
     rules: tuple[str, ...]
     given: frozenset[str] = frozenset()
     """Which of `game`, `buy_in` and `bank` were on the command line."""
@@ -24,7 +24,7 @@ class TableArguments:
     def with_defaults(self, previous: GameParams) -> "TableArguments":
         """Return these options, with everything that they do not set taken from an earlier game.
 
-        The house rules of another game are dropped.
+        The earlier house rules are not taken over if these options choose another kind of game.
 
         Raises:
             OperatorError: The earlier game's house rules are invalid.
@@ -67,7 +67,8 @@ class TableArguments:
     def check_sound(self, on_progress: OnProgress) -> None:
         """Raise `OperatorError` if any bet favors the player or has an excessive house edge.
 
-        This takes seconds if the rules are unusual, and then calls `on_progress` first.
+        Custom rules, or a rake, need an exact check that takes seconds. `on_progress` is called
+        with a message before that check, and with "" after it.
         """
         params, rules = self.parse()
         if error := validate_edges(params, rules, on_progress):

@@ -42,9 +42,10 @@ def describe_params(params: GameParams, rules: GameRules) -> str:
 
 
 def rule_settings(params: GameParams, rules: GameRules) -> tuple[str, ...]:
-    """Return the game, the buy-in and every rule for players, such as `Max odds: 3-4-5x`.
+    """Return a table's settings as lines for players to read, such as `Max odds: 3-4-5x`.
 
-    The bank is left out, because `continue` can change it without any player choosing that.
+    The lines give the game, the buy-in and every rule. The bank's size is left out, because it may
+    be reduced automatically when a stopped game continues at a new table.
     """
     formats = OPTION_FORMATS[NUMBERS[rules.name]]
     settings = [f"Game: {rules.name}", f"Buy-in: {params.buy_in:,}"]
@@ -223,10 +224,10 @@ def inherited_rules(
 
 
 def change_params(params: GameParams, assignments: Sequence[str]) -> GameParams:
-    """Return a table's valid parameters with the changes in `NAME=VALUE` strings.
+    """Return the valid table parameters `params`, changed by the `NAME=VALUE` strings.
 
-    The names also include `game`, `buy_in` and `bank`. Another game starts with its default house
-    rules.
+    A name is that of a rule, or `game`, `buy_in` or `bank`. If `game` selects another kind of game,
+    the changes apply to that game's default house rules.
 
     Raises:
         OperatorError: A name or value is invalid.

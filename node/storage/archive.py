@@ -21,18 +21,28 @@ EXPANSION_MAX = 4
 INDEX_BYTES_MAX = 1 << 20
 """Limit on an archive's list of files, which is held in memory. It fits over 10,000 names."""
 _INDEX_ENTRY_BYTES = 46
-"""The size of an entry in the list of files, without the name."""
+"""The size of one entry in a ZIP archive's list of files, excluding the file's name."""
 _COPY_BYTES = 1 << 16
 _METHODS = zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED
-"""`zipfile` decompresses the other methods without a memory limit, whatever size a file claims."""
+"""The ZIP compression methods that are accepted in an archive.
+
+`zipfile` decompresses any other method without a memory limit, whatever size a file claims.
+"""
 
 
 class ArchiveError(Exception):
-    """The archive is corrupt or exceeds a limit. The message is a clause with the reason."""
+    """The archive is corrupt or exceeds a limit.
+
+    The message gives only the reason, worded so that the caller can put it into a longer sentence.
+    """
 
 
 class _LimitedReader(io.BufferedReader):
-    """File that refuses long reads. `zipfile` reads the list of files with a single call."""
+    """A file reader that refuses any single read of more than `INDEX_BYTES_MAX` bytes.
+
+    `zipfile` reads an archive's list of files with a single call, so this limits the memory that
+    the list can take.
+    """
 
     def read(self, size: int | None = -1, /) -> bytes:  # type: ignore[explicit-override]
         if size is not None and size > INDEX_BYTES_MAX:
@@ -41,13 +51,19 @@ class _LimitedReader(io.BufferedReader):
 
 
 def add_compressed(archive: zipfile.ZipFile, name: str, content: bytes) -> None:
-    """Add a file to an archive, compressed unless that would exceed `EXPANSION_MAX`."""
+    """Add a file to an archive, compressed if the compression ratio is at most `EXPANSION_MAX`.
+
+    A file that would shrink more than that is stored uncompressed.
+    """
     is_within_limit = len(content) <= EXPANSION_MAX * len(zlib.compress(content))
     archive.writestr(name, content, zipfile.ZIP_DEFLATED if is_within_limit else zipfile.ZIP_STORED)
 
 
 def check_index_size(names: Iterable[str]) -> None:
-    """Raise `ArchiveError` if `extract` would refuse an archive with this many ASCII names."""
+    """Raise `ArchiveError` if an archive's list of files would be too large for `extract`.
+
+    `names` are the names of the files, which must be ASCII.
+    """
     if (size := sum(_INDEX_ENTRY_BYTES + len(name) for name in names)) > INDEX_BYTES_MAX:
         raise _index_too_long(size)
 

@@ -46,8 +46,9 @@ outgoing connections, so the port is likely to be free when the node restarts.
 """
 PORT_ATTEMPTS = 64
 SEAT_FILES = ("identity.key", "bitcraps.toml", "current.txt", "limits.json", "day.json")
-"""The files of a data directory that `export` and `import` transfer to another computer. The key is
-first, so that a partial import is recognizable.
+"""The files of a data directory that `export` and `import` transfer to another computer.
+
+The key file is listed first, so that an interrupted import can be recognized.
 """
 SEAT_DIRS = ("tables", "results")
 """The subdirectories of a data directory that `export` and `import` transfer."""
@@ -69,7 +70,10 @@ TABLE_FILES = (
 )  # fmt: skip
 """The files of a table directory that `export` and `import` transfer."""
 LOCAL_TABLE_FILES = ("store.db-shm", "store.db-journal", "store.lock")
-"""The files of a table directory that are not exported. The recording is not included."""
+"""The files of a table directory that are not exported.
+
+This list does not cover the flight recorder's files.
+"""
 CHAIN_ID_HEX = re.compile("[0-9a-f]{64}")
 
 
@@ -86,7 +90,10 @@ class TableDir:
 
     @property
     def address_book(self) -> Path:
-        """The path of the address book, which updates the addresses in the table file."""
+        """The path of the address book, which holds the members' latest network addresses.
+
+        The table file has only the addresses that the genesis members had at the start.
+        """
         return self.root / "peers.bin"
 
     @property
@@ -149,14 +156,15 @@ class DataDir:
 
     @property
     def import_staging(self) -> Path:
-        """The path of the directory in which `import` unpacks and verifies a seat."""
+        """The path of the directory in which `import` unpacks and verifies a player's files."""
         return self.root / "bitcraps-import"
 
     @property
     def setting_aside(self) -> Path:
         """The path of the directory into which `replace_player` moves the previous player's files.
 
-        While it exists, no node may use the keys in this directory.
+        While that directory exists, the replacement is unfinished, and no node may use the keys in
+        the data directory.
         """
         return self.root / "bitcraps-setting-aside"
 
@@ -166,11 +174,11 @@ class DataDir:
 
     @property
     def app_settings(self) -> Path:
-        """The path of the file with the node's ports and its page's token, which is private."""
+        """The path of the private file with the app's ports and its web page's access token."""
         return self.root / "bitcraps-app.bin"
 
     def table_dir(self, chain_id: bytes) -> TableDir:
-        """Return the directory of the table with this chain id, which need not exist."""
+        """Return the directory for the table with this chain id. The directory need not exist."""
         return TableDir(self.tables_root / chain_id.hex())
 
     def table_ids(self) -> list[bytes]:
@@ -227,8 +235,8 @@ class DataDir:
 def find_table_dir(path: Path, chain_id: bytes | None = None) -> TableDir:
     """Return the table directory for a path that a user gave.
 
-    For a data directory, this is the table with `chain_id` if it has that, else its current table.
-    Any other path is taken as a table directory.
+    If `path` is a data directory, return the directory of its table with `chain_id`. If there is no
+    such table, return that of its current table. Any other path is taken as a table directory.
 
     Raises:
         OperatorError: The data directory's current table cannot be determined.
@@ -269,7 +277,7 @@ def require_unused(data_dir: DataDir, *, ignore: Path | None = None) -> None:
     """Raise `OperatorError` if a node in this directory would overwrite a file that is there now.
 
     Call this before setting up a player in the directory, because the user may have a file of their
-    own there with a name that the node uses, such as `lobby.txt`.
+    own there with a name that the node uses, such as `lobby.txt`. The path `ignore` is not checked.
     """
     for path in (data_dir.root / name for name in (*SEAT_FILES, *SEAT_DIRS, *LOCAL_FILES)):
         if path != ignore and os.path.lexists(path):
@@ -279,7 +287,11 @@ def require_unused(data_dir: DataDir, *, ignore: Path | None = None) -> None:
 
 
 def require_not_exported(data_dir: DataDir) -> None:
-    """Raise `OperatorError` if `export` or an interrupted change of player disabled the keys."""
+    """Raise `OperatorError` if the keys in this data directory must not be used.
+
+    That is the case after `export` has moved the player to another computer, and after an
+    interrupted attempt to replace the player with a new one.
+    """
     if data_dir.setting_aside.exists():
         raise OperatorError("starting as a new player was interrupted: start the app to finish it")
     if data_dir.moved.exists():

@@ -22,7 +22,10 @@ from node.errors import DirectoryInUseError, OperatorError, trying_to
 
 LOCK_FILE = "store.lock"
 LOCK_BYTES_MAX = 20
-"""The lock file holds one process id. A longer file with its name is the user's own."""
+"""The maximum size of a lock file, which holds only a process id.
+
+A larger file with the same name is taken to be one of the user's, and is not overwritten.
+"""
 LOCK_RETRIES, LOCK_RETRY_SECONDS = 100, 0.002
 """Retries for taking the lock. A process that checks whether a node is running holds the lock
 briefly, and that must not prevent a node from starting.
@@ -33,8 +36,10 @@ instead. It lets a player move the directory without a command-line option.
 """
 STATUS_BYTES_MAX = 1 << 16
 PROBE_RETRIES = 10
-"""Retries when checking a lock, so that two processes that check it do not mistake each other for
-its holder.
+"""How often a process retries a lock when it only checks whether another process holds it.
+
+The check itself takes the lock briefly. Without retries, two processes that check at the same time
+could mistake each other for the holder.
 """
 _LOCKED_BYTE = b" "
 """Filler for the first byte of a locked file. On Windows, the lock keeps other processes from
@@ -125,9 +130,9 @@ def restrict_directory(path: Path) -> None:
 def require_private_disk(directory: Path, *, by_chmod: bool = False) -> None:
     """Raise `OperatorError` if the file system of `directory` cannot keep a file private.
 
-    The check creates a temporary file there, and passes it and `by_chmod` to
-    `system.disk_keeps_private`. If the file cannot be created, no error is raised: the caller's own
-    write will report that.
+    The check creates a temporary file there and inspects its permissions. With `by_chmod`, the file
+    system must also obey `chmod`, except on Windows. If the file cannot be created, no error is
+    raised: the caller's own write will report that.
     """
     probe = directory / f".probe.{secrets.token_hex(4)}"
     with suppress(OSError), ExitStack() as cleanup:
@@ -156,14 +161,20 @@ def write_atomic(path: Path, tag: str, data: bytes, *, replace: bool) -> None:
 
 
 def open_regular(path: Path) -> BufferedReader:
-    """Open a file for reading. Raises `OSError`, also for a pipe or device, which may never end."""
+    """Open a regular file for reading. Raises `OSError` if that fails.
+
+    A pipe or a device is refused with the same error, because reading it might never end.
+    """
     if not stat.S_ISREG(path.stat().st_mode):
         raise OSError(errno.EINVAL, "it is not a regular file")
     return path.open("rb")
 
 
 def read_if_present(path: Path, bytes_max: int) -> bytes | None:
-    """Return the start of a regular file, or None if it is missing. Raises `OperatorError`."""
+    """Return up to the first `bytes_max` bytes of a regular file, or None if it is missing.
+
+    Raises `OperatorError` if the file cannot be read.
+    """
     with trying_to(f"read {path}"), suppress(FileNotFoundError), open_regular(path) as stream:
         return stream.read(bytes_max)
     return None

@@ -30,9 +30,15 @@ PUBLIC_STUN_SERVERS = {
     "stun.cloudflare.com:3478": "Cloudflare",
     "stun.l.google.com:19302": "Google",
 }
-"""The built-in servers with their operators, who offer them to anyone and promise nothing."""
+"""The built-in STUN servers, each with the name of the company that runs it.
+
+These servers are open to anyone, and come with no guarantee of service.
+"""
 NO_PUBLIC_SERVERS_VARIABLE = "BITCRAPS_NO_PUBLIC_SERVERS"
-"""If this environment variable is set, the built-in lists count as empty. The tests set it."""
+"""If this environment variable is set, the built-in relays and STUN servers are not used.
+
+The tests set it.
+"""
 SERVERS_MAX = BROKERS_MAX
 """Maximum number of relays, and also of STUN servers. An invite names them all, and must fit into a
 QR code.

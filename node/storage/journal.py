@@ -40,9 +40,10 @@ _WAL_RECORD_TYPES: tuple[type[LogRecord], ...] = (
     ActionLogged,
     RollLogged,
 )
-"""The record types that go through the write-ahead log, which are all that an ordinary block needs.
-The index is the stored type code. Other records are rare, large or secret, and are written directly
-to the store.
+"""The record types that go through the write-ahead log.
+
+A type's index in this tuple is its type code on disk. An ordinary block needs no other types. Other
+records are rare, large or secret, and are written directly to the store.
 """
 _TYPE_CODES = {kind: code for code, kind in enumerate(_WAL_RECORD_TYPES)}
 _WAL_TYPE_SET = frozenset(_WAL_RECORD_TYPES)
@@ -180,7 +181,10 @@ def _drop_obsolete(records: Sequence[LogRecord]) -> Sequence[LogRecord]:
 
 
 def _last_final_seq(records: Sequence[LogRecord]) -> int:
-    """Return the highest sequence number of an own action that `records` finalize, or 0."""
+    """Return the sequence number of this node's latest action that `records` show as final.
+
+    Returns 0 unless `records` contain such an action, its block and that block's finality record.
+    """
     seqs = {record.envelope: record.seq for record in records if isinstance(record, ActionLogged)}
     finals = {record.hash for record in records if isinstance(record, FinalLogged)}
     for record in reversed(records) if seqs else ():
@@ -205,9 +209,10 @@ RECOVERY_FILES = (
 
 
 def open_for_reading(data_dir: Path) -> Store:
-    """Open a data directory's store for reading, after recovering a crashed node's log.
+    """Open a data directory's store for reading.
 
-    If a node is running there, it moves its own log entries into the store shortly.
+    If a crashed node left entries in the write-ahead log, they are first moved into the store, if
+    possible. The log of a running node is left alone, because that node moves the entries shortly.
 
     Raises:
         OperatorError: The store is missing, or the store or the log is corrupted.

@@ -67,9 +67,17 @@ class Keys:
         assert len(master) == SECRET_BYTES, f"the master secret has {len(master)} bytes"
         self.master: Final = master
         self.identity: Final = SigningKey(self._derive(b"identity"))
-        """Signs actions, join requests, acceptances and link handshakes."""
+        """The player's permanent signing key.
+
+        It signs actions, join requests, acceptances of a new table's descriptor, and link
+        handshakes.
+        """
         self.consensus: Final = SigningKey(self._derive(b"consensus"))
-        """Signs votes, acks, deal headers and reveals."""
+        """The key that signs consensus votes and the messages of the dice beacon.
+
+        Those messages are the headers of dealt secrets, acknowledgements of shares, and reveals of
+        shares.
+        """
         self.dealing_secret: Final = self._derive(b"dealing")
         dealing_key = X25519PrivateKey.from_private_bytes(self.dealing_secret)
         self.dealing_public: Final = dealing_key.public_key().public_bytes_raw()
@@ -83,7 +91,10 @@ class Keys:
         return HKDF(SHA256(), size, PROTOCOL_NAME, purpose).derive(self.master)
 
     def invite_secret(self, group: bytes, salt: bytes) -> bytes:
-        """Return the 16-byte secret in this node's invite to a group. Each salt gives another."""
+        """Derive the 16-byte secret that this node puts into its invites to `group`.
+
+        A different `salt` gives a different secret.
+        """
         return self._derive(b"invite" + group + salt, 16)
 
     def sign_link(self, handshake_hash: bytes) -> bytes:

@@ -104,10 +104,14 @@ def create_player(data_dir: DataDir, config: Config) -> Keys:
 
 
 def replace_player(data_dir: DataDir) -> Path:
-    """Set the player's keys, tables and results aside, and create keys without a passphrase.
+    """Replace the player of a data directory with a new one, whose keys have no passphrase.
 
-    The settings and the personal limits stay. The caller holds the lock, and runs no table. If this
-    is interrupted, `DataDir.setting_aside` disables the directory, and another call finishes it.
+    The old player's keys, tables and results are moved into a subdirectory. The settings and the
+    personal limits stay. The caller must hold the directory's lock, and must not be running a
+    table.
+
+    If this is interrupted, the subdirectory `DataDir.setting_aside` remains. No node may use the
+    keys until another call has finished the replacement.
 
     Returns:
         The subdirectory with the old files, which is a complete data directory.
@@ -143,8 +147,8 @@ def unlock_keys(data_dir: DataDir, ask_passphrase: Callable[[], str] | None = No
     """Load the player's keys. A passphrase comes from the environment, or else is asked for.
 
     Raises:
-        OperatorError: The seat was exported, the directory has a link in place of a node's file, or
-            the keys cannot be read or decrypted.
+        OperatorError: The player was exported to another computer, one of the node's files is a
+            symbolic link, or the keys cannot be read or decrypted.
     """
     require_no_links(data_dir)
     require_not_exported(data_dir)

@@ -113,7 +113,7 @@ class _Table(Generic[Logged_co]):
         self.create = f"CREATE TABLE {name} ({typed}, PRIMARY KEY ({', '.join(key)})) WITHOUT ROWID"
 
     def matches_stored(self, db: sqlite3.Connection, record: LogRecord) -> bool:
-        """Return True if the stored row with this record's key has the same immutable columns."""
+        """Return True if `record` and the row stored under its key agree in immutable columns."""
         if not self.immutable:
             return True
         where = " AND ".join(f"{column} = ?" for column in self.key)
@@ -151,7 +151,10 @@ _WORKING: tuple[_Table[LogRecord], ...] = (
     _FETCHED,
     _EVIDENCE,
 )
-"""Tables that are read completely at startup. They are pruned, except for one seal per epoch."""
+"""The SQL tables that are read completely at startup.
+
+Their old rows are deleted, except that the record of each epoch's last block (its seal) is kept.
+"""
 _EPOCH_SECRETS: tuple[_Table[LogRecord], ...] = (_DEAL_CERTIFICATES, _SHARES)
 """Tables of secrets that are erased after their epoch ends."""
 _HISTORY: tuple[_Table[LogRecord], ...] = (_BLOCKS, _FINALS, _ROLLS)
@@ -163,10 +166,16 @@ _SCHEMA = (
     "CREATE UNIQUE INDEX blocks_by_hash ON blocks (hash)",
     "CREATE INDEX rolls_by_height ON rolls (height)",
 )
-"""A store must have exactly these statements, so changing a record needs a new schema version."""
+"""The SQL statements that create the database.
+
+An existing database is accepted only if its schema is exactly this. The columns follow from the
+fields of the record types, so changing one of those types needs a new schema version.
+"""
 _MANIFEST = struct.Struct(f">4Q{3 * (len(_WORKING) + 2 * len(_HISTORY))}Q")
-"""Encoded `_Manifest`: its four integers, then the row count and the high and low halves of each
-checksum.
+"""The binary layout of a `_Manifest`, the summary that reveals missing rows.
+
+Its four counters come first. Each checksum follows as a row count and the high and low halves of
+the sum of the rows' hashes.
 """
 
 
@@ -684,7 +693,11 @@ class NodeStore(Store):
         return True
 
     def _on_final(self, final: FinalLogged) -> None:
-        """Record a final block, delete the own actions in it, and periodically prune old votes."""
+        """Record that a block is final, and delete the rows that are no longer needed.
+
+        These are this node's pending actions that the block contains and, once per
+        `FINALS_PER_PRUNING` blocks, old votes and certificates.
+        """
         manifest = self._manifest
         manifest.first = manifest.first if final.height == manifest.newest + 1 else final.height
         manifest.newest = final.height

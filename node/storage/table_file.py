@@ -1,4 +1,8 @@
-"""The table file: the descriptor with its members' acceptances and addresses (PROTOCOL 15)."""
+"""The table file, which defines a table and proves its founders' agreement (PROTOCOL 15).
+
+It holds the descriptor (the table's genesis record), each founder's signed acceptance of that
+descriptor, and the founders' network addresses.
+"""
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field

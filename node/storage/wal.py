@@ -24,8 +24,9 @@ SECTOR_BYTES = 512
 _CHECKSUM_BYTES = 16
 _ADVICE = "Keep a copy and stop using it on this disk"
 _FILE_HEADER = Struct(f">8s{_CHECKSUM_BYTES}s{_CHECKSUM_BYTES}s")
-"""File header: magic bytes, secret and checksum of the secret. It has the first sector to
-itself.
+"""File header: magic bytes, the secret that keys the entries' checksums, and the secret's checksum.
+
+Nothing else is stored in the file's first sector.
 """
 _MAGIC = b"BCstep1\0"
 _ENTRY_HEADER = Struct(f">QII{_CHECKSUM_BYTES}s")
@@ -92,7 +93,10 @@ class WriteAheadLog:
 
 
 def has_wal(data_dir: Path) -> bool:
-    """Return True if the directory has a readable log. A lost log may have contained votes."""
+    """Return True if the directory has a write-ahead log with a readable, valid header.
+
+    If a node used a log and it is gone, the node may have lost votes.
+    """
     try:
         with (data_dir / WAL_FILE).open("rb") as file:
             return _parse_secret(file.read(SECTOR_BYTES)) is not None
@@ -101,7 +105,10 @@ def has_wal(data_dir: Path) -> bool:
 
 
 def read_entries(data_dir: Path, position: int) -> Iterator[bytes]:
-    """Yield the log entries that were written at store position `position`, oldest first.
+    """Yield the log entries that were written while the store was at `position`, oldest first.
+
+    The store's position is a counter that grows with each row added to the store. Entries that were
+    written at another position are stale.
 
     Raises:
         OperatorError: The file cannot be read, or valid entries follow a corrupted one.

@@ -29,15 +29,17 @@ log = logging.getLogger(__name__)
 
 WATERMARK_FILE = "sign.mark"
 RESERVED_VIEWS = 32
-"""How far the watermark is set ahead of a vote. The file is written once per this many views, and a
-node that loses its store abstains for up to this many views.
+"""Number of views by which the watermark is set ahead of the vote that raises it.
+
+The watermark records the highest view in which the node may have voted. Its file is written once
+per this many views, and a node that loses its store abstains for up to this many views.
 """
 _SLOT = struct.Struct(">8s32s4Q")
 """Slot layout: magic bytes, chain id, write counter, epoch, view and inode number."""
 _MAGIC = b"BCmark1\0"
 _CHECKSUM_BYTES = 16
 _SLOT_BYTES = 512
-"""Each slot has its own sector, so that no write touches both."""
+"""Size of each of the file's two slots: one disk sector, so that no write touches both slots."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,7 +61,10 @@ class SigningWatermark:
         self._path = data_dir / WATERMARK_FILE
         self._chain_id = chain_id
         self.is_intact = True
-        """False if a slot is corrupted. That slot may have held a higher watermark."""
+        """False if either of the file's two copies of the watermark is corrupted.
+
+        The corrupted copy may have held a higher watermark than the one that was read.
+        """
         self.is_blank = True
         """True if the file was missing, or a crash interrupted its first write."""
         self._slot = self._read()
@@ -115,15 +120,16 @@ class SigningWatermark:
         self._write(*self.position, is_original=False)
 
     def mark_as_moved(self) -> None:
-        """Durably mark the signing watermark as not a copy, after `import` has moved it here.
+        """Durably record that this watermark file is the original, after `import` has moved it.
 
-        A watermark that `mark_as_copy` has marked stays a copy.
+        A moved file has a new inode number, and would otherwise be taken for a possibly stale copy.
+        A file that `mark_as_copy` has flagged keeps that flag.
         """
         if self._slot is not None and self._slot.inode:
             self._write(*self.position)
 
     def signing_floor(self, newest: tuple[int, int]) -> SigningFloor:
-        """Return how far this node may have signed votes that are missing from its store.
+        """Return the last epoch and view in which this node may have cast votes its store lacks.
 
         `newest` is the epoch and view of the highest vote in the store.
         """

@@ -130,7 +130,7 @@ class Help:
 GroupCommand: TypeAlias = (
     NextGame | SetGuestSeats | GetInvite | ResetInvite | DecideRequest | RemovePlayer | LetBack
 )
-"""A command that is one request to the node."""
+"""A command about the next game or about who may play. Each is sent to the node as one request."""
 Command: TypeAlias = (
     Play | GroupCommand | Message | Redraw | WatchSession | ListPlayers | ShowStandings | Help
     | Quit
@@ -141,9 +141,10 @@ Complete: TypeAlias = Callable[[str], Sequence[str]]
 
 
 def complete_line(typed: str, view: TableView, rules: GameRules) -> list[str]:
-    """Return the sorted completions of `typed`: its first word, or what follows that word.
+    """Return the sorted completions of the partial command line `typed`.
 
-    Case is ignored. Amounts and numbers are not completed.
+    If `typed` has no space, they are single command words. Otherwise they are whole phrases, such
+    as `help bets`. Case is ignored. Amounts and numbers are not completed.
     """
     forms = [
         form
@@ -331,7 +332,8 @@ def parse_approval(
 ) -> DecideRequest | Message:
     """Parse a command that approves `name`'s request to join the running table.
 
-    It is like `parse_admit`, but first checks for an ended game or a player who is already in.
+    Returns a message if the game is over or that player is already at the table, and otherwise the
+    result of `parse_admit`. With `restores`, the request must be one to take over an existing seat.
     """
     if view.ended:
         return Message("the game is over: whoever is waiting can join the next one")
@@ -347,9 +349,11 @@ def parse_approval(
 def parse_admit(
     name: str, requests: Sequence[JoinRequestView], *, restores: bool = False
 ) -> DecideRequest | Message:
-    """Return the approval of a request to join or to restore a seat, or an error message.
+    """Return the command that approves one of `requests`, or an error message for the player.
 
-    `name` is the applicant's, or the start of the request's id if several ask under one name.
+    `name` is the applicant's name, or the start of the request's id if several applicants use one
+    name. With `restores`, only requests to take over an existing seat match; otherwise only
+    requests to join do.
     """
     key = name_key(normalize_name(name))
     named = [request for request in requests if request.id[:ID_CHARS] == name.lower()]
@@ -543,7 +547,11 @@ def _reduce(key: BetKey, text: str, view: TableView, rules: GameRules) -> Comman
 
 
 def _call_bets(word: str, name: Sequence[str], view: TableView, rules: GameRules) -> Command:
-    """Parse `on`, `off` or `default`, skipping any named bets that cannot be turned on or off."""
+    """Parse a command that turns the player's bets on or off, or back to their default.
+
+    `word` is `on`, `off` or `default`. `name` holds the words that select the bets; if it is empty,
+    all bets are selected. Bets for which the rules refuse the change are skipped.
+    """
     working = {"default": 0, "on": 1, "off": 2}[word]
     is_all = _FILLER_WORDS.issuperset(name)  # Here, `all` never means the bet of that name.
     keys = tuple(view.own_bets) if is_all else _match_bets(name, view, rules)

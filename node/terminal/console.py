@@ -33,16 +33,20 @@ UNWRAPPED_COLUMNS = 1 << 20
 class Keyboard:
     """Reads lines from standard input, as a `ReadLine`.
 
-    The lobby and the tables use one instance in turn, so that no line is lost between them.
+    The lobby and each following table share one instance, so that no typed line is lost when the
+    player moves from one to the next.
     """
 
     def __init__(self) -> None:
-        """Create a keyboard without input. Use `keyboard` to get one that reads."""
+        """Create an instance that reads nothing yet. The context manager `keyboard` starts one."""
         self._sender, self._lines = trio.open_memory_channel[str](0)
         self._complete: Complete = lambda _: ()
 
     async def __call__(self, complete: Complete = lambda _: ()) -> str:
-        """Return the next line, or "" at the end of input. Meanwhile, Tab uses `complete`."""
+        """Return the next line, or "" at the end of input.
+
+        While the user types, the Tab key calls `complete` to get completions of the line.
+        """
         self._complete = complete
         return await self._lines.receive()
 
@@ -121,7 +125,11 @@ def print_invite(invite: str, *, qr: bool) -> None:
 
 
 def print_guest_link(link: str, seats: int) -> None:
-    """Print the guests' link and its QR code, colored to scan on light and dark terminals."""
+    """Print the URL at which guests join from a phone, and its QR code.
+
+    `seats` is the number of guests who can join. The QR code has fixed colors, so that it can be
+    scanned on both light and dark terminals.
+    """
     import segno
 
     qr_text = StringIO()

@@ -62,7 +62,10 @@ from node.views.table import TableView
 PENDING_MAX = 16
 """Maximum number of commands from one terminal that can await finalization."""
 COMMAND_TIMEOUT_SECONDS = 30
-"""How long piped input, or the end of input, waits for earlier commands to finish."""
+"""The longest that the terminal waits for pending commands to finish.
+
+It waits after each command if the input is piped, and before it exits at the end of any input.
+"""
 WAIT_NOTICE_SECONDS = 2
 """Delay before the terminal reports that the table is waiting.
 
@@ -161,7 +164,10 @@ class Terminal:
 
     @property
     def _pending_lines(self) -> tuple[str, ...]:
-        """Return this terminal's commands awaiting a result, or else the player's pending bets."""
+        """Return this terminal's commands that are waiting for a result.
+
+        If there are none, return the player's pending bets instead.
+        """
         return tuple(self._pending.values()) or self._view.pending
 
     def _draw(self) -> None:
@@ -288,7 +294,10 @@ class Terminal:
         return message
 
     async def _wait_until_idle(self) -> None:
-        """Wait for pending commands, and for a roll or next game that is about to happen."""
+        """Wait for pending commands to finish, a closed roll to settle and an agreed game to start.
+
+        The wait ends after `COMMAND_TIMEOUT_SECONDS` at the latest.
+        """
         with trio.move_on_after(COMMAND_TIMEOUT_SECONDS):
             while self._pending or _is_busy(self._view):
                 self._changed = trio.Event()

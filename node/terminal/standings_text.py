@@ -1,4 +1,7 @@
-"""Format standings as text and as CSV. Names may come from a result that a peer invented."""
+"""Format the standings, which are the players' net results, as text and as CSV.
+
+The names in them are untrusted, because they may come from a game result that a peer forged.
+"""
 
 import csv
 import io
@@ -11,7 +14,7 @@ from node.group.standings import Standings
 from node.views.wording import plural, signed
 
 KEY_CHARS = 8
-"""The digits of the identity key that name a device."""
+"""How many leading characters of a device's identity key are displayed to identify the device."""
 TIME_MS_MAX = 253_402_300_799_000
 """The latest time that is displayed: the end of the year 9999.
 
@@ -60,7 +63,7 @@ def results_text(report: StandingsReport) -> str:
 
 
 def groups_text(report: StandingsReport) -> str:
-    """Return one line for each group: its id, the name of its latest game, and its games."""
+    """Return one line per group: its id, the name of its latest game, and its number of games."""
     return "".join(
         f"{group.id[:ID_CHARS]}  {printable_line(group.name)} ({plural(group.games, 'game')})\n"
         for group in report.groups
@@ -76,10 +79,10 @@ def devices_text(report: StandingsReport) -> str:
 
 
 def standings_csv(report: StandingsReport) -> str:
-    """Return the standings of the game and of the history as CSV. The nets of each add up to 0.
+    """Return the standings of one game, and the totals of all its group's games, as CSV.
 
-    A name that does not start with a letter or digit gets a leading apostrophe, so that no
-    spreadsheet runs it as a formula.
+    In each of the two parts, the column `net` adds up to 0. A name that does not start with a
+    letter or digit gets a leading apostrophe, so that no spreadsheet runs it as a formula.
     """
     output = io.StringIO()
     writer = csv.writer(output, lineterminator="\n")

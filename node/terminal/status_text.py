@@ -62,7 +62,7 @@ def quit_messages(view: TableView, pending: Sequence[str], quit_texts: QuitTexts
 
 
 def guest_seats_text(reply: GuestSeatsReply) -> str:
-    """Return the confirmation of `guests N`."""
+    """Return the reply to the command `guests N`, which sets the number of seats for phones."""
     if not reply.seats:
         return "This computer no longer serves this group's phones. `guests N` undoes that."
     return f"Guest seats: {reply.seats}, of which {min(reply.guests, reply.seats)} taken."
@@ -71,7 +71,8 @@ def guest_seats_text(reply: GuestSeatsReply) -> str:
 def removal_texts(name: str, reply: RemoveReply, view: TableView) -> tuple[str, str]:
     """Return two sentences on the outcome of `remove NAME`, each of which may be "".
 
-    The first says what happened at the table in `view`. The second is about later games.
+    The first says that the player was removed from the table in `view`, or how the vote on that
+    stands. The second says that the player is excluded from later games or from the next table.
     """
     key = name_key(normalize_name(name))
     slots = [slot for slot, player in enumerate(view.players) if name_key(player.name) == key]
@@ -90,12 +91,16 @@ def removal_texts(name: str, reply: RemoveReply, view: TableView) -> tuple[str, 
 
 
 def let_back_text(name: str) -> str:
-    """Return the confirmation of `let back NAME`."""
+    """Return the reply to `let back NAME`, after which a removed player may ask to rejoin."""
     return f"{name} may ask to join again, except at a table that has already excluded them."
 
 
 def leave_text(reply: LeaveReply, *, override: str) -> str:
-    """Return the outcome of a request to leave. `override` tells how to ignore a warning."""
+    """Return the message that tells a player the outcome of their request to leave the table.
+
+    If leaving would stall the table, the message is a warning. It then ends with `override`, a
+    sentence that explains how to leave anyway.
+    """
     if reply.stalls_on:
         verb = "is" if len(reply.stalls_on) == 1 else "are"
         return (
@@ -132,7 +137,10 @@ def table_notices(view: TableView) -> list[str]:
 
 
 def motion_text(motion: MotionView, view: TableView) -> str:
-    """Return the progress of a motion, with the command by which a validator approves it."""
+    """Return a message with the approvals so far for removing a player or ending the game.
+
+    If the local player can still approve `motion`, the message includes the command for that.
+    """
     command = "end game" if motion.removes < 0 else f"remove {view.players[motion.removes].name}"
     goal = "end the game" if motion.removes < 0 else command
     names = join_names([view.players[slot].name for slot in motion.approvers])
@@ -143,14 +151,22 @@ def motion_text(motion: MotionView, view: TableView) -> str:
 
 
 def waiting_text(waits_for: int, away: Sequence[str]) -> str:
-    """Return a message with the number of validators needed and those offline (PROTOCOL 5)."""
+    """Return the message that the table waits for `waits_for` more validators (PROTOCOL 5).
+
+    It names the players in `away` as offline.
+    """
     needed = plural(waits_for, "more voting player")
     verb = "is" if len(away) == 1 else "are"
     return f"Waiting for {needed}: {join_names(away)} {verb} offline."
 
 
 def waiting_changes(before: TableView, after: TableView) -> list[str]:
-    """Return a message for each change in this node's voting or clock, versions or quorum."""
+    """Return the status messages to show when the table's view changes from `before` to `after`.
+
+    Most concern problems that can hold up play: this node is not voting, its clock is wrong, the
+    table has no quorum, or versions differ. The others offer another game or welcome a newly
+    admitted player.
+    """
     messages = []
     if after.no_vote_text != before.no_vote_text:
         messages.append(as_sentence(after.no_vote_text or "this node is voting again"))

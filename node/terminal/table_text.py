@@ -33,7 +33,7 @@ _NBSP = "\xa0"
 PLAYER_ROW_WIDTH = 18
 """Width of a player's row without the name, chips and bets: markers, state and spacing."""
 BOARD_WIDTH = 12
-"""Width of the first label of the board; the other labels follow it."""
+"""Width to which each label, such as the point, is padded in the line that shows the board."""
 COMMAND_HELP = (
     ("roll", "roll the dice when you're the shooter"),
     ("ready", "tell the shooter that you're done betting"),
@@ -354,7 +354,10 @@ def describe_changes(
 
 
 def _riding_text(bets: Sequence[BetView]) -> str:
-    """Return the notice that a departing player's contract bets stay on the layout (R11)."""
+    """Return the notice that a departing player's contract bets stay on the layout.
+
+    Such bets cannot be taken down until a roll decides them (rule R11 in docs/craps.md).
+    """
     names = join_names([f"{bet.name} {bet.stake:,}" for bet in bets])
     if len(bets) == 1:
         return f"{names} stays up until it is decided; any winnings are yours"
@@ -385,7 +388,10 @@ def _membership_changes(before: TableView, after: TableView) -> list[str]:
 
 
 def _bet_changes(old: PlayerView, new: PlayerView) -> list[tuple[str, str]]:
-    """Return a (verb, object) pair for each bet that a player placed, called or took down."""
+    """Return a (verb, object) pair for each change that a player made to their bets.
+
+    A change is placing or raising a bet, reducing it, taking it down, or turning it on or off.
+    """
     stakes = {bet.name: bet.stake for bet in old.bets}
     calls = {bet.name: bet.working for bet in old.bets}
     actions = []
@@ -459,7 +465,10 @@ def _keywords(row: tuple[str, str]) -> list[str]:
 
 
 def _bet_word(topic: str, rules: GameRules) -> str:
-    """Return the canonical command for a bet that `topic` names in other words, or ""."""
+    """Return the first word of the standard name of the bet that a help topic refers to.
+
+    `topic` may be any name that the bet parser accepts. Return "" if it names no bet.
+    """
     for chips in ("60", "6 60"):
         parsed = rules.parse_bet([*tokenize(topic), *chips.split()], rules.opening_board(), {})
         if not isinstance(parsed, str):

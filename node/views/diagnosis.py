@@ -121,7 +121,7 @@ def stalling_text(names: str) -> str:
 def explain(status: ReplicaStatus, stalling: Sequence[int] = ()) -> Diagnosis:
     """Diagnose what a running node is waiting for, and name any proven Byzantine validators.
 
-    `stalling` holds the slots of the members whose links keep stalling.
+    `stalling` holds the slots of the members whose links connect but then stop delivering data.
     """
     if status.final.membership.has_ended:
         advice = f"{TOO_FEW_VALIDATORS}: type `continue` to play on at a new table"
@@ -325,9 +325,10 @@ def _lacks_quorum(status: ReplicaStatus) -> bool:
 
 
 def _missing_votes(status: ReplicaStatus) -> Diagnosis | None:
-    """Diagnose too few votes in the current view, or to finalize the newest notarized block.
+    """Diagnose a table that waits for votes, or return None if enough validators have voted.
 
-    If fewer than a quorum are connected, the disconnected validators count as missing even if they
+    The votes are missing either in the current view, or to finalize the newest notarized block. If
+    fewer than a quorum are connected, the disconnected validators count as missing even if they
     have voted, because further votes are needed from them.
     """
     progress, n = status.progress, len(status.validator_slots)
@@ -355,9 +356,11 @@ def _missing_votes(status: ReplicaStatus) -> Diagnosis | None:
 
 
 def _lost_votes_note(status: ReplicaStatus, missing: Sequence[int]) -> str:
-    """Return a message suffix if a restored data directory explains missing votes, else "".
+    """Return a clause for a diagnosis that blames missing votes on old or copied data, or "".
 
-    A peer's report of a restored directory is mentioned only if that peer's own vote is missing.
+    A node whose data directory was restored or copied may be unable to vote safely. The clause is
+    about this node if it is affected. Otherwise it names the peers that report such a directory and
+    whose votes are missing. `missing` holds the slots of the validators whose votes are missing.
     """
     if status.lacks_key:
         return "; this node's data directory is too old to have its current voting key"
@@ -532,7 +535,10 @@ def _idle_text(status: ReplicaStatus) -> str:
 
 
 def _turn(game: GameState, names: Sequence[str]) -> tuple[int | None, str]:
-    """Return the shooter of the first open session, if any, and a clause on what happens next."""
+    """Return the shooter in the first open game session, and a phrase that says who acts next.
+
+    The shooter is None if there is no open session, or if nobody is seated in it.
+    """
     for slot, session in enumerate(game.sessions):
         if session is None:
             continue

@@ -26,9 +26,16 @@ from node.game.rules import GameRules
 from node.views.wording import plural
 
 ALARM_LOG10 = 6
-"""The alarm fires at evidence of 10^6 to 1, which fair dice reach at one table in a million."""
+"""The base-10 logarithm of the evidence of biased dice at which the alarm is raised.
+
+Fair dice reach evidence of 10^6 to 1 at no more than one table in a million.
+"""
 PRIOR_STRENGTHS = (1, 10, 100)
-"""Prior strength of each learner, in multiples of the total weight (36 for two dice)."""
+"""The prior strength of each bias estimator in the sequential test for unfair dice.
+
+An estimator starts as if it had seen this many fair rolls of every dice combination (36 for two
+dice). A weak prior detects a large bias quickly, and a strong one detects a slight bias.
+"""
 EXPECTED_MIN = 5
 """Chi-square is unreliable while the rarest outcome's expected count is below this (Cochran)."""
 
@@ -114,7 +121,7 @@ class FairnessMeter:
 
     @property
     def is_alarmed(self) -> bool:
-        """Whether the evidence against the dice has ever reached the alarm threshold."""
+        """Whether the evidence that the dice are biased has ever reached the alarm threshold."""
         return self._state.log_peak >= ALARM_LOG10 * math.log(10)
 
     def _log_evidence(self) -> float:

@@ -12,11 +12,17 @@ from node.game.registry import is_point_made
 from node.game.shared_state import SharedState
 
 SAMPLES_MAX = 256
-"""The limit of the bankroll samples: about one for every two pixels of a chart."""
+"""The most samples of the players' winnings that a history keeps for its chart.
+
+That is about one sample for every two pixels.
+"""
 CHARTED_PLAYERS_MAX = 64
 """Bankrolls are sampled only for the players whose slot is below this number."""
 MARKS_MAX = 64
-"""The limit of the recorded rebuys, and of the recorded gaps. Later ones are left out."""
+"""The most rebuys that a history records, and also the most gaps caused by skipped blocks.
+
+Any further ones are not recorded.
+"""
 
 
 class Hand(msgspec.Struct, frozen=True, kw_only=True):
@@ -25,9 +31,10 @@ class Hand(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         shooter: The shooter's slot.
         start: The number of rolls in the history before the hand's first roll.
-        end: That number after the hand's last roll. Other sessions can roll in between.
-        rolls: The rolls of the hand.
-        points: The points that the shooter made.
+        end: The number of rolls in the history up to and including the hand's last roll. The range
+            from `start` to `end` can include rolls of other sessions.
+        rolls: The number of rolls in the hand.
+        points: The number of points that the shooter made.
     """
 
     shooter: int
@@ -56,7 +63,7 @@ class GameHistory(msgspec.Struct, kw_only=True):
         rebuys: The slot and position of each rebuy, to the precision of `stride`.
         rebuy_counts: The number of rebuys of each slot at the last sample.
         gaps: The positions at which this node skipped blocks, such as by state sync.
-        hands: By session index, that session's serial number and unfinished shooter's hand.
+        hands: For each session index, the session's unique id and the hand in progress there.
         longest: The first hand with the most rolls, finished or not.
     """
 

@@ -9,7 +9,8 @@ class JoinRequestView:
     """A pending request to join a lobby or a table.
 
     Attributes:
-        id: A hash of the request, its stack and the seat that it replaces. A decision names it.
+        id: The id by which the request is approved or declined. It is a hash of the request, the
+            applicant's opening stack and any seat that the applicant would take over.
         key: The applicant's identity key, in hexadecimal.
         guest: The applicant is a phone, which never votes.
         stack: The opening stack.
@@ -34,19 +35,22 @@ class JoinRequestView:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Agreement:
-    """The state of the agreement on a table, on one computer. Players are given by name.
+    """One computer's view of the players' agreement to start a table. Players are given by name.
+
+    A player agrees with a click on a button such as Start now or Ready.
 
     Attributes:
-        shown: Identifies what the other fields show. A click passes it back, and so agrees to
-            exactly that, whatever has changed since.
-        computers: The computers that would found the table.
-        phones: The phones that a click approves too.
-        notes: Sentences that the player should read before a click, such as who is new to them.
-        has_agreed: The local player has clicked.
-        must_confirm: The table differs from what the player has agreed to, so it takes a new click.
-        waiting_for: The players that hold up the agreement, and that Start would leave out.
-        disputed: The players who have removed or left out one of the others, and those others.
-        without: The names in `disputed` that the next click leaves out by default.
+        shown: An id of what the other fields show. The click passes it back, so the player agrees
+            to exactly what they saw, even if the lobby has changed since.
+        computers: The computers that would start the table.
+        phones: The players on phones that the local player admits by agreeing.
+        notes: Sentences that the player should read before agreeing, such as who is new to them.
+        has_agreed: The local player has agreed.
+        must_confirm: The table differs from what the player agreed to, so they must agree again.
+        waiting_for: The players who hold up the agreement. Pressing Start would leave them out.
+        disputed: Each player who refuses to play with another one, and each player so refused. The
+            local player is not listed.
+        without: The names in `disputed` that are left out by default when the player next agrees.
     """
 
     shown: str = ""
@@ -82,11 +86,11 @@ class LobbyView:
         table: The table's name.
         params: The encoded `GameParams`.
         keeps_stacks: True if players start with their last stacks instead of the buy-in.
-        seats: The number of computers with which the game starts by itself.
+        seats: The game starts automatically once this many computers are in the lobby.
         players: The host, and then the others in order of arrival.
         invite: On the host's side, the link for computers; otherwise "".
         requests: On the host's side, the uninvited players who wait to be let in.
-        removed_names: The names on this player's removed list.
+        removed_names: The people that this player has removed from the group and not let back in.
         warning: A problem with the relays, the players' versions or Bluetooth; or "".
     """
 

@@ -1,4 +1,7 @@
-"""The view and texts for agreeing to go on at a new table, or to a new game (PROTOCOL 15.4)."""
+"""Views and texts for agreeing to continue a game at a new table, or to start a new game.
+
+The agreement is specified in PROTOCOL 15.4.
+"""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -9,11 +12,11 @@ from node.views.wording import join_names
 
 @dataclass(frozen=True, slots=True)
 class OfferView:
-    """Another table of the group, which the viewer can ask to join.
+    """Another table at which this player's group is playing, and which the player can ask to join.
 
-    `names` are the players whose computers are at it, and `stack` is the viewer's opening stack
-    there. `house` is the name of its only validator, or "" if it has several. `is_asking` is True
-    while this node waits to be admitted there.
+    `names` are the players whose computers are at that table, and `stack` is the chips with which
+    this player would start there. `house` is the name of the table's only validator, or "" if it
+    has several. `is_asking` is True while this node waits to be admitted there.
     """
 
     names: tuple[str, ...]
@@ -36,7 +39,9 @@ class OfferView:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NextGameView(Agreement):
-    """The state of the agreement on the game after a stopped table. Players are given by name.
+    """The players' progress in agreeing on what to play after their table has stopped.
+
+    They can continue the game at a new table, or start a new game. Players are given by name.
 
     Attributes:
         is_possible: The table has ended or is stalled, so `continue` and `new game` are accepted.
@@ -80,7 +85,7 @@ class NextGameView(Agreement):
 
 
 def start_without_text(names: Sequence[str]) -> str:
-    """Return the sentence that tells a terminal's user how to leave out one of these players."""
+    """Return a hint that tells the player what to type to start without one of `names`."""
     if len(names) == 1:
         return f"To leave {names[0]} out, type `start without {names[0]}`."
     return "To leave one of them out, type `start without NAME`."

@@ -54,7 +54,8 @@ class PlayerView:
         ready: The player has finished betting for this roll.
         stays_ready: The player has asked not to be waited for before each roll.
         sits_out: This player is passed over as shooter, and is not waited for (PROTOCOL 12.4).
-        inactive: A quorum reports the player's node as absent, or it lost its vote for that.
+        inactive: A quorum reports the player's node as absent, or the node was dropped from the
+            validators while it was absent.
         offence: A description of the proven offence, if `cheated` is set.
         removed: The validators have removed the player, or restored the seat on another device.
         replaces: The index of the guest whose seat this player has taken over, if any.
@@ -161,8 +162,8 @@ class SessionView:
 class TableView:
     """One session at a table after the finalized block `height`, as seen by the player `me`.
 
-    Times are in milliseconds on the table's agreed clock. The two deadlines are 0 while no
-    betting window is open, and `due_ms` also during a pause.
+    Times are in milliseconds on the table's agreed clock. `roll_allowed_ms` and `due_ms` are 0
+    while no betting window is open. `due_ms` is also 0 during a pause.
 
     Attributes:
         chain: The table's id in hexadecimal. It changes when the node moves to the next game.
@@ -170,7 +171,8 @@ class TableView:
         tolerated: The number of validators that can be offline without pausing the table.
         layout: The total of all bets in all sessions.
         bank_spare: The bank can cover at least this many more chips of winnings (R29).
-        bank_share: The most by which one player's top prizes may exceed their stakes (R29).
+        bank_share: How many of the bank's chips one player's bets may reserve (R29). Each bet
+            reserves the amount by which its largest possible win exceeds its stake.
         bets_per_seat: The most bets that one seat may have.
         buy_in: The opening stack of a new player.
         seq: The sequence number of the local player's last signed action (PROTOCOL 11.8).
@@ -204,8 +206,10 @@ class TableView:
         member_keys: The identity key of each of `players` in hexadecimal. A remote guest's page
             needs it to reach that member's node.
         guest_servers: The name and address of each member that admits browser guests.
-        guest_seats: The number of guests up to which this node admits more, or 0 if it hosts none.
-        removed_names: For the owner, the names on their removed list.
+        guest_seats: This node admits guests until the table has this many. It is 0 if the node
+            hosts no guests.
+        removed_names: The people that this node's player has removed from the group and not let
+            back in. It is empty in a guest's view.
         roll_allowed_ms: From this time, the shooter may roll even if other players are not ready.
         due_ms: At this time, the dice are rolled automatically.
         paused: The timers are stopped (PROTOCOL 12.4).
@@ -296,7 +300,10 @@ class TableView:
 
 
 Carried: TypeAlias = Mapping[str, tuple[int, int]]
-"""Each person's buy-ins and net result at the earlier tables of a game, by `name_key`."""
+"""Each person's total buy-in and net winnings at the earlier tables of a continued game.
+
+The keys are normalized player names (`name_key`).
+"""
 
 
 class PlayerViews:
@@ -322,7 +329,7 @@ class PlayerViews:
         self._accounts: Sequence[Account] = ()
         self._unseated: list[PlayerView] = []
         self.member_keys: tuple[str, ...] = ()
-        """The identity keys of the last result of `build`, in hexadecimal."""
+        """The identity keys, in hexadecimal, of the members that `build` last returned."""
 
     def build(
         self,
@@ -331,7 +338,7 @@ class PlayerViews:
         names: Sequence[str],
         membership: Membership | None,
     ) -> tuple[PlayerView, ...]:
-        """Return every member of a finalized state, with their seats in `session`."""
+        """Return a `PlayerView` of every member, including their seat and bets in `session`."""
 
         def unseated(slot: int) -> PlayerView:
             account, rebuy = state.accounts[slot], state.check_rebuy(slot)
@@ -573,7 +580,10 @@ def _roll(roll: RollResult, rules: GameRules) -> RollView:
 
 
 def _bet_results(roll: RollResult, rules: GameRules) -> Iterator[PayoutView]:
-    """Yield the result of each bet in a roll, then the bets that the bank could not cover."""
+    """Yield the result of each bet that a roll settled, then each bet refunded after the roll.
+
+    A bet is refunded if the bank can no longer cover it, or if the game's rules failed.
+    """
     for row in roll.bets:
         key, stake = BetKey(row.kind, row.number), _stake(row, rules)
         yield PayoutView(

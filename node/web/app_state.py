@@ -15,7 +15,9 @@ from node.web.lobby import LobbyState, NearbyTable
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EarlierGame:
-    """A game that this player has attended, at one table or at several that Continue has joined.
+    """A game in which this player has taken part.
+
+    A game spans several tables if the players used Continue to move from a stopped one.
 
     Attributes:
         id: The id of its last table in hexadecimal, which also identifies the result.
@@ -61,7 +63,7 @@ class HomeGroup:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AppState:
-    """What the page shows. The defaults describe a server that only ever has a table.
+    """What the page shows. The defaults are for a server that shows a table and has no Home.
 
     Attributes:
         stage: The screen. `joining` covers every wait for a lobby or a table.
@@ -78,7 +80,8 @@ class AppState:
         copy_warning: The warning which says that another computer has the player's keys, or "".
         lobby: The lobby, in the stage `lobby`.
         bluetooth: Whether the player has turned Bluetooth on.
-        bluetooth_notice: Which computers a table needs over Bluetooth, or "" if that is off.
+        bluetooth_notice: A notice that a Bluetooth table needs a Linux host and has a size limit,
+            or "" if Bluetooth is off.
         bluetooth_problem: On Home, why Bluetooth does not work although it is on, or "".
         nearby: The tables on the local network and in Bluetooth range, in the stage `home`.
         groups: The player's groups, the last one played first, in the stage `home`.
@@ -104,9 +107,10 @@ class AppState:
 
 
 async def app_events(app: Watched[AppState], viewers: Watched[int]) -> AsyncGenerator[bytes, None]:
-    """Yield the whole state as JSON, now and after each change, and count as one of `viewers`.
+    """Yield the app's whole state as JSON, now and after each change.
 
-    A slow consumer skips intermediate states. An empty value is a heartbeat.
+    The counter `viewers` is one higher while this generator runs. A slow consumer skips
+    intermediate states. An empty value is a heartbeat.
     """
     sent = None
     viewers.set(viewers.value + 1)

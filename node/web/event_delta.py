@@ -12,20 +12,25 @@ import msgspec
 SAME = "\0"
 """The marker for a value that equals the one at the same position in the previous event.
 
-In a list, a number may follow, which is added to the item's index to find the earlier value. No
-string in an event starts with a control character.
+In a list, the marker may be followed by a number n. The item at index i then equals the item at
+index i + n of the previous event's list. The marker cannot be mistaken for data, because no string
+in an event starts with a control character.
 """
 SHORT_STRING_CHARS = 16
 """Strings up to this length are always sent in full, like numbers, because that is cheaper."""
 OFFSET_MAX = 4
-"""How far a list is searched for an item that has moved toward the front."""
+"""How many positions further down the previous event's list the encoder looks for an equal item.
+
+A JSON object that has moved toward the front of its list by at most this many positions is sent as
+the marker `SAME` and its offset, instead of in full.
+"""
 
 
 class EventEncoder:
     """Encodes the events of one stream, in order."""
 
     def __init__(self) -> None:
-        """Start without an earlier event."""
+        """Create an encoder with no previous event, so that it encodes the first event in full."""
         self._state: dict[str, Any] = {"view": {}}
 
     def encode(self, event: bytes) -> bytes:

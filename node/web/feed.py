@@ -67,7 +67,8 @@ class PageState:
         guest_address: The address of this node's guest server, or "" if it is not running.
         guest_networks: For the owner, the address on each interface at which that server listens.
         guest_invite: The secret in the guests' QR code. It is "" for every viewer but the owner.
-        backs_up: For the owner, the member for whose phones that server has opened unasked, or "".
+        backs_up: For the owner, the name of another member, if the guest server opened by itself so
+            that this member's guests can fail over to it. Otherwise "".
         site_link: The https link for phones, or "" without a site. Only the owner gets it.
         internet_notice: For the owner, which servers internet play uses, or "" if it is off.
         warnings: For the owner, the node's warnings as complete sentences.
@@ -153,7 +154,7 @@ def game_page_state(rules: GameRules, view: TableView) -> PageState:
 
 
 class FieldEncoder:
-    """Encodes values as JSON, and each object only once, however many viewers get it."""
+    """A JSON encoder with a cache, so that an object sent to many browsers is encoded only once."""
 
     def __init__(self) -> None:
         """Create an empty cache. It holds a reference to each value until `forget_unused`."""
@@ -191,7 +192,7 @@ class UpdateEncoder:
     """Encodes the states of one viewer: the first in full, and then only what has changed."""
 
     def __init__(self) -> None:
-        """Start without an earlier state."""
+        """Create an encoder that has sent nothing yet, so the first state is sent in full."""
         self._state: dict[str, msgspec.Raw] = {}
         self._view: dict[str, msgspec.Raw] = {}
 
@@ -248,7 +249,7 @@ class TableFeed:
         return site_link(table.place.internet, group.identity, group.secret)
 
     def proofs(self, table: OpenTable) -> TableProofs:
-        """Return the proofs of the node's current table."""
+        """Return the source of block and roll proofs for `table`, creating it on first use."""
         if self._proofs is None or self._proofs.table is not table:
             self._proofs = TableProofs(table)
         return self._proofs
@@ -349,6 +350,9 @@ class TableFeed:
 
     async def events(self, member: bytes = b"") -> AsyncGenerator[bytes, None]:
         """Yield the full state as JSON, then the changed fields after each update.
+
+        The state shows the table as `member` sees it. `member` is a guest's identity key, or `b""`
+        for the player who runs this node.
 
         A slow consumer skips intermediate states. An empty value is a heartbeat. The stream
         continues at the node's next table, and ends when the node stops.

@@ -41,35 +41,47 @@ from transport.rate_limit import TokenBucket
 log = logging.getLogger(__name__)
 
 NEWCOMERS = "internet"
-"""The `Request.address` of every remote guest who has not proven the key of a seat."""
+"""The `Request.address` shared by all remote guests who have not proven that they have a seat.
+
+A guest proves that with a signature by the key of a guest at the table.
+"""
 NEWCOMER_LINKS_MAX = 24
 SEAT_LINKS_MAX = 3
-"""The most links of one seated guest. `NEWCOMER_LINKS_MAX` applies to all other guests together.
+"""The most links that one seated guest may have open.
 
-Beyond either limit, a new link evicts the least recently used.
+All guests without a seat share the limit `NEWCOMER_LINKS_MAX`. Beyond either limit, a new link
+closes the least recently used link that counts toward the same limit.
 """
 STREAMS_MAX = 2
 """The most event streams on one link: one for the app's state, and one for the table's.
 
-With the limits on links, all newcomers together get as many streams as one IP address gets from the
-guest server, and a seated guest as many as one browser.
+The resulting totals match those of the guest server on the local network. All guests without a seat
+share `NEWCOMER_LINKS_MAX` links, and so `CONNECTIONS_PER_ADDRESS` streams. Each seated guest gets
+`SEAT_LINKS_MAX` links, and so `CONNECTIONS_PER_BROWSER` streams.
 """
 REQUESTS_MAX = 16
-"""Open requests per link. A link with more is closed, because refusals would need memory too."""
-HANDSHAKES_PER_SECOND = 4
-"""The rate limit on each caller's handshakes.
+"""The most open requests on one guest's link, including event streams.
 
-Each handshake costs a key exchange, a signature and a publish.
+A link that exceeds this is closed, because queuing an error reply for each would need memory too.
+"""
+HANDSHAKES_PER_SECOND = 4
+"""The rate limit on the handshakes of each seated guest, and of all other guests together.
+
+Each handshake costs a key exchange, a signature and one message to the broker.
 """
 HELLO_REPLIES_MAX = 4
-"""How often the reply to one handshake is published. A stranger can replay the first message."""
+"""The most times that the node sends its reply to one handshake.
+
+The limit is needed because anyone can replay the guest's first message, which triggers the reply.
+"""
 LINK_IDS_KEPT = 4_096
 """Number of used link ids that are remembered, so that a replayed handshake opens no link."""
 PUBLISHES_PER_SECOND = 16
 PUBLISHES_BURST = 7
 """The burst allowance of the rate limit on publishes to one broker.
 
-Together with `PUBLISHES_PER_SECOND`, it stays below 25 publishes in any second.
+This burst plus `PUBLISHES_PER_SECOND` is less than 25, because some brokers allow only 25 publishes
+in any second.
 """
 RECEIVES_PER_SECOND = 1_000
 """The rate at which messages from one broker are read.
@@ -77,11 +89,22 @@ RECEIVES_PER_SECOND = 1_000
 It bounds the CPU time that a flood of the topic takes.
 """
 RECEIVE_COST_BYTES = 1 << 10
-"""A received message counts once more toward `RECEIVES_PER_SECOND` per this many bytes."""
+"""Size step by which a large message counts as several toward `RECEIVES_PER_SECOND`.
+
+A message counts as one, plus one for each full step in its size.
+"""
 RECORD_BYTES_MAX = 32 << 10
-"""Maximum size of a guest's datagram, and of the data that the node compresses at a time."""
+"""Maximum size of a datagram from a guest. Larger ones are dropped.
+
+It also limits the node's output to a guest. The node compresses at most this many bytes at a time,
+and `GuestLink.send` waits while at least this many are queued.
+"""
 PUBLISH_BYTES_MAX = 3_900
-"""Compressed bytes per publish. Mosquitto 2.0.11 pauses for 100 ms after each 4 KiB of a packet."""
+"""The most compressed bytes in one message that the node publishes to a broker.
+
+The broker Mosquitto 2.0.11 pauses for 100 ms after each 4 KiB of a packet, so this stays below
+that.
+"""
 IDLE_TIMEOUT_SECONDS = 30
 """A link is dropped after this long without a valid record. A page sends one every 7 s."""
 RECONNECT_SECONDS = (0.5, 1, 2, 4, 8, 15)
@@ -89,7 +112,10 @@ RECONNECT_SECONDS = (0.5, 1, 2, 4, 8, 15)
 HANDSHAKE = 0xFFFF_FFFF
 """The sequence number of both handshake messages."""
 EVENT, END = 0, 1
-"""Kinds of the node's frames that belong to an event stream. Any other kind is an HTTP status."""
+"""The frame kinds with which the node sends one event of a stream, and ends the stream.
+
+In any other frame from the node, the kind is the HTTP status of a response.
+"""
 
 GUEST_HEADER = Struct(">8sI")
 """Start of a guest's datagram: link id and sequence number."""
@@ -117,7 +143,10 @@ def guest_topic(secret: bytes, identity: bytes) -> str:
 
 @dataclass(slots=True)
 class _Caller:
-    """The rate limits shared by all links of one seated guest, or by all other links together."""
+    """The rate limits of one seated guest, shared by all of that guest's links.
+
+    All links that do not belong to a seated guest share one additional `_Caller`.
+    """
 
     requests: TokenBucket = field(
         default_factory=lambda: TokenBucket(REQUESTS_PER_SECOND, REQUESTS_BURST)
@@ -129,14 +158,17 @@ class _Caller:
 
 
 class GuestLink:
-    """The node's end of one link. It encrypts and buffers, and the gateway does the I/O."""
+    """The node's end of an encrypted link to one remote guest.
+
+    This class only encrypts and buffers the data. The gateway does the I/O.
+    """
 
     def __init__(
         self, reply: bytes, ciphers: tuple[AesCipher, AesCipher], handshake_hash: bytes,
         publisher: trio.lowlevel.ParkingLot,
     ) -> None:  # fmt: skip
         self.key = b""
-        """The guest key that the link has proven, if any."""
+        """The identity key that the guest has proven to own with a signature, or `b""`."""
         self.handshake_hash = handshake_hash
         self.publisher = publisher
         """Wakes the task that publishes to this link's broker, when the link has output."""
@@ -172,12 +204,12 @@ class GuestLink:
             self.publisher.unpark()
 
     def send_record(self) -> None:
-        """Schedule a record, even if there is no frame to send."""
+        """Schedule an encrypted message to the guest, even if there is no frame to put into it."""
         self._owes_record = True
         self.publisher.unpark()
 
     def close(self) -> None:
-        """Cancel all requests, and schedule the record that tells the guest."""
+        """Cancel the guest's requests, and schedule a message saying that the link is closed."""
         self.is_closing = True
         for scope in self.requests.values():
             scope.cancel()
@@ -314,7 +346,8 @@ class Gateway:
     async def _publish(self, session: BrokerSession, publisher: trio.lowlevel.ParkingLot) -> None:
         """Publish the guest links' pending data to the broker, at a limited rate.
 
-        The connected devices take turns, and so do the links of each device.
+        Seated guests take turns, and all other guests together count as one. Each guest's links
+        take turns too.
         """
         budget = TokenBucket(PUBLISHES_PER_SECOND, PUBLISHES_BURST)
         while True:
@@ -356,7 +389,10 @@ class Gateway:
                 self._handle_frame(link, frame, nursery)
 
     def _accept(self, link_id: bytes, hello: bytes, publisher: trio.lowlevel.ParkingLot) -> None:
-        """Answer a handshake if its caller's rate allows. Raises `NoiseError` if it is invalid."""
+        """Answer a guest's handshake and open a link, unless that guest is over the rate limit.
+
+        Raises `NoiseError` if the handshake is invalid.
+        """
         handshake = PskResponder(self._psk, self._credentials.identity + link_id)
         key = self._proven_key(*handshake.read(hello))
         if self._caller(key).handshakes.take(1, monotonic_ms()):
@@ -436,7 +472,10 @@ class Gateway:
     async def _respond(
         self, link: GuestLink, request_id: int, request: Request | None, scope: trio.CancelScope
     ) -> None:
-        """Send the response to a request, or status 429 if `request` is None."""
+        """Handle a guest's request and send the response.
+
+        `request` is None if the guest has exceeded a limit. The response is then status 429.
+        """
         with scope:
             try:
                 response = await self._handler(request) if request else TOO_MANY_REQUESTS
@@ -465,7 +504,8 @@ def _parse_request(kind: int, content: bytes, address: str) -> Request:
 async def _stream_events(link: GuestLink, request_id: int, stream: EventStream) -> None:
     """Send the events of a stream to a guest, each only once the previous one has been taken.
 
-    A link that must wait for its turn to publish on the relay thus skips outdated table states.
+    The stream yields the newest table state each time that it is asked. A link that must wait for
+    its turn to publish on the relay thus skips the states in between.
     """
     encoder = EventEncoder()
     await link.send(request_id, EVENT, b"")

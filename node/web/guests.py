@@ -3,7 +3,8 @@
 A guest's key is generated in the browser and is never sent to a node. The guest signs every action,
 so the node can only forward or drop it (PROTOCOL 11.8). The only thing that the node signs for a
 guest is the approval of the join request (PROTOCOL 15.3). The guest server is a separate listener
-for the local network. It runs after the owner enables it, or another member on that network has.
+for the local network. It starts when this node's owner enables it, or when another member on the
+same network enables theirs.
 
 Members exchange their guest server addresses (PROTOCOL 14). If the node that served a page goes
 down, the page stays loaded and sends its requests to another guest server. No other node's scripts
@@ -57,10 +58,10 @@ REPORT_LIFETIME_SECONDS = 10
 It expires because the results of the group's other games can change.
 """
 DEFAULT_GUEST_SEATS = 16
-"""Number of guest seats unless the owner chooses one."""
+"""The number of guest seats, unless the node's owner sets another number."""
 KEY_BYTES = 32
 ANONYMOUS = bytes(KEY_BYTES)
-"""Viewer key for a request without a valid key. No member can have this key."""
+"""The identity key assumed for a guest whose request has no valid one. No member can have it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -150,7 +151,7 @@ class GuestServer(BaseServer):
         opens no port, and guests can join only through the group's website and a relay.
 
         Args:
-            seats: Guests are admitted until the table has this many. The default is the current
+            seats: The limit on the number of guests at the table. The default is the current
                 limit, or `DEFAULT_GUEST_SEATS` if none is set.
 
         Raises:
@@ -189,9 +190,10 @@ class GuestServer(BaseServer):
         )
 
     def choose_network(self, interface: str) -> None:
-        """Give phones this interface's address from now on, whenever it is connected.
+        """Choose the network interface whose address is given to phones.
 
-        The server listens on all networks, so phones that have another address keep playing.
+        While that interface is disconnected, another one is used. The server listens on all
+        networks, so phones that were given another address keep playing.
 
         Raises:
             OperatorError: The server is closed, the interface has no address, or a file cannot be
@@ -319,7 +321,11 @@ class GuestServer(BaseServer):
         return member.identity == key and bool(member.guest) and not member.removed
 
     def visitor(self, request: Request) -> Guest:  # type: ignore[explicit-override]  # typing.override is 3.12
-        """Return the guest who makes a request. Before the game starts, only the lobby is open."""
+        """Return the guest who makes a request.
+
+        Before the game starts, this raises `OperatorError` for any request except those that show
+        or join the lobby.
+        """
         if self._app.value.stage == "lobby" and request.path not in {f"{API}/app", f"{API}/join"}:
             raise OperatorError(
                 "the game has not started: wait for the host", ErrorCode.UNAVAILABLE
@@ -357,7 +363,7 @@ class GuestServer(BaseServer):
                     await trio.sleep(trio.current_time() - started)
 
     async def game_report(self, address: str) -> GameReport:
-        """Return the current game's report. All guests share one computation."""
+        """Return the current game's report, which is cached and shared by all guests."""
         table = await self._node.at_table()
         if (report := self._recent_report(table)) is not None:
             return report

@@ -44,10 +44,15 @@ REQUESTS_BURST = 200
 ADDRESSES_MAX = 1_024
 """Number of IP addresses with a rate limiter. The least recently used one is evicted."""
 SMALL_REQUEST_BYTES = 2 << 10
-"""Size up to which a request is read at once, headers included. The page's requests are smaller."""
+"""Size up to which a request, with its headers, is read without throttling.
+
+The web UI's requests are smaller than this.
+"""
 LARGE_REQUEST_BYTES_PER_SECOND = 128 << 10
-"""Rate at which the rest of larger requests is read, by all connections together. Parsing tiny
-chunks or headers takes up to 3 microseconds per byte, during which the node can do nothing else.
+"""The limit on reading request bytes beyond `SMALL_REQUEST_BYTES`, for all connections together.
+
+Parsing tiny chunks or headers takes up to 3 microseconds per byte, during which the node can do
+nothing else.
 """
 
 JSON = "application/json"
@@ -146,9 +151,9 @@ WRONG_HOST = Response(
 
 
 def is_local_host(host: str) -> bool:
-    """Return True if no web site can be served under `host`, the value of a Host header.
+    """Return True if `host`, the value of a Host header, is safe from DNS rebinding.
 
-    DNS rebinding needs a name in the public DNS, so IP addresses, `localhost` and mDNS names are
+    That attack needs a name in the public DNS, so IP addresses, `localhost` and mDNS names are
     safe. The port is ignored, because a forwarded port differs from the one that is bound.
     """
     name = re.sub(r"\.?(:\d+)?$", "", host.lower(), count=1)
@@ -175,8 +180,8 @@ class HttpServer:
         Args:
             handler: Returns the response to a request. If it raises, the connection is closed.
             now_ms: A monotonic clock.
-            is_rate_limited: Whether a request counts toward its address's rate limit. Any other
-                request must cost `handler` about as little as a refusal.
+            is_rate_limited: Whether a request counts toward its address's rate limit. Exempt only
+                requests that are about as cheap to handle as to refuse.
             allows_address: Whether to serve an IP address. Other connections are closed unread.
         """
         self._allows_address = allows_address
@@ -225,12 +230,12 @@ class HttpServer:
     def _make_room_for(self, address: str) -> None:
         """Evict one connection if a new one from `address` would exceed a limit.
 
-        The candidates are the connections of `address` if it is at its limit, and otherwise those
-        of the address with the most. If no address has more than one browser needs, all connections
-        are candidates.
+        If `address` is at its own limit, the candidates are its connections. If instead the server
+        is full, they are those of the address that has the most connections. But if no address has
+        more than `CONNECTIONS_PER_BROWSER`, all connections are candidates.
 
-        The oldest idle candidate is evicted, or the oldest busy one if most are busy. Busy ones are
-        not exempt, because event streams and slow requests could then fill the server.
+        The oldest idle candidate is evicted, or the oldest busy one if most are busy. If busy ones
+        were exempt, event streams and slow requests could fill the server.
         """
         counts = Counter(connection.address for connection in self._connections)
         candidates = self._connections

@@ -91,7 +91,7 @@ class NearbyTable:
 
 
 def public_lobby(lobby: LobbyView, group: OpenGroup) -> LobbyState:
-    """Return the lobby as a phone sees it."""
+    """Return the lobby's state as it is shown to guests, who play in a browser."""
     return LobbyState(
         table=lobby.table,
         group=group.id.hex(),

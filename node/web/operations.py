@@ -20,7 +20,7 @@ from node.replica import membership
 from node.replica.mempool import AnyOperation
 
 OPERATIONS_MAX = 64
-"""Maximum operations per request: more than the number of bets in any repeated layout."""
+"""The most operations in one request: enough for a player to repeat all of their bets at once."""
 _BET_NAME_CHARS_MAX = 40
 _WORKING = {"default": 0, "on": 1, "off": 2}
 _STAY = {None: 0, True: game.STAY_READY, False: game.STOP_STAYING_READY}
@@ -37,7 +37,7 @@ Chips = Annotated[game.Amount, Meta(description="A number of chips.")]
 
 
 class _Named(msgspec.Struct, frozen=True, kw_only=True, tag_field="op", forbid_unknown_fields=True):
-    """Base class of the named operations."""
+    """Base class of the operations that a client selects by name, in the JSON field `op`."""
 
 
 class _InSession(_Named, frozen=True, kw_only=True):
@@ -50,7 +50,7 @@ class _InSession(_Named, frozen=True, kw_only=True):
 
 
 class _ForRoll(_InSession, frozen=True, kw_only=True):
-    """Base class of the operations that can be limited to one roll."""
+    """Base class of the operations that can name a roll, and are refused after that roll."""
 
     roll: Annotated[
         game.RollNumber,
@@ -103,7 +103,8 @@ class CallOperation(_ForRoll, frozen=True, tag="call"):
 class ReadyOperation(_ForRoll, frozen=True, tag="ready"):
     """Declare that the player has finished betting for the next roll.
 
-    With `stay` true, the player instead stays ready for every roll. With `stay` false, that ends.
+    Without `stay`, this applies to the next roll only. `stay` true makes the player count as ready
+    for every roll, and `stay` false turns that setting off.
     """
 
     stay: bool | None = None

@@ -18,7 +18,7 @@ from node.watched import Watched
 RESULTS_KEPT = 64
 """Number of recent final blocks for which a browser can request a proof."""
 RESULT_TIMEOUT_SECONDS = 1
-"""How long a proof request waits for the result of a block that has not reached the feed yet."""
+"""How long a request for a block's proof waits if the web server has not seen that block yet."""
 STORE_RETRIES = round(2 * sum(CHECKPOINT_WAITS_SECONDS) * 1_000 / DEFER_MS_MAX)
 """Retries when reading a final block from the store. Together they last twice as long as a busy
 node can take to write the block.
@@ -51,7 +51,10 @@ class BlockReply:
 
 @dataclass(frozen=True, slots=True)
 class RollReply:
-    """A settled roll with its proof in hexadecimal. `session` is a serial number."""
+    """A settled roll with its proof in hexadecimal.
+
+    `session` is the serial number of the game session in which the dice were rolled.
+    """
 
     session: int
     number: int
@@ -148,7 +151,9 @@ class TableProofs:
                 self.latest = await self.block(newest.height)
 
     async def roll(self, number: int, serial: int | None) -> RollReply:
-        """Return a settled roll of the session with this serial number, or of the latest session.
+        """Return a settled roll of the session with this serial number.
+
+        If `serial` is None, the roll is from the session that rolled last.
 
         Raises:
             OperatorError: The store has no such roll.

@@ -1,4 +1,4 @@
-"""The requests with which a page shows a table and plays at it, for the owner and for guests."""
+"""The API requests, with their handlers, that the owner's and guests' pages use at a table."""
 
 from collections.abc import AsyncGenerator, Iterable
 from contextlib import suppress
@@ -39,7 +39,10 @@ Number = Annotated[int, Meta(ge=0, le=2**53 - 1)]
 
 @ROUTES.add("GET /app", callers=Callers.EVERYONE)
 class GetApp(Request, frozen=True):
-    """Get the state that selects the page's screen, or stream each new state as an event."""
+    """Get the `AppState`, which determines the screen that the web page shows.
+
+    If it is requested as an event stream, each new state is sent as an event.
+    """
 
     async def handle(self, caller: Visitor) -> AppState:
         return caller.app.value
@@ -102,7 +105,11 @@ def _percent(fraction: Fraction) -> str:
 
 @ROUTES.add("GET /rolls/{number}", callers=Callers.EVERYONE)
 class GetRoll(Request, frozen=True):
-    """Get a settled roll with its proof. `session` is a serial number, by default the latest."""
+    """Get a settled roll with its proof.
+
+    `session` is the serial number of one of the table's sessions (its runs of the dice). The
+    default is the session that rolled last.
+    """
 
     number: Number
     session: Number | msgspec.UnsetType = msgspec.UNSET
@@ -129,7 +136,10 @@ class GetBlock(Request, frozen=True):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ReportReply(GameReport):
-    """A game's report. It includes the CSV, so that a page can save that after its node stops."""
+    """A game's report, with its standings also as CSV.
+
+    The CSV is included so that a page can still save it after the node has stopped.
+    """
 
     csv: str
 
@@ -138,7 +148,8 @@ class ReportReply(GameReport):
 class GetReport(Request, frozen=True):
     """Get a game's standings and charts.
 
-    `result` is a result's or a table's id. Guests always get the current game.
+    `result` selects the game, by the id of one of its results or tables. The default is the current
+    or latest game. Guests always get the current game.
     """
 
     result: str = ""
@@ -217,9 +228,10 @@ class JoinReply:
 
 @ROUTES.add("POST /join", callers=Callers.GUESTS, body="envelope")
 class JoinAsGuest(Request, frozen=True):
-    """Pass on a signed join request (PROTOCOL 15.3). A guest repeats it until they are a member.
+    """Submit a guest's signed join request to this node (PROTOCOL 15.3).
 
-    A request under the name of a guest at the table asks for that guest's seat.
+    The guest repeats the request until they are a member. A request that uses the name of a guest
+    who is already at the table asks to take over that guest's seat.
 
     Attributes:
         envelope: The request.

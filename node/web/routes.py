@@ -49,13 +49,13 @@ class Visitor(Caller):
     feed: TableFeed
     app: Watched[AppState]
     app_viewers: Watched[int]
-    """The number of open streams of `app`. A hidden tab closes its stream."""
+    """The number of browser tabs that stream the app's state. A hidden tab closes its stream."""
 
     def viewer(self, _key: str) -> bytes:
-        """Return the key that selects whose view of the table this browser gets.
+        """Return the identity key of the player whose view of the table this browser gets.
 
-        Here it is `b""`, which stands for this node's own player. `Guest` overrides this method to
-        use the argument, the hexadecimal identity key that the request claims.
+        This base class returns `b""`, which stands for this node's own player. `Guest` overrides
+        the method to use `_key`, the hexadecimal identity key that the request claims.
         """
         return b""
 
@@ -67,15 +67,21 @@ class Visitor(Caller):
         return nullcontext()
 
     async def game_report(self, result: str) -> GameReport:
-        """Return the report of the game that `result` names, or of the current or latest one."""
+        """Return a game's standings and charts.
+
+        `result` is the id of a game result or of a table, or "" for the current or latest game.
+        """
         return await self.node.reports.game_report(result)
 
 
 class BaseServer(ABC):
-    """Base class of the web servers. Subclasses decide who makes a request."""
+    """Base class of the owner's and the guests' web servers. Subclasses identify the caller."""
 
     def __init__(self, routes: Sequence[Route], role: Callers) -> None:
-        """Serve those of `routes` that have an HTTP method, to callers who have this `role`."""
+        """Create a server for the `routes` that have an HTTP method.
+
+        All callers of this server have `role`. A route that does not allow that role is refused.
+        """
         self._routes = [route for route in routes if route.method]
         self._role = role
 
@@ -208,7 +214,10 @@ def body_type(route: Route) -> Any:  # noqa: ANN401  # any annotation
 
 
 def _fields_of(route: Route, parameters: dict[str, str], body: bytes) -> dict[str, object]:
-    """Return the fields of a request from its URL and its body. Other parameters are ignored."""
+    """Return the fields of a request, read from its URL parameters and its body.
+
+    A parameter is ignored unless it is one of the route's `url_fields`.
+    """
     fields: dict[str, object] = {}
     for field in url_fields(route):
         if (name := field.encode_name) in parameters:

@@ -22,8 +22,10 @@ from node.web.http import EventStream, HttpServer, Request, Response, error_resp
 from node.web.routes import BaseServer, Visitor
 
 TOKEN_IDLE_MS_MAX = 24 * 3_600_000
-"""The token is replaced if neither the app nor a game was started for this long. An open tab has to
-survive a restart during a game night, but a link that has leaked should not work forever.
+"""The longest time since the last start of the app or a game for which the token is reused.
+
+After a longer pause, the web page gets a new access token. An open tab has to survive a restart
+during a game night, but a link that has leaked should not work forever.
 """
 
 
@@ -33,7 +35,7 @@ def new_token() -> str:
 
 
 def page_link(port: int, token: str) -> str:
-    """Return the owner's private link."""
+    """Return the private URL, with its access token, at which the player opens the web UI."""
     return f"http://127.0.0.1:{port}/#{token}"
 
 
@@ -56,7 +58,7 @@ async def listen_on_loopback(port: int, option: str) -> trio.SocketListener:
 async def listen_again(
     data_dir: DataDir, port: int, option: str
 ) -> tuple[trio.SocketListener, str]:
-    """Return the page's listener and token, which are the previous ones if possible.
+    """Return a listener and an access token for the web UI, reusing the last run's if possible.
 
     If the previous port is taken, the token changes too, because an open browser tab may have sent
     the old token to the program that now has that port. `port` and `option` are as for

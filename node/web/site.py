@@ -18,8 +18,8 @@ _POLICY = (
 )
 """The Content Security Policy of the static site.
 
-A static server sends no such header, so it goes into a `meta` tag. That cannot forbid framing,
-which `lib/site.js` checks instead.
+A static server sends no such header, so the policy goes into a `meta` tag. A `meta` tag cannot stop
+other sites from showing the page in a frame, so `lib/site.js` refuses to open a table in a frame.
 """
 _HEAD = f"""<html lang="en" data-site>
   <meta http-equiv="Content-Security-Policy" content="{_POLICY}" />

@@ -44,10 +44,13 @@ from transport.features import HAS_BLUEZ
 
 log = logging.getLogger(__name__)
 TABLE_INFO_BYTES_MAX = 512
-"""Maximum size of a characteristic value."""
+"""Maximum size of the table description offered to scanning devices: one GATT characteristic."""
 SCAN_SECONDS = 5
 START_SECONDS = 30
-"""Limit for starting a scan. Linux first completes a connection attempt, which can take 20 s."""
+"""Timeout for starting a Bluetooth scan.
+
+Linux first completes any connection attempt in progress, which can take 20 s.
+"""
 CONNECT_TIMEOUT_SECONDS = 20
 """Limit for connecting to a device, discovering its services and reading from it."""
 QUERY_SECONDS = 15
@@ -57,8 +60,10 @@ read can take until its timeout, so unresponsive devices could otherwise prolong
 TABLE_DEVICES_MAX = 64
 """Maximum number of devices that a scan for tables remembers, because an attacker can fake many."""
 DISCONNECTS_PER_DEVICE_MAX = 4
-"""Maximum number of `bleak` clients for one device. A client holds a socket until the device's last
-link has ended, even if its own use is over.
+"""Maximum number of `bleak` clients that wait to be disconnected from one device.
+
+Each dial or read creates a client. Disconnecting a client would end every link to the device, so
+even a finished client holds its socket until the device's last link has ended.
 """
 NO_SIGNAL_DBM = -127
 """The signal strength that `bleak` reports for a device that is in the system's cache, but from
@@ -190,11 +195,11 @@ class Bluetooth:
         return found[0] if found else None
 
     async def scan_tables(self) -> list[bytes]:
-        """Scan for 5 s and return the table information of each node in range that has some.
+        """Scan for 5 s and return the table information that the nodes in range publish.
 
         The information is cached, and is read only from devices whose advertisement is new or whose
-        last read failed. These reads can add up to 40 s in total. They take turns with dials, and
-        do not disturb open links.
+        last read failed. These reads can make the call up to 40 s longer. A read never runs at the
+        same time as a dial, and does not disturb open links.
         """
         known = self._table_infos
         found = await self._thread.call(self._scan(lambda d: bool(d.checksum), TABLE_DEVICES_MAX))
@@ -288,7 +293,10 @@ class Bluetooth:
         return connection
 
     def set_table_info(self, service_uuid: str, table_info: bytes) -> None:
-        """Offer up to `TABLE_INFO_BYTES_MAX` bytes to scanning devices, until `advertise` ends."""
+        """Set the table description that scanning devices can read from the service `service_uuid`.
+
+        It may have up to `TABLE_INFO_BYTES_MAX` bytes, and is offered until `advertise` ends.
+        """
         if (server := self._server) is not None:
             self._thread.loop.call_soon_threadsafe(server.set_table_info, service_uuid, table_info)
 

@@ -27,10 +27,11 @@ DISCONNECT_TIMEOUT_SECONDS = 5
 
 
 class ConnectedDevice:
-    """A device that this adapter uses. It is disconnected when its last user has released it.
+    """A remote Bluetooth device, which stays connected until its last user has released it.
 
-    Two devices have one physical connection, whoever has dialed. It carries all their links, dials
-    and reads, and disconnecting ends them all. All methods run in the asyncio thread.
+    There is only one physical connection between two devices, whichever of them dialed. It carries
+    all their links, dials and reads, and disconnecting ends them all. All methods run in the
+    asyncio thread.
 
     Attributes:
         address: The MAC address, or on macOS the system's identifier of the device.
@@ -41,7 +42,7 @@ class ConnectedDevice:
     """
 
     def __init__(self, devices: "dict[str, ConnectedDevice]", address: str) -> None:
-        """Add the device to `devices` until it has been disconnected."""
+        """Create the device's state, and keep it in `devices` until the device is disconnected."""
         self.address = address
         self.users = set[object]()
         self.disconnects: dict[Hashable, Callable[[], Awaitable[object]]] = {}
@@ -52,7 +53,10 @@ class ConnectedDevice:
 
     @property
     def is_disconnecting(self) -> bool:
-        """True once the last user has released the device. It then takes no new ones."""
+        """True once the last dial, read or stream has released the device.
+
+        After that, no new dial, read or stream may use this object.
+        """
         return self._unused.is_set()
 
     def release(self, user: object) -> None:
@@ -171,11 +175,15 @@ class BleConnection:
 class ChunkStream(trio.abc.AsyncResource, MonitoredPath):
     """Byte stream for trio tasks over one Bluetooth LE connection.
 
-    It is not probed, because the Bluetooth link layer detects a lost peer itself.
+    It sends no probes to check that the peer still responds, because the Bluetooth link layer
+    detects a lost peer itself.
     """
 
     path = PathInfo("bluetooth", starts_over_bluetooth=True)
-    """Round-trip time and loss are unknown, because chunks are not acknowledged immediately."""
+    """Identifies the link's path as Bluetooth.
+
+    It reports no round-trip time or loss, because chunks are not acknowledged immediately.
+    """
 
     def __init__(self, connection: BleConnection) -> None:
         """Take ownership of `connection`."""

@@ -30,7 +30,10 @@ RETRY_SECONDS = 10
 failures, such as other programs using all of the adapter's advertisements.
 """
 ADVERTISING_INTERVAL_MS = 100, 150
-"""Least and greatest interval. BlueZ 5.66 ignores them, and uses the 1.28 s of Linux."""
+"""Minimum and maximum interval between Bluetooth advertisements.
+
+BlueZ 5.66 ignores both, and uses the Linux default of 1.28 s.
+"""
 
 _BLUEZ, _BUS = "org.bluez", "org.freedesktop.DBus"
 _ADAPTER, _DEVICE = "org.bluez.Adapter1", "org.bluez.Device1"
@@ -83,7 +86,10 @@ class BluezServer:
     """
 
     def __init__(self, thread: AsyncioThread, devices: dict[str, ConnectedDevice]) -> None:
-        """Create the server, which adds its centrals to `devices`. It uses D-Bus once needed."""
+        """Create the GATT server. It connects to D-Bus only when the first listener is added.
+
+        Each remote device that connects to the server is added to `devices`.
+        """
         self._thread, self._devices = thread, devices
         self._services: dict[str, ConnectedCentrals] = {}  # by object path
         self._bus: MessageBus | None = None
@@ -113,7 +119,10 @@ class BluezServer:
             pass
 
     def set_table_info(self, service_uuid: str, table_info: bytes) -> None:
-        """Set the table information of a service, until its last listener is removed."""
+        """Set the table description that scanning devices can read from a Bluetooth service.
+
+        The description is cleared when the service's last listener is removed.
+        """
         if (service := self._service(service_uuid)).table_info != table_info:
             service.table_info = table_info
             self._changed.set()
@@ -277,7 +286,10 @@ async def _system_bus() -> AsyncIterator[MessageBus]:
 async def _call(
     bus: MessageBus, path: str, method: str, signature: str = "", *body: object
 ) -> list[Any]:
-    """Call `interface.member` of BlueZ or of the bus. Raises `ConnectionError` if it fails."""
+    """Call a D-Bus method of BlueZ or of the bus itself. `method` is `interface.member`.
+
+    Raises `ConnectionError` if the call fails.
+    """
     interface, _, member = method.rpartition(".")
     destination = _BUS if interface == _BUS else _BLUEZ
     reply = await bus.call(

@@ -10,12 +10,14 @@ from transport.ble.asyncio_bridge import BleConnection, ConnectedDevice
 from transport.ble.chunking import CHUNK_BYTES_MAX
 
 CONNECTIONS_MAX = 6
-"""Maximum number of simultaneous connections. Most adapters support seven in either role."""
+"""Maximum simultaneous connections. Most adapters support seven, as central or as peripheral."""
 SERVICE_UUID_PREFIX = "b9ac6e05-8d1c-4f0e-"
 """First half of every service UUID. The second half is the name that the node chooses."""
 NAME_BYTES = 8
 NAME_UUID = "b9ac6e05-8d1c-4f0e-9a51-2d6f7c3e0300"
-"""Key of the service data in an advertisement. See `ConnectedCentrals.service_data`.
+"""The UUID under which a Bluetooth advertisement carries the node's name as service data.
+
+See `ConnectedCentrals.service_data` for the format.
 
 The advertisement does not list the service UUID, because after one connection to a device, BlueZ
 reports the UUIDs that it has cached instead of the advertised ones.
@@ -52,7 +54,9 @@ class ConnectedCentrals:
         devices: dict[str, ConnectedDevice],
         notify: Callable[[int, bytes], Awaitable[None]],
     ) -> None:
-        """Create a Bluetooth GATT service with no connections. Each will use one numbered slot.
+        """Create a Bluetooth GATT service that has no connections yet.
+
+        Each device that connects will use one numbered slot.
 
         Args:
             thread: The asyncio thread.
@@ -69,8 +73,8 @@ class ConnectedCentrals:
     def service_data(self) -> bytes:
         """The data in this service's Bluetooth advertisement.
 
-        It is the node's 8-byte name, followed by 2 bytes of a checksum of the table information if
-        there is any.
+        It starts with the node's 8-byte name. If `table_info` is not empty, the low 2 bytes of the
+        CRC-32 of `table_info` follow.
         """
         checksum = zlib.crc32(self.table_info).to_bytes(4)[2:] if self.table_info else b""
         return UUID(self.service_uuid).bytes[-NAME_BYTES:] + checksum
@@ -78,9 +82,11 @@ class ConnectedCentrals:
     def assign_slot(
         self, address: str, mtu: int, disconnect: Callable[[], Awaitable[object]]
     ) -> bytes:
-        """Create a connection for a central, and return the value of `SLOT_UUID` for it.
+        """Assign a free slot to a central (a connecting device), and create its connection.
 
-        A device that has a slot is refused, or it could restart its handshake timeout forever.
+        Return the value of the `SLOT_UUID` characteristic for that central, which is empty for a
+        refusal. A device that already has a slot is refused, because it could otherwise restart its
+        handshake timeout forever.
 
         Args:
             address: The central's MAC address.
@@ -104,7 +110,7 @@ class ConnectedCentrals:
         return bytes(free[:1]) + chunk_bytes.to_bytes(2)
 
     def receive(self, address: str, slot: int, chunk: bytes) -> None:
-        """Deliver a chunk that a central wrote to `slot`, unless the slot is another device's."""
+        """Deliver a chunk to the connection in `slot`, if that belongs to the device `address`."""
         connection = self._slots.get(slot)
         if connection is not None and connection.remote == address:
             connection.receive(chunk)

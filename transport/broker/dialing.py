@@ -155,9 +155,10 @@ async def _dial_through(setting: str, address: Address) -> trio.SocketStream:
 
 
 async def _request_tunnel(tcp: trio.SocketStream, address: Address, login: str) -> int:
-    """Send CONNECT (RFC 9110, section 9.3.6), read the reply's head, and return its status.
+    """Ask an HTTP proxy for a tunnel to `address`, and return the status code of its reply.
 
-    h11 limits the size of the head. Nothing follows it, because in TLS the client speaks first.
+    The request is CONNECT (RFC 9110, section 9.3.6). h11 limits the size of the reply's headers. No
+    tunnel data can follow them yet, because in TLS the client sends first.
     """
     http, headers = h11.Connection(h11.CLIENT), [("Host", str(address))]
     if login:

@@ -22,7 +22,10 @@ SECRET_BYTES = 16
 NONCE_BYTES = 12
 STREAM_ID_BYTES = 8
 SEGMENTS_MAX = 512
-"""Maximum number of segments in a publish. With more streams, the newest ones have to wait."""
+"""Maximum number of stream segments in one MQTT message.
+
+A message has one segment per stream. If a node has more streams, the newest ones have to wait.
+"""
 PADDING_BYTES = 128
 """The plaintext is padded to a multiple of this, so that its size does not identify a bet."""
 
@@ -30,7 +33,7 @@ OPEN, RESEND, CLOSE = 1, 2, 4
 """Flags of a segment: it requests a stream, requests a retransmission, or is the last one."""
 
 _HEADER = struct.Struct(">64s32sQH")
-"""Signature, the sender's identity key, its count of publishes, and the number of segments."""
+"""Header of a message: signature, sender's identity key, sequence number, number of segments."""
 _SEGMENT = struct.Struct(">B8s8sQQH")
 _SIGNATURE_BYTES = 64
 
@@ -53,19 +56,22 @@ class Segment:
 
     flags: int
     destination: bytes
-    """The recipient's `stream_address`. With `OPEN`, the start of its identity key instead."""
+    """The `stream_address` of the recipient's end of the stream.
+
+    A segment with the `OPEN` flag has the first 8 bytes of the recipient's identity key instead.
+    """
     source: bytes
     """The sender's id for the stream."""
     offset: int
     """The position of `data` in the stream."""
     acknowledged: int
-    """The number of bytes that the sender has read from the opposite direction."""
+    """The acknowledgment: how many of the recipient's stream bytes the sender has read."""
     data: bytes = b""
 
 
 @dataclass(frozen=True, slots=True)
 class Publish:
-    """A decrypted publish. Its sender is only a claim until `GroupCipher.is_authentic` passes."""
+    """A decrypted MQTT message. `sender` is unverified until `GroupCipher.is_authentic` passes."""
 
     sender: bytes
     number: int
@@ -74,7 +80,7 @@ class Publish:
 
 
 class GroupCipher:
-    """Derives a group's topic and key from its secret, and encodes and decodes its publishes."""
+    """Encrypts and decrypts a group's MQTT messages. The topic and key derive from its secret."""
 
     def __init__(self, secret: bytes, credentials: Credentials) -> None:
         """Use the group's rendezvous `secret`, and sign with `credentials`."""
@@ -84,7 +90,10 @@ class GroupCipher:
         self._credentials = credentials
 
     def encrypt(self, nonce: bytes, number: int, segments: Sequence[Segment]) -> bytes:
-        """Return the payload of this node's publish `number`. `nonce` must be random."""
+        """Sign and encrypt `segments`, and return the payload of one MQTT message.
+
+        `number` is the sequence number of this node's message. `nonce` must be random.
+        """
         parts = [_HEADER.pack(b"", self._credentials.identity, number, len(segments))]
         for segment in segments:
             ids, data = (segment.destination, segment.source), segment.data

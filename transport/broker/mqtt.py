@@ -263,10 +263,10 @@ class _MqttSession:
         self._changed = trio.Event()
 
     async def _test_delivery(self) -> None:
-        """Raise `BrokerError` unless the broker returns a message to its sender.
+        """Publish a test message to this client, and raise `BrokerError` if it does not arrive.
 
-        A broker may confirm everything, answer pings and deliver nothing. A node that only waits
-        for callers would never notice that.
+        A broker may confirm every request and answer pings, yet deliver no messages. A node that
+        only waits for incoming streams would not notice that without this test.
         """
         self._responses.pop(_PUBLISH, None)
         self.publish(self._test_topic, os.urandom(16))
@@ -279,9 +279,10 @@ class _MqttSession:
                 await self._test_delivery()
 
     async def _watch_address(self) -> None:
-        """Fail when the system would reach the broker from another address, or not at all.
+        """Fail the session when the local IP address for the broker changes or has no route.
 
-        TCP does not report this for minutes. Connecting a UDP socket only looks up the route.
+        TCP would not report this for minutes. The check connects a UDP socket to the broker's
+        address, which looks up the route and sends nothing.
         """
 
         def source_host() -> str:
@@ -291,7 +292,7 @@ class _MqttSession:
 
         try:
             first = source_host()
-        except OSError:  # This system does not allow the lookup, so only pings detect a change.
+        except OSError:  # This system does not allow the lookup, so only timeouts reveal a change.
             return
         with suppress(OSError):
             while source_host() == first:  # noqa: ASYNC110  (there is no portable notification)

@@ -2,7 +2,7 @@
 
 A node subscribes on all of the group's brokers, so nodes need not agree on which one works. It
 publishes on the broker that failed least recently, among those that reach its peers. Requests for
-a stream and retransmissions go to all brokers, so a stream survives the loss of any but the last.
+a stream and retransmissions go to all brokers, so a stream survives as long as one of them works.
 
 A broker returns a node's own publishes to it. This echo shows that the broker works, and limits
 how much data the node queues there.
@@ -50,7 +50,7 @@ PUBLISHES_PER_SECOND, PUBLISH_BURST = 15, 8
 test message, because some brokers allow only 25.
 """
 COALESCE_SECONDS = 0.004
-"""Delay before a publish, so that the copies of a broadcast for all peers share it."""
+"""Delay before an MQTT message is sent, so that one message carries a broadcast to all peers."""
 PUBLISH_DATA_BYTES_MAX = 32 << 10
 """Maximum stream data in one MQTT message. With the headers of all segments, it stays below the
 payload limit.
@@ -66,7 +66,10 @@ SLOW_ECHO_SECONDS, SMALL_SECONDS = 0.5, 30
 limited to `SMALL_DATA_BYTES_MAX` for the next `SMALL_SECONDS`.
 """
 UNECHOED_BYTES_MAX = 64 << 10
-"""Publishing to a broker pauses while this many published bytes have not come back from it."""
+"""Limit on the bytes that this node has published to a broker and not yet received back.
+
+A broker echoes each message to its publisher. At the limit, publishing to that broker pauses.
+"""
 ECHO_SECONDS = 1
 """If a broker has not returned this node's own message after this long, the node switches to
 another broker. Together with the heartbeat interval, that detects a silent broker within 3 s.
@@ -74,15 +77,19 @@ another broker. Together with the heartbeat interval, that detects a silent brok
 ECHO_TIMEOUT_SECONDS = 4
 """If a broker has not returned this node's own message after this long, the node reconnects."""
 SWITCH_SECONDS = 2
-"""Minimum interval between switches to another broker because a peer reports lost messages. Several
-peers usually report the same loss.
+"""Minimum interval between the broker switches that peers' reports of lost messages trigger.
+
+Several peers usually report the same loss, which should cause only one switch.
 """
 RECONNECT_SECONDS_MIN, RECONNECT_SECONDS_MAX = 0.25, 30
 """Bounds of the backoff between connections to one broker."""
 OFFLINE_RECONNECT_SECONDS = 2
 """Longest delay between attempts to connect to a broker while none is connected."""
 RECEIVED_PER_SECOND, RECEIVED_BURST = 2_000, 200
-"""Reading from a broker pauses above this rate of messages. A table of 8 sends at most 192."""
+"""Rate limit for messages read from one broker. Reading pauses above it.
+
+For comparison, the nodes of a table of 8 together send at most 192 messages per second.
+"""
 SIGNATURE_COST, SEGMENT_COST = 3, 1 / 16
 """Extra cost, in messages counted against `RECEIVED_PER_SECOND`, of verifying a signature and of
 processing one segment or stream.
@@ -92,12 +99,14 @@ STREAMS_PER_PEER_MAX = 3
 probably left over from before the peer restarted.
 """
 NON_MEMBER_STREAMS_MAX = 64
-"""Maximum number of incoming streams from all non-members together. It exceeds the number of links
-that a `LinkListener` keeps open for them.
+"""Maximum number of established incoming streams from all non-members together.
+
+It is higher than the number of links that a `LinkListener` keeps open for non-members.
 """
 REQUESTS_MAX = 64
-"""Maximum number of streams that members have requested but not yet confirmed. Non-members have a
-separate limit of the same size. A further request replaces the oldest.
+"""Maximum number of incoming streams that members have requested but not yet confirmed.
+
+Non-members have a separate limit of the same size. At the limit, a new request replaces the oldest.
 """
 SEEN_REQUESTS_MAX = 4_096
 """Number of past stream requests that are remembered, so that a replayed one gets no response."""
@@ -109,7 +118,10 @@ class BrokerStatus(NamedTuple):
     url: BrokerUrl
     is_connected: bool
     is_in_use: bool
-    """True if the node publishes there, or would if it had a stream."""
+    """True if at least one stream sends through this broker.
+
+    If no stream sends through any broker, it is True for the working broker that the node prefers.
+    """
     error: BrokerError | None
     """Why the latest connection failed. It is None while connected, and before any failure."""
 
@@ -126,8 +138,10 @@ class _Broker:
     failed_at: float = -math.inf
     unechoed: deque[bytes] = field(default_factory=deque)
     waiting_since: float = math.inf
-    """Since when this node has waited for the broker to return the oldest message in `unechoed`.
-    The wait starts when that message is sent, or when the previous one returns if that is later.
+    """When this node began to wait for the broker to echo the oldest message in `unechoed`.
+
+    The wait starts when that message is sent, or when the previous one is echoed if that is later.
+    The value is infinite if no message awaits an echo.
     """
     echo_seconds: float = 0
     is_late: bool = False
@@ -487,7 +501,7 @@ class Rendezvous:
                 await trio.sleep_forever()
 
     def _targets(self) -> list[_Broker]:
-        """Return the brokers that can take a publish."""
+        """Return the connected brokers that have room for another MQTT message from this node."""
         return [b for b in self._brokers if b.session is not None and b.has_room]
 
     def _due_at(self) -> float:

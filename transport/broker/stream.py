@@ -1,8 +1,8 @@
-"""Reliable byte stream between two nodes, carried in their publishes (PROTOCOL 14.6).
+"""Reliable byte stream between two nodes, carried in MQTT messages (PROTOCOL 14.6).
 
-Every publish of a node has a segment for each of its streams, with or without data. A segment
-states how far its sender has written and read. Acknowledgments and keepalives therefore need no
-publishes of their own, and the next publish reveals a lost one. The receiver then requests a
+Every message that a node publishes has a segment for each of its streams, with or without data. A
+segment states how far its sender has written and read. Acknowledgments and keepalives therefore
+need no messages of their own, and the next message reveals a lost one. The receiver then requests a
 retransmission of everything that it has not read (go-back-N).
 """
 
@@ -19,9 +19,12 @@ from transport.link import COUNT_BYTES
 from transport.noise import TAG_BYTES
 
 WINDOW_BYTES = 64 << 10
-"""Maximum data that is sent but not read. It bounds the receiver's buffer."""
+"""Flow-control window: the most bytes that may be sent but not yet read by the peer.
+
+It bounds the receiver's buffer.
+"""
 HEARTBEAT_SECONDS = 1.8
-"""Longest interval between the publishes of a node that has a stream."""
+"""Heartbeat interval: a node with an open stream sends an MQTT message at least this often."""
 SILENCE_SECONDS = HEARTBEAT_SECONDS + 0.8
 """If a peer has sent nothing for this long, its heartbeat is overdue, and this node requests a
 retransmission.
@@ -40,14 +43,18 @@ OPEN_RETRY_SECONDS = 1
 LINGER_SECONDS = 4
 """How long a closed stream still tries to deliver its last data."""
 PING_BYTES = 2 * LENGTH_PREFIX_BYTES + COUNT_BYTES + TAG_BYTES
-"""Size of a link's ping in the stream. Every other write is larger.
+"""Size of a link's keepalive ping in the stream. Every other write is larger.
 
-A ping waits for the next publish, so that the pings of all links share one heartbeat.
+The stream recognizes a ping by this size, and holds it until the node's next MQTT message. A node
+sends one at least every `HEARTBEAT_SECONDS`, so the pings of all its links share that message.
 """
 
 
 class BrokeredStream:
-    """`UserspaceStream` whose segments a `Rendezvous` sends and receives."""
+    """One end of a reliable byte stream through MQTT brokers. It implements `UserspaceStream`.
+
+    A `Rendezvous` sends and receives the stream's segments.
+    """
 
     def __init__(
         self, identity: bytes, peer: bytes, wake: Callable[[], None], remote_id: bytes | None
@@ -73,7 +80,7 @@ class BrokeredStream:
         self.brokers: set[int] = set()
         """Indices of the brokers through which the peer is known to be reachable."""
         self.needs_all_brokers = True
-        """True if the next segment must be published, and on every broker."""
+        """True if the next MQTT message must carry a segment of this stream to all brokers."""
         self._wake = wake
         self._changed = trio.Event()
         self._is_urgent = True
@@ -92,12 +99,12 @@ class BrokeredStream:
 
     @property
     def path(self) -> PathInfo:
-        """The path type. Round-trip time and loss are not measured."""
+        """The stream's network path, named `BROKER_PATH`, without round-trip time or loss."""
         return PathInfo(BROKER_PATH)
 
     @property
     def idle_seconds(self) -> float:
-        """Seconds since the peer's latest publish."""
+        """Seconds since the latest MQTT message from the peer."""
         return trio.current_time() - self._received_at
 
     async def wait_unresponsive(self) -> None:
@@ -179,7 +186,7 @@ class BrokeredStream:
 
     @property
     def sendable_bytes(self) -> int:
-        """The amount of unsent data that fits into the window."""
+        """The number of unsent bytes that fit into the send window of `WINDOW_BYTES`."""
         return self._acknowledged + min(len(self._outgoing), WINDOW_BYTES) - self._sent
 
     def due_at(self, *, can_send_data: bool) -> float:
@@ -189,7 +196,7 @@ class BrokeredStream:
         return self._request_at
 
     def next_segment(self, data_bytes_max: int) -> Segment:
-        """Return the segment for the next publish, and count its data as sent."""
+        """Return this stream's part of the next MQTT message, and count its data as sent."""
         now, offset, flags = trio.current_time(), self._sent, 0
         start = offset - self._acknowledged
         data = bytes(self._outgoing[start : start + min(self.sendable_bytes, data_bytes_max)])

@@ -16,16 +16,22 @@ INITIAL_RTT_SECONDS = 0.2
 QUEUE_MARGIN_SECONDS = 0.005
 """The path is queueing if all recent RTT samples exceed 1.5 x the minimum RTT plus this margin."""
 QUEUE_SAMPLES = 8
-"""RTT samples per queueing check. A radio link delays single packets even without a queue."""
+"""Number of round-trip time samples that must all be high before the path counts as queueing.
+
+One sample is not enough, because a radio link delays single packets even without a queue.
+"""
 MIN_RTT_LIFETIME_SECONDS = 10
 """Age at which the minimum RTT expires, because the path itself may have become longer."""
 BURST_SECONDS = 0.01
 """The pacer allows a burst of this much sending time, to catch up after a scheduling delay."""
 TICK_SECONDS = 0.001
-"""Timer granularity."""
+"""The granularity of timers. The pacer adds it to each wait before the next send."""
 RTO_SECONDS_MIN = 0.03
 RTO_SECONDS_MAX = 1.0
-"""Limit of the retransmission timeout and its backoff, unless the RTT itself is that long."""
+"""Upper limit of the retransmission timeout, including its backoff.
+
+If twice the smoothed round-trip time is longer, that is the limit instead.
+"""
 LONG_QUEUE_SECONDS = 0.1
 """Queueing delay above which a path counts as too slow for redundant copies of data."""
 UNQUEUED_RTT_SECONDS_MAX = 0.8

@@ -33,9 +33,10 @@ HELLO, WELCOME, TO_SERVER, TO_CLIENT, RESET, PATH_CHALLENGE, PATH_RESPONSE = (
 )
 NONCE_BYTES = COOKIE_BYTES = 8
 WELCOME_BYTES = PREFIX_BYTES + PACKED_ADDRESS_BYTES
-"""Size of a WELCOME, which includes the client's observed address.
+"""Size of a WELCOME datagram, which is the listener's reply to a client's HELLO.
 
-Shorter HELLO datagrams are ignored, so the listener cannot be used for amplification.
+It includes the client's address as the listener sees it. A HELLO that is shorter than this is
+ignored, so the listener cannot be used for amplification.
 """
 HELLO_SECONDS = 0.15
 """Interval between HELLO retransmissions."""
@@ -53,13 +54,15 @@ LINGER_SECONDS = 5
 LINGERING_MAX = 64
 """Maximum number of closed streams of a listener that still wait for acknowledgments."""
 STRAYS_PER_SECOND = 64
-"""Limit on the datagrams of unknown connections that a listener takes from its streams' sockets.
+"""Rate limit for datagrams with an unknown connection ID that arrive on a stream's own socket.
 
-Such a socket receives all that its peer sends to the port, and each datagram can open a socket.
+That socket shares the listener's port and receives everything that its peer sends there. Such
+datagrams are passed to the listener, where each one could open a new stream and socket.
 """
 FLOOD_PAUSE_FACTOR = 3
-"""After the listener has processed a full batch of datagrams, it pauses for this multiple of the
-time that the batch took. This limits the CPU time that a flood can take.
+"""The listener's pause after a full batch of datagrams, as a multiple of the batch's duration.
+
+The pause limits the CPU time that a flood can take.
 """
 
 
@@ -130,7 +133,7 @@ class DatagramStream(trio.abc.AsyncResource):
             await self._unresponsive.wait()
 
     def send_probe(self) -> None:
-        """Retransmit unacknowledged data and probe the peer now, as if the path were new."""
+        """Probe the peer now, retransmit unacknowledged data, and reset congestion control."""
         now = trio.current_time()
         self._reliable.reset_path(now)
         self._transmit(now)
@@ -206,7 +209,7 @@ class DatagramStream(trio.abc.AsyncResource):
     # Network interface.
 
     def process_datagram(self, datagram: bytes, source: SocketAddress) -> bytes:
-        """Process a datagram with this connection ID. Return the reply, or empty bytes for none."""
+        """Process a datagram for this stream. Return the reply to send, or empty bytes for none."""
         kind = datagram[:1]
         if kind == self._incoming_kind:
             self._reliable.receive(datagram, trio.current_time())
@@ -226,7 +229,9 @@ class DatagramStream(trio.abc.AsyncResource):
         return b""
 
     def receive_forwarded(self, datagram: bytes, source: SocketAddress, called_host: str) -> bytes:
-        """Process a datagram that the listener received at `called_host`, and wake the tasks.
+        """Process a datagram for this stream that arrived via the listener, and wake waiting tasks.
+
+        `called_host` is the local IP address to which the datagram was sent, or "" if unknown.
 
         Returns:
             The reply, or empty bytes for none.
@@ -261,7 +266,7 @@ class DatagramStream(trio.abc.AsyncResource):
         self._set_timer()
 
     def _set_timer(self) -> None:
-        """Advance the background task's timer if the stream's next deadline is earlier."""
+        """Set the background task's timer to the stream's next deadline, if that is earlier."""
         if self._reliable.deadline < self._timer.deadline:  # noqa: PLR1730  (setting is costly)
             self._timer.deadline = self._reliable.deadline
 
@@ -345,7 +350,8 @@ class DatagramStream(trio.abc.AsyncResource):
 async def connect(address: Address, hellos: int = HELLO_ATTEMPTS_MAX) -> DatagramStream:
     """Open a UDP stream to `address`.
 
-    It waits 1.5 s and sends HELLO `hellos` times, plus once to detect a closed port.
+    This sends up to `hellos` HELLO datagrams and waits up to 1.5 s for a reply. One extra HELLO is
+    sent from a connected socket, to detect a closed port.
 
     Raises:
         OSError: The host name does not resolve, the port is closed, or there is no response.
@@ -504,7 +510,10 @@ class UdpListener:
         return None
 
     def _receive_stun(self, transaction: bytes, datagram: bytes, source: SocketAddress) -> None:
-        """Accept the first valid response from the server that was asked, and ignore all others."""
+        """Store the address from the first valid STUN response to a pending request.
+
+        A response is ignored unless it comes from the server to which the request was sent.
+        """
         pending = self._pending_bindings.get(transaction)
         if pending is None or pending.mapped is not None or pending.server != source[:2]:
             return
@@ -525,10 +534,11 @@ class UdpListener:
         )
 
     def _handle_stray(self, datagram: bytes, source: SocketAddress, called_host: str) -> None:
-        """Handle a datagram that the operating system delivered to another stream's socket.
+        """Handle a datagram that arrived on a stream's socket but does not belong to that stream.
 
-        Those sockets share the listener's port, and may call this after the listener has closed.
-        Datagrams that belong to no known stream are rate-limited.
+        The streams' sockets share the listener's port, so they can receive such datagrams. A stream
+        may call this after the listener has closed. Datagrams that belong to no known stream are
+        rate-limited.
         """
         if datagram[1:PREFIX_BYTES] not in self._streams:
             now_ms = round(trio.current_time() * 1_000)
@@ -548,6 +558,7 @@ class UdpListener:
     ) -> bytes:
         """Process a datagram and return the reply, or empty bytes for none.
 
+        `called_host` is the local IP address to which the datagram was sent, or "" if unknown.
         A reply is never longer than the request, which prevents amplification attacks.
         """
         kind, connection_id = datagram[:1], datagram[1:PREFIX_BYTES]
@@ -585,6 +596,8 @@ class UdpListener:
         self, prefix: bytes, remote: SocketAddress, called_host: str = ""
     ) -> DatagramStream | None:
         """Create a stream to `remote` on the listening port, with its own socket if possible.
+
+        `called_host` is the local IP address to which the peer sent its datagram, or "" if unknown.
 
         Returns:
             The stream, or None if no socket can be opened or the connection ID is already in use.

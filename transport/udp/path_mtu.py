@@ -14,31 +14,34 @@ DATAGRAM_BYTES_MIN = 256
 """The smallest datagram size. Headers take about a quarter of it."""
 DATAGRAM_SIZES = (DATAGRAM_BYTES_MIN, 512, 1024, DATAGRAM_BYTES_MAX)
 CONFIRMATIONS = 8
-"""Number of answered probes of the current size, with no larger probe answered, after which the
-path is known to drop larger datagrams.
+"""Number of answered probes needed to conclude that the path drops larger datagrams.
 
+Only probes of the current datagram size count. An answer to a larger probe restarts the count.
 If half of all probes are lost at random, a wrong verdict has a probability of about 1 in 6,000.
 """
 REPROBE_SECONDS = 30
-"""Interval between probes on a limited path, which may have improved."""
+"""Interval between probes of a path that drops large datagrams, in case it no longer does."""
 
 
 class PathMtu:
     """The datagram size for one path, as a state machine without I/O."""
 
     def __init__(self) -> None:
-        """Start with the largest size, which nearly every path delivers."""
+        """Start with the largest datagram size, which nearly every path delivers."""
         self.datagram_bytes = DATAGRAM_BYTES_MAX
         self._confirmations = 0
         self._probed_at = -math.inf
 
     @property
     def limit(self) -> int:
-        """The datagram size in use, if probes have shown that the path drops larger ones, or 0."""
+        """The path's limit on the datagram size, or 0 if no limit is confirmed.
+
+        The limit is the size in use, once probes have shown that the path drops larger datagrams.
+        """
         return self.datagram_bytes if self._confirmations >= CONFIRMATIONS else 0
 
     def fall_back(self) -> None:
-        """Use the smallest size until an echo shows that a larger one works."""
+        """Use the smallest datagram size until the peer echoes a larger probe."""
         self.datagram_bytes, self._confirmations = DATAGRAM_BYTES_MIN, 0
 
     def probe_sizes(self, now: float) -> Sequence[int]:

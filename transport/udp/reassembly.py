@@ -81,7 +81,10 @@ class ReassemblyBuffer:
         self.next_offset += len(data)
 
     def _store_out_of_order(self, start: int, end: int, data: bytes) -> bool:
-        """Buffer out-of-order data, merging it with the ranges that it overlaps or touches."""
+        """Buffer out-of-order data, merging it with the ranges that it overlaps or touches.
+
+        Return False if the data is already buffered, or would need more than `RANGES_MAX` ranges.
+        """
         first, last = bisect_left(self._ends, start), bisect_right(self._starts, end)
         if first == last:
             if len(self._data) >= RANGES_MAX:

@@ -38,7 +38,10 @@ RESIDUAL_LOSS_TARGET = 0.001
 RESPONSE_TIMEOUT_SECONDS = 15.0
 """The stream times out when the peer has not responded for this long."""
 UNRESPONSIVE_SECONDS = 0.6
-"""Minimum wait before a peer counts as unresponsive. A paused process may respond this late."""
+"""Minimum time without a response before a peer counts as unresponsive.
+
+A working peer may take this long to respond if its process is briefly paused.
+"""
 FALSE_ALARM_PROBABILITY = 1e-6
 """A silent peer counts as unresponsive once the probability that packet loss alone explains its
 silence is below this value.
@@ -57,12 +60,16 @@ LOSS_MIN = 0.005
 PERSISTENT_CONGESTION_TIMEOUTS = 3
 """After this many consecutive retransmission timeouts, all data in flight is declared lost."""
 SEND_TIMES_MAX = 4096
-"""Maximum number of send timestamps kept for RTT samples. A full window has fewer datagrams."""
-SEGMENTS_MAX = 2048
-"""No new data is sent while this many datagrams of it await a cumulative acknowledgment.
+"""Maximum number of send timestamps kept for measuring the round-trip time.
 
-Each selective acknowledgment examines them all, and a peer can make them one byte long. A full
-window has fewer datagrams of the largest size.
+It exceeds the number of datagrams in a full window.
+"""
+SEGMENTS_MAX = 2048
+"""Maximum number of sent data segments that await a cumulative acknowledgment.
+
+At the limit, no new data is sent. This bounds CPU time: each selective acknowledgment scans all the
+segments, and a peer can force them to be one byte long. A full window of maximum-size datagrams
+stays below the limit.
 """
 REORDER_WINDOW = 32
 """A missing datagram counts as lost once a packet number that is this much higher has arrived.

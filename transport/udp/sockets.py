@@ -20,7 +20,11 @@ RECEIVE_BUFFER_BYTES = 4 << 20
 The kernel may grant less.
 """
 _READ_BYTES = DATAGRAM_BYTES_MAX + 1 if features.TRUNCATES_DATAGRAMS else 1 << 16
-"""Buffer size for one datagram. Windows raises an error instead of truncating a longer one."""
+"""Size of the buffer into which one datagram is received.
+
+On Windows it fits any datagram, because Windows raises an error instead of truncating a datagram
+that is too long for the buffer.
+"""
 _PKTINFO_SPACE_BYTES = 64
 """Buffer size for one control message with an `in_pktinfo` or an `in6_pktinfo`."""
 
@@ -125,8 +129,9 @@ class UdpSocket:
     def reply(self, datagram: bytes, destination: SocketAddress, called_host: str) -> None:
         """Like `send`, but from the local IP address `called_host`, unless that is "".
 
-        The kernel would choose the source address by its routes. A NAT or a firewall in front of
-        the caller drops a reply from any address but the one that was called.
+        `called_host` is the address to which the peer sent its request. By default, the kernel
+        chooses the source address from its routing table. A NAT or a firewall in front of the peer
+        would drop a reply that came from a different address.
         """
         if not (called_host and hasattr(self._socket, "sendmsg")):
             self.send(datagram, destination)
@@ -168,7 +173,7 @@ class BorrowedSocket:
         self._woken.set()
 
     def receive(self) -> list[tuple[bytes, SocketAddress]]:
-        """Return no datagrams."""
+        """Return an empty list, because the listener receives this stream's datagrams."""
         return []
 
     close = wake

@@ -10,7 +10,10 @@ SHOOTER_BET = "pass 10"
 MARTINGALE_BET_MAX = 320
 """Largest martingale bet. The progression restarts after six losses in a row."""
 _LAY_ODDS = {4: 20, 10: 20, 5: 30, 9: 30, 6: 24, 8: 24}
-"""Lay odds by point, chosen so that 1:2, 2:3 and 5:6 pay in whole chips (R18)."""
+"""The stake of the lay odds bet for each point.
+
+The stakes make the payouts of 1:2, 2:3 and 5:6 whole chips (rule R18 in docs/craps.md).
+"""
 
 
 def point_of(view: TableView) -> int:

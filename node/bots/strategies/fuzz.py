@@ -45,9 +45,9 @@ class _RandomStrategy:
 
 
 class RandomLegal(_RandomStrategy):
-    """Strategy that randomly places, takes down and calls bets, as far as the rules allow.
+    """Strategy that randomly places bets, takes them down and turns them on or off.
 
-    The table can still reject a bet that the bank cannot cover.
+    It follows the game's rules, but the table can still reject a bet that the bank cannot cover.
     """
 
     def __call__(self, view: TableView) -> tuple[Move, ...]:

@@ -17,7 +17,10 @@ def is_up(view: TableView, name: str) -> bool:
 
 
 def unless_up(view: TableView, *lines: str) -> tuple[str, ...]:
-    """Filter `BET CHIPS` commands down to those whose bet is not already on the layout."""
+    """Return the commands in `lines` for bets that the player does not have on the layout yet.
+
+    Each command is a bet's name followed by an amount of chips.
+    """
     return tuple(line for line in lines if not is_up(view, line.rpartition(" ")[0]))
 
 

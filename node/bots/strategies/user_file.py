@@ -23,9 +23,15 @@ from node.terminal.commands import Message, Play, parse_line
 from node.views.table import BetView, TableView
 
 COMMANDS_MAX = 64
-"""Maximum commands before one roll; equal to the default limit of bets per seat."""
+"""The most commands that a strategy may return before one roll.
+
+It equals the default limit of bets per seat.
+"""
 WARNINGS_MAX = 20
-"""Maximum different warnings about one file. A mistake tends to recur before every roll."""
+"""Maximum number of distinct warnings that are shown for one strategy file.
+
+Warnings are limited because a mistake in a strategy tends to recur before every roll.
+"""
 _MODULE_NAME = "bitcraps_strategy"
 _BET_OPERATIONS = (PlaceBet, PlaceBets, Reduce, TakeDown, Working)
 

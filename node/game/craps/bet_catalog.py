@@ -25,13 +25,13 @@ _NUMBERED_ODDS = {
     CrapsBet.DONT_PASS_ODDS: CrapsBet.DONT_COME_ODDS,
 }
 _SYMMETRIC_KINDS = (CrapsBet.FIRE, CrapsBet.REPLAY, CrapsBet.ALL)
-"""Bets that do not distinguish between mirrored numbers, such as 4 and 10."""
+"""Bets for which two equally likely totals, such as 4 and 10, are interchangeable."""
 
 
 def catalog_entries(rules: GameRules, params: CrapsParams) -> Iterator[CatalogEntry]:
-    """Yield a catalog entry for each bet that the table offers, and for combination bets.
+    """Yield an odds table entry for each bet that the table offers, and for combination bets.
 
-    Bets that can be called on or off are called on.
+    If a player can turn a bet on or off, its entry describes the bet when it is on.
     """
     for key, kind in ALL_KEYS.items():
         if not params.allows(key) or has_traveled(key) or kind in _DUPLICATE_ODDS:

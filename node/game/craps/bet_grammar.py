@@ -89,8 +89,9 @@ def parse_phrase(
     Args:
         tokens: The result of `normalize_tokens`.
         bets: The bet keywords, each with the count of numbers that it requires.
-        with_chips: Whether to expect an amount. If nothing marks the amount, a surplus number is
-            used: one before the keyword, or else the last one.
+        with_chips: If True, a plain number can be the amount. That happens if there are more
+            numbers than the bet requires, and neither `$` nor a word marks an amount. The amount is
+            then the first number if it precedes the keyword, and otherwise the last number.
     """
     if "tip" in tokens:
         return _NO_DEALERS_MESSAGE

@@ -51,7 +51,10 @@ NUMBERED_BETS: Mapping[str, CrapsBet] = {
     for key, kind in ALL_KEYS.items()
     if key.number and kind not in {CrapsBet.HORN, CrapsBet.HOP, *TRAVELING_KINDS}
 }
-"""Bets named by a keyword and a number. Bets that travel to their number are excluded."""
+"""Maps a keyword to its bet kind, for bets typed as a keyword and a number, such as `place 6`.
+
+Bets that only a roll can move to a number, such as come bets, are excluded.
+"""
 _HORN = tuple(bet_key(CrapsBet.HORN, number) for number in HORN_NUMBERS)
 COMBINATIONS: Mapping[str, tuple[BetKey, ...]] = {
     "horn": _HORN,
@@ -60,13 +63,20 @@ COMBINATIONS: Mapping[str, tuple[BetKey, ...]] = {
     "ce": (bet_key(CrapsBet.ANY_CRAPS, 0), bet_key(CrapsBet.HORN, 11)),
     "hilo": (bet_key(CrapsBet.HORN, 2), bet_key(CrapsBet.HORN, 12)),
 }
-"""Combination bets, split into equal parts (R27). `hornhigh` doubles one part."""
+"""For each keyword that splits one amount equally among several bets, those bets (R27).
+
+`hornhigh` puts a double share on the number that the player names.
+"""
 GROUPS: Mapping[str, tuple[BetKey, ...]] = {
     **COMBINATIONS,
     "hardways": tuple(bet_key(CrapsBet.HARD, number) for number in HARD_NUMBERS),
     "sevens": tuple(bet_key(CrapsBet.HOP, pair) for pair in (16, 25, 34)),
 }
-"""The combination bets, plus the keywords for all hardways and all hops that total 7."""
+"""For each keyword that splits one amount among several bets, those bets.
+
+These are the `COMBINATIONS`, `hardways` (all four hardway bets) and `sevens` (the three hop bets
+that total 7).
+"""
 SPREADS: Mapping[str, tuple[int, ...]] = {
     "across": POINTS,
     "inside": (5, 6, 8, 9),
@@ -74,7 +84,8 @@ SPREADS: Mapping[str, tuple[int, ...]] = {
 }
 """For each keyword that makes place bets on several numbers at once, those numbers (R27).
 
-Each number gets the same multiple of its betting unit.
+Each number gets the same multiple of its betting unit, which is 6 chips on 6 and 8, and 5 chips on
+the other numbers.
 """
 
 _SYNTAX: Mapping[str, str] = {
@@ -88,7 +99,7 @@ _SYNTAX: Mapping[str, str] = {
 NUMBERS_NEEDED: Mapping[str, int] = {
     word: syntax.count(" NUMBER ") + syntax.count(" DIE") for word, syntax in _SYNTAX.items()
 }
-"""The minimum count of numbers that each bet keyword requires."""
+"""How many numbers each bet keyword requires besides the amount: 1 for `place`, 2 for `hop`."""
 
 _DESCRIPTIONS: Mapping[CrapsBet, str] = {
     CrapsBet.PASS: (
@@ -193,7 +204,11 @@ def split_text(parts: Sequence[BetKey]) -> str:
 
 
 def puck_labels(params: CrapsParams, point: int) -> tuple[str, str]:
-    """Return the puck's state, and the row of point numbers with the point in brackets."""
+    """Return two display strings that show the current point, which is 0 if none is set.
+
+    The first is `puck OFF`, or text such as `puck ON 6`. The second lists all possible points, with
+    the current one in brackets.
+    """
     boxes = "  ".join(f"[{n}]" if n == point else f" {n} " for n in params.points)
     return f"puck ON {point}" if point else "puck OFF", boxes
 

@@ -55,15 +55,19 @@ class ParserRules(GameRules, Protocol):
         ...
 
     def max_odds(self, board: Board, bets: Bets, key: BetKey) -> int:
-        """Return the maximum total odds that the flat bet of `key` allows now."""
+        """Return the largest total stake that the odds bet `key` may have now.
+
+        The limit depends on the flat bet, such as a pass bet, to which the odds are added.
+        """
         ...
 
 
 def parse_bet(rules: ParserRules, tokens: Sequence[str], board: Board, bets: Bets) -> ParseResult:
     """Parse a tokenized bet command into (key, chips) pairs, or return an error message.
 
-    A command with several numbers bets the amount on each. A center bet without an amount is made
-    for the table minimum.
+    A command with several numbers bets the amount on each. The amount may be omitted for a bet in
+    the center of the layout, such as a hardway or a hop. The stake is then the smallest of
+    `EXAMPLE_STAKES` that the table accepts.
     """
     normalized = normalize_tokens(tokens)
     if not normalized:
@@ -130,7 +134,11 @@ def _bare_number_key(params: CrapsParams, number: int) -> BetKey:
 
 
 def _odds_key(number: int, board: Board, bets: Bets) -> BetKey:
-    """Return the odds key that matches the seat's flat bet on `number` (0 for the point)."""
+    """Return the key of the odds bet that a player means by "odds on `number`".
+
+    The kind of odds follows from the player's flat bet on that number, such as a come bet. A
+    `number` of 0 means the odds on the pass or don't pass bet.
+    """
     line = (CrapsBet.PASS_ODDS, CrapsBet.DONT_PASS_ODDS)
     numbered = (CrapsBet.COME_ODDS, CrapsBet.PUT_ODDS, CrapsBet.DONT_COME_ODDS)
     for kind in numbered if number else line:
@@ -172,9 +180,10 @@ def _assign_stakes(
 
 
 def _parse_spread(rules: ParserRules, phrase: Phrase, board: Board, bets: Bets) -> ParseResult:
-    """Parse `across`, `inside` or `outside` into place bets, with or without the point.
+    """Parse `across`, `inside` or `outside` into place bets on several numbers.
 
-    One unit is 5 chips on 4, 5, 9 and 10, and 6 chips on 6 and 8.
+    Each number gets the same multiple of its unit: 5 chips on 4, 5, 9 and 10, and 6 chips on 6 and
+    8. The current point is left out if the amount divides evenly only without it.
     """
     word, chips, point = phrase.word, phrase.chips, board[POINT]
     units = {number: PLACE[number].per for number in SPREADS[word]}
@@ -205,9 +214,10 @@ def _parse_spread(rules: ParserRules, phrase: Phrase, board: Board, bets: Bets) 
 
 
 def _parse_max_odds(rules: ParserRules, phrase: Phrase, board: Board, bets: Bets) -> ParseResult:
-    """Return the bets that raise the player's odds to the maximum (R18).
+    """Return the bets that raise the player's odds bets to their maximum (R18).
 
-    Without a number, this applies to the line bet, or else to every flat bet on a number.
+    If the command names no number, this raises the odds on the pass or don't pass bet. If no such
+    odds are possible now, it raises the odds on every come, don't come and put bet.
     """
     is_laid = phrase.word in {"lay", "layodds"}
     if is_laid:  # If the player bets both sides, consider only the don't side.

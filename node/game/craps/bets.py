@@ -14,7 +14,7 @@ from node.game.rules import BetKey
 
 
 class CrapsBet(IntEnum):
-    """The kinds of craps bets, with their wire numbers."""
+    """The kinds of craps bets. Each value identifies its kind in encoded messages."""
 
     PASS = 1
     DONT_PASS = 2
@@ -55,7 +55,10 @@ class CrapsBet(IntEnum):
 
 
 class LimitClass(IntEnum):
-    """A group of bets that share stake limits (R10). Odds are limited by their flat bet."""
+    """A group of bets that share a minimum and a maximum stake (R10).
+
+    Odds bets are in no group. Their limit depends on the flat bet to which they are added.
+    """
 
     LINE = 0
     NUMBER = 1
@@ -80,13 +83,16 @@ FLAT_OF: Mapping[CrapsBet, CrapsBet] = {
     CrapsBet.DONT_COME_ODDS: CrapsBet.DONT_COME,
     CrapsBet.PUT_ODDS: CrapsBet.PUT,
 }
-"""The flat bet that each kind of odds requires, on the same number (R17)."""
+"""For each kind of odds bet, the flat (base) bet that it needs on the same number (R17)."""
 ODDS_OF: Mapping[int, CrapsBet] = {flat: odds for odds, flat in FLAT_OF.items()}
 LAID_ODDS = (CrapsBet.DONT_PASS_ODDS, CrapsBet.DONT_COME_ODDS)
-"""Odds laid against a number. Their limit applies to the amount they can win (R18)."""
+"""The odds bets that win if a 7 is rolled before their number.
+
+The table's odds limit applies to the amount that they can win, not to their stake (R18).
+"""
 
 TRAVELING_KINDS = (CrapsBet.COME, CrapsBet.DONT_COME, CrapsBet.TWICE_HARD)
-"""Bets that are made without a number, and that a roll then moves to one."""
+"""Bets that are made without a number, and that get their number from a later roll."""
 _HOP_NUMBERS = tuple(low * 10 + high for low, high in PAIRS)
 
 

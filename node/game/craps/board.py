@@ -13,19 +13,22 @@ from node.game.dice import SIDES
 from node.game.rules import BetKey, Board
 
 POINT = 0
-"""The current point, or 0 if the puck is off (R1)."""
+"""Index in a board of the current point, which is 0 if the puck is off (R1)."""
 HAND_STARTED = 1
-"""1 after the first roll of the shooter's hand (R28)."""
+"""Index in a board of a flag that is 1 after the first roll of the shooter's hand (R28)."""
 WINS = 2
-"""The number of pass line wins in this hand."""
+"""Index in a board of the number of pass line wins in this hand."""
 POINTS_MADE = slice(3, 9)
-"""How often each of 4, 5, 6, 8, 9 and 10 was made as the point in this hand."""
+"""The board entries that count how often each point (4, 5, 6, 8, 9, 10) was made in this hand."""
 ROLLS = 9
-"""The number of rolls since the last seven."""
+"""Index in a board of the number of rolls since the last seven."""
 DOUBLES = 10
-"""Bitmask of the doubles rolled since the last seven: bit n-1 is the double n-n."""
+"""Index in a board of the bitmask of the doubles rolled since the last seven.
+
+Bit n - 1 is set once both dice have shown n in the same roll.
+"""
 TIMES_ROLLED = slice(11, 21)
-"""How often each total other than 7 was rolled since the last seven."""
+"""The board entries that count the rolls of each total other than 7 since the last seven."""
 SIZE = 21
 
 OPENING: Board = (0,) * SIZE
@@ -37,12 +40,12 @@ _COUNTER_MAX = (
     *(_ROLLS_MAX, 0),
     *(REPEAT_TIMES[number] for number in CRAPLESS_POINTS),
 )
-"""The value at which each counter saturates; 0 for entries that are not counters."""
+"""For each entry of a `Board`, the value at which it stops counting; 0 if it is not a counter."""
 HIGHEST: Board = (max(CRAPLESS_POINTS), 1, *_COUNTER_MAX[WINS:DOUBLES], 2**SIDES - 1,
                   *_COUNTER_MAX[TIMES_ROLLED])  # fmt: skip
-"""The highest value of each entry."""
+"""The highest value that each entry of a `Board` can have."""
 _DOUBLE_BITS = tuple(1 << low - 1 if low == high else 0 for low, high in PAIRS)
-"""The `DOUBLES` bit of each outcome, or 0 if it is not a double."""
+"""For each dice outcome, its bit in the board's `DOUBLES` mask, or 0 if the two dice differ."""
 _AFTER_SEVEN = (0,) * (SIZE - ROLLS)
 _POINT_INDEX = {number: index for index, number in enumerate(POINTS)}
 _TOTAL_INDEX = {number: index for index, number in enumerate(CRAPLESS_POINTS)}
@@ -142,5 +145,8 @@ def board_caps(key: BetKey) -> Board:
 
 
 def project_board(board: Board, caps: Board) -> Board:
-    """Clamp each board entry to its cap from `board_caps`, so equivalent boards are equal."""
+    """Clamp each entry of `board` to its cap in `caps`, which `board_caps` returns for a bet.
+
+    Boards that differ only above the caps, where it does not matter to the bet, become equal.
+    """
     return tuple(map(min, board, caps))

@@ -30,7 +30,10 @@ _COMBINATION_TITLES = {
     "outside": "Outside",
     "across": "Across",
 }
-"""The keywords of `bet_names.GROUPS` and `bet_names.SPREADS` that the layout offers."""
+"""The display title of each group of bets that the UI offers as one bet, by command keyword.
+
+The keywords are from `bet_names.GROUPS` and `bet_names.SPREADS`.
+"""
 
 
 def box_labels(rules: CrapsRules, board: Board, bets: Bets) -> Iterator[BoxLabel]:

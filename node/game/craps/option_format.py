@@ -14,10 +14,11 @@ _EXAMPLES = "such as 2x, 2.5x, 3-4-5x or 100x"
 
 
 def read_odds(text: str) -> Sequence[int] | str:
-    """Parse an odds limit into five multiples in tenths, or return an error message.
+    """Parse a limit on odds bets, such as `2x` or `3-4-5x`, or return an error message.
 
-    One value applies to all points. Three values apply to 4/10, 5/9 and 6/8. Five values also cover
-    3/11 and 2/12.
+    The result has five multiples of the flat bet, in tenths, for the points 4/10, 5/9, 6/8, 3/11
+    and 2/12. `text` may give one value for all points, the first three values, or all five. With
+    three, the last two keep their defaults.
     """
     parts = re.split(r"[-,]", text.lower().removesuffix("x"))
     matches = [_MULTIPLE.fullmatch(part) for part in parts]

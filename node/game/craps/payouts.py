@@ -60,7 +60,7 @@ FIRE: Mapping[int, Odds] = {4: Odds(24, 1), 5: Odds(249, 1), 6: Odds(999, 1)}
 MUGGSY_COME_OUT = Odds(2, 1)
 """The payout for a seven on the come-out roll."""
 MUGGSY_POINT = Odds(3, 1)
-"""The payout for a seven on the roll right after the point is set."""
+"""The payout of the Muggsy's corner bet for a seven on the roll right after the point is set."""
 
 # The five side bets below have rules and pay tables specific to BitCraps. The odds analyzer
 # confirms that each has a house edge between 1% and 15%.
@@ -79,7 +79,10 @@ RIDE_LINE: Mapping[int, Odds] = {
     8: Odds(20, 1),
     10: Odds(50, 1),
 }
-"""Payouts by the minimum number of pass line wins in the hand; paid on the seven-out."""
+"""Payouts of the ride the line bet, by the number of pass line wins in the hand.
+
+On the seven-out, the bet pays the odds for the highest listed number that was reached.
+"""
 REPLAY_TIMES = 3
 REPLAY = Odds(120, 1)
 """The payout for making the same point three times in one hand."""

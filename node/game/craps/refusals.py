@@ -8,7 +8,10 @@ from node.game.rules import BetKey, Refusal, RefusalCode
 
 
 class CrapsRefusal(RefusalCode):
-    """Wire codes of the craps refusals. Each message shows the values that it carries."""
+    """The reasons to refuse a craps bet, each as a wire code and a message template.
+
+    The template's placeholders are filled in from the values of the `Refusal`.
+    """
 
     NO_SUCH_BET = 100, "craps has no bet {0}/{1}"
     NOT_OFFERED = 101, "{bet} is not offered at this table"

@@ -50,7 +50,11 @@ _INACTIVE_WHEN_OFF = frozenset(
         CrapsBet.HARD,
     }
 )
-"""Bets that a roll does not affect while they are off (R21). Odds are returned instead (R19)."""
+"""The bets that neither win nor lose while they are turned off (R21).
+
+Odds bets are not among them: odds that are off are refunded when a roll decides the flat bet to
+which they were added (R19).
+"""
 
 
 class BetEffect(Enum):
@@ -63,7 +67,10 @@ class BetEffect(Enum):
     WIN_AND_STAY = "win and stay"
     """The bet is paid, and its stake stays up (R21, R25)."""
     RETURN = "return"
-    """The stake is returned: a push, or odds that were off when their flat bet was decided."""
+    """The stake is refunded without a win or a loss.
+
+    This happens on a tie, and to odds that were turned off when their flat bet was decided.
+    """
     MOVE = "move"
     """The bet travels to a number, still undecided."""
 
@@ -115,14 +122,17 @@ def _win(odds: Odds) -> BetVerdict:
 
 
 def is_callable(params: CrapsParams, kind: int) -> bool:
-    """Return True if this kind of bet can be called on or off (R17, R19, R21, R22, R25)."""
+    """Return True if a player may turn this kind of bet on or off (R17, R19, R21, R22, R25)."""
     if kind == CrapsBet.BIG:
         return bool(params.big_as_place)
     return kind in FLAT_OF or kind in _INACTIVE_WHEN_OFF
 
 
 def is_working(params: CrapsParams, board: Board, kind: int, called: int) -> bool:
-    """Return True if a bet works on the next roll. `called` is 0 (default), 1 (on) or 2 (off)."""
+    """Return True if a bet is on ("working"), so that the next roll can decide it.
+
+    `called` is the player's setting for the bet: 0 for the default, 1 for on, or 2 for off.
+    """
     if called:
         return called == 1
     if board[POINT]:
@@ -141,7 +151,10 @@ def is_working(params: CrapsParams, board: Board, kind: int, called: int) -> boo
 
 
 def decide(params: CrapsParams, key: BetKey, called: int, roll: CrapsRoll) -> BetVerdict:
-    """Return how `roll` affects a bet. `called` is 0 (default), 1 (on) or 2 (off)."""
+    """Return how `roll` affects the bet `key`.
+
+    `called` is the player's setting for the bet: 0 for the default, 1 for on, or 2 for off.
+    """
     kind, total = CrapsBet(key.kind), roll.total
     number = roll.point if kind in _POINT_BETS else key.number
     working = is_working(params, roll.before, kind, called)
@@ -193,7 +206,10 @@ def _verdict(odds: Odds, *, wins: bool, loses: bool) -> BetVerdict:
 
 
 def _travel(kind: CrapsBet, total: int) -> BetVerdict:
-    """Return the verdict for a line or come bet when its come-out roll sets a number."""
+    """Return the verdict for a bet whose first roll makes `total` its point.
+
+    A come or don't come bet moves to that number. A pass or don't pass bet stays where it is.
+    """
     # Pass and don't pass do not move, because the puck marks their number.
     return (
         NOTHING
@@ -228,7 +244,11 @@ def _field(params: CrapsParams, total: int) -> BetVerdict:
 
 
 def _side_bet(kind: CrapsBet, number: int, odds: Odds, roll: CrapsRoll) -> BetVerdict:
-    """Decide a side bet (R28). Some end on any seven, and some only with the shooter's hand."""
+    """Return what `roll` does to a side bet (R28).
+
+    Any seven ends some kinds, such as Small. Others, such as Fire, survive a seven on the come-out
+    roll, and end at the seven-out unless they have won before.
+    """
     before, after, is_seven = roll.before, roll.after, roll.total == 7
     match kind:
         case CrapsBet.SMALL | CrapsBet.TALL | CrapsBet.ALL:
@@ -258,16 +278,20 @@ def _side_bet(kind: CrapsBet, number: int, odds: Odds, roll: CrapsRoll) -> BetVe
 
 
 def _by_count(kind: CrapsBet, count: int) -> BetVerdict:
-    """Decide a side bet whose progress, such as the number of points made, ends at `count`.
+    """Decide a side bet that pays according to a final count, such as the number of points made.
 
-    The bet pays the odds of the highest level that `count` reaches, and loses if it reaches none.
+    The bet pays the odds of the highest level in its payout table that `count` reaches. It loses if
+    `count` is below every level.
     """
     reached = [odds for level, odds in _LEVEL_TABLES[kind].items() if level <= count]
     return _win(reached[-1]) if reached else LOSE
 
 
 def _muggsy(roll: CrapsRoll) -> BetVerdict:
-    """Decide Muggsy's corner: it wins on a come-out seven, or a seven right after the point."""
+    """Decide the side bet Muggsy's Corner.
+
+    It wins if a 7 is rolled on the come-out roll, or on the first roll after the point is set.
+    """
     if roll.point:
         return _win(payouts.MUGGSY_POINT) if roll.total == 7 else LOSE
     if roll.total == 7:

@@ -104,10 +104,11 @@ _CONTRACT_ON_NUMBER = frozenset({CrapsBet.COME, CrapsBet.TWICE_HARD, CrapsBet.PU
 
 
 class _BetLimits(NamedTuple):
-    """The precomputed timing and stake limits of one bet, for `check_bet`.
+    """When one bet may be made, and with which stakes, precomputed for `check_bet`.
 
-    `unit` is 0 for odds, whose limits depend on the flat bet. `minimum` and `maximum` pay in whole
-    chips. A stake below `vig_minimum_stake` is too small for its vig.
+    A stake must be a multiple of `unit` to pay in whole chips, and `minimum` and `maximum` are such
+    multiples. `unit` is 0 for an odds bet, whose limits depend on its flat bet. A stake below
+    `vig_minimum_stake` is too small in relation to its vig (commission).
     """
 
     window: int
@@ -131,14 +132,17 @@ class _OddsLimit(NamedTuple):
 
 
 class _Row(NamedTuple):
-    """A bet's verdict and exposure for every outcome, in one board state."""
+    """How each dice outcome affects one bet and what it costs the bank, in one game state."""
 
     verdicts: tuple[BetVerdict, ...]
     exposure: Exposure
 
 
 RULES_CACHE_SIZE = 8
-"""The number of option sets whose rules are cached. A process runs only a few tables."""
+"""The most `CrapsRules` objects that are cached, one for each set of house options.
+
+It is small, because a process runs only a few tables.
+"""
 
 
 class CrapsRules:
@@ -189,7 +193,11 @@ class CrapsRules:
         return OPENING
 
     def board_labels(self, board: Board) -> tuple[str, ...]:
-        """Return the puck's state, and the row of point numbers with the point in brackets."""
+        """Return two display strings that show the current point.
+
+        The first is `puck OFF`, or text such as `puck ON 6`. The second lists all possible points,
+        with the current one in brackets.
+        """
         return bet_names.puck_labels(self.params, board[POINT])
 
     def board_key(self, board: Board) -> int:
@@ -254,7 +262,11 @@ class CrapsRules:
         return None
 
     def _check_odds(self, board: Board, bets: Bets, key: BetKey, total: int) -> Refusal | None:
-        """Check that odds have a flat bet, are within its limit and pay exactly (R17, R18)."""
+        """Return a `Refusal` if the odds bet `key` may not have the stake `total`, or None.
+
+        The player must have the matching flat bet, such as a pass bet. `total` must be within the
+        limit that this flat bet allows, and must pay in whole chips (R17, R18).
+        """
         kind, number = key
         number = number or board[POINT]
         flat = bets.get(self._flats[key])
@@ -272,7 +284,11 @@ class CrapsRules:
         return self._odds_limit_for(key.kind, number, flat.stake) if flat and number else 0
 
     def _odds_limit_for(self, kind: int, number: int, flat: int) -> int:
-        """Return the maximum odds for a flat stake. For lay odds, the limit is on the win."""
+        """Return the largest odds bet that is allowed on a flat (base) bet of `flat` chips.
+
+        For don't pass and don't come odds, the table limits the win. The result is then the stake
+        that corresponds to that limit.
+        """
         times, per, up, unit = self._odds_limits[kind, number]
         return (flat * times // per + up) // unit * unit
 
@@ -304,7 +320,10 @@ class CrapsRules:
         return None
 
     def check_working(self, board: Board, bets: Bets, key: BetKey, working: int) -> Refusal | None:
-        """Return a `Refusal` if the bet cannot be called on (1), off (2) or default (0)."""
+        """Return a `Refusal` if the player may not turn the bet `key` on or off, or None.
+
+        `working` is the requested setting: 1 for on, 2 for off, or 0 for the default.
+        """
         # Calls are allowed whenever betting is open (R17, R21).
         if key not in bets:
             return _missing_bet(key)
@@ -354,7 +373,10 @@ class CrapsRules:
         )
 
     def exposure(self, board: Board, key: BetKey, working: int) -> Exposure:
-        """Return the chips the bank must hold per unit of this bet, for each outcome (R29)."""
+        """Return the chips that the bank must hold to cover a bet, per unit of stake (R29).
+
+        The result has one amount for each outcome of the next roll.
+        """
         if key not in self._board_caps:
             # Fast path for the common case: the cache lookup of `_row`, inlined.
             row = self._rows.get((board[POINT], key, working))
@@ -363,7 +385,7 @@ class CrapsRules:
         return self._row(board, key, working).exposure
 
     def prize(self, key: BetKey, stake: int) -> int:
-        """Return the most that a bet of this stake can win, on any point."""
+        """Return the most that a bet of this stake can win, whichever number is the point."""
         win, per = self._prizes[key]
         return -(-stake * win // per)
 

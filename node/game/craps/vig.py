@@ -10,7 +10,7 @@ from node.game.rules import BetKey
 
 VIG_KINDS = (CrapsBet.BUY, CrapsBet.LAY)
 VIG_SHARE_DIVISOR = 4
-"""The vig may be at most the stake plus the vig, divided by this number.
+"""Limits the vig (commission) to a quarter of what a player pays for a bet: stake plus vig.
 
 A larger vig would exceed the limit of 25% on the house edge.
 """

@@ -12,9 +12,13 @@ from node.game.options import NO_YES, AllowUnsound, Bit, Pay, RuleHelp, StakeLim
 class SicboParams(Record, frozen=True):
     """The house options of a sic bo table.
 
-    Other casinos pay 60 30 18 12 8 6 6 or 62 31 18 12 8 7 6 on totals, 8 to 11 on a double, 5 or 6
-    on a pair of numbers, 150 to 180 on a triple, 24 to 31 on any triple, and 3 or 12 on a single
-    number that shows on all three dice.
+    Payouts vary between casinos. For comparison with the defaults, other casinos pay the following
+    profit per chip staked:
+
+    - On totals, in order from 4/17 to 10/11: 60 30 18 12 8 6 6, or 62 31 18 12 8 7 6.
+    - On a double: from 8 to 11. On a pair of numbers: 5 or 6.
+    - On a specific triple: from 150 to 180. On any triple: from 24 to 31.
+    - On a single number that shows on all three dice: 3 or 12.
     """
 
     totals: Annotated[

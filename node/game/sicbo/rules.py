@@ -25,7 +25,7 @@ ROLLS: tuple[SicboRoll, ...] = tuple(combinations_with_replacement(range(1, SIDE
 
 
 class SicboBet(IntEnum):
-    """The kinds of sic bo bets, with their wire numbers."""
+    """The kinds of sic bo bets. Each value identifies its kind in encoded messages."""
 
     SMALL = 1
     BIG = 2
@@ -150,7 +150,10 @@ def _limits(params: SicboParams, kind: SicboBet) -> StakeLimits:
 
 
 def _payout(params: SicboParams, kind: SicboBet, number: int, roll: SicboRoll) -> Odds | None:
-    """Return a bet's payout for a roll, or None if it loses. All sic bo payouts start here."""
+    """Return a bet's payout for a roll, or None if it loses.
+
+    Every sic bo payout is derived from this function.
+    """
     total, count, is_triple = sum(roll), roll.count(number), roll[0] == roll[-1]
     wins, pay = False, 1
     match kind:
