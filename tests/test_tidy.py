@@ -41,11 +41,12 @@ CLIENT = (
     "node.control",
     "node.runtime",
     "node.system",
+    "node.time_format",
     "node.views",
     "node.errors",
     *RESULTS,
 )
-PROOFS = ("node.proofs", "node.storage", "node.system", "node.errors", *REPLICA)
+PROOFS = ("node.proofs", "node.time_format", "node.storage", "node.system", "node.errors", *REPLICA)
 PROTOCOL = ("consensus.protocol", "consensus.crypto", "consensus.encoding")
 MODEL = ("netsim.model", "node", "consensus", "transport")
 CLUSTER = ("netsim.cluster", "netsim.checkers", "netsim.scenario", *MODEL)

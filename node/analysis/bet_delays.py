@@ -11,9 +11,9 @@ from consensus.protocol.messages import Draft, FrameType, Header, Proposal, bloc
 from node.analysis.periods import overlap_ms
 from node.analysis.sources import Recording, Step
 from node.analysis.summary import summarize_recordings
-from node.analysis.time_format import format_duration
 from node.recording.entries import TIME_MS_MAX
 from node.recording.run_summary import SLOW_ROUND_MS, Stall
+from node.time_format import format_duration
 from node.views.wording import join_names
 
 FAILED_VIEWS_SHOWN = 4

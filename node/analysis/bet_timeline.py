@@ -16,7 +16,6 @@ from consensus.vss.reveal import RevealPayload
 from node.analysis.bet_delays import DelayTracker, delay_lines
 from node.analysis.run_summaries import node_report
 from node.analysis.sources import Recording, Step
-from node.analysis.time_format import format_date, format_exact_time
 from node.errors import OperatorError
 from node.game.operations import PlaceBet, bets_of
 from node.game.receipts import RollResult, describe
@@ -29,6 +28,7 @@ from node.recording.playback import submission_of
 from node.replica.effects import BlockExecuted
 from node.replica.mempool import ActionBody, AnyOperation
 from node.replica.replica import Replica
+from node.time_format import format_date, format_exact_time
 
 
 def explain_bet(sources: Sequence[Recording], bet_id: BetId) -> list[str]:

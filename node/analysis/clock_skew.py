@@ -6,8 +6,8 @@ import msgspec
 
 from node.analysis.clocks import SKEW_MS_MIN
 from node.analysis.incidents import Incident, Kind, Table
-from node.analysis.time_format import format_duration
 from node.recording.run_summary import ClockLead, NodeReport
+from node.time_format import format_duration
 
 
 def find_clock_skew(table: Table) -> Iterator[Incident]:

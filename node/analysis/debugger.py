@@ -11,13 +11,13 @@ from dataclasses import dataclass
 import msgspec
 
 from node.analysis.sources import Recording, Step
-from node.analysis.time_format import format_time
 from node.analysis.timeline import TimelineBuilder, format_event
 from node.errors import OperatorError
 from node.recording.entries import Input, RunStart
 from node.recording.playback import Playback
 from node.replica.effects import ReplicaEffect
 from node.replica.replica import Replica
+from node.time_format import format_time
 from node.views.diagnosis import explain
 
 _COMPARE: Mapping[str, Callable[[int, int], bool]] = {

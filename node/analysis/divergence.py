@@ -15,11 +15,11 @@ from consensus.encoding import DecodeError
 from consensus.protocol.effects import Committed
 from consensus.protocol.messages import VoteKind, parse_vote
 from node.analysis.sources import Divergence, Recording, Step
-from node.analysis.time_format import format_exact_time
 from node.analysis.timeline import TimelineBuilder, TimelineEvent, format_event
 from node.errors import OperatorError
 from node.recording.ring_buffer import Gap
 from node.recording.tape import DivergenceError
+from node.time_format import format_exact_time
 from node.views.wording import join_names
 
 CONTEXT_EVENTS = 8

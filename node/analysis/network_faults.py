@@ -20,8 +20,8 @@ from itertools import pairwise
 from node.analysis.incidents import CONNECT_MS, Incident, Kind, Table, account_for
 from node.analysis.node_faults import absences, running_periods
 from node.analysis.periods import Period, group_overlapping, merge_periods, overlap_ms, subtract
-from node.analysis.time_format import format_duration
 from node.analysis.traffic import Traffic
+from node.time_format import format_duration
 from transport.link import IDLE_TIMEOUT_SECONDS, PING_SECONDS, TIMEOUT_POLL_SECONDS
 
 GAP_MS_MIN = 2_000

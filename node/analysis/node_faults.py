@@ -5,10 +5,10 @@ from collections.abc import Iterator
 from node.analysis.incidents import Incident, Kind, Table, account_for
 from node.analysis.periods import Period, merge_periods, subtract
 from node.analysis.slow_nodes import slow_disk_periods
-from node.analysis.time_format import format_duration
 from node.analysis.traffic import Traffic
 from node.recording.clock_log import CLOCK_JUMP_MS_MIN
 from node.recording.run_summary import FREEZE_MS_MIN, LOST, STOPPED, NodeReport
+from node.time_format import format_duration
 
 SESSION_END_WINDOW_MS = 60_000
 """A node that stops cleanly this close to the end of the recordings is not reported as a fault.

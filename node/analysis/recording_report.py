@@ -18,8 +18,8 @@ from node.analysis.summary import (
     stall_text,
     summarize_recordings,
 )
-from node.analysis.time_format import local_time
 from node.analysis.timeline import EventFilter, TimelineEvent
+from node.time_format import local_time
 from node.views.wording import join_names, name_at
 
 DELIVERY_MS_MAX = 60_000

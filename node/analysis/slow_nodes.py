@@ -16,9 +16,9 @@ from typing import NamedTuple, TypeVar
 from consensus.protocol.messages import VoteKind
 from node.analysis.incidents import Incident, Kind, Table
 from node.analysis.periods import Period, group_overlapping, overlap_ms
-from node.analysis.time_format import format_duration
 from node.analysis.traffic import Traffic
 from node.recording.entries import TIME_MS_MAX
+from node.time_format import format_duration
 
 EPISODE_GAP_MS = 30_000
 """Slow disk writes that are at most this far apart belong to one incident.

@@ -18,7 +18,6 @@ from consensus.protocol.messages import FrameType, Message, parse_frame
 from node.analysis.bundle import open_bundle
 from node.analysis.clocks import RunClock, run_clocks
 from node.analysis.run_cache import RecordedRun, map_runs_cached, runs_of
-from node.analysis.time_format import format_time
 from node.errors import OperatorError
 from node.recording.clock_log import SteadyClock
 from node.recording.entries import Entry, Input, RunStart
@@ -33,6 +32,7 @@ from node.recording.run_summary import (
 )
 from node.replica.effects import ReplicaEffect
 from node.storage.config import find_table_dir
+from node.time_format import format_time
 
 TAIL_POLL_SECONDS = 0.2
 

@@ -12,8 +12,8 @@ from consensus.protocol.messages import VoteKind
 from node.analysis.incidents import Table
 from node.analysis.node_faults import absences
 from node.analysis.periods import Period, overlap_ms
-from node.analysis.time_format import format_duration
 from node.recording.run_summary import STALL_MS, NodeReport, Stall
+from node.time_format import format_duration
 
 STALL_OVERLAP_MS = 1_000
 """Stalls of different nodes are reported as one if they overlap or are less than this far apart."""

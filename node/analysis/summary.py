@@ -10,11 +10,11 @@ from node.analysis.run_summaries import node_reports, slow_validators
 from node.analysis.slow_nodes import SKIPPED_PROPOSALS_MIN, skipped_proposals
 from node.analysis.sources import Recording
 from node.analysis.stalls import SharedStall, find_stalls
-from node.analysis.time_format import format_duration, format_time, local_time
 from node.analysis.traffic import Traffic, read_traffic
 from node.errors import OperatorError
 from node.recording.run_summary import NodeReport
 from node.storage.files import is_locked
+from node.time_format import format_duration, format_time, local_time
 from node.views.wording import join_names, name_at, plural
 
 LABEL_WIDTH = max(map(len, Kind))

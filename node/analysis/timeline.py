@@ -31,7 +31,6 @@ from node.analysis.sources import (
     replay_entries,
     with_corrected_times,
 )
-from node.analysis.time_format import format_exact_time
 from node.game.receipts import describe
 from node.game.registry import valid_rules
 from node.game.rules import GameRules
@@ -42,6 +41,7 @@ from node.recording.ring_buffer import Gap
 from node.replica.effects import BlockExecuted, ReplicaEffect, StateSyncCompleted, SubmissionResult
 from node.replica.membership import offence_text
 from node.replica.replica import Replica
+from node.time_format import format_exact_time
 from node.views.wording import name_at, plural
 
 FRAME_HASH_BYTES = 8

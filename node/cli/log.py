@@ -27,7 +27,6 @@ from node.analysis.pseudonyms import original_segments, pseudonyms_for, with_pse
 from node.analysis.recording_report import report_of_recordings
 from node.analysis.sources import Recording, find_sources, span_of
 from node.analysis.summary import summarize_recordings, summary_to_dict
-from node.analysis.time_format import format_date, parse_time
 from node.analysis.timeline import EVENT_KINDS, EventFilter, event_to_dict, format_event
 from node.cli.broken_pipe import BrokenPipeGroup
 from node.cli.options import data_option
@@ -39,6 +38,7 @@ from node.recording.tape import DivergenceError
 from node.storage.config import DataDir
 from node.storage.files import atomic_file
 from node.system import is_terminal, limit_memory
+from node.time_format import format_date, parse_time
 
 EXIT_OK, EXIT_PROBLEM, EXIT_INCONCLUSIVE = 0, 1, 2
 REAL_NAMES_WARNING = "the bundle contains the players' real names and addresses"
@@ -253,7 +253,7 @@ def _time_range(
 def _to_ms(text: str | None, end_ms: int) -> int | None:
     try:
         return None if text is None else parse_time(text, end_ms)
-    except ValueError:
+    except (ValueError, OverflowError, OSError):
         raise click.UsageError(
             f"{text!r} is not a time such as 22:14 or 2026-12-24T22:14"
         ) from None

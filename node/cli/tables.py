@@ -5,7 +5,6 @@ from collections.abc import Iterator, Sequence
 
 import click
 
-from node.analysis.time_format import format_date
 from node.cli.options import data_option, input_validation, select_table
 from node.errors import printable_line
 from node.group.result_store import ResultStore
@@ -13,6 +12,7 @@ from node.group.summary import Status
 from node.offline.stored_games import StoredGame, delete_table, list_games
 from node.storage.config import DataDir
 from node.storage.table_file import OtherVersionError
+from node.time_format import format_date
 
 ID_CHARS = 12
 """Hexadecimal digits of an id in the list. Commands accept any unique prefix."""

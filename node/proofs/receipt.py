@@ -7,7 +7,6 @@ A receipt is the agreed result of one operation, including a refusal.
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass
-from datetime import UTC, datetime
 from typing import Annotated
 
 import msgspec
@@ -34,9 +33,7 @@ from node.replica.genesis import Descriptor
 from node.replica.membership import Admit, EndGame, Member, Remove, ReportAbsent, SetLocked, SetVote
 from node.replica.mempool import ActionBody, AnyOperation
 from node.replica.state import ActionReceipts
-
-SECONDS_MAX = int(datetime.max.replace(tzinfo=UTC).timestamp()) - 1
-"""The latest Unix time that `datetime` can represent."""
+from node.time_format import utc_time
 
 
 class OperationPart(Record, frozen=True):
@@ -151,12 +148,8 @@ def outcome_text(proved: ProvedReceipt, names: Mapping[int, str], rules: GameRul
 
 
 def when_text(height: int, time_ms: int) -> str:
-    """Format a block height with its timestamp, to the minute.
-
-    The timestamp is clamped, because the creator of a fake table can choose any value.
-    """
-    minute = datetime.fromtimestamp(min(time_ms // 1_000, SECONDS_MAX), UTC)
-    return f"in block {height:,} ({minute:%Y-%m-%d %H:%M} UTC)"
+    """Format a block height with its timestamp, to the minute."""
+    return f"in block {height:,} ({utc_time(time_ms):%Y-%m-%d %H:%M} UTC)"
 
 
 def operation_text(operation: AnyOperation, rules: GameRules, names: Mapping[int, str]) -> str:

@@ -6,20 +6,15 @@ The names in them are untrusted, because they may come from a game result that a
 import csv
 import io
 from collections.abc import Iterator, Sequence
-from datetime import UTC, datetime
 
 from node.errors import printable_line
 from node.group.report import ID_CHARS, StandingsReport
 from node.group.standings import Standings
+from node.time_format import utc_time
 from node.views.wording import plural, signed
 
 KEY_CHARS = 8
 """How many leading characters of a device's identity key are displayed to identify the device."""
-TIME_MS_MAX = 253_402_300_799_000
-"""The latest time that is displayed: the end of the year 9999.
-
-A later time cannot be formatted, and occurs only in a forged result.
-"""
 _STATUS_TEXTS = {
     "open": "not ended",
     "superseded": "not ended; the group has moved on",
@@ -127,4 +122,4 @@ def _aligned(rows: Sequence[Sequence[str]]) -> Iterator[str]:
 def _date(time_ms: int) -> str:
     if not time_ms:
         return "not begun "
-    return f"{datetime.fromtimestamp(min(time_ms, TIME_MS_MAX) // 1_000, UTC):%Y-%m-%d}"
+    return f"{utc_time(time_ms):%Y-%m-%d}"

@@ -95,7 +95,8 @@ def test_log_show_filters_events_by_time_peer_kind_and_view(
     assert (
         re.findall(r"^22:13:(\d\d)", in_range, re.MULTILINE) == ["24"] * in_range.count("\n") != []
     )
-    assert log("show", node, "--since", "soon")[0] == 64
+    for text in "soon", "0001-01-01T00:00+05:00", "9999-12-31T23:59-12:00":
+        assert log("show", node, "--since", text)[0] == 64
 
 
 @pytest.mark.slow

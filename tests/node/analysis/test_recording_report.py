@@ -15,7 +15,7 @@ from node.analysis.event_log import LOST, UNKNOWN, MessageStatistics, TraceEvent
 from node.analysis.html_report import Period, Report, TableReport, render_report
 from node.analysis.recording_report import report_of_recordings
 from node.analysis.sources import find_sources
-from node.analysis.time_format import format_duration, format_time
+from node.time_format import format_duration, format_time
 from tests.node.analysis.recordings import LogCommand, record_scenario
 from tests.node.analysis.reports import open_report
 

@@ -1,6 +1,9 @@
-"""Format and parse times in this computer's local time zone. Times are Unix milliseconds."""
+"""Format and parse dates, times and durations. Times are Unix milliseconds."""
 
 from datetime import UTC, datetime, time, timedelta
+
+SHOWN_MS_MAX = 32_503_680_000_000
+"""The latest time that is shown: the start of the year 3000. Windows converts little beyond it."""
 
 
 def format_time(ms: int) -> str:
@@ -13,9 +16,18 @@ def format_exact_time(ms: int) -> str:
     return f"{format_time(ms)}.{ms % 1_000:03}"
 
 
+def utc_time(ms: int) -> datetime:
+    """Convert a Unix time in milliseconds to a `datetime` in UTC.
+
+    The time is clamped to the range from 0 to `SHOWN_MS_MAX`, because a forged result, proof or
+    recording can hold a time that the operating system cannot convert.
+    """
+    return datetime.fromtimestamp(min(max(ms, 0), SHOWN_MS_MAX) / 1_000, UTC)
+
+
 def local_time(ms: int) -> datetime:
-    """Convert a Unix time in milliseconds to a local `datetime`."""
-    return datetime.fromtimestamp(ms / 1_000, UTC).astimezone()
+    """Convert a Unix time in milliseconds to a local `datetime`, clamped as in `utc_time`."""
+    return utc_time(ms).astimezone()
 
 
 def parse_time(text: str, end_ms: int) -> int:
@@ -25,6 +37,7 @@ def parse_time(text: str, end_ms: int) -> int:
 
     Raises:
         ValueError: The text is not a valid time.
+        OverflowError, OSError: The date is outside the range that this computer can convert.
     """
     if len(text) > len("22:14:02.123"):
         return int(datetime.fromisoformat(text).astimezone().timestamp() * 1_000)
