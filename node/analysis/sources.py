@@ -388,9 +388,17 @@ class _SkippedInputs:
 
 
 def replayed_reports(runs: Sequence[RecordedRun]) -> Generator[ReplayedReports, None, None]:
-    """Replay each run and yield its reports. Cached reports are used instead, if there are any."""
+    """Replay each run and yield its reports. Cached reports are used instead, if there are any.
+
+    The inputs of a forged run can lead to a report with values that are out of range. Such a run
+    yields a gap instead of reports.
+    """
     for encoded in map_runs_cached("report", encode_replayed_reports, runs, parallel=True):
-        yield decode_reports(encoded, ReplayedReports)
+        try:
+            replayed = decode_reports(encoded, ReplayedReports)
+        except msgspec.DecodeError:
+            replayed = ReplayedReports([], ["a run has impossible times or counts"])
+        yield replayed
 
 
 def encode_replayed_reports(run: RecordedRun) -> bytes:
