@@ -121,8 +121,13 @@ class Run:
         return max(share - self.progress(name).seconds, 0)
 
     def fuzz_until(self, names: list[str], stop_at: float) -> None:
-        """Give each target its missing time, until it fails or `stop_at` on the monotonic clock."""
-        waiting = deque(sorted(names, key=self.missing_seconds, reverse=True))
+        """Give each target its missing time, until it fails or `stop_at` on the monotonic clock.
+
+        The targets take turns, and those with the least time so far go first. Even a short run
+        thus tries many of them.
+        """
+        by_size = sorted(names, key=self.missing_seconds)
+        waiting = deque(sorted(by_size, key=lambda name: self.progress(name).seconds))
         running: dict[BaseProcess, tuple[str, int]] = {}
         while waiting or running:
             if waiting and len(running) < JOBS:
@@ -139,7 +144,7 @@ class Run:
                 ended.join()
                 name, seconds = running.pop(ended)
                 if self._record(name, seconds, ended.exitcode):
-                    waiting.appendleft(name)
+                    waiting.append(name)
 
     def _record(self, name: str, seconds: int, exit_code: int | None) -> bool:
         """Print and save the outcome of a slice. Return False if it failed."""
