@@ -29,7 +29,7 @@ from bench.browser import CHROMIUM, CHROMIUM_ARGS
 from bench.measures import cpu_seconds, rounded
 from consensus.encoding import digest
 from node.app.demo_table import NAMES, DemoPlan, NodeProcess, open_table, practice_table, prepare
-from node.app.servers import GetLinks
+from node.app.servers import GetLinks, Servers
 from node.control.control import NodeAccess
 from node.control.control_socket import open_control
 from node.game.craps.bets import CrapsBet
@@ -250,8 +250,8 @@ async def measure_browser(root: Path, seconds: float) -> dict[str, object]:
         for guest in guests:
             await node.submit((Admit(guest.join, (await node.view()).buy_in, ()),))
             await guest.submit(table, Sit(0))
-        address = (await node.call(GetLinks())).owner
         async with trio.open_nursery() as nursery:
+            address = await Servers(host, nursery).page.link(0, "--page-port")
             nursery.start_soon(play_fast, node, table, guests)
             results = await trio.to_thread.run_sync(measure_main_thread, address, seconds)
             nursery.cancel_scope.cancel()
