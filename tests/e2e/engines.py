@@ -45,6 +45,8 @@ FIND_JS = """(selector, text) => {
     element.scrollIntoView({ block: "nearest" });
     const box = element.getBoundingClientRect();
     const [x, y] = [box.x + box.width / 2, box.y + box.height / 2].map(Math.round);
+    // Firefox also finds an element below the viewport, such as one in a dialog that slides in.
+    if (x >= innerWidth || y >= innerHeight) continue;
     if (element.contains(document.elementFromPoint(x, y))) return { x, y };
   }
 }"""
