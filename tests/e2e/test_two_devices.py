@@ -1,27 +1,46 @@
 """Run a copy of a node's data directory alongside the original, as processes (PROTOCOL 9.2)."""
 
 import shutil
+from collections.abc import Callable
 from pathlib import Path
 
+import psutil
 import pytest
 import trio
 
+from consensus.simplex.double_sign_guard import ABSTAIN_VIEWS
 from node.app.demo_table import NAMES, DemoPlan, NodeProcess, open_table, prepare
 from node.control.control_socket import open_control
 from node.proofs.audit import audit_data_dir
 from node.storage.config import DataDir, write_config
-from node.storage.keystore import load_keys
 from node.storage.table_file import load_table
+from node.views.table import TableView
 from tests.node.processes import fetch_view
 
 SECONDS_MAX = 90
+DISABLED_TEXT = "another device is using its key"
 OTHER_HOST = "127.0.0.2:0"
 """The copy needs its own IP address, because it reuses the port of the original."""
 
 
-async def wait_for_rolls(node: NodeProcess, rolls: int) -> None:
+async def wait_for(node: NodeProcess, condition: Callable[[TableView], bool]) -> None:
+    """Wait until the view of a node, which may still be starting, meets `condition`."""
+    await fetch_view(node.data_dir.root)
     async with await open_control(node.data_dir.root) as client:
-        await client.wait_for_view(lambda view: view.rolls >= rolls)
+        await client.wait_for_view(condition)
+
+
+async def wait_for_rolls(node: NodeProcess, count: int) -> None:
+    """Wait for `count` more rolls."""
+    rolls = (await fetch_view(node.data_dir.root)).rolls + count
+    await wait_for(node, lambda view: view.rolls >= rolls)
+
+
+async def wait_until_voting(node: NodeProcess, peer: NodeProcess) -> None:
+    """Wait until a node has checked with all its peers, and has passed any signing floor."""
+    await wait_for(node, lambda view: not view.offline and not view.no_vote_text)
+    height = (await fetch_view(peer.data_dir.root)).height + 2 * ABSTAIN_VIEWS
+    await wait_for(node, lambda view: view.height >= height)
 
 
 def copy_node(node: NodeProcess, root: Path) -> NodeProcess:
@@ -37,38 +56,42 @@ def copy_node(node: NodeProcess, root: Path) -> NodeProcess:
 
 @pytest.mark.process
 @pytest.mark.slow
-async def test_duplicate_node_stops_voting_with_a_reason_and_the_table_keeps_playing(
+async def test_original_that_wakes_after_its_copy_has_voted_stops_voting_and_play_goes_on(
     tmp_path: Path,
 ) -> None:
-    """Copy the node with the greatest key, which all other nodes dial.
+    """A computer sleeps, its player plays on with a copy, and then the computer wakes.
 
-    Their links therefore stay with the original.
+    A third validator is offline at that moment, so every new certificate has a vote of the copy.
+    The original therefore sees such a vote before it can vote in the same view. If it does not,
+    both devices may sign ("Rollback of a whole disk" in PROTOCOL 9.2).
     """
     plan = DemoPlan(
         root=tmp_path, names=NAMES[:4], you=None, rolls=None,
         rules=("betting_max_ms=1000", "betting_min_ms=200"),
     )  # fmt: skip
     nodes = prepare(plan)
-    nodes.sort(key=lambda node: load_keys(node.data_dir.identity).identity.public_key)
-    original = nodes[-1]
-    nodes.sort(key=lambda node: node.name)
+    other, _, third, original = nodes
     with trio.fail_after(SECONDS_MAX):
         async with open_table(plan, nodes):
-            other = next(node for node in nodes if node is not original)
             await wait_for_rolls(other, 2)
             await original.stop()
             duplicate = copy_node(original, tmp_path / "copy")
+            await original.start()
+            await wait_until_voting(original, other)
+            assert original.process is not None
+            computer = psutil.Process(original.process.pid)
+            computer.suspend()
             try:
-                await original.start()
-                await duplicate.start()
-                reasons = {""}
-                while not any("another device is using its key" in text for text in reasons):
-                    reasons = {
-                        (await fetch_view(node.data_dir.root)).no_vote_text
-                        for node in (original, duplicate)
-                    }
-                    await trio.sleep(0.1)
-                await wait_for_rolls(other, (await fetch_view(other.data_dir.root)).rolls + 3)
+                try:
+                    await duplicate.start()
+                    await wait_until_voting(duplicate, other)
+                    await third.stop()
+                    await wait_for_rolls(other, 2)
+                finally:
+                    computer.resume()
+                await wait_for(original, lambda view: DISABLED_TEXT in view.no_vote_text)
+                await third.start()
+                await wait_for_rolls(other, 3)
             finally:
                 await duplicate.stop()
     table = load_table(other.data_dir.require_current().table)
