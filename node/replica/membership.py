@@ -165,8 +165,8 @@ class Remove(Record, frozen=True, tag=23):
 
     The removal needs the approval of a majority of the validators, or of a quorum if the member is
     a validator. The member then leaves each of its game sessions as if it had submitted `Leave`
-    (rule R30). If a roll is pending in a session, it leaves after that roll. Its chips stay in the
-    ledger.
+    (rule R30 in docs/craps.md). If a roll is pending in a session, it leaves after that roll. Its
+    chips stay in the ledger.
     """
 
     slot: Slot
