@@ -37,7 +37,10 @@ async def wait_for_rolls(node: NodeProcess, count: int) -> None:
 
 
 async def wait_until_voting(node: NodeProcess, peer: NodeProcess) -> None:
-    """Wait until a node has checked with all its peers, and has passed any signing floor."""
+    """Wait until a restarted node has checked with all its peers and no longer abstains.
+
+    `peer` supplies the table's current height, because `node` may still be catching up.
+    """
     await wait_for(node, lambda view: not view.offline and not view.no_vote_text)
     height = (await fetch_view(peer.data_dir.root)).height + 2 * ABSTAIN_VIEWS
     await wait_for(node, lambda view: view.height >= height)
@@ -56,14 +59,14 @@ def copy_node(node: NodeProcess, root: Path) -> NodeProcess:
 
 @pytest.mark.process
 @pytest.mark.slow
-async def test_original_that_wakes_after_its_copy_has_voted_stops_voting_and_play_goes_on(
+async def test_suspended_node_stops_voting_without_a_conviction_if_its_copy_voted_meanwhile(
     tmp_path: Path,
 ) -> None:
-    """A computer sleeps, its player plays on with a copy, and then the computer wakes.
+    """Suspend a node, let a copy of its data directory vote, and then resume the node.
 
-    A third validator is offline at that moment, so every new certificate has a vote of the copy.
-    The original therefore sees such a vote before it can vote in the same view. If it does not,
-    both devices may sign ("Rollback of a whole disk" in PROTOCOL 9.2).
+    Another validator is offline when the node resumes, so every new certificate contains a vote of
+    the copy. The node therefore sees such a vote before it can vote in the same view. The protocol
+    prevents conflicting votes only in that case ("Rollback of a whole disk" in PROTOCOL 9.2).
     """
     plan = DemoPlan(
         root=tmp_path, names=NAMES[:4], you=None, rolls=None,
