@@ -150,14 +150,6 @@ def disk_keeps_private(probe: Path, *, by_chmod: bool) -> bool:
     return stat.S_IMODE(probe.stat().st_mode) == stat.S_IRWXU
 
 
-def is_own(path: Path) -> bool:
-    """Return True if a file belongs to this user, or on Windows to the administrators."""
-    if sys.platform == "win32":
-        owner = _security_text(path, _OWNER_INFORMATION).removeprefix("O:")
-        return owner in {_user_sid(), *_TRUSTED_ACCOUNTS}
-    return path.stat().st_uid == os.geteuid()
-
-
 def is_link(path: Path) -> bool:
     """Return True for a symbolic link or a Windows junction, and False for a missing file."""
     if sys.platform == "win32":
@@ -365,7 +357,7 @@ if sys.platform == "win32":
     _THIS_PROCESS, _INVALID_HANDLE = wintypes.HANDLE(-1), wintypes.HANDLE(-1).value
     _GENERIC_WRITE, _SHARE_ALL, _BACKUP_SEMANTICS = 0x4000_0000, 7, 0x0200_0000
     _CREATE_NEW, _OPEN_EXISTING = 1, 3
-    _OWNER_INFORMATION, _DACL_INFORMATION, _SDDL_REVISION = 1, 4, 1
+    _DACL_INFORMATION, _SDDL_REVISION = 4, 1
     _PROTECTED_DACL, _FILE_OBJECT = 0x8000_0000, 1
     _TOKEN_QUERY, _TOKEN_USER = 8, 1
     _JOB_EXTENDED_LIMITS, _JOB_LIMIT_PROCESS_MEMORY = 9, 0x100

@@ -199,7 +199,8 @@ class StalledTable:
         shutil.rmtree(data_dir.root)
         shutil.copytree(data_dir.root.with_suffix(".saved"), data_dir.root)
         chain_id = self._table.chain_id
-        SigningWatermark(data_dir.table_dir(chain_id).root, chain_id).mark_as_moved()
+        # Rewriting the copied watermark makes it the original, which needs no recovery check.
+        SigningWatermark(data_dir.table_dir(chain_id).root, chain_id).raise_to(0, 0)
 
     async def _supervise(self, node: _Node, kind: FaultKind | None, trace: Path) -> None:
         """Restart a node once if the fault `kind` ends it. Any other early exit is a violation."""

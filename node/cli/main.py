@@ -28,7 +28,7 @@ _CHECKING_COMMANDS = frozenset({"log", "prove", "verify"})
 COMMAND_GROUPS: Mapping[str, Mapping[str, str]] = {
     "Playing": {
         "app": "app", "demo": "demo", "host": "lobby", "join": "lobby", "start": "lobby",
-        "play": "play", "status": "status", "standings": "standings", "limits": "limits",
+        "play": "play", "status": "status", "standings": "standings",
     },
     "Managing your table and seat": {
         "invite": "members", "admit": "members", "restore": "members", "guests": "members",
@@ -36,9 +36,7 @@ COMMAND_GROUPS: Mapping[str, Mapping[str, str]] = {
         "unlock": "members", "end": "members", "continue": "next_game", "new-game": "next_game",
         "leave": "members",
     },
-    "Managing your data": {
-        "tables": "tables", "init": "init", "export": "seat_export", "import": "seat_export",
-    },
+    "Managing your data": {"tables": "tables", "init": "init"},
     "Rules, odds and strategies": {"rules": "rules", "odds": "odds", "simulate": "simulate"},
     "Verifying results": {"fairness": "fairness", "verify": "proofs", "prove": "proofs"},
     "Running and debugging a node": {"run": "play", "doctor": "doctor", "log": "log"},

@@ -138,25 +138,12 @@ class ReceiptCode(RefusalCode):
         81,
         "only a guest's seat can be restored, and only for a guest: join as a new player",
     )
-    LOSS_LIMIT = (
-        90,
-        "your loss limit is {} chips in 24 hours, and you have lost or bet {}, so a bet of {} "
-        "would exceed it: bet less, or wait {} minutes",
-    )
-    """The player's own node refused a bet that would exceed the player's loss limit.
-
-    This code and all higher ones in this enum are produced locally, and never appear in a block.
-    """
-    TIME_LIMIT = (
-        91,
-        "you have reached your time limit of {} minutes in 24 hours: you can bet again in {} "
-        "minutes",
-    )
     OTHER_DEVICE = (
         92,
         "another device is playing with your key and already used action number {}, so your "
         "request was dropped: try again, and use only one device",
     )
+    """This code and all higher ones in this enum are produced locally, and are never in a block."""
     GAME_OVER = 93, "the game is over: continue, or start a new game"
 
 

@@ -415,17 +415,6 @@ class GameState(SharedState):
                 return _combined_refusal(receipt, operation, before[0].chips, chips)
         return DONE
 
-    def cost(self, player: int, bet: op.PlaceBet) -> int:
-        """Return the chips that a bet would take from the player's stack, including extra vig."""
-        seat_or_refusal = self._seat_for_change(player, bet.session)
-        if type(seat_or_refusal) is Receipt:
-            return bet.amount
-        session, _, seat = seat_or_refusal
-        placed = self._games[session.game].stake_change(
-            seat.bets, seat.position, session.board, bet
-        )
-        return bet.amount if type(placed) is Refusal else placed.chips
-
     def _check_bank_share(
         self, session: GameSession, seat: Seat, change: StakeChange
     ) -> Receipt | None:

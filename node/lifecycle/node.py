@@ -14,9 +14,9 @@ The life cycle has these stages:
 import logging
 import os
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager
 from dataclasses import dataclass, field, replace
-from functools import cache, partial
+from functools import partial
 from typing import TypeAlias
 
 import trio
@@ -24,7 +24,6 @@ import trio
 from node import system
 from node.admission.desk import Approves
 from node.admission.roster import clear_roster
-from node.clock import wall_clock_ms
 from node.errors import (
     ErrorCode,
     NodeEndedError,
@@ -47,12 +46,10 @@ from node.lifecycle.seating import (
 from node.lifecycle.stored_tables import recover_results
 from node.network.adapter import Adapter, bluetooth_notice
 from node.network.invite import Invite
-from node.offline.inspection import read_lowest_net
 from node.offline.stored_games import StoredGame, delete_empty_games, delete_files, list_games
 from node.offline.stored_reports import StoredReports
 from node.replica.genesis import NONCE_BYTES
 from node.runtime.events import EventDispatcher, StageChanged
-from node.runtime.personal_limits import PersonalLimits
 from node.storage.config import Config, DataDir, require_no_links, require_not_exported
 from node.storage.files import LOCK_FILE, lock_data_dir, require_private_disk
 from node.storage.internet import NO_OPTIONS, InternetOptions
@@ -151,7 +148,7 @@ class _Activity:
 class Node:
     """The top-level object of one player's node, which moves between lobbies and tables.
 
-    It owns a data directory with its keys, results and personal limits, and one event stream.
+    It owns a data directory with its keys and results, and one event stream.
 
     `host`, `join` and `resume` start their work in the background and return at once, so cancelling
     the caller does not interrupt it. They raise `OperatorError` if the node is already in a lobby
@@ -366,8 +363,7 @@ class Node:
         the node remembers of its previous table, if any.
         """
         self._enter(Starting())
-        limits = PersonalLimits(self.data_dir.root, cache(self._closing_net))
-        async with open_table(group, table, limits=limits, handover=handover) as opened:
+        async with open_table(group, table, handover=handover) as opened:
             if (internet := opened.runtime.mesh.internet) is not None:
                 self.notices.tell_once(internet.notice)
             self.notices.tell(f"{table.descriptor.name}: at the table")
@@ -445,12 +441,8 @@ class Node:
         """Delete a group's tables as `delete` does, and then its results, local notes and roster.
 
         Raises:
-            OperatorError: As for `delete`, or one of the results still counts toward the player's
-                daily loss limit.
+            OperatorError: As for `delete`.
         """
-        limits = PersonalLimits(self.data_dir.root, self._closing_net)
-        if any(limits.needs_result(table.chain_id, wall_clock_ms()) for table in tables):
-            raise OperatorError("this group counts toward today's loss limit: delete it tomorrow")
         self.delete(tables, force=force)
         clear_roster(self.data_dir.roster(tables[0].group))
         self.results.delete_group(tables[0].group)
@@ -459,20 +451,6 @@ class Node:
     def reports(self) -> OpenTable | StoredReports:
         """The source of standings and game reports: the running table, or else the files."""
         return self.table or StoredReports(self.data_dir)
-
-    def _closing_net(self, chain_id: bytes) -> int | None:
-        """Return the player's net result at the table `chain_id`, or None if it is not known.
-
-        The stored result of a table counts open bets at their cash-out value. But while the game
-        can be resumed, those bets can still lose, so this method then counts them as lost.
-        """
-        held, identity = self.results.counting(chain_id), self.keys.identity.public_key
-        with suppress(OperatorError):
-            games = list_games(self.data_dir, self.results)
-            if any(game.chain_id == chain_id and game.unfinished_table for game in games):
-                return read_lowest_net(self.data_dir.table_dir(chain_id), identity)
-        players = () if held is None else held.summary.players
-        return next((player.net for player in players if player.identity == identity), None)
 
     # Following the life cycle.
 

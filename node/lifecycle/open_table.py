@@ -37,7 +37,6 @@ from node.recording.recorder import RecordedReplica, RecordingTape
 from node.recording.ring_buffer import RecordingRing
 from node.replica.replica import Replica
 from node.runtime.events import VIEW_EVENTS, GroupChanged
-from node.runtime.personal_limits import PersonalLimits
 from node.runtime.reporting import (
     diagnose_table,
     node_status,
@@ -240,7 +239,7 @@ class OpenTable:
 
 @asynccontextmanager
 async def open_table(
-    group: OpenGroup, table: Table, *, limits: PersonalLimits, handover: Handover | None
+    group: OpenGroup, table: Table, *, handover: Handover | None
 ) -> AsyncIterator[OpenTable]:
     """Run a stored table until the context exits. The caller holds the data directory's lock.
 
@@ -276,7 +275,7 @@ async def open_table(
         bluetooth = player.bluetooth and player.bluetooth(table.descriptor.group, table.chain_id)
         runtime = ProtocolRuntime(
             replica, journal, table, credentials_of(keys),
-            events=group.events, results=results, book=book, limits=limits, resume=resume,
+            events=group.events, results=results, book=book, resume=resume,
             is_restart_due=ring.is_run_too_long, on_sync=tape.record_sync,
             counters=restored.counters, rolls=restored.rolls, internet=internet,
             local_links=bluetooth, group_links=group.peers,

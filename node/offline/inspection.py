@@ -8,7 +8,6 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import asdict, dataclass, replace
 
-from consensus.crypto.signing import PublicKey, key_id
 from consensus.encoding import DecodeError, decode_as
 from consensus.protocol.effects import RollLogged
 from consensus.protocol.messages import Header
@@ -130,20 +129,6 @@ def read_members(table_dir: TableDir) -> dict[str, list[dict[str, object]]]:
             {"agreed": asdict(replicated_player(final.game, membership, slot))} for slot in slots
         ],
     }
-
-
-def read_lowest_net(table_dir: TableDir, identity: PublicKey) -> int:
-    """Return a player's net winnings at a stored table, counting all of their open bets as lost.
-
-    Raises:
-        OperatorError: The table file or the store is missing or corrupt.
-    """
-    with open_store(table_dir) as store:
-        final = _replica_of(load_table(table_dir.table), store).final
-    if (slot := final.membership.slot_of(key_id(identity))) is None:
-        return 0
-    account = final.game.accounts[slot]
-    return account.won - account.lost - final.game.chips_at_stake(slot)
 
 
 def read_result_summary(table_dir: TableDir) -> Summary | None:

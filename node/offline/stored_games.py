@@ -15,7 +15,6 @@ from node.group.standings import table_order
 from node.group.summary import Status, Summary
 from node.recording.ring_buffer import RING_DIR
 from node.storage.config import (
-    LOCAL_TABLE_FILES,
     TABLE_FILES,
     DataDir,
     require_no_links,
@@ -194,7 +193,7 @@ def delete_files(data_dir: DataDir, chain_id: bytes) -> None:
     if not table_dir.table.exists():
         return
     require_no_links(data_dir)
-    require_not_exported(data_dir)  # A deletion would make this directory refuse the exported seat.
+    require_not_exported(data_dir)
     with trying_to(f"delete {table_dir.root}"):
         with lock_data_dir(table_dir.root):
             SigningWatermark(table_dir.root, chain_id).retire()
@@ -202,7 +201,7 @@ def delete_files(data_dir: DataDir, chain_id: bytes) -> None:
             # The table stays listed until its file is deleted, so that is done last.
             last = table_dir.table.name
             others = {WATERMARK_FILE, STORE_FILE, LOCK_FILE, last}
-            for name in (STORE_FILE, *sorted({*TABLE_FILES, *LOCAL_TABLE_FILES} - others), last):
+            for name in (STORE_FILE, *sorted(set(TABLE_FILES) - others), last):
                 system.remove(table_dir.root / name)
             system.sync_directory(table_dir.root)
         system.remove(table_dir.root / LOCK_FILE)  # Windows cannot delete it while it is open.

@@ -62,7 +62,6 @@ from node.runtime.events import (
 from node.runtime.guest_actions import GuestActions, Outcome
 from node.runtime.health import HealthMonitor
 from node.runtime.peer_limits import PeerLimits
-from node.runtime.personal_limits import PersonalLimits
 from node.runtime.statistics import RuntimeCounters
 from node.runtime.submissions import Callback, PendingSubmissions
 from node.storage.internet import InternetSettings
@@ -151,7 +150,6 @@ class ProtocolRuntime:
         results: ResultStore | None = None,
         book: AddressBook | None = None,
         wall_ms: Callable[[], int] = wall_clock_ms,
-        limits: PersonalLimits | None = None,
         resume: Callable[[], Replica] | None = None,
         is_restart_due: Callable[[], bool] = lambda: False,
         on_sync: Callable[[Now, int], None] = lambda _start, _duration_ms: None,
@@ -173,7 +171,6 @@ class ProtocolRuntime:
             results: The results of the player's games, which give the totals of a continued game.
             book: The members' addresses. Defaults to those in the table file.
             wall_ms: Returns the wall-clock time in milliseconds.
-            limits: The local player's personal limits.
             resume: Builds a new replica from the journal.
             is_restart_due: Returns True when the current run of the replica has become long. The
                 replica is then rebuilt with `resume` as soon as it is idle.
@@ -217,7 +214,6 @@ class ProtocolRuntime:
         self._on_sync = on_sync
         self._journal = journal
         self._wall_ms = wall_ms
-        self._limits = limits
         self.counters = counters or RuntimeCounters()
         self.counters.history.owner = credentials.identity.hex()
         self.peer_limits = PeerLimits(self.mesh, self.events, self.counters)
@@ -463,10 +459,6 @@ class ProtocolRuntime:
 
     def _submit(self, batch: list[Submission], now: Now) -> list[ReplicaEffect]:
         self.counters.counts.submitted += len(batch)
-        if self._limits is not None:
-            batch = self._limits.filter_submissions(
-                batch, self.replica, now.wall_ms, self.submissions.answer
-            )
         return self.replica.submit(batch, now)
 
     def _perform(self, effects: Sequence[ReplicaEffect], now: Now) -> None:

@@ -1,4 +1,4 @@
-"""Write and extract the ZIP archives that users exchange: exported seats and recording bundles.
+"""Write and extract the ZIP archives in which users exchange recordings.
 
 An archive is untrusted input. The memory needed to extract it is constant, and the time and disk
 space are proportional to the size of the archive itself.
@@ -9,7 +9,7 @@ import os
 import shutil
 import zipfile
 import zlib
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from pathlib import Path
 
 from node import system
@@ -20,8 +20,6 @@ EXPANSION_MAX = 4
 """
 INDEX_BYTES_MAX = 1 << 20
 """Limit on an archive's list of files, which is held in memory. It fits over 10,000 names."""
-_INDEX_ENTRY_BYTES = 46
-"""The size of one entry in a ZIP archive's list of files, excluding the file's name."""
 _COPY_BYTES = 1 << 16
 _METHODS = zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED
 """The ZIP compression methods that are accepted in an archive.
@@ -46,7 +44,9 @@ class _LimitedReader(io.BufferedReader):
 
     def read(self, size: int | None = -1, /) -> bytes:  # type: ignore[explicit-override]
         if size is not None and size > INDEX_BYTES_MAX:
-            raise _index_too_long(size)
+            raise ArchiveError(
+                f"its list of files has {size:,} bytes, but the limit is {INDEX_BYTES_MAX:,}"
+            )
         return super().read(size)
 
 
@@ -57,21 +57,6 @@ def add_compressed(archive: zipfile.ZipFile, name: str, content: bytes) -> None:
     """
     is_within_limit = len(content) <= EXPANSION_MAX * len(zlib.compress(content))
     archive.writestr(name, content, zipfile.ZIP_DEFLATED if is_within_limit else zipfile.ZIP_STORED)
-
-
-def check_index_size(names: Iterable[str]) -> None:
-    """Raise `ArchiveError` if an archive's list of files would be too large for `extract`.
-
-    `names` are the names of the files, which must be ASCII.
-    """
-    if (size := sum(_INDEX_ENTRY_BYTES + len(name) for name in names)) > INDEX_BYTES_MAX:
-        raise _index_too_long(size)
-
-
-def _index_too_long(size: int) -> ArchiveError:
-    return ArchiveError(
-        f"its list of files has {size:,} bytes, but the limit is {INDEX_BYTES_MAX:,}"
-    )
 
 
 def extract(path: Path, directory: Path, is_expected: Callable[[str], object]) -> None:

@@ -23,7 +23,6 @@ from node.errors import OperatorError
 from node.replica.genesis import ADDRESSES_MAX
 from node.replica.names import normalize_name, validate_name
 from node.storage.files import (
-    open_regular,
     read_if_present,
     read_status_file,
     require_regular,
@@ -35,45 +34,27 @@ from transport.base import Address, parse_address
 from transport.features import ignore_closing_connections
 
 CONFIG_BYTES_MAX = 64 << 10
-MARKER_BYTES_MAX = 4 << 20
-"""Maximum size of the marker file that an export leaves behind (`DataDir.moved`). It has room for a
-path and about 100 bytes for each table.
-"""
 DEFAULT_LISTEN = "0.0.0.0:0"
 PORTS = range(20_000, 32_000)
 """Ports to choose from when the configured port is 0. They lie below the ephemeral range for
 outgoing connections, so the port is likely to be free when the node restarts.
 """
 PORT_ATTEMPTS = 64
-SEAT_FILES = ("identity.key", "bitcraps.toml", "current.txt", "limits.json", "day.json")
-"""The files of a data directory that `export` and `import` transfer to another computer.
-
-The key file is listed first, so that an interrupted import can be recognized.
-"""
-SEAT_DIRS = ("tables", "results")
-"""The subdirectories of a data directory that `export` and `import` transfer."""
-LOCAL_FILES = (
-    "lobby.txt", "moved.txt", "node.log", "node.log.1", "node.log.2", "node.log.3",
-    "bitcraps-import", "bitcraps-setting-aside",
+NODE_FILES = (
+    "identity.key", "bitcraps.toml", "current.txt", "lobby.txt", "moved.txt",
+    "node.log", "node.log.1", "node.log.2", "node.log.3",
 )  # fmt: skip
-"""The files and directories that a node writes or deletes in its data directory, but does not
-export. The lock file and `APP_FILES` are not included.
-"""
+"""The files of a data directory that belong to its player, without the lock file."""
+NODE_DIRS = ("tables", "results", "bitcraps-setting-aside")
+"""The subdirectories of a data directory that a node writes or deletes."""
 APP_LOG_FILE = "bitcraps-app.log"
 APP_FILES = ("bitcraps-app.bin", APP_LOG_FILE, "control.sock")
-"""The files that the app keeps in a data directory. They are not exported, and may exist before the
-directory has a player.
-"""
+"""The files that the app keeps in a data directory. They may exist before it has a player."""
 TABLE_FILES = (
-    "table.bin", "peers.bin", "store.db", "store.db-wal", "steps.bin", "sign.mark",
-    "statistics.json", "internet.bin",
+    "table.bin", "peers.bin", "store.db", "store.db-wal", "store.db-shm", "store.db-journal",
+    "store.lock", "steps.bin", "sign.mark", "statistics.json", "internet.bin",
 )  # fmt: skip
-"""The files of a table directory that `export` and `import` transfer."""
-LOCAL_TABLE_FILES = ("store.db-shm", "store.db-journal", "store.lock")
-"""The files of a table directory that are not exported.
-
-This list does not cover the flight recorder's files.
-"""
+"""The files of a table directory, except those of the flight recorder."""
 CHAIN_ID_HEX = re.compile("[0-9a-f]{64}")
 
 
@@ -148,16 +129,11 @@ class DataDir:
 
     @property
     def moved(self) -> Path:
-        """The path of the marker file that records where this directory's seat was exported to.
+        """The path of the marker file that `bitcraps export` wrote, up to version 0.2.0.
 
-        While it exists, no node may run with the keys in this directory.
+        Another computer has the same keys, so a node in this directory could sign twice.
         """
         return self.root / "moved.txt"
-
-    @property
-    def import_staging(self) -> Path:
-        """The path of the directory in which `import` unpacks and verifies a player's files."""
-        return self.root / "bitcraps-import"
 
     @property
     def setting_aside(self) -> Path:
@@ -273,13 +249,13 @@ _SETTING_TYPES = {field.encode_name: field.type for field in msgspec.structs.fie
 _TYPE_NAMES = {str: "a string", bool | None: "true or false", tuple[str, ...]: "a list of strings"}
 
 
-def require_unused(data_dir: DataDir, *, ignore: Path | None = None) -> None:
+def require_unused(data_dir: DataDir, *, ignore: Path) -> None:
     """Raise `OperatorError` if a node in this directory would overwrite a file that is there now.
 
     Call this before setting up a player in the directory, because the user may have a file of their
     own there with a name that the node uses, such as `lobby.txt`. The path `ignore` is not checked.
     """
-    for path in (data_dir.root / name for name in (*SEAT_FILES, *SEAT_DIRS, *LOCAL_FILES)):
+    for path in (data_dir.root / name for name in (*NODE_FILES, *NODE_DIRS)):
         if path != ignore and os.path.lexists(path):
             raise OperatorError(
                 f"{path} already exists and will not be overwritten: choose another data directory"
@@ -289,18 +265,15 @@ def require_unused(data_dir: DataDir, *, ignore: Path | None = None) -> None:
 def require_not_exported(data_dir: DataDir) -> None:
     """Raise `OperatorError` if the keys in this data directory must not be used.
 
-    That is the case after `export` has moved the player to another computer, and after an
+    That is the case after version 0.2.0 has exported the player to another computer, and after an
     interrupted attempt to replace the player with a new one.
     """
     if data_dir.setting_aside.exists():
         raise OperatorError("starting as a new player was interrupted: start the app to finish it")
     if data_dir.moved.exists():
-        with open_regular(data_dir.moved) as stream:
-            file = stream.readline(MARKER_BYTES_MAX).decode(errors="replace").rstrip("\n")
         raise OperatorError(
-            f"the seat in {data_dir.root} was exported to {file}: play on the computer that "
-            "imported that file",
-            hint="or `import` it here",
+            f"the seat in {data_dir.root} was exported, so its keys must not be used here: play on "
+            "the computer that imported it, or choose another data directory"
         )
 
 
@@ -311,8 +284,8 @@ def require_no_links(data_dir: DataDir) -> None:
     files. The key, the settings and the table file may be links: they are verified when read, and
     never written in place.
     """
-    exempt = {data_dir.identity, data_dir.config, data_dir.import_staging, data_dir.setting_aside}
-    for name in (*SEAT_FILES, *LOCAL_FILES, *APP_FILES):
+    exempt = {data_dir.identity, data_dir.config}
+    for name in (*NODE_FILES, *APP_FILES):
         if data_dir.root / name not in exempt and not name.endswith(".sock"):
             require_regular(data_dir.root / name)
     table_dirs = [data_dir.table_dir(chain_id) for chain_id in data_dir.table_ids()]
@@ -320,7 +293,7 @@ def require_no_links(data_dir: DataDir) -> None:
         if system.is_link(directory):
             raise OperatorError(f"{directory} is a link, but must be a directory")
     for table_dir in table_dirs:
-        for name in {*TABLE_FILES, *LOCAL_TABLE_FILES} - {table_dir.table.name}:
+        for name in set(TABLE_FILES) - {table_dir.table.name}:
             require_regular(table_dir.root / name)
     for path in (data_dir.results, *data_dir.results.rglob("*")):
         if system.is_link(path) or not path.is_dir():

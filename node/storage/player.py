@@ -106,9 +106,8 @@ def create_player(data_dir: DataDir, config: Config) -> Keys:
 def replace_player(data_dir: DataDir) -> Path:
     """Replace the player of a data directory with a new one, whose keys have no passphrase.
 
-    The old player's keys, tables and results are moved into a subdirectory. The settings and the
-    personal limits stay. The caller must hold the directory's lock, and must not be running a
-    table.
+    The old player's keys, tables and results are moved into a subdirectory. The settings stay.
+    The caller must hold the directory's lock, and must not be running a table.
 
     If this is interrupted, the subdirectory `DataDir.setting_aside` remains. No node may use the
     keys until another call has finished the replacement.

@@ -101,8 +101,7 @@ class SigningWatermark:
         """Durably raise the watermark above all stored votes, before the store is deleted.
 
         The watermark is an upper bound on the views in which this node has voted. If the node later
-        rejoins the table, a watermark above its stored votes tells it that it has lost votes. The
-        higher value also marks this data directory as newer than every earlier export of it.
+        rejoins the table, a watermark above its stored votes tells it that it has lost votes.
 
         If the watermark file is flagged as a copy, which makes the node check with its peers before
         it votes, the flag is kept. A damaged file is given the flag, because it may have held a
@@ -118,15 +117,6 @@ class SigningWatermark:
         recovery check). `raise_to` clears this flag.
         """
         self._write(*self.position, is_original=False)
-
-    def mark_as_moved(self) -> None:
-        """Durably record that this watermark file is the original, after `import` has moved it.
-
-        A moved file has a new inode number, and would otherwise be taken for a possibly stale copy.
-        A file that `mark_as_copy` has flagged keeps that flag.
-        """
-        if self._slot is not None and self._slot.inode:
-            self._write(*self.position)
 
     def signing_floor(self, newest: tuple[int, int]) -> SigningFloor:
         """Return the last epoch and view in which this node may have cast votes its store lacks.

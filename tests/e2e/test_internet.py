@@ -14,7 +14,7 @@ from node.storage.keystore import Keys
 from node.views.table import TableView
 from tests.e2e.test_joining import NodeProcesses, nodes  # noqa: F401  (a fixture)
 from tests.e2e.test_next_game import read_until
-from tests.node.processes import TIMEOUT_SECONDS, read_files, run_checked, start
+from tests.node.processes import TIMEOUT_SECONDS, read_files, start
 from tests.node.web.apps import running_app
 
 pytestmark = pytest.mark.process
@@ -26,7 +26,6 @@ BOT = ("--bot", "pass", "--rolls", "0")
 def test_group_plays_on_through_a_relay_without_a_new_invite(
     nodes: NodeProcesses,  # noqa: F811
     authority: Authority,
-    tmp_path: Path,
 ) -> None:
     def has_three_voters(view: TableView) -> bool:
         return len(view.voters) == 3 and not view.quorum_shortfall
@@ -44,18 +43,16 @@ def test_group_plays_on_through_a_relay_without_a_new_invite(
         for name in ("carla", "ben", "anna"):
             old = nodes.wait_for(name, has_three_voters)
 
-        # Carla moves her seat to another computer, and the others continue without her.
+        # Carla stops her node, and the others continue without her.
         carla = nodes.processes.pop("carla")
         carla.terminate()
         carla.communicate(timeout=TIMEOUT_SECONDS)
-        nodes.cli("carla", "export", str(tmp_path / "seat.zip"))
-        run_checked("import", tmp_path / "seat.zip", "--data", tmp_path / "laptop")
         nodes.wait_for("anna", lambda view: view.quorum_shortfall)
         with start("continue", "--data", nodes.data_dir("anna")) as proposal:
             proposal.communicate(timeout=TIMEOUT_SECONDS)
         new = nodes.wait_for("ben", lambda v: v.chain != old.chain and not v.quorum_shortfall)
-        nodes.start("laptop", "run", *BOT)
-        nodes.wait_for("laptop", lambda view: view.chain == new.chain and has_three_voters(view))
+        nodes.start("carla", "run", *BOT)
+        nodes.wait_for("carla", lambda view: view.chain == new.chain and has_three_voters(view))
         nodes.stop()
 
         # The next lobby inherits the relay, the secret and the player's choice.
@@ -64,10 +61,10 @@ def test_group_plays_on_through_a_relay_without_a_new_invite(
         assert next_invite.internet == parse_invite(invite).internet
         assert next_invite.addresses == ()
 
-    settings = load_internet(DataDir(tmp_path / "laptop").require_current())
+    settings = load_internet(DataDir(nodes.data_dir("carla")).require_current())
     assert settings is not None
     assert settings.secret == next_invite.rendezvous
-    for name in ("anna", "ben", "laptop"):
+    for name in ("anna", "ben", "carla"):
         for path, data in read_files(nodes.data_dir(name)).items():
             assert (PASSWORD.encode() in data) == (path.name == "internet.bin"), path
             if path.name in {"table.bin", "peers.bin"}:

@@ -1,4 +1,4 @@
-"""Targets: proofs, results, stores, bundles of recordings and seat files, with their commands."""
+"""Targets: proofs, results, stores and bundles of recordings, with their commands."""
 
 import io
 import re
@@ -27,11 +27,9 @@ from node.game.receipts import RollResult
 from node.game.registry import rules_of_table
 from node.game.session import seats_root_of
 from node.group.evidence import ResultEvidence, build_evidence, read_evidence, result_of
-from node.group.result_store import ResultStore, Source
+from node.group.result_store import ResultStore
 from node.group.summary import Result
 from node.lifecycle.result_exchange import ResultExchange
-from node.network.address_book import AddressBook, genesis_entries
-from node.offline.seat_export import export_seat
 from node.proofs.prover import prove_operation
 from node.proofs.receipt import OperationPart
 from node.proofs.verifier import MAGIC, Bundle, RollPart, SessionPart
@@ -40,13 +38,12 @@ from node.recording.ring_buffer import RING_DIR, SEGMENT_ENTRIES_MAX, build_ring
 from node.replica.epoch_change import Leaf
 from node.replica.genesis import RULES_VERSION
 from node.replica.state import StateRoots, chain_digest, decode_snapshot
-from node.runtime.personal_limits import LimitSettings, write_limits
 from node.storage.config import DataDir, write_config
 from node.storage.files import make_directory
 from node.storage.keystore import create_keys
 from tests.fuzz.game import played_game
 from tests.fuzz.structure import Attacker
-from tests.fuzz.target import Sandbox, Target, open_sandbox
+from tests.fuzz.target import Sandbox, Target
 
 Patches: TypeAlias = list[tuple[int, bytes]]
 """Offsets in a ZIP file, counted back from its end where its index is, and bytes to write there."""
@@ -56,7 +53,6 @@ LOG_COMMANDS = (
 )  # fmt: skip
 STORE_COMMANDS = ("status", "status --why", "status --roll 1", "standings", "verify")
 CONTROL_CHARACTER = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f]")
-CHECKSUM_TAGS = ("identity-file", "table-file", "address-book", "result-file")
 
 
 def _run_command(*arguments: object) -> int:
@@ -217,53 +213,6 @@ def _feed_bundle(recording: Recording, sandbox: Sandbox) -> bool:
     return _run_command("log", *(paths.get(word, word) for word in words)) != EXIT_INCONCLUSIVE
 
 
-class Seat(NamedTuple):
-    """The name, checksum tag (if any) and content of each file in a seat file."""
-
-    files: list[tuple[str, str, bytes]]
-    patches: Patches
-
-
-def _seat_seeds() -> Iterator[Seat]:
-    game = played_game()
-    with open_sandbox() as sandbox:
-        data_dir, path = DataDir(sandbox.directory / "data"), sandbox.directory / "seat"
-        write_config(data_dir, "Ann")
-        create_keys(data_dir.identity)
-        game.write(data_dir.root, game.records[:20])
-        book = data_dir.require_current().address_book
-        AddressBook(game.chain_id, genesis_entries(game.signed_table), book).save()
-        write_limits(data_dir.root, LimitSettings())
-        result = decode_as(next(_result_seeds()), Result)
-        ResultStore(data_dir.results, b"").add(result, Source.OWN)
-        export_seat(data_dir, path)
-        with zipfile.ZipFile(path) as archive:
-            members = [(name, archive.read(name)) for name in archive.namelist()]
-    files = []
-    for name, content in members:
-        body, checksum = content[:-DIGEST_BYTES], content[-DIGEST_BYTES:]
-        tag = next((tag for tag in CHECKSUM_TAGS if digest(tag, body) == checksum), "")
-        files.append((name, tag, body if tag else content))
-    yield Seat(files, [])
-    patches = [(offset, b"") for offset in range(2, 140, 2)]
-    yield Seat([file for file in files if "store.db" not in file[0]], patches)
-
-
-def _feed_seat(seat: Seat, sandbox: Sandbox) -> bool:
-    path, root = sandbox.directory / "seat", sandbox.directory / "data"
-    members = (
-        (name, content + digest(tag, content) if tag in CHECKSUM_TAGS else content)
-        for name, tag, content in seat.files
-    )
-    _write_zip(path, members, seat.patches)
-    is_imported = _run_command("import", path, "--data", root) == 0
-    assert [*sandbox.directory.iterdir()] == [root if is_imported else path]
-    if is_imported:
-        for command in ("tables", "standings", "verify"):
-            _run_command(command, "--data", root)
-    return is_imported
-
-
 StoreChanges: TypeAlias = list[tuple[int, bytes]]
 """Indices of records in the game's journal, and the encoded fields that replace theirs."""
 
@@ -294,4 +243,3 @@ PROOFS = Target(bytes, _proof_seeds, _feed_proof, weight=2)
 RESULTS = Target(bytes, _result_seeds, _feed_result)
 STORES = Target(StoreChanges, _store_seeds, _feed_store)
 BUNDLES = Target(Recording, _bundle_seeds, _feed_bundle, weight=3)
-SEAT_FILES = Target(Seat, _seat_seeds, _feed_seat, weight=2)

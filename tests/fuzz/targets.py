@@ -41,5 +41,4 @@ TARGETS: dict[str, Target[Any]] = {
     "results": files.RESULTS,
     "stores": files.STORES,
     "bundles": files.BUNDLES,
-    "seat-files": files.SEAT_FILES,
 }

@@ -136,6 +136,24 @@ def test_compression_bomb_is_refused(method: int, log: LogCommand, tmp_path: Pat
     assert (code, "is not a bundle of recordings" in text) == (2, True)
 
 
+@pytest.mark.parametrize(
+    ("names", "reason"),
+    [
+        ([f"0/{RING_DIR}/../../../00000001.rec"], "unexpected file"),
+        ([f"{number}" + "x" * 60_000 for number in range(20)], "list of files"),
+    ],
+    ids=["outside", "long"],
+)
+def test_bundle_with_hostile_file_names_is_refused(
+    names: list[str], reason: str, log: LogCommand, tmp_path: Path
+) -> None:
+    with zipfile.ZipFile(tmp_path / "evil.zip", "w") as bundle:
+        for name in names:
+            bundle.writestr(name, b"")
+    code, text = log(tmp_path / "evil.zip")
+    assert (code, reason in text) == (2, True)
+
+
 @pytest.mark.process
 @pytest.mark.skipif(sys.platform != "linux", reason="macOS and Wine do not enforce the limit")
 def test_bundle_that_decodes_to_millions_of_objects_stops_at_the_memory_limit(

@@ -23,7 +23,6 @@ from node.group.result_store import ResultStore, Source
 from node.group.summary import PlayerResult, Result, Status, Summary
 from node.lifecycle.stored_tables import store_admitted, store_new_table
 from node.network.address_book import genesis_entries
-from node.offline.seat_export import export_seat, import_seat
 from node.offline.stored_games import delete_table, find_group, list_games
 from node.replica.genesis import Descriptor
 from node.replica.names import name_key
@@ -131,25 +130,6 @@ def test_hint_has_the_data_option_only_if_the_directory_is_not_the_default(
     assert command_text(DataDir(Path("my game")), "play") == f"`bitcraps play --data {quoted}`"
 
 
-def test_export_moves_all_tables_and_results_and_refuses_an_archive_without_one(
-    anna: DataDir, tmp_path: Path
-) -> None:
-    file, stale = tmp_path / "seat", tmp_path / "stale"
-    old = add_table(anna, "friday", Status.ENDED)
-    write_atomic(anna.table_dir(old.chain_id).table, TABLE_TAG, encode([1, [2]]), replace=True)
-    export_seat(anna, file)
-    stale.write_bytes(file.read_bytes())
-    import_seat(anna, file)
-    newest = add_table(anna, "monday", Status.OPEN)
-    export_seat(anna, file)
-    with pytest.raises(OperatorError, match="is older than the seat"):
-        import_seat(anna, stale)
-    import_seat(new := DataDir(tmp_path / "new"), file)
-    assert (current_table(new), new.table_ids()) == (newest, anna.table_ids())
-    assert len(ResultStore(new.results, b"").groups()) == 2
-    assert watermark_of(new, newest).is_original
-
-
 def test_game_that_its_group_has_continued_is_not_unfinished(
     anna: DataDir, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -185,20 +165,6 @@ def test_deleted_table_keeps_its_result_and_its_watermark(anna: DataDir) -> None
     floor = watermark_of(anna, old).signing_floor((0, 0))
     assert floor.view is not None
     assert (floor.epoch, floor.view) > (1, 9)
-
-
-def test_archive_from_before_a_deletion_is_refused(anna: DataDir, tmp_path: Path) -> None:
-    file, stale = tmp_path / "seat", tmp_path / "stale"
-    table = add_table(anna, "friday", Status.ENDED)
-    export_seat(anna, file)
-    stale.write_bytes(file.read_bytes())
-    import_seat(anna, file)
-    delete_table(anna, table.chain_id)
-    export_seat(anna, file)
-    with pytest.raises(OperatorError, match="is older than the seat"):
-        import_seat(anna, stale)
-    import_seat(anna, file)
-    assert anna.tables() == []
 
 
 @pytest.mark.parametrize(

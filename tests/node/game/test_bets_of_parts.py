@@ -59,12 +59,3 @@ def test_place_operations_convert_to_and_from_lists_of_single_bets() -> None:
     assert bets_of(HORN)[1] == PlaceBet(0, CrapsBet.HORN, 3, 5)
     assert bets_of(Ready(0)) == ()
     assert craps_game().state.params.bets_per_seat <= PARTS_MAX
-
-
-def test_cost_of_a_bet_includes_its_vig() -> None:
-    game = craps_game().open_session(0, game=CRAPS)
-    assert game.state.cost(0, PlaceBet(0, CrapsBet.BUY, 4, 100)) == 105
-    game.expect_ok((0, PlaceBet(0, CrapsBet.BUY, 4, 100)))
-    assert game.state.cost(0, PlaceBet(0, CrapsBet.BUY, 4, 20)) == 21
-    assert game.state.cost(0, PlaceBet(0, CrapsBet.BUY, 7, 20)) == 20
-    assert game.state.cost(1, PlaceBet(0, CrapsBet.BUY, 4, 20)) == 20

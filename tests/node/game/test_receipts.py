@@ -20,8 +20,6 @@ from tests.node.game.test_treasury import with_bank
 from tests.node.game.tiny import FIELD, RIDE, STAY, UNIT
 
 VALUES: dict[ReceiptCode, tuple[int, ...]] = {
-    ReceiptCode.LOSS_LIMIT: (500, 401, 100, 77),
-    ReceiptCode.TIME_LIMIT: (60, 90),
     ReceiptCode.OTHER_DEVICE: (17,),
     ReceiptCode.VOTE_REQUESTED_TOO_OFTEN: (42,),
     ReceiptCode.NOT_A_MEMBER: (9,),

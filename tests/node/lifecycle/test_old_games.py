@@ -24,7 +24,6 @@ from node.lifecycle.node import Node, NodeOptions
 from node.lifecycle.result_exchange import ResultExchange, ResultOffer
 from node.lifecycle.stored_tables import own_shares, store_admitted, store_new_table
 from node.network.address_book import AddressEntry, genesis_entries
-from node.offline.seat_export import export_seat, import_seat
 from node.offline.stored_games import delete_empty_games, delete_files, list_games
 from node.recording.ring_buffer import RING_BYTES_MAX, RING_DIR
 from node.replica.membership import EndGame
@@ -241,12 +240,11 @@ def test_interrupted_deletion_is_completed_but_a_table_joined_again_is_kept(anna
     assert len(anna.tables()) == 1
 
 
-def test_nothing_is_deleted_from_an_exported_seat(anna: DataDir, tmp_path: Path) -> None:
+def test_nothing_is_deleted_from_an_exported_seat(anna: DataDir) -> None:
     table = add_table(anna)
-    export_seat(anna, tmp_path / "seat")
+    anna.moved.touch()
     with pytest.raises(OperatorError, match="was exported"):
         delete_files(anna, table.chain_id)
-    import_seat(anna, tmp_path / "seat")
 
 
 # Signing after a deletion.

@@ -4,7 +4,6 @@ import os
 import sqlite3
 import sys
 import tracemalloc
-import zipfile
 from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
@@ -20,27 +19,20 @@ from node.control import control_socket
 from node.errors import OperatorError
 from node.lifecycle import log_setup
 from node.lifecycle.stored_tables import store_new_table
-from node.offline.seat_export import export_seat, import_seat
-from node.runtime import personal_limits, saved_statistics
+from node.runtime import saved_statistics
 from node.storage.config import (
     APP_FILES,
-    LOCAL_FILES,
-    LOCAL_TABLE_FILES,
-    SEAT_DIRS,
-    SEAT_FILES,
+    NODE_DIRS,
+    NODE_FILES,
     TABLE_FILES,
     DataDir,
     read_config,
-    write_config,
 )
-from node.storage.files import LOCK_FILE, read_status_file
+from node.storage.files import LOCK_FILE, lock_data_dir, read_status_file
 from node.storage.journal import NodeJournal, open_for_reading
 from node.storage.keystore import load_keys
 from node.storage.table_file import load_table
-from tests.node.processes import new_data_dir, read_files, table_root
-
-OWN_FILES = ("taxes.db", "server.key", "package.json", "bitcraps.new", "seat.part")
-
+from tests.node.processes import new_data_dir, table_root
 
 LONG_NAME_CODE = 2 if system.IS_WINDOWS or sys.version_info >= (3, 14) else 1
 """The exit code for an overlong name. Windows and newer Pythons report it like a missing file."""
@@ -57,52 +49,11 @@ def new_seat(path: Path) -> DataDir:
     return data_dir
 
 
-def add_own_files(directory: Path) -> dict[Path, bytes]:
-    directory.mkdir(exist_ok=True)
-    for name in OWN_FILES:
-        (directory / name).write_bytes(b"my own file")
-    return {directory / name: b"my own file" for name in OWN_FILES}
-
-
-@pytest.fixture
-def seat_file(tmp_path: Path) -> Path:
-    export_seat(new_seat(tmp_path / "anna"), tmp_path / "seat")
-    return tmp_path / "seat"
-
-
-def assert_refused_without_change(root: Path, target: Path, file: Path, reason: str) -> None:
-    before = read_files(root), sorted(root.rglob("*"))
-    with pytest.raises(OperatorError, match=reason):
-        import_seat(DataDir(target), file)
-    assert (read_files(root), sorted(root.rglob("*"))) == before
-
-
-def test_export_and_import_neither_pack_nor_change_other_files(tmp_path: Path) -> None:
-    old, new = new_seat(tmp_path / "anna"), DataDir(tmp_path / "new")
-    own, file = add_own_files(old.root) | add_own_files(new.root), old.root / "seat"
-    write_config(old, "anna")
-    export_seat(old, file)
-    assert not system.privacy_problem(file)
-    assert b"my own file" not in file.read_bytes()
-    import_seat(new, file)
-    assert read_files(tmp_path).items() >= own.items()
-    assert new.identity.read_bytes() == old.identity.read_bytes()
-
-
-@pytest.mark.parametrize("name", ["moved.txt", "Moved.TXT"])
-def test_export_refuses_a_name_that_the_node_would_overwrite(name: str, tmp_path: Path) -> None:
-    seat = new_seat(tmp_path / "anna")
-    write_config(seat, "anna")
-    with pytest.raises(OperatorError, match="choose another file name"):
-        export_seat(seat, seat.root / name)
-
-
 @pytest.mark.parametrize("name", ["tables", "results", "lobby.txt", "moved.txt"])
-def test_import_and_init_refuse_a_directory_with_a_file_that_a_node_would_overwrite(
-    name: str, seat_file: Path, tmp_path: Path
+def test_init_refuses_a_directory_with_a_file_that_a_node_would_overwrite(
+    name: str, tmp_path: Path
 ) -> None:
     (tmp_path / name).write_text("my own file")
-    assert_refused_without_change(tmp_path, tmp_path, seat_file, f"{name} already exists")
     assert run_command(["init", "--data", str(tmp_path), "--nickname", "anna"]) == 2
     assert not (tmp_path / "identity.key").exists()
 
@@ -110,90 +61,15 @@ def test_import_and_init_refuse_a_directory_with_a_file_that_a_node_would_overwr
 def test_lists_of_file_names_are_complete(tmp_path: Path) -> None:
     data_dir = new_seat(tmp_path / "anna")
     properties = (name for name, value in vars(DataDir).items() if isinstance(value, property))
-    assert {*SEAT_FILES, *SEAT_DIRS, *LOCAL_FILES, *APP_FILES, LOCK_FILE} >= {
+    assert {*NODE_FILES, *NODE_DIRS, *APP_FILES, LOCK_FILE} >= {
         *(path.name for path in data_dir.root.iterdir()),
         *(getattr(data_dir, name).name for name in properties),
-        personal_limits.LIMITS_FILE, personal_limits.DAY_FILE,
         control_socket.SOCKET_FILE, f"{log_setup.LOG_FILE}.{log_setup.LOG_FILES_KEPT}",
     }  # fmt: skip
-    assert {*TABLE_FILES, *LOCAL_TABLE_FILES} >= {
+    assert set(TABLE_FILES) >= {
         *(path.name for path in table_root(data_dir.root).iterdir()),
         saved_statistics.STATISTICS_FILE,
     }
-
-
-def test_import_does_not_replace_another_exported_seat(seat_file: Path, tmp_path: Path) -> None:
-    export_seat(new_seat(tmp_path / "ben"), tmp_path / "other")
-    assert_refused_without_change(tmp_path, tmp_path / "ben", seat_file, "another seat")
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize(
-    ("change", "reason"),
-    [
-        (lambda files: files.pop("identity.key"), "identity.key does not exist"),
-        (lambda files: files.update({"store.db": b"x" * 4_096}), "store.db is damaged"),
-        (lambda files: files.update({"steps.bin": b"x" * 4_096}), "steps.bin is damaged"),
-        (lambda files: files.update({"bitcraps.toml": b"["}), "not valid TOML"),
-        (lambda files: files.update({"peers.bin": b"x" * 99}), "peers.bin is damaged"),
-        (lambda files: files.update({"limits.json": b"{"}), "limits.json is damaged"),
-        (lambda files: files.update({"day.json": b"{"}), "day.json is damaged"),
-        (lambda files: files.update({"sign.mark": b"x"}), "sign.mark is missing or damaged"),
-        (lambda files: files.update({"store.db-wal": b"x" * 99}), "store.db-wal is damaged"),
-        (lambda files: files.update({"taxes.db": b""}), "unexpected file 'taxes.db'"),
-        (lambda files: files.update({"results/../taxes.db": b""}), "unexpected file"),
-        (lambda files: files.update({"current.txt": b"../.."}), "current.txt is damaged"),
-        (lambda files: files.update({"../table.bin": b""}), "unexpected file"),
-    ],
-)
-def test_invalid_seat_archive_changes_nothing(
-    change: Callable[[dict[str, bytes]], object], reason: str, seat_file: Path, tmp_path: Path
-) -> None:
-    with zipfile.ZipFile(seat_file) as archive:
-        files = {Path(name).name: archive.read(name) for name in archive.namelist()}
-    table = f"tables/{table_root(tmp_path / 'anna').name}/"
-    change(files)
-    with zipfile.ZipFile(seat_file, "w") as archive:
-        for name, content in files.items():
-            archive.writestr(table + name if name in TABLE_FILES else name, content)
-    for target in ("anna", "new/nested"):
-        assert_refused_without_change(tmp_path, tmp_path / target, seat_file, reason)
-
-
-def test_seat_archive_with_a_flipped_bit_changes_nothing(seat_file: Path, tmp_path: Path) -> None:
-    content = bytearray(seat_file.read_bytes())
-    content[len(content) // 2] ^= 1
-    seat_file.write_bytes(content)
-    assert_refused_without_change(tmp_path, tmp_path / "anna", seat_file, "corrupt")
-
-
-def test_interrupted_import_leaves_the_directory_disabled_and_can_be_repeated(
-    seat_file: Path, tmp_path: Path
-) -> None:
-    data_dir = DataDir(tmp_path / "anna")
-    (table_file := data_dir.require_current().table).unlink()
-    (obstacle := table_file).mkdir()
-    with pytest.raises(OperatorError, match="cannot import"):
-        import_seat(data_dir, seat_file)
-    assert data_dir.moved.exists()
-    obstacle.rmdir()
-    import_seat(data_dir, seat_file)
-    assert not data_dir.moved.exists()
-
-
-@pytest.mark.parametrize("method", [zipfile.ZIP_DEFLATED, zipfile.ZIP_BZIP2, zipfile.ZIP_LZMA])
-def test_compression_bomb_is_refused_unread(method: int, tmp_path: Path) -> None:
-    with zipfile.ZipFile(tmp_path / "seat", "w", method) as archive:
-        archive.writestr("day.json", bytes(1 << 20))
-    reason = "expand to 1,048,576" if method == zipfile.ZIP_DEFLATED else "compression method"
-    assert_refused_without_change(tmp_path, tmp_path / "new", tmp_path / "seat", reason)
-
-
-def test_archive_with_an_oversized_list_of_files_is_refused(tmp_path: Path) -> None:
-    with zipfile.ZipFile(tmp_path / "seat", "w") as archive:
-        for number in range(20):
-            archive.writestr(f"{number}" + "x" * 60_000, b"")
-    assert_refused_without_change(tmp_path, tmp_path / "new", tmp_path / "seat", "list of files")
 
 
 @pytest.mark.parametrize("text", ["a" + ".a" * 2_000 + " = 1", "a = " + "[" * 5_000], ids=len)
@@ -239,10 +115,10 @@ def test_reading_a_data_directory_follows_no_link(name: str, tmp_path: Path) -> 
 
 
 @pytest.mark.parametrize(
-    "name", ["store.lock", "steps.bin", "limits.json", "peers.bin", "results/a"]
+    "name", ["store.lock", "steps.bin", "current.txt", "peers.bin", "results/a"]
 )
 @needs_symlinks
-def test_export_neither_packs_nor_changes_the_target_of_a_link(name: str, tmp_path: Path) -> None:
+def test_node_does_not_write_through_a_link(name: str, tmp_path: Path) -> None:
     data_dir = new_seat(tmp_path / "anna")
     (own := tmp_path / "target").write_text("my own file")
     path = (table_root(data_dir.root) if name in TABLE_FILES else data_dir.root) / name
@@ -250,15 +126,8 @@ def test_export_neither_packs_nor_changes_the_target_of_a_link(name: str, tmp_pa
     path.parent.mkdir(exist_ok=True)
     path.symlink_to(own)
     with pytest.raises(OperatorError, match="is a link"):
-        export_seat(data_dir, tmp_path / "seat")
+        unlock(data_dir)
     assert own.read_text() == "my own file"
-
-
-def test_export_to_the_name_of_its_marker_keeps_the_directory_enabled(tmp_path: Path) -> None:
-    data_dir = new_seat(tmp_path / "anna")
-    with pytest.raises(OperatorError):
-        export_seat(data_dir, data_dir.moved)
-    assert not data_dir.moved.exists()
 
 
 @pytest.mark.parametrize(
@@ -269,19 +138,13 @@ def test_export_to_the_name_of_its_marker_keeps_the_directory_enabled(tmp_path: 
     ],
 )
 def test_lock_does_not_truncate_another_file(
-    link: Callable[[Path, Path], None], text: str, seat_file: Path, tmp_path: Path
+    link: Callable[[Path, Path], None], text: str, tmp_path: Path
 ) -> None:
     (own := tmp_path / "target").write_text(text)
     link(tmp_path / LOCK_FILE, own)
-    assert_refused_without_change(tmp_path, tmp_path, seat_file, LOCK_FILE)
-
-
-@needs_symlinks
-def test_import_through_a_link_deletes_the_archive(seat_file: Path, tmp_path: Path) -> None:
-    (link := tmp_path / "link").symlink_to(seat_file)
-    import_seat(DataDir(tmp_path / "new"), link)
-    assert not seat_file.exists()
-    assert not link.is_symlink()
+    with pytest.raises(OperatorError, match=LOCK_FILE), lock_data_dir(tmp_path):
+        pass
+    assert own.read_text() == text
 
 
 def test_init_keeps_another_file_with_the_name_of_its_settings(tmp_path: Path) -> None:

@@ -5,7 +5,6 @@ import logging
 import os
 import sys
 import threading
-import zipfile
 from contextlib import closing
 from pathlib import Path
 
@@ -14,7 +13,6 @@ import pytest
 from node import system
 from node.errors import OperatorError
 from node.lifecycle.log_setup import LOG_BYTES_MAX, LOG_FILE, logging_to
-from node.offline.seat_export import import_seat
 from node.storage import files
 from node.storage.config import DataDir, read_config
 from node.storage.keystore import create_keys, load_keys
@@ -95,14 +93,6 @@ def test_locked_files_can_be_read_by_others(tmp_path: Path) -> None:
 def test_configuration_saved_by_a_windows_editor_is_read(tmp_path: Path) -> None:
     DataDir(tmp_path).config.write_bytes('nickname = "zo\u00eb"\r\n'.encode("utf-8-sig"))
     assert read_config(DataDir(tmp_path)).nickname == "zo\u00eb"
-
-
-@pytest.mark.parametrize("name", ["results/NUL", "results/a/com1.result", "results/a."])
-def test_seat_with_a_name_that_windows_reserves_is_refused(name: str, tmp_path: Path) -> None:
-    with zipfile.ZipFile(tmp_path / "seat", "w") as archive:
-        archive.writestr(name, b"")
-    with pytest.raises(OperatorError, match="unexpected file"):
-        import_seat(DataDir(tmp_path / "new"), tmp_path / "seat")
 
 
 def test_log_rotates_while_another_program_has_it_open(tmp_path: Path) -> None:
