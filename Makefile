@@ -5,7 +5,7 @@ BIN := $(VENV)/bin
 PIP := $(BIN)/python -m pip --disable-pip-version-check --quiet
 PYTEST := $(BIN)/python -m pytest -q
 
-.PHONY: demo test test-all test-extended test-fast test-long test-windows test-dist test-bluetooth programs check coverage release-check sweep soak torture crash-points bench twins catch-up mutants fuzz screenshots docs dist clean
+.PHONY: demo test test-all test-extended test-fast test-long test-windows test-dist test-bluetooth programs check coverage release-check sweep planted-bugs soak torture crash-points bench twins catch-up mutants fuzz screenshots docs dist clean
 
 demo: $(VENV)/.runtime
 	$(BIN)/bitcraps demo
@@ -74,7 +74,7 @@ else
 endif
 
 coverage: $(VENV)/.dev
-	$(BIN)/python -m coverage run -m pytest -q tests/consensus tests/node/game tests/netsim tests/simulated tests/wire
+	$(BIN)/python -m coverage run -m pytest -q tests/consensus tests/node/game tests/netsim tests/planted tests/simulated tests/stress tests/wire
 	$(BIN)/python -m coverage report
 
 RELEASE = $(BIN)/python -m tests.release $(if $(SECONDS),--seconds $(SECONDS)) $(if $(DIR),--directory $(DIR))
@@ -87,20 +87,24 @@ release-check: $(VENV)/.dev
 sweep: $(VENV)/.dev
 	$(RELEASE) --no-report --only planted-bugs,groups,stopping,long,omission,mixed-faults,scenarios
 
+# Plant each bug in turn and expect the simulator to find it. `ONLY` selects bugs.
+planted-bugs: $(VENV)/.test
+	$(BIN)/python -m tests.planted $(addprefix --bug=,$(ONLY))
+
 # 15 minutes of node processes under injected faults, then flood tests. `SEED` selects other faults.
 soak: $(VENV)/.dev
 	$(BIN)/netsim run soak --seed $(or $(SEED),1)
-	$(BIN)/netsim stress flood --seconds 120
-	$(BIN)/netsim stress flood --seconds 20 --followers 16
-	$(BIN)/netsim stress flood --seconds 60 --datagrams 1000000
+	$(BIN)/python -m tests.stress flood --seconds 120
+	$(BIN)/python -m tests.stress flood --seconds 20 --followers 16
+	$(BIN)/python -m tests.stress flood --seconds 60 --datagrams 1000000
 
 # Kill node processes and inject disk and clock faults. The next run continues with new rounds.
 torture: $(VENV)/.dev
-	nice $(BIN)/netsim stress crash-recovery $(if $(KILLS),--kills $(KILLS),--seconds $(or $(SECONDS),600))
+	nice $(BIN)/python -m tests.stress crash-recovery $(if $(KILLS),--kills $(KILLS),--seconds $(or $(SECONDS),600))
 
 # Inject a kill and a full disk at every write of a node process, and an I/O error at every sync.
 crash-points: $(VENV)/.dev
-	nice $(BIN)/netsim stress crash-points
+	nice $(BIN)/python -m tests.stress crash-points
 
 bench: $(VENV)/.dev
 	$(BIN)/python -m bench.commit --nodes 4 --clients 256 --seconds 5 --json
@@ -121,11 +125,11 @@ bench: $(VENV)/.dev
 
 # All Twins scenarios (one validator runs as two nodes) for four validators and three views.
 twins: $(VENV)/.dev
-	$(BIN)/netsim stress twins
+	$(BIN)/python -m tests.stress twins
 
 # A validator that missed 10,000 blocks and a new member both sync from a single honest peer.
 catch-up: $(VENV)/.dev
-	$(BIN)/netsim stress catch-up
+	$(BIN)/python -m tests.stress catch-up
 
 # Mutation testing: disable each check in turn and expect a test to fail. ONLY selects areas or modules.
 mutants: $(VENV)/.dev

@@ -18,9 +18,9 @@ from random import Random
 
 import trio
 
+from bench.data_dirs import create_played_data_dir
 from bench.measures import cpu_seconds
 from consensus.protocol.effects import BlockLogged, FinalLogged, LogRecord, RollLogged
-from netsim.stress.crash_recovery import create_played_data_dir
 from node.app.demo_table import NodeProcess
 from node.control.control_socket import open_control
 from node.control.requests import GetStatus

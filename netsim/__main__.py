@@ -42,7 +42,6 @@ from netsim.scenario.schema import (
     list_builtin_scenarios,
     read_builtin_scenario,
 )
-from netsim.stress.commands import stress
 from netsim.tiers.outcome import Outcome, Run
 from node.analysis.sources import find_sources
 from node.cli.broken_pipe import BrokenPipeGroup
@@ -103,9 +102,6 @@ def _load_token(text: str, plugins: Sequence[Path]) -> Token:
 @click.group(cls=_Commands, context_settings={"help_option_names": ["-h", "--help"]})
 def cli() -> None:
     """Simulate BitCraps tables under injected faults, and check safety and liveness."""
-
-
-cli.add_command(stress)
 
 
 @cli.command("list")
@@ -431,60 +427,6 @@ def convert_recording(paths: tuple[Path, ...], out: Path) -> None:
         f"{out}: {plural(operations, 'operation')} and {plural(faults, 'fault')}; "
         f"run it with `netsim run {out}`"
     )
-
-
-@cli.command()
-@click.option("--json", "as_json", is_flag=True, help="Print the result as JSON.")
-@click.option("--bug", "names", multiple=True, help="Test only this planted bug (repeatable).")
-def selftest(names: tuple[str, ...], as_json: bool) -> None:
-    """Check that the simulator detects deliberately planted bugs.
-
-    Each bug must violate the expected rule within its budget of seeds, and the same seeds must
-    pass without it.
-    """
-    from netsim.runner import planted_bugs as planted
-
-    bugs = [bug for bug in planted.BUGS if not names or bug.name in names]
-    if len(bugs) < len(names):
-        raise _UsageError(f"unknown bug; choose from {', '.join(bug.name for bug in planted.BUGS)}")
-    rows: list[dict[str, Any]] = []
-    for bug in bugs:
-        finding = planted.search_for_bug(bug)
-        row = {"bug": bug.name, "description": bug.description, "budget": bug.seeds,
-               "seed": finding.seed, "text": finding.text,
-               "found": finding.is_expected}  # fmt: skip
-        rows.append(row)
-        if not as_json:
-            status = f"seed {finding.seed}: {finding.text[:70]}"
-            if not finding.is_expected:
-                status = "NOT FOUND" if finding.seed is None else f"WRONG RULE at {status}"
-            click.echo(f"{bug.name:25} {bug.description:48} {status}")
-    alarms = []
-    budgets = planted.seed_budgets(bugs)
-    for scenario, seeds in budgets.items():
-        false_alarm = planted.find_false_alarm(scenario, seeds)
-        if false_alarm is not None:
-            alarms.append(
-                {"scenario": scenario, "seed": false_alarm.seed, "text": false_alarm.text}
-            )
-        if not as_json:
-            status = (
-                f"seed {false_alarm.seed}: {false_alarm.text}"
-                if false_alarm
-                else f"{seeds} seeds pass"
-            )
-            click.echo(f"{'without a bug':25} {scenario:48} {status}")
-    missed = sum(not row["found"] for row in rows)
-    verdict = "violated" if missed or alarms else "ok"
-    if as_json:
-        summary = {"verdict": verdict, "bugs": rows, "missed": missed, "false_alarms": alarms}
-        click.echo(json.dumps(summary))
-    else:
-        click.echo(
-            f"{len(rows) - missed} of {len(rows)} planted bugs found, "
-            f"{len(alarms)} false alarms in {sum(budgets.values())} seeds"
-        )
-    sys.exit(EXIT_CODES[verdict])
 
 
 class _SweepProgress:

@@ -29,8 +29,8 @@ from netsim.tiers.outcome import Outcome, Violation
 __all__ = [
     "Adversary", "Behavior", "EventCounter", "FrameType", "Invariant", "Outcome", "Patcher",
     "PluginError", "RandomPlayer", "Scenario", "ScenarioError", "Send", "Strategy", "TableView",
-    "Violation", "VoteKind", "load_scenario", "parse_scenario", "plant_bug", "read_proposal",
-    "read_vote", "send_to_all", "simulate",
+    "Violation", "VoteKind", "load_scenario", "parse_scenario", "read_proposal", "read_vote",
+    "send_to_all", "simulate",
 ]  # fmt: skip
 
 
@@ -78,17 +78,3 @@ def simulate(scenario: Scenario, seed: int) -> Outcome:
     if not 0 <= seed <= schema.SEED_MAX:
         raise ValueError(f"the seed {seed} is not between 0 and {schema.SEED_MAX}")
     return runner.simulate(scenario, seed)[0]
-
-
-def plant_bug(patcher: Patcher, name: str) -> None:
-    """Plant one of the bugs of `netsim selftest`. Call this from a plug-in's `patch` function.
-
-    Raises:
-        ValueError: There is no bug with this name.
-    """
-    from netsim.runner.planted_bugs import BUGS
-
-    bugs = {bug.name: bug for bug in BUGS}
-    if name not in bugs:
-        raise ValueError(f"{name!r} is not one of {', '.join(bugs)}")
-    bugs[name].plant(patcher)

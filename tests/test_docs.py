@@ -11,7 +11,6 @@ import pytest
 
 from consensus.protocol.validators import faults_tolerated, quorum
 from netsim.__main__ import cli as netsim_commands
-from netsim.runner.planted_bugs import BUGS
 from node.cli.main import commands
 from node.game.operations import Operation
 from node.game.receipts import ReceiptCode
@@ -19,6 +18,7 @@ from node.game.registry import NUMBERS, encode_choice, rules_of_table
 from node.replica.membership import MemberOperation
 from node.storage.config import DataDir, TableDir
 from node.terminal.table_text import help_text
+from tests.planted.bugs import BUGS
 
 ROOT = Path(__file__).parent.parent
 DOCUMENTS = sorted([*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md")])
@@ -148,8 +148,6 @@ def test_netsim_guide_shows_every_command_and_only_valid_options() -> None:
     assert {argv[0] for argv in examples} == set(netsim_commands.commands)
     for name, *arguments in examples:
         command = netsim_commands.commands[name]
-        if isinstance(command, click.Group):
-            command = command.commands[arguments[0]]
         valid_options = {
             option
             for parameter in command.params

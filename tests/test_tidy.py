@@ -77,7 +77,6 @@ LAYERS: dict[str, tuple[str, ...]] = {
     "netsim/cluster": CLUSTER,
     "netsim/byzantine": ("netsim.byzantine", *CLUSTER),
     "netsim/tiers": ("netsim.tiers", "netsim.byzantine", *CLUSTER),
-    "netsim/stress": ("netsim.stress", "netsim.tiers", "netsim.byzantine", *CLUSTER),
     "consensus": ("consensus",),
     "transport": ("transport",),
     "node/game": ("node.game", "consensus.encoding", "consensus.crypto.merkle"),
@@ -154,7 +153,9 @@ IMPURE = {
 PROCESS_DEPENDENT_BUILTINS = {"id", "hash"}
 """Builtins whose results differ between processes."""
 IO_BUILTINS = {"open", "input"}
-PLANTED_BUGS = PurePosixPath("netsim/runner/planted_bugs.py")
+SIMULATIONS = ("netsim", "tests/planted", "tests/stress")
+"""Code whose runs must depend only on their seed."""
+PLANTED_BUGS = PurePosixPath("tests/planted/bugs.py")
 """This module breaks the determinism rules on purpose, to test the simulator."""
 ORDER_INDEPENDENT = {"sorted", "len", "min", "max", "sum", "any", "all", "set", "frozenset", "bool"}
 """Functions that may receive a set, because their results do not depend on its iteration order."""
@@ -255,11 +256,11 @@ def check_pure(module: Module) -> Iterator[str]:
 def check_deterministic(module: Module) -> Iterator[str]:
     """Report code whose result depends on set iteration order, memory addresses or the hash seed.
 
-    The check applies to pure code and to the simulator. Pure code may also not call `open` or
+    The check applies to pure code and to `SIMULATIONS`. Pure code may also not call `open` or
     `input`.
     """
     path = module.path
-    if path == PLANTED_BUGS or not (is_pure(path) or path.is_relative_to("netsim")):
+    if path == PLANTED_BUGS or not (is_pure(path) or any(map(path.is_relative_to, SIMULATIONS))):
         return
     banned = (
         PROCESS_DEPENDENT_BUILTINS | IO_BUILTINS if is_pure(path) else PROCESS_DEPENDENT_BUILTINS
@@ -602,6 +603,7 @@ NOT_CODE = '    """A docstring\n    of two lines."""\n\n    # A comment.\n'
             "order = sorted(peers, key=lambda p: id(p))",
         ),
         (check_deterministic, "netsim/tiers/core.py", "seed = hash(name)"),
+        (check_deterministic, "tests/stress/groups.py", "seed = hash(name)"),
         (check_deterministic, "node/game/rules.py", "table = open('pays')"),
         (check_sizes, "node/runtime/runtime.py", LONG_FUNCTION),
         (check_sizes, "node/runtime/runtime.py", "async " + LONG_FUNCTION),

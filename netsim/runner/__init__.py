@@ -1,1 +1,1 @@
-"""Scenario runners: single runs, seed sweeps, shrinking, reports and the planted-bug selftest."""
+"""Scenario runners: single runs, seed sweeps, shrinking, reports and plug-ins."""

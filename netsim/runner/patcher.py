@@ -1,10 +1,8 @@
-"""The description of a planted bug, and the patcher that plants it in the running code."""
+"""Temporary changes to the running code, for plug-ins and for a scenario's `[limits]`."""
 
 # ruff: noqa: ANN401
 # Any attribute of any module or class can be patched.
 
-from collections.abc import Callable
-from dataclasses import dataclass
 from typing import Any
 
 from netsim.scenario.schema import LimitsSection
@@ -48,51 +46,3 @@ class Patcher:
     def _set(self, owner: Any, name: str, value: Any) -> None:
         setattr(owner, name, value)
         rules_for.cache_clear()  # Cached rules may have been computed from the old value.
-
-
-Plant = Callable[[Patcher], None]
-
-
-@dataclass(frozen=True, slots=True)
-class Bug:
-    """A planted bug, the scenario that exposes it, and the number of seeds allowed to find it."""
-
-    name: str
-    description: str
-    plant: Plant
-    rule: str
-    """The name of the rule that the simulator must report as violated for the bug to be found.
-
-    It is the first word of the failure message. A failure of any other rule is an accident, and
-    does not count.
-
-    Some bugs show only through another safeguard. For example, nodes whose states differ reject
-    each other's blocks, which violates the rule `blame`. A bug with the rule `digests` shows only
-    as different trace hashes in processes with different values of PYTHONHASHSEED.
-    """
-    scenario: str
-    """The name of the test that exposes the bug.
-
-    It is the name of a scenario, the name of an attacker's strategy in `netsim stress stopping`, or
-    the word "groups", which stands for `netsim stress groups`.
-    """
-    seeds: int
-
-
-DECLARED_BUGS: list[Bug] = []
-"""The bugs that `bug` has declared so far. `planted_bugs.BUGS` is the complete list."""
-
-
-def bug(name: str, *, rule: str, scenario: str, seeds: int) -> Callable[[Plant], Plant]:
-    """Return a decorator that registers a function as planting the bug `name`.
-
-    The first line of that function's docstring becomes the bug's description. The arguments are the
-    fields of `Bug` with the same names.
-    """
-
-    def declare(plant: Plant) -> Plant:
-        description = (plant.__doc__ or "").partition("\n")[0]
-        DECLARED_BUGS.append(Bug(name, description, plant, rule, scenario, seeds))
-        return plant
-
-    return declare

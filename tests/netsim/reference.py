@@ -22,7 +22,6 @@ from netsim.checkers.rules import RULES
 from netsim.cluster.players import BEHAVIORS
 from netsim.model.distributions import ClockJump, Duration, DurationDistribution, Offset, Window
 from netsim.model.topology import CITIES
-from netsim.runner.planted_bugs import BUGS
 from netsim.scenario import schema as s
 from netsim.scenario.counters import COUNTERS
 from netsim.scenario.plugin_file import PluginFile
@@ -66,7 +65,7 @@ def generate_reference() -> str:
         ValueError: An entry has no description, or a docstring describes a key that does not exist.
     """
     chapters = {
-        "Commands": _commands(cli, "netsim"),
+        "Commands": _commands(),
         "Scenario keys": _scenario_keys(),
         "Faults": _faults(),
         "Byzantine strategies": _registry(
@@ -77,7 +76,6 @@ def generate_reference() -> str:
         ),
         "Invariants": _invariants(),
         "Coverage counters": _counters(),
-        "Planted bugs": _planted_bugs(),
         "Built-in scenarios": _builtin_scenarios(),
     }
     blocks = [HEADER, "\n".join(f"- {_link(title)}" for title in chapters)]
@@ -89,14 +87,11 @@ def generate_reference() -> str:
 # Chapters. Each function yields Markdown blocks.
 
 
-def _commands(group: click.Group, prefix: str) -> Iterator[str]:
-    for name, command in sorted(group.commands.items()):
-        if isinstance(command, click.Group):
-            yield from _commands(command, f"{prefix} {name}")
-            continue
+def _commands() -> Iterator[str]:
+    for name, command in sorted(cli.commands.items()):
         context = click.Context(command)
         usage = [word for word in command.collect_usage_pieces(context) if word != "[OPTIONS]"]
-        yield f"### `{' '.join((prefix, name, *usage))}`"
+        yield f"### `{' '.join(('netsim', name, *usage))}`"
         yield from _paragraphs(name, command.help)
         options = [each for each in command.params if isinstance(each, click.Option)]
         if options:
@@ -210,7 +205,7 @@ def _registry(introduction: str, classes: Mapping[str, type]) -> Iterator[str]:
 def _invariants() -> Iterator[str]:
     yield _wrap(
         "Each violation message starts with the name of the rule that failed. Some rules belong to "
-        "one tier or to a stress test. The numbered ones come from the "
+        "one tier. The numbered ones come from the "
         "[specification](../protocol/consensus.md#71-safety)."
     )
     names = sorted(RULES)
@@ -224,18 +219,6 @@ def _counters() -> Iterator[str]:
     )
     names = sorted(COUNTERS)
     yield _table(("Counter", "What it counts"), ((f"`{name}`", COUNTERS[name]) for name in names))
-
-
-def _planted_bugs() -> Iterator[str]:
-    yield _wrap(
-        "`netsim selftest` plants each of these bugs in the node code, and must detect it within "
-        "the given number of seeds of a suitable scenario. You can also "
-        "[plant one in your own runs](../tutorials/first-simulation.md#3-find-a-bug)."
-    )
-    yield _table(
-        ("Name", "Seeds", "Bug"),
-        ((f"`{bug.name}`", str(bug.seeds), _sentence(bug.description)) for bug in BUGS),
-    )
 
 
 def _builtin_scenarios() -> Iterator[str]:

@@ -1,12 +1,9 @@
-"""Planted bugs for `netsim selftest`, which checks that the simulator can detect real bugs.
+"""The list of all planted bugs, their scenarios, and the search for each.
 
 Each bug patches one rule out of the production code. It names a scenario in which that rule
 matters, and a budget of seeds within which the simulator must find it. Without the bug, the same
 seeds must pass.
 """
-
-# ruff: noqa: ANN401, SLF001
-# Planting a bug means patching private attributes with loosely typed functions.
 
 import os
 import subprocess
@@ -52,15 +49,9 @@ from netsim.checkers import accounting
 from netsim.checkers.dice_fairness import validate_dice
 from netsim.checkers.house_edge import ALL_TABLES, Sums, combine_sums, validate_edges
 from netsim.checkers.invariants import InvariantViolationError
-from netsim.checkers.stopping_gains import validate_gains
-from netsim.runner.patcher import DECLARED_BUGS, Bug, Patcher, bug
-from netsim.runner.planted_group_bugs import GROUP_BUGS, GROUP_SCENARIO
-from netsim.runner.planted_lifecycle_bugs import LIFECYCLE_SCENARIOS
-from netsim.runner.planted_liveness_bugs import LIVENESS_SCENARIOS
+from netsim.runner.patcher import Patcher
 from netsim.runner.simulate import simulate
 from netsim.scenario.schema import Scenario, load_scenario, parse_scenario
-from netsim.stress.groups import GroupRun
-from netsim.stress.stopping import STRATEGIES, StoppingRun
 from node.game import dice
 from node.game.craps import resolution
 from node.game.craps.bets import CrapsBet
@@ -83,6 +74,14 @@ from node.replica.execution import Execution
 from node.replica.membership import Membership
 from node.replica.peer_budget import PeerBudget
 from node.replica.replica import Replica
+from tests.fork_server import ROOT
+from tests.planted.declaration import DECLARED_BUGS, Bug, bug
+from tests.planted.group_bugs import GROUP_BUGS, GROUP_SCENARIO
+from tests.planted.lifecycle_bugs import LIFECYCLE_SCENARIOS
+from tests.planted.liveness_bugs import LIVENESS_SCENARIOS
+from tests.stress.groups import GroupRun
+from tests.stress.stopping import STRATEGIES, StoppingRun
+from tests.stress.stopping_gains import validate_gains
 from transport.base import parse_address
 
 
@@ -792,7 +791,7 @@ def _private_address(patcher: Patcher) -> None:
 
 
 BUGS = sorted((*DECLARED_BUGS, *GROUP_BUGS), key=lambda bug: bug.name)
-"""The bugs of this module and of the `planted_` modules that it imports."""
+"""The bugs of this module and of the `_bugs` modules that it imports."""
 
 
 def _with_byzantine(strategy: str, duration: str = "15s") -> str:
@@ -850,15 +849,15 @@ _KEY_LABELS = {
     "small-bank": "poor",
     "unstable": "stormy",
 }
-"""The `key_label` of some selftest scenarios, by scenario name.
+"""The `key_label` of some of these scenarios, by scenario name.
 
 The simulated nodes' keys are derived from this label, so it affects every run. Changing one can
 therefore change how many seeds a bug in `BUGS` needs to be found.
 """
 
 
-def load_selftest_scenario(name: str) -> Scenario:
-    """Return the selftest scenario with this name, or else the built-in one."""
+def load_bug_scenario(name: str) -> Scenario:
+    """Return the planted bugs' own scenario with this name, or else the built-in one."""
     text = _SCENARIO_TEXTS.get(name)
     if text is None:
         return load_scenario(name)
@@ -913,7 +912,7 @@ def _find_failures(bug: Bug) -> Iterator[tuple[int, str]]:
                 gains += StoppingRun(seed).run(bug.scenario)
                 alarm_text = validate_gains(bug.scenario, gains)
             else:
-                outcome, _ = simulate(load_selftest_scenario(bug.scenario), seed)
+                outcome, _ = simulate(load_bug_scenario(bug.scenario), seed)
                 if outcome.violations:
                     yield seed, outcome.violations[0].text
                 elif sums := combine_sums((sums, outcome.dice)):
@@ -932,11 +931,10 @@ def _digest_in_subprocess(bug: Bug, seed: int, hash_seed: int) -> str:
 
     `hash_seed` is the subprocess's PYTHONHASHSEED.
     """
-    code = (
-        f"from netsim.runner.planted_bugs import print_digest; print_digest({bug.name!r}, {seed})"
-    )
-    process = subprocess.run(  # noqa: S603  (our own interpreter and code)
-        [sys.executable, "-P", "-c", code],
+    code = f"from tests.planted.bugs import print_digest; print_digest({bug.name!r}, {seed})"
+    process = subprocess.run(
+        [sys.executable, "-c", code],
+        cwd=ROOT,  # An installed BitCraps has no package `tests`.
         env={**os.environ, "PYTHONHASHSEED": str(hash_seed)},
         check=True,
         capture_output=True,
@@ -949,8 +947,8 @@ def print_digest(name: str, seed: int) -> None:
     """Plant the named bug, run its scenario and print the trace hash. Used in a subprocess."""
     [bug] = [candidate for candidate in BUGS if candidate.name == name]
     with planted(bug):
-        outcome, _ = simulate(load_selftest_scenario(bug.scenario), seed)
-    print(outcome.digest)  # noqa: T201  (read by the parent process)
+        outcome, _ = simulate(load_bug_scenario(bug.scenario), seed)
+    print(outcome.digest)
 
 
 def find_false_alarm(name: str, seeds: int) -> Finding | None:

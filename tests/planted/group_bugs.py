@@ -1,21 +1,19 @@
 """Planted bugs in the rules for founding a table and admitting players (PROTOCOL 15)."""
 
-# ruff: noqa: ANN401
-# Planting a bug means patching private attributes with loosely typed functions.
-
 from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
 
 from msgspec import structs
 
-from netsim.runner.patcher import Bug, Patcher
+from netsim.runner.patcher import Patcher
 from node.admission.desk import Desk
 from node.admission.lobby import Lobby, Screen
 from node.admission.roster import Entry, Roster
 from node.game.params import decode_params, encode_params
 from node.replica.membership import Membership
 from node.storage.table_file import Table
+from tests.planted.declaration import Bug
 
 GROUP_SCENARIO = "groups"
 SEEDS = 60

@@ -1,20 +1,18 @@
-"""Planted bugs in rebuys, removals, the end of a table and its results. See `planted_bugs`."""
-
-# ruff: noqa: ANN401, SLF001
-# Planting a bug means patching private attributes with loosely typed functions.
+"""Planted bugs in rebuys, removals, the end of a table and its results. See `bugs`."""
 
 from typing import Any
 
 from msgspec.structs import replace
 
 from consensus.encoding import digest
-from netsim.runner.patcher import Patcher, bug
+from netsim.runner.patcher import Patcher
 from node.game import cash_out
 from node.game.operations import Rebuy
 from node.game.state import GameState
 from node.group import evidence, standings
 from node.replica import membership
 from node.replica.membership import Membership
+from tests.planted.declaration import bug
 
 
 @bug("roll-refunded", rule="stopping", scenario="withhold-share", seeds=12)

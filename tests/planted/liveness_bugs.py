@@ -1,11 +1,8 @@
-"""Planted bugs that break liveness. See `planted_bugs`.
+"""Planted bugs that break liveness. See `bugs`.
 
 They take away a validator's right to vote, keep a player's actions from becoming final, or stall
 the table.
 """
-
-# ruff: noqa: ANN401, SLF001
-# Planting a bug means patching private attributes with loosely typed functions.
 
 from typing import Any
 
@@ -15,13 +12,14 @@ from consensus.beacon.participant import Beacon
 from consensus.simplex import engine
 from consensus.simplex.backoff import ViewBackoff
 from consensus.simplex.block_sync import Fetch
-from netsim.runner.patcher import Patcher, bug
+from netsim.runner.patcher import Patcher
 from node.game.params import PLAYERS_MAX
 from node.replica import absence
 from node.replica.execution import _Transition
 from node.replica.membership import Membership
 from node.replica.peer_budget import PeerBudget
 from node.replica.state_sync import StateSync
+from tests.planted.declaration import bug
 
 _MISSED_PERIODS_MAX = 4
 """The threshold at which the planted bug `_skipped_leader_dropped` makes a validator inactive.

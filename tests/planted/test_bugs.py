@@ -1,24 +1,29 @@
 """The simulator finds planted bugs and raises no false alarms without them.
 
-These tests cover the bugs that are found quickly. `netsim selftest` covers all of them.
+These tests cover the bugs that are found quickly. `make planted-bugs` covers all of them.
 """
 
 import pytest
+from click.testing import CliRunner
 
 from netsim.checkers.rules import RULES
-from netsim.runner.planted_bugs import (
-    BUGS,
-    Finding,
-    find_false_alarm,
-    load_selftest_scenario,
-    planted,
-    search_for_bug,
-)
-from netsim.runner.planted_lifecycle_bugs import LIFECYCLE_SCENARIOS
 from netsim.runner.simulate import simulate
 from node.game.craps.bets import CrapsBet
 from node.game.craps.rules import CrapsRules, load_rules
 from node.game.rules import BetKey
+from tests.fork_server import run_module
+from tests.planted.__main__ import check_bugs
+from tests.planted.bugs import (
+    BUGS,
+    Finding,
+    find_false_alarm,
+    load_bug_scenario,
+    planted,
+    search_for_bug,
+)
+from tests.planted.group_bugs import GROUP_SCENARIO
+from tests.planted.lifecycle_bugs import LIFECYCLE_SCENARIOS
+from tests.stress.stopping import STRATEGIES
 
 QUICK_BUGS = (
     "small-quorum", "votes-not-restored", "vote-sent-early", "finalize-nullified",
@@ -60,8 +65,8 @@ def test_wrong_early_dice_violate_their_own_invariant(name: str, text: str) -> N
 @pytest.mark.slow
 @pytest.mark.simulation
 @pytest.mark.parametrize("scenario", ["no-faults", "lossy", "double-voter"])
-def test_selftest_scenario_without_planted_bug_raises_no_false_alarm(scenario: str) -> None:
-    """`netsim selftest` runs every scenario, with its full budget of seeds."""
+def test_scenario_without_planted_bug_raises_no_false_alarm(scenario: str) -> None:
+    """`make planted-bugs` runs every scenario, with its full budget of seeds."""
     assert find_false_alarm(scenario, 1) is None
 
 
@@ -77,13 +82,31 @@ def test_bug_that_makes_stopping_profitable_is_found_by_the_statistics(name: str
 @pytest.mark.simulation
 @pytest.mark.parametrize("name", LIFECYCLE_SCENARIOS)
 def test_short_lifecycle_scenario_reaches_every_event_that_it_expects(name: str) -> None:
-    outcome, _ = simulate(load_selftest_scenario(name), 0)
+    outcome, _ = simulate(load_bug_scenario(name), 0)
     assert (outcome.verdict, outcome.missing) == ("ok", ())
+
+
+@pytest.mark.process
+def test_command_reports_a_bug_that_it_finds_and_the_runs_without_it() -> None:
+    process = run_module(["tests.planted", "--bug", "private-address"])
+    assert process.returncode == 0, process.stderr
+    assert process.stdout.endswith("1 of 1 planted bugs found, 0 false alarms in 1 seeds\n")
+
+
+@pytest.mark.slow
+@pytest.mark.simulation
+def test_command_exits_with_code_1_after_a_false_alarm() -> None:
+    [bug] = [bug for bug in BUGS if bug.name == "free-chip"]
+    with planted(bug):  # The runs that should be free of the bug now have it too.
+        result = CliRunner().invoke(check_bugs, ["--bug", bug.name])
+    assert result.exit_code == 1
+    assert "1 of 1 planted bugs found, 1 false alarms" in result.output
 
 
 def test_there_are_at_least_15_planted_bugs_with_unique_names() -> None:
     assert len({bug.name for bug in BUGS}) == len(BUGS) >= 15
-    assert {bug.rule for bug in BUGS} <= {*RULES, "digests", "unfair"}
+    in_scenarios = (bug for bug in BUGS if bug.scenario not in {GROUP_SCENARIO, *STRATEGIES})
+    assert {bug.rule for bug in in_scenarios} <= {*RULES, "digests", "unfair"}
 
 
 def test_bug_that_only_crashes_a_node_does_not_count_as_found() -> None:

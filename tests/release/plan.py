@@ -9,9 +9,9 @@ from itertools import zip_longest
 
 from bench.release import REFERENCE, RUNS_BY_CLIENTS
 from netsim.checkers.house_edge import combine_sums
-from netsim.runner.planted_bugs import BUGS, seed_budgets
 from netsim.runner.sweep import find_dice_bias
 from tests.bluetooth_lab.images import IMAGES, PROGRAMS as LAB_PROGRAMS
+from tests.planted.bugs import BUGS, seed_budgets
 from tests.release.runner import PRODUCT_CODE, CriterionError, Job, Result, Step
 from tests.windows.wine import REQUIRED_PROGRAMS
 
@@ -97,7 +97,9 @@ IGNORE_OWN_STEPS = ("--ignore", PROOF_TESTS, "--ignore", ENGINE_TESTS)
 MODULE = ("{python}", "-m")
 PYTEST = (*MODULE, "pytest", "-q", "--require-programs")
 NETSIM = (*MODULE, "netsim")
-STRESS = (*NETSIM, "stress")
+PLANTED = (*MODULE, "tests.planted")
+STRESS = (*MODULE, "tests.stress")
+STRESS_CODE = (*PRODUCT_CODE, "tests/stress", "bench/data_dirs.py")
 
 
 # Criteria.
@@ -285,7 +287,7 @@ def planted_bug_jobs() -> Iterator[Job]:
     """Yield a job for the planted bugs of each scenario, which share its runs without a bug."""
     for scenario in seed_budgets(BUGS):
         options = (f"--bug={bug.name}" for bug in BUGS if bug.scenario == scenario)
-        yield Job(scenario, (*NETSIM, "selftest", *options), is_exclusive=False)
+        yield Job(scenario, (*PLANTED, *options), is_exclusive=False)
 
 
 def run_scenario(scenario: str, seed: int) -> Job:
@@ -310,14 +312,21 @@ def seed_jobs(sweeps: Mapping[str, Seeds]) -> list[Job]:
 
 
 def netsim_step(
+    name: str, title: str, jobs: Sequence[Job], summarize: Callable[[Sequence[Result]], str]
+) -> Step:
+    """Return a step of `netsim` commands. Its results stay valid if only tests change."""
+    return Step(name, title, jobs, summarize, inputs=PRODUCT_CODE)
+
+
+def stress_step(
     name: str,
     title: str,
     jobs: Sequence[Job],
     summarize: Callable[[Sequence[Result]], str] = last_lines,
     programs: Sequence[str] = (),
 ) -> Step:
-    """Return a step of `netsim` commands. Its results stay valid if only tests change."""
-    return Step(name, title, jobs, summarize, programs, PRODUCT_CODE)
+    """Return a step of stress tests. Its results stay valid if only other tests change."""
+    return Step(name, title, jobs, summarize, programs, STRESS_CODE)
 
 
 def on_one_core(*command: str) -> list[Job]:
@@ -383,11 +392,12 @@ STEPS = (
          (*PRODUCT_CODE, "tests/bluetooth_lab", "tests/transport/ble")),
     Step("speed", f"Throughput and median latency relative to {REFERENCE}", _SPEED_JOBS,
          summarize_speed, inputs=(*PRODUCT_CODE, "bench")),
-    netsim_step("planted-bugs", "Planted bugs", list(planted_bug_jobs()), summarize_planted_bugs),
-    netsim_step("groups", "Group invariants", on_one_core(*STRESS, "groups")),
-    netsim_step("stopping", "Stopping a game", on_one_core(*STRESS, "stopping"),
+    Step("planted-bugs", "Planted bugs", list(planted_bug_jobs()), summarize_planted_bugs,
+         inputs=(*STRESS_CODE, "tests/planted")),
+    stress_step("groups", "Group invariants", on_one_core(*STRESS, "groups")),
+    stress_step("stopping", "Stopping a game", on_one_core(*STRESS, "stopping"),
                 lambda _: "no strategy gains chips"),
-    netsim_step("catch-up", "Catching up", on_one_core(*STRESS, "catch-up"),
+    stress_step("catch-up", "Catching up", on_one_core(*STRESS, "catch-up"),
                 lambda _: "both nodes caught up, with and without state sync"),
     netsim_step("omission", "Seeds of the scenario `omission`", seed_jobs(OMISSION_SWEEPS),
                 partial(summarize_seeds, OMISSION_SEEDS_MIN)),
@@ -396,9 +406,9 @@ STEPS = (
     netsim_step("scenarios", "Seeds of the other scenarios",
                 [*seed_jobs(OTHER_SWEEPS), *(run_scenario(name, 1) for name in SINGLE_RUNS)],
                 partial(summarize_seeds, OTHER_SEEDS_MIN)),
-    netsim_step("twins", "Twins", _TWINS_JOBS, summarize_twins),
-    netsim_step("kills", "Crash recovery", _KILL_JOBS, summarize_kills, ("strace",)),
-    netsim_step("crash-points", "Crash points", _CRASH_POINT_JOBS, last_lines, ("strace",)),
+    stress_step("twins", "Twins", _TWINS_JOBS, summarize_twins),
+    stress_step("kills", "Crash recovery", _KILL_JOBS, summarize_kills, ("strace",)),
+    stress_step("crash-points", "Crash points", _CRASH_POINT_JOBS, last_lines, ("strace",)),
     Step("mutants", "Mutation testing",
          [Job("all", (*_MUTANTS, "--seconds", str(PIECE_SECONDS)), saves_progress=True)],
          last_lines),
@@ -407,6 +417,6 @@ STEPS = (
               saves_progress=True)],
          summarize_fuzzing, inputs=(*PRODUCT_CODE, "tests/fuzz")),
     netsim_step("soak", "The scenario `soak`", [run_scenario("soak", 1)], summarize_soak),
-    netsim_step("flood", "Flood tests", _FLOOD_JOBS),
+    stress_step("flood", "Flood tests", _FLOOD_JOBS),
 )  # fmt: skip
 """In the order in which they run. Those that are most likely to fail come first."""

@@ -15,14 +15,25 @@ import pytest
 from netsim.__main__ import cli as netsim_commands
 from netsim.runner.sweep import parse_seeds
 from netsim.scenario.schema import list_builtin_scenarios
-from netsim.stress.commands import stress
 from node.errors import OperatorError
 from node.system import count_cores
 from tests.node.processes import ROOT, wait_until
+from tests.planted.__main__ import check_bugs
+from tests.planted.bugs import BUGS
 from tests.release import plan
 from tests.release.__main__ import check_release, parse_arguments
 from tests.release.report import BEGIN_MARKER, END_MARKER, GUIDE, read_rows
-from tests.release.runner import CriterionError, Job, Result, ResultStore, Step, git, run_jobs
+from tests.release.runner import (
+    ALL_CODE,
+    CriterionError,
+    Job,
+    Result,
+    ResultStore,
+    Step,
+    git,
+    run_jobs,
+)
+from tests.stress.__main__ import stress
 
 pytestmark = [pytest.mark.process, pytest.mark.posix("the release check needs Git and a shell")]
 
@@ -132,7 +143,10 @@ def test_netsim_step_starts_again_for_other_product_code_or_commands_but_not_for
         (root / path).parent.mkdir(exist_ok=True)
         (root / path).write_text("changed")
         commit(root)
-        assert check(root, [plan.netsim_step("seeds", "Title", [shell("a", script)])]) == 0
+        assert (
+            check(root, [plan.netsim_step("seeds", "Title", [shell("a", script)], plan.last_lines)])
+            == 0
+        )
         return len(started(root))
 
     assert count_runs_after_change("tests/test_first.py") == 1
@@ -286,18 +300,31 @@ def test_plan_runs_every_builtin_scenario_and_enough_distinct_seeds() -> None:
     assert sum(len(seeds[name]) for name in plan.OTHER_SWEEPS) >= plan.OTHER_SEEDS_MIN
 
 
-def test_plan_has_valid_netsim_arguments_and_runs_every_stress_test() -> None:
-    stress_tests = set()
+def test_plan_has_valid_arguments_and_runs_every_stress_test_and_planted_bug() -> None:
+    programs: dict[tuple[str, ...], click.Command] = {
+        plan.NETSIM: netsim_commands,
+        plan.STRESS: stress,
+        plan.PLANTED: check_bugs,
+    }
+    commands, bugs = set[click.Command](), set[str]()
     for job in (job for step in plan.STEPS for job in step.jobs):
-        if tuple(job.command[: len(plan.NETSIM)]) != plan.NETSIM:
+        if (command := programs.get(tuple(job.command[:3]))) is None:
             continue
-        command: click.Command = netsim_commands
-        arguments = list(job.command[len(plan.NETSIM) :])
-        while isinstance(command, click.Group):
+        arguments = list(job.command[3:])
+        if isinstance(command, click.Group):
             command = command.commands[arguments.pop(0)]
-        command.make_context(command.name, arguments)
-        stress_tests.add(command.name)
-    assert stress_tests >= stress.commands.keys()
+        context = command.make_context(command.name, arguments)
+        commands.add(command)
+        bugs.update(context.params["names"] if command is check_bugs else ())
+    assert commands >= {*stress.commands.values()}
+    assert bugs == {bug.name for bug in BUGS}
+
+
+def test_step_that_runs_a_package_of_tests_starts_again_when_that_package_changes() -> None:
+    for step in plan.STEPS:
+        modules = {job.command[2] for job in step.jobs if tuple(job.command[:2]) == plan.MODULE}
+        packages = {name.replace(".", "/") for name in modules if name.startswith("tests.")}
+        assert step.inputs == ALL_CODE or packages <= {*step.inputs}, step.name
 
 
 def test_testing_guide_has_a_place_for_the_results() -> None:

@@ -3,12 +3,12 @@
 import pytest
 
 from consensus.simplex.views import Views
-from netsim.runner.planted_bugs import load_selftest_scenario
 from netsim.runner.simulate import simulate
 from netsim.scenario.resolve import resolve
 from netsim.scenario.schema import Scenario, load_scenario, parse_scenario
 from netsim.tiers.core import CoreTierRun
 from node.game.receipts import ReceiptCode
+from tests.planted.bugs import load_bug_scenario
 
 
 @pytest.mark.parametrize("seed", range(1, 5))
@@ -65,7 +65,7 @@ def executed_actions(offender: int, scenario: Scenario) -> list[tuple[int, list[
 
 @pytest.mark.slow
 def test_bet_larger_than_stack_is_refused_with_receipt() -> None:
-    scenario = resolve(load_selftest_scenario("overspender"), 1)
+    scenario = resolve(load_bug_scenario("overspender"), 1)
     [offender] = scenario.byzantine[0].nodes
     codes = [
         code for _, action_codes in executed_actions(offender, scenario) for code in action_codes

@@ -10,11 +10,11 @@ from consensus.protocol.messages import DealMessage, FrameType, frame
 from netsim.cluster.craps_cluster import CrapsCluster
 from netsim.scenario.resolve import resolve
 from netsim.scenario.schema import parse_scenario
-from netsim.stress.flood import FloodRun
 from netsim.tiers.core import CoreTierRun
 from node.errors import OperatorError
 from node.game.operations import CreateSession
 from node.replica import peer_budget
+from tests.stress.flood import FloodRun
 
 UNTIL_MS = 2_500
 FLOOD_SECONDS = 5

@@ -24,13 +24,13 @@ from msgspec.structs import replace
 
 from netsim.model.determinism import determinism_guard
 from netsim.model.distributions import ClockJump, Duration, DurationDistribution, Window
-from netsim.runner.planted_bugs import BUGS, planted
 from netsim.runner.shrink import shrink
 from netsim.runner.simulate import merge_results, simulate
 from netsim.scenario import schema as s
 from netsim.scenario.resolve import resolve
 from netsim.scenario.schema import format_scenario, parse_scenario
 from netsim.tiers.core import CoreTierRun
+from tests.planted.bugs import BUGS, planted
 
 EXAMPLES = int(os.environ.get("NETSIM_EXAMPLES", "12"))
 """Number of examples to generate. Setting NETSIM_EXAMPLES also randomizes them."""
@@ -313,7 +313,7 @@ def test_planted_bug_is_shrunk_to_scenario_file_that_netsim_run_reproduces(
     assert len(saved.operation) + len(saved.fault) <= saved.table_size + 3
     argv = ["netsim", "run", str(path), "--no-save"]
     code = (
-        "import sys; from netsim.runner.planted_bugs import BUGS, planted; "
+        "import sys; from tests.planted.bugs import BUGS, planted; "
         "from netsim.__main__ import main\n"
         f"sys.argv = {argv}\n"
     )

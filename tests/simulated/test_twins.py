@@ -11,8 +11,8 @@ import netsim.checkers.invariants
 from consensus.simplex.engine import Engine
 from netsim.byzantine.twins import run_scenario, sample, scenarios
 from netsim.checkers.invariants import InvariantViolationError
-from netsim.stress.commands import stress
 from tests.cases import long_cases
+from tests.stress.__main__ import stress
 
 
 def run_sample(count: int) -> None:

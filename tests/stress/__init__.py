@@ -1,1 +1,1 @@
-"""Long-running crash, flood and catch-up tests, run by `netsim stress`."""
+"""Long crash, flood, catch-up and Byzantine tests: `python -m tests.stress`."""

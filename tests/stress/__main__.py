@@ -1,7 +1,4 @@
-"""The `netsim stress` subcommands. Each exits with code 1 if its test fails.
-
-The tests that start node processes are imported on demand, so other `netsim` commands start faster.
-"""
+"""The commands of `python -m tests.stress`. Each exits with code 1 if its test fails."""
 
 import json
 import shutil
@@ -16,19 +13,25 @@ from itertools import islice
 from pathlib import Path
 
 import click
+import trio
 
 from netsim.byzantine import twins
 from netsim.checkers.invariants import InvariantViolationError
-from netsim.checkers.stopping_gains import describe_gains, validate_gains
-from netsim.stress.catch_up import BLOCKS, CatchUpRun
-from node.errors import OperatorError
-from node.system import IS_LINUX
+from node.system import IS_LINUX, use_utf8_streams
+from tests.stress.catch_up import BLOCKS, CatchUpRun
+from tests.stress.continue_crashes import run_continue_sweeps
+from tests.stress.crash_points import run_play_sweeps
+from tests.stress.crash_recovery import FLIPS, plan_faults, run_round
+from tests.stress.flood import FLOOD_MIB_MAX, FloodRun
+from tests.stress.groups import GroupRun
+from tests.stress.stopping import STRATEGIES, StoppingRun
+from tests.stress.stopping_gains import describe_gains, validate_gains
 
 PROGRESS_FILE = Path("runs/torture.json")
 """Stores the number of the next crash-recovery round, so that a later run continues there."""
 
 
-@click.group()
+@click.group(context_settings={"help_option_names": ["-h", "--help"]})
 def stress() -> None:
     """Run long crash, flood, catch-up and Byzantine tests."""
 
@@ -64,7 +67,6 @@ def crash_recovery(seconds: float, kills: int | None, seed: int | None) -> None:
 
 def _run_round(number: int) -> Counter[str]:
     """Run one crash-recovery round, and print and return its counts. Exit if it fails."""
-    from netsim.stress.crash_recovery import FLIPS, plan_faults, run_round
 
     root = Path(tempfile.mkdtemp(prefix=f"crash-recovery-{number}-"))
     try:
@@ -89,10 +91,6 @@ def crash_points(only: str | None) -> None:
     table to a new one.
     """
     _require_linux()
-    import trio
-
-    from netsim.stress.continue_crashes import run_continue_sweeps
-    from netsim.stress.crash_points import run_play_sweeps
 
     def print_sweep(title: str, counts: Mapping[str, int]) -> None:
         click.echo(f"{title} at {_format_counts(counts)}")
@@ -126,10 +124,6 @@ def flood(seconds: float, datagrams: int, followers: int) -> None:
     The nodes must finalize blocks at no less than half of their rate without the flood.
     """
     _require_linux()
-    import trio
-
-    from netsim.stress.flood import FLOOD_MIB_MAX, FloodRun
-
     directory = tempfile.TemporaryDirectory(prefix="netsim-")
     run = FloodRun(Path(click.get_current_context().with_resource(directory)))
     if followers:
@@ -173,7 +167,6 @@ def stopping(seeds: int) -> None:
     A validator freezes the table, withholds its share after it has seen the dice, or continues
     from an earlier block. Each line shows what a strategy gains over honest play.
     """
-    from netsim.stress.stopping import STRATEGIES, StoppingRun
 
     for strategy in STRATEGIES:
         gains: list[float] = []
@@ -196,7 +189,6 @@ def groups(seeds: int, seed: int | None) -> None:
     Four honest computers run the lobby, the roster and the queue of join requests under link
     losses, partitions, crashes and restored backups. The first failing seed ends the test.
     """
-    from netsim.stress.groups import GroupRun
 
     totals: Counter[str] = Counter()
     for number in range(seeds) if seed is None else (seed,):
@@ -257,10 +249,15 @@ def _exit_on_failure(
 
 def _require_linux() -> None:
     if not IS_LINUX:
-        raise OperatorError(
+        raise click.UsageError(
             "this stress test needs Linux; catch-up, groups, stopping and twins do not"
         )
 
 
 def _format_counts(counts: Mapping[str, int]) -> str:
     return ", ".join(f"{name} {count:,}" for name, count in sorted(counts.items()))
+
+
+if __name__ == "__main__":
+    use_utf8_streams()
+    stress()

@@ -1,4 +1,4 @@
-"""Run a node with a jumping wall clock: `python -m netsim.stress.clock_skew JUMPS COMMAND`.
+"""Run a node with a jumping wall clock: `python -P clock_skew.py JUMPS COMMAND`.
 
 JUMPS is a list of SECONDS:HOURS pairs, such as `0:5,3:-7`. From SECONDS after the start, the clock
 is off by HOURS. COMMAND is a node's command line, such as `python -m node run`, and runs inside

@@ -22,17 +22,9 @@ from typing import NamedTuple
 
 import trio
 
+from bench.data_dirs import create_data_dirs
 from netsim.checkers.invariants import InvariantViolationError
 from netsim.checkers.store_consistency import StoreChecker, check_final_state
-from netsim.stress.crash_points import OnSweep
-from netsim.stress.crash_recovery import (
-    INJECTED_CALL,
-    STRACE_ACTIONS,
-    FaultKind,
-    check_exit,
-    create_data_dirs,
-)
-from netsim.stress.fork_server import ForkServer, is_traced, open_fork_server
 from node.control.api import Caller, Handled
 from node.control.control_socket import open_control
 from node.control.requests import NextGame, Submit
@@ -46,6 +38,14 @@ from node.storage.store import STORE_FILE
 from node.storage.table_file import Table, load_table
 from node.storage.watermark import WATERMARK_FILE, SigningWatermark
 from node.views.table import TableView
+from tests.stress.crash_points import OnSweep
+from tests.stress.crash_recovery import (
+    INJECTED_CALL,
+    STRACE_ACTIONS,
+    FaultKind,
+    check_exit,
+)
+from tests.stress.fork_server import ForkServer, is_traced, open_fork_server
 
 PARAMS = GameParams(betting_min_ms=0, betting_max_ms=600_000)
 """Table parameters under which the shooter may roll at once, and no timer rolls during a trial."""

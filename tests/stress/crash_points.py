@@ -1,12 +1,11 @@
 """Crash-point test: inject a fault at every disk write and sync of a node process.
 
-Run it with `make crash-points` or `netsim stress crash-points`. The node of a one-player table is
-started repeatedly, and each time the fault hits the next system call. The faults are a kill, a full
-disk and a failed sync. This covers every call with which a node creates its store, recovers from a
-crash, and plays.
+Run it with `make crash-points`. The node of a one-player table is started repeatedly, and each time
+the fault hits the next system call. The faults are a kill, a full disk and a failed sync. This
+covers every call with which a node creates its store, recovers from a crash, and plays.
 
-The checks are those of `netsim/stress/crash_recovery.py`, which injects the same faults at random
-points. `netsim/stress/continue_crashes.py` covers the move to the next table.
+The checks are those of `tests/stress/crash_recovery.py`, which injects the same faults at random
+points. `tests/stress/continue_crashes.py` covers the move to the next table.
 """
 
 # mypy: disable-error-code="explicit-override"
@@ -20,18 +19,18 @@ from pathlib import Path
 import trio
 
 from netsim.checkers.invariants import InvariantViolationError
-from netsim.stress.crash_recovery import (
+from netsim.tiers.process import ManagedNode
+from node.storage.files import LOCK_FILE
+from node.storage.store import STORE_FILE
+from node.storage.wal import WAL_FILE
+from node.storage.watermark import WATERMARK_FILE
+from tests.stress.crash_recovery import (
     COMMIT_CALLS,
     SOLO_SCENARIO,
     CrashRecoveryRun,
     DiskCalls,
     FaultKind,
 )
-from netsim.tiers.process import ManagedNode
-from node.storage.files import LOCK_FILE
-from node.storage.store import STORE_FILE
-from node.storage.wal import WAL_FILE
-from node.storage.watermark import WATERMARK_FILE
 
 NEW_STORE_FILES = tuple(f"{STORE_FILE}.new{suffix}" for suffix in ("", "-journal", "-wal", "-shm"))
 OPEN_STORE_FILES = STORE_FILE, f"{STORE_FILE}-shm"

@@ -1,8 +1,8 @@
 """Crash-recovery test: kill node processes hundreds of times, and inject other faults.
 
-Run it with `make torture` or `netsim stress crash-recovery`. In each round, four nodes play with
-bots while a client bets at each node in turn. The round number seeds the faults. Disk faults use
-strace, which fails a chosen system call or kills the node at it.
+Run it with `make torture`. In each round, four nodes play with bots while a client bets at each
+node in turn. The round number seeds the faults. Disk faults use strace, which fails a chosen system
+call or kills the node at it.
 
 After the faults, the table must roll again, and all nodes must have the same blocks and states. No
 node may have signed conflicting votes. The round ends with bit flips in a node's files.
@@ -21,7 +21,7 @@ import signal
 import sys
 from collections import Counter
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
-from contextlib import ExitStack, asynccontextmanager, closing, suppress
+from contextlib import asynccontextmanager, closing, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from random import Random
@@ -29,38 +29,30 @@ from typing import Literal, NamedTuple, TypeAlias
 
 import trio
 
+from bench.data_dirs import create_played_data_dir
 from consensus.crypto.signing import parse_envelope
 from consensus.encoding import decode_as
 from consensus.protocol.effects import VoteLogged
 from consensus.protocol.messages import Body
 from netsim.checkers.invariants import InvariantViolationError
-from netsim.cluster.genesis import build_signed_table
 from netsim.model.distributions import US_PER_S
 from netsim.scenario.schema import Scenario, parse_scenario
-from netsim.stress.bit_rot import flip_bits
-from netsim.stress.fork_server import SIGKILL, ForkServer, open_fork_server
-from netsim.stress.power_loss import TracedDisk, build_strace_prefix, check_crash_states
-from netsim.tiers.process import GAME_PARAMS, ManagedNode, ProcessTierRun
-from netsim.tiers.proxies import LOOPBACK
-from node.admission.roster import Entry, Roster, save_roster
-from node.app.demo_table import NodeProcess
+from netsim.tiers.process import ManagedNode, ProcessTierRun
 from node.control.control_socket import open_control
 from node.errors import OperatorError
 from node.game.craps.bets import CrapsBet
 from node.game.operations import PlaceBet
-from node.game.params import GameParams, encode_params
-from node.lifecycle.stored_tables import store_new_table
 from node.recording.ring_buffer import RING_DIR, ring_files
 from node.replica.mempool import ActionBody
-from node.storage.config import DataDir, reserve_port, write_config
 from node.storage.files import is_locked, lock_holder
 from node.storage.journal import open_for_reading
-from node.storage.keystore import create_keys
 from node.storage.store import STORE_FILE
-from node.storage.table_file import Table
 from node.storage.wal import WAL_FILE
 from node.storage.watermark import WATERMARK_FILE
-from transport.base import Address
+from tests.stress import clock_skew
+from tests.stress.bit_rot import flip_bits
+from tests.stress.fork_server import SIGKILL, ForkServer, open_fork_server
+from tests.stress.power_loss import TracedDisk, build_strace_prefix, check_crash_states
 
 FaultKind: TypeAlias = Literal[
     "kill",
@@ -293,7 +285,7 @@ class CrashRecoveryRun(ProcessTierRun):
             case "clock-jump":
                 hours = self._rng.randrange(-9, 9), self._rng.randrange(-9, 9)
                 jumps = f"1:{hours[0]},3:{hours[1]}"
-                wrapper = (sys.executable, "-P", "-m", "netsim.stress.clock_skew", jumps)
+                wrapper = (sys.executable, "-P", clock_skew.__file__, jumps)
                 await self._run_wrapped(node, wrapper, 4)
                 await node.process.start()
             case "power-loss":
@@ -536,44 +528,3 @@ def run_round(seed: int, root: Path, plan: Sequence[InjectedFault], flips: int) 
             disk, trace, scratch, rng, COMMIT_SAMPLE_INTERVAL
         )
     return table.fault_counts + counts
-
-
-def create_data_dirs(roots: Sequence[Path], params: GameParams) -> tuple[Table, list[DataDir]]:
-    """Create a table on loopback with a member in each of `roots`.
-
-    Returns the table, and the data directories in member order.
-    """
-    members = [(create_keys(data_dir.identity), data_dir) for data_dir in map(DataDir, roots)]
-    members.sort(key=lambda pair: pair[0].consensus.public_key)
-    with ExitStack() as stack:
-        addresses = [(str(stack.enter_context(reserve_port(Address(LOOPBACK, 0)))),) for _ in roots]
-    keys = [keys for keys, _ in members]
-    table = build_signed_table(keys, encode_params(params), addresses=addresses)
-    for member, (_, data_dir) in zip(table.descriptor.members, members, strict=True):
-        roster = Roster().approve(Entry.of(m) for m in table.descriptor.members if m != member)
-        write_config(data_dir, member.nickname, f"{LOOPBACK}:0")
-        store_new_table(data_dir, table)
-        save_roster(data_dir.roster(table.descriptor.group), roster)
-    return table, [data_dir for _, data_dir in members]
-
-
-async def create_played_data_dir(root: Path, blocks: int) -> Path:
-    """Play a one-node table in a new data directory until it has at least `blocks` blocks.
-
-    Returns `root`, the data directory of the stopped node.
-    """
-    _, (data_dir,) = create_data_dirs([root], GAME_PARAMS)
-    process = NodeProcess("anna", data_dir, ("run", "--data", str(root), "--bot", "pass"))
-    await process.start()
-    with trio.fail_after(RECOVERY_TIMEOUT_SECONDS):
-        while _read_height(process.table_root) < blocks:  # noqa: ASYNC110
-            await trio.sleep(0.05)
-    await process.stop()
-    return root
-
-
-def _read_height(root: Path) -> int:
-    if not (root / STORE_FILE).exists():
-        return 0
-    with closing(open_for_reading(root)) as store:
-        return store.final_height()

@@ -1,8 +1,8 @@
 """Fork server that starts nodes without the cost of interpreter startup, optionally under strace.
 
 Starting Python and importing the node takes a second, which would dominate a test with hundreds of
-restarts. The crash tests instead run `python -m netsim.stress.fork_server`, which forks a node for
-each input line, one at a time.
+restarts. The crash tests instead run this file as a script, which forks a node for each input line,
+one at a time.
 
 A line is a JSON list of the log file's path, the strace options and the node's arguments. The
 response is a line with the node's process id, and later one with its exit code. The node inherits
@@ -79,7 +79,7 @@ class ForkServer:
 async def open_fork_server() -> AsyncIterator[ForkServer]:
     """Start a fork server, and on exit kill it and its node."""
     process = await trio.lowlevel.open_process(
-        [sys.executable, "-P", "-m", __name__], stdin=subprocess.PIPE, stdout=subprocess.PIPE
+        [sys.executable, "-P", __file__], stdin=subprocess.PIPE, stdout=subprocess.PIPE
     )
     assert process.stdin is not None, "opened as a pipe"
     assert process.stdout is not None, "opened as a pipe"
@@ -113,7 +113,7 @@ def serve_forks() -> None:
             os.kill(os.getpid(), signal.SIGSTOP)  # Wait until strace has attached.
             main()
         os.waitpid(child, os.WUNTRACED)
-        tracer = subprocess.Popen(["strace", *options, "-p", str(child)]) if options else None  # noqa: S603, S607  (our own options)
+        tracer = subprocess.Popen(["strace", *options, "-p", str(child)]) if options else None
         while tracer and not is_traced(child):
             time.sleep(0.001)
         os.kill(child, signal.SIGCONT)

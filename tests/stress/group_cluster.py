@@ -14,7 +14,6 @@ from random import Random
 from msgspec.structs import replace
 
 from consensus.crypto.signing import key_id
-from netsim.checkers.groups import PlayerRecord, require
 from netsim.cluster.genesis import build_signed_table
 from node.admission.desk import Desk, Request, Venue, verified_applicant
 from node.admission.lobby import (
@@ -50,6 +49,7 @@ from node.replica.membership import (
 from node.storage.keystore import Keys
 from node.storage.table_file import Table, member_of, params_of, sign_accept, sign_join
 from node.views.lobby import Agreement
+from tests.stress.group_checks import PlayerRecord, require
 
 GROUP = bytes(NONCE_BYTES)
 FRESH_TERMS = Terms("friday", encode_params(GameParams()))

@@ -15,15 +15,6 @@ from typing import TypeVar
 from msgspec.structs import replace
 
 from consensus.crypto.signing import key_id
-from netsim.checkers.groups import PlayerRecord, require
-from netsim.cluster.group_cluster import (
-    FRESH_TERMS,
-    GROUP,
-    REQUEST_MS,
-    GroupCluster,
-    GroupNode,
-    signed_request,
-)
 from netsim.model.determinism import determinism_guard
 from node.admission.desk import verified_applicant
 from node.admission.lobby import continuing_terms
@@ -35,6 +26,15 @@ from node.replica.membership import Member, Remove
 from node.replica.names import name_key
 from node.storage.keystore import Keys
 from node.storage.table_file import Table, sign_accept
+from tests.stress.group_checks import PlayerRecord, require
+from tests.stress.group_cluster import (
+    FRESH_TERMS,
+    GROUP,
+    REQUEST_MS,
+    GroupCluster,
+    GroupNode,
+    signed_request,
+)
 
 T = TypeVar("T")
 HONEST, HOSTILE = ("Ann", "Bob", "Cy", "Dan"), ("Mal", "Max", "Moe")

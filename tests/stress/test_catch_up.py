@@ -5,9 +5,9 @@
 
 import pytest
 
-from netsim.stress.catch_up import CatchUpRun
 from node.replica import replica as replica_module, state_sync
 from tests.cases import long_cases
+from tests.stress.catch_up import CatchUpRun
 
 BLOCKS = 100
 

@@ -1,4 +1,4 @@
-"""Short runs of the crash tests of `netsim stress`, and tests of their checks."""
+"""Short runs of the crash tests, and tests of their checks."""
 
 from contextlib import closing, nullcontext as does_not_raise
 from pathlib import Path
@@ -8,15 +8,6 @@ import pytest
 
 from consensus.protocol.effects import VoteLogged
 from netsim.checkers.invariants import InvariantViolationError
-from netsim.stress.continue_crashes import Sweep, open_stalled_table
-from netsim.stress.crash_recovery import (
-    KILLS,
-    CrashRecoveryRun,
-    FaultKind,
-    InjectedFault,
-    plan_faults,
-    run_round,
-)
 from netsim.tiers.process import ManagedNode
 from node.app.demo_table import NodeProcess
 from node.game.operations import PlaceBet
@@ -24,6 +15,15 @@ from node.storage.config import DataDir
 from node.storage.files import write_file
 from node.storage.store import NodeStore
 from tests.node.storage.store_child import CHAIN_ID, OWNER
+from tests.stress.continue_crashes import Sweep, open_stalled_table
+from tests.stress.crash_recovery import (
+    KILLS,
+    CrashRecoveryRun,
+    FaultKind,
+    InjectedFault,
+    plan_faults,
+    run_round,
+)
 
 pytestmark = pytest.mark.needs("strace")
 

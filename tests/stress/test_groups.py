@@ -5,11 +5,11 @@ from collections import Counter
 import pytest
 from click.testing import CliRunner
 
-from netsim.runner.patcher import Bug
-from netsim.runner.planted_bugs import planted, search_for_bug
-from netsim.runner.planted_group_bugs import GROUP_BUGS
-from netsim.stress.commands import stress
-from netsim.stress.groups import GroupRun
+from tests.planted.bugs import planted, search_for_bug
+from tests.planted.declaration import Bug
+from tests.planted.group_bugs import GROUP_BUGS
+from tests.stress.__main__ import stress
+from tests.stress.groups import GroupRun
 
 pytestmark = pytest.mark.simulation
 

@@ -4,11 +4,11 @@ import pytest
 
 from netsim.checkers.accountability import OFFENCES, AccountabilityChecker, ExpectedConviction
 from netsim.checkers.invariants import InvariantViolationError
-from netsim.runner.patcher import Bug
-from netsim.runner.planted_bugs import search_for_bug
 from netsim.runner.simulate import simulate
 from netsim.scenario.schema import parse_scenario
 from node.replica.evidence_pool import EvidencePool
+from tests.planted.bugs import search_for_bug
+from tests.planted.declaration import Bug
 
 OFFENDER = 3
 CONVICTION = ExpectedConviction(witness=0, offender=OFFENDER, epoch=2, height=10)

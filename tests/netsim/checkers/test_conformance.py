@@ -10,7 +10,7 @@ from consensus.encoding import encode
 from consensus.protocol.effects import BlockLogged, FinalLogged, VoteLogged
 from consensus.protocol.messages import NO_DIGEST, BlockFlag, Header, VoteKind, block_hash
 from netsim.checkers.conformance import Conformance, EpochState, StepError
-from netsim.runner.planted_bugs import BUGS, search_for_bug
+from tests.planted.bugs import BUGS, search_for_bug
 
 NOTARIZE, NULLIFY, FINALIZE = VoteKind.NOTARIZE, VoteKind.NULLIFY, VoteKind.FINALIZE
 HONEST = (0, 1, 2)

@@ -334,7 +334,6 @@ def test_mistake_in_a_hook_is_attributed_to_the_plugin(
     [
         ("\nclass (", "SyntaxError: invalid syntax (own.py, line 2)"),
         ("\nimport nowhere", "own.py, line 2: ModuleNotFoundError"),
-        ("\ndef patch(patcher): plant_bug(patcher, 'x')", "'x' is not one of absent-shooter"),
         ("\nclass Silent(Strategy): pass", "the name silent is taken"),
         ("\nrolls = EventCounter()", "the name rolls is taken"),
         ("\nclass Ledger(Invariant): pass", "the name ledger is taken"),

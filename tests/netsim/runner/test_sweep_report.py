@@ -25,10 +25,14 @@ workload.think = "200ms"
 fault = [{kind = "crash", at = "2s", every = "500ms", for = "200ms"}]
 """
 BUG = """
-from netsim import plant_bug
+from dataclasses import replace
+from node.replica.replica import Replica
 
 def patch(patcher):
-    plant_bug(patcher, "final-not-restored")
+    init = Replica.__init__
+    def init_without_last_final(self, setup, recovered, *rest):
+        init(self, setup, replace(recovered, finals=recovered.finals[:-1]), *rest)
+    patcher.patch(Replica, "__init__", init_without_last_final)
 """
 
 

@@ -9,7 +9,6 @@ import pytest
 from netsim import api
 from netsim.byzantine.strategies import STRATEGIES
 from netsim.runner.artifacts import save_run
-from netsim.runner.planted_bugs import BUGS, planted
 from netsim.runner.report import _read_report
 from netsim.runner.shrink import shrink
 from netsim.runner.simulate import simulate
@@ -17,6 +16,7 @@ from netsim.scenario import schema as s
 from netsim.scenario.resolve import resolve
 from netsim.tiers.core import CoreTierRun
 from netsim.tiers.outcome import Outcome
+from tests.planted.bugs import BUGS, planted
 
 pytestmark = [pytest.mark.simulation, pytest.mark.slow]
 

@@ -1,4 +1,4 @@
-"""The lobby protocol (PROTOCOL 15.4), one case at a time. `netsim stress groups` mixes them.
+"""The lobby protocol (PROTOCOL 15.4), one case at a time. `tests/stress/groups.py` mixes them.
 
 Nodes are named in the order of their keys, so the first one hosts Play again.
 """
@@ -13,7 +13,6 @@ from msgspec.structs import replace
 
 from consensus.crypto.signing import key_id
 from consensus.encoding import DecodeError
-from netsim.cluster.group_cluster import FRESH_TERMS, GROUP, GroupCluster, GroupNode, signed_request
 from node.admission.lobby import (
     GRACE_MS,
     SCREENS_KEPT,
@@ -40,6 +39,7 @@ from node.group.summary import PlayerResult
 from node.replica.genesis import MEMBERS_MAX, Descriptor, build_descriptor, lobby_id_of, name_id
 from node.replica.names import name_key
 from node.storage.table_file import Table, params_of, sign_accept
+from tests.stress.group_cluster import FRESH_TERMS, GROUP, GroupCluster, GroupNode, signed_request
 
 pytestmark = pytest.mark.simulation
 
