@@ -43,7 +43,6 @@ from netsim.scenario.schema import (
     read_builtin_scenario,
 )
 from netsim.tiers.outcome import Outcome, Run
-from node.analysis.sources import find_sources
 from node.cli.broken_pipe import BrokenPipeGroup
 from node.errors import OperatorError, install_hint
 from node.storage.files import write_file
@@ -405,28 +404,6 @@ def shrink_run(
         )
     _print_outcome(shrunk.outcome, as_json=as_json, extra=extra)
     sys.exit(EXIT_CODES["violated"])
-
-
-@cli.command("from-recording")
-@click.argument(
-    "paths", metavar="PATH...", nargs=-1, required=True, type=click.Path(path_type=Path)
-)
-@click.option("--out", type=click.Path(path_type=Path), default=Path("recorded.toml"),
-              show_default=True, help="Scenario file to write.")  # fmt: skip
-def convert_recording(paths: tuple[Path, ...], out: Path) -> None:
-    """Convert the recordings of a real play session into a scenario.
-
-    Each PATH is a node's data directory, or a bundle created by `bitcraps log`.
-    """
-    from netsim.scenario.from_recording import scenario_from_recordings
-
-    scenario = scenario_from_recordings(out.stem, find_sources(paths))
-    write_file(out, format_scenario(scenario).encode(), replace=False)
-    operations, faults = len(scenario.operation), len(scenario.fault)
-    click.echo(
-        f"{out}: {plural(operations, 'operation')} and {plural(faults, 'fault')}; "
-        f"run it with `netsim run {out}`"
-    )
 
 
 class _SweepProgress:

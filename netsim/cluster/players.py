@@ -18,7 +18,6 @@ from node.game.operations import (
     PlaceBet,
     Ready,
     Rebuy,
-    Reduce,
     Roll,
     SetPaused,
     Sit,
@@ -293,13 +292,9 @@ def operation_of(scripted: ScriptedOperation, params: GameParams) -> AnyOperatio
             return Leave(0)
         case "bet":
             return PlaceBet(0, scripted.kind, scripted.number, scripted.chips)
-        case "reduce":
-            return Reduce(0, scripted.kind, scripted.number, scripted.chips)
         case "take-down":
             return TakeDown(0, scripted.kind, scripted.number)
         case "ready":
             return Ready(0)
         case "roll":
             return Roll(0)
-        case "pass-dice":
-            return PassDice(0)

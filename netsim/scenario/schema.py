@@ -48,7 +48,7 @@ A scenario above this limit is invalid. All faults are generated before the list
 """
 
 SCENARIO_CHARS_MAX = 4 << 20
-"""Size limit of a scenario. It leaves room for the operations of a converted recording."""
+"""Size limit of a scenario. It leaves room for tens of thousands of faults and operations."""
 SEED_MAX = 2**63 - 1
 PLAYER_PARAMS = GameParams(betting_min_ms=3_000, betting_max_ms=10_000)
 """Table parameters with short betting times, since simulated players decide faster than people.
@@ -755,16 +755,14 @@ class ScriptedOperation(_Section, frozen=True):
         at: When the operation is submitted.
         node: The node whose player submits it.
         command: The operation. `open` starts a session; the others apply to the first one.
-        kind: For `bet`, `reduce` and `take-down`: the kind of bet, such as 1 for the pass line.
+        kind: For `bet` and `take-down`: the kind of bet, such as 1 for the pass line.
         number: The number that the bet is on, such as 6 for place 6; otherwise 0.
-        chips: For `bet` and `reduce`: the amount.
+        chips: For `bet`: the amount.
     """
 
     at: Duration
     node: Node
-    command: Literal[
-        "open", "sit", "leave", "bet", "reduce", "take-down", "ready", "roll", "pass-dice"
-    ]
+    command: Literal["open", "sit", "leave", "bet", "take-down", "ready", "roll"]
     kind: Annotated[int, msgspec.Meta(ge=0, le=255)] = 0
     number: Annotated[int, msgspec.Meta(ge=0, le=255)] = 0
     chips: Count = 0

@@ -3,10 +3,8 @@
 Exit codes: 0 no problem found, 1 problem found, 2 inconclusive, 64 usage error.
 """
 
-import code
 import json
 import re
-import sys
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager, nullcontext
 from functools import wraps
@@ -17,7 +15,6 @@ import click
 from consensus.encoding import DecodeError
 from node.analysis.bet_timeline import explain_bet
 from node.analysis.bundle import memory_allowance, write_bundle
-from node.analysis.debugger import Breakpoint, ReplayDebugger
 from node.analysis.divergence import compare
 from node.analysis.html_report import render_report
 from node.analysis.incidents import Kind
@@ -37,7 +34,7 @@ from node.recording.ring_buffer import Gap
 from node.recording.tape import DivergenceError
 from node.storage.config import DataDir
 from node.storage.files import atomic_file
-from node.system import is_terminal, limit_memory
+from node.system import limit_memory
 from node.time_format import format_date, parse_time
 
 EXIT_OK, EXIT_PROBLEM, EXIT_INCONCLUSIVE = 0, 1, 2
@@ -288,66 +285,6 @@ def explain(sources: list[Recording], bet: BetId) -> None:
     `prove --list` shows the HEIGHT.INDEX of each bet.
     """
     _print_sanitized("\n".join(explain_bet(sources, bet)))
-
-
-@log.command()
-@_reads_recordings
-@click.option("--at", metavar="TIME", help="Start at this time.")
-@click.option(
-    "--break",
-    "condition",
-    metavar="CONDITION",
-    help="Stop when a condition such as 'view > 40' is true.",
-)
-def step(sources: list[Recording], at: str | None, condition: str | None) -> None:
-    """Step through a node's recording and inspect its state.
-
-    Reads commands from standard input: `next [N]` and `back [N]` move by N inputs, `go` runs until
-    the --break condition is true, `python` opens a prompt with the replayed objects, and `quit`
-    exits.
-    """
-    debugger = ReplayDebugger(sources[0])
-    if at is not None:
-        debugger.seek_time(_to_ms(at, span_of(sources[:1]).last_ms) or 0)
-    try:
-        break_at = None if condition is None else Breakpoint.parse(condition)
-    except ValueError as error:
-        raise click.UsageError(str(error)) from None
-    if break_at is not None and not debugger.run_until(break_at):
-        raise InconclusiveError(f"{condition} is never true in this recording")
-    _print_sanitized(debugger.text())
-    while (line := _read_command()) not in {"quit", ""}:
-        _run_debugger_command(line, debugger, break_at)
-        _print_sanitized(debugger.text())
-
-
-def _read_command() -> str:
-    if is_terminal(sys.stdin):
-        click.echo("> ", nl=False)
-    return sys.stdin.readline().strip()
-
-
-def _run_debugger_command(line: str, debugger: ReplayDebugger, break_at: Breakpoint | None) -> None:
-    command, _, number = line.partition(" ")
-    count = int(number) if number.isdecimal() else 1
-    match command:
-        case "next":
-            debugger.seek(debugger.index + count)
-        case "back":
-            debugger.seek(debugger.index - count)
-        case "go" if break_at is not None:
-            debugger.run_until(break_at)
-        case "python":
-            variables = {
-                "replica": debugger.replica,
-                "effects": debugger.effects,
-                "input": debugger.current_input,
-            }
-            code.interact(
-                "Variables: replica, effects, input. Press Ctrl-D to return.", local=variables
-            )
-        case _:
-            click.echo("commands: next, back, go, python, quit", err=True)
 
 
 @log.command()

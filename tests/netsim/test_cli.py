@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from netsim.__main__ import main
+from netsim.__main__ import cli, main
 from tests.fork_server import ROOT, run_module
 
 pytestmark = pytest.mark.process
@@ -29,6 +29,10 @@ def run_netsim(*args: str, hash_seed: str = "", cwd: Path = ROOT) -> tuple[int, 
     variables = {"PYTHONHASHSEED": hash_seed} if hash_seed else {}
     process = run_module(["netsim", *args], cwd=cwd, variables=variables)
     return process.returncode, process.stdout, process.stderr
+
+
+def test_netsim_has_only_the_seven_commands_that_work_on_scenarios() -> None:
+    assert set(cli.commands) == {"list", "show", "run", "replay", "sweep", "report", "shrink"}
 
 
 def test_run_prints_json_with_token_that_replays_it_in_another_process(

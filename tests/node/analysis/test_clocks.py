@@ -1,6 +1,5 @@
 """All `bitcraps log` subcommands use one timeline, whatever the nodes' clocks showed."""
 
-import io
 import json
 import re
 from pathlib import Path
@@ -29,7 +28,7 @@ START_MS, END_MS = 1_000_000, 2_000_000
 @pytest.mark.simulation
 @pytest.mark.parametrize(("at_s", "step_s"), [(0, 90), (1, -7)])
 def test_partition_is_reported_once_and_at_its_true_time_despite_a_wrong_clock(
-    tmp_path: Path, log: LogCommand, monkeypatch: pytest.MonkeyPatch, at_s: int, step_s: int
+    tmp_path: Path, log: LogCommand, at_s: int, step_s: int
 ) -> None:
     faults = (
         f'[[fault]]\nkind = "clock"\nat = "{at_s}s"\nfor = "99s"\nstep = "{step_s}s"\nnodes = [0]\n'
@@ -52,8 +51,6 @@ def test_partition_is_reported_once_and_at_its_true_time_despite_a_wrong_clock(
     assert [each["nodes"] for each in incidents if each["kind"] == "clock-skew"] == [["player 0"]]
 
     node = tmp_path / "node-0"
-    monkeypatch.setattr("sys.stdin", io.StringIO())
-    assert re.match(r"input .*, 22:13:3[89]:", log("step", node, "--at", "22:13:39.5")[1])
     followed = merged_events(find_sources([node]), EventFilter(kinds=("end",)), tail=True)
     assert 20_000 < next(followed)[0].ms - WALL_MS_START < 30_000
     finals = log("show", node, "--kind", "final", "--since", "22:13:35")[1].splitlines()

@@ -1,6 +1,5 @@
-"""The developer subcommands of `bitcraps log`: show, diff, explain, step and export."""
+"""The developer subcommands of `bitcraps log`: show, diff, explain and export."""
 
-import io
 import json
 import re
 from dataclasses import replace
@@ -198,21 +197,6 @@ def test_log_show_names_the_timer_of_every_deadline(faulty_table: Path, log: Log
     assert "no timer had expired" not in output
     assert re.search(r"view \d+ +proposal timeout.*; the leader is player [123]", output)
     assert "vote retransmission" in output
-
-
-@pytest.mark.slow
-@pytest.mark.simulation
-def test_log_step_stops_at_a_breakpoint_and_moves_forward_and_backward(
-    healthy_table: Path, log: LogCommand, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("sys.stdin", io.StringIO("next 5\nback 5\nquit\n"))
-    code, output = log("step", healthy_table / "node-0", "--break", "block > 3 and active == 0")
-    assert code == 0
-    first, later, again = re.findall(r"^input .*(?:\n(?!input).*)*", output, re.MULTILINE)
-    assert re.search(r"block [4-9], .* active 0", first)
-    assert first.strip() == again.strip() != later.strip()
-    assert log("step", healthy_table / "node-0", "--break", "block > 9999")[0] == 2
-    assert log("step", healthy_table / "node-0", "--break", "luck > 1")[0] == 64
 
 
 @pytest.mark.slow

@@ -1,14 +1,10 @@
-"""`bitcraps log` reads simulated runs, and the simulator converts recordings to scenarios."""
+"""`bitcraps log` reads simulated runs."""
 
 import json
 from pathlib import Path
 
 import pytest
 
-from netsim.runner.simulate import simulate
-from netsim.scenario.from_recording import scenario_from_recordings
-from netsim.scenario.schema import Crash, Pause, format_scenario
-from node.analysis.sources import find_sources
 from tests.netsim.test_cli import run_netsim
 from tests.node.analysis.recordings import HEALTHY_SCENARIO, LogCommand, record_scenario
 
@@ -23,23 +19,6 @@ def test_replay_token_with_record_option_writes_recordings_that_log_can_read(
     code, out, err = run_netsim("replay", token, "--record", str(tmp_path / "nodes"))
     assert code == 0, out + err
     assert log("diff", tmp_path / "nodes" / "node-0", tmp_path / "nodes" / "node-2")[0] == 0
-
-
-@pytest.mark.long
-@pytest.mark.simulation
-def test_recording_converts_to_a_runnable_scenario_with_its_faults(
-    faulty_table: Path, tmp_path: Path
-) -> None:
-    scenario = scenario_from_recordings("again", find_sources([faulty_table]))
-    faults = {
-        (type(fault), fault.nodes) for fault in scenario.fault if isinstance(fault, Pause | Crash)
-    }
-    assert faults == {(Crash, (3,))}
-    assert len(scenario.operation) > 30
-    assert "command" in format_scenario(scenario)
-    outcome, _ = simulate(scenario, 1)
-    assert outcome.verdict == "ok"
-    assert outcome.counters["bets_settled"] > 0
 
 
 @pytest.mark.slow
