@@ -24,7 +24,7 @@ def test_directory_that_version_0_2_0_exported_does_not_start(
     command: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     root = new_seat(tmp_path / "anna").root
-    (root / "moved.txt").write_text('/home/anna/seat\n{"00": [[0, 0], 0, 0]}')
+    (root / "moved.txt").write_text('seat\n{"00": [[0, 0], 0, 0]}')
     before = read_files(root)
     assert run_command([command, "--data", str(root)]) == 2
     assert capsys.readouterr().err == (
