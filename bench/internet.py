@@ -107,7 +107,7 @@ def measure(internet: Internet, servers: Servers, run: int) -> dict[str, float]:
     players = anna, ben = two_homes("direct", "cone")
     ben.start("join", host_lobby(anna, 3, *servers.options))
     results["lobby_s"] = seconds_for(lambda: ben.wait_for_output("2 of 3 seats taken"))
-    anna.run("start")
+    anna.run("play", "-c", "start")
     ben.wait_for_output("at the table")
     results["direct_s"] = seconds_for(lambda: ben.wait_for_link(anna, "punched"))
     anna.wait_for_link(ben, "punched")

@@ -1,20 +1,19 @@
 """A lobby in the terminal: prints its progress, and carries out the player's commands."""
 
 from node.control.control import Control
-from node.control.requests import AgreeToLobby, LetBack, ResetInvite, StartGame
+from node.control.requests import ResetInvite
 from node.errors import OperatorError
 from node.game.params import decode_params
 from node.game.registry import valid_rules
-from node.lifecycle.node import Hosting, Joining, Node
+from node.lifecycle.node import Node
 from node.replica.genesis import MEMBERS_MAX
 from node.runtime.events import StageChanged
 from node.settings.table_rules import describe_params
-from node.terminal.commands import Message, parse_admit
-from node.terminal.console import ReadLine, print_invite, tell
-from node.terminal.status_text import INVITE_WAS_RESET, as_sentence, let_back_text
+from node.terminal.commands import Help, Refused, parse_lobby_line
+from node.terminal.console import ReadLine, print_answer, print_invite, tell
+from node.terminal.execute import send_request
+from node.terminal.status_text import as_sentence, lobby_advice, lobby_help
 from node.views.lobby import LobbyView
-from node.views.next_game import start_without_text
-from node.views.wording import join_names
 
 
 class LobbyConsole:
@@ -37,41 +36,21 @@ class LobbyConsole:
         """Carry out the commands of a lobby, and refuse other lines, until the input ends."""
         while line := await read():
             try:
-                await self._execute(line.split())
+                if line.strip():
+                    await self._execute(line)
             except OperatorError as error:
                 tell(as_sentence(str(error)))
 
-    async def _execute(self, words: list[str]) -> None:
-        node, lobby = Control(self._node), self._lobby
-        shown = "" if lobby is None else lobby.agreement.shown
-        match self._node.stage.value, words:
-            case _, []:
-                pass
-            case Hosting(), ["start"]:
-                await node.call(StartGame(shown))
-            case Hosting(), ["start", "without", *name] if name:
-                await node.call(StartGame(shown, (" ".join(name),)))
-            case Hosting(), ["admit", *name] if lobby is not None:
-                if isinstance(command := parse_admit(" ".join(name), lobby.requests), Message):
-                    raise OperatorError(command.text)
-                await node.call(command)
-            case Hosting(), ["invite", "reset"]:
-                await node.call(ResetInvite())
-                tell(INVITE_WAS_RESET)
-            case Hosting() | Joining(), ["let", "back", *name] if name:
-                await node.call(LetBack(" ".join(name)))
-                tell(let_back_text(" ".join(name)))
-            case Hosting(), _:
-                tell(
-                    "The table has not started yet. Type `start`, `start without NAME`, `admit "
-                    "NAME`, `let back NAME` or `invite reset`, or press Ctrl-C to quit."
-                )
-            case Joining(), ["ready"]:
-                await node.call(AgreeToLobby(shown))
-            case Joining(), _ if lobby is not None:
-                tell("The table has not started yet. Type `ready`, or press Ctrl-C to quit.")
+    async def _execute(self, line: str) -> None:
+        match command := parse_lobby_line(line, self._lobby):
+            case Refused(text):
+                tell(as_sentence(text))
+            case Help():
+                tell(as_sentence(lobby_help(self._lobby)))
+            case ResetInvite() if self._invite:  # `show` prints the new invite.
+                tell((await send_request(Control(self._node), command)).note)
             case _:
-                tell("You are not at the table yet. Wait, or press Ctrl-C to quit.")
+                print_answer(await send_request(Control(self._node), command))
 
     def show(self, change: StageChanged) -> None:
         """Print the lobby's changes: the invite to standard output, the rest to standard error."""
@@ -96,30 +75,14 @@ class LobbyConsole:
         if len(agreement.computers) < lobby.seats == MEMBERS_MAX:
             people = f"In the lobby: {names}."
         rules = f"Rules of {lobby.table}: {describe_params(params, valid_rules(params.rules))}."
-        notes = () if self._node.options.confirms else agreement.notes
+        is_asked = not self._node.options.confirms
+        notes = agreement.notes if is_asked else ()
         return [
             [] if lobby.invite else [rules],
-            [people, *notes, self._advice(lobby)],
+            [people, *notes, lobby_advice(lobby, self._how_to_start, is_asked=is_asked)],
             *(
                 [f"{request.name} is nearby and wants a seat: type `admit {request.name}`."]
                 for request in lobby.requests
             ),
             [lobby.warning and as_sentence(lobby.warning)],
         ]
-
-    def _advice(self, lobby: LobbyView) -> str:
-        """Return what the player should do or is waiting for, or ""."""
-        agreement, is_asked = lobby.agreement, not self._node.options.confirms
-        if not lobby.invite:
-            if is_asked and (agreement.must_confirm or not agreement.has_agreed):
-                return "Type `ready` to agree."
-            return "Waiting for the host to start the game."
-        if is_asked and agreement.disputed:
-            return start_without_text(agreement.without or agreement.disputed)
-        if is_asked and agreement.must_confirm:
-            return "Type `start` to agree."
-        if is_asked and (awaited := agreement.waiting_for):
-            return f"Waiting for {join_names(awaited)} to be ready. {start_without_text(awaited)}"
-        if lobby.seats == MEMBERS_MAX and not agreement.has_agreed:
-            return f"{self._how_to_start} to begin when everyone is here."
-        return ""

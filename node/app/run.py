@@ -337,9 +337,10 @@ async def _print_remote_notices(node: NodeAccess, task_status: "trio.TaskStatus[
     async with node.watch(Notice) as events:
         tell("\n".join(await node.call(GetWarnings())))
         task_status.started()
-        while True:
-            if isinstance(event := await events.receive(), Notice):
-                tell(event.text)
+        with suppress(NodeEndedError):  # The terminal knows whether its player stopped the node.
+            while True:
+                if isinstance(event := await events.receive(), Notice):
+                    tell(event.text)
 
 
 async def _reconnect(data_dir: DataDir) -> ControlClient:

@@ -1,4 +1,4 @@
-"""`bitcraps host`, `join` and `start`: create or join a table, then run its node.
+"""`bitcraps host` and `join`: create or join a table, then run its node.
 
 `host` and `join` wait in the lobby until the game starts. A player rejoins by repeating the
 original command.
@@ -23,14 +23,11 @@ from node.cli.options import (
     data_option,
     discover_tables,
     input_validation,
-    qr_option,
     read_invite,
     unlock,
 )
 from node.cli.run_options import NodeCommand, run_options
 from node.cli.table_options import table_options
-from node.control.control_socket import open_control
-from node.control.requests import StartGame, StartReply
 from node.errors import OperatorError, printable_line
 from node.game.params import decode_params
 from node.game.registry import valid_rules
@@ -86,7 +83,7 @@ def player_options(command: Callable[..., object]) -> Callable[..., object]:
     "--keep-stacks/--fresh-stacks", default=True,
     help="In a group's next game, players keep their last stacks (default) or get the buy-in.",
 )  # fmt: skip
-@qr_option
+@click.option("--qr", is_flag=True, help="Also show the invite as a QR code.")
 @table_options
 @player_options
 @run_options
@@ -131,7 +128,7 @@ def host(
         check_strategy(valid_rules(params.rules), options.bot.strategy if options.bot else None)
     options = replace(options, qr=qr)
     if not options.is_interactive:
-        options = replace(options, how_to_start=f"Run {command_text(data_dir, 'start')}")
+        options = replace(options, how_to_start=f"Run {command_text(data_dir, 'play -c start')}")
 
     def begin(node: Node) -> None:
         if isinstance(plan, Table):
@@ -176,26 +173,6 @@ def _run(
 ) -> None:
     serve = partial(run_node, data_dir, keys, options, begin, has_terminal=options.is_interactive)
     run_until_ended(serve, exit_on_eof=options.exit_on_eof)
-
-
-@click.command()
-@data_option
-@click.option("--without", default="", metavar="NAME", help="Leave out this computer.")
-def start(data_dir: DataDir, without: str) -> None:
-    """Start the game with whoever is in the lobby that you host."""
-
-    async def request() -> StartReply:
-        try:
-            client = await open_control(data_dir.root)
-        except OperatorError:
-            raise OperatorError(
-                f"no lobby is open in {data_dir.root}: only the host can start a game, while "
-                "`host` is waiting for players"
-            ) from None
-        async with client:
-            return await client.call(StartGame(without=(without,) if without else ()))
-
-    click.echo(f"Starting with {', '.join(trio.run(request).players)}.")
 
 
 @click.command(cls=NodeCommand)

@@ -11,7 +11,6 @@ Every error is one line on standard error that names the offending value and the
 from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 from importlib import import_module
-from keyword import iskeyword
 from pathlib import Path
 
 import click
@@ -27,16 +26,10 @@ _CHECKING_COMMANDS = frozenset({"log", "prove", "verify"})
 """Commands whose exit code 2 means "inconclusive", so that usage errors need another code."""
 COMMAND_GROUPS: Mapping[str, Mapping[str, str]] = {
     "Playing": {
-        "app": "app", "demo": "demo", "host": "lobby", "join": "lobby", "start": "lobby",
-        "play": "play", "status": "status", "standings": "standings",
+        "app": "app", "demo": "demo", "host": "lobby", "join": "lobby", "play": "play",
+        "status": "status", "standings": "standings",
     },
-    "Managing your table and seat": {
-        "invite": "members", "admit": "members", "restore": "members", "guests": "members",
-        "site": "site", "remove": "members", "let-back": "members", "lock": "members",
-        "unlock": "members", "end": "members", "continue": "next_game", "new-game": "next_game",
-        "leave": "members",
-    },
-    "Managing your data": {"tables": "tables", "init": "init"},
+    "Setting up": {"init": "init", "tables": "tables", "site": "site"},
     "Rules, odds and strategies": {"rules": "rules", "odds": "odds", "simulate": "simulate"},
     "Verifying results": {"fairness": "fairness", "verify": "proofs", "prove": "proofs"},
     "Running and debugging a node": {"run": "play", "doctor": "doctor", "log": "log"},
@@ -49,10 +42,6 @@ are in the order of their typical use.
 _MODULES = {name: module for group in COMMAND_GROUPS.values() for name, module in group.items()}
 
 
-def _function_name(command: str) -> str:
-    return f"{command}_" if iskeyword(command) else command.replace("-", "_")
-
-
 def _summary(command: str) -> str:
     """Return the first line of a command's docstring, read from its source without importing it.
 
@@ -60,7 +49,7 @@ def _summary(command: str) -> str:
     costs too much (`bench.startup`).
     """
     source = Path(__file__).with_name(f"{_MODULES[command]}.py").read_text(encoding="utf-8")
-    docstring = source.partition(f"def {_function_name(command)}(")[2].split('"""')[1]
+    docstring = source.partition(f"def {command}(")[2].split('"""')[1]
     return docstring.partition("\n")[0]
 
 
@@ -73,7 +62,7 @@ class _LazyCommands(Mapping[str, click.Command]):
     # `typing.override` requires Python 3.12.
     def __getitem__(self, name: str) -> click.Command:  # type: ignore[explicit-override]
         module = import_module(f"node.cli.{_MODULES[name]}")
-        command = getattr(module, _function_name(name))
+        command = getattr(module, name)
         assert isinstance(command, click.Command)
         return command
 

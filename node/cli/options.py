@@ -273,10 +273,6 @@ def read_invite(arguments: Sequence[str], nearby: Sequence[DiscoveredTable] = ()
     return parse_invite(text)
 
 
-qr_option = click.option("--qr", is_flag=True, help="Also show the invite as a QR code.")
-"""Adds the `--qr` flag to a command, as the parameter `qr`."""
-
-
 def ask_new_passphrase() -> str:
     """Return the passphrase for a new key file, from the environment or a confirming prompt."""
     if passphrase := os.environ.get(PASSPHRASE_VARIABLE):

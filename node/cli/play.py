@@ -23,6 +23,8 @@ from node.errors import OperatorError
 from node.lifecycle.node import Node, NodeOptions
 from node.storage.config import DataDir, read_config
 from node.storage.table_file import rules_of
+from node.terminal.console import print_answer
+from node.terminal.script import run_line
 from node.terminal.status_text import QUIT_DETACHES
 
 
@@ -64,18 +66,36 @@ def _resume_current(node: Node) -> None:
 
 @click.command()
 @data_option
+@click.option(
+    "-c", "--command", "lines", multiple=True, metavar="COMMAND",
+    help="Run this command of the prompt at the running node, and print its answer; repeatable.",
+)  # fmt: skip
 @page_options
 @guests_option
 @bluetooth_option
 @no_vote_option
 def play(
-    data_dir: DataDir, *, page_port: int | None, guests: int | None, bluetooth: bool, no_vote: bool
+    data_dir: DataDir,
+    *,
+    lines: tuple[str, ...],
+    page_port: int | None,
+    guests: int | None,
+    bluetooth: bool,
+    no_vote: bool,
 ) -> None:
     """Play in the terminal, starting your node if necessary.
 
     With --page or --guests, the table also opens in your browser. Commands can come from a pipe;
-    each one then completes before the next is read.
+    each one then completes before the next is read. The exit code is then 1 if one was refused.
+
+    -c is for scripts. It also works in a lobby, never starts a node, and exits with 1 at the first
+    refusal. `-c help` lists the commands.
     """
+    if lines:
+        if page_port is not None or guests is not None or bluetooth or no_vote:
+            raise click.UsageError("-c starts nothing, so it takes no other option than --data")
+        run_until_ended(partial(_run_lines, data_dir, lines))
+        return
     with input_validation():
         require_table(data_dir)
     options = RunOptions(
@@ -97,3 +117,9 @@ def play(
         await run_node(data_dir, keys, options, _resume_current, has_terminal=True)
 
     run_until_ended(attach_or_run)
+
+
+async def _run_lines(data_dir: DataDir, lines: tuple[str, ...]) -> None:
+    async with await open_control(data_dir.root) as node:
+        for line in lines:
+            print_answer(await run_line(node, line))

@@ -247,7 +247,7 @@ class ControlClient(NodeAccess, trio.abc.AsyncResource):
 
     def __init__(self, data_dir: Path, connection: "_ClientConnection") -> None:
         """Wrap an open connection. Use `open_control` instead of calling this directly."""
-        self.data_dir = data_dir
+        self._data_dir = data_dir
         self._connection = connection
         self._reconnect_lock = trio.Lock()
 
@@ -278,12 +278,12 @@ class ControlClient(NodeAccess, trio.abc.AsyncResource):
         async with self._reconnect_lock:
             if self._connection is lost_connection:
                 await lost_connection.aclose()
-                self._connection = await _reconnect(self.data_dir)
+                self._connection = await _reconnect(self._data_dir)
 
     @asynccontextmanager
     async def watch(self, *types: type[Event]) -> AsyncIterator[EventSource]:  # type: ignore[explicit-override]  # typing.override is 3.12
         """Subscribe to events on a separate connection, whose closing ends the subscription."""
-        source = _RemoteEvents(self.data_dir, Watch(only=tuple(kind.__name__ for kind in types)))
+        source = _RemoteEvents(self._data_dir, Watch(only=tuple(kind.__name__ for kind in types)))
         try:
             await source.receive()  # Wait for the confirmation, so that no later event is lost.
             yield source

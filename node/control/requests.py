@@ -19,6 +19,7 @@ from node.lifecycle.node import Hosting, Joining
 from node.replica.genesis import MEMBERS_MAX
 from node.replica.mempool import AnyOperation
 from node.views.diagnosis import diagnosis_to_dict
+from node.views.lobby import LobbyView
 from node.views.next_game import NextGameView
 from node.views.table import TableView
 
@@ -59,6 +60,15 @@ class GetView(Request, frozen=True):
         return table.view(
             None if self.session < 0 else self.session, None if self.since < 0 else self.since
         )
+
+
+@ROUTES.add()
+class GetLobby(Request, frozen=True):
+    """Get the lobby that the node hosts or waits in, or None."""
+
+    async def handle(self, caller: Caller) -> LobbyView | None:
+        stage = caller.node.stage.value
+        return stage.lobby if isinstance(stage, Hosting | Joining) else None
 
 
 @ROUTES.add()
@@ -282,19 +292,11 @@ class ResetInvite(Request, frozen=True):
         return InviteReply(place.link)
 
 
-@dataclass(frozen=True, slots=True)
-class StartReply:
-    """The reply to `StartGame`: the names of the computers that will play.
-
-    The game starts as soon as all of them have agreed.
-    """
-
-    players: tuple[str, ...]
-
-
 @ROUTES.add("POST /app/start", body=ALL_FIELDS)
 class StartGame(Request, frozen=True):
     """Approve the players in the lobby that this node hosts, and start the game with them.
+
+    The game starts as soon as all of them have agreed.
 
     Attributes:
         shown: The id of the lobby screen that the player saw (the lobby's `agreement.shown`), or ""
@@ -305,12 +307,10 @@ class StartGame(Request, frozen=True):
     shown: Shown = ""
     without: Names = ()
 
-    async def handle(self, caller: Caller) -> StartReply:
+    async def handle(self, caller: Caller) -> None:
         if not isinstance(caller.node.stage.value, Hosting):
             raise OperatorError("you are not hosting a lobby: only its host can start a game")
-        place = await caller.node.place()
-        await place.press(self.shown, without=self.without)
-        return StartReply(place.agreement.computers)
+        await (await caller.node.place()).press(self.shown, without=self.without)
 
 
 @ROUTES.add("POST /app/ready", body=ALL_FIELDS)

@@ -1,7 +1,7 @@
 """Parse terminal commands into operations to submit or information to display.
 
-Bets are parsed by the game's rules. This module does no I/O; `node/terminal/play.py` executes the
-parsed commands.
+Bets are parsed by the game's rules. This module does no I/O; `node/terminal/execute.py` executes
+the parsed commands.
 """
 
 import difflib
@@ -13,13 +13,16 @@ from typing import TypeAlias
 from msgspec.structs import replace
 
 from node.control.requests import (
+    AgreeToLobby,
     DecideRequest,
     GetInvite,
+    LeaveTable,
     LetBack,
     NextGame,
     RemovePlayer,
     ResetInvite,
     SetGuestSeats,
+    StartGame,
 )
 from node.game.operations import (
     STAY_READY,
@@ -44,9 +47,9 @@ from node.game.rules import Bet, BetKey, GameRules
 from node.replica.membership import EndGame, SetLocked
 from node.replica.mempool import AnyOperation
 from node.replica.names import name_key, normalize_name
-from node.terminal.status_text import sessions_text
+from node.terminal.status_text import lobby_help
 from node.terminal.table_text import COMMAND_HELP, DETAILED_HELP, join_request_text
-from node.views.lobby import JoinRequestView
+from node.views.lobby import JoinRequestView, LobbyView
 from node.views.table import PayoutView, TableView
 from node.views.wording import join_names
 
@@ -87,8 +90,8 @@ class Play:
 
 
 @dataclass(frozen=True, slots=True)
-class Message:
-    """Command that only prints a message to the player, such as a parse error."""
+class Refused:
+    """A line that cannot be carried out. `text` tells the player why."""
 
     text: str
 
@@ -111,6 +114,16 @@ class ListPlayers:
 
 
 @dataclass(frozen=True, slots=True)
+class ListSessions:
+    """Command that lists the open sessions."""
+
+
+@dataclass(frozen=True, slots=True)
+class ShowQrCode:
+    """Command that prints the invite as a QR code."""
+
+
+@dataclass(frozen=True, slots=True)
 class ShowStandings:
     """Command that prints the standings of this game and of its group."""
 
@@ -127,14 +140,16 @@ class Help:
     topic: str = ""
 
 
-GroupCommand: TypeAlias = (
-    NextGame | SetGuestSeats | GetInvite | ResetInvite | DecideRequest | RemovePlayer | LetBack
-)
-"""A command about the next game or about who may play. Each is sent to the node as one request."""
-Command: TypeAlias = (
-    Play | GroupCommand | Message | Redraw | WatchSession | ListPlayers | ShowStandings | Help
-    | Quit
+RequestCommand: TypeAlias = (
+    GetInvite | ResetInvite | ShowQrCode | LetBack | DecideRequest | StartGame | AgreeToLobby
+    | NextGame
 )  # fmt: skip
+"""A command that is one request to the node, and whose answer needs no view of a table."""
+RemoteCommand: TypeAlias = (
+    RequestCommand | Play | SetGuestSeats | RemovePlayer | LeaveTable | ListPlayers | ShowStandings
+)
+"""A command that waits for a reply from the node."""
+Command: TypeAlias = RemoteCommand | Refused | Redraw | WatchSession | ListSessions | Help | Quit
 
 Complete: TypeAlias = Callable[[str], Sequence[str]]
 """Function that returns the lines that could replace a partly typed line."""
@@ -169,10 +184,39 @@ def complete_line(typed: str, view: TableView, rules: GameRules) -> list[str]:
     return sorted(line for line in lines if line.casefold().startswith(typed.casefold()))
 
 
+def parse_lobby_line(line: str, lobby: LobbyView | None) -> RequestCommand | Help | Refused:
+    """Parse one line of player input before the game has started.
+
+    `lobby` is the lobby as the player last saw it, or None if the node has not reached one.
+    """
+    if len(line) > LINE_CHARS_MAX:
+        return _too_long(line)
+    if lobby is None:
+        return Refused(lobby_help(None))
+    words, shown, is_host = line.lower().split(), lobby.agreement.shown, bool(lobby.invite)
+    match words:
+        case ["help" | "?", *_]:
+            return Help()
+        case ["start"] if is_host:
+            return StartGame(shown)
+        case ["start", "without", *name] if is_host and name:
+            return StartGame(shown, (" ".join(name),))
+        case ["admit", *name] if is_host:
+            return _parse_admit(" ".join(name), lobby.requests)
+        case ["ready"] if not is_host:
+            return AgreeToLobby(shown)
+        case _:
+            return _parse_invitation(words) or Refused(lobby_help(lobby))
+
+
+def _too_long(line: str) -> Refused:
+    return Refused(f"that line has {len(line)} characters; the limit is {LINE_CHARS_MAX}")
+
+
 def parse_line(line: str, view: TableView, rules: GameRules) -> Command:
     """Parse one line of player input, given the current state of the table."""
     if len(line) > LINE_CHARS_MAX:
-        return Message(f"that line has {len(line)} characters; the limit is {LINE_CHARS_MAX}")
+        return _too_long(line)
     words = line.lower().split()
     if request := _parse_next_game(words, view) or _parse_group_command(words, view):
         return request
@@ -186,7 +230,7 @@ def parse_line(line: str, view: TableView, rules: GameRules) -> Command:
         case ["help" | "?", *topic]:
             return Help(" ".join(topic))
         case ["games"]:
-            return Message(sessions_text(view))
+            return ListSessions()
         case ["players"]:
             return ListPlayers()
         case ["standings"]:
@@ -200,7 +244,7 @@ def parse_line(line: str, view: TableView, rules: GameRules) -> Command:
         case ["end", "game"] | ["end", "the", "game"]:
             return Play((EndGame(),))
         case ["end", *_]:
-            return Message("type `end game` to ask the voting players to end the game")
+            return Refused("type `end game` to ask the voting players to end the game")
         case ["rebuy"]:
             return Play((Rebuy(),))
         case ["pause" | "resume" as word]:
@@ -208,7 +252,7 @@ def parse_line(line: str, view: TableView, rules: GameRules) -> Command:
         case ["sit"]:
             return _sit(view)
         case [word, *_] if view.session < 0 or not view.own.seated:
-            return Message(f"{word!r} needs a seat: type `sit` first")
+            return Refused(f"{word!r} needs a seat: type `sit` first")
         case ["leave"]:
             return Play((Leave(view.session),))
         case ["ready"]:
@@ -229,14 +273,14 @@ def parse_line(line: str, view: TableView, rules: GameRules) -> Command:
         case ["same", "bet"]:
             return _same_bet(view, rules)
         case [word, *_] if word in _COMMAND_NAMES:
-            return Message(
+            return Refused(
                 f"can't understand {' '.join(words)!r}: type `help {word}` to see how to use it"
             )
         case _:
             return _parse_bet(words, view, rules)
 
 
-def _parse_next_game(words: Sequence[str], view: TableView) -> NextGame | Message | None:
+def _parse_next_game(words: Sequence[str], view: TableView) -> NextGame | Refused | None:
     """Parse `continue`, `start`, `cancel` and `new game`. Return None for any other command."""
     shown, without = view.next_game.shown, view.next_game.without
     match words:
@@ -256,37 +300,50 @@ def _parse_next_game(words: Sequence[str], view: TableView) -> NextGame | Messag
         case ["new", "game", *options]:
             choices = {word for word in options if "=" not in word} - {"stacks"}
             if choices not in (set(), {"keep"}, {"fresh"}):
-                return Message(
+                return Refused(
                     "type `new game` for fresh stacks or `new game keep`, followed by any rules "
                     "to change, such as buy_in=500"
                 )
             rules = tuple(word for word in options if "=" in word)
-            return NextGame(action="new", shown=shown, keep_stacks="keep" in choices, rules=rules)
+            return NextGame("new", shown, without, keep_stacks="keep" in choices, rules=rules)
         case _:
             return None
 
 
-def _parse_group_command(words: Sequence[str], view: TableView) -> GroupCommand | Message | None:
-    """Parse a command that invites, admits or removes players. Return None for any other."""
+def _parse_group_command(words: Sequence[str], view: TableView) -> RemoteCommand | Refused | None:
+    """Parse a command that changes who plays at the table. Return None for any other."""
     match words:
         case ["guests", number] if number.isascii() and number.isdigit():
             return SetGuestSeats(seats=int(number[:9]))
         case ["guests", *_]:
-            return Message("type `guests N` to let up to N guests play at the table")
-        case ["invite", "reset"]:
-            return ResetInvite()
-        case ["invite", *_]:
-            return GetInvite()
-        case ["admit", *name]:
-            return parse_approval(" ".join(name), view)
-        case ["remove"] | ["let"] | ["let", "back"]:
-            return Message("add a player's name, as in `remove NAME` or `let back NAME`")
+            return Refused("type `guests N` to let up to N guests play at the table")
+        case ["admit" | "restore" as word, *name]:
+            return _parse_approval(" ".join(name), view, restores=word == "restore")
+        case ["remove"]:
+            return Refused("add a player's name, as in `remove NAME`")
         case ["remove", *name]:
             return RemovePlayer(" ".join(name))
+        case ["leave", "table"] | ["leave", "table", "anyway"]:
+            return LeaveTable(force="anyway" in words)
+        case _:
+            return _parse_invitation(words)
+
+
+def _parse_invitation(words: Sequence[str]) -> RequestCommand | Refused | None:
+    """Parse `invite` and `let back`, which also work in a lobby. Return None for any other."""
+    match words:
+        case ["invite"]:
+            return GetInvite()
+        case ["invite", "reset"]:
+            return ResetInvite()
+        case ["invite", "qr"]:
+            return ShowQrCode()
+        case ["invite", *_]:
+            return Refused("type `invite`, `invite qr` or `invite reset`")
+        case ["let"] | ["let", "back"]:
+            return Refused("add a player's name, as in `let back NAME`")
         case ["let", "back", *name]:
             return LetBack(" ".join(name))
-        case ["restore", *name]:
-            return parse_approval(" ".join(name), view, restores=True)
         case _:
             return None
 
@@ -327,28 +384,26 @@ def _verb_first(words: list[str]) -> list[str]:
             return words
 
 
-def parse_approval(
-    name: str, view: TableView, *, restores: bool = False
-) -> DecideRequest | Message:
+def _parse_approval(name: str, view: TableView, *, restores: bool) -> DecideRequest | Refused:
     """Parse a command that approves `name`'s request to join the running table.
 
     Returns a message if the game is over or that player is already at the table, and otherwise the
-    result of `parse_admit`. With `restores`, the request must be one to take over an existing seat.
+    result of `_parse_admit`. With `restores`, the request must be to take over an existing seat.
     """
     if view.ended:
-        return Message("the game is over: whoever is waiting can join the next one")
+        return Refused("the game is over: whoever is waiting can join the next one")
     key = name_key(normalize_name(name))
     is_asking = any(name_key(request.name) == key for request in view.join_requests)
     if not (is_asking or restores):
         for player in view.players:
             if name_key(player.name) == key and not player.removed:
-                return Message(f"{player.name} is already at the table")
-    return parse_admit(name, view.join_requests, restores=restores)
+                return Refused(f"{player.name} is already at the table")
+    return _parse_admit(name, view.join_requests, restores=restores)
 
 
-def parse_admit(
+def _parse_admit(
     name: str, requests: Sequence[JoinRequestView], *, restores: bool = False
-) -> DecideRequest | Message:
+) -> DecideRequest | Refused:
     """Return the command that approves one of `requests`, or an error message for the player.
 
     `name` is the applicant's name, or the start of the request's id if several applicants use one
@@ -362,19 +417,19 @@ def parse_admit(
     if len(matches) > 1:
         command = "restore" if restores else "admit"
         choices = (f"`{command} {r.id[:ID_CHARS]}` for {_applicant_text(r)}" for r in matches)
-        return Message(f"{len(matches)} devices ask as {name}: type {', or '.join(choices)}")
+        return Refused(f"{len(matches)} devices ask as {name}: type {', or '.join(choices)}")
     if matches:
         return DecideRequest(matches[0].id, "approve")
     if restores:
-        return Message(
+        return Refused(
             f"nobody is asking for the seat of {name!r}: the guest asks on the page under that name"
         )
     if named:
-        return Message(join_request_text(named[0], named[0].stack))
+        return Refused(join_request_text(named[0], named[0].stack))
     if not requests:
-        return Message("nobody is waiting to join: send them the invite")
+        return Refused("nobody is waiting to join: send them the invite")
     waiting = join_names([request.name for request in requests])
-    return Message(f"{name!r} has not asked to join; waiting: {waiting}")
+    return Refused(f"{name!r} has not asked to join; waiting: {waiting}")
 
 
 def _applicant_text(request: JoinRequestView) -> str:
@@ -390,7 +445,7 @@ def _applicant_text(request: JoinRequestView) -> str:
 def _parse_bet(words: Sequence[str], view: TableView, rules: GameRules) -> Command:
     parsed = rules.parse_bet(words, view.board, view.own_bets)
     if isinstance(parsed, str):
-        return Message(parsed + _hint(parsed, words, view, rules))
+        return Refused(parsed + _hint(parsed, words, view, rules))
     return Play((place(view.session, parsed),))
 
 
@@ -428,7 +483,7 @@ def _same_bet(view: TableView, rules: GameRules) -> Command:
         mine = [paid for paid in roll.payouts if paid.player == view.me and not paid.moved_to]
         decided = mine or decided
     if not decided:
-        return Message("nothing to repeat: none of your bets was decided in the last rolls")
+        return Refused("nothing to repeat: none of your bets was decided in the last rolls")
     repeated: list[tuple[BetKey, int]] = []
     skipped: list[str] = []
     for paid in decided:
@@ -449,13 +504,13 @@ def _same_bet(view: TableView, rules: GameRules) -> Command:
             repeated.append((key, extra))
     note = "; ".join(dict.fromkeys(skipped))
     if not repeated:
-        return Message(note or "those bets are already up")
+        return Refused(note or "those bets are already up")
     return Play((place(view.session, repeated),), note=note and f"skipped: {note}")
 
 
 def _sit(view: TableView) -> Command:
     if view.own.seated:
-        return Message("you already have a seat")
+        return Refused("you already have a seat")
     return Play((Sit(max(0, view.session)),))
 
 
@@ -464,7 +519,7 @@ def _parse_session_command(word: str, number: str, view: TableView) -> Command:
     sessions = {str(session.session): session for session in view.sessions}
     session = sessions.get(number)
     if session is None:
-        return Message(
+        return Refused(
             f"there is no session {number!r}; open sessions: {', '.join(sessions) or 'none'}"
         )
     if word == "game":
@@ -495,11 +550,11 @@ def _match_bets(name: Sequence[str], view: TableView, rules: GameRules) -> Seque
     return matches
 
 
-def _no_such_bet(words: Sequence[str], view: TableView) -> Message:
+def _no_such_bet(words: Sequence[str], view: TableView) -> Refused:
     names = ", ".join(bet.name for bet in view.own.bets)
     if not names:
-        return Message("you have no bets up")
-    return Message(f"you have no bet {' '.join(words)!r}; your bets: {names}")
+        return Refused("you have no bets up")
+    return Refused(f"you have no bet {' '.join(words)!r}; your bets: {names}")
 
 
 def _take_down(words: Sequence[str], view: TableView, rules: GameRules) -> Command:
@@ -520,7 +575,7 @@ def _take_down(words: Sequence[str], view: TableView, rules: GameRules) -> Comma
     removable = [key for key in keys if refusals[key] is None]
     dependents = [other for key in removable for other in rules.dependents(bets, key)]
     operations = tuple(TakeDown(view.session, *key) for key in removable if key not in dependents)
-    return Play(operations, note=note) if operations else Message(note)
+    return Play(operations, note=note) if operations else Refused(note)
 
 
 def _take_off(amount: str, name: Sequence[str], view: TableView, rules: GameRules) -> Command:
@@ -529,7 +584,7 @@ def _take_off(amount: str, name: Sequence[str], view: TableView, rules: GameRule
     if not keys:
         return _no_such_bet(name, view)
     if len(keys) > 1:
-        return Message(f"name one bet, as in `take {amount} off {rules.bet_name(keys[0])}`")
+        return Refused(f"name one bet, as in `take {amount} off {rules.bet_name(keys[0])}`")
     return _reduce(keys[0], amount, view, rules)
 
 
@@ -542,7 +597,7 @@ def _reduce(key: BetKey, text: str, view: TableView, rules: GameRules) -> Comman
     chips, stake = parse_amount(text), view.own_bets[key].stake
     if chips is None or not 1 <= chips <= stake:
         name = rules.bet_name(key)
-        return Message(f"{text!r} is not an amount from 1 to {stake}, your bet on {name}")
+        return Refused(f"{text!r} is not an amount from 1 to {stake}, your bet on {name}")
     return Play((Reduce(view.session, *key, chips),))
 
 
@@ -560,5 +615,5 @@ def _call_bets(word: str, name: Sequence[str], view: TableView, rules: GameRules
     refusals = {key: rules.check_working(view.board, view.own_bets, key, working) for key in keys}
     callable_keys = [key for key in keys if refusals[key] is None]
     if not callable_keys:
-        return Message("; ".join(map(rules.describe, filter(None, refusals.values()))))
+        return Refused("; ".join(map(rules.describe, filter(None, refusals.values()))))
     return Play(tuple(Working(view.session, *key, working) for key in callable_keys))

@@ -14,11 +14,13 @@ import click
 import trio
 
 from node.control.control import NodeAccess
-from node.errors import NoTableError
+from node.errors import NoTableError, OperatorError
 from node.system import is_terminal
 from node.terminal.commands import LINE_CHARS_MAX, Complete
+from node.terminal.execute import Answer, qr_code
 from node.terminal.play import Terminal
 from node.terminal.status_text import QuitTexts
+from node.views.wording import plural
 
 ReadLine: TypeAlias = Callable[[], Awaitable[str]]
 """Async function that returns the next input line, or "" at the end of input."""
@@ -35,10 +37,14 @@ class Keyboard:
 
     The lobby and each following table share one instance, so that no typed line is lost when the
     player moves from one to the next.
+
+    Attributes:
+        failures: The number of its commands that were refused or not confirmed at a table.
     """
 
     def __init__(self) -> None:
         """Create an instance that reads nothing yet. The context manager `keyboard` starts one."""
+        self.failures = 0
         self._sender, self._lines = trio.open_memory_channel[str](0)
         self._complete: Complete = lambda _: ()
 
@@ -75,12 +81,18 @@ class Keyboard:
 
 @asynccontextmanager
 async def keyboard() -> AsyncIterator[Keyboard]:
-    """Yield the source of input lines. In a terminal, a prompt is open until the block ends."""
+    """Yield the source of input lines. In a terminal, a prompt is open until the block ends.
+
+    Raises:
+        OperatorError: The block has ended, and a command from a pipe or a file had failed.
+    """
     read = Keyboard()
     async with trio.open_nursery() as nursery:
         nursery.start_soon(read.read_input)
         yield read
         nursery.cancel_scope.cancel()
+    if read.failures and not is_terminal(sys.stdin):
+        raise OperatorError(f"{plural(read.failures, 'command')} failed")
 
 
 async def run_terminal(
@@ -106,7 +118,9 @@ async def run_terminal(
             )
             is_playing = False
         except* NoTableError:
-            first = ""
+            first, is_playing = "", not terminal.has_quit
+        finally:
+            read.failures += terminal.failures
 
 
 def tell(text: str) -> None:
@@ -118,10 +132,16 @@ def tell(text: str) -> None:
 def print_invite(invite: str, *, qr: bool) -> None:
     """Print the invite to standard output and, if `qr` is set, a QR code to standard error."""
     if qr:
-        import segno
-
-        segno.make(invite, error="l").terminal(out=sys.stderr, compact=True)
+        click.echo(qr_code(invite), nl=False, err=True)
     click.echo(invite)
+
+
+def print_answer(answer: Answer) -> None:
+    """Print the answer to a command to standard output, and its note to standard error."""
+    click.echo(answer.verbatim + answer.lines, nl=False)
+    if answer.text:
+        click.echo(answer.text)
+    tell(answer.note)
 
 
 def print_guest_link(link: str, seats: int) -> None:

@@ -5,58 +5,44 @@ the node publishes an event, and does not poll.
 """
 
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from dataclasses import replace
-from typing import TypeAlias
 
-import msgspec
 import trio
 
 from node.control.control import NodeAccess, wait_for_change
 from node.control.requests import (
-    DecideRequest,
     GetDiagnosis,
-    GetInvite,
     GetStandings,
-    GetStatus,
     LeaveTable,
-    LetBack,
-    NextGame,
-    RemovePlayer,
-    ResetInvite,
-    SetGuestSeats,
 )
-from node.errors import ErrorCode, NoTableError, OperatorError, TableClosedError
+from node.errors import NoTableError, OperatorError, TableClosedError
 from node.game.operations import for_roll
-from node.game.receipts import Receipt, ReceiptCode, describe
 from node.game.rules import GameRules
 from node.runtime.events import VIEW_EVENTS, EventSource
 from node.terminal.commands import (
     Command,
-    GroupCommand,
     Help,
-    ListPlayers,
-    Message,
+    ListSessions,
     Play,
     Quit,
     Redraw,
-    ShowStandings,
+    Refused,
+    RemoteCommand,
     WatchSession,
     complete_line,
     parse_line,
 )
+from node.terminal.execute import Answer, execute
 from node.terminal.standings_text import standings_text
 from node.terminal.status_text import (
-    INVITE_WAS_RESET,
     QuitTexts,
     as_sentence,
-    guest_seats_text,
     leave_text,
-    let_back_text,
     quit_messages,
-    removal_texts,
+    sessions_text,
 )
 from node.terminal.table_text import WIDTH, describe_changes, help_text, render_table, wrap_lines
-from node.views.players import PlayerSession, players_text
 from node.views.table import TableView
 
 PENDING_MAX = 16
@@ -71,12 +57,15 @@ WAIT_NOTICE_SECONDS = 2
 
 A node that has just started has no links yet, and most commands finish sooner than this.
 """
-_RemoteCommand: TypeAlias = Play | WatchSession | ListPlayers | ShowStandings | GroupCommand
-"""A command that waits for a reply from the node."""
 
 
 class Terminal:
-    """Line-based terminal UI: reads a player's commands and prints changes at the table."""
+    """Line-based terminal UI: reads a player's commands and prints changes at the table.
+
+    Attributes:
+        failures: The number of commands that were refused or have not been confirmed.
+        has_quit: True once the player has quit or left the table.
+    """
 
     def __init__(
         self,
@@ -96,6 +85,8 @@ class Terminal:
             columns: Returns the current maximum line width.
             quit_texts: The messages that explain what `quit` does.
         """
+        self.failures = 0
+        self.has_quit = False
         self._node = node
         self._rules = rules
         self._print = show
@@ -112,7 +103,7 @@ class Terminal:
     async def run(
         self, read_line: Callable[[], Awaitable[str]], *, first: str = "", sequential: bool
     ) -> None:
-        """Run commands until `quit` or the end of input.
+        """Run commands until `quit`, `leave table` or the end of input.
 
         Args:
             read_line: Returns the next input line, or "" at the end of input.
@@ -136,10 +127,8 @@ class Terminal:
                         roll = self._view.rolls + 1
                         named = tuple(for_roll(op, roll) for op in command.operations)
                         command = replace(command, operations=named)
-                    if not isinstance(command, Quit):
-                        self._was_warned = False
-                        self._dispatch(line.strip(), command, nursery)
-                    elif await self._quit():
+                    await self._dispatch(line.strip(), command, nursery)
+                    if self.has_quit:
                         break
                     if sequential:
                         await self._wait_until_idle()
@@ -176,73 +165,85 @@ class Terminal:
     def _show(self, text: str) -> None:
         self._print(wrap_lines(text, self._columns()))
 
-    def _dispatch(self, line: str, command: Command, nursery: trio.Nursery) -> None:
+    def _refuse(self, text: str) -> None:
+        self.failures += 1
+        self._show(f"  {text}\n")
+
+    async def _dispatch(self, line: str, command: Command, nursery: trio.Nursery) -> None:
+        """Carry out a command, or start a task for it if the player can go on typing meanwhile."""
+        was_warned, self._was_warned = self._was_warned, False
         match command:
             case Redraw():
                 self._draw()
             case Help(topic):
-                quit_help = self._quit_texts.help
-                self._show(help_text(self._rules, topic, quit_help=quit_help, width=self._width))
-            case Message(text):
-                self._show(f"  {text}\n")
-            case Play() | WatchSession() | ListPlayers() | ShowStandings():
-                if command in self._pending or line.lower() in self._view.pending:
-                    self._show(f"  {line}: already pending, so it was not sent again\n")
-                elif len(self._pending) >= PENDING_MAX:
-                    self._show(
-                        f"  {PENDING_MAX} commands are already pending; this one was not sent\n"
-                    )
-                else:
-                    self._pending[command] = line
-                    nursery.start_soon(self._execute, line, command)
-                    nursery.start_soon(self._report_delay, line, command)
+                self._help(topic)
+            case ListSessions():
+                self._show(sessions_text(self._view))
+            case Refused(text):
+                self._refuse(text)
+            case WatchSession(session):
+                await self._show_session(session)
             case Quit():
-                raise AssertionError("`run` handles Quit before dispatching")
+                await self._quit(force=was_warned)
+            case LeaveTable():
+                self._show("  Leaving the table...\n")
+                self._is_quitting = True
+                answer = await self._execute(line, command)
+                self._is_quitting = self.has_quit = answer is not None
+                self._show_answer(answer)
+            case _ if command in self._pending or line.lower() in self._view.pending:
+                self._refuse(f"{line}: already pending, so it was not sent again")
+            case _ if isinstance(command, Play) and len(self._pending) >= PENDING_MAX:
+                self._refuse(f"{PENDING_MAX} commands are already pending; this one was not sent")
             case _:
-                if command not in self._pending:
-                    self._pending[command] = line
-                    nursery.start_soon(self._execute, line, command)
+                self._pending[command] = line
+                nursery.start_soon(self._run_pending, line, command)
+                if isinstance(command, Play):
+                    nursery.start_soon(self._report_delay, line, command)
 
-    async def _execute(self, line: str, command: _RemoteCommand) -> None:
-        """Execute a command, and remove it from the pending commands when it finishes."""
+    def _help(self, topic: str) -> None:
+        quit_help = self._quit_texts.help
         try:
-            match command:
-                case Play():
-                    await self._submit(line, command)
-                case NextGame() | DecideRequest():
-                    await self._node.call(command)
-                    await self._refresh()
-                case RemovePlayer(name=name):
-                    outcome = await self._node.call(command)
-                    await self._refresh()  # This prints what has changed at the table.
-                    self._show(f"  {removal_texts(name, outcome, self._view)[1]}\n")
-                case LetBack(name=name):
-                    await self._node.call(command)
-                    self._show(f"  {let_back_text(name)}\n")
-                case SetGuestSeats():
-                    self._show(f"  {guest_seats_text(await self._node.call(command))}\n")
-                case GetInvite() | ResetInvite():
-                    reply = await self._node.call(command)
-                    self._print(f"{reply.invite}\n")  # Wrapping would break it.
-                    self._show("  Send this invite to your friends, for `bitcraps join`.\n")
-                    if isinstance(command, ResetInvite):
-                        self._show(f"  {INVITE_WAS_RESET}\n")
-                case WatchSession(session):
-                    await self._show_session(session)
-                case ShowStandings():
-                    self._show(standings_text(await self._node.call(GetStandings())))
-                case ListPlayers():
-                    players = (await self._node.call(GetStatus()))["players"]
-                    self._show(players_text(msgspec.convert(players, tuple[PlayerSession, ...])))
+            self._show(help_text(self._rules, topic, quit_help=quit_help, width=self._width))
+        except OperatorError as error:
+            self._refuse(str(error))
+
+    async def _execute(self, line: str, command: RemoteCommand) -> Answer | None:
+        """Return the answer to a command, or print why it was refused and return None."""
+        self.failures += 1  # It also counts if this task is cancelled.
+        try:
+            answer = await execute(self._node, command, self._view, self._rules)
         except OperatorError as error:
             moved = isinstance(error, NoTableError) and self._view.next_game.has_agreed
-            reason = "not confirmed before this game stopped" if moved else error
-            if isinstance(command, RemovePlayer) and error.code == ErrorCode.NOT_FOUND:
-                reason = f"{error}: `players` lists the names, and `down` takes down a bet"
-            self._show(f"  {line}: {reason}\n")
+            self._show(
+                f"  {line}: {'not confirmed before this game stopped' if moved else error}\n"
+            )
+            return None
+        self.failures -= 1
+        return answer
+
+    async def _run_pending(self, line: str, command: RemoteCommand) -> None:
+        """Execute a command, print what it has changed, and remove it from the pending commands."""
+        answer = None
+        try:
+            answer = await self._execute(line, command)
+            with suppress(OperatorError):  # `_follow` reports a table that has closed.
+                if answer is not None and isinstance(command, Play) and command.shows is not None:
+                    await self._show_session(command.shows)
+                else:
+                    await self._refresh()
         finally:
+            self._show_answer(answer)
             del self._pending[command]
             self._changed.set()
+
+    def _show_answer(self, answer: Answer | None) -> None:
+        if answer is not None:
+            self._print(answer.verbatim)
+            if answer.lines:
+                self._show(answer.lines)
+            for text in filter(None, (answer.text, answer.note)):
+                self._show(f"  {text}\n")
 
     async def _report_delay(self, line: str, command: Command) -> None:
         """Print why a command is pending: at once if there is no quorum, else after a delay."""
@@ -253,45 +254,25 @@ class Terminal:
             if command in self._pending:
                 self._show(f"  {line}: pending. {as_sentence(reason)}\n")
 
-    async def _submit(self, line: str, play: Play) -> None:
-        if play.note:
-            self._show(f"  {line}: {play.note}\n")
-        answers = await self._node.submit(play.operations)
-        refusals = {
-            self._rejection_text(answer.receipt): None for answer in answers if answer.receipt.code
-        }
-        for message in refusals:
-            self._show(f"  {line}: {message}\n")
-        if play.shows is not None and not refusals:
-            await self._show_session(play.shows)
-        elif self._view.height < max(answer.height for answer in answers):
-            await self._refresh()
+    async def _quit(self, *, force: bool) -> None:
+        """Carry out `quit`, and set `has_quit`.
 
-    async def _quit(self) -> bool:
-        """Carry out `quit`, and return True if the terminal should exit.
-
-        If `quit` also leaves the table and that would stall the other players, the first call only
-        prints a warning and returns False.
+        If `quit` also leaves the table and that would stall the other players, only print a
+        warning, unless `force` is set.
         """
         if self._quit_texts.leaves_table:
             self._show("  Leaving the table...\n")
             self._is_quitting = True
-            reply = await self._node.call(LeaveTable(force=self._was_warned))
-            self._show(f"  {leave_text(reply, override='Type `quit` again to leave anyway.')}\n")
+            reply = await self._node.call(LeaveTable(force=force))
+            text = leave_text(reply, override="Type `quit` again to leave anyway.")
             if reply.stalls_on:
                 self._is_quitting, self._was_warned = False, True
-                return False
+                self._refuse(text)
+                return
+            self._show(f"  {text}\n")
         texts = quit_messages(self._view, self._pending_lines, self._quit_texts)
         self._show("".join(f"  {text}\n" for text in texts))
-        return True
-
-    def _rejection_text(self, receipt: Receipt) -> str:
-        """Return the rejection message for a receipt, with a player index replaced by the name."""
-        message = describe(receipt, self._rules)
-        if receipt.code == ReceiptCode.NOT_SHOOTER:
-            (player,) = receipt.values
-            message = message.replace(f"player {player}", self._view.players[player].name)
-        return message
+        self.has_quit = True
 
     async def _wait_until_idle(self) -> None:
         """Wait for pending commands to finish, a closed roll to settle and an agreed game to start.
@@ -334,7 +315,6 @@ class Terminal:
 
 
 def _is_busy(view: TableView) -> bool:
-    next_game = view.next_game
-    if next_game.is_possible and next_game.has_agreed:
-        return not (next_game.must_confirm or next_game.disputed)
+    if view.next_game.is_possible and view.next_game.has_agreed:
+        return view.next_game.is_agreed
     return not (view.session < 0 or view.betting or view.ended)

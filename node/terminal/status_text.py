@@ -4,13 +4,14 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from node.control.requests import GuestSeatsReply, LeaveReply, RemoveReply
+from node.replica.genesis import MEMBERS_MAX
 from node.replica.names import name_key, normalize_name
+from node.views.lobby import LobbyView
+from node.views.next_game import start_without_text
 from node.views.table import MotionView, SessionView, TableView
 from node.views.wording import join_names, plural
 
 GAME_OVER = "Game over. Type `continue` to play on with the same stacks, or `new game`."
-
-INVITE_WAS_RESET = "The old invite now works only for those who have played with you."
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,31 +69,63 @@ def guest_seats_text(reply: GuestSeatsReply) -> str:
     return f"Guest seats: {reply.seats}, of which {min(reply.guests, reply.seats)} taken."
 
 
-def removal_texts(name: str, reply: RemoveReply, view: TableView) -> tuple[str, str]:
-    """Return two sentences on the outcome of `remove NAME`, each of which may be "".
-
-    The first says that the player was removed from the table in `view`, or how the vote on that
-    stands. The second says that the player is excluded from later games or from the next table.
-    """
+def _slots_named(name: str, view: TableView) -> list[int]:
     key = name_key(normalize_name(name))
-    slots = [slot for slot, player in enumerate(view.players) if name_key(player.name) == key]
-    name = view.players[slots[-1]].name if slots else name
-    later = f"{name} cannot join the games that you start."
+    return [slot for slot, player in enumerate(view.players) if name_key(player.name) == key]
+
+
+def removal_text(name: str, reply: RemoveReply, view: TableView) -> str:
+    """Return the reply to `remove NAME`: the player is excluded from the next or later games."""
+    players = [view.players[slot] for slot in _slots_named(name, view)]
+    name = players[-1].name if players else name
     if reply.continues:
-        return "", f"The game will continue at a new table without {name}."
-    if view.ended or not slots:
-        return "", later
-    if all(view.players[slot].removed for slot in slots):
-        return f"{name} was removed from the table.", later
-    if not view.own.votes:
-        return "", f"{later} Only the players who vote can remove someone from this table."
-    motions = (motion_text(motion, view) for motion in view.motions if motion.removes in slots)
-    return next(motions, ""), later
+        return f"The game will continue at a new table without {name}."
+    later = f"{name} cannot join the games that you start."
+    if view.ended or view.own.votes or all(player.removed for player in players):
+        return later
+    return f"{later} Only the players who vote can remove someone from this table."
 
 
-def let_back_text(name: str) -> str:
-    """Return the reply to `let back NAME`, after which a removed player may ask to rejoin."""
-    return f"{name} may ask to join again, except at a table that has already excluded them."
+def removal_progress(name: str, view: TableView) -> str:
+    """Return a sentence on the vote to remove a player from this table or its result, or ""."""
+    slots = _slots_named(name, view)
+    if slots and all(view.players[slot].removed for slot in slots):
+        return f"{view.players[slots[-1]].name} was removed from the table."
+    return next((motion_text(each, view) for each in view.motions if each.removes in slots), "")
+
+
+def lobby_help(lobby: LobbyView | None) -> str:
+    """Return a clause that lists the commands in a lobby. None means that there is none yet."""
+    if lobby is None:
+        return "you are not at the table yet: wait, or press Ctrl-C to quit"
+    own = "`start`, `start without NAME`, `admit NAME`" if lobby.invite else "`ready`"
+    return f"the table has not started yet: type {own}, `invite`, `invite reset` or `let back NAME`"
+
+
+def lobby_advice(
+    lobby: LobbyView, how_to_start: str = "Type `start`", *, is_asked: bool = True
+) -> str:
+    """Return what the player in a lobby should do or is waiting for, or "".
+
+    Args:
+        lobby: The lobby.
+        how_to_start: The start of a sentence that tells the host how to start the game.
+        is_asked: False if the node agrees without asking its player.
+    """
+    agreement = lobby.agreement
+    if not lobby.invite:
+        if is_asked and (agreement.must_confirm or not agreement.has_agreed):
+            return "Type `ready` to agree."
+        return "Waiting for the host to start the game."
+    if is_asked and agreement.disputed:
+        return start_without_text(agreement.without or agreement.disputed)
+    if is_asked and agreement.must_confirm:
+        return "Type `start` to agree."
+    if is_asked and (awaited := agreement.waiting_for):
+        return f"Waiting for {join_names(awaited)} to be ready. {start_without_text(awaited)}"
+    if lobby.seats == MEMBERS_MAX and not agreement.has_agreed:
+        return f"{how_to_start} to begin when everyone is here."
+    return ""
 
 
 def leave_text(reply: LeaveReply, *, override: str) -> str:
@@ -193,7 +226,7 @@ def waiting_changes(before: TableView, after: TableView) -> list[str]:
 def sessions_text(view: TableView) -> str:
     """Return one line per open session, with a `*` next to the session that is displayed."""
     lines = [_session_text(session, view) for session in view.sessions]
-    return "\n  ".join(lines) or "nobody is playing: type `sit`"
+    return "".join(f"  {line}\n" for line in lines or ["nobody is playing: type `sit`"])
 
 
 def session_changes(before: TableView, after: TableView) -> list[str]:

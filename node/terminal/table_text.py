@@ -7,6 +7,7 @@ import re
 import textwrap
 from collections.abc import Sequence
 
+from node.errors import OperatorError
 from node.game.parsing import tokenize
 from node.game.rules import GameRules
 from node.replica.membership import conviction_text
@@ -43,7 +44,7 @@ COMMAND_HELP = (
     ("rebuy", "top your chips up to the buy-in, if the table allows"),
     ("decline", "pass the dice to the next player, when allowed"),
     ("pause, resume", "stop or restart the dice for everyone"),
-    ("sit, leave", "take a seat, or give it up"),
+    ("sit, leave", "take a seat, or give it up; see also `help leave`"),
     ("games, players", "list the open sessions, or the players"),
     ("standings", "show who is winning, in this game and in all games"),
     ("open, finish N", "open another session, or end an empty one"),
@@ -59,6 +60,9 @@ COMMAND_HELP = (
 DETAILED_HELP = (
     ("ready always", "stay ready for every roll; `ready manually` ends that"),
     ("let back NAME", "let a removed player ask to join again"),
+    ("leave table", "give up your seat and your vote, and stop your node"),
+    ("leave table anyway", "do so even if the table then stops"),
+    ("invite qr", "show the invite as a QR code"),
     ("invite reset", "replace the invite and the QR code"),
     ("start without NAME", "start the next game without waiting for a player"),
     ("cancel", "take back your `continue`, or decline to rejoin the others"),
@@ -307,27 +311,13 @@ def describe_changes(
     A player who `is_quitting` gets no advice on what to type next.
     """
     names = [player.name for player in after.players]
-    same_session = before.session in {-1, after.session}
-    rolled = [roll for roll in after.recent_rolls if same_session and roll.number > before.rolls]
+    rolled = new_rolls(before, after)
     lines = [line for roll in rolled for line in render_roll(roll, names, width)]
     if after.board_texts[:1] != before.board_texts[:1]:
         lines += [f"  {text}" for text in after.board_texts[:1]]
-    for index, (old, new) in enumerate(zip(before.players, after.players, strict=False)):
-        actions = [] if rolled else _bet_changes(old, new)
-        if new.seated != old.seated:
-            actions.insert(0, ("take", "a seat") if new.seated else ("leave", "a seat"))
-        if new.bought_in > old.bought_in:
-            actions.insert(0, ("rebuy", f"for {new.bought_in - old.bought_in:,}"))
-        if new.sits_out and not old.sits_out and index != after.me:
-            actions.append(("sit", "out"))
-        if index == after.me:
-            lines += [f"  you {verb} {target}" for verb, target in actions]
-            if old.seated and not (new.seated or new.removed or is_quitting):
-                lines.append("  type `sit` to rejoin; idle players lose their seat")
-            if old.seated and not new.seated and new.bets:
-                lines.append(f"  {_riding_text(new.bets)}")
-        else:
-            lines += [f"  {new.name} {verb}s {target}" for verb, target in actions]
+    for index in range(min(len(before.players), len(after.players))):
+        changes = player_changes(before, after, index, is_quitting=is_quitting)
+        lines += [f"  {text}" for text in changes]
     lines += [f"  {text}" for text in _membership_changes(before, after)]
     lines += [f"  {text}" for text in session_changes(before, after)]
     lines += [f"  {text}" for text in waiting_changes(before, after)]
@@ -350,6 +340,34 @@ def describe_changes(
         or (after.own.seated and (rolled or concerns_me or shooter_decided))
     ):
         lines.append(f"  {turn_text(after)}")
+    return lines
+
+
+def new_rolls(before: TableView, after: TableView) -> list[RollView]:
+    """Return the rolls of the displayed session that were settled between two views."""
+    same_session = before.session in {-1, after.session}
+    return [roll for roll in after.recent_rolls if same_session and roll.number > before.rolls]
+
+
+def player_changes(
+    before: TableView, after: TableView, index: int, *, is_quitting: bool = False
+) -> list[str]:
+    """Return a line for each thing that the player at `index` did between two views."""
+    old, new = before.players[index], after.players[index]
+    actions = [] if new_rolls(before, after) else _bet_changes(old, new)
+    if new.seated != old.seated:
+        actions.insert(0, ("take", "a seat") if new.seated else ("leave", "a seat"))
+    if new.bought_in > old.bought_in:
+        actions.insert(0, ("rebuy", f"for {new.bought_in - old.bought_in:,}"))
+    if index != after.me:
+        if new.sits_out and not old.sits_out:
+            actions.append(("sit", "out"))
+        return [f"{new.name} {verb}s {target}" for verb, target in actions]
+    lines = [f"you {verb} {target}" for verb, target in actions]
+    if old.seated and not (new.seated or new.removed or is_quitting):
+        lines.append("type `sit` to rejoin; idle players lose their seat")
+    if old.seated and not new.seated and new.bets:
+        lines.append(_riding_text(new.bets))
     return lines
 
 
@@ -437,6 +455,9 @@ def help_text(
         topic: "" for all commands, "bets" for all bets, or the name of one command or bet.
         quit_help: The description of `quit`, which depends on how the terminal was started.
         width: The maximum line width.
+
+    Raises:
+        OperatorError: The topic is unknown.
     """
     bets, others = rules.bet_help, (*COMMAND_HELP, ("quit", quit_help))
     topic = "new" if topic == "new game" else topic
@@ -452,7 +473,9 @@ def help_text(
         help_usage = "explain one command, or what a bet pays"
         rows = [(example, bet_usage), *others, ("help NAME", help_usage)]
     if not rows:
-        return f"  unknown topic {topic!r}: `help` lists the commands, `help bets` the bets\n"
+        raise OperatorError(
+            f"unknown topic {topic!r}: `help` lists the commands, `help bets` the bets"
+        )
     column = max(len(word) for word, _ in rows)
     lines = [
         line for word, text in rows for line in _wrap_labeled(f"  {word:<{column}}  ", text, width)

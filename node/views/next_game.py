@@ -74,6 +74,11 @@ class NextGameView(Agreement):
     was_locked: bool = False
 
     @property
+    def is_agreed(self) -> bool:
+        """True if the player has agreed to the next game, and need not act again to start it."""
+        return self.is_possible and self.has_agreed and not (self.must_confirm or self.disputed)
+
+    @property
     def move_notices(self) -> tuple[str, ...]:
         """Terminal messages on what changed when the game continued at a new table.
 

@@ -238,7 +238,7 @@ def play_with_a_phone(internet: Internet, servers: Servers) -> None:
 
         step("the phone opens the https link and is approved")
         invite = host_lobby(annabel, 2, *servers.options, "--site", site)
-        annabel.run("start")
+        annabel.run("play", "-c", "start")
         phone.goto(annabel.wait_for_output(rf"{site}\S+(?=\s)"))
         annabel.wait_for_output("at the table")
         phone.locator("#name").fill("philippa")

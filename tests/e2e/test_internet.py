@@ -14,7 +14,7 @@ from node.storage.keystore import Keys
 from node.views.table import TableView
 from tests.e2e.test_joining import NodeProcesses, nodes  # noqa: F401  (a fixture)
 from tests.e2e.test_next_game import read_until
-from tests.node.processes import TIMEOUT_SECONDS, read_files, start
+from tests.node.processes import TIMEOUT_SECONDS, read_files
 from tests.node.web.apps import running_app
 
 pytestmark = pytest.mark.process
@@ -39,7 +39,7 @@ def test_group_plays_on_through_a_relay_without_a_new_invite(
         ben = nodes.start("ben", "join", invite, "--relay-only", *BOT)
         read_until(ben.stderr, r"Internet play uses 127\.0\.0\.1\.")
         nodes.wait_for("ben", lambda view: view.me >= 0)
-        nodes.start("carla", "join", nodes.cli("ben", "invite"), "--relay-only", *BOT)
+        nodes.start("carla", "join", nodes.type("ben", "invite"), "--relay-only", *BOT)
         for name in ("carla", "ben", "anna"):
             old = nodes.wait_for(name, has_three_voters)
 
@@ -48,7 +48,7 @@ def test_group_plays_on_through_a_relay_without_a_new_invite(
         carla.terminate()
         carla.communicate(timeout=TIMEOUT_SECONDS)
         nodes.wait_for("anna", lambda view: view.quorum_shortfall)
-        with start("continue", "--data", nodes.data_dir("anna")) as proposal:
+        with nodes.type_in_background("anna", "continue") as proposal:
             proposal.communicate(timeout=TIMEOUT_SECONDS)
         new = nodes.wait_for("ben", lambda v: v.chain != old.chain and not v.quorum_shortfall)
         nodes.start("carla", "run", *BOT)

@@ -75,6 +75,13 @@ class NodeProcesses:
         output, errors = run_checked(*argv, "--data", self.data_dir(name), code=code)
         return (errors if code else output).strip()
 
+    def type(self, name: str, line: str, code: int = 0) -> str:
+        """Run one of the prompt's commands at a player's node, as `cli` does."""
+        return self.cli(name, "play", "-c", line, code=code)
+
+    def type_in_background(self, name: str, line: str) -> Process:
+        return start("play", "-c", line, "--data", self.data_dir(name))
+
     def view(self, name: str) -> TableView | None:
         async def fetch_view() -> TableView | None:
             try:
@@ -124,13 +131,13 @@ def test_validator_set_grows_from_four_to_six_and_shrinks_again_during_play(
 ) -> None:
     nodes.open_table(FOUR, bot=BOT)
     for name, inviter in (("elena", "anna"), ("farid", "dmitri")):
-        nodes.start(name, "join", nodes.cli(inviter, "invite"), *BOT)
+        nodes.start(name, "join", nodes.type(inviter, "invite"), *BOT)
     for name in ("elena", "farid"):
         nodes.wait_for(name, lambda view: view.own.votes)
     grown = nodes.wait_for("anna", lambda view: len(view.voters) == 6)
     nodes.wait_for("farid", lambda view: view.rolls > grown.rolls and view.own.seated)
     for name in ("anna", "ben"):
-        assert "no longer needs your computer" in nodes.cli(name, "leave")
+        assert "no longer needs your computer" in nodes.type(name, "leave table")
         assert nodes.processes[name].wait(timeout=TIMEOUT_SECONDS) == 0
         nodes.processes.pop(name).communicate()
         nodes.start(name, "run", "--no-vote", *BOT)
@@ -155,17 +162,17 @@ def test_new_player_joins_after_validators_approve_and_connects_to_other_members
     nodes: NodeProcesses,
 ) -> None:
     nodes.open_table(["anna", "ben"], bot=())
-    invite = nodes.cli("ben", "invite")
+    invite = nodes.type("ben", "invite")
     nodes.start("carla", "join", invite, "--no-vote")
     requests = nodes.wait_for("ben", lambda view: view.join_requests).join_requests
     assert [(request.name, request.approvals, request.needed) for request in requests] == [
         ("carla", 0, 2)
     ]
     for _ in range(2):  # A repeated approval counts once.
-        assert "has 1 of the 2 approvals" in nodes.cli("ben", "admit", "carla")
+        assert "has 1 of 2 approvals" in nodes.type("ben", "admit carla")
     nodes.wait_for("anna", lambda view: view.join_requests and view.join_requests[0].approvals)
-    assert nodes.cli("anna", "admit", "Carla") == "carla has joined the table"
-    assert "carla is already at the table" in nodes.cli("anna", "admit", "carla", code=1)
+    assert nodes.type("anna", "admit Carla") == "carla has joined the table."
+    assert "carla is already at the table" in nodes.type("anna", "admit carla", code=1)
     view = nodes.wait_for("carla", lambda view: view.me == 2)
     assert view.voters == tuple(player.name for player in view.players[:2])
     status = json.loads(nodes.cli("carla", "status", "--json"))
@@ -179,15 +186,16 @@ def test_admit_tells_two_devices_of_one_name_apart_and_returns_without_a_quorum(
 ) -> None:
     nodes.open_table(["anna", "ben"], bot=())
     for device, inviter in (("carla", "anna"), ("double", "ben")):
-        nodes.start(device, "join", nodes.cli(inviter, "invite"), "--nickname", "carla")
+        nodes.start(device, "join", nodes.type(inviter, "invite"), "--nickname", "carla")
     view = nodes.wait_for("anna", lambda view: len(view.join_requests) == 2)
-    codes = re.findall(r"`admit (\w+)`", nodes.cli("anna", "admit", "carla", code=1))
+    codes = re.findall(r"`admit (\w+)`", nodes.type("anna", "admit carla", code=1))
     assert codes == [request.id[:6] for request in view.join_requests]
     nodes.processes["ben"].kill()
     nodes.wait_for("anna", lambda view: view.quorum_shortfall)
-    output, errors = run_checked("admit", codes[0], "--data", nodes.data_dir("anna"))
-    assert output == "you approved carla, who so far has 0 of the 2 approvals needed\n"
-    assert "ben is offline" in errors
+    assert nodes.type("anna", f"admit {codes[0]}") == (
+        "You approved carla, who has 0 of 2 approvals. "
+        "Waiting for 1 more voting player: ben is offline."
+    )
 
 
 def test_start_leaves_out_a_computer_which_then_asks_at_the_table(nodes: NodeProcesses) -> None:
@@ -197,8 +205,8 @@ def test_start_leaves_out_a_computer_which_then_asks_at_the_table(nodes: NodePro
     for name in ("ben", "carla"):
         nodes.start(name, "join", invite)
     wait_until(lambda: "anna, ben, carla" in DataDir(nodes.data_dir("anna")).lobby.read_text())
-    assert "named dora" in nodes.cli("anna", "start", "--without", "dora", code=1)
-    assert nodes.cli("anna", "start", "--without", "Carla") == "Starting with anna, ben."
+    assert "named dora" in nodes.type("anna", "start without dora", code=1)
+    assert nodes.type("anna", "start without Carla") == "The game has started with anna and ben."
     view = nodes.wait_for("ben", lambda view: view.join_requests)
     assert {player.name for player in view.players} == {"anna", "ben"}
     assert [(request.name, request.approvals) for request in view.join_requests] == [("carla", 0)]
@@ -210,7 +218,7 @@ def test_bots_come_back_with_their_original_commands_in_any_order_and_keep_their
 ) -> None:
     bot = ("--bot", "pass", "--pace", "0.5")
     nodes.open_table(["anna", "ben"], bot=bot)
-    nodes.start("carla", "join", nodes.cli("ben", "invite"), *bot)
+    nodes.start("carla", "join", nodes.type("ben", "invite"), *bot)
     view = nodes.wait_for("carla", lambda view: view.me >= 0 and view.own.votes)
     for order in (("carla", "ben", "anna"), ("anna", "ben", "carla"), ("ben", "carla", "anna")):
         for process in nodes.processes.values():
@@ -222,7 +230,7 @@ def test_bots_come_back_with_their_original_commands_in_any_order_and_keep_their
         nodes.wait_for(name, lambda later, rolls=rolls: later.rolls > rolls + 1)
 
     for name in ("anna", "ben"):
-        nodes.cli(name, "end")
+        nodes.type(name, "end game")
     for name in order:
         nodes.wait_for(name, lambda view: view.ended)
     players = json.loads(nodes.cli("anna", "standings", "--json"))["game"]["players"]
@@ -254,7 +262,7 @@ def test_failed_join_reports_a_duplicate_name_an_offline_inviter_or_a_reset_invi
     nodes: NodeProcesses,
 ) -> None:
     nodes.open_table(["anna"], bot=())
-    first = nodes.cli("anna", "invite")
+    first = nodes.type("anna", "invite")
     write_config(DataDir(nodes.data_dir("double")), "anna", "127.0.0.1:0")
     assert "choose another name" in join_error(nodes, "double", first)
     nodes.processes["anna"].terminate()
@@ -262,8 +270,8 @@ def test_failed_join_reports_a_duplicate_name_an_offline_inviter_or_a_reset_invi
     assert "is not responding" in join_error(nodes, "ben", first)
     nodes.start("anna", "run")
     nodes.wait_for("anna", lambda view: view.me == 0)
-    assert nodes.cli("anna", "invite") == first
-    second = nodes.cli("anna", "invite", "--reset")
+    assert nodes.type("anna", "invite") == first
+    second = nodes.type("anna", "invite reset")
     assert "ask for the new one" in join_error(nodes, "carla", first)
     nodes.start("dora", "join", second)
     nodes.wait_for("anna", lambda view: view.join_requests)
@@ -277,7 +285,7 @@ def test_data_directory_hosting_a_lobby_cannot_host_or_join_a_second_table(
     assert host.stdout is not None
     assert host.stdout.readline().startswith("bitcraps9:")
     nodes.open_table(["anna"], bot=())
-    invite = nodes.cli("anna", "invite")
+    invite = nodes.type("anna", "invite")
     assert "another node is already running in" in nodes.cli("ben", "join", invite, code=1)
     assert "another node is already running in" in nodes.cli(
         "ben", "host", "--name", "other", "--seats", "1", code=1
@@ -290,7 +298,7 @@ def test_data_directory_hosting_a_lobby_cannot_host_or_join_a_second_table(
 
 def test_table_closed_to_new_players_refuses_the_holder_of_an_invite(nodes: NodeProcesses) -> None:
     nodes.open_table(["anna"], "--rule", "join_rule=0", bot=())
-    assert "closed to new players" in join_error(nodes, "ben", nodes.cli("anna", "invite"))
+    assert "closed to new players" in join_error(nodes, "ben", nodes.type("anna", "invite"))
 
 
 @pytest.mark.parametrize(("options", "voters"), [((), {"anna"}), (("--no-vote",), {"anna", "ben"})])
@@ -307,14 +315,14 @@ def test_founder_with_no_vote_is_a_validator_only_if_nobody_wants_to_be(
 def test_player_who_left_gets_the_vote_back_on_rejoining(nodes: NodeProcesses) -> None:
     nodes.open_table(["anna", "ben", "carla"], bot=())
     nodes.wait_for("anna", lambda view: not view.offline)
-    assert "no longer needs your computer" in nodes.cli("anna", "leave")
+    assert "no longer needs your computer" in nodes.type("anna", "leave table")
     assert nodes.processes["anna"].wait(timeout=TIMEOUT_SECONDS) == 0
     nodes.processes["anna"].communicate()
-    assert nodes.cli("ben", "lock") == "the table is locked"
+    assert nodes.type("ben", "lock") == "The table is locked."
     assert "2 of 3 players vote" in nodes.cli("ben", "status")
     nodes.start("anna", "run")
     nodes.wait_for("anna", lambda view: view.own.votes and view.locked)
-    assert nodes.cli("anna", "unlock") == "the table is unlocked"
+    assert nodes.type("anna", "unlock") == "The table is unlocked."
     nodes.stop()
     data_dir = DataDir(nodes.data_dir("anna"))
     keys, table = load_keys(data_dir.identity), load_table(data_dir.require_current().table)
@@ -336,29 +344,29 @@ def test_leaving_warns_of_a_stall_and_simultaneous_departures_end_the_game(
     nodes.wait_for("anna", lambda view: not view.offline)
     nodes.processes["dmitri"].kill()
     nodes.wait_for("anna", lambda view: view.offline == ("dmitri",))
-    assert "dmitri is offline, so the table would stop" in nodes.cli("anna", "leave", code=1)
-    assert "(1 of 3 approvals)" in nodes.cli("anna", "remove", "dmitri")
-    nodes.cli("ben", "remove", "dmitri")
-    assert "dmitri was removed from the table" in nodes.cli("carla", "remove", "dmitri")
-    commands = [start("leave", "--data", nodes.data_dir(name)) for name in ("anna", "ben")]
+    assert "dmitri is offline, so the table would stop" in nodes.type("anna", "leave table", code=1)
+    assert "(1 of 3 approvals)" in nodes.type("anna", "remove dmitri")
+    nodes.type("ben", "remove dmitri")
+    assert "dmitri was removed from the table" in nodes.type("carla", "remove dmitri")
+    commands = [nodes.type_in_background(name, "leave table") for name in ("anna", "ben")]
     for command in commands:
         _, stderr = command.communicate(timeout=TIMEOUT_SECONDS)
         assert command.returncode == 0, stderr
     for name in ("anna", "ben"):
         assert nodes.processes[name].wait(timeout=TIMEOUT_SECONDS) == 0
     nodes.wait_for("carla", lambda view: view.ended)
-    assert "the game is over" in nodes.cli("carla", "lock", code=1)
+    assert "the game is over" in nodes.type("carla", "lock", code=1)
 
 
 def test_node_of_a_removed_player_exits_and_may_join_the_next_game_once_let_back(
     nodes: NodeProcesses,
 ) -> None:
     nodes.open_table(["anna"], "--admit-all", bot=())
-    ben = nodes.start("ben", "join", nodes.cli("anna", "invite"), "--no-vote")
+    ben = nodes.start("ben", "join", nodes.type("anna", "invite"), "--no-vote")
     nodes.wait_for("ben", lambda view: view.me >= 0)
-    assert "can't remove yourself" in nodes.cli("anna", "remove", "anna", code=1)
-    assert "nobody in this group is named 'zoe'" in nodes.cli("anna", "remove", "zoe", code=1)
-    assert "ben was removed from the table" in nodes.cli("anna", "remove", "ben")
+    assert "can't remove yourself" in nodes.type("anna", "remove anna", code=1)
+    assert "nobody in this group is named 'zoe'" in nodes.type("anna", "remove zoe", code=1)
+    assert "ben was removed from the table" in nodes.type("anna", "remove ben")
     assert nodes.processes.pop("ben").wait(timeout=TIMEOUT_SECONDS) == 0
     assert "the other players have removed you from 'friday'" in ben.communicate()[1]
 
@@ -368,7 +376,7 @@ def test_node_of_a_removed_player_exits_and_may_join_the_next_game_once_let_back
     invite = host.stdout.readline().strip()
     assert "anna has removed you" in join_error(nodes, "ben", invite)
     nodes.processes["ben"].communicate()
-    assert "not removed anyone named 'dora'" in nodes.cli("anna", "let-back", "dora", code=1)
-    assert "Ben may ask to join again" in nodes.cli("anna", "let-back", "Ben")
+    assert "not removed anyone named 'dora'" in nodes.type("anna", "let back dora", code=1)
+    assert "ben may ask to join again" in nodes.type("anna", "let back Ben")
     nodes.start("ben", "join", invite)
     nodes.wait_for("ben", lambda view: view.me >= 0 and len(view.voters) == 2)

@@ -87,7 +87,7 @@ def test_two_computers_continue_and_roll_after_the_third_is_killed_with_bets_up(
     (page, token), (metrics,) = sorted((link.split("/#") for link in links), key=len, reverse=True)
     data_dir = DataDir(nodes.data_dir("anna"))
     old = nodes.wait_for("anna", lambda view: not view.quorum_shortfall)
-    assert GAME_IS_LIVE in nodes.cli("anna", "continue", code=1)
+    assert GAME_IS_LIVE in nodes.type("anna", "continue", code=1)
 
     with start("play", "--data", nodes.data_dir("anna")) as terminal:
         type_line(terminal, "sit\npass 30")
@@ -104,7 +104,7 @@ def test_two_computers_continue_and_roll_after_the_third_is_killed_with_bets_up(
         # The same page proposes another game. Its rules reach the terminal and the page.
         type_line(terminal, "end game")
         nodes.wait_for("ben", lambda view: view.motions)
-        run_checked("end", "--data", nodes.data_dir("ben"))
+        nodes.type("ben", "end game")
         nodes.wait_for("anna", lambda view: view.ended)
         api = f"{page}/api/v1"
         request = {"action": "new", "rules": ["game=sicbo", "buy_in=500"]}
@@ -129,20 +129,25 @@ def test_two_computers_continue_and_roll_after_the_third_is_killed_with_bets_up(
     assert len(data_dir.tables()) == 3
 
 
-def test_continue_command_agrees_to_leave_out_the_same_player_as_the_others(
+def test_script_must_agree_again_after_the_others_have_left_out_a_player(
     nodes: NodeProcesses,  # noqa: F811
 ) -> None:
     nodes.open_table(["anna", "ben", "carla"], bot=())
     for name in ("anna", "ben"):
-        nodes.cli(name, "end")
+        nodes.type(name, "end game")
     for name in ("anna", "ben"):
         old = nodes.wait_for(name, lambda view: len(view.next_game.computers) == 3)
-    with start("continue", "--data", nodes.data_dir("ben")) as waiting:
-        nodes.wait_for("anna", lambda view: view.next_game.offer)
-        nodes.cli("anna", "continue", "--start-after", "0")
-        output, errors = waiting.communicate(timeout=TIMEOUT_SECONDS)
-    assert "anna wants to play without carla." in errors
-    assert "The next game has started." in output
+    with nodes.type_in_background("anna", "continue") as waiting:
+        nodes.wait_for("anna", lambda view: view.next_game.has_agreed)
+        assert nodes.type("ben", "continue").startswith("Waiting for carla to agree.")
+        waiting.communicate(timeout=TIMEOUT_SECONDS)
+    nodes.wait_for("anna", lambda view: view.next_game.waiting_for == ("carla",))
+    with nodes.type_in_background("anna", "start") as waiting:
+        view = nodes.wait_for("ben", lambda view: view.next_game.must_confirm)
+        assert "anna wants to play without carla." in view.next_game.notes
+        assert nodes.type("ben", "continue") == "The next game has started."
+        waiting.communicate(timeout=TIMEOUT_SECONDS)
+    assert waiting.returncode == 0
     assert {*stacks(nodes.wait_for("ben", lambda view: view.chain != old.chain))} == {"anna", "ben"}
 
 
@@ -150,7 +155,25 @@ def test_new_game_command_says_that_unusual_rules_are_being_checked(
     nodes: NodeProcesses,  # noqa: F811
 ) -> None:
     nodes.open_table(["anna"], bot=())
-    nodes.cli("anna", "end")
+    nodes.type("anna", "end game")
     nodes.wait_for("anna", lambda view: view.ended)
-    _, notices = run_checked("new-game", "--data", nodes.data_dir("anna"), "--rule", "field_2=3")
-    assert CHECKING_EDGES in notices
+    data_dir = nodes.data_dir("anna")
+    output, _ = run_checked("play", "--data", data_dir, stdin_text="new game field_2=3\n")
+    assert CHECKING_EDGES in output
+
+
+def test_script_never_agrees_to_rules_that_another_player_proposes(
+    nodes: NodeProcesses,  # noqa: F811
+) -> None:
+    nodes.open_table(["anna", "ben"], bot=())
+    assert "(1 of 2 approvals)" in nodes.type("anna", "end game")
+    assert nodes.type("ben", "end game") == "The game is over."
+    nodes.wait_for("anna", lambda view: view.ended)
+    with nodes.type_in_background("anna", "new game buy_in=500") as proposal:
+        old = nodes.wait_for("ben", lambda view: view.next_game.terms)
+        with nodes.type_in_background("ben", "continue") as answer:
+            answer.communicate(timeout=TIMEOUT_SECONDS)
+        assert nodes.wait_for("ben", bool).chain == old.chain
+        assert nodes.type("ben", "new game buy_in=500") == "The next game has started."
+        proposal.communicate(timeout=TIMEOUT_SECONDS)
+    assert stacks(nodes.wait_for("ben", bool)) == {"anna": 500, "ben": 500}

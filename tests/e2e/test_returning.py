@@ -26,9 +26,9 @@ def test_killed_computer_rejoins_with_its_stack_votes_and_has_the_same_standings
     nodes.processes["carla"].communicate()
     for name in ("anna", "ben"):
         nodes.wait_for(name, lambda view: view.quorum_shortfall)
-    with start("continue", "--data", nodes.data_dir("anna")) as proposal:
+    with nodes.type_in_background("anna", "continue") as proposal:
         nodes.wait_for("ben", lambda view: view.next_game.offer)
-        nodes.cli("ben", "continue")
+        nodes.type("ben", "continue")
         proposal.communicate(timeout=TIMEOUT_SECONDS)
     new = nodes.wait_for("anna", lambda view: view.chain != old.chain and not view.quorum_shortfall)
     assert len(new.players) == 2

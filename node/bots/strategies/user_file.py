@@ -19,7 +19,7 @@ from node.errors import OperatorError, printable_line
 from node.game.operations import Operation, PlaceBet, PlaceBets, Reduce, TakeDown, Working
 from node.game.receipts import Receipt, describe
 from node.game.rules import GameRules
-from node.terminal.commands import Message, Play, parse_line
+from node.terminal.commands import Play, Refused, parse_line
 from node.views.table import BetView, TableView
 
 COMMANDS_MAX = 64
@@ -230,7 +230,7 @@ class FileStrategy:
 
     def _parse(self, line: str, view: TableView) -> Sequence[Operation]:
         command = parse_line(line, view, self._rules)
-        if isinstance(command, Message):  # It may be valid at another time, as `down` is.
+        if isinstance(command, Refused):  # It may be valid at another time, as `down` is.
             self._file.warn_once(f"skipped {line[:60]!r}: {command.text}")
             return ()
         operations = command.operations if isinstance(command, Play) else ()

@@ -131,7 +131,7 @@ def test_help_lists_a_complete_summary_of_each_command_in_order_of_use() -> None
 
     text = run("--help").stdout
     listed = re.findall(r"^  ([a-z][a-z-]*) +[A-Z].*[^.]\.$", text, re.MULTILINE)
-    assert listed[:7] == ["app", "demo", "host", "join", "start", "play", "status"]
+    assert listed[:6] == ["app", "demo", "host", "join", "play", "status"]
     assert len(listed) == sum(map(len, COMMAND_GROUPS.values()))
 
 
@@ -146,6 +146,17 @@ def test_every_command_is_in_exactly_one_help_group() -> None:
     for title, names in COMMAND_GROUPS.items():
         section = text.partition(f"\n{title}:\n")[2].partition("\n\n")[0]
         assert tuple(line.split()[0] for line in section.splitlines()) == tuple(names)
+
+
+def test_there_are_at_most_26_commands_including_those_of_log() -> None:
+    """A new way to manage a table belongs in the prompt, where `play -c` reaches it."""
+    from node.cli.main import commands
+
+    counts = (
+        len(command.commands) if isinstance(command, click.Group) else 1
+        for command in commands.commands.values()
+    )
+    assert sum(counts) <= 26
 
 
 def test_every_command_that_uses_a_data_dir_has_an_option_for_it() -> None:
@@ -163,7 +174,7 @@ def test_every_command_that_uses_a_data_dir_has_an_option_for_it() -> None:
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [
-        (["statsu"], "Did you mean one of: 'start', 'status'?"),
+        (["statsu"], "Did you mean 'status'?"),
         (["init"], "Missing option '--nickname'"),
         (["init", "--nickname", "x" * 25], "has 25 characters; it must have 1 to 24"),
         (["init", "--nickname", "a\x07b"], "unprintable character"),

@@ -115,7 +115,9 @@ def test_two_players_host_join_play_stop_and_resume_with_the_same_commands(
     status, _ = run_checked("status", "--data", ben)
     assert "rules   craps, bank 5,000, buy-in 1,000, odds=2.5x, closed=replay, field=5-50" in status
 
-    output, _ = run_checked("play", "--data", anna, stdin_text="sit\npass 10\nfield 51\nready\n\n")
+    output, _ = run_checked(
+        "play", "--data", anna, stdin_text="sit\npass 10\nfield 51\nready\n\n", code=1
+    )
     assert "you bet pass 10" in output
     assert re.search(r"field 51: .*50", output)
     output, _ = run_checked("play", "--data", ben, stdin_text="sit\nready\n\nquit\nnever read\n")
@@ -133,7 +135,7 @@ def test_two_players_host_join_play_stop_and_resume_with_the_same_commands(
     ]
     processes += restarted
     wait_until(lambda: is_node_running(anna) and is_node_running(ben))
-    output, _ = run_checked("play", "--data", anna, stdin_text="roll\ndance 5\n")
+    output, _ = run_checked("play", "--data", anna, stdin_text="roll\ndance 5\n", code=1)
     assert "'dance' is not a bet; `help bets` lists them" in output
     wait_until(lambda: json.loads(run_checked("status", "--data", ben, "--json")[0])["rolls"] == 1)
     status_json = json.loads(run_checked("status", "--data", ben, "--json")[0])
@@ -210,7 +212,7 @@ def test_disk_write_failure_stops_the_node_with_an_error_and_loses_nothing(
     height = json.loads(run_checked("status", "--data", data_dirs[0], "--json")[0])["height"]
     assert height > 0
     run_checked("verify", "--data", data_dirs[0])
-    output, _ = run_checked("play", "--data", data_dirs[0], stdin_text="ready\nroll\n")
+    output, _ = run_checked("play", "--data", data_dirs[0], stdin_text="lock\n")
     assert f"block {height}\n" in output
 
 
@@ -365,11 +367,7 @@ def test_join_prompts_for_the_invite_at_a_terminal(data_dirs: list[Path]) -> Non
         (["status"], "has no table yet"),
         (["status", "--session", "1"], "has no table yet"),
         (["fairness"], "has no table yet"),
-        (["invite"], "has no table yet"),
-        (["admit", "ben"], "has no table yet"),
-        (["remove", "ben"], "has no table yet"),
-        (["let-back", "ben"], "has no table yet"),
-        (["leave"], "has no table yet"),
+        (["play", "-c", "sit", "--page"], "takes no other option than --data"),
         (["status", "--roll", "0"], "0 is not in the range x>=1"),
         (["odds", "--with", "pass"], "is not in the form BET:CHIPS"),
         (["odds", "--with", "dance:5"], "'dance' is not a bet"),
@@ -550,9 +548,10 @@ def test_single_player_hosts_and_plays_in_one_terminal(data_dirs: list[Path]) ->
     terminal.roll()
     terminal.process.terminate()  # `quit` would end a game with one computer.
     terminal.close()
-    assert json.loads(run_checked("status", "--data", data_dirs[0], "--json")[0])["rolls"] >= 1
+    roll = json.loads(run_checked("status", "--data", data_dirs[0], "--json", "--roll", 1)[0])
+    line_bet = "pass 10\n" if sum(roll["dice"]) in {2, 3, 7, 11, 12} else ""
     # No node is running now, so `play` starts one.
-    output, _ = run_checked("play", "--data", data_dirs[0], stdin_text="pass 10\nfield 5\nroll\n")
+    output, _ = run_checked("play", "--data", data_dirs[0], stdin_text=f"{line_bet}field 5\nroll\n")
     assert "you bet field 5" in output
     assert re.search(r"\n +2  [1-6] [1-6]  = \d+ +anna: .*field [+-]", output)
 

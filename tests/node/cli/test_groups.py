@@ -323,7 +323,7 @@ def test_new_players_start_a_game_and_later_its_next_game(
         joiner = start("join", invite, "--data", ben.root, "--nickname", "ben", *LOOPBACK)
         processes.append(joiner)
         wait_until(lambda: "anna, ben" in anna.lobby.read_text())
-        assert run_checked("start", "--data", anna.root)[0] == "Starting with anna, ben.\n"
+        run_checked("play", "--data", anna.root, "-c", "start")
         wait_until(lambda: is_node_running(anna.root) and is_node_running(ben.root))
         return host, joiner, invite
 

@@ -110,7 +110,7 @@ def main(root: Path) -> None:
     anna.wait_for_output("ben is nearby and wants a seat: type `admit ben`.")
     ben.wait_for_output("Waiting for the host to let you in")
     anna.type_line("what now?")
-    anna.wait_for_output("The table has not started yet.")
+    anna.wait_for_output("The table has not started yet: type `start`")
     anna.type_line("admit ben")
     ben.wait_for_output("Type `ready`")
     ben.type_line("ready")
@@ -125,7 +125,16 @@ def main(root: Path) -> None:
         player.wait_for_output("carla wants to join")
         player.type_line("admit carla")
     carla.wait_for_output("friday: at the table")
-    invite_command = [sys.executable, "-m", "node", "invite", "--data", str(root / "anna")]
+    invite_command = [
+        sys.executable,
+        "-m",
+        "node",
+        "play",
+        "-c",
+        "invite",
+        "--data",
+        str(root / "anna"),
+    ]
     invite = parse_invite(
         subprocess.run(invite_command, check=True, capture_output=True).stdout.decode()
     )

@@ -127,7 +127,7 @@ def run_invite(root: Path) -> None:
         anna, ben, carl = (root / name for name in ("anna", "ben", "carl"))
         output = start_node(2, "carl", "join", invite)
         for member in (anna, ben):
-            while run("admit", "--data", member, "carl").returncode:
+            while run("play", "--data", member, "-c", "admit carl").returncode:
                 time.sleep(POLL_SECONDS)
         next(line for line in output if "at the table" in line)
         while "anna via UDP (NAT hole punching)" not in (

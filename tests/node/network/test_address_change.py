@@ -56,5 +56,5 @@ def test_members_that_all_changed_address_at_once_reconnect_using_a_new_invite(
         write_config(DataDir(nodes.data_dir(name)), name, f"{HOST}:{port}")
     nodes.start("anna", "run")
     nodes.wait_for("anna", lambda view: view.me >= 0)
-    nodes.start("ben", "join", nodes.cli("anna", "invite"))
+    nodes.start("ben", "join", nodes.type("anna", "invite"))
     nodes.wait_for("ben", lambda _: linked(nodes, "ben", "anna"))

@@ -12,6 +12,7 @@ from node.bots.strategies import SHOOTER_BETS
 from node.control.requests import (
     DecideRequest,
     GetInvite,
+    LeaveTable,
     LetBack,
     NextGame,
     RemovePlayer,
@@ -25,7 +26,7 @@ from node.game.operations import Operation, PlaceBet, Working, bets_of
 from node.game.options import StakeLimits
 from node.game.registry import CRAPS
 from node.game.rules import Bet, BetKey, Board
-from node.terminal.commands import Command, Message, Play, complete_line, parse_line
+from node.terminal.commands import Command, Play, Refused, complete_line, parse_line
 from node.terminal.table_text import COMMAND_HELP, help_text
 from node.views.lobby import JoinRequestView
 from node.views.next_game import NextGameView, next_game_text
@@ -223,7 +224,7 @@ def test_invalid_input_gets_a_hint_that_fits_the_current_game_state(
 ) -> None:
     point, _, open_bets = game_state.partition(":")
     reply = parse_line(typed, view_at(int(point), open_bets.strip()), RULES)
-    assert isinstance(reply, Message)
+    assert isinstance(reply, Refused)
     assert hint in reply.text
 
 
@@ -253,8 +254,8 @@ def test_same_bet_command_repeats_the_bets_that_the_last_deciding_roll_resolved(
     assert command.note.startswith("skipped: odds: you need a pass bet and a point")
     assert "come needs a point" in command.note
     view = replace(view_at(0, "pass 10"), recent_rolls=(roll_with_payouts(7, ("pass", 10, 10)),))
-    assert parse_line("same bet", view, RULES) == Message("those bets are already up")
-    assert isinstance(parse_line("same bet", view_at(0, "pass 10"), RULES), Message)
+    assert parse_line("same bet", view, RULES) == Refused("those bets are already up")
+    assert isinstance(parse_line("same bet", view_at(0, "pass 10"), RULES), Refused)
 
 
 # Property tests: every suggested command must parse, and every suggested bet must be legal.
@@ -290,7 +291,7 @@ def check_examples(text: str, rules: CrapsRules, view: TableView) -> None:
     """Assert that the commands quoted in `text` parse and that suggested bets are legal."""
     for example in CODE_SPAN.findall(text):
         if example.split()[0] not in {"help", "sit"}:
-            assert not isinstance(parse_line(example, view, rules), Message), (text, example)
+            assert not isinstance(parse_line(example, view, rules), Refused), (text, example)
     for suggestion in re.findall(r"(?:could type|Type|Did you mean) `([^`]+)`", text):
         bets = dict(view.own_bets)
         for part in operations_in(parse_line(suggestion, view, rules)):
@@ -307,7 +308,7 @@ def test_error_messages_suggest_only_valid_commands(
 ) -> None:
     rules, view = table
     command = parse_line(" ".join(words), view, rules)
-    if isinstance(command, Message):
+    if isinstance(command, Refused):
         check_examples(command.text, rules, view)
 
 
@@ -382,13 +383,13 @@ def test_example_bets_in_refusals_and_documents_all_parse() -> None:
     assert {"pass 10", "hornhigh 12 5", "dontcome 10"} <= examples
     view = view_at(6, "pass 10, place 6 12")
     assert {
-        line for line in examples if isinstance(parse_line(line, view, RULES), Message)
+        line for line in examples if isinstance(parse_line(line, view, RULES), Refused)
     } == set()
 
 
 def test_help_finds_a_bet_by_its_alternative_names() -> None:
     for topic in ("any craps", "craps", "C&E", "eleven"):
-        assert "unknown topic" not in help_text(RULES, topic.lower())
+        assert help_text(RULES, topic.lower())
     assert SHOOTER_BETS[CRAPS] in help_text(RULES)
 
 
@@ -433,7 +434,7 @@ NAMED_LIKE_AN_ID = JoinRequestView(id="cccccc03", key="03", name="bbbbbb", stack
     [
         (
             "admit Eva",
-            Message(
+            Refused(
                 "2 devices ask as eva: type `admit aaaaaa` for the computer with 1,000 chips that "
                 "you have approved, or `admit bbbbbb` for the phone with 700 chips without an "
                 "invite"
@@ -441,11 +442,13 @@ NAMED_LIKE_AN_ID = JoinRequestView(id="cccccc03", key="03", name="bbbbbb", stack
         ),
         ("admit AAAAAA", DecideRequest(EVA.id, "approve")),
         ("admit bbbbbb", DecideRequest(DOUBLE.id, "approve")),
-        (f"admit {ANNA.name}", Message(f"{ANNA.name} is already at the table")),
+        (f"admit {ANNA.name}", Refused(f"{ANNA.name} is already at the table")),
         ("remove Eva Maria", RemovePlayer("eva maria")),
         ("let back Eva Maria", LetBack("eva maria")),
         ("invite", GetInvite()),
         ("invite reset", ResetInvite()),
+        ("leave table", LeaveTable()),
+        ("leave table anyway", LeaveTable(force=True)),
     ],
 )
 def test_command_about_a_person_means_exactly_one_request(typed: str, command: Command) -> None:

@@ -17,7 +17,7 @@ from node.game.craps.bets import CrapsBet
 from node.game.operations import CreateSession, Finish, PlaceBet, Roll, Sit
 from node.network.invite import INVITE_PREFIX, parse_invite
 from node.storage.config import DataDir
-from node.terminal.commands import Command, ListPlayers, Message, Play, WatchSession, parse_line
+from node.terminal.commands import Command, ListPlayers, Play, Refused, WatchSession, parse_line
 from node.terminal.play import Terminal
 from node.terminal.status_text import QUIT_DETACHES, QuitTexts, sessions_text
 from node.terminal.table_text import WIDTH, describe_changes, turn_text
@@ -70,9 +70,9 @@ def test_offline_player_is_not_announced_while_there_is_a_quorum() -> None:
 
 
 def test_session_list_marks_the_displayed_session() -> None:
-    assert sessions_text(TABLE) == "nobody is playing: type `sit`"
+    assert sessions_text(TABLE) == "  nobody is playing: type `sit`\n"
     assert sessions_text(TWO_SESSIONS).splitlines() == [
-        "* session 0: anna, ben and carla; roll 17, 92 chips on the layout",
+        "  * session 0: anna, ben and carla; roll 17, 92 chips on the layout",
         "    session 4: nobody; roll 2, the dice are out",
     ]
 
@@ -93,8 +93,8 @@ def test_opened_and_ended_sessions_are_announced() -> None:
         ("sit 0", WatchSession(0)),  # ben already has a seat in session 0
         ("game 4", WatchSession(4)),
         ("finish 4", Play((Finish(4),))),
-        ("game 3", Message("there is no session '3'; open sessions: 0, 4")),
-        ("sit x", Message("there is no session 'x'; open sessions: 0, 4")),
+        ("game 3", Refused("there is no session '3'; open sessions: 0, 4")),
+        ("sit x", Refused("there is no session 'x'; open sessions: 0, 4")),
         ("players", ListPlayers()),
     ],
 )

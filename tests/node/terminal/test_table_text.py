@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from node.app.run import QUIT_ENDS_DEMO
+from node.errors import OperatorError
 from node.game.operations import (
     Leave,
     Operation,
@@ -23,7 +24,7 @@ from node.game.operations import (
     Working,
 )
 from node.replica.membership import EndGame, SetLocked
-from node.terminal.commands import Command, Help, Message, Play, Quit, Redraw, parse_line
+from node.terminal.commands import Command, Help, Play, Quit, Redraw, Refused, parse_line
 from node.terminal.status_text import QUIT_DETACHES, QUIT_STOPS_NODE, QuitTexts, quit_messages
 from node.terminal.table_text import (
     WIDTH,
@@ -273,7 +274,7 @@ def test_player_who_sits_out_is_shown_as_such_and_is_not_waited_for() -> None:
 def test_sit_command_opens_a_session_or_takes_a_seat_in_one() -> None:
     assert parse("sit", replace(TABLE, session=-1, me=3)) == Play((Sit(0),))
     assert parse("sit", replace(TABLE, me=3)) == Play((Sit(0),))
-    assert parse("sit") == Message("you already have a seat")
+    assert parse("sit") == Refused("you already have a seat")
 
 
 @pytest.mark.parametrize(
@@ -311,7 +312,7 @@ def test_local_commands_parse_without_an_operation(line: str, command: Command) 
 )
 def test_invalid_command_error_names_the_bad_value_and_the_limit(line: str, expected: str) -> None:
     reply = parse(line)
-    assert isinstance(reply, Message)
+    assert isinstance(reply, Refused)
     assert expected in reply.text
 
 
@@ -322,7 +323,7 @@ def test_odds_command_lays_odds_if_the_player_has_a_dont_pass_bet() -> None:
 
 @pytest.mark.parametrize("line", ["roll", "pass 5", "down", "leave"])
 def test_game_commands_are_refused_without_a_seat(line: str) -> None:
-    assert parse(line, replace(TABLE, me=3)) == Message(
+    assert parse(line, replace(TABLE, me=3)) == Refused(
         f"{line.split(maxsplit=1)[0]!r} needs a seat: type `sit` first"
     )
 
@@ -340,11 +341,12 @@ def test_help_bets_lists_every_bet_and_help_on_a_topic_shows_only_that_topic() -
     text = help_text(RULES, "bets")
     assert len(re.findall(r"^  \S", text, re.MULTILINE)) == len(RULES.bet_help)
     assert "quit" not in text
-    assert help_text(RULES, "leave") == "  sit, leave  take a seat, or give it up\n"
-    assert help_text(RULES, "field").startswith("  field CHIPS  ")
-    assert help_text(RULES, "dance") == (
-        "  unknown topic 'dance': `help` lists the commands, `help bets` the bets\n"
+    assert help_text(RULES, "lock") == (
+        "  lock, unlock  stop letting new players in, or start again\n"
     )
+    assert help_text(RULES, "field").startswith("  field CHIPS  ")
+    with pytest.raises(OperatorError, match="unknown topic 'dance': `help` lists the commands"):
+        help_text(RULES, "dance")
 
 
 @pytest.mark.parametrize("quit_texts", [QUIT_DETACHES, QUIT_STOPS_NODE, QUIT_ENDS_DEMO])

@@ -131,7 +131,7 @@ class App:
     def start_game(self) -> None:
         """Start the game of the hosted lobby, and wait until the app is at the table."""
         reply = self.call("app/start", {})
-        assert "error" not in reply, reply
+        assert reply is None, reply
         self.wait_for_stage("table")
 
 

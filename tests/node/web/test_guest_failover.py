@@ -196,7 +196,7 @@ def test_computer_says_that_it_serves_phones_and_remembers_a_refusal(
         for _ in range(3):
             assert any(line.startswith(b":") for line in events)
     assert port not in listening_ports(ben.process.pid)
-    run_checked("guests", "--data", ben.data_dir, 4)
+    run_checked("play", "--data", ben.data_dir, "-c", "guests 4")
     wait_until(lambda: served() == ["Anna", "Ben"])
 
 
@@ -270,7 +270,7 @@ def test_phone_at_another_address_gets_its_seat_and_stack_after_one_approval(
     ask_to_restore(phone, "gina")
     phone.reload()
     expect(phone.locator("#lobby")).to_contain_text("Waiting for the table to restore your seat.")
-    run_checked("restore", "--data", tmp_path / "anna", "Gina")
+    run_checked("play", "--data", tmp_path / "anna", "-c", "restore Gina")
     expect(phone.locator("#players .me")).to_contain_text("You")
     expect(phone.locator("#rail .stack strong")).to_have_text("10,000")
     standings = fetch(f"{own_party.guest_url}api/v1/report")[1]["standings"]

@@ -83,12 +83,12 @@ def test_removed_phone_does_not_come_back_through_the_qr_code(
     link = f"{guest_url}#invite={GUEST_INVITES[guest_url]}"
     phone = ask_for_seat(visit(link), "Gina")
     shows(phone, "Waiting for Anna to let you in.")
-    run_checked("admit", *data, "Gina")
+    run_checked("play", *data, "-c", "admit Gina")
     expect(phone.locator("#players .me")).to_contain_text("You")
-    run_checked("remove", *data, "Gina")
+    run_checked("play", *data, "-c", "remove Gina")
     shows(phone, "The other players have removed you.")
-    run_checked("end", *data)
-    run_checked("new-game", *data)
+    run_checked("play", *data, "-c", "end game")
+    run_checked("play", *data, "-c", "new game")
     expect(ask_for_seat(phone, "Gina").get_by_role("alert")).to_contain_text("has removed you")
 
     shows(ask_for_seat(visit(link), "Gina"), "Waiting for Anna to let you in.")  # A new key.

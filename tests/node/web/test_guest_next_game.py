@@ -50,9 +50,9 @@ def test_guest_follows_the_host_and_is_asked_only_about_new_rules(
         phone.evaluate("sessionStorage.clear()")  # Following must not need the guest invite.
         phone.reload()
         bet_on_field(phone, 5)
-        run_checked("end", *data)
+        run_checked("play", *data, "-c", "end game")
         shows(phone, "#results", "Final stack")
-        run_checked("continue", *data)
+        run_checked("play", *data, "-c", "continue")
         shows(phone, "#hint", "Your field bet of 5 was cashed out for 5.")
         expect(phone.locator("#players .me:not(.watching)")).to_be_visible()
         assert guest_stacks(guest_url) != [10_000]
@@ -61,8 +61,8 @@ def test_guest_follows_the_host_and_is_asked_only_about_new_rules(
         phone.locator("#history button").click()
         phone.get_by_role("button", name="Verify this roll").click()
         shows(phone, "#sheet", "one computer made it")
-        run_checked("end", *data)
-        run_checked("new-game", *data, "--rule", "buy_in=500")
+        run_checked("play", *data, "-c", "end game")
+        run_checked("play", *data, "-c", "new game buy_in=500")
         shows(phone, "#lobby", "Changed: Buy-in: 500")
         phone.reload()
         shows(phone, "#lobby", "Play on as Bob")
@@ -119,7 +119,7 @@ def test_phone_leaves_a_fallback_that_the_others_have_left_behind(
     phone.wait_for_function(f"({{ game }}) => game.host === {first!r}", arg=store)
     url, data = four_nodes.guest_urls[last], ("--data", four_nodes.data_dirs[last])
     wait_until(lambda: fetch(f"{url}api/v1/table")[1]["view"]["next_game"]["is_possible"])
-    run_checked("continue", *data, "--start-after", 0)
+    run_checked("play", *data, "-c", "continue", "-c", "start")
     is_back = f"({{ game }}) => game.host === {last!r} && !game.names.includes('Anna')"
     phone.wait_for_function(is_back, arg=store)
     expect(phone.locator("#players .me:not(.watching)")).to_be_visible()
@@ -133,7 +133,7 @@ def test_host_adds_seats_restores_a_guest_locks_the_table_and_leaves(
     data = ("--data", tmp_path / "anna")
     with table_with_guests(tmp_path / "anna") as (address, guest_url):
         lost = sit_down(visit, guest_url, "Bob")
-        run_checked("guests", *data, 1)
+        run_checked("play", *data, "-c", "guests 1")
         phone = visit(f"{guest_url}#invite={GUEST_INVITES[guest_url]}")
         shows(phone, "#lobby", "The table is full.")
         base, _, secret = address.partition("#")
@@ -144,11 +144,11 @@ def test_host_adds_seats_restores_a_guest_locks_the_table_and_leaves(
         shows(phone, "#lobby", "Is this you, Bob? Ask the table to restore your seat.")
         phone.get_by_role("button", name="ask the table").click()
         shows(phone, "#lobby", "Waiting for the table to restore your seat.")
-        run_checked("restore", *data, "Bob")
+        run_checked("play", *data, "-c", "restore Bob")
         shows(phone, "#players .me", "You")
         shows(lost, "#headline", "moved to another device")
 
-        run_checked("lock", *data)
+        run_checked("play", *data, "-c", "lock")
         shows(phone, "#bar", "Locked")
         third = visit(guest_url)
         shows(third, "#lobby", "This table is locked.")
@@ -160,7 +160,7 @@ def test_host_adds_seats_restores_a_guest_locks_the_table_and_leaves(
         question.get_by_role("button", name="Move chips").click()
         shows(third, "#players .me", "You")
 
-        run_checked("leave", *data)
+        run_checked("play", *data, "-c", "leave table")
         store = third.evaluate_handle("import('/lib/store.js')")
         third.wait_for_function("(store) => store.game.connectionError", arg=store)
         shows(third, "#results", "Final stack")

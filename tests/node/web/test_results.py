@@ -71,7 +71,7 @@ def test_phone_keeps_the_result_and_its_csv_after_the_host_has_stopped(
         phone.keyboard.press("Escape")
         host = visit(address)
         sit(host)  # A computer that only serves phones is in no result.
-        run_checked("end", "--data", data_dir)
+        run_checked("play", "--data", data_dir, "-c", "end game")
         host.reload()
         for page in (phone, host):
             chart = page.get_by_role("main").get_by_role("img", name="Net result of each player")

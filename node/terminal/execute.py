@@ -1,0 +1,135 @@
+"""Send the prompt's commands to the node, for the terminal, its lobby and `play -c`."""
+
+from dataclasses import dataclass
+from io import StringIO
+
+import msgspec
+
+from node.control.control import NodeAccess
+from node.control.requests import (
+    GetInvite,
+    GetStandings,
+    GetStatus,
+    LeaveTable,
+    LetBack,
+    RemovePlayer,
+    ResetInvite,
+    SetGuestSeats,
+)
+from node.errors import ErrorCode, OperatorError
+from node.game.receipts import Receipt, ReceiptCode, describe
+from node.game.rules import GameRules
+from node.terminal.commands import (
+    ListPlayers,
+    Play,
+    RemoteCommand,
+    RequestCommand,
+    ShowQrCode,
+    ShowStandings,
+)
+from node.terminal.standings_text import standings_text
+from node.terminal.status_text import guest_seats_text, leave_text, removal_text
+from node.views.players import PlayerSession, players_text
+from node.views.table import TableView
+
+
+@dataclass(frozen=True, slots=True)
+class Answer:
+    """What the node replied to a command. It omits what the table's next view shows.
+
+    Attributes:
+        text: Sentences.
+        lines: Lines with their own layout and line endings, such as the standings.
+        verbatim: Lines that would not work if they were wrapped, such as an invite.
+        note: A remark that is not part of the result, which `play -c` prints to standard error.
+    """
+
+    text: str = ""
+    lines: str = ""
+    verbatim: str = ""
+    note: str = ""
+
+
+async def execute(
+    node: NodeAccess, command: RemoteCommand, view: TableView, rules: GameRules
+) -> Answer:
+    """Carry out a command at the table that `view` shows.
+
+    Raises:
+        OperatorError: The command was refused, or one of its operations.
+    """
+    match command:
+        case Play():
+            answers = await node.submit(command.operations)
+            if refusals := [
+                _refusal_text(a.receipt, view, rules) for a in answers if a.receipt.code
+            ]:
+                raise OperatorError(
+                    "; ".join(dict.fromkeys(filter(None, (*refusals, command.note))))
+                )
+            return Answer(note=command.note)
+        case RemovePlayer(name=name):
+            try:
+                return Answer(removal_text(name, await node.call(command), view))
+            except OperatorError as error:
+                if error.code != ErrorCode.NOT_FOUND:
+                    raise
+                raise OperatorError(
+                    f"{error}: `players` lists the names, and `down` takes down a bet"
+                ) from None
+        case SetGuestSeats():
+            return Answer(guest_seats_text(await node.call(command)))
+        case LeaveTable():
+            reply = await node.call(command)
+            text = leave_text(reply, override="Type `leave table anyway` to leave now.")
+            if reply.stalls_on:
+                raise OperatorError(text)
+            return Answer(text)
+        case ShowStandings():
+            return Answer(lines=standings_text(await node.call(GetStandings())))
+        case ListPlayers():
+            players = (await node.call(GetStatus()))["players"]
+            return Answer(lines=players_text(msgspec.convert(players, tuple[PlayerSession, ...])))
+        case _:
+            return await send_request(node, command)
+
+
+async def send_request(node: NodeAccess, command: RequestCommand) -> Answer:
+    """Carry out a command that needs no view of a table. Raises `OperatorError` if refused."""
+    match command:
+        case GetInvite():
+            invite = (await node.call(command)).invite
+            note = "Send this invite to your friends, for `bitcraps join`."
+            return Answer(verbatim=f"{invite}\n", note=note)
+        case ResetInvite():
+            invite = (await node.call(command)).invite
+            note = "The old invite now works only for those who have played with you."
+            return Answer(verbatim=f"{invite}\n", note=note)
+        case ShowQrCode():
+            return Answer(verbatim=qr_code((await node.call(GetInvite())).invite))
+        case LetBack(name=name):
+            await node.call(command)
+            return Answer(
+                f"{name} may ask to join again, except at a table that has already excluded them."
+            )
+        case _:
+            await node.call(command)
+            return Answer()
+
+
+def qr_code(invite: str) -> str:
+    """Return the lines that draw an invite as a QR code."""
+    import segno
+
+    lines = StringIO()
+    segno.make(invite, error="l").terminal(out=lines, compact=True)
+    return lines.getvalue()
+
+
+def _refusal_text(receipt: Receipt, view: TableView, rules: GameRules) -> str:
+    """Return the message for a receipt, with a player index replaced by the name."""
+    message = describe(receipt, rules)
+    if receipt.code == ReceiptCode.NOT_SHOOTER:
+        (player,) = receipt.values
+        message = message.replace(f"player {player}", view.players[player].name)
+    return message
