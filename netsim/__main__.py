@@ -22,17 +22,25 @@ from time import perf_counter, time_ns
 from typing import Any
 
 import click
+import msgspec
 
 from netsim.api import load_scenario
 from netsim.model.distributions import parse_duration
-from netsim.runner.artifacts import save_run
+from netsim.runner.artifacts import TABLE_TRACE_MAX, query_sweep, save_run, trace_limit_of
 from netsim.runner.dask_sweep import dask_engine
 from netsim.runner.plugins import attach_plugins
 from netsim.runner.record import record_table
 from netsim.runner.simulate import check_platform, simulate
-from netsim.runner.sweep import Sweep, local_engine, parse_seeds, run_sweep, save_sweep
-from netsim.runner.sweep_report import format_sweep
-from netsim.scenario.counters import never_reached
+from netsim.runner.sweep import (
+    Sweep,
+    local_engine,
+    parse_seeds,
+    run_sweep,
+    save_failed_runs,
+    save_sweep,
+)
+from netsim.runner.sweep_report import Summary, format_sweep
+from netsim.scenario.counters import never_reached, unused_classes
 from netsim.scenario.plugin_file import read_plugin
 from netsim.scenario.replay_token import Token, parse_token
 from netsim.scenario.schema import (
@@ -51,10 +59,6 @@ from node.views.wording import plural
 
 EXIT_CODES = {"ok": 0, "violated": 1, "unknown": 2}
 EXIT_USAGE = 64
-TABLE_TRACE_MAX = 40_000
-"""Limit on the messages that a run retains per table for its report."""
-RUN_TRACE_MAX = 400_000
-"""Limit on retained messages for all tables of a run together; about 100 MiB."""
 SEED_BITS = 48
 LINE_CHARS = 100
 """Width to which a progress line is padded, so that it overwrites the previous one."""
@@ -67,6 +71,10 @@ _JOBS_HELP = "Worker processes for a scenario with several tables (default: one 
 _plugin_option = click.option(
     "--plugin", "plugins", multiple=True, metavar="FILE", type=click.Path(path_type=Path),
     help="Python file with your own strategies, invariants or player behaviors (repeatable).",
+)  # fmt: skip
+_saved_seed_option = click.option(
+    "--seed", type=click.IntRange(0, SEED_MAX),
+    help="Use this seed of a saved sweep, whose directory then takes the place of TOKEN.",
 )  # fmt: skip
 
 
@@ -91,7 +99,16 @@ class _Commands(BrokenPipeGroup):
             return super().invoke(ctx)
 
 
-def _load_token(text: str, plugins: Sequence[Path]) -> Token:
+def _load_token(text: str, seed: int | None, plugins: Sequence[Path]) -> Token:
+    """Parse the token `text`, or that of `seed` in the saved sweep whose directory is `text`."""
+    if seed is not None:
+        match query_sweep(Path(text), "SELECT token FROM seed WHERE seed = ? LIMIT 1", seed):
+            case [(str(found),)] if found:
+                text = found
+            case _:
+                raise _UsageError(f"{text} has no finished run of seed {seed}; use `netsim run`")
+    elif os.path.isdir(text):  # noqa: PTH112  (never raises, even for a long token)
+        raise _UsageError(f"{text} is a directory; choose a seed of that sweep with --seed")
     files = [read_plugin(path) for path in plugins]
     token = parse_token(text)
     token.check_plugins(files)
@@ -166,7 +183,7 @@ def run(  # noqa: PLR0917  (one parameter per option)
     directory = (
         runs / f"{parsed.name}-{seed}-{time_ns() // 1_000_000}" if needs_own_directory else None
     )
-    trace_limit = 0 if no_save else min(TABLE_TRACE_MAX, RUN_TRACE_MAX // parsed.table_count)
+    trace_limit = 0 if no_save else trace_limit_of(parsed)
     with _progress_line(parsed) as progress:
         outcome, finished = simulate(
             parsed, seed, trace_limit=trace_limit, progress=progress, directory=directory, jobs=jobs
@@ -191,11 +208,11 @@ def _prepare_directory(path: Path, option: str) -> None:
         raise _UsageError(message) from None
 
 
-def _try_save(save: Callable[[], Path]) -> str:
+def _try_save(save: Callable[[], Path | None]) -> str:
     """Call `save` and return its directory. On failure, print a warning and return ""."""
     try:
         return str(save())
-    except (OSError, sqlite3.Error) as error:
+    except (OSError, OperatorError, sqlite3.Error) as error:
         click.echo(f"Could not save all results: {error}", err=True)
         return ""
 
@@ -210,6 +227,7 @@ def _parse_time_ms(text: str) -> int:
 
 @cli.command()
 @click.argument("token")
+@_saved_seed_option
 @click.option("--until", help="Stop at this time, such as 12s or 800ms; a bare number is seconds.")
 @click.option("--node", type=click.IntRange(0), help="Print the trace events of this node.")
 @click.option("--table", type=int, default=0, help="Table for --node and --record (default: 0).")
@@ -220,6 +238,7 @@ def _parse_time_ms(text: str) -> int:
 @_plugin_option
 def replay(  # noqa: PLR0917  (one parameter per option)
     token: str,
+    seed: int | None,
     until: str | None,
     node: int | None,
     table: int,
@@ -229,7 +248,7 @@ def replay(  # noqa: PLR0917  (one parameter per option)
     plugins: Sequence[Path],
 ) -> None:
     """Repeat the run that TOKEN describes, and verify that its digest matches."""
-    parsed = _load_token(token, plugins)
+    parsed = _load_token(token, seed, plugins)
     with _usage_errors(ValueError):
         until_ms = None if until is None else _parse_time_ms(until)
     if not 0 <= table < parsed.scenario.table_count:
@@ -335,9 +354,13 @@ def sweep(  # noqa: PLR0917  (one parameter per option)
     progress.clear()
     saved_to = _try_save(partial(save_sweep, runs, results, seed_range))
     summary = {**results.to_dict(), "run": saved_to}
-    click.echo(json.dumps(summary) if as_json else format_sweep(summary, Path(saved_to)))
-    if saved_to and not as_json:
-        click.echo(f"\nsaved in {saved_to}")
+    text = format_sweep(msgspec.convert(summary, Summary), Path(saved_to) if saved_to else None)
+    click.echo(json.dumps(summary) if as_json else text)
+    if saved_to:
+        with _until_interrupted():
+            _try_save(partial(save_failed_runs, Path(saved_to), results))
+        if not as_json:
+            click.echo(f"saved in {saved_to}")
     sys.exit(EXIT_CODES[results.verdict])
 
 
@@ -355,9 +378,9 @@ def _until_interrupted() -> Iterator[None]:
 @cli.command()
 @click.argument("path", type=click.Path(path_type=Path))
 def report(path: Path) -> None:
-    """Write the HTML report of a saved run, or print the report of a sweep.
+    """Write the HTML report of a saved run or sweep.
 
-    PATH is a directory that `netsim run` or `netsim sweep` saved, or the JSON result of a sweep.
+    PATH is a directory that `netsim run` or `netsim sweep` saved.
     """
     from netsim.runner.report import report_on
 
@@ -366,19 +389,20 @@ def report(path: Path) -> None:
 
 @cli.command("shrink")
 @click.argument("token")
+@_saved_seed_option
 @click.option("--runs-max", type=click.IntRange(1, 100_000), default=400, show_default=True,
               help="Limit on the number of trial runs.")  # fmt: skip
 @click.option("--out", type=click.Path(path_type=Path), default=Path(), show_default=".",
               help="Directory for the reduced scenario file.")  # fmt: skip
 @click.option("--json", "as_json", is_flag=True, help="Print the result as JSON.")
 @_plugin_option
-def shrink_run(
-    token: str, runs_max: int, out: Path, as_json: bool, plugins: Sequence[Path]
+def shrink_run(  # noqa: PLR0917  (one parameter per option)
+    token: str, seed: int | None, runs_max: int, out: Path, as_json: bool, plugins: Sequence[Path]
 ) -> None:
     """Reduce the failing run of TOKEN to a smaller one that violates the same rule."""
     from netsim.runner.shrink import shrink
 
-    parsed = _load_token(token, plugins)
+    parsed = _load_token(token, seed, plugins)
     _prepare_directory(out, "--out")
 
     def print_progress(text: str) -> None:
@@ -508,22 +532,24 @@ def _print_outcome(outcome: Outcome, *, as_json: bool, extra: dict[str, Any]) ->
         return
     speed = outcome.events / max(outcome.wall_seconds, 1e-6)
     verb = "of real time" if outcome.note else "simulated"
+    unused = unused_classes(outcome.counters) if outcome.verdict == "ok" else ()
+    caveat = f", but it did not use {', '.join(unused)}" if unused else ""
+    click.echo(f"{outcome.name} seed {outcome.seed}: {outcome.verdict}{caveat}")
+    for violation in outcome.violations[:PRINTED_FAILURES_MAX]:
+        click.echo(f"  table {violation.table} at {violation.at_ms} ms: {violation.text}")
+    if len(outcome.violations) > PRINTED_FAILURES_MAX:
+        click.echo(f"  and {len(outcome.violations) - PRINTED_FAILURES_MAX} more tables")
+    for missing in outcome.missing:
+        click.echo(f"  inconclusive, missing: {missing}")
+    if outcome.skipped:
+        click.echo(f"  drawn, but did not happen: {', '.join(outcome.skipped)}")
     click.echo(
-        f"{outcome.name} seed {outcome.seed}: {outcome.verdict}\n"
         f"  {outcome.sim_seconds:.1f} s {verb} in {outcome.wall_seconds:.2f} s, "
         f"{outcome.events:,} events, {speed:,.0f} events/s"
     )
     if outcome.note:
         click.echo(f"  {outcome.note}")
     _print_counters(outcome.counters)
-    for missing in outcome.missing:
-        click.echo(f"  inconclusive, missing: {missing}")
-    if outcome.skipped:
-        click.echo(f"  drawn, but did not happen: {', '.join(outcome.skipped)}")
-    for violation in outcome.violations[:PRINTED_FAILURES_MAX]:
-        click.echo(f"  table {violation.table} at {violation.at_ms} ms: {violation.text}")
-    if len(outcome.violations) > PRINTED_FAILURES_MAX:
-        click.echo(f"  and {len(outcome.violations) - PRINTED_FAILURES_MAX} more tables")
     if extra.get("run"):
         click.echo(f"  saved in {extra['run']}")
     click.echo(f"  replay {outcome.token}")

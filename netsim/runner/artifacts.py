@@ -1,4 +1,4 @@
-"""Save a finished run: its resolved scenario, plug-ins, result, trace events and SQLite summary."""
+"""The saved files of a run or a sweep: scenario, plug-ins, result, trace and SQLite summary."""
 
 import json
 import shlex
@@ -13,16 +13,42 @@ import msgspec
 from netsim.model.trace import write_events
 from netsim.scenario.schema import Scenario, format_scenario
 from netsim.tiers.outcome import Outcome, Run
+from node.errors import OperatorError
+from node.storage.files import open_regular
 from node.system import IS_WINDOWS, is_link, remove
 
 SCENARIO_FILE, RESULT_FILE = "scenario.toml", "result.json"
 EVENTS_FILE, TRAFFIC_FILE, DATABASE_FILE = "events.jsonl", "traffic.json", "results.sqlite"
+REPORT_FILE = "report.html"
+TABLE_TRACE_MAX = 40_000
+"""Limit on the messages that a run retains per table for its report."""
+RUN_TRACE_MAX = 400_000
+"""Limit on retained messages for all tables of a run together; about 100 MiB."""
+QUERY_STEPS_MAX = 200_000_000
+"""Limit on SQLite's steps in one query, because a forged database could make it run forever.
+
+It is enough to sort several million seeds.
+"""
 COUNTER_COLUMNS = "name TEXT PRIMARY KEY, count INTEGER"
 _RUN_COLUMNS = (
     "name TEXT, seed INTEGER, verdict TEXT, digest TEXT, token TEXT, events INTEGER,"
     " sim_seconds REAL, wall_seconds REAL"
 )
 """The SQL columns that summarize a run. Each holds the `Outcome` attribute of the same name."""
+
+
+def trace_limit_of(scenario: Scenario) -> int:
+    """Return how many messages each table of a run retains if the run is saved."""
+    return min(TABLE_TRACE_MAX, RUN_TRACE_MAX // scenario.table_count)
+
+
+def failed_run_name(token: str) -> str:
+    """Return the name of the subdirectory in which a sweep saves the failed run of a valid token.
+
+    It includes the digest, so that a run from an earlier sweep is not mistaken for this one.
+    """
+    _, _, seed, _, _, digest, *_ = token.split(":")
+    return f"seed-{seed}-{digest[:8]}"
 
 
 def start_results(directory: Path, scenario: Scenario, result: object) -> None:
@@ -38,22 +64,19 @@ def start_results(directory: Path, scenario: Scenario, result: object) -> None:
     texts = {plugin.name: plugin.source or "" for plugin in scenario.plugins}
     texts[SCENARIO_FILE] = format_scenario(scenario)
     texts[RESULT_FILE] = f"{json.dumps(result, indent=1)}\n"
-    for name in (*texts, EVENTS_FILE, TRAFFIC_FILE, DATABASE_FILE):
+    for name in (*texts, EVENTS_FILE, TRAFFIC_FILE, DATABASE_FILE, REPORT_FILE):
         remove(directory / name)
     for name, text in texts.items():
         (directory / name).write_bytes(text.encode())
 
 
-def replay_command(token: str, seed: int, plugins: Iterable[str], directory: Path) -> str:
-    """Return the shell command that repeats a run, or a seed of a sweep, saved in `directory`.
+def format_command(words: Sequence[str], plugins: Iterable[str], directory: Path) -> str:
+    """Return the `netsim` shell command `words`, with the plug-ins of a saved run or sweep.
 
-    The command replays `token`, or runs the saved scenario with `seed` if `token` is empty. It
-    loads the copy of each plug-in in `directory`, because the original may have been edited since.
-    A plug-in without such a copy is loaded from the current folder.
+    The command loads the copy of each plug-in in `directory`, because the original may have been
+    edited since. A plug-in without such a copy is loaded from the current folder.
     """
-    words = (
-        ["replay", token] if token else ["run", str(directory / SCENARIO_FILE), f"--seed={seed}"]
-    )
+    words = list(words)
     for name in plugins:
         words += ["--plugin", str(directory / name) if (directory / name).exists() else name]
     return f"netsim {subprocess.list2cmdline(words) if IS_WINDOWS else shlex.join(words)}"
@@ -93,3 +116,19 @@ def write_database(directory: Path, *tables: tuple[str, str, Iterable[Sequence[o
             db.execute(f"CREATE TABLE {name} ({columns})")
             marks = ", ".join("?" for _ in columns.split(","))
             db.executemany(f"INSERT INTO {name} VALUES ({marks})", rows)  # noqa: S608  (our own names)
+
+
+def query_sweep(directory: Path, query: str, *values: int) -> list[tuple[object, ...]]:
+    """Return the rows of a query on a saved sweep's database. Their values may be forged.
+
+    Raises:
+        OperatorError: `directory` has no readable database of a sweep.
+    """
+    path = directory / DATABASE_FILE
+    try:
+        open_regular(path).close()  # SQLite would create a missing file, and wait for a pipe.
+        with closing(sqlite3.connect(path)) as db:
+            db.set_progress_handler(lambda: 1, QUERY_STEPS_MAX)
+            return db.execute(query, values).fetchall()
+    except (OSError, sqlite3.Error) as error:
+        raise OperatorError(f"{directory} does not contain a saved sweep: {error}") from None

@@ -163,11 +163,11 @@ def _register(kind: type[Any], plugin: PluginFile, registry: Registry) -> bool:
     base: type[Any]
     entries: dict[str, type[Any]]
     if issubclass(kind, Invariant):
-        base, entries = Invariant, registry.invariants
+        base, entries, label = Invariant, registry.invariants, f"invariant {name}"
     elif issubclass(kind, Behavior):
-        base, entries = Behavior, registry.behaviors
+        base, entries, label = Behavior, registry.behaviors, f"behavior {name}"
     elif hasattr(kind, "on_send") and hasattr(kind, "on_receive"):
-        base, entries = HonestStrategy, registry.strategies
+        base, entries, label = HonestStrategy, registry.strategies, f"strategy {name}"
     else:
         if any(
             attribute.startswith("on_") or attribute == "next_operations"
@@ -188,21 +188,32 @@ def _register(kind: type[Any], plugin: PluginFile, registry: Registry) -> bool:
                 f"{plugin}: {kind.__name__}.{attribute} is not one of the hooks {', '.join(hooks)}"
             )
     rule = name if base is Invariant else None
-    guarded = {hook: _guard(kind, hook, plugin, rule) for hook in ("__init__", *hooks)}
+    registry.uses[label] = 0
+
+    def count_use(hook: str) -> None:
+        # A strategy is used only if it attacks, which `merge_results` counts. The hooks that an
+        # invariant inherits check nothing.
+        if base is not HonestStrategy and hook in hooks:
+            registry.uses[label] += getattr(kind, hook) is not getattr(Invariant, hook, None)
+
+    guarded = {hook: _guard(kind, hook, plugin, rule, count_use) for hook in ("__init__", *hooks)}
     entries[name] = type(kind.__name__, (kind,), guarded)
     return True
 
 
-def _guard(kind: type[Any], hook: str, plugin: PluginFile, rule: str | None) -> Callable[..., Any]:
+def _guard(
+    kind: type[Any], hook: str, plugin: PluginFile, rule: str | None, on_call: Callable[[str], None]
+) -> Callable[..., Any]:
     """Wrap the plug-in method `kind.hook`, so that its errors are not blamed on a node.
 
     A failed assertion is reported as a violation of `rule`, if that is set. Any other failure is
     reported as a violation of the rule named "plugin". Printed text goes to standard error, because
-    standard output carries results.
+    standard output carries results. Each call is announced with `on_call(hook)`.
     """
     method = getattr(kind, hook)
 
     def guarded(self: object, *arguments: Any) -> Any:
+        on_call(hook)
         try:
             with redirect_stdout(sys.stderr):
                 return _check_result(hook, method(self, *arguments), arguments)

@@ -1,9 +1,8 @@
 """`netsim report`: read a saved run or sweep. `node.analysis.html_report` renders a run's page."""
 
-import json
-import os
 import re
 from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 
 import msgspec
@@ -12,12 +11,14 @@ from netsim.checkers.rules import RULES
 from netsim.model.trace import read_events
 from netsim.runner.artifacts import (
     EVENTS_FILE,
+    REPORT_FILE,
     RESULT_FILE,
     SCENARIO_FILE,
     TRAFFIC_FILE,
-    replay_command,
+    failed_run_name,
+    format_command,
 )
-from netsim.runner.sweep_report import format_sweep
+from netsim.runner.sweep_report import VERDICT_TEXTS, Summary, format_sweep, render_sweep
 from netsim.scenario import schema as s
 from netsim.scenario.replay_token import TOKEN_PATTERN
 from netsim.tiers.outcome import FaultRecord, Outcome, Violation
@@ -40,8 +41,6 @@ TABLES_MAX = 20
 
 A report holds a limited number of messages and events, which all its tables share.
 """
-REPORT_FILE = "report.html"
-_VERDICT_TEXTS = {"ok": "PASSED", "violated": "VIOLATED", "unknown": "INCONCLUSIVE"}
 _COUNTER_LABELS = {
     "rolls": "rolls",
     "bets_settled": "bets settled",
@@ -54,64 +53,56 @@ class ReportError(OperatorError):
     """The path is not a saved run or sweep."""
 
 
-def report_on(path: Path) -> str:
-    """Report on a saved simulation run, or on a sweep (many seeds of one scenario).
+def report_on(directory: Path) -> str:
+    """Write `report.html` into the directory of a saved run or sweep, and return what to print.
 
-    For a sweep, return the text of the report. For a run, write an HTML file and return its path.
-    `path` is the directory of the run or sweep, or a sweep's `result.json` or `--json` output.
+    That is the path of the file. For a sweep, the text of its report comes first.
 
     Raises:
-        ReportError: `path` is none of these, or `write_report` fails.
+        OperatorError: The directory holds neither, or a report cannot be written.
     """
-    file = path / RESULT_FILE if path.is_dir() else path
-    try:
-        # Unlike msgspec, this detects the UTF-16 that `>` writes in Windows PowerShell.
-        result = json.loads(_read_json(file))
-    except OSError as error:
-        raise _wrong_path(f"cannot read {file}: {error.strerror or error}") from None
-    except (json.JSONDecodeError, UnicodeError, RecursionError):
-        raise _wrong_path(f"{file} is not JSON, or is incomplete") from None
-    except ValueError as error:
-        raise _wrong_path(str(error)) from None
-    match result:
-        case {"seeds": _}:
-            # Only the output of `--json` names its directory, relative to where the sweep ran.
-            saved = Path(str(result.get("run", "")))
-            directory = file.parent / saved
-            try:
-                return format_sweep(result, directory if os.path.isdir(directory) else saved)  # noqa: PTH112  (never raises)
-            except (OSError, ValueError) as error:
-                raise ReportError(
-                    f"{file} is damaged, or from another version of netsim: {error}"
-                ) from None
-        case _ if file != path:
-            return str(write_report(path))
-        case _:
-            raise _wrong_path(f"{file} is not the result of a sweep")
-
-
-def _wrong_path(reason: str) -> ReportError:
-    return ReportError(
-        f"{reason}; pass a directory that `netsim run` or `netsim sweep` saved, or the output of "
-        "`netsim sweep --json`"
-    )
+    with _reading(directory, "run or sweep"):
+        result = msgspec.json.decode(_read_json(directory / RESULT_FILE), type=dict)
+    if "seeds" not in result:
+        return str(write_report(directory))
+    with _reading(directory, "sweep of this version of netsim"):
+        sweep, runs = msgspec.convert(result, Summary), dict[str, str]()
+        for failure in sweep.failures:
+            if failure.token and (directory / (name := failed_run_name(failure.token))).is_dir():
+                runs.setdefault(failure.rule, name)
+        html = render_sweep(sweep, directory, runs)
+    for name in dict.fromkeys(runs.values()):
+        write_report(directory / name)
+    write_file(directory / REPORT_FILE, html, replace=True)
+    return f"{format_sweep(sweep, directory)}\n\n{directory / REPORT_FILE}"
 
 
 def write_report(directory: Path) -> Path:
     """Write `report.html` into the directory of a saved run, and return the file's path.
 
     Raises:
-        ReportError: A file of the run is missing, unreadable or too large, or the report cannot be
-            written.
+        ReportError: A file of the run is missing, unreadable or too large.
+        OperatorError: The report cannot be written.
     """
+    with _reading(directory, "run"):
+        html = render_report(_read_report(directory))
+    write_file(directory / REPORT_FILE, html, replace=True)
+    return directory / REPORT_FILE
+
+
+@contextmanager
+def _reading(directory: Path, content: str) -> Iterator[None]:
+    """Limit the memory for reading a saved `content`, and turn any failure into a `ReportError`."""
     try:
         with limit_memory(MEMORY_BYTES_MAX):
-            return _write_report(directory)
+            yield
     except MemoryError:
         raise ReportError(
-            f"the run in {directory} needs more memory than the limit of "
+            f"the report on {directory} needs more memory than the limit of "
             f"{MEMORY_BYTES_MAX >> 20} MiB"
         ) from None
+    except (OSError, ValueError, RecursionError, s.ScenarioError) as error:
+        raise ReportError(f"{directory} does not contain a saved {content}: {error}") from None
 
 
 def _read_json(path: Path) -> bytes:
@@ -120,18 +111,6 @@ def _read_json(path: Path) -> bytes:
     if len(content) > JSON_BYTES_MAX:
         raise ValueError(f"{path} exceeds the limit of {JSON_BYTES_MAX:,} bytes")
     return content
-
-
-def _write_report(directory: Path) -> Path:
-    try:
-        html = render_report(_read_report(directory))
-    except (OSError, ValueError, RecursionError, s.ScenarioError) as error:
-        raise ReportError(f"{directory} does not contain a saved run: {error}") from None
-    try:
-        write_file(directory / REPORT_FILE, html, replace=True)
-    except OperatorError as error:
-        raise ReportError(str(error)) from None
-    return directory / REPORT_FILE
 
 
 def _read_report(directory: Path) -> Report:
@@ -163,7 +142,7 @@ def _read_report(directory: Path) -> Report:
         title=f"{outcome.name}, seed {outcome.seed}",
         description=scenario.description,
         verdict=outcome.verdict,
-        verdict_text=_VERDICT_TEXTS[outcome.verdict],
+        verdict_text=VERDICT_TEXTS[outcome.verdict],
         facts=list(_facts(scenario, outcome)),
         tables={
             table: _table_report(
@@ -174,7 +153,7 @@ def _read_report(directory: Path) -> Report:
         violations=[_explain(violation, outcome) for violation in violations],
         missing=[f"missing: {text}" for text in outcome.missing],
         notes=notes,
-        command=replay_command(outcome.token, outcome.seed, map(str, scenario.plugins), directory),
+        command=format_command(["replay", outcome.token], map(str, scenario.plugins), directory),
     )
 
 

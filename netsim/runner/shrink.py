@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from netsim.model.distributions import Duration, DurationDistribution
 from netsim.runner.simulate import make_token, simulate
+from netsim.scenario.counters import unused_classes
 from netsim.scenario.resolve import resolve
 from netsim.scenario.schema import (
     AnyFault,
@@ -122,6 +123,7 @@ def _met_expectations(expect: ExpectSection, outcome: Outcome) -> ExpectSection:
         bets=min(expect.bets, counters.get("bets_settled", 0)),
         rolls=min(expect.rolls, counters.get("rolls", 0)),
         counters=tuple(name for name in expect.counters if counters.get(name)),
+        plugins_used=expect.plugins_used and not unused_classes(counters),
     )
 
 

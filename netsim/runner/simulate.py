@@ -17,6 +17,7 @@ from netsim.checkers.craps_reference import BONUS_RULES
 from netsim.checkers.house_edge import combine_sums
 from netsim.runner.parallel import WorkerRequest, run_in_workers, run_table
 from netsim.runner.plugins import activate_plugins, class_summaries, plugin_sources
+from netsim.scenario.counters import unused_classes
 from netsim.scenario.replay_token import encode_scenario
 from netsim.scenario.resolve import Request, resolve_requests
 from netsim.scenario.schema import Scenario, format_scenario
@@ -136,6 +137,8 @@ def merge_results(run: Run, tables: Iterable[TableResult], lost: Sequence[str] =
         run.traces[result.table], run.traffic[result.table] = result.traces, result.traffic
     violations = [result.violation for result in results if result.violation is not None]
     faults = [record for result in results for record in result.faults]
+    attacks = (f"strategy {record.kind}" for record in faults if record.index is None)
+    counters.update([name for name in attacks if name in counters])  # Only those of plug-ins.
     is_done, is_process = all(result.done for result in results), run.scenario.tier == "process"
     hashed = "".join(result.digest for result in results)
     digest = hashed if is_process else blake2b(bytes.fromhex(hashed), digest_size=16).hexdigest()
@@ -145,6 +148,10 @@ def merge_results(run: Run, tables: Iterable[TableResult], lost: Sequence[str] =
     is_complete = is_done and not violations
     due = [each for each in run.requests if is_complete and each.table in run.traces]
     missing += _find_unmet((each for each in due if not each.is_optional), faults)
+    if is_complete:
+        # The requests already cover a strategy that the scenario names, and a seed may not draw it.
+        named = {f"strategy {name}" for each in run.scenario.byzantine for name in each.strategies}
+        missing += missing_uses(run.scenario, {n: c for n, c in counters.items() if n not in named})
     skips = counters["operations_skipped"]
     if skips and is_complete and not run.scenario.swarm.omits_entries:
         missing.append(f"{skips} of the scripted operations (a node was down, paused or faulty)")
@@ -177,6 +184,13 @@ def unchecked_rules(scenario: Scenario) -> list[str]:
     """Describe each house rule that a scenario sets, but that the reference model cannot check."""
     names = (rule.partition("=")[0] for rule in scenario.table.rules)
     return [f"a check of the bonus bet rule {name}" for name in names if name in BONUS_RULES]
+
+
+def missing_uses(scenario: Scenario, counters: Mapping[str, int]) -> list[str]:
+    """Describe each class of a plug-in that was not used, unless the scenario allows that."""
+    advice = "use it, or set plugins_used = false under [expect]"
+    names = unused_classes(counters) if scenario.expect.plugins_used else ()
+    return [f"a use of the plug-in's {name} ({advice})" for name in names]
 
 
 def _find_missing_coverage(scenario: Scenario, counters: Mapping[str, int]) -> list[str]:

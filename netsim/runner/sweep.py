@@ -34,12 +34,21 @@ from netsim.checkers.house_edge import (
     estimate_edge,
     validate_edges,
 )
-from netsim.runner.artifacts import COUNTER_COLUMNS, start_results, write_database
+from netsim.runner.artifacts import (
+    COUNTER_COLUMNS,
+    failed_run_name,
+    save_run,
+    start_results,
+    trace_limit_of,
+    write_database,
+)
 from netsim.runner.fingerprint import fingerprint_code
 from netsim.runner.plugins import parse_with_sources, plugin_sources
-from netsim.runner.simulate import simulate, unchecked_rules
+from netsim.runner.simulate import missing_uses, simulate, unchecked_rules
 from netsim.runner.workers import POLL_SECONDS, Responses, Worker, write_response
+from netsim.scenario.counters import never_reached
 from netsim.scenario.plugin_file import PluginError
+from netsim.scenario.reachable import reachable_counters
 from netsim.scenario.schema import Scenario, format_scenario
 from node.errors import OperatorError
 
@@ -157,28 +166,28 @@ class Sweep:
         """The verdict of the whole sweep: "ok", "violated" or "unknown".
 
         It is "violated" if a seed violated a rule, a rerun differed, or the dice were biased. It is
-        "unknown" if the sweep is incomplete, lacks the coverage that the scenario expects, or has
-        no seed that is "ok", as when a required fault or attack never happened.
+        "unknown" if the sweep is incomplete, lacks the coverage that the scenario expects, or if
+        at most half of its seeds are "ok", as when the others lacked a required fault or attack.
         """
         if self.results_with_verdict("violated") or self.mismatches or self.dice_alarm:
             return "violated"
         is_complete = len(self.results) == self.planned and not self.is_interrupted
-        has_passed = is_complete and self.results_with_verdict("ok") and not self.unmet
-        return "ok" if has_passed else "unknown"
+        are_most_ok = 2 * len(self.results_with_verdict("ok")) > len(self.results)
+        return "ok" if is_complete and are_most_ok and not self.unmet else "unknown"
 
     @property
     def unmet(self) -> list[str]:
         """The coverage that the sweep lacks.
 
-        This lists the expected counters that stayed zero in all seeds, and the house rules that the
-        reference model cannot check.
+        This lists the expected counters that stayed zero in all seeds, the classes of plug-ins that
+        no seed used, and the house rules that the reference model cannot check.
         """
         counters, expect = self.counters, self.scenario.expect
         names = {*expect.counters, *(["bets_settled"] if expect.bets else [])}
         if self.scenario.table.guests:
             names.add("guests")
         unreached = [name for name in sorted(names) if not counters.get(name)]
-        return [*unreached, *unchecked_rules(self.scenario)]
+        return [*unreached, *missing_uses(self.scenario, counters), *unchecked_rules(self.scenario)]
 
     def _group_failures(self) -> dict[str, Any]:
         """Count failed runs by the first rule they violated, and list each rule's shortest runs."""
@@ -211,6 +220,8 @@ class Sweep:
         """Return a JSON-serializable summary of the sweep."""
         seconds = time.perf_counter() - self.started
         simulated = sum(result["sim_seconds"] for result in self.results.values())
+        counters = self.counters
+        unreached = sorted(n for n in reachable_counters(self.scenario) if not counters.get(n))
         return {
             "name": self.scenario.name,
             "verdict": self.verdict,
@@ -231,7 +242,8 @@ class Sweep:
             "wall_seconds": round(seconds, 1),
             "seeds_per_s": round(len(self.results) / max(seconds, 1e-6), 2),
             "sim_seconds_per_s": round(simulated / max(seconds, 1e-6), 1),
-            "counters": self.counters,
+            "counters": counters,
+            "unreached": [*never_reached(counters), *unreached],
             "dice": {name: _dice_to_dict(counts) for name, counts in sorted(self.dice.items())},
             "dice_alarm": self.dice_alarm,
             "dice_sums": self.dice,
@@ -476,9 +488,33 @@ def save_sweep(root: Path, sweep: Sweep, seeds: Sequence[int]) -> Path:
     start_results(directory, sweep.scenario, sweep.to_dict())
     rows, columns = [], [column.split()[0] for column in _SEED_COLUMNS.split(",")]
     for seed, result in sorted(sweep.results.items()):
-        violation = result["violations"][0] if result["violations"] else {"rule": "", "text": ""}
-        fields = {**result, **violation, "rerun_digest": sweep.rerun_digests.get(seed, "")}
+        reason = (*result["violations"], {"rule": "", "text": "; ".join(result["missing"])})[0]
+        fields = {**result, **reason, "rerun_digest": sweep.rerun_digests.get(seed, "")}
         rows.append([fields[name] for name in columns])
     counters = sweep.counters.items()
     write_database(directory, ("seed", _SEED_COLUMNS, rows), ("counter", COUNTER_COLUMNS, counters))
     return directory
+
+
+def save_failed_runs(directory: Path, sweep: Sweep) -> None:
+    """Run the shortest seed of each violated rule again, and save it with its trace in `directory`.
+
+    `netsim report` cannot do this later, because it must not execute the plug-ins of a sweep that
+    may be someone else's. Nothing is saved if the seed's worker died or hung, or if the seed does
+    not fail in the same way again.
+
+    Raises:
+        OperatorError: This operating system cannot run the scenario's tier.
+        OSError, sqlite3.Error: A run cannot be saved.
+    """
+    shortest = {
+        result["violations"][0]["rule"]: result
+        for result in reversed(sweep.results_with_verdict("violated"))
+        if result["token"]
+    }
+    for rule, result in shortest.items():
+        limit = trace_limit_of(sweep.scenario)
+        outcome, run = simulate(sweep.scenario, result["seed"], trace_limit=limit)
+        if outcome.digest == result["digest"] and any(v.rule == rule for v in outcome.violations):
+            run.directory = directory / failed_run_name(outcome.token)
+            save_run(directory, outcome, run)

@@ -1,29 +1,37 @@
-"""The report of a sweep, which `netsim sweep` prints at its end and `netsim report` prints again.
+"""The report of a sweep: the text that `netsim sweep` prints, and the page of `netsim report`.
 
-The report is made from the sweep's JSON summary alone. That file may come from an untrusted source,
-so the type of every value is checked. No value can inject terminal control codes, or extra text
-into the shell commands that the report prints.
+A saved sweep may come from an untrusted source, so the type of every value is checked. No value can
+inject terminal control codes, markup, or extra text into the shell commands of the report.
 """
 
 import textwrap
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
+from html import escape
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, NamedTuple
 
 from msgspec import Meta, Struct, convert
 
-from netsim.checkers.dice_fairness import CHI_SQUARE_MAX
+from netsim.checkers.dice_fairness import CHI_SQUARE_MAX, ROLLS_MIN
 from netsim.checkers.house_edge import SIGMAS_MAX
 from netsim.checkers.rules import RULES
-from netsim.runner.artifacts import replay_command
-from netsim.scenario.counters import COUNTERS, never_reached
+from netsim.runner.artifacts import REPORT_FILE, SCENARIO_FILE, format_command, query_sweep
 from netsim.scenario.plugin_file import NAME_PATTERN
 from netsim.scenario.replay_token import TOKEN_PATTERN
+from netsim.scenario.schema import Verdict
+from node.analysis.html_report import read_page_file
 from node.views.wording import plural
 
 PRINTED_SEEDS_MAX = 3
 """For each violated rule, the most failing seeds that the report lists with a replay command."""
+PAGE_SEEDS_MAX = 10_000
+"""Limit on the seeds that the page lists, so that a browser can show it without delay."""
 WRAP_CHARS = 100
+VERDICT_TEXTS = {"ok": "PASSED", "violated": "VIOLATED", "unknown": "INCONCLUSIVE"}
+_SEEDS_QUERY = (
+    "SELECT seed, verdict, text FROM seed"
+    " ORDER BY verdict != 'violated', verdict = 'ok', seed LIMIT ?"
+)
 
 
 class _Example(Struct):
@@ -52,6 +60,7 @@ class _Rule(Struct):
 
 
 class _Bet(Struct):
+    rolls: int
     chips: int
     expected: float
     observed: float
@@ -64,11 +73,11 @@ class _Dice(Struct):
     bets: dict[str, _Bet]
 
 
-class _Summary(Struct):
+class Summary(Struct):
     """The fields of `Sweep.to_dict` that the report shows."""
 
     name: str
-    verdict: str
+    verdict: Verdict
     plugins: list[Annotated[str, Meta(pattern=rf"\A{NAME_PATTERN}\Z")]]
     planned: int
     seeds: int
@@ -88,86 +97,142 @@ class _Summary(Struct):
     seeds_per_s: float
     sim_seconds_per_s: float
     counters: dict[str, int]
+    unreached: list[str]
     dice: dict[str, _Dice]
     dice_alarm: str
 
 
-def format_sweep(summary: object, directory: Path) -> str:
-    """Return the report for a result of `Sweep.to_dict`, whose files were saved in `directory`.
+class _Finding(NamedTuple):
+    """One section of the report. Each item is a text, and the command that shows it or ""."""
 
-    Raises:
-        ValueError: A field is missing or invalid.
-    """
-    sweep = convert(summary, _Summary)
-    lines = (*_totals(sweep), *_coverage(sweep), *_findings(sweep, directory))
+    heading: str
+    items: list[tuple[str, str]]
+    is_violation: bool = False
+    rule: str = ""
+
+
+def format_sweep(sweep: Summary, directory: Path | None) -> str:
+    """Return the text of the report. `directory` is None if the sweep could not be saved."""
+    lines = [f"{sweep.name}: {sweep.verdict}{_caveat(sweep)}", f"  {_totals(sweep)}"]
+    for finding in _findings(sweep, directory):
+        lines += ("", finding.heading)
+        for text, command in finding.items:
+            lines += (f"  {text}", f"    {command}") if command else (f"  {text}",)
+    lines.append("")
+    for text in _coverage(sweep):
+        lines += textwrap.wrap(text, WRAP_CHARS, subsequent_indent="  ", break_on_hyphens=False)
     return "\n".join("".join(c if c.isprintable() else " " for c in line) for line in lines)
 
 
-def _totals(sweep: _Summary) -> Iterator[str]:
-    title = f"{sweep.name}: {sweep.verdict}"
+def render_sweep(sweep: Summary, directory: Path, runs: Mapping[str, str]) -> bytes:
+    """Return the report as an HTML page in UTF-8, with the seeds that are saved in `directory`.
+
+    `runs` names, by violated rule, the subdirectory with the report of a run that violates it.
+
+    Raises:
+        OperatorError, ValueError: The database is missing or invalid.
+    """
+    rows = query_sweep(directory, _SEEDS_QUERY, PAGE_SEEDS_MAX)
+    title, verdict = escape(f"Sweep of {sweep.name}"), VERDICT_TEXTS[sweep.verdict]
+    page = [
+        f'<!doctype html><html lang="en"><meta charset="utf-8"><title>{title}: {verdict}</title>',
+        f"<style>{read_page_file('css')}</style><main><header>",
+        f'<span class="pill {sweep.verdict}">{verdict}{_caveat(sweep)}</span>',
+        f'<div><h1>{title}</h1><div class="dim">{_totals(sweep)}</div></div></header>',
+    ]
+    for heading, items, is_violation, rule in _findings(sweep, directory):
+        style = "card why" if is_violation else "card why inconclusive"
+        page.append(f'<section class="{style}"><h3>{escape(heading)}</h3><ul>')
+        page += (f"<li>{escape(text)}<br><code>{escape(line)}</code>" for text, line in items)
+        link = f'<a href="{runs[rule]}/{REPORT_FILE}">Report of a run</a>' if rule in runs else ""
+        page.append(f"</ul>{link}</section>")
+    page.append('<section class="card"><h2>Coverage</h2>')
+    page += (f"<p>{escape(text)}</p>" for text in _coverage(sweep))
+    heading = "Seeds" if len(rows) == sweep.seeds else f"{len(rows):,} of the seeds, failures first"
+    page.append(f'</section><section class="card why plain"><h2>{heading}</h2><table>')
+    page.append("<tr><th>seed<th>verdict<th>reason")
+    page += (
+        f'<tr class="{"hot" * (result == "violated")}"><td class="r">{seed}'
+        f"<td>{VERDICT_TEXTS[result].lower()}<td>{escape(text)}"
+        for seed, result, text in convert(rows, list[tuple[int, Verdict, str]])
+    )
+    return "\n".join((*page, "</table></section></main></html>")).encode()
+
+
+def _caveat(sweep: Summary) -> str:
     if sweep.verdict == "ok" and sweep.unknown:
-        title += f", but {sweep.unknown:,} of {sweep.seeds:,} seeds lacked a fault, an attack or"
-        title += " an event that they needed"
-    yield title
-    yield (
-        f"  {sweep.seeds:,} seeds: {sweep.ok:,} ok, {sweep.violated:,} violated, "
+        return f", but {sweep.unknown:,} of {sweep.seeds:,} seeds were inconclusive"
+    return ""
+
+
+def _totals(sweep: Summary) -> str:
+    stopped = f"stopped after {sweep.seeds:,} of " if sweep.seeds < sweep.planned else ""
+    return (
+        f"{stopped}{sweep.planned:,} seeds: {sweep.ok:,} ok, {sweep.violated:,} violated, "
         f"{sweep.unknown:,} inconclusive; {sweep.run_twice} run twice, "
         f"{len(sweep.mismatches)} nondeterministic"
     )
-    if sweep.seeds < sweep.planned:
-        yield f"  stopped after {sweep.seeds:,} of {sweep.planned:,} seeds"
+
+
+def _coverage(sweep: Summary) -> Iterator[str]:
+    """Yield the events, the dice tests that had enough rolls to be applied, and the speed."""
+    reached = [f"{name} {count:,}" for name, count in sweep.counters.items() if count]
+    for label, names in (("reached", reached), ("never reached", sweep.unreached)):
+        if names:
+            yield f"{label}: {', '.join(names)}"
+    tested = {name: dice for name, dice in sweep.dice.items() if dice.rolls >= ROLLS_MIN}
+    for strategy, dice in tested.items():
+        yield f"{strategy}: {dice.rolls:,} rolls, chi-square {dice.chi_square}" + "".join(
+            f"; {name} {bet.observed:+.2%} of {bet.chips:,} chips "
+            f"({bet.expected:+.2%}, {bet.sigmas:+.1f} sigma)"
+            for name, bet in dice.bets.items()
+            if bet.rolls >= ROLLS_MIN
+        )
+    if tested and not sweep.dice_alarm:
+        yield f"dice within limits (chi-square {CHI_SQUARE_MAX:.0f}, {SIGMAS_MAX} sigma)"
     yield (
-        f"  {sweep.events:,} events, {sweep.sim_seconds:,} s simulated in "
+        f"{sweep.events:,} events, {sweep.sim_seconds:,} s simulated in "
         f"{sweep.wall_seconds:,} s: {sweep.seeds_per_s} seeds/s, {sweep.sim_seconds_per_s} s/s"
     )
-    for strategy, dice in sweep.dice.items():
-        if dice.rolls:
-            yield f"  {strategy}: {dice.rolls:,} rolls, chi-square {dice.chi_square}" + "".join(
-                f"; {name} {bet.observed:+.2%} of {bet.chips:,} chips "
-                f"({bet.expected:+.2%}, {bet.sigmas:+.1f} sigma)"
-                for name, bet in dice.bets.items()
-            )
-    if sweep.dice:
-        no_alarm = f"dice within limits (chi-square {CHI_SQUARE_MAX:.0f}, {SIGMAS_MAX} sigma)"
-        yield f"  {sweep.dice_alarm or no_alarm}"
 
 
-def _coverage(sweep: _Summary) -> Iterator[str]:
-    for label, names in (
-        ("reached", [f"{name} {count:,}" for name, count in sweep.counters.items() if count]),
-        ("expected by the scenario, but never reached", sweep.unmet),
-        ("plug-in events never reached", never_reached(sweep.counters)),
-        ("built-in events never reached", sorted(n for n in COUNTERS if not sweep.counters.get(n))),
-    ):
-        if names:
-            text = f"  {label}: {', '.join(names)}"
-            yield from textwrap.wrap(text, WRAP_CHARS, subsequent_indent="    ")
+def _findings(sweep: Summary, directory: Path | None) -> Iterator[_Finding]:
+    """Yield the violations, and then what the sweep did not test."""
 
-
-def _findings(sweep: _Summary, directory: Path) -> Iterator[str]:
     def command(seed: int, token: str = "") -> str:
-        return f"    {replay_command(token, seed, sweep.plugins, directory)}"
+        if directory is None:
+            return format_command(["replay", token], sweep.plugins, Path()) if token else ""
+        words = ["replay", str(directory)] if token else ["run", str(directory / SCENARIO_FILE)]
+        return format_command([*words, "--seed", str(seed)], sweep.plugins, directory)
 
     for name, rule in sweep.rules.items():
         explanation = RULES.get(name, rule.explanation)
-        yield from ("", f"{name}, violated by {plural(rule.count, 'seed')}. {explanation}".strip())
-        for failure in [each for each in sweep.failures if each.rule == name][:PRINTED_SEEDS_MAX]:
-            yield f"  seed {failure.seed} at {failure.at_ms} ms: {failure.text}"
-            yield command(failure.seed, failure.token)
+        items = [
+            (f"seed {each.seed} at {each.at_ms} ms: {each.text}", command(each.seed, each.token))
+            for each in [each for each in sweep.failures if each.rule == name][:PRINTED_SEEDS_MAX]
+        ]
         if rule.count > PRINTED_SEEDS_MAX:
-            yield f"  and {rule.count - PRINTED_SEEDS_MAX:,} more, which results.sqlite lists"
+            items.append((f"and {rule.count - PRINTED_SEEDS_MAX:,} more", ""))
+        heading = f"{name}, violated by {plural(rule.count, 'seed')}. {explanation}".strip()
+        yield _Finding(heading, items, is_violation=True, rule=name)
     if sweep.mismatches:
-        yield ""
-        yield (
+        heading = (
             f"Two processes produced different digests for {plural(len(sweep.mismatches), 'seed')}."
             " Look for unseeded randomness, iteration over a set, or state that outlives a run."
         )
-        yield from map(command, sweep.mismatches[:PRINTED_SEEDS_MAX])
+        items = [(f"seed {seed}", command(seed)) for seed in sweep.mismatches[:PRINTED_SEEDS_MAX]]
+        yield _Finding(heading, items, is_violation=True)
+    if sweep.dice_alarm:
+        yield _Finding("The dice were biased:", [(sweep.dice_alarm, "")], is_violation=True)
+    if sweep.unmet and not sweep.violated:  # A violation ends its run early.
+        yield _Finding("Expected, but missing in every seed:", [(each, "") for each in sweep.unmet])
     for heading, groups in (
-        ("Seeds that lacked an event, a fault or an attack that they needed:", sweep.missing),
+        ("Seeds that lacked what they needed (most seeds must be ok):", sweep.missing),
         ("Seeds in which an optional fault or attack did not happen:", sweep.skipped),
     ):
-        yield from ("", heading) if groups else ()
+        items = []
         for group in groups:
-            yield f"  {plural(group.count, 'seed')}, such as seed {group.seed}: {group.text}"
-            yield command(group.seed, group.token)
+            text = f"{plural(group.count, 'seed')}, such as seed {group.seed}: {group.text}"
+            items.append((text, command(group.seed, group.token)))
+        if items:
+            yield _Finding(heading, items)

@@ -94,3 +94,12 @@ class EventCounter:
 def never_reached(counters: Mapping[str, int]) -> list[str]:
     """Return the sorted names of the plug-ins' counters that are zero in a run or a sweep."""
     return sorted(name for name, count in counters.items() if not count and name not in COUNTERS)
+
+
+def unused_classes(counters: Mapping[str, int]) -> list[str]:
+    """Return the classes of the plug-ins that a run or a sweep did not use.
+
+    The uses of each class are a counter with a name such as `strategy two-votes`. No other counter
+    has a space in its name.
+    """
+    return [name for name in never_reached(counters) if " " in name]

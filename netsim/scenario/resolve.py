@@ -184,7 +184,7 @@ def _choose_byzantine(
             rng.sample(free, min(scenario.resolve_count(entry.count), len(free)))
         )
         assigned.update(dict.fromkeys(nodes))
-        strategies = entry.strategy if isinstance(entry.strategy, tuple) else (entry.strategy,)
+        strategies = entry.strategies
         drawn = [rng.choice(strategies) for _ in nodes]
         entries += [
             s.Byzantine(strategy=strategy, nodes=(node,), tables=(table,))

@@ -743,6 +743,11 @@ class Byzantine(_Section, frozen=True):
     count: FaultyCount | Annotated[int, msgspec.Meta(ge=0, le=TABLE_MAX)] = 1
     tables: tuple[Annotated[int, msgspec.Meta(ge=0)], ...] = ()
 
+    @property
+    def strategies(self) -> tuple[str, ...]:
+        """The strategies from which each attacker draws one."""
+        return (self.strategy,) if isinstance(self.strategy, str) else self.strategy
+
 
 class ScriptedOperation(_Section, frozen=True):
     """An `[[operation]]` entry: one operation that a member submits, in the core tier.
@@ -833,11 +838,14 @@ class ExpectSection(_Section, frozen=True):
         bets: Minimum number of settled bets, if the workload is `play`.
         rolls: Minimum number of rolls, if the workload is `play`.
         counters: Coverage counters that must not be zero: built-in ones, or those of plug-ins.
+        plugins_used: Whether every strategy, behavior and invariant that the plug-ins define must
+            be [used](../how-to/extend-netsim.md#check-that-your-code-ran).
     """
 
     bets: Count = 1
     rolls: Count = 1
     counters: tuple[str, ...] = ()
+    plugins_used: bool = True
 
 
 class Scenario(_Section, frozen=True):

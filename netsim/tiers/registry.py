@@ -18,17 +18,19 @@ class Registry:
     """The strategies, behaviors, invariants and counters that a simulation can use, by name.
 
     Plug-ins add to all four. `invariants` and `counters` start empty, because the built-in ones are
-    part of each simulation tier.
+    part of each simulation tier. `uses` counts the uses of each class of a plug-in, under a name
+    such as `behavior field-bettor`.
     """
 
     strategies: dict[str, type[Any]] = field(default_factory=lambda: dict(STRATEGIES))
     behaviors: dict[str, type[Behavior]] = field(default_factory=lambda: dict(BEHAVIORS))
     invariants: dict[str, type[Invariant]] = field(default_factory=dict)
     counters: dict[str, EventCounter] = field(default_factory=dict)
+    uses: dict[str, int] = field(default_factory=dict)
 
     def counts(self) -> dict[str, int]:
-        """Return the value of each plug-in counter, including those that are zero."""
-        return {name: counter.count or 0 for name, counter in self.counters.items()}
+        """Return the value of each plug-in counter and the `uses`, including all zeros."""
+        return {name: counter.count or 0 for name, counter in self.counters.items()} | self.uses
 
     def report_counts_to(self, on_event: Callable[[str, int], None]) -> None:
         """From now on, call `on_event(name, count)` whenever a plug-in adds to an event counter."""
@@ -42,8 +44,8 @@ class Registry:
     def validate(self, scenario: Scenario) -> Iterator[tuple[str, str]]:
         """Yield (key path, error message) for each name in `scenario` that is not registered."""
         for index, entry in enumerate(scenario.byzantine):
-            names = (entry.strategy,) if isinstance(entry.strategy, str) else entry.strategy
-            yield from _find_unknown(f"$.byzantine[{index}].strategy", names, self.strategies)
+            path = f"$.byzantine[{index}].strategy"
+            yield from _find_unknown(path, entry.strategies, self.strategies)
         yield from _find_unknown("$.workload.players", scenario.workload.players, self.behaviors)
         events = {**EVENTS, **self.counters}
         for index, fault in enumerate(scenario.fault):

@@ -125,19 +125,19 @@ def render_report(report: Report) -> bytes:
         },
         "kinds": list(kinds),
     }
-    directory = resources.files("node.analysis")
-    template, style, script = (
-        directory.joinpath(f"report.{suffix}").read_text(encoding="utf-8")
-        for suffix in ("html", "css", "js")
-    )
     parts = {
         "TITLE": escape(f"{report.title}: {report.verdict_text}"),
-        "STYLE": style,
+        "STYLE": read_page_file("css"),
         # "</script" and "<!--" would change where the script that holds the data ends.
         "DATA": json.dumps(data, separators=(",", ":")).replace("<", "\\u003c"),
-        "SCRIPT": script,
+        "SCRIPT": read_page_file("js"),
     }
-    return re.sub("__([A-Z]+)__", lambda match: parts[match[1]], template).encode()
+    return re.sub("__([A-Z]+)__", lambda match: parts[match[1]], read_page_file("html")).encode()
+
+
+def read_page_file(suffix: Literal["html", "css", "js"]) -> str:
+    """Return the template, the style sheet or the script of the report."""
+    return resources.files("node.analysis").joinpath(f"report.{suffix}").read_text(encoding="utf-8")
 
 
 def _table_data(table: TableReport, shares: int, kinds: dict[str, int]) -> dict[str, object]:

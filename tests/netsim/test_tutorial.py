@@ -14,7 +14,7 @@ from tests.docs.markdown import find_commands
 
 TUTORIAL = Path(__file__).parents[2] / "docs/tutorials/first-simulation.md"
 SAVED_FILE = re.compile(r"Save [^`]* as `(\S+)`[^`]*```\w+\n(.*?)```", re.DOTALL)
-PLACEHOLDERS = {"TOKEN": r"(netsim1:\S+)", "FILE": r"wrote (\S+)", "RUN_DIR": r"saved in (\S+)"}
+PLACEHOLDERS = {"FILE": r"wrote (\S+)", "RUN_DIR": r"saved in (\S+)"}
 """Where the reader finds each placeholder's value in the output of the previous command."""
 
 

@@ -97,8 +97,8 @@ def test_pytest_example_of_the_guide_passes() -> None:
 def test_sweep_of_the_guide_uses_plugins_in_its_workers(netsim: Netsim) -> None:
     code, out = netsim(f"{COMMANDS[1]} --jobs 2")
     assert code == 0
-    assert "two-votes: " in out
-    assert re.search(r"second_votes [1-9]", out)
+    assert "strategy two-votes 2" in " ".join(out.split())
+    assert re.search(r"second_votes\s+[1-9]", out)
 
 
 COUNTING = """
@@ -139,11 +139,60 @@ def test_counter_that_stays_zero_is_listed_and_fails_an_expectation(netsim: Nets
     for command in ("run short.toml --seed 1", "sweep short.toml --seeds 1"):
         code, out = netsim(f"{command} {options}")
         assert code == 2
-        assert "never reached: misses\n" in out
+        assert re.search(r"never reached: misses\b", out)
     Path("short.toml").write_text(text + '["tick"]', "utf-8")
     code, out = netsim(f"run short.toml {options}")
     assert code == EXIT_USAGE
     assert re.search(r"line 9: 'tick' is not one of .* ticks", out)
+
+
+QUIET = SHORT + "liveness.rolls = 0\nexpect.bets = 0\nexpect.rolls = 0\n"
+LIBRARY = """
+class Mine(Strategy):
+    def on_send(self, adversary, send): return [send, send]
+class Other(Mine): pass
+"""
+
+
+@pytest.mark.simulation
+@pytest.mark.parametrize(
+    ("keys", "code", "unused"),
+    [
+        ("", LIBRARY, ["strategy mine", "strategy other"]),
+        ('byzantine = [{strategy = "mine"}]', LIBRARY, ["strategy other"]),
+        ("", "\nclass Mine(Behavior): pass", ["behavior mine"]),
+        (
+            'workload.players = ["random", "random", "random", "mine"]\n'
+            'byzantine = [{strategy = "silent", nodes = [3]}]',
+            "\nclass Mine(Behavior): pass",
+            ["behavior mine"],
+        ),
+        ("", "\nclass Mine(Invariant):\n def check(self): assert False", ["invariant mine"]),
+    ],
+    ids=["no attack", "one attack", "no player", "faulty player", "no hook"],
+)
+def test_class_that_a_run_does_not_use_makes_it_inconclusive(
+    keys: str, code: str, unused: list[str]
+) -> None:
+    outcome = simulate(parse_scenario(QUIET + keys, [write_plugin(code)]), 1)
+    assert outcome.verdict == "unknown"
+    assert [re.findall(r"plug-in's (\w+ \w+)", text)[0] for text in outcome.missing] == unused
+
+
+@pytest.mark.simulation
+@pytest.mark.parametrize(
+    "keys",
+    [
+        'byzantine = [{strategy = ["mine", "other"]}]',
+        'byzantine = [{strategy = "mine"}]\nexpect.plugins_used = false',
+    ],
+    ids=["drawn", "allowed"],
+)
+def test_run_that_may_leave_a_strategy_unused_names_it(keys: str, netsim: Netsim) -> None:
+    Path("short.toml").write_text(QUIET + keys, "utf-8")
+    code, out = netsim(f"run short.toml --seed 1 --no-save --plugin {write_plugin(LIBRARY)}")
+    assert code == 0
+    assert re.match(r"short seed 1: ok, but it did not use strategy \w+\n", out)
 
 
 @pytest.mark.process
@@ -175,7 +224,7 @@ def test_token_needs_its_plugins_unchanged_except_for_line_endings(netsim: Netsi
 def test_shrunk_scenario_expects_only_what_it_covers(netsim: Netsim) -> None:
     faults = 'fault = [{kind = "pause", at = "10ms", for = "10ms"}]\n'
     text = f'{SHORT}{faults}expect = {{counters = ["pauses", "blocks"], bets = 99, rolls = 99}}'
-    counting = "\nblocks = EventCounter()" + FAILS_AT_ONCE
+    counting = "\nblocks = EventCounter()" + FAILS_AT_ONCE + "class Unused(Strategy): pass"
     token = run_briefly(text, counting.replace('print("not a result")', "blocks.add()")).token
     shrunk = json.loads(netsim(f"shrink {token} --runs-max 2 --json --plugin own.py")[1])
     assert (shrunk["faults"], shrunk["counters"]["blocks"]) == (0, 1)

@@ -1,20 +1,28 @@
-"""The report of a sweep: its groups, its commands, and the files that `netsim report` accepts."""
+"""The report of a sweep: its groups, its commands, and its page."""
 
 import json
 import os
 import re
+import sqlite3
 import subprocess
 import sys
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
 import pytest
+from click.testing import CliRunner
 
+from netsim.__main__ import EXIT_USAGE, cli
+from netsim.checkers.house_edge import table_sums
 from netsim.checkers.rules import RULES
+from netsim.runner import artifacts
 from netsim.runner.report import ReportError, report_on
 from netsim.runner.sweep import LISTED_MAX, Sweep, save_sweep, worker_failure_result
 from netsim.scenario.counters import COUNTERS
-from netsim.scenario.schema import parse_scenario
+from netsim.scenario.reachable import reachable_counters
+from netsim.scenario.schema import list_builtin_scenarios, load_scenario, parse_scenario
+from node.errors import OperatorError
 
 TOKEN = "netsim1:a.0:1:-:3.11:00"
 SCENARIO = """
@@ -58,15 +66,23 @@ def test_pasted_commands_repeat_a_planted_bug_after_its_plugin_is_gone(tmp_path:
     assert f"G5, violated by 2 seeds. {RULES['G5']}" in sweep.stdout, sweep.stderr
     report = shell('netsim report "my runs/sweep-crashes-1-2"', tmp_path)
     # Only the elapsed time differs, because saving takes some.
-    assert report.stdout.splitlines()[3:] == sweep.stdout.splitlines()[3:-2]
+    assert report.stdout.splitlines()[:-3] == sweep.stdout.splitlines()[:-2]
     (text, command), _ = re.findall(r"seed \d at \d+ ms: (.*)\n +(.*)", report.stdout)
+    assert "netsim1" not in command
     replay = shell(command, tmp_path)
-    assert (replay.returncode, replay.stderr, text in replay.stdout) == (1, "", True)
+    assert (replay.returncode, replay.stderr) == (1, "")
+    assert text in replay.stdout.splitlines()[1]
+    without_plugin = shell(command.partition(" --plugin")[0], tmp_path)
+    assert "needs the plug-in bug.py" in without_plugin.stderr
+
+    page = tmp_path / report.stdout.splitlines()[-1]
+    (link,) = re.findall(r'href="([^"]+)"', page.read_text("utf-8"))
+    assert text in (page.parent / link).read_text("utf-8")
 
     # A seed whose worker died has no token.
     path = tmp_path / "my runs/sweep-crashes-1-2/result.json"
     path.write_text(re.sub(r'"netsim1:[^"]*"', '""', path.read_text("utf-8")))
-    command = re.findall(r"netsim run .*", report_on(path))[0]
+    command = re.findall(r"netsim run .*", report_on(path.parent))[0]
     assert text in shell(command, tmp_path).stdout
 
 
@@ -75,7 +91,7 @@ def result(seed: int, rule: str = "", **fields: Any) -> dict[str, Any]:
 
 
 def sweep_of(*results: dict[str, Any]) -> Sweep:
-    sweep = Sweep(parse_scenario('name = "a"\nexpect.counters = ["crashes", "rolls"]'), 1_000)
+    sweep = Sweep(parse_scenario(f'expect.counters = ["crashes", "rolls"]{SCENARIO}'), 1_000)
     for each in results:
         sweep.add_result(each["seed"], each, is_rerun=False)
     return sweep
@@ -98,31 +114,78 @@ def test_report_groups_the_seeds_and_lists_what_none_reached(tmp_path: Path) -> 
     assert f"L, violated by 50 seeds. {RULES['L']}\n  seed 49 at 0 ms: L failed\n" in text
     assert "and 47 more" in text
     assert "mine, violated by 1 seed. My own rule.\n  seed 50" in text
-    assert f"2 seeds, such as seed 51: 1 rolls of 3\n    netsim replay {TOKEN}" in text
+    assert re.search(
+        r"2 seeds, such as seed 51: 1 rolls of 3\n +netsim replay .* --seed 51\n", text
+    )
     assert "1 seed, such as seed 52: counter crashes" in text
-    assert "by the scenario, but never reached: bets_settled, crashes\n" in text
     assert "did not happen:\n  2 seeds, such as seed 53: a crash on node 1" in text
-    assert "plug-in events never reached: own\n" in text
-    unreached = re.findall(
-        r"\w+", text.partition("built-in events never reached: ")[2].partition("\n\n")[0]
+    assert text.splitlines()[3].startswith("L, violated")
+    unreached = set(re.findall(r"\w+", text.partition("never reached: ")[2]))
+    assert unreached & {"own", "crashes", "rolls", "forks", "guests", "pauses"} == {
+        "own",
+        "crashes",
+    }
+    assert len(json.loads((directory / "result.json").read_bytes())["failures"]) == LISTED_MAX + 1
+
+    page = (directory / "report.html").read_text("utf-8")
+    rows = re.findall(r">(\d+)<td>(\w+)<td>(.*)", page)
+    assert (len(rows), rows[0], rows[-1]) == (
+        55,
+        ("0", "violated", "L failed"),
+        ("54", "passed", ""),
     )
-    assert ("forks" in unreached, "rolls" in unreached) == (True, False)
-
-    summary = json.loads((directory / "result.json").read_bytes())
-    assert len(summary["failures"]) == LISTED_MAX + 1
-    (piped := tmp_path / "out.json").write_text(json.dumps(summary | {"run": ""}), "utf-16")
-    assert report_on(piped) == report_on(directory / "result.json") == text
+    assert rows[52] == ("52", "inconclusive", "2 rolls of 3; counter crashes")
+    save_sweep(tmp_path, sweep_of(), range(1_000))
+    assert not (directory / "report.html").exists()
 
 
-def test_first_line_says_how_many_seeds_of_a_passed_sweep_lacked_their_fault(
-    tmp_path: Path,
+PASSED: dict[str, Any] = {"verdict": "ok", "violations": [], "counters": dict.fromkeys(COUNTERS, 1)}
+
+
+@pytest.mark.parametrize(
+    ("lacking", "verdict"),
+    [(0, "ok"), (499, "ok, but 499 of 1,000 seeds were inconclusive"), (500, "unknown")],
+)
+def test_sweep_is_ok_only_if_most_seeds_are(lacking: int, verdict: str, tmp_path: Path) -> None:
+    unknown = PASSED | {"verdict": "unknown", "missing": ["fault 1"]}
+    sweep = sweep_of(*(result(n, **(unknown if n < lacking else PASSED)) for n in range(1_000)))
+    assert report_on(save_sweep(tmp_path, sweep, [0])).startswith(f"crashes: {verdict}\n")
+
+
+@pytest.mark.parametrize(("uses", "verdict"), [(0, "unknown"), (1, "ok")])
+def test_sweep_needs_one_seed_that_uses_a_drawn_strategy(uses: int, verdict: str) -> None:
+    sweep = sweep_of(*(result(seed, **PASSED) for seed in range(1_000)))
+    sweep.results[7]["counters"] = {"strategy mine": uses}
+    assert sweep.verdict == verdict
+
+
+@pytest.mark.parametrize(("each", "is_shown"), [(4, False), (5, True)])
+def test_dice_test_is_shown_only_with_enough_rolls(
+    each: int, is_shown: bool, tmp_path: Path
 ) -> None:
-    ran: dict[str, Any] = {"violations": [], "counters": dict.fromkeys(COUNTERS, 1)}
-    lacking = (result(n, verdict="unknown", missing=["fault 1"], **ran) for n in range(1, 1_000))
-    sweep = sweep_of(result(0, verdict="ok", **ran), *lacking)
-    assert report_on(save_sweep(tmp_path, sweep, [0])).startswith(
-        "a: ok, but 999 of 1,000 seeds lacked a fault, an attack or an event that they needed\n"
-    )
+    dice = table_sums((), [each] * 36, {"field": [3, 30, 0, 1]})
+    text = report_on(save_sweep(tmp_path, sweep_of(result(1, dice=dice, **PASSED)), [1]))
+    assert ("chi-square" in text, "field" in text) == (is_shown, False)
+
+
+def test_builtin_scenarios_can_reach_the_counters_that_they_expect() -> None:
+    for name in list_builtin_scenarios():
+        scenario = load_scenario(name)
+        assert set(scenario.expect.counters) <= reachable_counters(scenario) <= set(COUNTERS), name
+
+
+@pytest.mark.parametrize("command", ["replay", "shrink"])
+def test_seed_that_a_saved_sweep_lacks_is_refused(command: str, tmp_path: Path) -> None:
+    directory = save_sweep(tmp_path, sweep_of(result(1, "died", token="")), [1])
+    for arguments, reason in (
+        ([directory], "choose a seed of that sweep with --seed"),
+        ([directory, "--seed=1"], "no finished run of seed 1"),
+        ([directory, "--seed=2"], "no finished run of seed 2"),
+        ([tmp_path, "--seed=1"], "does not contain a saved sweep"),
+    ):
+        refusal = CliRunner().invoke(cli, [command, *map(str, arguments)])
+        assert (refusal.exit_code, reason in refusal.stderr) == (EXIT_USAGE, True)
+    assert list(tmp_path.iterdir()) == [directory]
 
 
 def test_sweep_that_was_stopped_before_its_first_result_has_a_report(tmp_path: Path) -> None:
@@ -132,22 +195,37 @@ def test_sweep_that_was_stopped_before_its_first_result_has_a_report(tmp_path: P
 @pytest.mark.parametrize(
     ("content", "reason"),
     [
-        (None, "cannot read"),
-        (b'{"seeds": ', "is not JSON, or is incomplete"),
-        (b"SQLite format 3\0\xff", "is not JSON, or is incomplete"),
-        (b"[]", "is not the result of a sweep"),
-        (b'{"seeds": 1}', "from another version"),
+        (None, "a saved run or sweep"),
+        (b'{"seeds": ', "a saved run or sweep"),
+        (b"SQLite format 3\0\xff", "a saved run or sweep"),
+        (b"[]", "a saved run or sweep"),
+        (b'{"seeds": 1}', "a saved sweep of this version"),
     ],
 )
 def test_other_files_are_refused(content: bytes | None, reason: str, tmp_path: Path) -> None:
     if content is not None:
-        (tmp_path / "file").write_bytes(content)
-    for path, expected in ((tmp_path / "file", reason), (tmp_path, "pass a directory that")):
-        with pytest.raises(ReportError, match=expected):
-            report_on(path)
+        (tmp_path / "result.json").write_bytes(content)
+    with pytest.raises(ReportError, match=f"does not contain {reason}"):
+        report_on(tmp_path)
 
 
-def test_forged_sweep_controls_neither_terminal_nor_shell(tmp_path: Path) -> None:
-    assert "\x1b" not in report_on(save_sweep(tmp_path, sweep_of(result(1, "\x1bc")), [1]))
-    with pytest.raises(ReportError, match="is damaged"):
+def test_forged_sweep_controls_neither_terminal_nor_browser_nor_shell(tmp_path: Path) -> None:
+    directory = save_sweep(tmp_path, sweep_of(result(1, "\x1bc<img>", counters={"<img>": 1})), [1])
+    assert "\x1b" not in report_on(directory)
+    assert "<img>" not in (directory / "report.html").read_text("utf-8")
+    with pytest.raises(ReportError, match="does not contain a saved sweep"):
         report_on(save_sweep(tmp_path, sweep_of(result(1, token=f"{TOKEN}&calc")), [1]))
+
+
+def test_forged_database_cannot_stall_the_report(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(artifacts, "QUERY_STEPS_MAX", 10_000)
+    directory = save_sweep(tmp_path, sweep_of(), [1])
+    with closing(sqlite3.connect(directory / "results.sqlite")) as db:
+        db.executescript(
+            "DROP TABLE seed; CREATE VIEW seed AS WITH RECURSIVE endless(seed, verdict, text) AS"
+            " (SELECT 1, 'ok', '' UNION ALL SELECT * FROM endless) SELECT * FROM endless"
+        )
+    with pytest.raises(OperatorError, match="interrupted"):
+        report_on(directory)

@@ -1,0 +1,58 @@
+"""Which built-in coverage counters a scenario can reach."""
+
+from netsim.scenario import schema as s
+
+
+def reachable_counters(scenario: s.Scenario) -> set[str]:
+    """Return the built-in counters whose events the scenario's tier and settings can cause.
+
+    A sweep lists those that no seed reached. It never lists a counter that has no row here. Events
+    that are only a side effect of a setting, such as the crash before a `wipe`, are left out.
+    """
+
+    def has(*kinds: type[s.Fault]) -> bool:
+        return any(isinstance(fault, kinds) for fault in scenario.fault)
+
+    workload, is_core = scenario.workload, scenario.tier == "core"
+    plays = workload.kind == "play" or bool(scenario.operation)
+    corrupts = any(getattr(each, "corruption", 0) for each in (scenario.link, *scenario.fault))
+    rows: tuple[tuple[object, str], ...] = (
+        (plays, "bets_settled rolls"),
+        (plays and is_core, "dealings refusals reveals_requested"),
+        (plays and is_core and scenario.table.game == "craps", "points_made seven_outs"),
+        (is_core and workload.manage_per_min, "rebuys locks provisional_stacks"),
+        (is_core and workload.pause_per_min, "table_pauses"),
+        (scenario.table.guests, "guests guest_bets guest_rolls"),
+        (scenario.table.guests and has(s.Crash, s.Pause), "guest_outages"),
+        (is_core and (scenario.fault or scenario.byzantine), "view_changes blocks_fetched"),
+        (is_core and (scenario.byzantine or has(s.NewMember, s.Departure, s.Removal)), "epochs"),
+        (scenario.byzantine, "evidence equivocations required_convictions convicted_for_votes"),
+        (scenario.byzantine, "convicted_for_dealings convicted_for_false_dealings"),
+        (scenario.byzantine, "convicted_for_shares"),
+        (scenario.nodes.faulty == "f+1", "forks offenders_identified stalls"),
+        (scenario.liveness.hold.us, "held_ms"),
+        (scenario.link.nat, "hole_punches"),
+        (scenario.relays.count, "relay_messages"),
+        (scenario.relays.count and scenario.relays.rate, "relay_rate_drops"),
+        (has(s.DegradedRelay), "relay_drops relay_corruptions"),
+        (has(s.RelayDown, s.RelayDisconnect), "relay_disconnects"),
+        (has(s.Crash), "crashes restarts"),
+        (has(s.Pause), "pauses"),
+        (has(s.Partition), "partitions"),
+        (has(s.Reset), "resets"),
+        (scenario.tier == "process" and corrupts, "corruptions"),
+        (has(s.BlackHole), "mtu_drops"),
+        (has(s.VersionChange), "skewed_messages"),
+        (has(s.DiskFull), "disk_errors"),
+        (has(s.MisdirectedWrite), "quarantines"),
+        (has(s.Wipe), "records_lost" if is_core else "wipes"),
+        (has(s.LyingDisk, s.MisdirectedWrite, s.Restore, s.HonestRestore), "records_lost"),
+        (has(s.FollowerFlood), "flood_responses"),
+        (has(s.Cheat), "cheats"),
+        (has(s.NewMember), "joins"),
+        (has(s.Departure), "departures"),
+        (any(isinstance(f, s.Departure) and f.returns for f in scenario.fault), "returns"),
+        (has(s.Removal), "removals"),
+        (has(s.GameEnd), "endings"),
+    )
+    return {name for is_possible, names in rows if is_possible for name in names.split()}
