@@ -539,7 +539,7 @@ class ProtocolRuntime:
 
     def _restart_replica(self, now: Now) -> list[ReplicaEffect]:
         """Rebuild the replica from the journal, and notify it of the links that are up."""
-        assert self._resume is not None, "restarting the replica requires `resume`"
+        assert self._resume is not None, "restarting the replica requires a resume function"
         self.flush()
         self.replica = self._resume()
         self.sync_members()

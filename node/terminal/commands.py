@@ -61,7 +61,7 @@ That is needed only if several requests have the same name.
 """
 SUGGESTION_CUTOFF = 0.7
 """Minimum `difflib` similarity for a "did you mean" hint: allows one typo, but not two."""
-_COMMAND_NAMES = (
+COMMAND_NAMES = (
     "roll", "ready", "down", "off", "on", "default", "decline", "sit", "leave", "table", "quit",
     "help", "games", "players", "open", "finish", "game", "admit", "remove", "lock", "unlock",
     "end", "same", "rebuy", "pause", "resume", "continue", "start", "new", "standings",
@@ -166,7 +166,7 @@ def complete_line(typed: str, view: TableView, rules: GameRules) -> list[str]:
         for usage, _ in (*COMMAND_HELP, *DETAILED_HELP, *rules.bet_help)
         for form in usage.split(", ")
     ]
-    words = {*_COMMAND_NAMES, *(form.split()[0] for form in forms)}
+    words = {*COMMAND_NAMES, *(form.split()[0] for form in forms)}
     arguments = {
         "help": [*words, "bets"],
         "admit": [request.name for request in view.join_requests if not request.replaces],
@@ -272,7 +272,7 @@ def parse_line(line: str, view: TableView, rules: GameRules) -> Command:
             return _call_bets(word, name, view, rules)
         case ["same", "bet"]:
             return _same_bet(view, rules)
-        case [word, *_] if word in _COMMAND_NAMES:
+        case [word, *_] if word in COMMAND_NAMES:
             return Refused(
                 f"can't understand {' '.join(words)!r}: type `help {word}` to see how to use it"
             )
@@ -451,7 +451,7 @@ def _parse_bet(words: Sequence[str], view: TableView, rules: GameRules) -> Comma
 
 def _hint(error: str, words: Sequence[str], view: TableView, rules: GameRules) -> str:
     """Return a "did you mean" or example suffix for an unknown-bet error, else ""."""
-    vocabulary = [*(form.split()[0] for form, _ in rules.bet_help), *_COMMAND_NAMES]
+    vocabulary = [*(form.split()[0] for form, _ in rules.bet_help), *COMMAND_NAMES]
     unknown_word = next(
         (word for word in words if error.startswith(f"{word!r} is not a bet; `help bets`")), None
     )
@@ -459,7 +459,7 @@ def _hint(error: str, words: Sequence[str], view: TableView, rules: GameRules) -
         return ""
     board, bets = view.board, view.own_bets
     for suggestion in difflib.get_close_matches(unknown_word, vocabulary, 1, SUGGESTION_CUTOFF):
-        if suggestion in _COMMAND_NAMES:
+        if suggestion in COMMAND_NAMES:
             return f". Did you mean `{suggestion}`?"
         corrected = [suggestion if word == unknown_word else word for word in words]
         parsed = rules.parse_bet(corrected, board, bets)

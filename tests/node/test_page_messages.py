@@ -12,21 +12,25 @@ from pathlib import Path
 import pytest
 
 from node.cli.main import commands
+from node.terminal.commands import COMMAND_NAMES
 from node.web.static_files import read_static_files
 from tests.node.processes import usage_error
 from tests.node.web.apps import running_app
 
 ROOT = Path(__file__).parent.parent.parent
 _COMMANDS = "|".join(commands.commands)
+_PROMPT_COMMANDS = "|".join(COMMAND_NAMES)
 TERMINAL_ADVICE = re.compile(
-    rf"(?<![\w-])--[a-z]|`bitcraps(?![.\w-])|\bbitcraps ({_COMMANDS})\b|`({_COMMANDS})[` ]"
+    rf"(?<![\w-])--[a-z]|`bitcraps(?![.\w-])|\bbitcraps ({_COMMANDS})\b"
+    rf"|`({_COMMANDS}|{_PROMPT_COMMANDS})[` ]"
 )
 TERMINAL_ONLY = (
     # The commands, and the code that only they call.
     "node/cli/", "node/terminal/", "node/analysis/", "node/proofs/prover.py",
     "node/app/hosting.py", "node/app/lobby_console.py", "node/app/run.py", "node/app/standby.py",
     "node/control/control_socket.py:_connect", "node/doctor/diagnostics.py:_check_bluetooth",
-    "node/settings/table_arguments.py:encode",
+    "node/settings/table_arguments.py:encode", "node/game/one_roll.py:parse_bet",
+    "node/game/craps/bet_grammar.py", "node/game/craps/bet_parser.py",
     # Command lines of child processes, parts of hints, and comments in the configuration file.
     "node/app/demo_table.py", "node/app/servers.py:handle", "node/errors.py:install_hint",
     "node/storage/config.py:write_config",
