@@ -13,7 +13,8 @@ from node.admission.roster import Entry, Roster, save_roster
 from node.app.demo_table import NodeProcess
 from node.game.params import GameParams, encode_params
 from node.lifecycle.stored_tables import store_new_table
-from node.storage.config import DataDir, reserve_port, write_config
+from node.network.interfaces import reserve_port
+from node.storage.config import DataDir, write_config
 from node.storage.journal import open_for_reading
 from node.storage.keystore import create_keys
 from node.storage.store import STORE_FILE

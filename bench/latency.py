@@ -24,8 +24,9 @@ from pathlib import Path
 import trio
 import trio.testing
 
+from netsim.model.environment import deterministic_environment
 from netsim.scenario.schema import parse_scenario
-from netsim.tiers.node import NodeTierRun, deterministic_environment
+from netsim.tiers.node import NodeTierRun
 from node.game.craps.bets import CrapsBet
 from node.game.operations import CreateSession, PlaceBet, Roll, Sit
 from node.game.receipts import DONE
@@ -66,7 +67,7 @@ class LatencyRun(NodeTierRun):
     async def _heal_and_check_liveness(self) -> None:
         """Play the rolls. The run ends when this returns."""
         await trio.sleep(CONNECT_SECONDS)
-        runtimes = [node.runtime for node in self._nodes if node.runtime is not None]
+        runtimes = [*self.runtimes().values()]
         player = runtimes[0]
         await player.submit([CreateSession(CRAPS), Sit(0)])
         for _ in range(self._rolls):
@@ -113,11 +114,8 @@ def measure(nodes: int, links: str, rolls: int) -> dict[str, dict[str, float]]:
     with tempfile.TemporaryDirectory(prefix="bitcraps-") as root, deterministic_environment(SEED):
         table = LatencyRun(nodes, links, rolls, Path(root))
 
-        async def run() -> None:
-            with table.network.patch_udp():
-                await table.run(None, lambda _ms: None)
-
-        trio.run(run, clock=trio.testing.MockClock(autojump_threshold=0))
+        clock = trio.testing.MockClock(autojump_threshold=0)
+        trio.run(table.run, None, lambda _ms: None, clock=clock)
     assert table.done, table.violation
     return {
         name: {"min": min(delays), "p50": statistics.median_low(delays), "max": max(delays)}

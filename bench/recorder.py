@@ -26,11 +26,11 @@ from bench.measures import rounded
 from bench.table import BANK, BUY_IN, make_keys, make_table
 from consensus.crypto.signing import key_id
 from node.game.params import GameParams
+from node.network.interfaces import reserve_port
 from node.recording.recorder import RecordedReplica, RecordingTape
 from node.recording.ring_buffer import RING_DIR, RecordingRing
 from node.replica.replica import Replica
 from node.runtime.runtime import ProtocolRuntime, replica_setup
-from node.storage.config import reserve_port
 from node.storage.journal import NodeJournal
 from node.storage.keystore import Keys, credentials_of
 from node.storage.table_file import Table

@@ -34,14 +34,12 @@ class LeaderAttack:
     Attributes:
         fault: The behavior, and the delay of a slow leader.
         key: The node's consensus key in the first epoch.
-        peers: The slots of the other members.
         send_later: Sends a frame after a number of microseconds.
         frames: How many frames the attack has ignored, withheld, delayed or replaced.
     """
 
     fault: FaultyLeader
     key: Signer
-    peers: Sequence[PeerId]
     send_later: Callable[[int, Send[PeerId]], None]
     frames: int = 0
 
@@ -69,15 +67,18 @@ class LeaderAttack:
             if self.fault.behavior == "slow":
                 self.send_later(self.fault.delay.us, effect)
             elif block is not None and self.fault.behavior != "silent":
-                yield from self._forge(effect.to, *block)
+                yield from self._forge(replica, effect.to, *block)
 
-    def _forge(self, to: PeerId | None, header: Header, body: Body) -> Iterator[Send[PeerId]]:
+    def _forge(
+        self, replica: Replica, to: PeerId | None, header: Header, body: Body
+    ) -> Iterator[Send[PeerId]]:
         """Yield a signed proposal for each receiver, to replace the node's honest proposal.
 
         If the fault's behavior is "invalid", the block has a wrong state root. Otherwise the leader
         equivocates: every second peer gets a block whose time is 1 ms later.
         """
-        for position, peer in enumerate(self.peers):
+        members = range(len(replica.final.membership.members))
+        for position, peer in enumerate(PeerId(slot) for slot in members if slot != replica.player):
             if to not in {None, peer}:
                 continue
             if self.fault.behavior == "invalid":

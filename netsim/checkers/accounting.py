@@ -7,13 +7,16 @@ the game's reference model and SHA-256. It then compares them with the replicas'
 
 import hashlib
 from collections.abc import Iterator, Sequence
+from copy import copy, deepcopy
 from dataclasses import dataclass, field
+from itertools import product
 from math import floor
+from operator import sub
 from typing import Any
 
 from consensus import encoding
 from consensus.crypto.signing import Domain, PublicKey, Verify, parse_envelope, verify_envelope
-from consensus.protocol.messages import Body
+from consensus.protocol.messages import Body, Header, block_hash
 from netsim.checkers import house_edge
 from netsim.checkers.craps_reference import CrapsReference
 from netsim.checkers.game_reference import GameReference, Resolution
@@ -27,6 +30,7 @@ from node.game.receipts import BlockResult, Receipt, ReturnedBet, RollResult
 from node.game.registry import valid_rules
 from node.game.sicbo.params import SicboParams
 from node.replica.names import name_key
+from node.replica.state import ChainState
 
 CREATE, SIT, LEAVE, PLACE_BET, REDUCE, TAKE_DOWN, WORKING, READY, ROLL, PASS_DICE, TICK = range(
     1, 12
@@ -145,14 +149,20 @@ class AccountingChecker:
         identities: Sequence[PublicKey],
         nicknames: Sequence[str],
         verify: Verify,
+        *,
+        stacks: Sequence[int] = (),
+        validators: int = 0,
     ) -> None:
-        """Create the genesis ledger of the players with these keys and names, in slot order."""
+        """Create the genesis ledger of the players with these keys and names, in slot order.
+
+        By default, their opening `stacks` are the buy-in, and all of them are `validators`.
+        """
         self.chain_id, self._params, self._verify = chain_id, params, verify
         self._game = reference_for(valid_rules(params.rules).options)
         self._distinct_rolls = [dice for dice in self._game.rolls if list(dice) == sorted(dice)]
         self.guests: list[int] = []
         self.identities = list(identities)
-        self.chips = [params.buy_in] * len(identities)
+        self.chips = list(stacks) or [params.buy_in] * len(identities)
         self.bought_in = list(self.chips)
         self._rebuys = [self._earlier_rebuys(nickname) for nickname in nicknames]
         self._applicants: dict[bytes, tuple[bytes, str, int]] = {}  # identity, nickname, is guest
@@ -164,7 +174,7 @@ class AccountingChecker:
         """The frequency of each outcome of the first two dice, in order from 1-1 to 6-6."""
         self.bet_sums: dict[str, list[int]] = {}
         """The four totals that estimate a bet's house edge, by bet name (see `house_edge.Sums`)."""
-        self.lifecycle = LifecycleChecker(len(identities))
+        self.lifecycle = LifecycleChecker(validators or len(identities))
         self._pauses = PauseChecker()
         self._resumed_ms = self._played_ms = 0
         self._last_hands: list[int] | None = None  # session slots, once time is up
@@ -173,7 +183,8 @@ class AccountingChecker:
         self.height = self._time_ms = 0
         self._sessions: dict[int, _Session] = {}
         self._closes: dict[int, bytes] = {}  # height -> block hash
-        self._proofs: dict[tuple[int, int], bytes] = {}
+        self.roll_proofs: dict[tuple[int, int], bytes] = {}
+        """The proofs from `record_proof`, by session serial and roll number."""
         self._secrets_left: dict[tuple[int, int], int] = {}  # by dealer and batch
         self._used_secret_ids: dict[tuple[int, int, int, int], None] = {}
         # closing height -> the dealers whose secrets the roll must use
@@ -181,7 +192,19 @@ class AccountingChecker:
 
     # Blocks.
 
-    def apply_block(self, block_hash: bytes, time_ms: int, body: Body, result: BlockResult) -> None:
+    def post_block(
+        self, header: Header, body: Body, result: BlockResult, validators: Sequence[int]
+    ) -> None:
+        """Apply the next finalized block, whose epoch has the members in `validators`.
+
+        This adds to `apply_block` what depends on the epoch.
+        """
+        if header.parent_view == 0 and header.epoch:
+            self._secrets_left.clear()  # Secrets are valid only in the epoch of their dealing.
+        self.lifecycle.on_block(header.epoch, validators, closes_betting=bool(result.closed))
+        self.apply_block(block_hash(encoding.encode(header)), header.time_ms, body, result)
+
+    def apply_block(self, hash_: bytes, time_ms: int, body: Body, result: BlockResult) -> None:
         """Apply the next finalized block, and check the result that a replica reported for it."""
         self.height += 1
         self._run_clock(time_ms)
@@ -239,7 +262,7 @@ class AccountingChecker:
         if result.closed:
             self._pauses.on_close()
             self._check_cover()
-            self._closes[height] = block_hash
+            self._closes[height] = hash_
             self._dealers_at[height] = self._consume_secrets()
         self._check_conservation()
 
@@ -255,7 +278,7 @@ class AccountingChecker:
         if not params.minutes or self._pauses.is_paused() or not (self._played_ms or with_bets):
             return
         self._played_ms += min(time_ms - self._time_ms, CLOCK_STEP_MS)
-        if self._played_ms >= params.minutes * 60_000:
+        if self._played_ms >= (params.minutes - params.minutes_played) * 60_000:
             self._last_hands = [
                 slot
                 for slot in (with_bets if self._last_hands is None else self._last_hands)
@@ -398,6 +421,16 @@ class AccountingChecker:
                     cost -= bet.stake
         return cost
 
+    def compare_state(self, host: int, state: ChainState) -> None:
+        """Check the members and the chips in a host's state at the current height."""
+        membership = state.membership
+        removed = [slot for slot, member in enumerate(membership.members) if member.removed]
+        # First, because a wrong removal also changes the balances.
+        self.lifecycle.compare(
+            host, removed, is_locked=membership.is_locked, ended=membership.has_ended
+        )
+        self.compare(host, [account.chips for account in state.game.accounts], state.game.bank)
+
     def compare(self, host: int, chips: Sequence[int], bank: int) -> None:
         """Check the stacks and the bank that a host reports for the current height."""
         if list(chips) != self.chips or bank != self.bank:
@@ -436,6 +469,22 @@ class AccountingChecker:
                     f"cash-out: the stacks were {list(provisional)} while the roll was pending, "
                     f"but only {settled} after block {self.height} settled it"
                 )
+
+    def possible_nets(self) -> list[tuple[int, ...]]:
+        """Return each list of the players' winnings that is right if play ends now (PROTOCOL 16.1).
+
+        There are several only while a roll is pending: one for each way that the dice can fall,
+        and one in which every player has the least of these.
+        """
+        pending = [slot for slot, session in self._sessions.items() if session.closed_at]
+        cases = []
+        for rolls in product(self._distinct_rolls, repeat=len(pending)):
+            settled = copy(self)
+            settled.chips, settled._sessions = list(self.chips), deepcopy(self._sessions)  # noqa: SLF001
+            for slot, dice in zip(pending, rolls, strict=True):
+                settled._apply_dice(slot, dice)  # noqa: SLF001
+            cases.append(tuple(map(sub, settled._closing_stacks(), self.bought_in)))  # noqa: SLF001
+        return [*cases, tuple(map(min, zip(*cases, strict=True)))]
 
     def _has_pending_roll(self) -> bool:
         return any(session.closed_at for session in self._sessions.values())
@@ -729,13 +778,6 @@ class AccountingChecker:
                     )
                 self._settle_roll(session, roll)
 
-    def new_epoch(self) -> None:
-        """Start a new epoch: discard the dice secrets that the validators dealt in advance.
-
-        Secrets are valid only in the epoch in which they were dealt.
-        """
-        self._secrets_left.clear()
-
     def _consume_secrets(self) -> tuple[int, ...]:
         """Use up one dice secret of each validator that has any left, and return those validators.
 
@@ -750,7 +792,7 @@ class AccountingChecker:
 
     def record_proof(self, host: int, serial: int, number: int, proof: bytes) -> None:
         """Record the roll proof that a host stores, and check that it equals the other hosts'."""
-        if self._proofs.setdefault((serial, number), proof) != proof:
+        if self.roll_proofs.setdefault((serial, number), proof) != proof:
             raise InvariantViolationError(
                 f"dice: host {host} has a different proof of roll {number} than other hosts"
             )
@@ -773,9 +815,7 @@ class AccountingChecker:
             self._update_edge_sums(session, dice)
         rows = {(row.player, row.kind, row.number): row for row in roll.bets}
         for player, bets in session.seats.items():
-            moved: list[tuple[Key, _Bet]] = []
-            for key in list(bets):
-                bet = bets[key]
+            for key, bet in bets.items():
                 resolution = self._game.resolve_bet(*key, bet.working, point, dice)
                 row = rows.pop((player, *key), None)
                 if (row is None) != (resolution.outcome == "stays"):
@@ -792,27 +832,37 @@ class AccountingChecker:
                         f"payout: {bet.stake} on {key} paid {row.profit} on {dice} with "
                         f"point {point}; the correct payout is {profit}"
                     )
-                if resolution.outcome == "moves":
-                    moved.append(((key[0], resolution.to), bets.pop(key)))
-                else:
-                    self.tally.bets_settled += 1
-                    self._move_chips(player, bets, key, resolution, profit)
-            for key, bet in moved:
-                target = bets.setdefault(key, _Bet())
-                target.stake, target.vig = target.stake + bet.stake, target.vig + bet.vig
+                self.tally.bets_settled += resolution.outcome != "moves"
         if rows:
             raise InvariantViolationError(
                 f"payout: roll {roll.number} settles bets that do not exist: {list(rows)}"
             )
+        seven_out = self._apply_dice(roll.session, dice)
         for returned in roll.returned:
             self._refund_returned(returned)
-        session.point, seven_out = self._game.next_point(point, sum(dice))
         self._check_next_shooter(session, roll, seven_out=seven_out)
         session.closed_at, session.is_called, session.ready = 0, False, {}
         session.since_ms = self._time_ms
         self.tally.rolls += 1
         self.tally.seven_outs += bool(point) and seven_out
         self.tally.points_made += bool(point) and not session.point and not seven_out
+
+    def _apply_dice(self, slot: int, dice: Sequence[int]) -> bool:
+        """Pay, take and move the bets of a session. Return True if the shooter's hand ends."""
+        session = self._sessions[slot]
+        for player, bets in session.seats.items():
+            moved: list[tuple[Key, _Bet]] = []
+            for key, bet in list(bets.items()):
+                resolution = self._game.resolve_bet(*key, bet.working, session.point, dice)
+                if resolution.outcome == "moves":
+                    moved.append(((key[0], resolution.to), bets.pop(key)))
+                elif resolution.outcome != "stays":
+                    self._move_chips(player, bets, key, resolution)
+            for key, bet in moved:
+                target = bets.setdefault(key, _Bet())
+                target.stake, target.vig = target.stake + bet.stake, target.vig + bet.vig
+        session.point, seven_out = self._game.next_point(session.point, sum(dice))
+        return seven_out
 
     def _update_edge_sums(self, session: _Session, dice: Sequence[int]) -> None:
         """Add a roll to the statistics from which the house edge of some bets is estimated.
@@ -827,7 +877,7 @@ class AccountingChecker:
                 sums[:] = [a + b for a, b in zip(sums, increments, strict=True)]
 
     def _move_chips(
-        self, player: int, bets: dict[Key, _Bet], key: Key, resolution: Resolution, profit: int
+        self, player: int, bets: dict[Key, _Bet], key: Key, resolution: Resolution
     ) -> None:
         """Settle a bet that a roll has decided."""
         bet = bets[key]
@@ -838,6 +888,7 @@ class AccountingChecker:
             case "pushes":
                 self._refund(player, bets, key)
             case _:
+                profit = bet.stake * resolution.win // resolution.per
                 vig = self._game.vig(*key, bet.stake)
                 # A bet that stays up keeps its stake and its vig, so the win pays the vig.
                 returned = profit - vig
@@ -849,7 +900,7 @@ class AccountingChecker:
 
     def _check_dice(self, session: _Session, roll: RollResult) -> None:
         """Check a roll's proof against the block that closed betting, and recompute the dice."""
-        proof = self._proofs.get((session.serial, roll.number))
+        proof = self.roll_proofs.get((session.serial, roll.number))
         if proof is None:
             raise InvariantViolationError(
                 f"dice: roll {roll.number} of session {session.serial} has no proof"

@@ -94,25 +94,27 @@ class Invariants:
         verify: Verify,
         *,
         parse: Parse = parse_frame,
+        hosts: Sequence[int] = (),
         byzantine: Sequence[int] = (),
         root_of: Callable[[Sequence[bytes]], bytes] | None = None,
     ) -> None:
         """Create the checker for a table at genesis.
 
         Args:
-            validators: The validator set of epoch 0. Validator i runs on host i.
+            validators: The validator set of epoch 0.
             chain_id: The id of the table.
             verify: The signature verification function.
             parse: The frame parser.
-            byzantine: The hosts that are exempt from the checks.
+            hosts: The host of each validator of epoch 0. By default, validator i runs on host i.
+            byzantine: The hosts that are exempt from the checks. The caller may add new hosts.
             root_of: If given, computes the expected state root from all finalized actions.
         """
         self._validator_sets = {0: validators}
-        self._hosts = {0: tuple(range(validators.n))}  # the validators' hosts, by epoch
+        self._hosts = {0: tuple(hosts or range(validators.n))}  # the validators' hosts, by epoch
         self._chain_id = chain_id
         self._verify, self._parse = verify, parse
         self._is_signed = functools.lru_cache(VOTE_CACHE_MAX)(self._verify_vote)
-        self.byzantine = tuple(byzantine)
+        self.byzantine = byzantine
         self.version_skewed: dict[int, None] = {}
         """The hosts that have simulated another software version.
 

@@ -13,13 +13,15 @@ import math
 import random
 from collections import deque
 from collections.abc import AsyncIterator, Collection
-from contextlib import asynccontextmanager
+from contextlib import AbstractContextManager, asynccontextmanager
 from dataclasses import dataclass, field
+from unittest.mock import patch
 
 import trio
 
 from netsim.model.distributions import US_PER_S, DurationDistribution
 from netsim.model.virtual_sockets import HOST
+from transport.broker import mqtt
 from transport.broker.session import BrokerError, BrokerUrl, parse_broker_url
 
 CONNECT_ROUND_TRIPS = 4
@@ -221,6 +223,10 @@ class SimulatedBrokers(list[SimulatedBroker]):
         super().__init__(SimulatedBroker(rng, conditions) for _ in range(count))
         self.addresses = tuple(f"wss://relay{i}.invalid" for i in range(count))
         self.urls = tuple(map(parse_broker_url, self.addresses))
+
+    def installed(self) -> AbstractContextManager[object]:
+        """Return a context in which new nodes use these brokers instead of real ones."""
+        return patch.object(mqtt, "connect_broker", self.connect)
 
     @asynccontextmanager
     async def connect(self, url: BrokerUrl) -> AsyncIterator[SimulatedSession]:

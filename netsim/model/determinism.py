@@ -73,7 +73,7 @@ FORBIDDEN_IN_CORE_TIER: ForbiddenCalls = {
 """Nondeterministic functions that the core tier, which simulates only replicas, may not call.
 
 This adds to `FORBIDDEN_IN_NODE_TIER`. The node tier, which simulates complete nodes, allows the
-added functions, because `netsim.tiers.node` controls how nodes use them.
+added functions, because `netsim.model.environment` controls how nodes use them.
 """
 
 

@@ -39,9 +39,9 @@ class NatModel:
         self, host: int, source: SocketAddress, destination: SocketAddress
     ) -> SocketAddress:
         """Translate an outbound datagram, and return the source address that its receiver sees."""
-        if self._kind(host) == "none":
+        if self.kind(host) == "none":
             return source
-        mapping_key = source, destination if self._kind(host) == "symmetric" else None
+        mapping_key = source, destination if self.kind(host) == "symmetric" else None
         if mapping_key not in self._external:
             # The external address keeps the last two octets, which identify the host.
             external = "192.0." + source[0].split(".", 2)[2], next(self._ports)
@@ -54,9 +54,10 @@ class NatModel:
         self, host: int, source: SocketAddress, destination: SocketAddress
     ) -> SocketAddress | None:
         """Return the internal destination of an inbound datagram, or None if it is filtered."""
-        if self._kind(host) == "none":
+        if self.kind(host) == "none":
             return destination
         return self._internal.get(destination) if (destination, source) in self._permitted else None
 
-    def _kind(self, host: int) -> NatKind:
+    def kind(self, host: int) -> NatKind:
+        """Return the type of the NAT in front of `host`."""
         return self._kinds[host] if host < len(self._kinds) else "none"

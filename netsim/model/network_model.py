@@ -273,8 +273,12 @@ class NetworkModel:
 
     # Transmission.
 
-    def submit(self, now_us: int, a: int, b: int, size: int) -> Sequence[Delivery] | None:
+    def submit(
+        self, now_us: int, a: int, b: int, size: int, *, is_stream: bool = False
+    ) -> Sequence[Delivery] | None:
         """Transmit `size` bytes from node `a` to node `b`.
+
+        With `is_stream`, they are part of a stream even if the links carry datagrams.
 
         Returns:
             One delivery for each copy that arrives, so none if the payload is lost. None means that
@@ -297,7 +301,7 @@ class NetworkModel:
             return None
         if self._clogs or self._spikes:
             sent_us = self._apply_delays(pair, now_us, sent_us)
-        return self._deliveries(pair, sent_us, route_us, hops)
+        return self._deliveries(pair, sent_us, route_us, hops, is_stream or self.links.stream)
 
     def queue_free_us(self, a: int, b: int) -> int:
         """Return when the uplink of `a` and the downlink of `b` have sent all queued payloads."""
@@ -347,14 +351,14 @@ class NetworkModel:
         return sent_us + max(_active(self._spikes.get(pair, {}), now_us), default=0)
 
     def _deliveries(
-        self, pair: tuple[int, int], sent_us: int, route_us: int, hops: int
+        self, pair: tuple[int, int], sent_us: int, route_us: int, hops: int, is_stream: bool
     ) -> Sequence[Delivery]:
         links, rng, counters = self.links, self._rng, self.counters
         at_us = sent_us + route_us
         for _ in range(hops):
             at_us += max(links.latency.draw(rng), 0)
             if links.loss and rng.random() * 1000 < links.loss:
-                if not links.stream:
+                if not is_stream:
                     return ()
                 wait_us = RETRANSMIT_US
                 for _ in range(RETRANSMITS_MAX):
@@ -366,7 +370,7 @@ class NetworkModel:
         if links.corruption and rng.random() * 1000 < links.corruption:
             counters.corrupted += 1
             integrity = Integrity.CORRUPT
-        if links.stream:
+        if is_stream:
             at_us = max(at_us, self._last_arrival_us.get(pair, 0))
             self._last_arrival_us[pair] = at_us
             return ((at_us, integrity),)

@@ -57,7 +57,9 @@ class Trace:
         self._log = EventLog(keep)
         self._describer = Describer()
         self._describe = lru_cache(maxsize=1)(self._describer.message)  # once for each broadcast
-        self._noted: set[tuple[str, int, int]] = set()
+        self._noted: set[tuple[object, ...]] = set()
+        self._chain_id = b""
+        self._hosts: Sequence[int] = ()
 
     @property
     def digest(self) -> str:
@@ -116,22 +118,30 @@ class Trace:
         """
         self.attacks[host] = self.attacks.get(host, (ms,))[0], ms
 
-    def note_records(
-        self, ms: int, host: int, replica: Replica, records: Sequence[LogRecord]
-    ) -> None:
+    def describe_table(self, replica: Replica, hosts: Sequence[int] = ()) -> None:
+        """Describe the next frames, records and blocks as those of the table of `replica`.
+
+        `hosts` has the host of each member slot. Without it, the two numbers are equal.
+        """
+        self._describer.replica, self._chain_id = replica, replica.setup.chain_id
+        self._hosts = hosts
+
+    def _host_of(self, slot: int) -> int:
+        return self._hosts[slot] if 0 <= slot < len(self._hosts) else slot
+
+    def note_records(self, ms: int, host: int, records: Sequence[LogRecord]) -> None:
         """Retain the view changes and the evidence among the records that an honest node stores.
 
         They are left out of the trace's digest, because they follow from the frames, which are in
         it.
         """
-        self._describer.replica = replica
         for record in records if self.keep else ():
             match record:
                 case CertificateLogged(kind=VoteKind.NULLIFY, epoch=epoch, view=view):
                     text = f"view {view} of epoch {epoch} was nullified"
                     self._retain_once(TraceEvent(ms, -1, "view-change", text=text), epoch, view)
                 case EvidenceLogged(slot=slot):
-                    text = f"against node {slot}"
+                    text = f"against node {self._host_of(slot)}"
                     self._retain_once(TraceEvent(ms, host, "evidence", text=text), host, slot)
                 case _:
                     pass
@@ -139,7 +149,7 @@ class Trace:
     def note_play(self, ms: int, body: Body, result: BlockResult) -> None:
         """Add the bets and rolls of a newly finalized block to the trace, but not to its digest."""
         for kind, slot, text in self._describer.play(body, result) if self.keep else ():
-            self._log.add(TraceEvent(ms, slot, kind, text=text, block=result.height))
+            self._log.add(TraceEvent(ms, self._host_of(slot), kind, text=text, block=result.height))
 
     def note_convictions(self, ms: int, membership: Membership) -> None:
         """Add an event to the report for each member that `membership` newly shows as convicted.
@@ -148,12 +158,12 @@ class Trace:
         """
         for slot, member in enumerate(membership.members) if self.keep else ():
             if member.offence:
-                event = TraceEvent(ms, slot, "conviction", text=offence_text(member))
+                event = TraceEvent(ms, self._host_of(slot), "conviction", text=offence_text(member))
                 self._retain_once(event, slot, member.offence)
 
     def _retain_once(self, event: TraceEvent, first: int, second: int) -> None:
         """Retain an event unless it is a duplicate. Its kind, `first` and `second` identify it."""
-        if (key := (event.kind, first, second)) not in self._noted:
+        if (key := (self._chain_id, event.kind, first, second)) not in self._noted:
             self._noted.add(key)
             self._log.add(event)
 

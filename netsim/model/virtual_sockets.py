@@ -5,8 +5,9 @@ each one arrives. A segment on a cut link waits until the link heals, as if TCP 
 corrupted segment is delivered, so the link's cipher must detect it. A datagram can be lost,
 duplicated or reordered. A corrupted datagram is dropped, as if its checksum had failed.
 
-All events happen in virtual time and in a deterministic order. A network carries either streams or
-datagrams, and the nodes must discover which.
+All events happen in virtual time and in a deterministic order. Between nodes, a network carries
+either streams or datagrams, and the nodes must discover which. Phones always use streams. These are
+not encrypted, so their segments are never corrupted: TCP's checksum would have them sent again.
 """
 
 # mypy: disable-error-code="explicit-override, override"
@@ -18,7 +19,7 @@ import errno
 import heapq
 import socket as real
 from collections import deque
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Container, Iterator, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar
 from functools import partial
@@ -61,24 +62,30 @@ class VirtualNetwork(trio.abc.SocketFactory):
     """A trio socket factory that connects simulated hosts and delivers the data in flight."""
 
     def __init__(
-        self, model: NetworkModel, *, datagrams: bool = False, routers: Sequence[NatKind] = ()
+        self,
+        model: NetworkModel,
+        *,
+        datagrams: bool = False,
+        routers: Sequence[NatKind] = (),
+        phones: Container[int] = (),
     ) -> None:
         """Create a network without connections.
 
         Args:
             model: Decides the delay and loss of each segment or datagram.
-            datagrams: If True, only UDP works. Otherwise, only TCP works.
+            datagrams: If True, only UDP works between nodes. Otherwise, only TCP works.
             routers: The type of each host's NAT, which applies to datagrams.
+            phones: The hosts that run a browser instead of a node.
         """
         self.model = model
         self.routers = NatModel(routers)
-        self.datagrams = datagrams
+        self.datagrams, self.phones = datagrams, phones
         self.bound: dict[SocketAddress, list[VirtualUdpSocket]] = {}
         self.digest = blake2b(digest_size=16)
         self.segments = 0
-        self.listeners: dict[int, VirtualSocket] = {}
+        self.listeners: dict[tuple[int, int], VirtualSocket] = {}
+        """The listening TCP sockets, by host and port."""
         self.open: list[VirtualSocket] = []
-        self.dead: dict[int, None] = {}
         self._heap: list[tuple[int, int, Callable[[], None]]] = []
         self._sequence = 0
         self._scheduled = trio.Event()
@@ -90,7 +97,9 @@ class VirtualNetwork(trio.abc.SocketFactory):
         return round(trio.current_time() * US_PER_S)
 
     def socket(self, family: int = 0, type: int = 0, proto: int = 0) -> "VirtualSocket":  # noqa: A002
-        """Create a TCP socket on the host of the current task."""
+        """Create a TCP socket on the host of the current task. Hosts have no IPv6."""
+        if family == real.AF_INET6:
+            raise OSError(errno.EAFNOSUPPORT, "this simulated network does not carry IPv6")
         return VirtualSocket(self, HOST.get())
 
     def at(self, when_us: int, callback: Callable[[], None]) -> None:
@@ -125,13 +134,14 @@ class VirtualNetwork(trio.abc.SocketFactory):
         if (a, b) in self.model.blocked or flow in self._waiting_segments:
             self._waiting_segments.setdefault(flow, []).append(resend)
             return
-        deliveries = self.model.submit(self.now_us, a, b, len(data))
+        deliveries = self.model.submit(self.now_us, a, b, len(data), is_stream=True)
         if deliveries is None:  # TCP retransmits it, and later segments wait behind it
             self._waiting_segments[flow] = [resend]
             self.at(self.now_us + self.model.retry_us(), lambda: self._release(flow))
             return
+        is_checked = a in self.phones or b in self.phones
         for at_us, integrity in deliveries:
-            self.at(at_us, partial(arrive, integrity.apply_to(data)))
+            self.at(at_us, partial(arrive, data if is_checked else integrity.apply_to(data)))
 
     def send_datagram(self, datagram: bytes, source: SocketAddress, to: SocketAddress) -> None:
         """Send a datagram through the NATs and the network model, which may drop it."""
@@ -194,10 +204,9 @@ class VirtualNetwork(trio.abc.SocketFactory):
 
     def kill(self, host: int) -> None:
         """Simulate a process crash: close the host's TCP sockets and unbind its UDP ports."""
-        self.dead[host] = None
-        self.listeners.pop(host, None)
-        for endpoint in [endpoint for endpoint in self.open if endpoint.host == host]:
-            endpoint.close()
+        for endpoint in [*self.listeners.values(), *self.open]:
+            if endpoint.host == host:
+                endpoint.close()
         for address in [address for address in self.bound if address[0] == address_of(host)]:
             del self.bound[address]
 
@@ -211,7 +220,7 @@ class VirtualSocket(trio.socket.SocketType):
         self.host = host
         self._network = network
         self._peer: VirtualSocket | None = None
-        self._port = 0
+        self._port = PORT
         self._closed = False
         self._received = bytearray()
         self._error: OSError | None = None
@@ -255,8 +264,9 @@ class VirtualSocket(trio.socket.SocketType):
         self._port = address[1] or PORT
 
     def listen(self, backlog: int = 0) -> None:
-        """Register this socket as the host's listener."""
-        self._network.listeners[self.host] = self
+        """Accept connections on the bound port. Raises `OSError` if another socket does."""
+        if self._network.listeners.setdefault((self.host, self._port), self) is not self:
+            raise OSError(errno.EADDRINUSE, "Address already in use")
 
     def getsockname(self) -> tuple[str, int]:
         """Return the local address."""
@@ -282,23 +292,22 @@ class VirtualSocket(trio.socket.SocketType):
             await self._changed.wait()
 
     async def accept(self) -> tuple["VirtualSocket", object]:
-        """Wait for an incoming connection, and return its socket and remote address."""
+        """Wait for an incoming connection, which may have been reset since. It has no address."""
         await self._wait_until(lambda: bool(self._accept_queue))
-        connection = self._accept_queue.popleft()
-        return connection, connection.getpeername()
+        return self._accept_queue.popleft(), None
 
     async def connect(self, address: tuple[str, int]) -> None:
         """Connect to a listener in one round trip. This blocks while the link is cut."""
         target = host_at(address[0])
         network = self._network
-        if network.datagrams:
+        if network.datagrams and self.host not in network.phones:
             raise ConnectionRefusedError(
                 errno.ECONNREFUSED, "this simulated network does not carry TCP"
             )
         responses: list[VirtualSocket | None] = []
 
         def on_request(_data: bytes) -> None:
-            listener = network.listeners.get(target)
+            listener = network.listeners.get((target, address[1]))
             accepted: VirtualSocket | None = None
             if listener is not None and not self._closed:
                 accepted = VirtualSocket(network, target)
@@ -369,8 +378,10 @@ class VirtualSocket(trio.socket.SocketType):
         network, peer = self._network, self._peer
         if self in network.open:
             network.open.remove(self)
-        if network.listeners.get(self.host) is self:
-            del network.listeners[self.host]
+        if network.listeners.get((self.host, self._port)) is self:
+            del network.listeners[self.host, self._port]
+        for unaccepted in self._accept_queue:
+            unaccepted.close()
         self._notify()
 
         def on_eof(_data: bytes) -> None:

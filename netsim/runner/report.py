@@ -182,7 +182,7 @@ def _table_report(
     records = [record for record in outcome.faults if record.table == table]
     attackers = [record.nodes for record in records if record.index is None]
     return TableReport(
-        names=[f"node {host}" for host in range(scenario.table_size + scenario.nodes.newcomers)],
+        names=scenario.host_names,
         # The periods describe the faults in more detail than the trace does.
         events=[event for event in events if event.kind != "fault"],
         traffic=traffic,

@@ -14,16 +14,21 @@ def reachable_counters(scenario: s.Scenario) -> set[str]:
         return any(isinstance(fault, kinds) for fault in scenario.fault)
 
     workload, is_core = scenario.workload, scenario.tier == "core"
+    has_ledger = scenario.tier != "process"
     plays = workload.kind == "play" or bool(scenario.operation)
     corrupts = any(getattr(each, "corruption", 0) for each in (scenario.link, *scenario.fault))
     rows: tuple[tuple[object, str], ...] = (
         (plays, "bets_settled rolls"),
         (plays and is_core, "dealings refusals reveals_requested"),
-        (plays and is_core and scenario.table.game == "craps", "points_made seven_outs"),
+        (plays and has_ledger and scenario.table.game == "craps", "points_made seven_outs"),
         (is_core and workload.manage_per_min, "rebuys locks provisional_stacks"),
         (is_core and workload.pause_per_min, "table_pauses"),
         (scenario.table.guests, "guests guest_bets guest_rolls"),
         (scenario.table.guests and has(s.Crash, s.Pause), "guest_outages"),
+        (scenario.table.guests and has(s.Crash) and not is_core, "failovers"),
+        ("play-again" in workload.buttons and has(s.GameEnd), "play_again_clicks"),
+        ("continue" in workload.buttons and has(s.Crash, s.Partition), "continue_clicks"),
+        ("offer" in workload.buttons and has(s.Crash, s.Partition), "offer_clicks"),
         (is_core and (scenario.fault or scenario.byzantine), "view_changes blocks_fetched"),
         (is_core and (scenario.byzantine or has(s.NewMember, s.Departure, s.Removal)), "epochs"),
         (scenario.byzantine, "evidence equivocations required_convictions convicted_for_votes"),

@@ -31,6 +31,7 @@ from netsim.scenario.plugin_file import PluginFile
 from netsim.scenario.toml_errors import explain_validation_error, format_error
 from node.errors import OperatorError
 from node.game.params import GameParams, validate_params
+from node.replica.genesis import MEMBERS_MAX
 from node.settings.table_rules import change_params
 from node.storage.toml import parse_toml
 from transport.broker.session import BROKERS_MAX
@@ -61,7 +62,7 @@ Meters = Annotated[float, msgspec.Meta(gt=0, le=100_000)]
 Range: TypeAlias = tuple[Probability, Probability]
 Count = Annotated[int, msgspec.Meta(ge=0, le=1_000_000_000)]
 Node = Annotated[int, msgspec.Meta(ge=0, lt=TABLE_MAX)]
-Role: TypeAlias = Literal["leader", "next-leader", "shooter"]
+Role: TypeAlias = Literal["leader", "next-leader", "shooter", "host"]
 Nodes: TypeAlias = tuple[Node, ...] | Literal["random", "all", Role]
 ROLES: tuple[Role, ...] = get_args(Role)
 EVENTS: Mapping[str, str] = {
@@ -69,11 +70,19 @@ EVENTS: Mapping[str, str] = {
     "rolls": "A final block settles a roll.",
     "view_changes": "A view times out: a certificate skips it.",
     "epochs": "The first block of a new epoch becomes final.",
+    "endings": "The game at a table ends. Node tier only.",
+    "tables": "A node opens a table that no node has opened before. Node tier only.",
+    "start_clicks": "The host of a lobby presses Start now. Node tier only.",
+    "play_again_clicks": "A player agrees to a next game after one has ended. Node tier only.",
+    "continue_clicks": "A player agrees to continue a stalled game. Node tier only.",
+    "offer_clicks": "A player accepts the offer to rejoin the others. Node tier only.",
 }
 """The events that can trigger a fault, each with its description.
 
 An event counts once, at the moment when the first node reports it.
 """
+_NODE_TIER_EVENTS = tuple(name for name, text in EVENTS.items() if text.endswith("Node tier only."))
+Button: TypeAlias = Literal["play-again", "continue", "offer"]
 Tier: TypeAlias = Literal["core", "node", "process"]
 PROCESS_NODES_MAX = 16
 """Limit on node processes in the process tier: what a laptop can run along with their proxies."""
@@ -214,20 +223,24 @@ class RelaysSection(_Section, frozen=True):
 
 
 class TableSection(_Section, frozen=True):
-    """The `[table]` section: the game, its house rules and its guests, in the core tier.
+    """The `[table]` section: the game, its house rules and its guests. Not in the process tier.
 
     Attributes:
         game: The game: `craps` or `sicbo`.
         rules: Each entry is `NAME=VALUE`. The name is `buy_in`, `bank`, or one that
             `bitcraps rules` lists. The defaults differ from a real table's: `buy_in=10000`,
             `betting_min_ms=3000`, `betting_max_ms=10000`, and in craps wider bet limits.
-        guests: The host of each guest. A guest has no node and no vote, and plays only while its
-            host runs. The guests are the next players after those of the nodes.
+        guests: The host of each guest. A guest has no node and no vote. In the core tier, it plays
+            only while its host runs. In the node tier, it is a phone that scans its host's QR code,
+            and fails over to other nodes. The guests are the next players after those of the nodes.
+        lobby: If true, the nodes start at Home instead of at a table. The player of node 0 opens a
+            lobby, and the others join it. Node tier only.
     """
 
     game: str = "craps"
     rules: tuple[str, ...] = ()
     guests: Annotated[tuple[Node, ...], msgspec.Meta(max_length=TABLE_MAX)] = ()
+    lobby: bool = False
 
 
 class WorkloadSection(_Section, frozen=True):
@@ -248,6 +261,10 @@ class WorkloadSection(_Section, frozen=True):
             stacks are checked too.
         roll_every: If set, `play` has a human pace: one roll in this time, and two actions by each
             player. Node tier only.
+        buttons: What the players press when their screen offers it: `play-again` once a game has
+            ended, `continue` at a stalled table, and `offer` to rejoin others who play at another
+            table. Node tier only.
+        reaction: The time from a player's look at the screen to the click on a button.
     """
 
     kind: Literal["play", "bets-only", "idle"] = "play"
@@ -259,6 +276,8 @@ class WorkloadSection(_Section, frozen=True):
     pause_per_min: Annotated[float, msgspec.Meta(ge=0, le=60)] = 0.0
     manage_per_min: Annotated[float, msgspec.Meta(ge=0, le=60)] = 0.0
     roll_every: Duration = Duration(0)
+    buttons: tuple[Button, ...] = ()
+    reaction: DurationDistribution = DurationDistribution("uniform(200ms,2s)")
 
 
 class LimitsSection(_Section, frozen=True):
@@ -860,7 +879,7 @@ class Scenario(_Section, frozen=True):
             random.
         key_label: Label from which the core tier derives chain IDs and keys. The default is `name`.
             Set it to the former name when you rename a scenario, so that every seed keeps its run.
-        tier: What runs: replicas only (`core`), complete nodes in one process (`node`), or one real
+        tier: What runs: replicas only (`core`), whole programs in one process (`node`), or one real
             process per node (`process`).
         duration: The time for which the players play and faults occur.
         signatures: What the core tier uses: fast keyed hashes (`fake`), real signatures
@@ -905,6 +924,13 @@ class Scenario(_Section, frozen=True):
         return self.table_size + self.nodes.newcomers + len(self.table.guests)
 
     @property
+    def host_names(self) -> list[str]:
+        """The names of a table's nodes, and then of its guests, by host number."""
+        nodes = range(self.table_size + self.nodes.newcomers)
+        guests = range(len(self.table.guests))
+        return [*(f"node {index}" for index in nodes), *(f"guest {index}" for index in guests)]
+
+    @property
     def table_count(self) -> int:
         """Number of tables."""
         return self.nodes.count // self.table_size
@@ -932,6 +958,12 @@ class Scenario(_Section, frozen=True):
         params = msgspec.structs.replace(PLAYER_PARAMS, betting_max_ms=betting_max_ms)
         game = () if self.table.game == "craps" else (f"game={self.table.game}",)
         return change_params(params, (*game, *self.table.rules))
+
+    @property
+    def uses_screens(self) -> bool:
+        """True if the players of the node tier may have to press a button, and not only to bet."""
+        has_motions = any(isinstance(fault, GameEnd | Removal) for fault in self.fault)
+        return bool(self.table.lobby or self.table.guests or self.workload.buttons or has_motions)
 
     @property
     def heals_at(self) -> Duration:
@@ -1089,8 +1121,8 @@ def validate_scenario(scenario: Scenario) -> Iterator[tuple[str, str]]:
 
 
 def _validate_table(scenario: Scenario) -> Iterator[tuple[str, str]]:
-    if scenario.table != TableSection() and scenario.tier != "core":
-        yield "$.table", "[table] needs tier core, the only one that checks payouts and chips"
+    if scenario.table != TableSection() and scenario.tier == "process":
+        yield "$.table", "[table] needs tier core or node, which check payouts and chips"
     try:
         params = scenario.params
     except OperatorError as error:
@@ -1105,6 +1137,16 @@ def _validate_table(scenario: Scenario) -> Iterator[tuple[str, str]]:
         yield "$.table.guests", _describe_missing_node(max(guests), scenario.table_size)
     if guests and (newcomers or scenario.workload.kind != "play" or not params.join_rule):
         yield "$.table.guests", "guests need workload play, join_rule=1, and no newcomers"
+    if guests and scenario.relays.only:
+        yield "$.table.guests", "a relay-only node opens no port for phones"
+    if scenario.table.lobby and any(rule.startswith("bank=") for rule in scenario.table.rules):
+        yield "$.table.rules", "in a lobby, the bank follows from the buy-in"
+    if scenario.table.lobby or scenario.workload.buttons:
+        path = "$.table.lobby" if scenario.table.lobby else "$.workload.buttons"
+        if scenario.tier != "node":
+            yield path, "a lobby and buttons need tier node"
+        if scenario.workload.sessions > 1 or not params.join_rule:
+            yield path, "a lobby and buttons need one session, and join_rule=1"
 
 
 def _validate_players(scenario: Scenario) -> Iterator[tuple[str, str]]:
@@ -1160,7 +1202,7 @@ NETWORK_FAULTS = (DegradedLinks, Partition, Clog, BlackHole, Reset, LatencySpike
 _TIER_FAULTS: Mapping[Tier, tuple[type[Fault], ...]] = {
     "node": (
         *NETWORK_FAULTS, Crash, Pause, SlowHost, ClockStep, VersionChange, RelayFault,
-        FaultyLeader,
+        FaultyLeader, GameEnd, Removal,
     ),
     "process": (*NETWORK_FAULTS, Crash, Pause, Wipe),
 }  # fmt: skip
@@ -1222,8 +1264,11 @@ def _validate_tier(scenario: Scenario) -> Iterator[tuple[str, str]]:
         yield "$.workload.kind", "workload bets-only needs tier core"
     if tier == "process":
         yield from _validate_process_tier(scenario)
-    elif scenario.liveness.down:
+        return
+    if scenario.liveness.down:
         yield "$.liveness.down", "nodes that stay down need tier core or process"
+    if scenario.table_size > MEMBERS_MAX:
+        yield "$.nodes.count", f"{scenario.table_size} nodes exceed a real table's {MEMBERS_MAX}"
 
 
 def _describe_supporting_tiers(fault: Fault) -> str:
@@ -1334,6 +1379,9 @@ def _validate_aim(scenario: Scenario, fault: Fault, path: str) -> Iterator[tuple
         yield path, "nth and after need an event in `on`"
     if scenario.tier == "process" and (fault.on or role):
         yield f"{path}.{'on' if fault.on else 'nodes'}", "events and roles need tier core or node"
+    if scenario.tier == "core" and (fault.on in _NODE_TIER_EVENTS or role == "host"):
+        key, value = ("nodes", role) if role == "host" else ("on", fault.on)
+        yield f"{path}.{key}", f"{value} needs tier node"
     if fault.on and isinstance(fault, HonestRestore):
         yield f"{path}.on", "the backup precedes the fault, so an honest-restore needs a time"
     if role and (fault.counts_as_faulty or isinstance(fault, HonestRestore | FaultyLeader)):

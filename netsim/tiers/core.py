@@ -33,7 +33,7 @@ from netsim.tiers.core_liveness import LivenessMonitor
 from netsim.tiers.core_observer import EffectObserver
 from netsim.tiers.core_players import PlayerDriver
 from netsim.tiers.evidence_monitor import EvidenceMonitor
-from netsim.tiers.faults import FaultLog, Injection
+from netsim.tiers.faults import FaultLog, Injection, find_member, node_of
 from netsim.tiers.network_faults import build_network_model
 from netsim.tiers.outcome import TableResult, Violation, note_violation, rule_of
 from netsim.tiers.registry import Registry
@@ -93,7 +93,7 @@ class CoreTierRun:
         self._run_label = f"{seed} {table}"
         self._rng = self._make_rng("world")
         self._log = log = FaultLog(
-            scenario, table, self.trace, lambda: self.network.now_ms, self._nonfaulty_replicas
+            scenario, table, self.trace, lambda: self.network.now_ms, self._find_node
         )
         registry.report_counts_to(log.on_event)
         self._faults = [injection.fault for injection in log.injections]
@@ -277,6 +277,9 @@ class CoreTierRun:
     def _tick(self) -> None:
         self._monitor.tick()
         self.network.at(self.network.now_ms + TICK_MS, self._tick)
+
+    def _find_node(self, role: s.Role) -> int | None:
+        return node_of(find_member(role, self._nonfaulty_replicas().values()), self.scenario)
 
     def _nonfaulty_replicas(self) -> dict[int, Replica]:
         running = self.cluster.running_honest()

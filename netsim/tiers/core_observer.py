@@ -97,8 +97,8 @@ class EffectObserver:
         match effect:
             case Persist(records):
                 if host not in self._faulty:
-                    replica = self._cluster.replicas[host]
-                    self._trace.note_records(self._network.now_ms, host, replica, records)
+                    self._trace.describe_table(self._cluster.replicas[host])
+                    self._trace.note_records(self._network.now_ms, host, records)
                 for record in records:
                     if isinstance(record, RollLogged) and host not in self._faulty:
                         self._ledger.record_proof(host, record.session, record.number, record.proof)
@@ -122,14 +122,10 @@ class EffectObserver:
         """Apply the next final block to the checker's own ledger, and record it in the trace."""
         now_ms = self._network.now_ms
         if header.parent_view == 0 and header.epoch:
-            self._ledger.new_epoch()
             self._trace.count("epochs")
         validators = [host for host, _ in self._cluster.invariants.keys_at(header.epoch)]
-        self._ledger.lifecycle.on_block(
-            header.epoch, validators, closes_betting=bool(result.closed)
-        )
+        self._ledger.post_block(header, body, result, validators)
         block_hash = self._cluster.invariants.hash_at(header.height)
-        self._ledger.apply_block(block_hash, header.time_ms, body, result)
         stored_ms = self._stored_ms_by_hash.pop(block_hash, now_ms)
         self._stored_ms_by_block_time[result.time_ms] = stored_ms
         if any(item[1] == 3 for item in body.system):
@@ -234,22 +230,11 @@ class EffectObserver:
     def _check_balances(self, host: int, height: int) -> None:
         state = self._cluster.replicas[host].final
         if state.height == height == self._ledger.height:
-            is_new = height > self._cashed_out_height  # All hosts have one state at one height.
-            if is_new:  # First, because a wrong removal also changes the balances.
-                self._check_lifecycle(host, state)
-            chips = [account.chips for account in state.game.accounts]
-            self._ledger.compare(host, chips, state.game.bank)
-            if is_new:
+            self._ledger.compare_state(host, state)
+            if height > self._cashed_out_height:  # All hosts have one state at one height.
                 self._cashed_out_height = height
                 self._check_cash_out(host, state)
                 self._trace.note_convictions(self._network.now_ms, state.membership)
-
-    def _check_lifecycle(self, host: int, state: ChainState) -> None:
-        membership = state.membership
-        removed = [slot for slot, member in enumerate(membership.members) if member.removed]
-        self._ledger.lifecycle.compare(
-            host, removed, is_locked=membership.is_locked, ended=membership.has_ended
-        )
 
     def _check_cash_out(self, host: int, state: ChainState) -> None:
         if self._checks_cash_out:

@@ -7,8 +7,9 @@ only if its span shows an effect.
 """
 
 from collections import Counter
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass
+from functools import partial
 
 from msgspec.structs import replace
 
@@ -64,13 +65,12 @@ class FaultLog:
         table: int,
         trace: Trace,
         now_ms: Callable[[], int],
-        replicas: Callable[[], Mapping[int, Replica]] = dict,
+        find_node: Callable[[s.Role], int | None] = lambda _role: None,
     ) -> None:
         """Create the fault log of table number `table`.
 
         It watches `trace` for the events that end a fault, such as a node's boot or the healing of
-        all faults. `replicas` returns the replicas of the running nodes that are not faulty, by
-        node.
+        all faults. `find_node` returns the node that has a role now, or None.
         """
         self.injections = [
             Injection(index, fault)
@@ -83,13 +83,13 @@ class FaultLog:
         The simulation must then pass the nodes' effects to `observe`, which detects the events.
         """
         self._scenario, self._table, self.trace = scenario, table, trace
-        self._now_ms, self._replicas = now_ms, replicas
+        self._now_ms, self._find_node = now_ms, find_node
         self._open: list[Span] = []
         self._replaceable: dict[object, Span] = {}
         self._nodes: dict[tuple[int, str, int, int], list[int]] = {}  # by index, kind and times
         self._events: Counter[str] = Counter()
         self._waiting: dict[tuple[str, int], list[Callable[[], None]]] = {}
-        self._newest: dict[str, tuple[int, ...]] = {}
+        self._newest: dict[tuple[bytes, str], tuple[int, ...]] = {}
         self._is_healed = False
         trace.on_note = self._on_note
 
@@ -114,29 +114,34 @@ class FaultLog:
             for callback in self._waiting.pop(key):
                 callback()
 
-    def observe(self, effect: object) -> None:
+    def count(self, name: str) -> None:
+        """Record an event that has a coverage counter of the same name."""
+        self.trace.count(name)
+        self.on_event(name)
+
+    def observe(self, effect: object, chain_id: bytes = b"") -> None:
         """Count the events that can trigger a fault, such as rolls and view changes (`EVENTS`).
 
         `effect` must be the output of a non-faulty node. An event counts once, even if several
-        nodes report it.
+        nodes report it. `chain_id` tells tables apart, if the nodes move from one to the next.
         """
+        is_new = partial(self._is_new, chain_id)
         match effect:
-            case BlockExecuted(height, result) if self._is_new("height", height):
+            case BlockExecuted(height, result) if is_new("height", height):
                 self.on_event("betting_closes", len(result.closed))
                 self.on_event("rolls", len(result.rolls))
-            case Committed(header=header) if header.epoch and self._is_new("epoch", header.epoch):
+            case Committed(header=header) if header.epoch and is_new("epoch", header.epoch):
                 self.on_event("epochs")
             case Persist(records):
                 for record in records:
                     if isinstance(record, CertificateLogged) and record.kind == VoteKind.NULLIFY:
-                        is_new = self._is_new("view", record.epoch, record.view)
-                        self.on_event("view_changes", is_new)
+                        self.on_event("view_changes", is_new("view", record.epoch, record.view))
             case _:
                 pass
 
-    def _is_new(self, name: str, *position: int) -> bool:
-        newest = self._newest.get(name, ())
-        self._newest[name] = max(newest, position)
+    def _is_new(self, chain_id: bytes, name: str, *position: int) -> bool:
+        newest = self._newest.get((chain_id, name), ())
+        self._newest[chain_id, name] = max(newest, position)
         return position > newest
 
     def aim(self, injection: Injection) -> bool:
@@ -161,25 +166,6 @@ class FaultLog:
         host = nodes[0] if len(nodes) == 1 else WHOLE_TABLE
         self.trace.note(self._now_ms(), host, "fault", _describe_fault(fault))
         return True
-
-    def _find_node(self, role: s.Role) -> int | None:
-        """Return the node that is now the shooter, the leader or the next leader, as `role` asks.
-
-        The answer comes from the replica that is furthest ahead. It is None if there is no such
-        node.
-        """
-        replicas = self._replicas().values()
-        if not replicas:
-            return None
-        if role == "shooter":
-            game = max((each.final for each in replicas), key=lambda final: final.height).game
-            slots = (slot for slot, session in enumerate(game.sessions) if session is not None)
-            shooter = next(map(game.shooter, slots), None)
-            guests = enumerate(self._scenario.table.guests, self._scenario.table_size)
-            return next((host for slot, host in guests if slot == shooter), shooter)
-        newest = max(replicas, key=lambda each: (each.final.membership.epoch, each.engine.view))
-        view = newest.engine.view + (role == "next-leader")
-        return newest.final.membership.validator_slots[newest.validators.leader(view)]
 
     # Recording.
 
@@ -272,6 +258,29 @@ class FaultLog:
             for node in entry.nodes if not entry.tables or self._table in entry.tables else ():
                 if times := self.trace.attacks.get(node):
                     yield FaultRecord(self._table, None, str(entry.strategy), (node,), *times)
+
+
+def find_member(role: s.Role, replicas: Collection[Replica]) -> int | None:
+    """Return the slot of the member that is now the shooter, the leader or the next leader.
+
+    The answer comes from the one of a table's `replicas` that is furthest ahead. It is None if
+    there is no such member.
+    """
+    if not replicas:
+        return None
+    if role == "shooter":
+        game = max((each.final for each in replicas), key=lambda final: final.height).game
+        slots = (slot for slot, session in enumerate(game.sessions) if session is not None)
+        return next(map(game.shooter, slots), None)
+    newest = max(replicas, key=lambda each: (each.final.membership.epoch, each.engine.view))
+    view = newest.engine.view + (role == "next-leader")
+    return newest.final.membership.validator_slots[newest.validators.leader(view)]
+
+
+def node_of(host: int | None, scenario: s.Scenario) -> int | None:
+    """Return `host` if it runs a node, and for a guest the node whose link the guest opened."""
+    guests = enumerate(scenario.table.guests, scenario.table_size)
+    return next((node for guest, node in guests if guest == host), host)
 
 
 def _describe_fault(fault: s.AnyFault) -> str:

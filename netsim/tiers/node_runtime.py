@@ -1,31 +1,26 @@
-"""The runtime of a full node, with the clocks and the speed of its simulated process."""
+"""The event loop of a simulated node: its speed, its clocks, its cheating and its observers."""
 
 # mypy: disable-error-code="explicit-override"
 # `typing.override` requires Python 3.12.
 
 import math
 from collections.abc import Callable, Sequence
-from dataclasses import replace
+from typing import Any
 
 import trio
 
-from consensus.protocol.effects import LogRecord, Now
+from consensus.protocol.effects import LogRecord, Now, Send
 from netsim.model.process import Process
-from netsim.tiers.relays import Relays
-from node.recording.recorder import RecordedReplica
-from node.replica.genesis import RULES_VERSION
-from node.runtime.runtime import ProtocolRuntime
-from node.storage.journal import NodeJournal
+from netsim.tiers.computer import Computer
+from netsim.tiers.node_tables import ObservedTables
+from node.replica.effects import PeerId, ReplicaEffect
+from node.replica.replica import Replica
+from node.runtime.runtime import Journal, ProtocolRuntime
 from node.storage.table_file import Table
 from transport.link import Credentials
 
 LONG_WAIT_SECONDS = 1.0
 """A wait of this length for the result of an action or a roll counts as noticeable to a player."""
-HANDSHAKE_VERSION = (RULES_VERSION, 0, 1, 0)
-"""The fixed software version that simulated nodes announce in their handshakes.
-
-It keeps the hash of a run's trace independent of the installed release.
-"""
 
 
 class ObservedJournal:
@@ -36,7 +31,7 @@ class ObservedJournal:
 
     def __init__(
         self,
-        journal: NodeJournal,
+        journal: Journal,
         process: Process,
         on_durable: Callable[[Sequence[LogRecord]], None],
     ) -> None:
@@ -58,34 +53,27 @@ class ObservedJournal:
 
 
 class SimulatedRuntime(ProtocolRuntime):
-    """The runtime of a node in a simulated process.
+    """The runtime of one table on a simulated computer.
 
-    It writes a recording like a real node. As with `RunningClock`, its monotonic time leaves out
-    long suspensions of the process.
+    Its replica stays honest: faults change only the frames between the replica and the links. As
+    with `RunningClock`, its monotonic time leaves out long suspensions of the process.
     """
 
-    def __init__(
+    def __init__(  # noqa: PLR0917  (the arguments of `ProtocolRuntime`, plus two)
         self,
-        replica: RecordedReplica,
-        journal: ObservedJournal,
+        computer: Computer,
+        tables: ObservedTables,
+        replica: Replica,
+        journal: Journal,
         table: Table,
         credentials: Credentials,
-        process: Process,
-        *,
-        relays: Relays,
-        on_long_wait: Callable[[], None],
+        **options: Any,  # noqa: ANN401
     ) -> None:
-        """Create the runtime of a node that runs in `process`.
-
-        `on_long_wait` is called once for each wait of the player that reaches `LONG_WAIT_SECONDS`.
-        """
-        credentials = replace(credentials, version=HANDSHAKE_VERSION)
-        super().__init__(
-            replica, journal, table, credentials, on_sync=replica.tape.record_sync,
-            internet=relays.internet, connect_broker=relays.brokers.connect,
-        )  # fmt: skip
-        self._process = process
-        self._on_long_wait = on_long_wait
+        """Create a `ProtocolRuntime` that runs on `computer`, and reports to `tables`."""
+        process = computer.process
+        observed = ObservedJournal(journal, process, self._on_durable)
+        super().__init__(replica, observed, table, credentials, **options)
+        self._computer, self._tables = computer, tables
         self._wait_is_long_at: float | None = None
         wait = self._wakeup.wait
 
@@ -93,19 +81,55 @@ class SimulatedRuntime(ProtocolRuntime):
             await wait(None if deadline_ms is None else deadline_ms + process.uncounted_ms)
 
         self._wakeup.wait = wait_on_trio_clock  # type: ignore[method-assign]
+        self._observer = tables.observe(computer.index, self)
 
     def now(self) -> Now:
         """Return the times that the node's `RunningClock` and wall clock would show."""
         now = super().now()
-        return Now(now.mono_ms - self._process.uncounted_ms, now.wall_ms)
+        return Now(now.mono_ms - self._computer.process.uncounted_ms, now.wall_ms)
 
     def _step(self) -> None:
-        self._process.suspend(self._process.cpu_us)
+        self._computer.process.suspend(self._computer.process.cpu_us)
         super()._step()
         if self._wait_is_long_at is not None and trio.current_time() >= self._wait_is_long_at:
             self._wait_is_long_at = math.inf
-            self._on_long_wait()
+            self._tables.trace.count("long_waits")
         if not (self.replica.pending or self.replica.final.closed):
             self._wait_is_long_at = None
         elif self._wait_is_long_at is None:
             self._wait_is_long_at = trio.current_time() + LONG_WAIT_SECONDS
+
+    def _receive(self, frames: Sequence[tuple[PeerId, bytes]], now: Now) -> list[ReplicaEffect]:
+        self._observer.on_receive(frames)
+        if (attack := self._computer.attack) is not None:
+            frames = [(sender, data) for sender, data in frames if attack.accepts(data)]
+        return super()._receive(frames, now)
+
+    def _perform(self, effects: Sequence[ReplicaEffect], now: Now) -> None:
+        computer = self._computer
+        if not computer.is_running:
+            return
+        self._observer.on_effects(effects)
+        if computer.attack is not None:
+            effects = list(computer.attack.rewrite(self.replica, effects))
+        if (skew := computer.skew) is not None:
+            effects = [
+                rewritten
+                for effect in effects
+                for rewritten in (
+                    [Send(effect.to, frame) for frame in skew.rewrite(effect.frame)]
+                    if isinstance(effect, Send)
+                    else [effect]
+                )
+            ]
+        self._observer.on_send(effects)
+        super()._perform(effects, now)
+
+    def _restart_replica(self, now: Now) -> list[ReplicaEffect]:
+        effects = super()._restart_replica(now)
+        self._observer.on_start()
+        return effects
+
+    def _on_durable(self, records: Sequence[LogRecord]) -> None:
+        if self._computer.is_running:  # A crash undoes the writes that follow it.
+            self._observer.on_durable(records)

@@ -39,8 +39,9 @@ from node.errors import OperatorError
 from node.game.params import GameParams, encode_params
 from node.game.registry import NUMBERS
 from node.lifecycle.stored_tables import store_new_table
+from node.network.interfaces import reserve_port
 from node.replica.state_sync import SYNC_LAG_BLOCKS
-from node.storage.config import DataDir, reserve_port, write_config
+from node.storage.config import DataDir, write_config
 from node.storage.keystore import create_keys
 from transport.base import Address
 

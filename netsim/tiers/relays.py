@@ -10,7 +10,7 @@ from netsim.model.broker import BrokerConditions, Publication, SimulatedBrokers
 from netsim.model.distributions import US_PER_S
 from netsim.scenario import schema as s
 from netsim.tiers.faults import FaultLog, Injection
-from node.storage.internet import InternetSettings
+from node.storage.internet import InternetOptions, InternetSettings
 
 
 class Relays:
@@ -29,6 +29,10 @@ class Relays:
         )
         self.internet = settings if self.brokers else None
         """The settings that connect a node to the simulated brokers, or None if there are none."""
+        self.options = InternetOptions(
+            relays=self.brokers.addresses, relay_only=section.only or None
+        )
+        """The same as a player's options, for a new table."""
 
     async def inject(self, injection: Injection, log: FaultLog) -> None:
         """Apply a fault to one of the simulated MQTT brokers, and record it in `log`.

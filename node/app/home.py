@@ -43,7 +43,6 @@ from node.storage.app_settings import load_app_settings, update_app_settings
 from node.storage.config import Config, DataDir
 from node.storage.internet import InternetOptions, choose_internet
 from node.storage.player import parse_nickname, player_config
-from node.terminal.console import tell
 from node.terminal.status_text import as_sentence
 from node.web.app_state import EarlierGame, HomeGroup
 
@@ -97,7 +96,7 @@ class Home(OwnerPage):
                 with self._away_task_scope:
                     await away_task()
             except Exception as error:  # noqa: BLE001  # The page must outlive a failed table.
-                message = _report(unwrap_operator_error(error))
+                message = self._report(unwrap_operator_error(error))
             # If the app is stopping, this wait does not end, and the app resumes the game later.
             await self._node.stage.wait_for(lambda stage: isinstance(stage, AtHome))
             await trio.lowlevel.checkpoint()
@@ -166,10 +165,19 @@ class Home(OwnerPage):
         try:
             groups = await trio.to_thread.run_sync(self._load_groups)
         except OperatorError as error:
-            message = message or _report(error)
+            message = message or self._report(error)
         self._update(
             stage="home", error=message, progress="", practice=False, lobby=None, groups=groups
         )
+
+    def _report(self, error: BaseException) -> str:
+        """Log and print an error, and return a sentence that describes it on the Home screen."""
+        log_failure(error)
+        if not isinstance(error, OperatorError):
+            traceback.print_exception(error)
+        else:
+            self._node.notices.tell(as_sentence(printable_line(error.terminal_text)))
+        return as_sentence(describe_error(error))
 
     def _load_groups(self) -> tuple[HomeGroup, ...]:
         self._games = self._node.games()
@@ -403,16 +411,6 @@ def _saved_nickname(data_dir: DataDir) -> str:
         last_entered = load_app_settings(data_dir).nickname or None
         return player_config(data_dir, last_entered).nickname
     return ""
-
-
-def _report(error: BaseException) -> str:
-    """Log and print an error, and return a sentence that describes it on the Home screen."""
-    log_failure(error)
-    if not isinstance(error, OperatorError):
-        traceback.print_exception(error)
-    else:
-        tell(as_sentence(printable_line(error.terminal_text)))
-    return as_sentence(describe_error(error))
 
 
 def _describe_group(tables: Sequence[StoredGame], results: ResultStore, me: bytes) -> HomeGroup:

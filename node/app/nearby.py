@@ -7,8 +7,9 @@ import trio
 
 from consensus.encoding import digest, encode
 from node.errors import ErrorCode, OperatorError
+from node.network import mdns
 from node.network.invite import Invite
-from node.network.mdns import DiscoveredTable, browse_tables, distinct_games
+from node.network.mdns import DiscoveredTable, distinct_games
 from node.watched import Watched
 from node.web.lobby import NearbyTable
 from transport.base import parse_address
@@ -40,7 +41,7 @@ class NearbyTables:
         """
         self._searches, self._tables = {False: [], True: []}, {}
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._repeat, browse_tables, False)
+            nursery.start_soon(self._repeat, mdns.browse_tables, False)
             while True:
                 await is_on.wait_for(bool)
                 async with trio.open_nursery() as scanning:

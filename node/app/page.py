@@ -144,7 +144,7 @@ class OwnerPage:
                 listener, token = await listen_again(self._node.data_dir, port, option)
                 self._link = page_link(listener.socket.getsockname()[1], token)
                 self._nursery.start_soon(
-                    OwnerServer(self._routes, token, self._owner).run, listener
+                    OwnerServer(self._routes, token, self.caller).run, listener
                 )
         return self._link
 
@@ -163,7 +163,8 @@ class OwnerPage:
         self._update(has_quit=True)
         self._nursery.start_soon(stop)
 
-    def _owner(self) -> Owner:
+    def caller(self) -> Owner:
+        """Return the player as the caller of an API request from the page."""
         feed = self.shown.feed
         return Owner(
             feed.node, self._rate, feed=feed, app=self.state, app_viewers=self._viewers, page=self

@@ -238,8 +238,6 @@ async def run_app(
     Raises:
         OperatorError: `port` or the data directory cannot be used.
     """
-    from node.app.home import Home
-
     bluetooth = load_app_settings(data_dir).bluetooth
     node = Node(data_dir, NodeOptions(has_home=True, bluetooth=bluetooth, internet=internet), keys)
     async with AsyncExitStack() as stack:
@@ -256,11 +254,7 @@ async def run_app(
                 await _show_link(link, opens_browser=opens_browser)
                 return
         servers = Servers(node, nursery)
-        home = servers.page
-        assert isinstance(home, Home), "the node has a Home"
-        await home.start(resumes=demo is None)
-        nursery.start_soon(node.for_each_table, partial(serve_table, node))
-        nursery.start_soon(node.for_each_table, servers.serve_phones)
+        home = await servers.start_home(resumes=demo is None)
         link = await home.link(port, "--port")
         await servers.open_socket()
         if demo is None:

@@ -2,13 +2,14 @@
 
 from contextlib import suppress
 from dataclasses import dataclass
-from functools import cached_property
+from functools import cached_property, partial
 from typing import TYPE_CHECKING, Annotated
 
 import trio
 from msgspec import Meta
 
 from node.admission.desk import GUEST_SEATS_MAX
+from node.app.table_services import serve_table
 from node.control import requests as control
 from node.control.api import Caller, Request, Routes
 from node.control.control_socket import serve_control
@@ -21,6 +22,7 @@ from node.storage.keystore import VERSION
 from transport.base import parse_address
 
 if TYPE_CHECKING:
+    from node.app.home import Home
     from node.app.page import OwnerPage
 
 ROUTES = Routes(control.ROUTES)
@@ -59,6 +61,20 @@ class Servers:
         page = kind(self._node, requests.ROUTES, self._nursery)
         self._nursery.start_soon(page.run)
         return page
+
+    async def start_home(self, *, resumes: bool) -> "Home":
+        """Start the app on a node that has a Home, but neither its page's server nor its socket.
+
+        With `resumes`, the app returns to the game that was open when it stopped.
+        """
+        from node.app.home import Home
+
+        node, home = self._node, self.page
+        assert isinstance(home, Home), "the node has a Home"
+        await home.start(resumes=resumes)
+        self._nursery.start_soon(node.for_each_table, partial(serve_table, node))
+        self._nursery.start_soon(node.for_each_table, self.serve_phones)
+        return home
 
     async def serve_phones(self, table: OpenTable) -> None:
         """Start this node's web server for phones when it is needed, until cancelled.

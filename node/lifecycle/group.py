@@ -59,9 +59,10 @@ from node.replica.genesis import NONCE_BYTES, RULES_VERSION, Join, MemberKeys, l
 from node.replica.membership import JOIN_BYTES_MAX
 from node.replica.names import normalize_name
 from node.runtime.events import EventDispatcher, GroupChanged
+from node.storage import keystore
 from node.storage.config import Config, DataDir
 from node.storage.internet import NO_OPTIONS, InternetOptions, InternetSettings
-from node.storage.keystore import VERSION, Keys
+from node.storage.keystore import Keys
 from node.storage.store import STORE_FILE
 from node.storage.table_file import Table, params_of, sign_join
 from node.views.lobby import Agreement, JoinRequestView
@@ -447,10 +448,10 @@ class Place(ABC):
     def _receive_computer(self, peer: Peer, presence: Presence, venue: Venue) -> Answer:
         group, link, sender = self.group, peer.link, presence.sender.member
         envelope, is_invited = presence.requests[0].envelope, self._may_watch(peer)
-        if is_invited and link.peer_version != VERSION:
+        if is_invited and link.peer_version != keystore.VERSION:
             own_name = self.own.member.nickname
             self.version_text = versions_text(
-                {sender.nickname: link.peer_version, own_name: VERSION}
+                {sender.nickname: link.peer_version, own_name: keystore.VERSION}
             )
         if link.peer_version[0] != RULES_VERSION:
             return Answer(refusal=OTHER_RULES_REFUSAL)
@@ -641,9 +642,9 @@ class Place(ABC):
 
     async def _step_and_wait(self) -> None:
         woken = self.group.woken = trio.Event()
-        started = time.process_time()
+        started = time.thread_time()
         self.step()
-        await trio.sleep(max(STEP_SECONDS_MIN, PAUSE_FACTOR * (time.process_time() - started)))
+        await trio.sleep(max(STEP_SECONDS_MIN, PAUSE_FACTOR * (time.thread_time() - started)))
         with trio.move_on_after(TICK_SECONDS):
             await woken.wait()
 

@@ -35,7 +35,7 @@ from node.group.result_store import ResultStore
 from node.lifecycle.group import LocalPlayer, OpenGroup, Place
 from node.lifecycle.handover import Handover
 from node.lifecycle.notices import Notices
-from node.lifecycle.open_table import OpenTable, open_table
+from node.lifecycle.open_table import MakeRuntime, OpenTable, open_table
 from node.lifecycle.seating import (
     NewTable,
     host_table,
@@ -50,6 +50,7 @@ from node.offline.stored_games import StoredGame, delete_empty_games, delete_fil
 from node.offline.stored_reports import StoredReports
 from node.replica.genesis import NONCE_BYTES
 from node.runtime.events import EventDispatcher, StageChanged
+from node.runtime.runtime import ProtocolRuntime
 from node.storage.config import Config, DataDir, require_no_links, require_not_exported
 from node.storage.files import LOCK_FILE, lock_data_dir, require_private_disk
 from node.storage.internet import NO_OPTIONS, InternetOptions
@@ -164,7 +165,14 @@ class Node:
         decisions: How often the player has confirmed or rejected a result, or renamed a device.
     """
 
-    def __init__(self, data_dir: DataDir, options: NodeOptions, keys: Keys | None = None) -> None:
+    def __init__(
+        self,
+        data_dir: DataDir,
+        options: NodeOptions,
+        keys: Keys | None = None,
+        *,
+        make_runtime: MakeRuntime = ProtocolRuntime,
+    ) -> None:
         """Create a node that is in no game. Without `keys`, it loads or creates them on demand."""
         self.data_dir = data_dir
         self.options = options
@@ -174,7 +182,7 @@ class Node:
         self.adapter = Adapter(self._show_bluetooth_problem)
         self.uses_bluetooth = Watched(options.bluetooth)
         self.decisions = Watched(0)
-        self._keys = keys
+        self._keys, self._make_runtime = keys, make_runtime
         self._results: ResultStore | None = None
         self._activity = Watched[_Activity | None](None)
 
@@ -363,7 +371,9 @@ class Node:
         the node remembers of its previous table, if any.
         """
         self._enter(Starting())
-        async with open_table(group, table, handover=handover) as opened:
+        async with open_table(
+            group, table, handover=handover, make_runtime=self._make_runtime
+        ) as opened:
             if (internet := opened.runtime.mesh.internet) is not None:
                 self.notices.tell_once(internet.notice)
             self.notices.tell(f"{table.descriptor.name}: at the table")

@@ -1,10 +1,11 @@
 """A table at which the node is playing: its event loop, and the services around that."""
 
 import logging
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, closing, suppress
 from dataclasses import asdict, replace
 from functools import partial
+from typing import TypeAlias
 
 import trio
 
@@ -30,7 +31,7 @@ from node.lifecycle.stored_tables import (
 from node.lifecycle.table_place import TablePlace
 from node.network.address_book import AddressBook, load_address_book
 from node.network.broker_links import watch_outage
-from node.network.interfaces import is_port_free
+from node.network.interfaces import is_port_free, reserve_port
 from node.network.upnp import maintain_port_mapping
 from node.recording.entries import InputKind, describe_error
 from node.recording.recorder import RecordedReplica, RecordingTape
@@ -49,7 +50,7 @@ from node.runtime.saved_statistics import (
     read_history,
     save_statistics_periodically,
 )
-from node.storage.config import Config, TableDir, load_internet, reserve_port
+from node.storage.config import Config, TableDir, load_internet
 from node.storage.encryption import EncryptedJournal
 from node.storage.files import restrict_directory
 from node.storage.internet import (
@@ -70,6 +71,9 @@ from node.views.versions import versions_text
 from transport.base import Address, parse_address
 
 log = logging.getLogger(__name__)
+
+MakeRuntime: TypeAlias = Callable[..., ProtocolRuntime]
+"""`ProtocolRuntime`, or the subclass with which the simulator observes and slows down a node."""
 
 
 class OpenTable:
@@ -239,7 +243,7 @@ class OpenTable:
 
 @asynccontextmanager
 async def open_table(
-    group: OpenGroup, table: Table, *, handover: Handover | None
+    group: OpenGroup, table: Table, *, handover: Handover | None, make_runtime: MakeRuntime
 ) -> AsyncIterator[OpenTable]:
     """Run a stored table until the context exits. The caller holds the data directory's lock.
 
@@ -273,7 +277,7 @@ async def open_table(
         internet, inherited = _choose_internet(table_dir, player.internet, config)
         listen = _listen_address(group, port, internet)
         bluetooth = player.bluetooth and player.bluetooth(table.descriptor.group, table.chain_id)
-        runtime = ProtocolRuntime(
+        runtime = make_runtime(
             replica, journal, table, credentials_of(keys),
             events=group.events, results=results, book=book, resume=resume,
             is_restart_due=ring.is_run_too_long, on_sync=tape.record_sync,

@@ -31,19 +31,20 @@ from node.errors import OperatorError, trying_to
 from node.game.params import decode_params
 from node.lifecycle.group import COPY_FOUND, LocalPlayer, OpenGroup, Place
 from node.lifecycle.notices import Notices
+from node.network import mdns
 from node.network.adapter import hosting_warning
 from node.network.address_book import AddressEntry, load_address_book
 from node.network.broker_links import open_rendezvous, watch_outage
-from node.network.interfaces import announced_addresses, is_port_free
+from node.network.interfaces import announced_addresses, is_port_free, reserve_port
 from node.network.invite import Invite
 from node.network.invite_dialing import dial_inviter
-from node.network.mdns import advertise_table, browse_tables, lan_address
 from node.offline.stored_games import latest_game, list_games
 from node.replica.genesis import MEMBERS_MAX, RULES_VERSION, Descriptor, chain_id_of, lobby_id_of
 from node.replica.membership import Membership, new_member
 from node.replica.names import validate_name
+from node.storage import keystore
 from node.storage.app_settings import load_app_settings, update_app_settings
-from node.storage.config import Config, DataDir, load_internet, reserve_port
+from node.storage.config import Config, DataDir, load_internet
 from node.storage.files import status_file
 from node.storage.internet import (
     NO_OPTIONS,
@@ -53,7 +54,7 @@ from node.storage.internet import (
     public_hosts,
     write_internet,
 )
-from node.storage.keystore import VERSION, Keys, credentials_of
+from node.storage.keystore import Keys, credentials_of
 from node.storage.table_file import Table, member_of
 from node.views.lobby import LobbyPlayer, LobbyView
 from node.views.versions import versions_text
@@ -199,7 +200,7 @@ class HostedLobby(Place):
                     local_links.advertise(listen, advertise)
                 nursery.start_soon(local_links.receive, listener)
             if self.is_advertised:
-                nursery.start_soon(advertise_table, listen, advertise)
+                nursery.start_soon(mdns.advertise_table, listen, advertise)
             task_status.started()
 
     def internet_offer(self) -> InternetSettings:
@@ -389,11 +390,11 @@ class Joiner(Place):
 
     async def _nearby_invites(self) -> list[Invite]:
         is_hidden = self.internet is not None and self.internet.relay_only
-        if not is_hidden and lan_address(self.group.player.config.listen) is not None:
+        if not is_hidden and mdns.lan_address(self.group.player.config.listen) is not None:
             with suppress(OperatorError):
                 return [
                     invite
-                    for invite in (found.invite for found in await browse_tables())
+                    for invite in (found.invite for found in await mdns.browse_tables())
                     if invite.group == self.group.id
                     and (invite.host == self._invite.host or self.knows(invite.host))
                 ]
@@ -467,7 +468,8 @@ class Joiner(Place):
             c.member.nickname for c in room.computers if situation.roster.is_removed(c.identity)
         ]
         notes = (*self.agreement.notes, *(f"You have removed {name}." for name in removed))
-        versions = {"the host": peer.link.peer_version, self._own.member.nickname: VERSION}
+        own_name = self._own.member.nickname
+        versions = {"the host": peer.link.peer_version, own_name: keystore.VERSION}
         lobby = LobbyView(
             table=room.terms.name, params=room.terms.params, seats=room.seats,
             keeps_stacks=bool(room.terms.keeps_stacks),

@@ -1,4 +1,4 @@
-"""List this computer's IP addresses, and choose the ones to give to other players (PROTOCOL 14).
+"""Choose the IP addresses and the port at which other players reach this computer (PROTOCOL 14).
 
 The address with the default route is not simply preferred. With a VPN that address is not on the
 LAN, and a computer that is itself the hotspot has no default route.
@@ -7,12 +7,14 @@ LAN, and a computer that is itself the hotspot has no default route.
 import errno
 import ipaddress
 import re
+import secrets
 import socket
 from collections.abc import Iterator, Sequence
-from contextlib import suppress
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from itertools import chain
 
+from node.errors import OperatorError
 from node.replica.genesis import ADDRESSES_MAX
 from transport.base import Address
 from transport.features import ignore_closing_connections
@@ -24,6 +26,11 @@ INTERFACE_ADDRESSES_MAX = ADDRESSES_MAX - 1
 """Maximum number of interface addresses in an invite or announcement. It leaves room for the
 external address from UPnP.
 """
+PORTS = range(20_000, 32_000)
+"""Ports to choose from when the configured port is 0. They lie below the ephemeral range for
+outgoing connections, so the port is likely to be free when the node restarts.
+"""
+PORT_ATTEMPTS = 64
 _TUNNEL_NAME = re.compile(r"u?tun|tap|wg|zt|feth|ham|tailscale|ipsec|zerotier|.*vpn", re.IGNORECASE)
 """Matches the names of VPN interfaces. Those that emulate Ethernet lack the point-to-point flag."""
 _HOST_ONLY_NAME = re.compile(
@@ -99,13 +106,54 @@ def is_port_free(port: int) -> bool:
     own = (str(address.ip) for address in local_addresses())
     for host in "0.0.0.0", "::", "127.0.0.1", "::1", *own:  # noqa: S104  (it does not listen)
         try:
-            with socket.socket(Address(host, port).family) as probe:
-                ignore_closing_connections(probe)
-                probe.bind((host, port))
+            with hold_port(Address(host, port), was_used=True):
+                pass
         except OSError as error:  # Any other error means that this computer lacks the address.
             if error.errno in {errno.EADDRINUSE, errno.EACCES}:
                 return False
     return True
+
+
+@contextmanager
+def reserve_port(listen: Address, preferred: int = 0) -> Iterator[Address]:
+    """Yield `listen` with a concrete port, choosing and reserving a free one if it is 0.
+
+    The port is `preferred` if that is free and not 0, else one of `PORTS`. It stays reserved until
+    the context exits. An explicit port is neither checked nor reserved.
+
+    Raises:
+        OperatorError: The host is not an address of this machine, or no port is free.
+    """
+    if listen.port:
+        yield listen
+        return
+    reason = "no port is free"
+    for attempt in range(PORT_ATTEMPTS):
+        is_preferred = bool(preferred) and not attempt
+        port = preferred if is_preferred else PORTS[secrets.randbelow(len(PORTS))]
+        with ExitStack() as held:
+            try:
+                held.enter_context(hold_port(Address(listen.host, port), was_used=is_preferred))
+            except OSError as error:
+                reason = error.strerror or str(error)
+                continue
+            yield Address(listen.host, port)
+            return
+    raise OperatorError(f"cannot listen on {listen}: {reason}")
+
+
+@contextmanager
+def hold_port(address: Address, *, was_used: bool) -> Iterator[None]:
+    """Bind a TCP port without listening, so that connections to it are refused.
+
+    With `was_used`, connections that are still closing do not count as a use of the port. Raises
+    `OSError` if the port is in use, or if the host is not an address of this machine.
+    """
+    with socket.socket(address.family) as reservation:
+        if was_used:
+            ignore_closing_connections(reservation)
+        reservation.bind(tuple(address))
+        yield
 
 
 def _usable_addresses() -> Iterator[LocalAddress]:

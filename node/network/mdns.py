@@ -92,7 +92,7 @@ async def advertise_table(listen: Address, advertise: Advertise) -> None:
         address, table = current()
         async with trio.open_nursery() as nursery:
             if address is not None and table is not None:
-                nursery.start_soon(_register_service, address, table)
+                nursery.start_soon(register_service, address, table)
             while current() == (address, table):  # noqa: ASYNC110  (no change notification)
                 await trio.sleep(LAN_POLL_SECONDS)
             nursery.cancel_scope.cancel()
@@ -122,7 +122,8 @@ def _open_zeroconf() -> "Zeroconf":
     return Zeroconf(ip_version=IPVersion.V6Only if is_ipv6 else IPVersion.V4Only)
 
 
-async def _register_service(address: Address, table: DiscoveredTable) -> None:
+async def register_service(address: Address, table: DiscoveredTable) -> None:
+    """Answer mDNS queries with `table` until cancelled. A failure is only logged."""
     from zeroconf import Error, ServiceInfo
 
     label = os.urandom(6).hex()

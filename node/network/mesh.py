@@ -43,9 +43,7 @@ from transport.base import (
     PathInfo,
     parse_address,
 )
-from transport.broker import mqtt
 from transport.broker.rendezvous import Rendezvous
-from transport.broker.session import ConnectBroker
 from transport.endpoint import LinkListener, dial, dial_first
 from transport.link import MESSAGE_BYTES_MAX, TIMEOUT_POLL_SECONDS, Credentials, DirectReader, Link
 from transport.wakeup import Wakeup
@@ -145,7 +143,6 @@ class Mesh:
         wakeup: Wakeup | None = None,
         local_links: LocalLinkProvider | None = None,
         internet: InternetSettings | None = None,
-        connect_broker: ConnectBroker = mqtt.connect_broker,
         group_links: GroupLinks = NO_GROUP_LINKS,
     ) -> None:
         """Create the mesh. It opens no links until `run` is called.
@@ -159,7 +156,6 @@ class Mesh:
             wakeup: The event loop's wakeup. With it, the event loop reads link sockets directly.
             local_links: Also reaches the members nearby, such as over Bluetooth.
             internet: Also reaches the members through these brokers.
-            connect_broker: Opens a connection to a broker.
             group_links: Serves the nodes of the same group that are not at this table.
         """
         self.counters = Counters()
@@ -196,11 +192,7 @@ class Mesh:
         self.broker_links: BrokerLinks | None = None
         if internet is not None:
             rendezvous = Rendezvous(
-                internet.brokers,
-                internet.secret,
-                credentials,
-                connect_broker,
-                self._is_known,
+                internet.brokers, internet.secret, credentials, is_member=self._is_known
             )
             self.broker_links = BrokerLinks(
                 rendezvous, self, self.nat, group_links, credentials, self._group

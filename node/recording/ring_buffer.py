@@ -134,10 +134,6 @@ class RecordingRing:
             os.close(self._file)
             self._file = None
 
-    def abandon(self) -> None:
-        """Write nothing more, not even the buffered entries, as if the process had been killed."""
-        self._is_stopped = True
-
     def _stop(self, reason: str) -> None:
         """Stop recording permanently, because a run with missing inputs cannot be replayed."""
         log.warning("recording stopped; the node keeps running reason=%s", reason)

@@ -70,8 +70,6 @@ from node.storage.table_file import Table, params_of
 from node.views.table import PlayerViews
 from node.watched import Watched
 from transport.base import Address
-from transport.broker import mqtt
-from transport.broker.session import ConnectBroker
 from transport.link import Credentials
 from transport.wakeup import Wakeup
 
@@ -157,7 +155,6 @@ class ProtocolRuntime:
         rolls: Iterable[RollResult] = (),
         local_links: LocalLinkProvider | None = None,
         internet: InternetSettings | None = None,
-        connect_broker: ConnectBroker = mqtt.connect_broker,
         group_links: GroupLinks = NO_GROUP_LINKS,
     ) -> None:
         """Take ownership of a replica. From now on only the runtime passes inputs to it.
@@ -179,7 +176,6 @@ class ProtocolRuntime:
             rolls: Rolls settled before this start.
             local_links: See `Mesh`.
             internet: See `Mesh`.
-            connect_broker: See `Mesh`.
             group_links: See `Mesh`.
         """
         self.table = table
@@ -188,8 +184,7 @@ class ProtocolRuntime:
         contacts = [Contact(slot, *member) for slot, member in enumerate(self.book.members)]
         self.mesh = Mesh(
             table, contacts, self.book, credentials, self._wakeup.wake, wakeup=self._wakeup,
-            local_links=local_links, internet=internet, connect_broker=connect_broker,
-            group_links=group_links,
+            local_links=local_links, internet=internet, group_links=group_links,
         )  # fmt: skip
         self.events = EventDispatcher() if events is None else events
         self.results = results
@@ -424,7 +419,7 @@ class ProtocolRuntime:
         if self.mesh.changes:
             effects += self._handle_link_changes(now)
         if (frames := self.mesh.take(BATCH_FRAMES_MAX)) and not self.is_suspended:
-            effects += replica.receive(frames, now)
+            effects += self._receive(frames, now)
         if self._can_submit:
             effects += self._submit(self.submissions.take(), now)
         if self._guest_actions.queued:
@@ -437,6 +432,9 @@ class ProtocolRuntime:
             self._perform(effects, now)
         self.mesh.throttle(self.replica.budget.postponed)
         self.health.check(self.replica, self.halted)
+
+    def _receive(self, frames: Sequence[tuple[PeerId, bytes]], now: Now) -> list[ReplicaEffect]:
+        return self.replica.receive(frames, now)
 
     @property
     def _can_submit(self) -> bool:
@@ -472,61 +470,59 @@ class ProtocolRuntime:
         sockets and share the next commit. And a table view can never show state that is not yet
         durable.
         """
-        while effects:
-            early_sends, records, answers, others = partition_effects(effects)
-            for send in early_sends:
-                self.mesh.send(send.to, send.frame)
-            if records:
-                self.mesh.flush()
-                self._write(partial(self._journal.append, records), now)
-                self._written.set()
-                self.counters.commits += 1
-                self.counters.records += len(records)
-            if answers:
-                self.submissions.answer(answers)
-            follow_up: list[ReplicaEffect] = []
-            envelopes: Sequence[bytes] = ()
-            has_rolled = False
-            for effect in others:
-                match effect:
-                    case Send():
-                        self.mesh.send(effect.to, effect.frame)
-                    case Committed():
-                        envelopes = effect.body.actions
-                        self.counters.count_block(effect)
-                        self.newest_block = effect
-                        self.events.publish(
-                            BlockFinalized(
-                                effect.height,
-                                effect.hash,
-                                effect.header.time_ms,
-                                len(effect.body.actions),
-                            )
-                        )
-                    case BlockExecuted():
-                        self._guest_actions.on_block_executed(effect.result, envelopes)
-                        self._on_block_executed(effect)
-                        has_rolled = has_rolled or bool(effect.result.rolls)
-                    case DiceRevealed():
-                        self.events.publish(effect)
-                    case RequestEntropy(size):
-                        assert 0 < size <= ENTROPY_BYTES_MAX, (
-                            f"invalid entropy request of {size} bytes"
-                        )
-                        follow_up += self.replica.entropy(os.urandom(size), now)
-                    case PeerFault(peer, fault):
-                        self.peer_limits.report_fault(peer, fault, now)
-                    case Halt(reason):
-                        self._halt(reason)
-                    case StateSyncCompleted(height):
-                        follow_up += self._restart_after_state_sync(height, now)
-                    case _:
-                        assert_never(effect)
+        early_sends, records, answers, others = partition_effects(effects)
+        for send in early_sends:
+            self.mesh.send(send.to, send.frame)
+        if records:
             self.mesh.flush()
-            if has_rolled:
-                # A player who has seen the dice may request their proof right away.
-                self._write(self._journal.checkpoint, now)
-            effects = follow_up
+            self._write(partial(self._journal.append, records), now)
+            self._written.set()
+            self.counters.commits += 1
+            self.counters.records += len(records)
+        if answers:
+            self.submissions.answer(answers)
+        follow_up: list[ReplicaEffect] = []
+        envelopes: Sequence[bytes] = ()
+        has_rolled = False
+        for effect in others:
+            match effect:
+                case Send():
+                    self.mesh.send(effect.to, effect.frame)
+                case Committed():
+                    envelopes = effect.body.actions
+                    self.counters.count_block(effect)
+                    self.newest_block = effect
+                    self.events.publish(
+                        BlockFinalized(
+                            effect.height,
+                            effect.hash,
+                            effect.header.time_ms,
+                            len(effect.body.actions),
+                        )
+                    )
+                case BlockExecuted():
+                    self._guest_actions.on_block_executed(effect.result, envelopes)
+                    self._on_block_executed(effect)
+                    has_rolled = has_rolled or bool(effect.result.rolls)
+                case DiceRevealed():
+                    self.events.publish(effect)
+                case RequestEntropy(size):
+                    assert 0 < size <= ENTROPY_BYTES_MAX, f"invalid entropy request of {size} bytes"
+                    follow_up += self.replica.entropy(os.urandom(size), now)
+                case PeerFault(peer, fault):
+                    self.peer_limits.report_fault(peer, fault, now)
+                case Halt(reason):
+                    self._halt(reason)
+                case StateSyncCompleted(height):
+                    follow_up += self._restart_after_state_sync(height, now)
+                case _:
+                    assert_never(effect)
+        self.mesh.flush()
+        if has_rolled:
+            # A player who has seen the dice may request their proof right away.
+            self._write(self._journal.checkpoint, now)
+        if follow_up:
+            self._perform(follow_up, now)
 
     def _restart_after_state_sync(self, height: int, now: Now) -> list[ReplicaEffect]:
         """Restart the replica from a downloaded state, which the journal already contains."""

@@ -8,11 +8,8 @@ Users may edit `bitcraps.toml`. All other files in the directory are written onl
 
 import difflib
 import os
-import random
 import re
-import socket
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -31,15 +28,9 @@ from node.storage.files import (
 from node.storage.internet import NO_OPTIONS, InternetOptions, InternetSettings, read_internet
 from node.storage.toml import parse_toml
 from transport.base import Address, parse_address
-from transport.features import ignore_closing_connections
 
 CONFIG_BYTES_MAX = 64 << 10
 DEFAULT_LISTEN = "0.0.0.0:0"
-PORTS = range(20_000, 32_000)
-"""Ports to choose from when the configured port is 0. They lie below the ephemeral range for
-outgoing connections, so the port is likely to be free when the node restarts.
-"""
-PORT_ATTEMPTS = 64
 NODE_FILES = (
     "identity.key", "bitcraps.toml", "current.txt", "lobby.txt", "moved.txt",
     "node.log", "node.log.1", "node.log.2", "node.log.3",
@@ -404,35 +395,3 @@ def write_config(data_dir: DataDir, nickname: str, listen: str = DEFAULT_LISTEN)
 def _quoted(text: str) -> str:
     """Quote `text` as a TOML basic string. It must not contain control characters."""
     return '"' + text.replace("\\", "\\\\").replace('"', '\\"') + '"'
-
-
-@contextmanager
-def reserve_port(listen: Address, preferred: int = 0) -> Iterator[Address]:
-    """Yield `listen` with a concrete port, choosing and reserving a free one if it is 0.
-
-    The port is `preferred` if that is free and not 0, else one of `PORTS`. It stays reserved until
-    the context exits. An explicit port is neither checked nor reserved.
-
-    Raises:
-        OperatorError: The host is not an address of this machine, or no port is free.
-    """
-    if listen.port:
-        yield listen
-        return
-    rng = random.SystemRandom()
-    reason = "no port is free"
-    for attempt in range(PORT_ATTEMPTS):
-        is_preferred = bool(preferred) and not attempt
-        # Binding without SO_REUSEADDR reserves the port. The socket does not listen, so incoming
-        # connections are refused.
-        with socket.socket(listen.family) as reservation:
-            try:
-                if is_preferred:  # Connections of the previous game may still be closing.
-                    ignore_closing_connections(reservation)
-                reservation.bind((listen.host, preferred if is_preferred else rng.choice(PORTS)))
-            except OSError as error:
-                reason = error.strerror or str(error)
-                continue
-            yield Address(listen.host, int(reservation.getsockname()[1]))
-            return
-    raise OperatorError(f"cannot listen on {listen}: {reason}")

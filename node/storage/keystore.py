@@ -113,10 +113,10 @@ def _link_message(handshake_hash: bytes) -> bytes:
     return PROTOCOL_NAME + bytes((Domain.LINK,)) + handshake_hash
 
 
-def create_keys(path: Path, passphrase: str = "") -> Keys:
-    """Generate a new master secret, write it to the private file `path` and return its keys.
+def create_keys(path: Path, passphrase: str = "", *, master: bytes = b"") -> Keys:
+    """Write a master secret to the private file `path`, and return its keys.
 
-    The secret is encrypted unless `passphrase` is empty.
+    The secret is random unless `master` gives it. It is encrypted unless `passphrase` is empty.
 
     Raises:
         OperatorError: The file exists, cannot be written or would not be private, or the
@@ -125,7 +125,7 @@ def create_keys(path: Path, passphrase: str = "") -> Keys:
     _check_passphrase(passphrase)
     make_directory(path.parent)
     require_private_disk(path.parent)
-    master = os.urandom(SECRET_BYTES)
+    master = master or os.urandom(SECRET_BYTES)
     if passphrase:
         salt, nonce = os.urandom(16), os.urandom(12)
         ciphertext = _passphrase_cipher(passphrase, salt).encrypt(nonce, master, PROTOCOL_NAME)

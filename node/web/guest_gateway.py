@@ -31,7 +31,7 @@ from node.web.http import (
     Handler,
     Request,
 )
-from transport.broker.mqtt import connect_broker
+from transport.broker import mqtt
 from transport.broker.session import BrokerError, BrokerSession, BrokerUrl, ConnectBroker
 from transport.link import Credentials
 from transport.noise import KEY_BYTES, NoiseError
@@ -279,7 +279,7 @@ class Gateway:
         handler: Handler,
         *,
         is_seated: Callable[[bytes], bool],
-        connect: ConnectBroker = connect_broker,
+        connect: ConnectBroker | None = None,
     ) -> None:
         """Create the gateway through which guests' browsers reach this node, without connecting.
 
@@ -290,7 +290,7 @@ class Gateway:
                 the URL that it opened.
             handler: Returns the response to a guest's request.
             is_seated: Returns True for the identity key of a guest at the table.
-            connect: Opens a connection to a broker.
+            connect: Opens a connection to a broker. The default is `mqtt.connect_broker`.
         """
         secret = guest_secret(rendezvous_secret)
         self._brokers = brokers
@@ -299,7 +299,7 @@ class Gateway:
         self._credentials = credentials
         self._handler = handler
         self._is_seated = is_seated
-        self._connect = connect
+        self._connect = connect or mqtt.connect_broker
         self._links: dict[bytes, GuestLink] = {}
         self._used_ids: dict[bytes, None] = {}  # Oldest first.
         self._callers: dict[str, _Caller] = {}

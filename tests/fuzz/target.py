@@ -21,7 +21,7 @@ from trio.testing import MockClock
 
 from netsim.model.host import WALL_MS_START
 from node.network import upnp
-from node.storage.config import reserve_port
+from node.network.interfaces import reserve_port
 from transport.base import Address
 
 T = TypeVar("T")

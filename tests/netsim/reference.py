@@ -175,7 +175,9 @@ def _faults() -> Iterator[str]:
     yield "### Roles"
     yield _wrap(
         "The key `nodes` accepts the `leader` of the newest view, the `next-leader` after it, and "
-        "the `shooter` of the first session. [Aim a fault](../how-to/aim-a-fault.md) has examples."
+        "the `shooter` of the first session. In the node tier, they are those of the newest table "
+        "in use. That tier also has the `host`: the node that runs the lobby, or at a table the "
+        "one that will draft the next table. [Aim a fault](../how-to/aim-a-fault.md) has examples."
     )
     yield "### Kinds of frame"
     names = ", ".join(f"`{name}`" for name in s.FRAME_KINDS)

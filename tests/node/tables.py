@@ -10,8 +10,9 @@ from typing import Any, TypeAlias
 
 from netsim.cluster.genesis import build_signed_table, member_keys
 from node.network.address_book import AddressBook, genesis_entries
+from node.network.interfaces import PORTS
 from node.network.mesh import Contact, Mesh
-from node.storage.config import PORTS, Config
+from node.storage.config import Config
 from node.storage.keystore import Keys, credentials_of
 from node.storage.table_file import Table
 from transport.base import Address

@@ -71,6 +71,7 @@ OTHER_SWEEPS = {
     "lossy-udp": Seeds(8, 6.9),
     "timed": Seeds(15, 6.0),
     "guests": Seeds(5, 4.5),
+    "game-night": Seeds(200, 8.0),
     "idle": Seeds(3, 5.5),
 }
 """Scenarios get more seeds the more faults they mix, and the less a seed costs."""

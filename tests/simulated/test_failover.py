@@ -8,10 +8,10 @@ import pytest
 import trio
 from trio.testing import MockClock
 
+from netsim.model.environment import deterministic_environment
 from netsim.model.nat import NatKind
 from netsim.model.network_model import Links, NetworkModel
 from netsim.model.virtual_sockets import HOST, PORT, VirtualNetwork, address_of
-from netsim.tiers.node import deterministic_environment
 from tests.cases import long_cases
 from tests.node.network.test_mesh import MeshPeer
 from tests.node.tables import make_table

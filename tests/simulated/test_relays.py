@@ -9,12 +9,14 @@ import pytest
 import trio
 from trio.testing import MockClock
 
+from netsim.checkers.accounting import AccountingChecker
 from netsim.cluster.craps_cluster import CRAPS
 from netsim.model.broker import BrokerConditions
+from netsim.model.environment import deterministic_environment
 from netsim.runner.simulate import simulate
 from netsim.scenario.resolve import resolve
 from netsim.scenario.schema import load_scenario, parse_scenario
-from netsim.tiers.node import NodeTierRun, deterministic_environment
+from netsim.tiers.node import NodeTierRun
 from node.game.operations import CreateSession
 from node.runtime.runtime import ProtocolRuntime
 from tests.cases import long_cases
@@ -57,20 +59,25 @@ def run_table(
         async with trio.open_nursery() as nursery:
             nursery.start_soon(run.run, None, lambda _ms: None)
             await trio.sleep(5)
-            paths.update(run._link_paths().values())
+            paths.update(run.link_paths().values())
             result = await script(run)
-            paths.update(run._link_paths().values())
+            paths.update(run.link_paths().values())
             nursery.cancel_scope.cancel()
         return result
 
-    with deterministic_environment(1), run.network.patch_udp():
+    with deterministic_environment(1):
         result = trio.run(main, clock=MockClock(autojump_threshold=0))
     assert (run.violation, paths) == (None, {"broker"})
     return result
 
 
 def runtimes(run: NodeTierRun) -> list[ProtocolRuntime]:
-    return [node.runtime for node in run._nodes if node.runtime is not None]
+    return [*run.runtimes().values()]
+
+
+def ledger(run: NodeTierRun) -> AccountingChecker:
+    (table,) = run.tables
+    return table.ledger
 
 
 def relays_in_use(run: NodeTierRun) -> list[int]:
@@ -95,9 +102,9 @@ async def highest_rate(run: NodeTierRun, seconds: float) -> float:
 @pytest.mark.parametrize("nodes", [4, *long_cases(8)])
 def test_node_publishes_at_most_5_messages_a_second(tmp_path: Path, nodes: int) -> None:
     async def script(run: NodeTierRun) -> tuple[float, int, int]:
-        height = run._height
+        height = ledger(run).height
         rate = await highest_rate(run, 20)
-        return rate, run._count_rolls(), run._height - height
+        return rate, ledger(run).tally.rolls, ledger(run).height - height
 
     rate, rolls, blocks = run_table(tmp_path, nodes, 'roll_every = "20s"', script)
     print(f"{rate} messages a second, {blocks} blocks")
@@ -118,12 +125,12 @@ def test_idle_node_publishes_under_1_message_a_second_while_members_are_absent(
     tmp_path: Path,
 ) -> None:
     async def script(run: NodeTierRun) -> float:
-        for node in run._nodes[1:5]:
+        for node in run.computers[1:5]:
             run._crash(node)
         await trio.sleep(45)
         rate = await highest_rate(run, 60)
-        for node in run._nodes[1:5]:
-            node.restart.set()
+        for node in run.computers[1:5]:
+            node.restart()
         await trio.sleep(FAILOVER_SECONDS)
         return rate
 
@@ -135,7 +142,7 @@ def test_links_return_soon_after_a_long_outage_of_all_relays(tmp_path: Path) -> 
         for broker in run.relays.brokers:
             broker.stop()
         await trio.sleep(60)
-        paths = set(run._link_paths().values())
+        paths = set(run.link_paths().values())
         run.relays.heal()
         await trio.sleep(5)
         return paths
@@ -145,9 +152,9 @@ def test_links_return_soon_after_a_long_outage_of_all_relays(tmp_path: Path) -> 
 
 def test_fast_table_keeps_rolling_and_stays_within_a_limit_of_25_a_second(tmp_path: Path) -> None:
     async def script(run: NodeTierRun) -> tuple[float, int, int]:
-        rolls = run._count_rolls()
+        rolls = ledger(run).tally.rolls
         rate = await highest_rate(run, 4)
-        return rate, run._count_rolls() - rolls, run.relays.counters()["relay_rate_drops"]
+        return rate, ledger(run).tally.rolls - rolls, run.relays.counters()["relay_rate_drops"]
 
     rate, rolls, drops = run_table(tmp_path, 4, 'think = "50ms"', script)
     assert rate > 10
@@ -178,7 +185,7 @@ def test_action_sent_to_a_dead_relay_is_final_within_3_seconds(
         run.relays.brokers[0].stop(silent=silent)
         runtimes(run)[1].submit_nowait(CreateSession(CRAPS), lambda _answer: None)
         await trio.sleep(FAILOVER_SECONDS)
-        return [len(node.replica.final.game.sessions) for node in run._nodes if node.replica]
+        return [len(runtime.replica.final.game.sessions) for runtime in runtimes(run)]
 
     assert run_table(tmp_path, 4, IDLE, script) == [1] * 4
 
@@ -193,9 +200,9 @@ def test_links_move_to_the_next_relay_when_one_keeps_losing_messages(
             BrokerConditions(loss=0.2) if fault == "loss" else BrokerConditions(corruption=0.2)
         )
         await trio.sleep(6)
-        rolls = run._count_rolls()
+        rolls = ledger(run).tally.rolls
         await trio.sleep(6)
-        return before, relays_in_use(run), run._count_rolls() - rolls
+        return before, relays_in_use(run), ledger(run).tally.rolls - rolls
 
     before, after, rolls = run_table(tmp_path, 3, 'think = "1s"', script)
     assert (before, after) == ([0] * 3, [1] * 3)

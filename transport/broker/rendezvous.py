@@ -19,6 +19,7 @@ from typing import NamedTuple, NoReturn
 import trio
 
 from transport.base import LinkFault, LinkRefused
+from transport.broker import mqtt
 from transport.broker.envelope import (
     NONCE_BYTES,
     OPEN,
@@ -29,7 +30,6 @@ from transport.broker.envelope import (
     Publish,
     Segment,
 )
-from transport.broker.mqtt import connect_broker
 from transport.broker.session import (
     BrokerError,
     BrokerSession,
@@ -201,7 +201,7 @@ class Rendezvous:
         urls: Sequence[BrokerUrl],
         secret: bytes,
         credentials: Credentials,
-        connect: ConnectBroker = connect_broker,
+        connect: ConnectBroker | None = None,
         is_member: Callable[[bytes], bool] = lambda _: False,
     ) -> None:
         """Prepare the connections. No broker is contacted before `run`.
@@ -210,7 +210,7 @@ class Rendezvous:
             urls: The brokers, in order of preference.
             secret: The group's rendezvous secret, of `SECRET_BYTES` random bytes.
             credentials: The identity under which this node publishes and can be dialed.
-            connect: Opens a connection to a broker.
+            connect: Opens a connection to a broker. The default is `mqtt.connect_broker`.
             is_member: Returns True for identity keys that are exempt from the limits that
                 non-members share.
         """
@@ -221,7 +221,7 @@ class Rendezvous:
         """Set once a broker has been connected, or a connection to each has failed."""
         self._brokers = [_Broker(index, url) for index, url in enumerate(urls)]
         self._cipher = GroupCipher(secret, credentials)
-        self._identity, self._connect = credentials.identity, connect
+        self._identity, self._connect = credentials.identity, connect or mqtt.connect_broker
         self._streams: dict[bytes, BrokeredStream] = {}  # By address, oldest first.
         self._seen_requests: dict[bytes, bytes] = {}  # Peer and its id -> address, oldest first.
         self._number = 0

@@ -19,9 +19,9 @@ import trio
 import trio.testing
 
 from netsim.model.determinism import FORBIDDEN_IN_NODE_TIER, NondeterminismError, determinism_guard
+from netsim.model.environment import deterministic_environment
 from netsim.runner.simulate import simulate
 from netsim.scenario.schema import parse_scenario
-from netsim.tiers.node import deterministic_environment
 from node.game.state import GameState
 from tests.netsim.test_cli import QUICK_SCENARIO, run_netsim
 
@@ -38,7 +38,7 @@ CLOCK_CALLS = (
 RANDOM_CALLS = (
     "random.random()", "random.randrange(6)", "random.shuffle([1])", "random.seed(1)",
     "random.Random()", "random.SystemRandom().random()", "uuid.uuid4()", "uuid.uuid1()",
-    "secrets.token_bytes()", "secrets.choice([1])",
+    "secrets.choice([1])",
 )  # fmt: skip
 PROCESS_CALLS = (
     "threading.Thread(target=print).start()", "subprocess.Popen(['true'])",
@@ -49,7 +49,7 @@ PROCESS_CALLS = (
 CORE_TIER_ONLY_CALLS = (
     "time.time_ns()", "time.perf_counter()", "time.perf_counter_ns()", "time.thread_time()",
     "os.urandom(1)", "secrets.randbelow(6)", "os.listdir()", "os.scandir()", "open('/dev/null')",
-    "io.open('/dev/null')", "socket.socket()",
+    "io.open('/dev/null')", "socket.socket()", "secrets.token_bytes()",
 )  # fmt: skip
 
 
@@ -78,7 +78,8 @@ def test_full_node_simulation_derives_system_randomness_and_time_from_seed() -> 
             await trio.sleep(1)
             return [
                 os.urandom(8), secrets.randbelow(10**9), time.time_ns(),
-                time.perf_counter_ns(), time.thread_time(),
+                time.perf_counter_ns(), time.thread_time(), time.perf_counter(),
+                secrets.token_bytes(),
             ]  # fmt: skip
 
         with deterministic_environment(seed):

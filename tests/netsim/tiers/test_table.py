@@ -162,7 +162,6 @@ def test_guest_of_a_faulty_host_makes_the_verdict_unknown() -> None:
         ('table = {rules = ["max_sessions=1"]}\nworkload = {sessions = 2}', "allows only 1"),
         ("table = {guests = [4]}", "there is no node 4"),
         ('table = {guests = [0], rules = ["join_rule=0"]}', "guests need"),
-        ('tier = "node"\ntable = {guests = [0]}', r"\[table\] needs tier core"),
         ('tier = "process"\ntable = {game = "sicbo"}', r"\[table\] needs tier core"),
     ],
 )

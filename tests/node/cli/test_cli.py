@@ -12,12 +12,11 @@ import click
 import pytest
 
 from node.errors import OperatorError
-from node.network.interfaces import announced_addresses
+from node.network.interfaces import announced_addresses, reserve_port
 from node.storage.config import (
     DataDir,
     parse_config,
     read_config,
-    reserve_port,
 )
 from node.storage.keystore import load_keys
 from node.system import privacy_problem

@@ -40,7 +40,8 @@ def use_brokers(peers: Sequence[MeshPeer], relay_only: Sequence[int] = ()) -> Si
         settings = InternetSettings(
             brokers.addresses, (), "", bytes(16), int(peer.index in relay_only)
         )
-        peer.configure(internet=settings, connect_broker=brokers.connect)
+        with brokers.installed():
+            peer.configure(internet=settings)
     return brokers
 
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from node.network.invite import Invite
-from node.network.mdns import DiscoveredTable, _register_service, lan_address
+from node.network.mdns import DiscoveredTable, lan_address, register_service
 from tests.node.processes import ROOT
 from transport.base import Address
 
@@ -17,7 +17,7 @@ async def test_advertising_an_ipv6_address_with_a_zone_does_not_raise() -> None:
     address = Address("fe80::1%lo", 7_777)
     assert lan_address(address) == address
     invite = Invite(bytes(16), bytes(32), b"", (str(address),))
-    await _register_service(address, DiscoveredTable("friday", "anna", invite))
+    await register_service(address, DiscoveredTable("friday", "anna", invite))
 
 
 @pytest.mark.namespace

@@ -9,9 +9,10 @@ import pytest
 import trio
 from trio.testing import MockClock
 
+from netsim.model.environment import deterministic_environment
 from netsim.scenario.resolve import resolve
 from netsim.scenario.schema import parse_scenario
-from netsim.tiers.node import NodeTierRun, deterministic_environment
+from netsim.tiers.node import NodeTierRun
 from node.doctor.diagnostics import DiagnosticResult, check_paths
 from node.runtime.reporting import diagnose_table
 from node.views.diagnosis import Cause, Diagnosis
@@ -45,14 +46,14 @@ def nodes_after(seconds: int, root: Path, **values: object) -> list[Observation]
 
     def observe(now_ms: int) -> None:
         if now_ms // 1000 == seconds:
-            for node in run._nodes:
+            for node in run.computers:
                 assert node.runtime is not None
                 paths = check_paths(map(asdict, node.runtime.mesh.statistics()))
                 observations.append(
                     (node.runtime.progress[1], diagnose_table(node.runtime), [*paths])
                 )
 
-    with deterministic_environment(1), run.network.patch_udp():
+    with deterministic_environment(1):
         trio.run(run.run, seconds * 1000 + 500, observe, clock=MockClock(autojump_threshold=0))
     assert (run.violation, len(observations)) == (None, 2)
     return observations

@@ -1,0 +1,65 @@
+"""Check that a node plays only at tables to which its player has agreed (PROTOCOL 15.4, 15.5)."""
+
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass
+
+from node.replica.genesis import Descriptor
+
+
+@dataclass(frozen=True, slots=True)
+class Founding:
+    """A click that agrees to found a table: Start, Ready, Play again or Continue.
+
+    Attributes:
+        computers: The names on the screen. The table must seat them, unless a click left them out.
+        without: The names that the click left out.
+        continues: True for the same game, and False for a new one.
+    """
+
+    computers: Collection[str]
+    without: Collection[str] = ()
+    continues: bool = False
+
+
+class Consents:
+    """The clicks with which one player has agreed to tables."""
+
+    def __init__(self, name: str) -> None:
+        """Start with no click by the player `name`."""
+        self._name = name
+        self._foundings: list[Founding] = []
+        self._first_unused = 0
+        self._followed: list[str] = []
+
+    def found(self, click: Founding) -> None:
+        """Record that the player agrees to found a table."""
+        self._foundings.append(click)
+
+    def follow(self, names: Collection[str]) -> None:
+        """Record that the player asks for a seat with these people, by a link or an offer."""
+        self._followed += names
+
+    def use(self, descriptor: Descriptor, present: Collection[str]) -> bool:
+        """Return True if the clicks since the node's last new table cover this new table.
+
+        `present` are the people whose nodes have been at the table. The clicks are then used up. A
+        founder who arrives by a link or an offer must also have agreed to found it, at any time.
+        """
+        founders = [member.nickname for member in descriptor.members]
+        unused = self._foundings[self._first_unused :]
+        is_invited = any(name in present for name in self._followed)
+        self._first_unused, self._followed = len(self._foundings), []
+        if self._name not in founders:
+            return is_invited
+        clicks = self._foundings if is_invited else unused
+        return _covers(clicks, founders, continues=bool(descriptor.continues))
+
+
+def _covers(clicks: Sequence[Founding], founders: Collection[str], *, continues: bool) -> bool:
+    left_out = [name for click in clicks for name in click.without]
+    return any(
+        click.continues == continues
+        and all(name in founders or name in left_out for name in click.computers)
+        and not any(name in founders for name in click.without)
+        for click in clicks
+    )

@@ -1,0 +1,101 @@
+"""The clocks, randomness and threads of the node tier, all of which follow from the seed."""
+
+import logging
+import os
+import random
+import secrets
+import threading
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import Any, TypeVar
+from unittest.mock import patch
+
+import trio
+
+from netsim.model.determinism import FORBIDDEN_IN_NODE_TIER, determinism_guard
+from netsim.model.host import WALL_MS_START
+from netsim.model.process import PROCESS, process_time
+from node.network import upnp
+from node.replica.genesis import RULES_VERSION
+from node.storage import internet, keystore
+from node.web import feed
+
+WORKER_SECONDS = 0.001
+"""The time that work in a worker thread takes. Other tasks run meanwhile, as they really do."""
+VERSION = (RULES_VERSION, 0, 1, 0)
+"""The version of simulated nodes. It keeps a run's digest independent of the installed release."""
+VARIABLES = (upnp.DISABLE_VARIABLE, internet.NO_PUBLIC_SERVERS_VARIABLE)
+"""The environment variables that are set. Reading any other is nondeterministic."""
+
+Result = TypeVar("Result")
+
+
+@contextmanager
+def deterministic_environment(seed: int) -> Iterator[None]:
+    """Make trio's scheduling, worker threads, system randomness and the clocks follow from `seed`.
+
+    Inside the context, logging is disabled and other sources of nondeterminism raise
+    `NondeterminismError`.
+    """
+    import trio._core._run as run  # Trio has no public API for this; its own tests do the same.
+
+    rng, thread = random.Random(f"system {seed}"), threading.get_ident()
+
+    def replace(owner: object, name: str, replacement: Callable[..., Any]) -> Any:  # noqa: ANN401
+        """Return a context in which this thread calls `replacement`, and others the original."""
+        original = getattr(owner, name)
+
+        def dispatch(*args: object, **options: object) -> object:
+            return (replacement if threading.get_ident() == thread else original)(*args, **options)
+
+        return patch.object(owner, name, dispatch)
+
+    def read_variable(name: str, _default: object = None) -> str:
+        return "1" if name in VARIABLES else os.environ[name]
+
+    root_level = logging.getLogger().level  # Each node restores the level that it found.
+    logging.disable(logging.CRITICAL)  # Log records read the wall clock.
+    try:
+        with (
+            patch.multiple(run, _ALLOW_DETERMINISTIC_SCHEDULING=True, _r=random.Random(seed)),
+            patch.object(trio, "current_time", process_time),
+            replace(trio.to_thread, "run_sync", _run_as_worker),
+            replace(trio.from_thread, "run_sync", lambda function, *args: function(*args)),
+            replace(os, "urandom", rng.randbytes),
+            replace(os.environ, "get", read_variable),
+            replace(secrets, "randbelow", rng.randrange),
+            replace(secrets, "token_bytes", lambda size=32: rng.randbytes(size)),
+            replace(time, "perf_counter_ns", _now_ns),
+            replace(time, "time_ns", _wall_ns),
+            replace(time, "thread_time", lambda: 0.0),  # Computing takes no simulated time.
+            replace(time, "perf_counter", lambda: 0.0),
+            patch.object(keystore, "VERSION", VERSION),
+            patch.object(feed, "id", id, create=True),  # It is only the key of a cache there.
+            determinism_guard(FORBIDDEN_IN_NODE_TIER),
+        ):
+            yield
+    finally:
+        logging.disable(logging.NOTSET)
+        logging.getLogger().setLevel(root_level)
+
+
+async def _run_as_worker(
+    function: Callable[..., Result], *args: object, **_options: object
+) -> Result:
+    await trio.lowlevel.checkpoint_if_cancelled()
+    try:
+        return function(*args)
+    finally:
+        await trio.sleep(WORKER_SECONDS)
+
+
+def _now_ns() -> int:
+    return round(trio.current_time() * 1_000_000_000)
+
+
+def _wall_ns() -> int:
+    process = PROCESS.get()
+    if process is None:
+        return _now_ns() + WALL_MS_START * 1_000_000
+    return process.clock.now(_now_ns() // 1_000_000).wall_ms * 1_000_000

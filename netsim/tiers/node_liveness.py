@@ -1,0 +1,170 @@
+"""What must become true in the node tier once all faults have ended.
+
+Each function returns a violation's message if its condition does not hold yet, and otherwise "".
+"""
+
+from collections.abc import Iterator, Mapping, Sequence
+
+from netsim.checkers.invariants import InvariantViolationError
+from netsim.checkers.liveness import have_converged
+from netsim.model.lan import VirtualLan
+from netsim.tiers.node_players import Party, PhoneGuest, Player
+from netsim.tiers.node_tables import ObservedTable
+from node.control.requests import GetStandings
+from node.errors import OperatorError
+from node.group.report import StandingsReport
+from node.runtime.runtime import ProtocolRuntime
+
+
+class Recovery:
+    """Follows the nodes from the moment of healing. Nodes that the players removed do not count."""
+
+    def __init__(self, party: Party, guests: Sequence[PhoneGuest], lan: VirtualLan) -> None:
+        """Start now: only later rolls count."""
+        self._party, self._guests, self._lan = party, guests, lan
+        self._scenario, self._tables = party.scenario, party.tables
+        self._earlier_rolls = {table: len(table.roll_heights) for table in party.tables}
+
+    @property
+    def _players(self) -> list[Player]:
+        party = self._party
+        return [player for player in party.players if player.computer.name not in party.unwelcome]
+
+    def _parts(self) -> dict[ObservedTable, dict[Player, ProtocolRuntime]]:
+        """Return the tables that are in use, each with the players who are there."""
+        parts: dict[ObservedTable, dict[Player, ProtocolRuntime]] = {}
+        for player in self._players:
+            if (runtime := player.computer.runtime) is not None:
+                parts.setdefault(self._tables.of(runtime), {})[player] = runtime
+        return parts
+
+    def find_problem_in_play(self) -> str:
+        """Check that each node has rolled at a table where it can stay."""
+        scenario = self._scenario
+        for computer in (player.computer for player in self._players):
+            if (runtime := computer.runtime) is None:
+                return f"L node {computer.index} is at no table"
+            table, final = self._tables.of(runtime), runtime.replica.final
+            if final.membership.has_ended and "play-again" not in scenario.workload.buttons:
+                continue
+            new_rolls = table.roll_heights[self._earlier_rolls.get(table, 0) :]
+            if sum(height <= final.height for height in new_rolls) < scenario.liveness.rolls:
+                return f"L node {computer.index} has not rolled"
+            if table.has_ended or table in self._party.ending:
+                return f"L node {computer.index} is still at a table that ends"
+        return next(self._find_needless_splits(), "")
+
+    def _find_needless_splits(self) -> Iterator[str]:
+        """Describe each lone node that is near a table which it has not left (PROTOCOL 15.5)."""
+        parts = self._parts() if "offer" in self._scenario.workload.buttons else {}
+        for players in parts.values():
+            alone, *company = (player.computer.index for player in players)
+            for table, others in () if company else parts.items():
+                is_near = any(self._lan.is_shared_by(alone, p.computer.index) for p in others)
+                if is_near and alone not in table.visitors and not table.has_ended:
+                    yield f"split: node {alone} plays alone instead of at table {table.number}"
+
+    async def find_problem_at_rest(self) -> str:
+        """Check that the tables are idle, and that phones and standings are up to date.
+
+        Raises:
+            InvariantViolationError: A node's standings differ from the independent ledgers.
+        """
+        parts = self._parts()
+        replicas = ([runtime.replica for runtime in part.values()] for part in parts.values())
+        if not all(map(have_converged, replicas)):
+            return "L the table is still not idle"
+        for guest in self._guests:
+            if problem := self._find_phone_problem(guest, parts):
+                return f"phone: {self._tables.hosts.names[guest.host]} {problem}"
+        for players in parts.values():
+            try:
+                if problem := await self._find_standings_problem(list(players)):
+                    return f"standings: {problem}"
+            except OperatorError as error:  # A result was replaced meanwhile.
+                return f"standings: {error}"
+        return ""
+
+    def _find_phone_problem(
+        self, guest: PhoneGuest, parts: Mapping[ObservedTable, Mapping[Player, ProtocolRuntime]]
+    ) -> str:
+        if guest.friend not in self._players:
+            return ""
+        if guest.phone is None or (runtime := guest.runtime) is None:
+            return "is not connected to a table"
+        table, state = self._tables.of(runtime), guest.phone.state
+        view, final = state["view"], runtime.replica.final
+        if (state["chain"], view["height"]) != (table.table.chain_id.hex(), final.height):
+            return f"does not show the newest block of table {table.number}"
+        if guest.is_waiting:
+            return "has no answer to an action"
+        if table.has_ended or view["locked"]:
+            return ""
+        if view["me"] < 0:
+            return f"has no seat at table {table.number}"
+        if view["players"][view["me"]]["stack"] != table.ledger_at(final.height).chips[view["me"]]:
+            return "shows another stack than the ledger has"
+        if guest.phone.has_failed_over:
+            return "has not returned to the computer whose code it scanned"
+        origin = guest.friend.computer.index
+        others = (player.computer for player in parts[table] if player is not guest.friend)
+        near = sum(self._lan.is_shared_by(origin, other.index) for other in others)
+        if len(guest.phone.fallbacks) < near:
+            return f"knows {len(guest.phone.fallbacks)} of the {near} computers to fail over to"
+        return ""
+
+    async def _find_standings_problem(self, players: Sequence[Player]) -> str:
+        """Check that the players of one table have the same standings, with all that they saw."""
+        hosts = [player.computer.index for player in players]
+        required = {
+            table: max(table.stored_height(host) for host in hosts if host in table.visitors)
+            for table in self._tables
+            if any(host in table.visitors for host in hosts)
+        }
+        totals = []
+        for host, player in zip(hosts, players, strict=True):
+            report = await player.standings()
+            heights = await self._audit(player, report)
+            for table, height in required.items():
+                is_in_group = table.table.descriptor.group.hex() == report.group.id
+                has_rolled = any(each <= height for each in table.roll_heights)
+                if is_in_group and has_rolled and heights.get(table, 0) < height:
+                    return (
+                        f"node {host} counts table {table.number} up to block "
+                        f"{heights.get(table, 0)}, but a node at its table has block {height}"
+                    )
+            totals.append((_nets(report), report.history.bank, report.history.on_hold))
+            if totals[-1] != totals[0]:
+                return f"node {hosts[0]} has {totals[0]}, but node {host} has {totals[-1]}"
+        return ""
+
+    async def _audit(self, player: Player, report: StandingsReport) -> dict[ObservedTable, int]:
+        """Check a node's standings against the ledgers, and return each table's counted height."""
+        host, names = player.computer.index, self._tables.hosts.names
+        heights, nets = {}, dict.fromkeys(names, 0)
+        for last in report.results:
+            game = await player.computer.call(GetStandings(result=last.chain))
+            if game.history != report.history:
+                raise OperatorError(f"the standings of node {host} keep changing")
+            for part in game.tables:
+                table, height = (
+                    self._tables.by_chain[bytes.fromhex(part.result.chain)],
+                    part.result.height,
+                )
+                heights[table] = height
+                if part.nets not in (possible := table.ledger_at(height).possible_nets()):
+                    raise InvariantViolationError(
+                        f"standings: node {host} has the winnings {part.nets} at block {height} of "
+                        f"table {table.number}, but the ledger has {possible[-1]}"
+                    )
+                for member, net in zip(table.hosts, part.nets, strict=False):
+                    nets[names[member]] += net
+        if (expected := {name: net for name, net in nets.items() if net}) != _nets(report):
+            raise InvariantViolationError(
+                f"standings: node {host} has {_nets(report)}, but its tables add up to {expected}"
+            )
+        return heights
+
+
+def _nets(report: StandingsReport) -> dict[str, int]:
+    return {row.name: row.net for row in report.history.players if row.net}

@@ -1,0 +1,300 @@
+"""The checks of each table that the nodes of a node-tier run open, one after another.
+
+The checkers of a table number its members by slot. Everything else numbers them by host.
+"""
+
+import re
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+
+from consensus.crypto.signing import verify
+from consensus.protocol.effects import (
+    CertificateLogged,
+    Committed,
+    Halt,
+    LogRecord,
+    Persist,
+    RollLogged,
+    Send,
+    VoteLogged,
+)
+from consensus.protocol.messages import Body, Header, VoteKind
+from netsim.checkers.accounting import AccountingChecker
+from netsim.checkers.consent import Consents
+from netsim.checkers.custom import Invariant, InvariantMonitor, TableView
+from netsim.checkers.invariants import Invariants, InvariantViolationError
+from netsim.tiers.faults import FaultLog
+from netsim.tiers.frame_capture import FrameCapture
+from node.game.receipts import BlockResult
+from node.replica.effects import BlockExecuted, PeerId, ReplicaEffect
+from node.replica.replica import Replica
+from node.runtime.runtime import ProtocolRuntime
+from node.storage.table_file import Table, params_of
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Hosts:
+    """The computers and then the phones of a run, by host number.
+
+    Attributes:
+        names: Each host's nickname.
+        numbers: The host number for each identity key.
+        consents: The clicks of each computer's player.
+        faulty: The computers that are faulty leaders at some time.
+        equivocators: Those among them that sign conflicting votes.
+        runtimes: Returns the event loop of each computer that is at a table, by host number.
+    """
+
+    names: Sequence[str]
+    numbers: Mapping[bytes, int]
+    consents: Sequence[Consents]
+    faulty: Sequence[int]
+    equivocators: Sequence[int]
+    runtimes: Callable[[], Mapping[int, ProtocolRuntime]]
+
+
+@dataclass(slots=True, kw_only=True, eq=False)
+class ObservedTable:
+    """What is known of one table.
+
+    Attributes:
+        number: Its position among the run's tables, counted from 1.
+        hosts: The host of each member slot.
+        visitors: Each computer that has opened the table, and whether its player had agreed.
+        blocks: The finalized blocks from height 1, each with its result and its validators' slots.
+        roll_heights: For each roll, the height of the block that settled it.
+    """
+
+    number: int
+    table: Table
+    invariants: Invariants
+    ledger: AccountingChecker
+    monitor: InvariantMonitor
+    equivocators: list[int]
+    hosts: list[int] = field(default_factory=list)
+    visitors: dict[int, bool] = field(default_factory=dict)
+    blocks: list[tuple[Header, Body, BlockResult, Sequence[int]]] = field(default_factory=list)
+    roll_heights: list[int] = field(default_factory=list)
+    has_ended: bool = False
+
+    def ledger_at(self, height: int) -> AccountingChecker:
+        """Return the independent ledger after the finalized block at `height`."""
+        if height == self.ledger.height:
+            return self.ledger
+        ledger = _open_ledger(self.table)
+        ledger.roll_proofs = self.ledger.roll_proofs
+        for block in self.blocks[:height]:
+            ledger.post_block(*block)
+        return ledger
+
+    def stored_height(self, host: int) -> int:
+        """Return the height of the newest final block that a visitor has stored."""
+        return self.invariants.stored_height(self.hosts.index(host))
+
+
+def _open_ledger(table: Table) -> AccountingChecker:
+    members = table.descriptor.members
+    return AccountingChecker(
+        table.chain_id, params_of(table), [member.identity for member in members],  # type: ignore[misc]
+        [member.nickname for member in members], verify, stacks=table.descriptor.stacks,
+        validators=len(table.descriptor.validators),
+    )  # fmt: skip
+
+
+class ObservedTables:
+    """All tables of a run, by chain id and in the order in which a node first opened them."""
+
+    def __init__(
+        self,
+        hosts: Hosts,
+        log: FaultLog,
+        invariants: Mapping[str, type[Invariant]],
+        now_ms: Callable[[], int],
+        fail: Callable[[BaseException], None],
+    ) -> None:
+        """Prepare to check the tables of `hosts`, also against the plug-ins' `invariants`.
+
+        A failed check is passed to `fail`. If it were raised, the node would handle it.
+        """
+        self.by_chain: dict[bytes, ObservedTable] = {}
+        self.hosts, self.log, self.trace, self.now_ms = hosts, log, log.trace, now_ms
+        self.capture = FrameCapture(log.trace, now_ms) if log.trace.keep else None
+        self._invariants, self._fail = invariants, fail
+
+    def __iter__(self) -> Iterator[ObservedTable]:
+        """Iterate over the tables, oldest first."""
+        return iter(self.by_chain.values())
+
+    def of(self, runtime: ProtocolRuntime) -> ObservedTable:
+        """Return the table that `runtime` runs."""
+        return self.by_chain[runtime.table.chain_id]
+
+    def honest_replicas(self, chain_id: bytes) -> dict[int, Replica]:
+        """Return the replicas that are now at a table and are never faulty leaders, by host."""
+        return {
+            host: runtime.replica
+            for host, runtime in self.hosts.runtimes().items()
+            if runtime.table.chain_id == chain_id and host not in self.hosts.faulty
+        }
+
+    def observe(self, host: int, runtime: ProtocolRuntime) -> "NodeObserver":
+        """Note that a node opens a table, and return the observer of its event loop."""
+        chain_id, descriptor = runtime.table.chain_id, runtime.table.descriptor
+        table = self.by_chain.get(chain_id) or self._add(runtime.table)
+        if host not in table.visitors:
+            present = [self.hosts.names[visitor] for visitor in table.visitors]
+            table.visitors[host] = self.hosts.consents[host].use(descriptor, present)
+        self.trace.note(self.now_ms(), host, "table", f"opens table {table.number}")
+        observer = NodeObserver(self, table, host, runtime)
+        observer.on_start()
+        return observer
+
+    def _add(self, table: Table) -> ObservedTable:
+        chain_id, descriptor, equivocators = table.chain_id, table.descriptor, list[int]()
+        view = TableView(self.now_ms, lambda: self.honest_replicas(chain_id))
+        observed = self.by_chain[chain_id] = ObservedTable(
+            number=len(self.by_chain) + 1,
+            table=table,
+            invariants=Invariants(
+                table.validators(), chain_id, verify, hosts=descriptor.validators,
+                byzantine=equivocators,
+            ),
+            ledger=_open_ledger(table),
+            monitor=InvariantMonitor(self._invariants, view),
+            equivocators=equivocators,
+        )  # fmt: skip
+        names = ", ".join(sorted(member.nickname for member in descriptor.members))
+        game = "continues a game" if descriptor.continues else "starts a game"
+        self.trace.note(self.now_ms(), -1, "table", f"table {observed.number} {game}: {names}")
+        self.log.count("tables")
+        with self.checking(observed):
+            observed.monitor.start()
+        return observed
+
+    @contextmanager
+    def checking(self, table: ObservedTable) -> Iterator[None]:
+        """Fail the run if the `with` body raises. The slots in a checker's message become hosts."""
+        try:
+            yield
+        except InvariantViolationError as error:
+            text = re.sub(r"\bhost (\d+)", lambda m: f"node {table.hosts[int(m[1])]}", str(error))
+            where = f" (table {table.number})" if len(self.by_chain) > 1 else ""
+            self._fail(InvariantViolationError(text + where))
+        except Exception as error:  # noqa: BLE001  (a checker has met something impossible)
+            self._fail(error)
+
+
+class NodeObserver:
+    """Passes what one node does at one table to that table's checkers, and to the trace."""
+
+    def __init__(
+        self, tables: ObservedTables, table: ObservedTable, host: int, runtime: ProtocolRuntime
+    ) -> None:
+        """Observe `runtime`, which runs `table` on `host`."""
+        self._tables, self._table, self._host, self._runtime = tables, table, host, runtime
+        self._trace, self._now_ms = tables.trace, tables.now_ms
+        self._is_honest = host not in tables.hosts.faulty
+        self._follow_members()
+        self._slot = table.hosts.index(host)
+
+    def _follow_members(self) -> None:
+        """Learn the hosts of new members, and let the trace describe this table."""
+        table, hosts, runtime = self._table, self._tables.hosts, self._runtime
+        members = runtime.replica.final.membership.members[len(table.hosts) :]
+        identities = [member.identity for member in members]
+        # A newcomer learns its own slot from its inviter, before it has the block that admits it.
+        identities += (key for key, _ in runtime.book.members[len(table.hosts) + len(members) :])
+        for host in (hosts.numbers[identity] for identity in identities):
+            if host in hosts.equivocators:
+                table.equivocators.append(len(table.hosts))
+            table.hosts.append(host)
+        self._trace.describe_table(runtime.replica, table.hosts)
+
+    def on_start(self) -> None:
+        """Check the state from which the node's replica has just started."""
+        table, replica, invariants = self._table, self._runtime.replica, self._table.invariants
+        with self._tables.checking(table):
+            if table.has_ended and not (table.roll_heights or replica.final.height):
+                invariants.replace_disk(self._slot, ())  # Home deletes a game without a roll.
+            invariants.enter_epoch(replica)
+            invariants.check_restart(self._slot, replica.engine.final.height, replica.final.root)
+            invariants.set_reported_height(self._slot, replica.final.height)
+
+    def on_receive(self, frames: Sequence[tuple[PeerId, bytes]]) -> None:
+        """Trace the frames that have arrived, each with the slot of its sender."""
+        if (capture := self._tables.capture) is not None:
+            self._follow_members()
+            for sender, data in frames:
+                capture.on_receive(self._table.hosts[sender], self._host, data)
+
+    def on_send(self, effects: Sequence[ReplicaEffect]) -> None:
+        """Trace the frames that `effects` send."""
+        if (capture := self._tables.capture) is not None:
+            hosts, computers = self._table.hosts, len(self._tables.hosts.consents)
+            for send in (effect for effect in effects if isinstance(effect, Send)):
+                for receiver in hosts if send.to is None else (hosts[send.to],):
+                    if receiver != self._host and receiver < computers:
+                        capture.on_send(self._host, receiver, send.frame)
+
+    def on_effects(self, effects: Sequence[ReplicaEffect]) -> None:
+        """Check the effects of one step of the replica, before the runtime performs them."""
+        table, replica = self._table, self._runtime.replica
+        with self._tables.checking(table):
+            self._follow_members()
+            table.invariants.enter_epoch(replica)
+            for effect in effects:
+                match effect:
+                    case Persist(records):
+                        for roll in (each for each in records if isinstance(each, RollLogged)):
+                            table.ledger.record_proof(
+                                self._slot, roll.session, roll.number, roll.proof
+                            )
+                    case Committed():
+                        self._block = effect
+                    case BlockExecuted(height, result) if height > table.ledger.height:
+                        self._post_block(self._block.header, self._block.body, result)
+                    case Halt():
+                        table.invariants.observe(self._slot, effect)
+                    case _:
+                        pass
+                if self._is_honest:
+                    table.monitor.observe(self._host, effect)
+                    self._tables.log.observe(effect, table.table.chain_id)
+
+    def _post_block(self, header: Header, body: Body, result: BlockResult) -> None:
+        """Check a block that no node has executed before, and trace it."""
+        table, now_ms, final = self._table, self._now_ms(), self._runtime.replica.final
+        validators = [slot for slot, _ in table.invariants.keys_at(header.epoch)]
+        table.blocks.append((header, body, result, validators))
+        table.roll_heights += [header.height] * len(result.rolls)
+        table.ledger.post_block(header, body, result, validators)
+        if final.height == header.height:
+            table.ledger.compare_state(self._slot, final)
+            self._trace.note_convictions(now_ms, final.membership)
+        where = f" at table {table.number}" if table.number > 1 else ""
+        text = f"{header.height} view {header.view} by node {self._host}{where}"
+        self._trace.note(now_ms, -1, "final", text)
+        self._trace.note_play(now_ms, body, result)
+        if header.epoch and not header.parent_view:
+            self._trace.count("epochs")
+        if final.membership.has_ended and not table.has_ended:
+            table.has_ended = True
+            self._trace.note(now_ms, -1, "table", f"the game at table {table.number} ends")
+            self._tables.log.count("endings")
+
+    def on_durable(self, records: Sequence[LogRecord]) -> None:
+        """Check the records that the node has just stored."""
+        table = self._table
+        with self._tables.checking(table):
+            self._follow_members()
+            table.invariants.observe(self._slot, Persist(tuple(records)))
+            self._trace.note_records(self._now_ms(), self._host, records)
+            for record in records:
+                if isinstance(record, CertificateLogged) and record.kind == VoteKind.NULLIFY:
+                    self._trace.count("view_changes")
+                elif isinstance(record, VoteLogged) and not table.visitors[self._host]:
+                    raise InvariantViolationError(
+                        f"consent: node {self._host} votes at a table that its player has not "
+                        "agreed to"
+                    )

@@ -1,0 +1,267 @@
+"""A phone: a client of the guest server's HTTP API that behaves like the page (PROTOCOL 11.8).
+
+It follows `node/web/static/lib/api.js` and `guest.js`, with the same timeouts. It loads no files,
+checks no proofs, and opens one connection for each request.
+"""
+
+from collections.abc import AsyncGenerator, Callable, Iterator, Sequence
+from contextlib import aclosing, contextmanager, suppress
+from dataclasses import dataclass, field
+from http import HTTPStatus
+from typing import Any, TypeAlias
+
+import h11
+import msgspec
+import trio
+
+from node.replica.genesis import Join
+from node.replica.mempool import AnyOperation, sign_action
+from node.storage.keystore import Keys
+from node.storage.table_file import member_of, sign_join
+from node.web.routes import API
+from transport.base import parse_address
+
+RETRY_SECONDS = 1.0
+FIRST_EVENT_SECONDS = 5.0
+IDLE_SECONDS = 4.5
+"""An event stream is dead if not even a heartbeat arrives for this long."""
+SERVER_CHECK_SECONDS = 3.0
+"""After a failover, the interval between two searches for a better server."""
+_NETWORK_ERRORS = (OSError, trio.BrokenResourceError, h11.RemoteProtocolError)
+
+Json: TypeAlias = dict[str, Any]
+
+
+class RefusedError(Exception):
+    """A request has no result. `status` is that of the response, or 0 if there was none."""
+
+    def __init__(self, status: int = 0) -> None:
+        """Create the error."""
+        super().__init__(status)
+        self.status = status
+
+
+@dataclass(slots=True, eq=False)
+class _Server:
+    """A guest server for as long as the phone uses it, and the last action that it has answered."""
+
+    address: str
+    requests: list[trio.CancelScope] = field(default_factory=list)
+    answered: tuple[str, int] = ("", 0)  # The table, and the sequence number.
+
+
+class Phone:
+    """A guest's browser. It asks for a seat at each table that it is shown, and fails over.
+
+    Attributes:
+        state: The latest `PageState` as JSON, or {} while the phone has no event stream.
+        fallbacks: The addresses of the other members' guest servers.
+    """
+
+    def __init__(
+        self, keys: Keys, name: str, address: str, invite: str, on_state: Callable[[Json], None]
+    ) -> None:
+        """Open the link with the guest server `address` and the hexadecimal secret `invite`.
+
+        `on_state` is called with `state` after each update.
+        """
+        self.state: Json = {}
+        self.fallbacks: list[str] = []
+        self._keys, self._member, self._invite = keys, member_of(keys, name), invite
+        self._origin, self._server, self._on_state = address, _Server(address), on_state
+        self._chain = self._group = self._lobby = ""
+        self._is_stalled = False
+
+    @property
+    def server(self) -> str:
+        """The address of the guest server in use."""
+        return self._server.address
+
+    @property
+    def has_failed_over(self) -> bool:
+        """True if that is not the server from which the page was loaded."""
+        return self.server != self._origin
+
+    async def run(self) -> None:
+        """Follow the lobby or the table until cancelled."""
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._follow_lobby)
+            nursery.start_soon(self._keep_joining)
+            nursery.start_soon(self._look_for_better_server)
+            while True:
+                server = self._server
+                with suppress(RefusedError), self._using(server):
+                    await self._follow_table()
+                had_state, self.state = bool(self.state), {}
+                if server is self._server and (had_state or not self._try_next_server()):
+                    await trio.sleep(RETRY_SECONDS)
+
+    async def submit(self, operations: Sequence[AnyOperation]) -> tuple[bytes, list[Json]]:
+        """Sign operations for the table in `state`, where the phone has a seat, and send them.
+
+        Returns:
+            The signed action, and an `OperationResult` for each operation.
+
+        Raises:
+            RefusedError: The action is invalid, or its outcome is unknown.
+        """
+        chain, view, source = self.state["chain"], self.state["view"], self._server
+        seq = max(view["seq"], source.answered[1] if source.answered[0] == chain else 0) + 1
+        action = sign_action(self._keys.identity, bytes.fromhex(chain), view["me"], seq, operations)
+        # What a fallback has shown may be forged, so an action based on it goes nowhere else.
+        while source.address == self._origin or source is self._server:
+            try:
+                results = await self._request("POST", "actions", action.envelope)
+            except RefusedError as error:
+                if error.status not in {0, 429, 503}:
+                    raise
+                await trio.sleep(RETRY_SECONDS)
+            else:
+                source.answered = chain, seq
+                return action.envelope, results
+        raise RefusedError
+
+    async def _follow_table(self) -> None:
+        path = f"table?as={self._member.identity.hex()}"
+        with trio.move_on_after(FIRST_EVENT_SECONDS) as watchdog:
+            async with aclosing(_read_events(self.server, path)) as events:
+                async for event in events:
+                    if event:
+                        view = self.state.get("view", {}) | event.get("view", {})
+                        state = self.state | event | {"view": view}
+                        is_foreign = self.has_failed_over and state["group"] != self._group
+                        if is_foreign or (state["node_error"] and self.fallbacks):
+                            return
+                        self._show(state)
+                    # A server without a table sends only heartbeats, and must not hold the phone.
+                    if self.state or not self.fallbacks:
+                        watchdog.relative_deadline = IDLE_SECONDS
+
+    def _show(self, state: Json) -> None:
+        self.state, self._chain, self._group = state, state["chain"], state["group"]
+        self._is_stalled = state["view"]["quorum_shortfall"] > 0
+        if not self.has_failed_over:
+            listed = (address for _, address in state["view"]["guest_servers"])
+            self.fallbacks = [address for address in listed if address != state["guest_address"]]
+        self._on_state(state)
+
+    async def _follow_lobby(self) -> None:
+        """While the phone has no table, watch for a lobby at the original server."""
+        while True:
+            if not self.state:
+                with suppress(RefusedError), trio.move_on_after(IDLE_SECONDS) as watchdog:
+                    async with aclosing(_read_events(self._origin, "app")) as events:
+                        async for app in events:
+                            watchdog.relative_deadline = IDLE_SECONDS
+                            if app and app["stage"] == "table":
+                                break
+                            if app and app["lobby"]:  # The page reloads.
+                                self._lobby, self.fallbacks = app["lobby"]["chain"], []
+                                self._use_server(self._origin)
+                self._lobby = ""
+            await trio.sleep(RETRY_SECONDS)
+
+    async def _keep_joining(self) -> None:
+        """Ask for a seat every second while the phone is shown a lobby or table without one."""
+        while True:
+            view = self.state.get("view")
+            may_ask = view and view["me"] < 0 and not (view["ended"] or view["locked"])
+            if chain := self._lobby or (self._chain if may_ask else ""):
+                envelope = sign_join(self._keys, bytes.fromhex(chain), Join(self._member, guest=1))
+                invite = "" if self.has_failed_over else self._invite
+                with suppress(RefusedError):
+                    await self._request("POST", f"join?chain={chain}&invite={invite}", envelope)
+            await trio.sleep(RETRY_SECONDS)
+
+    # Failover.
+
+    def _use_server(self, address: str) -> None:
+        """Send further requests to `address`, and abort those that are still unanswered."""
+        if address != self.server:
+            for request in self._server.requests:
+                request.cancel()
+            self._server = _Server(address)
+
+    def _try_next_server(self) -> bool:
+        """Switch to the next server in turn. Return False if that is the original one again."""
+        addresses = [self._origin, *self.fallbacks]
+        self._use_server(addresses[(addresses.index(self.server) + 1) % len(addresses)])
+        return self.has_failed_over
+
+    async def _look_for_better_server(self) -> None:
+        """Return to the original server once it has a live table, and leave a stalled fallback."""
+
+        async def try_server(source: _Server, address: str) -> None:
+            if not await self._has_live_table(address):
+                return
+            # A table that is just starting lacks its quorum only briefly.
+            is_needed = address == self._origin or not await self._has_live_table(source.address)
+            if is_needed and source is self._server:
+                self._use_server(address)
+
+        async with trio.open_nursery() as nursery:
+            while True:
+                await trio.sleep(SERVER_CHECK_SECONDS)
+                if self.has_failed_over:
+                    for address in self._origin, *(self.fallbacks if self._is_stalled else ()):
+                        if address != self.server:
+                            nursery.start_soon(try_server, self._server, address)
+
+    async def _has_live_table(self, address: str) -> bool:
+        with suppress(RefusedError), trio.move_on_after(SERVER_CHECK_SECONDS):
+            state = await _fetch(address, "GET", "table")
+            is_running = state["group"] == self._group and not state["view"]["ended"]
+            is_current = state["chain"] == self._chain or is_running
+            return bool(is_current and not state["view"]["quorum_shortfall"])
+        return False
+
+    async def _request(self, method: str, path: str, body: bytes) -> Any:  # noqa: ANN401  (JSON)
+        with self._using(self._server):
+            return await _fetch(self.server, method, path, body)
+        raise RefusedError
+
+    @contextmanager
+    def _using(self, server: _Server) -> Iterator[None]:
+        """Cancel the `with` body when the phone switches from `server` to another."""
+        with trio.CancelScope() as scope:
+            server.requests.append(scope)
+            try:
+                yield
+            finally:
+                server.requests.remove(scope)
+
+
+async def _fetch(address: str, method: str, path: str, body: bytes = b"") -> Any:  # noqa: ANN401
+    async with aclosing(_read_body(address, method, path, body, "application/json")) as pieces:
+        return msgspec.json.decode(b"".join([piece async for piece in pieces]))
+
+
+async def _read_events(address: str, path: str) -> AsyncGenerator[Json, None]:
+    """Yield each server-sent event, and {} for a heartbeat."""
+    rest = b""
+    async with aclosing(_read_body(address, "GET", path, b"", "text/event-stream")) as pieces:
+        async for piece in pieces:
+            *events, rest = (rest + piece).split(b"\n\n")
+            for event in events:
+                yield msgspec.json.decode(event[6:]) if event.startswith(b"data: ") else {}
+
+
+async def _read_body(
+    address: str, method: str, path: str, body: bytes, accept: str
+) -> AsyncGenerator[bytes, None]:
+    """Make a request, and yield the response's body in pieces. Raises `RefusedError` unless 200."""
+    client = h11.Connection(h11.CLIENT)
+    headers = [("Host", address), ("Accept", accept), ("Content-Length", str(len(body)))]
+    request = h11.Request(method=method, target=f"{API}/{path}", headers=headers)
+    try:
+        async with await trio.open_tcp_stream(*parse_address(address)) as stream:
+            await stream.send_all(client.send(request) + client.send(h11.Data(body)))
+            while not isinstance(event := client.next_event(), h11.EndOfMessage):
+                if isinstance(event, h11.Data):
+                    yield bytes(event.data)
+                elif not isinstance(event, h11.Response):
+                    client.receive_data(await stream.receive_some())
+                elif event.status_code != HTTPStatus.OK:
+                    raise RefusedError(event.status_code)
+    except _NETWORK_ERRORS:
+        raise RefusedError from None

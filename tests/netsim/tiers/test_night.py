@@ -1,0 +1,152 @@
+"""The node tier runs the whole program: a lobby, phones, and the way from table to table."""
+
+import json
+import re
+from pathlib import Path
+
+import pytest
+
+from netsim.runner.simulate import simulate
+from netsim.scenario.schema import ScenarioError, parse_scenario
+from netsim.tiers.outcome import Outcome
+from node.analysis.event_log import TraceEvent
+from node.game.registry import valid_rules
+from node.storage.config import DataDir
+from node.storage.table_file import load_table, params_of
+from tests.fork_server import ROOT
+from tests.netsim.test_cli import run_netsim
+from tests.planted.bugs import BUGS, planted, search_for_bug
+from tests.planted.night_bugs import NIGHT
+
+ALL_BUTTONS = 'buttons = ["play-again", "continue", "offer"]'
+
+
+def play(
+    text: str, duration: str, *, nodes: int, think: str = "1s", directory: Path | None = None
+) -> tuple[Outcome, list[TraceEvent]]:
+    """Run a node-tier scenario whose `text` starts with keys of `[workload]`."""
+    head = f'name = "night"\ntier = "node"\nduration = "{duration}"\n[nodes]\ncount = {nodes}\n'
+    scenario = parse_scenario(f'{head}[workload]\nthink = "{think}"\n{text}')
+    outcome, run = simulate(scenario, 1, trace_limit=10, directory=directory)
+    return outcome, run.traces[0]
+
+
+def texts(events: list[TraceEvent], kind: str, host: int) -> list[str]:
+    return [event.text for event in events if (event.kind, event.host) == (kind, host)]
+
+
+@pytest.mark.slow
+@pytest.mark.simulation
+def test_lobby_founds_a_table_with_the_scenarios_rules_and_seats_a_phone(tmp_path: Path) -> None:
+    table = '[table]\nlobby = true\nguests = [0]\nrules = ["field_12=3", "rake_bp=100"]'
+    outcome, events = play(table, "15s", nodes=2, directory=tmp_path)
+    outcome.assert_ok()
+    assert texts(events, "press", 0) == ["New table", "Start now"]
+    assert texts(events, "press", 1) == ["Join node 0", "Ready"]
+    assert outcome.counters["guest_bets"] > 0
+    wanted = parse_scenario(f'name = "x"\ntier = "node"\n{table}').params
+    params = params_of(load_table(DataDir(tmp_path / "0-1").require_current().table))
+    assert valid_rules(params.rules).options == valid_rules(wanted.rules).options
+    assert (params.buy_in, params.rake_bp, params.betting_max_ms) == (10_000, 100, 10_000)
+
+
+@pytest.mark.slow
+@pytest.mark.simulation
+def test_documented_scenario_crashes_the_host_during_play_again_and_all_play_on() -> None:
+    guide = (ROOT / "docs" / "netsim.md").read_text(encoding="utf-8")
+    (text,) = re.findall(r'```toml\n(name = "again".*?)```', guide, re.DOTALL)
+    outcome, _ = simulate(parse_scenario(text), 1)
+    outcome.assert_ok()
+    assert [fault.kind for fault in outcome.faults] == ["end-game", "crash"]
+    assert outcome.counters["tables"] >= 2
+
+
+@pytest.mark.slow
+@pytest.mark.simulation
+def test_ended_game_stays_ended_if_nobody_presses_play_again() -> None:
+    outcome, _ = play('[[fault]]\nkind = "end-game"\non = "rolls"\nnth = 3', "25s", nodes=2)
+    outcome.assert_ok()
+    assert (outcome.counters["endings"], outcome.counters["tables"]) == (1, 1)
+
+
+@pytest.mark.slow
+@pytest.mark.simulation
+def test_player_continues_alone_and_the_other_returns_by_the_offer() -> None:
+    fault = '[[fault]]\nkind = "crash"\non = "rolls"\nnodes = [1]\nfor = "45s"'
+    outcome, events = play(f"{ALL_BUTTONS}\n{fault}", "60s", nodes=2, think="2s")
+    outcome.assert_ok()
+    assert texts(events, "table", -1)[1:] == ["table 2 continues a game: node 0"]
+    assert [texts(events, "press", host)[0] for host in (0, 1)] == ["Continue", "Rejoin"]
+
+
+@pytest.mark.slow
+@pytest.mark.simulation
+@pytest.mark.parametrize("transport", ["tcp", "udp"])
+def test_phone_bets_through_another_computer_while_its_host_is_down(transport: str) -> None:
+    text = f'[table]\nguests = [0]\n[link]\ntransport = "{transport}"\nloss = 0.01\n'
+    fault = '[[fault]]\nkind = "crash"\nat = "8s"\nnodes = [0]\nfor = "20s"'
+    outcome, _ = play(text + fault, "22s", nodes=4, think="2s")
+    outcome.assert_ok()
+    assert outcome.counters["failovers"] > 0
+
+
+@pytest.mark.slow
+@pytest.mark.simulation
+@pytest.mark.parametrize(("nodes", "tables"), [(3, 2), (4, 1)])
+def test_others_play_on_without_a_removed_player(nodes: int, tables: int) -> None:
+    fault = '[[fault]]\nkind = "remove"\nat = "4s"\nnodes = [1]'
+    outcome, _ = play(f"{ALL_BUTTONS}\n{fault}", "15s", nodes=nodes, think="2s")
+    outcome.assert_ok()
+    assert (outcome.counters["removals"], outcome.counters["tables"]) == (1, tables)
+
+
+@pytest.mark.slow
+@pytest.mark.simulation
+def test_wrong_payout_under_house_rules_is_found_in_this_tier_too() -> None:
+    table = '[table]\ngame = "sicbo"\nrules = ["pair_pay=6"]\nguests = [1]'
+    play(table, "8s", nodes=2, think="400ms")[0].assert_ok()
+    with planted(next(bug for bug in BUGS if bug.name == "wrong-sicbo-payout")):
+        outcome, _ = play(table, "60s", nodes=2, think="400ms")
+    assert [violation.rule for violation in outcome.violations] == ["payout"]
+
+
+@pytest.mark.slow
+@pytest.mark.simulation
+@pytest.mark.parametrize("name", ["ready-unasked", "guest-sees-owner", "refusal-hidden"])
+def test_game_night_finds_a_planted_bug_that_shows_early(name: str) -> None:
+    """`make planted-bugs` runs the others."""
+    finding = search_for_bug(next(bug for bug in BUGS if bug.name == name))
+    assert finding.is_expected, finding.text
+
+
+@pytest.mark.long
+@pytest.mark.process
+def test_game_night_repeats_byte_for_byte_with_any_hash_seed_and_with_a_trace(
+    tmp_path: Path,
+) -> None:
+    runs = []
+    for hash_seed, option in (("1", "--no-save"), ("2", "--json")):
+        command = "run", NIGHT, "--seed", "0", "--json", "--runs", str(tmp_path), option
+        code, out, _ = run_netsim(*command, hash_seed=hash_seed)
+        assert code == 0
+        runs.append(json.loads(out))
+    assert runs[0]["digest"] == runs[1]["digest"]
+    assert min(runs[0]["counters"][name] for name in ("continue_clicks", "offer_clicks")) > 0
+
+
+@pytest.mark.parametrize(
+    ("text", "message"),
+    [
+        ("[table]\nlobby = true", "a lobby and buttons need tier node"),
+        ('[[fault]]\nkind = "crash"\non = "endings"', "endings needs tier node"),
+        ('[[fault]]\nkind = "crash"\nat = "1s"\nnodes = "host"', "host needs tier node"),
+        ('tier = "node"\n[workload]\nsessions = 2\nbuttons = ["offer"]', "need one session"),
+        ('tier = "node"\n[table]\nlobby = true\nrules = ["bank=5"]', "the bank follows from"),
+        ('tier = "node"\n[table]\nguests = [0]\n[relays]\ncount = 1\nonly = true', "no port"),
+        ('tier = "node"\n[nodes]\ncount = 17', "17 nodes exceed a real table's 16"),
+        ('tier = "process"\n[table]\nguests = [0]', "needs tier core or node"),
+    ],
+)
+def test_scenario_that_the_program_cannot_play_is_refused(text: str, message: str) -> None:
+    with pytest.raises(ScenarioError, match=message):
+        parse_scenario(f'name = "x"\n{text}')

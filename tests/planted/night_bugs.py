@@ -1,0 +1,122 @@
+"""Planted bugs outside the replica: in the places, the result exchange and the guest server."""
+
+from dataclasses import replace
+from typing import Any
+
+from netsim.runner.patcher import Patcher
+from node.group import report
+from node.lifecycle.result_exchange import ResultExchange
+from node.lifecycle.seating import Joiner
+from node.lifecycle.table_place import TablePlace
+from node.views.table import TableView
+from node.web.app_state import AppState
+from node.web.feed import TableFeed
+from node.web.guests import Guest, GuestServer
+from node.web.requests import ForwardAction
+from tests.planted.declaration import bug
+
+NIGHT = "game-night"
+
+
+@bug("ready-unasked", rule="consent", scenario=NIGHT, seeds=3)
+def _ready_unasked(patcher: Patcher) -> None:
+    """A node in a lobby is ready without a click."""
+    update = Joiner._update
+
+    def press_ready(self: Joiner, situation: Any) -> None:
+        if (terms := self._screen().terms) is not None and self._lobby.click is None:
+            self._press(self._screen(), terms, is_proposal=False)
+        update(self, situation)
+
+    patcher.patch(Joiner, "_update", press_ready)
+
+
+@bug("next-game-unasked", rule="consent", scenario=NIGHT, seeds=3)
+def _next_game_unasked(patcher: Patcher) -> None:
+    """A node agrees to any next game that another proposes."""
+    update = TablePlace._update
+
+    def agree(self: TablePlace, situation: Any) -> None:
+        if (terms := self._screen().terms) is not None and self._lobby.click is None:
+            self._press(self._screen(), terms, is_proposal=False)
+        update(self, situation)
+
+    patcher.patch(TablePlace, "_update", agree)
+
+
+@bug("ended-table-runs", rule="L", scenario=NIGHT, seeds=3)
+def _ended_table_runs(patcher: Patcher) -> None:
+    """Only a table without a quorum counts as stopped."""
+    patcher.patch(TablePlace, "_is_stopped", property(lambda self: self._lacks_quorum))
+
+
+@bug("offer-hidden", rule="split", scenario=NIGHT, seeds=20)
+def _offer_hidden(patcher: Patcher) -> None:
+    """A node never offers to rejoin the others."""
+    patcher.patch(TablePlace, "_offers", lambda _self: [])
+
+
+@bug("results-not-offered", rule="standings", scenario=NIGHT, seeds=20)
+def _results_not_offered(patcher: Patcher) -> None:
+    """A node offers no result to its peers."""
+    patcher.patch(ResultExchange, "supplied", lambda _self, _peer: [])
+
+
+@bug("later-result-ignored", rule="standings", scenario=NIGHT, seeds=20)
+def _later_result_ignored(patcher: Patcher) -> None:
+    """A node fetches no later result of a table that it knows."""
+    patcher.patch(
+        ResultExchange, "wants", lambda self, _peer, offer: self._store.best(offer.chain_id) is None
+    )
+
+
+@bug("first-table-uncounted", rule="standings", scenario=NIGHT, seeds=3)
+def _first_table_uncounted(patcher: Patcher) -> None:
+    """Every node's standings omit the first of several tables."""
+    standings = vars(report)["standings"]
+    patcher.patch(
+        report, "standings", lambda tables, aliases: standings(tables[1:] or tables, aliases)
+    )
+
+
+@bug("guest-sees-owner", rule="phone", scenario=NIGHT, seeds=1)
+def _guest_sees_owner(patcher: Patcher) -> None:
+    """A guest gets the view of the node's owner."""
+    patcher.patch(Guest, "viewer", lambda _self, _key: b"")
+
+
+@bug("refusal-hidden", rule="phone", scenario=NIGHT, seeds=3)
+def _refusal_hidden(patcher: Patcher) -> None:
+    """A guest is told that a refused bet was accepted."""
+    handle = ForwardAction.handle
+
+    async def hide(self: ForwardAction, caller: Guest) -> Any:
+        return tuple(replace(result, refused="") for result in await handle(self, caller))
+
+    patcher.patch(ForwardAction, "handle", hide)
+
+
+@bug("fallback-unannounced", rule="phone", scenario=NIGHT, seeds=3)
+def _fallback_unannounced(patcher: Patcher) -> None:
+    """A guest server is not announced at the next table."""
+
+    async def start_table(self: GuestServer, _table: object) -> None:
+        self._app.set(AppState())
+
+    patcher.patch(GuestServer, "_start_table", start_table)
+
+
+@bug("stream-stays-behind", rule="phone", scenario=NIGHT, seeds=5)
+def _stream_stays_behind(patcher: Patcher) -> None:
+    """An open event stream keeps showing the table that has ended."""
+    shared_view = TableFeed._shared_view
+    ended: dict[TableFeed, dict[bytes, TableView]] = {}
+
+    def keep_ended(self: TableFeed, table: Any, member: bytes) -> TableView:
+        views = ended.setdefault(self, {})
+        view = views.get(member) or shared_view(self, table, member)
+        if view.ended and member:
+            views[member] = view
+        return view
+
+    patcher.patch(TableFeed, "_shared_view", keep_ended)
