@@ -93,7 +93,7 @@ async def dial(
 ) -> Link:
     """Connect to `address` and return an authenticated link.
 
-    After the lookup of a name, connecting and the handshake each time out after 5 s. If
+    After the lookup of a name, connecting times out after 5 s and the handshake after 10 s. If
     `is_trusted` is False, the address may belong to an uninvolved host, so the attempt sends fewer
     packets and ends sooner. The other arguments are as in `open_link`.
 

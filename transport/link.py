@@ -38,7 +38,8 @@ MESSAGE_BYTES_MAX = 1 << 20
 RECORD_DATA_BYTES_MAX = 16 << 10
 """The most bytes of the stream of frames that one encrypted record carries."""
 BATCH_FRAMES_MAX = 100
-HANDSHAKE_TIMEOUT_SECONDS = 5
+HANDSHAKE_TIMEOUT_SECONDS = 10
+"""On a slow path, a handshake waits for seconds behind the traffic of the links that are up."""
 PING_SECONDS = 2
 PING_PAUSE_SECONDS = 0.001
 """How long a link stops reading, per ping, after several pings have arrived together.

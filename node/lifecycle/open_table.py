@@ -373,7 +373,7 @@ def _keep_results(
     )  # fmt: skip
     keeper.write_now()
     exchange = ResultExchange(results, group.id, group.identity, load, group.is_removed)
-    exchange.live_table = table.chain_id
+    exchange.set_live_table(table.chain_id)
     exchange.register(runtime.mesh)
     return keeper, exchange
 

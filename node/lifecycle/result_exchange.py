@@ -129,8 +129,7 @@ class ResultExchange:
     """Exchanges a group's game results: verifies and stores those of peers, and offers its own.
 
     Attributes:
-        live_table: The chain id of this node's table while that table makes progress, otherwise
-            empty. That table's result is not offered to its members, who compute it themselves.
+        live_table: The value that was last passed to `set_live_table`.
         work: The time spent on processing each peer's results. Reconnecting does not reset it.
     """
 
@@ -186,9 +185,19 @@ class ResultExchange:
         """Return a session that exchanges game results with a peer over a new link.
 
         `peer` is the peer's identity key. If the peer is at this node's table (`is_at_table`), it
-        is not offered that table's result while the table makes progress.
+        is not offered the result of the live table.
         """
         return ResultSession(self, peer, is_at_table=is_at_table)
+
+    def set_live_table(self, chain_id: bytes) -> None:
+        """Name this node's table until a next game may replace it, and from then on pass `b""`.
+
+        The live table's result is not offered to its members. They compute it themselves, and on
+        slow links its transfers would delay the very blocks that they are waiting for.
+        """
+        if chain_id != self.live_table:
+            self.live_table = chain_id
+            self.announce()
 
     def announce(self) -> None:
         """Offer each connected peer the game results that are new or have changed."""

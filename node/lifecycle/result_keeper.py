@@ -136,7 +136,6 @@ class ResultKeeper:
             final = self._replica().final
             is_stalled = final.height == height and (bool(final.closed) or is_blocked())
             height = final.height
-            exchange.live_table = b"" if is_stalled else self._table.chain_id
             if is_stalled or trio.current_time() >= due:
                 due = trio.current_time() + WRITE_INTERVAL_SECONDS
                 await self._write_in_background()

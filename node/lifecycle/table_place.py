@@ -650,7 +650,9 @@ class TablePlace(Place):
         has_failed = trio.current_time() < max(self._ignored_until.values(), default=-math.inf)
         failure = self._failure if has_failed and not self._has_company else ""
         self.offer_text = failure if self.offer is None else self.offer.text
-        self.next_game = self._describe(situation) if self._is_stopped else NextGameView()
+        is_stopped = self._is_stopped
+        self.next_game = self._describe(situation) if is_stopped else NextGameView()
+        self._exchange.set_live_table(b"" if is_stopped else self._chain_id)
         if (shown := self._shown()) != self._published:
             self._published = shown
             self.group.events.publish(GroupChanged())

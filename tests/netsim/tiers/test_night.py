@@ -3,14 +3,16 @@
 import json
 import re
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 
 from netsim.runner.simulate import simulate
-from netsim.scenario.schema import ScenarioError, parse_scenario
+from netsim.scenario.schema import ScenarioError, load_scenario, parse_scenario
 from netsim.tiers.outcome import Outcome
 from node.analysis.event_log import TraceEvent
 from node.game.registry import valid_rules
+from node.lifecycle import result_exchange
 from node.storage.config import DataDir
 from node.storage.table_file import load_table, params_of
 from tests.fork_server import ROOT
@@ -150,3 +152,13 @@ def test_game_night_repeats_byte_for_byte_with_any_hash_seed_and_with_a_trace(
 def test_scenario_that_the_program_cannot_play_is_refused(text: str, message: str) -> None:
     with pytest.raises(ScenarioError, match=message):
         parse_scenario(f'name = "x"\n{text}')
+
+
+@pytest.mark.slow
+@pytest.mark.simulation
+def test_slow_table_spends_no_bandwidth_on_its_own_result() -> None:
+    with patch.object(result_exchange, "result_frame", wraps=result_exchange.result_frame) as spy:
+        outcome, _ = simulate(load_scenario("slow-links"), 7, until_ms=48_000)
+    assert outcome.counters["dealings"] > 0
+    sent = (call.args[0] for call in spy.call_args_list)
+    assert [message for message in sent if isinstance(message, result_exchange.GetResult)] == []

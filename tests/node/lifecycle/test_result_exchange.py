@@ -135,11 +135,11 @@ async def test_earlier_block_is_not_fetched_and_a_live_table_is_not_offered_to_i
 ) -> None:
     genesis = ResultTable(3).result(0)
     behind, ahead = Node(tmp_path, game, 0, genesis), Node(tmp_path, game, 1, game.earlier)
-    ahead.exchange.live_table = game.table.chain_id
+    ahead.exchange.set_live_table(game.table.chain_id)
     async with linked((behind, ahead), is_at_table=True):
         await run_for(mock_clock, 10)
         assert (ahead.sent, behind.exchange.supplied(PEER)) == ([], [genesis])
-        ahead.exchange.live_table = b""
+        ahead.exchange.set_live_table(b"")
         await run_for(mock_clock, 10)
     assert behind.exchange.supplied(PEER) == ahead.exchange.supplied(PEER) == [game.earlier]
 

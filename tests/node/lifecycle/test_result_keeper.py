@@ -151,10 +151,8 @@ async def test_result_is_written_every_minute_and_as_soon_as_the_table_is_blocke
             nursery.start_soon(keeper.run, exchange, lambda: is_blocked)
             assert not await is_written_after(1, WRITE_INTERVAL_SECONDS - 5)
             assert await is_written_after(1, 10)
-            assert exchange.live_table == table.chain_id
             is_blocked = True
             assert await is_written_after(2, 3)
-            assert not exchange.live_table
             nursery.cancel_scope.cancel()
 
 
