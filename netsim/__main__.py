@@ -294,6 +294,8 @@ def replay(  # noqa: PLR0917  (one parameter per option)
             err=True,
         )
         sys.exit(EXIT_CODES["unknown"])
+    if until_ms is None and is_reproduced and not as_json:
+        click.echo("  the digest matches the original run")
     sys.exit(EXIT_CODES[outcome.verdict])
 
 
@@ -536,7 +538,7 @@ def _print_outcome(outcome: Outcome, *, as_json: bool, extra: dict[str, Any]) ->
     caveat = f", but it did not use {', '.join(unused)}" if unused else ""
     click.echo(f"{outcome.name} seed {outcome.seed}: {outcome.verdict}{caveat}")
     for violation in outcome.violations[:PRINTED_FAILURES_MAX]:
-        click.echo(f"  table {violation.table} at {violation.at_ms} ms: {violation.text}")
+        click.echo(f"  {violation.describe()}")
     if len(outcome.violations) > PRINTED_FAILURES_MAX:
         click.echo(f"  and {len(outcome.violations) - PRINTED_FAILURES_MAX} more tables")
     for missing in outcome.missing:

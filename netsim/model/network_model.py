@@ -285,7 +285,7 @@ class NetworkModel:
             a full queue or an MTU black hole rejected the payload. A rejected datagram is lost. A
             stream must resubmit the payload before any later data, so that it has no gap.
         """
-        if self._is_fault_free and self._is_full_mesh:
+        if self._is_fault_free and self._is_full_mesh and not is_stream:
             latency_us = self.links.latency.draw(self._rng)
             return ((now_us + latency_us if latency_us > 0 else now_us, _INTACT),)
         pair = (a, b)

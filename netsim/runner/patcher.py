@@ -3,6 +3,9 @@
 # ruff: noqa: ANN401
 # Any attribute of any module or class can be patched.
 
+from collections.abc import Callable
+from functools import wraps
+from types import FunctionType
 from typing import Any
 
 from netsim.scenario.schema import LimitsSection
@@ -13,8 +16,9 @@ from node.replica import absence, membership, replica, state, state_sync
 class Patcher:
     """Replaces attributes of modules and classes, and restores them later."""
 
-    def __init__(self) -> None:
-        """Create a patcher with no active patches."""
+    def __init__(self, uses: dict[str, int] | None = None) -> None:
+        """Create a patcher with no active patches. It counts its functions' calls in `uses`."""
+        self._uses = uses
         self._originals: list[tuple[Any, str, Any]] = []
 
     def patch(self, owner: Any, name: str, value: Any) -> None:
@@ -24,6 +28,8 @@ class Patcher:
             raise AttributeError(f"{getattr(owner, '__name__', owner)} has no attribute {name!r}")
         owner = owners[0]
         self._originals.append((owner, name, owner.__dict__[name]))
+        if self._uses is not None and isinstance(value, FunctionType):
+            value = _counted(value, self._uses, f"patch {name}")
         self._set(owner, name, value)
 
     def scale_limits(self, limits: LimitsSection) -> None:
@@ -46,3 +52,14 @@ class Patcher:
     def _set(self, owner: Any, name: str, value: Any) -> None:
         setattr(owner, name, value)
         rules_for.cache_clear()  # Cached rules may have been computed from the old value.
+
+
+def _counted(function: Callable[..., Any], uses: dict[str, int], label: str) -> Callable[..., Any]:
+    uses[label] = 0
+
+    @wraps(function)
+    def counted(*args: Any, **options: Any) -> Any:
+        uses[label] += 1
+        return function(*args, **options)
+
+    return counted

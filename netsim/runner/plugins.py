@@ -96,7 +96,8 @@ def activate_plugins(scenario: Scenario, text: str = "", source: str = "") -> It
     """
     if scenario.plugins and scenario.tier == "process":
         raise PluginError("plug-ins need tier core or node")
-    registry, patcher = Registry(), Patcher()
+    registry = Registry()
+    patcher = Patcher(registry.uses)
     try:
         patcher.scale_limits(scenario.limits)
         for plugin in scenario.plugins:

@@ -138,6 +138,7 @@ def _read_report(directory: Path) -> Report:
             raise ValueError(f"{EVENTS_FILE} has an event at the negative time {event.ms}")
         if table in traces:
             traces[table].append(event)
+            notes += [event.text] if event.kind == "checked" else []
     return Report(
         title=f"{outcome.name}, seed {outcome.seed}",
         description=scenario.description,
@@ -167,7 +168,8 @@ def _facts(scenario: s.Scenario, outcome: Outcome) -> Iterator[tuple[str, str]]:
 
 def _explain(violation: Violation, outcome: Outcome) -> ShownViolation:
     rule, text = violation.rule, violation.text
-    nodes = sorted({int(node) for node in re.findall(r"(?:host|node) (\d{1,5})\b", text)})
+    problem = text.partition(" after healing: ")[0]  # What follows lists every node.
+    nodes = sorted({int(node) for node in re.findall(r"(?:host|node) (\d{1,5})\b", problem)})
     explanation = RULES.get(rule) or outcome.explanations.get(rule, "")
     return ShownViolation(rule, explanation, text, violation.table, violation.at_ms, nodes)
 

@@ -147,7 +147,9 @@ def merge_results(run: Run, tables: Iterable[TableResult], lost: Sequence[str] =
     missing = [] if violations else _find_missing_coverage(run.resolved, counters)
     is_complete = is_done and not violations
     due = [each for each in run.requests if is_complete and each.table in run.traces]
-    missing += _find_unmet((each for each in due if not each.is_optional), faults)
+    # A seed in which nothing that it drew has happened has tested nothing.
+    optional = [each for each in due if each.is_optional and faults]
+    missing += _find_unmet((each for each in due if not (each.is_optional and faults)), faults)
     if is_complete:
         # The requests already cover a strategy that the scenario names, and a seed may not draw it.
         named = {f"strategy {name}" for each in run.scenario.byzantine for name in each.strategies}
@@ -173,7 +175,7 @@ def merge_results(run: Run, tables: Iterable[TableResult], lost: Sequence[str] =
         wall_seconds=time.perf_counter() - run.started,
         counters=dict(sorted(counters.items())),
         missing=tuple(missing),
-        skipped=tuple(_find_unmet((each for each in due if each.is_optional), faults)),
+        skipped=tuple(_find_unmet(optional, faults)),
         faults=tuple(sorted(faults, key=lambda record: record.start_ms)),
         note=REPRODUCIBILITY_NOTE if is_process else "",
         dice=combine_sums(result.dice for result in results),

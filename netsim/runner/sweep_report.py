@@ -144,8 +144,10 @@ def render_sweep(sweep: Summary, directory: Path, runs: Mapping[str, str]) -> by
         style = "card why" if is_violation else "card why inconclusive"
         page.append(f'<section class="{style}"><h3>{escape(heading)}</h3><ul>')
         page += (f"<li>{escape(text)}<br><code>{escape(line)}</code>" for text, line in items)
-        link = f'<a href="{runs[rule]}/{REPORT_FILE}">Report of a run</a>' if rule in runs else ""
-        page.append(f"</ul>{link}</section>")
+        page.append("</ul>")
+        if name := runs.get(rule):
+            page.append(f'<a href="{name}/{REPORT_FILE}">Report of seed {name.split("-")[1]}</a>')
+        page.append("</section>")
     page.append('<section class="card"><h2>Coverage</h2>')
     page += (f"<p>{escape(text)}</p>" for text in _coverage(sweep))
     heading = "Seeds" if len(rows) == sweep.seeds else f"{len(rows):,} of the seeds, failures first"

@@ -1139,6 +1139,8 @@ def _validate_table(scenario: Scenario) -> Iterator[tuple[str, str]]:
         yield "$.table.guests", "guests need workload play, join_rule=1, and no newcomers"
     if guests and scenario.relays.only:
         yield "$.table.guests", "a relay-only node opens no port for phones"
+    if scenario.table.lobby and not scenario.relays.count and {*scenario.link.nat[:1]} - {"none"}:
+        yield "$.table.lobby", "without a relay, nobody can reach a lobby behind node 0's NAT"
     if scenario.table.lobby and any(rule.startswith("bank=") for rule in scenario.table.rules):
         yield "$.table.rules", "in a lobby, the bank follows from the buy-in"
     if scenario.table.lobby or scenario.workload.buttons:

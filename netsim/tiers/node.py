@@ -154,6 +154,7 @@ class NodeTierRun:
             faulty=[index for index, _ in leader_faults],
             # The other faulty leaders sign no vote that can become part of a certificate.
             equivocators=[index for index, behavior in leader_faults if behavior == "equivocating"],
+            params=self.scenario.params,
             runtimes=self.runtimes,
         )
 
@@ -478,7 +479,9 @@ class NodeTierRun:
         table = self._tables_in_use()[-1]
         if role == "host":
             present = (i for i, runtime in runtimes.items() if self.tables.of(runtime) is table)
-            return min(present, key=lambda index: self._keys[index].identity.public_key)
+            host = min(present, key=lambda index: self._keys[index].identity.public_key)
+            self.trace.note(self._now_ms(), host, "table", "is the host of the next table")
+            return host
         slot = find_member(role, self.tables.honest_replicas(table.table.chain_id).values())
         return None if slot is None else node_of(table.hosts[slot], self.scenario)
 
@@ -513,9 +516,15 @@ class NodeTierRun:
                     paths = (f"{a}>{b} {path}" for (a, b), path in self.link_paths().items())
                     problem = f"L the links do not take the best paths: {' '.join(paths)}"
                 problem = problem or await recovery.find_problem_at_rest()
+        screens = "; ".join(map(self._describe_node, self.computers))
         if problem:
-            screens = "; ".join(map(self._describe_node, self.computers))
-            raise InvariantViolationError(f"{problem}: {screens}{faults_at_heal}")
+            within = self.scenario.liveness.within
+            raise InvariantViolationError(
+                f"{problem}, {within} after healing: {screens}{faults_at_heal}"
+            )
+        phones = ", phones" if self._guests else ""
+        text = f"Checked: consent, recovery{phones} and standings. At the end: {screens}."
+        self.trace.note(self._now_ms(), -1, "checked", text)
         self.trace.count("hole_punches", list(self.link_paths().values()).count("punched") // 2)
         for table in self._tables_in_use():
             table.monitor.end()
@@ -555,12 +564,12 @@ class NodeTierRun:
     def _describe_node(self, node: Computer) -> str:
         if (runtime := node.runtime) is not None:
             replica, number = runtime.replica, self.tables.of(runtime).number
-            place = f"table {number}, height {replica.final.height}, view {replica.engine.view}"
+            place = f"at table {number}, block {replica.final.height}, view {replica.engine.view}"
         elif (screen := node.screen) is not None:
-            place = f"{screen.stage} {screen.error or screen.progress}".strip()
+            place = f"shows {screen.stage} {screen.error or screen.progress}".strip()
         else:
             place = "down"
-        return f"{node.index}: {place}"
+        return f"node {node.index} {place}"
 
 
 def run_node_table(

@@ -52,6 +52,11 @@ class Recovery:
                 return f"L node {computer.index} has not rolled"
             if table.has_ended or table in self._party.ending:
                 return f"L node {computer.index} is still at a table that ends"
+        for guest in (guest for guest in self._guests if guest.friend in self._players):
+            if (runtime := guest.runtime) is not None:
+                table = self._tables.of(runtime)
+                if guest.refused_at is table and not table.has_ended:
+                    return f"phone: {self._tables.hosts.names[guest.host]} cannot bet"
         return next(self._find_needless_splits(), "")
 
     def _find_needless_splits(self) -> Iterator[str]:
@@ -141,7 +146,7 @@ class Recovery:
     async def _audit(self, player: Player, report: StandingsReport) -> dict[ObservedTable, int]:
         """Check a node's standings against the ledgers, and return each table's counted height."""
         host, names = player.computer.index, self._tables.hosts.names
-        heights, nets = {}, dict.fromkeys(names, 0)
+        heights, nets, is_pending = {}, dict.fromkeys(names, 0), False
         for last in report.results:
             game = await player.computer.call(GetStandings(result=last.chain))
             if game.history != report.history:
@@ -157,11 +162,22 @@ class Recovery:
                         f"standings: node {host} has the winnings {part.nets} at block {height} of "
                         f"table {table.number}, but the ledger has {possible[-1]}"
                     )
+                is_pending |= min(possible) != max(possible)
                 for member, net in zip(table.hosts, part.nets, strict=False):
                     nets[names[member]] += net
         if (expected := {name: net for name, net in nets.items() if net}) != _nets(report):
             raise InvariantViolationError(
                 f"standings: node {host} has {_nets(report)}, but its tables add up to {expected}"
+            )
+        history = report.history
+        if (
+            sum(nets.values()) + history.bank + history.on_hold
+            or (history.on_hold and not is_pending)
+            or any(row.stack != row.bought_in + row.net for row in history.players)
+            or any(not 0 < row.games <= len(report.results) for row in history.players)
+        ):
+            raise InvariantViolationError(
+                f"standings: those of node {host} do not add up: {history}"
             )
         return heights
 

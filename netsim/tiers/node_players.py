@@ -360,6 +360,7 @@ class PhoneGuest:
         friend: The player whose QR code the guest scans.
         phone: The guest's browser, once the guest has scanned the code.
         is_waiting: True while an action has no answer.
+        refused_at: The table at which a guest server has refused to forward the last action.
     """
 
     def __init__(
@@ -368,7 +369,9 @@ class PhoneGuest:
         """Create the guest whose phone is `host`, and who bets as `behavior` decides."""
         self.host, self.friend, self.is_waiting = host, friend, False
         self.phone: Phone | None = None
+        self.refused_at: ObservedTable | None = None
         self._party, self._keys, self._behavior = party, keys, behavior
+        self._noted = ""
 
     async def run(self) -> None:
         """Scan the code once it is shown, and play until cancelled.
@@ -407,8 +410,12 @@ class PhoneGuest:
         # A node refuses to forward operations that manage the table.
         if operations := [each for each in chosen if not isinstance(each, MEMBER_OPERATIONS)]:
             self.is_waiting = True
-            with suppress(RefusedError):
+            try:
                 envelope, results = await phone.submit(operations)
+            except RefusedError as error:
+                self.refused_at = tables.of(runtime) if error.status else None
+            else:
+                self.refused_at = None
                 self._check_results(tables.of(runtime), envelope, results)
                 tables.trace.count("failovers", phone.has_failed_over and results[0]["height"] > 0)
             self.is_waiting = False
@@ -420,6 +427,13 @@ class PhoneGuest:
             self._fail(f"is shown the seat {view['me']}, but has the seat {slot}")
         if state["guest_invite"] or state["warnings"] or view["removed_names"]:
             self._fail("is shown what only the owner of the node may see")
+        assert self.phone is not None, "only a phone reports states"
+        tables, server = self._party.tables, host_at(parse_address(self.phone.server).host)
+        table = tables.by_chain[bytes.fromhex(state["chain"])].number
+        text = f"{'watches' if slot < 0 else 'plays at'} table {table} through node {server}"
+        if text != self._noted:
+            self._noted = text
+            tables.trace.note(tables.now_ms(), self.host, "phone", text)
 
     def _check_results(self, table: ObservedTable, envelope: bytes, results: list[Json]) -> None:
         refusals = [bool(result["refused"]) for result in results]

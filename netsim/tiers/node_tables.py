@@ -8,6 +8,8 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 
+from msgspec.structs import replace
+
 from consensus.crypto.signing import verify
 from consensus.protocol.effects import (
     CertificateLogged,
@@ -26,11 +28,16 @@ from netsim.checkers.custom import Invariant, InvariantMonitor, TableView
 from netsim.checkers.invariants import Invariants, InvariantViolationError
 from netsim.tiers.faults import FaultLog
 from netsim.tiers.frame_capture import FrameCapture
+from node.game.params import GameParams
 from node.game.receipts import BlockResult
+from node.game.registry import valid_rules
 from node.replica.effects import BlockExecuted, PeerId, ReplicaEffect
 from node.replica.replica import Replica
 from node.runtime.runtime import ProtocolRuntime
 from node.storage.table_file import Table, params_of
+
+_DERIVED_PARAMS = ("bank", "barred", "rebuys_used", "minutes_played", "rules")
+"""The parameters that depend on the group's history, or that have several encodings."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -43,6 +50,7 @@ class Hosts:
         consents: The clicks of each computer's player.
         faulty: The computers that are faulty leaders at some time.
         equivocators: Those among them that sign conflicting votes.
+        params: The rules that the players want.
         runtimes: Returns the event loop of each computer that is at a table, by host number.
     """
 
@@ -51,6 +59,7 @@ class Hosts:
     consents: Sequence[Consents]
     faulty: Sequence[int]
     equivocators: Sequence[int]
+    params: GameParams
     runtimes: Callable[[], Mapping[int, ProtocolRuntime]]
 
 
@@ -87,6 +96,17 @@ class ObservedTable:
         for block in self.blocks[:height]:
             ledger.post_block(*block)
         return ledger
+
+    def closing_stacks(self, host: int) -> Iterator[int]:
+        """Yield the stacks that a member may carry to a later table, the likeliest first.
+
+        They are those after each block that the member's own node may have taken for the last.
+        """
+        slot = self.hosts.index(host)
+        lowest = self.stored_height(host) if host in self.visitors and self.roll_heights else 0
+        for ledger in map(self.ledger_at, range(self.ledger.height, lowest - 1, -1)):
+            if slot < len(ledger.bought_in):
+                yield from (ledger.bought_in[slot] + nets[slot] for nets in ledger.possible_nets())
 
     def stored_height(self, host: int) -> int:
         """Return the height of the newest final block that a visitor has stored."""
@@ -170,7 +190,30 @@ class ObservedTables:
         self.log.count("tables")
         with self.checking(observed):
             observed.monitor.start()
+            self._check_terms(table)
         return observed
+
+    def _check_terms(self, table: Table) -> None:
+        """Check a new table's rules and its founders' opening stacks (PROTOCOL 15.1, 15.4)."""
+        params, wanted, descriptor = params_of(table), self.hosts.params, table.descriptor
+        derived = {name: getattr(wanted, name) for name in _DERIVED_PARAMS}
+        rules, wanted_rules = valid_rules(params.rules), valid_rules(wanted.rules)
+        if replace(params, **derived) != wanted or rules.options != wanted_rules.options:
+            raise InvariantViolationError("consent: the table does not have the players' rules")
+        for member, stack in zip(descriptor.members, descriptor.stacks, strict=True):
+            host = self.hosts.numbers[member.identity]
+            is_carried = descriptor.continues or descriptor.keeps_stacks
+            earlier = [each for each in self if is_carried and host in each.hosts][::-1]
+            # A node that has played no roll of this game may know of no closing stack.
+            is_known = any(host in each.visitors and each.roll_heights for each in earlier[:1])
+            is_right = (stack == params.buy_in and not is_known) or any(
+                stack in each.closing_stacks(host) for each in earlier
+            )
+            if not is_right:
+                raise InvariantViolationError(
+                    f"standings: {member.nickname} starts with {stack} chips, which are neither "
+                    "the buy-in of a new game nor a closing stack"
+                )
 
     @contextmanager
     def checking(self, table: ObservedTable) -> Iterator[None]:

@@ -31,6 +31,10 @@ class Violation:
     table: int
     at_ms: int
 
+    def describe(self) -> str:
+        """Return the time and the message, after the table's index unless that is 0."""
+        return f"{f'table {self.table} ' if self.table else ''}at {self.at_ms} ms: {self.text}"
+
 
 @dataclass(frozen=True, slots=True)
 class FaultRecord:
@@ -167,7 +171,7 @@ class Outcome:
         """Raise `AssertionError` with the reasons and the token, unless the verdict is ok."""
         __tracebackhide__ = True  # pytest then shows the caller's line.
         if self.verdict != "ok":
-            reasons = [f"table {v.table} at {v.at_ms} ms: {v.text}" for v in self.violations]
+            reasons = [violation.describe() for violation in self.violations]
             reasons = reasons or [f"missing: {missing}" for missing in self.missing]
             title = f"{self.name} seed {self.seed}: {self.verdict}"
             raise AssertionError("\n  ".join((title, *reasons, f"replay {self.token}")))

@@ -232,7 +232,7 @@ async def _connect(data_dir: Path) -> "_ClientConnection":
         return _ClientConnection(await connect_local(path))
     except (FileNotFoundError, ConnectionRefusedError):
         raise OperatorError(
-            f"no node is running in {data_dir}: start one with `play` or `run`"
+            f"no node is running in {data_dir}: start one with `host`, `join` or `run`"
         ) from None
     except OSError as error:
         raise OperatorError(f"cannot connect to {path}: {error.strerror or error}") from None

@@ -19,7 +19,7 @@ def test_command_never_starts_a_node(nodes: NodeProcesses, tmp_path: Path) -> No
     for path in (nodes.data_dir("anna"), new_data_dir(tmp_path / "ben")):
         before = read_files(path)
         assert run_checked("play", "-c", "sit", "--data", path, code=1) == (
-            "", f"bitcraps: no node is running in {path}: start one with `play` or `run`\n"
+            "", f"bitcraps: no node is running in {path}: start one with `host`, `join` or `run`\n"
         )  # fmt: skip
         assert read_files(path) == before
 

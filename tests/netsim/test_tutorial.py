@@ -53,7 +53,7 @@ def test_tutorial_finds_shrinks_and_reports_the_planted_bug(
     _, healthy, sweep, shrink, rerun, report, _, _ = outputs
     assert len(healthy.splitlines()) == 5
     assert all(" ms: G5 " in output for output in (sweep, shrink, rerun))
-    assert re.findall("table 0 at .*", rerun) == re.findall("table 0 at .*", shrink)
+    assert re.findall(r"at \d+ ms: .*", rerun) == re.findall(r"at \d+ ms: .*", shrink)
     assert "inconclusive" not in rerun
     [shrunk_file] = tmp_path.glob("shrunk-*.toml")
     shrunk = load_scenario(str(shrunk_file))

@@ -4,6 +4,9 @@ from dataclasses import replace
 from typing import Any
 
 from netsim.runner.patcher import Patcher
+from node.admission.lobby import Situation
+from node.errors import ErrorCode, OperatorError
+from node.game.params import decode_params
 from node.group import report
 from node.lifecycle.result_exchange import ResultExchange
 from node.lifecycle.seating import Joiner
@@ -120,3 +123,25 @@ def _stream_stays_behind(patcher: Patcher) -> None:
         return view
 
     patcher.patch(TableFeed, "_shared_view", keep_ended)
+
+
+@bug("stacks-not-carried", rule="standings", scenario=NIGHT, seeds=5)
+def _stacks_not_carried(patcher: Patcher) -> None:
+    """Players continue a game with the buy-in instead of their stacks."""
+    patcher.patch(
+        Situation, "expected_stack", lambda _s, terms, _n: decode_params(terms.params).buy_in
+    )
+
+
+@bug("phones-bet-once", rule="phone", scenario=NIGHT, seeds=5)
+def _phones_bet_once(patcher: Patcher) -> None:
+    """A guest server forwards actions only at the first table of a night."""
+    handle, first = ForwardAction.handle, dict[bytes, bytes]()
+
+    async def forward(self: ForwardAction, caller: Guest) -> Any:
+        table = (await caller.node.at_table()).runtime.table
+        if first.setdefault(table.descriptor.group, table.chain_id) != table.chain_id:
+            raise OperatorError("this table is unknown", ErrorCode.INVALID)
+        return await handle(self, caller)
+
+    patcher.patch(ForwardAction, "handle", forward)

@@ -147,6 +147,12 @@ def test_counter_that_stays_zero_is_listed_and_fails_an_expectation(netsim: Nets
 
 
 QUIET = SHORT + "liveness.rolls = 0\nexpect.bets = 0\nexpect.rolls = 0\n"
+UNCALLED_PATCH = """
+from node.lifecycle.result_exchange import ResultExchange
+
+def patch(patcher):
+    patcher.patch(ResultExchange, "supplied", lambda *_args: [])
+"""
 LIBRARY = """
 class Mine(Strategy):
     def on_send(self, adversary, send): return [send, send]
@@ -168,8 +174,9 @@ class Other(Mine): pass
             ["behavior mine"],
         ),
         ("", "\nclass Mine(Invariant):\n def check(self): assert False", ["invariant mine"]),
+        ("", UNCALLED_PATCH, ["patch supplied"]),
     ],
-    ids=["no attack", "one attack", "no player", "faulty player", "no hook"],
+    ids=["no attack", "one attack", "no player", "faulty player", "no hook", "no call"],
 )
 def test_class_that_a_run_does_not_use_makes_it_inconclusive(
     keys: str, code: str, unused: list[str]

@@ -162,3 +162,11 @@ def test_slow_table_spends_no_bandwidth_on_its_own_result() -> None:
     assert outcome.counters["dealings"] > 0
     sent = (call.args[0] for call in spy.call_args_list)
     assert [message for message in sent if isinstance(message, result_exchange.GetResult)] == []
+
+
+@pytest.mark.slow
+@pytest.mark.simulation
+def test_phone_gets_its_stream_in_order_although_the_nodes_use_udp() -> None:
+    outcome, events = play('[table]\nguests = [0]\n[link]\ntransport = "udp"', "12s", nodes=2)
+    outcome.assert_ok()
+    assert texts(events, "phone", 2)[-1] == "plays at table 1 through node 0"
