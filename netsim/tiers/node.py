@@ -99,7 +99,8 @@ class NodeTierRun:
         self.trace = Trace(trace_limit)
         self._table_index = table
         self._run_label = label = f"{seed} {table}"
-        n, link, names = scenario.table_size, scenario.link, scenario.host_names
+        n, link = scenario.table_size, scenario.link
+        names = [name.replace("node", "player") for name in scenario.host_names]
         secrets = [
             blake2b(f"{label} {i}".encode(), digest_size=32).digest() for i in range(len(names))
         ]
@@ -128,7 +129,11 @@ class NodeTierRun:
         self._registry = registry or Registry()
         self._registry.report_counts_to(self.log.on_event)
         self.tables = ObservedTables(
-            self._describe_hosts(), self.log, self._registry.invariants, self._now_ms, self._fail
+            self._describe_hosts(names),
+            self.log,
+            self._registry.invariants,
+            self._now_ms,
+            self._fail,
         )
         party = self.party = Party(scenario=scenario, tables=self.tables)
         party.players += (
@@ -140,7 +145,7 @@ class NodeTierRun:
             for i, node in enumerate(scenario.table.guests, n)
         ]
 
-    def _describe_hosts(self) -> Hosts:
+    def _describe_hosts(self, names: list[str]) -> Hosts:
         leader_faults = [
             (index, fault.behavior)
             for injection in self.log.injections
@@ -148,7 +153,7 @@ class NodeTierRun:
             for index in s.listed_nodes(fault)
         ]
         return Hosts(
-            names=self.scenario.host_names,
+            names=names,
             numbers={keys.identity.public_key: host for host, keys in enumerate(self._keys)},
             consents=[Consents(node.name) for node in self.computers],
             faulty=[index for index, _ in leader_faults],

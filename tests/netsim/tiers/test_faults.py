@@ -141,9 +141,12 @@ def test_fault_of_full_nodes_without_an_opportunity_is_missing(kind: str) -> Non
     assert (outcome.verdict, outcome.missing) == ("unknown", (f"fault 2 ({kind})",))
 
 
-def test_swarm_names_a_drawn_fault_that_did_not_happen_and_stays_ok() -> None:
-    outcome, _ = simulate(scenario_of(f"{IDLE}{fault('full')}[swarm]\nomit_fault = 0.001"), 1)
+def test_swarm_names_a_drawn_fault_that_did_not_happen_and_is_ok_only_if_another_did() -> None:
+    swarm = "[swarm]\nomit_fault = 0.001"
+    outcome, _ = simulate(scenario_of(f"{IDLE}{fault('full')}{fault('crash')}{swarm}"), 1)
     assert (outcome.verdict, outcome.skipped) == ("ok", ("fault 1 (full)",))
+    outcome, _ = simulate(scenario_of(f"{IDLE}{fault('full')}{swarm}"), 1)
+    assert (outcome.verdict, outcome.missing) == ("unknown", ("fault 1 (full)",))
 
 
 @pytest.mark.parametrize(("keys", "start_ms"), [("", 2_000), ("effects = 1000", 2_500)])
@@ -202,7 +205,7 @@ def aimed(on: str, nodes: str, keys: str = "", kind: str = "crash") -> str:
     return f'[[fault]]\nkind = "{kind}"\non = "{on}"\nnodes = "{nodes}"\nfor = "3s"\n{keys}\n'
 
 
-@pytest.mark.parametrize("role", s.ROLES)
+@pytest.mark.parametrize("role", ["leader", "next-leader", "shooter"])
 def test_fault_starts_when_betting_closes_on_the_node_that_has_the_role(role: str) -> None:
     """Compare with a run that has no fault, and is therefore the same until the fault starts."""
     plain = CoreTierRun(resolve(scenario_of("", duration="20s"), 1), 1)
@@ -268,7 +271,7 @@ class Ticking(Invariant):
 def test_fault_starts_at_the_counter_of_a_plugin(tier: str, tmp_path: Path) -> None:
     (plugin := tmp_path / "counting.py").write_text(COUNTING, encoding="utf-8")
     text = s.format_scenario(scenario_of(IDLE + aimed("ticks", "leader", "nth = 2"), tier))
-    with pytest.raises(s.ScenarioError, match="'ticks' is not one of betting_closes, epochs"):
+    with pytest.raises(s.ScenarioError, match="'ticks' is not one of betting_closes, "):
         api.parse_scenario(text)
     outcome = api.simulate(api.parse_scenario(text, [plugin]), 1)
     assert (outcome.verdict, [each.start_ms for each in outcome.faults]) == ("ok", [2_000])

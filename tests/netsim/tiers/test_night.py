@@ -44,7 +44,7 @@ def test_lobby_founds_a_table_with_the_scenarios_rules_and_seats_a_phone(tmp_pat
     outcome, events = play(table, "15s", nodes=2, directory=tmp_path)
     outcome.assert_ok()
     assert texts(events, "press", 0) == ["New table", "Start now"]
-    assert texts(events, "press", 1) == ["Join node 0", "Ready"]
+    assert texts(events, "press", 1) == ["Join player 0", "Ready"]
     assert outcome.counters["guest_bets"] > 0
     wanted = parse_scenario(f'name = "x"\ntier = "node"\n{table}').params
     params = params_of(load_table(DataDir(tmp_path / "0-1").require_current().table))
