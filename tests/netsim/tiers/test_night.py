@@ -77,7 +77,7 @@ def test_player_continues_alone_and_the_other_returns_by_the_offer() -> None:
     fault = '[[fault]]\nkind = "crash"\non = "rolls"\nnodes = [1]\nfor = "45s"'
     outcome, events = play(f"{ALL_BUTTONS}\n{fault}", "60s", nodes=2, think="2s")
     outcome.assert_ok()
-    assert texts(events, "table", -1)[1:] == ["table 2 continues a game: node 0"]
+    assert texts(events, "table", -1)[1:] == ["table 2 continues a game: player 0"]
     assert [texts(events, "press", host)[0] for host in (0, 1)] == ["Continue", "Rejoin"]
 
 
