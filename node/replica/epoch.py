@@ -30,6 +30,7 @@ from consensus.simplex.engine import Engine, Tip
 from node.replica.effects import PeerId, ReplicaEffect
 from node.replica.evidence_pool import EvidencePool
 from node.replica.execution import Execution, find_offender
+from node.replica.inclusion import InclusionList
 from node.replica.key_ring import KeyRing
 from node.replica.membership import Membership
 from node.replica.mempool import Mempool
@@ -60,6 +61,7 @@ class LocalNode:
     kid: KeyId
     keys: KeyRing
     load_block: LoadBlock
+    inclusion: InclusionList
     slot_count: int
     """The number of members that this node knows of.
 
@@ -108,12 +110,12 @@ class Epoch:
         self._evidence_count = 0
         self._queued_effects: list[Effect] = []
         self._processed_changes = -1  # `_change_count()` when the engine last advanced
-        self.execution = Execution(context, base, state, mempool, self._system_items)
-        slot = membership.slot_of(me.kid)
-        consensus_key = (
-            membership.members[slot].consensus_key if slot in membership.validator_slots else b""
+        self.execution = Execution(
+            context, base, state, mempool, self._system_items, inclusion=me.inclusion
         )
-        keys = None if membership.has_ended else me.keys.find(consensus_key)
+        slot = membership.slot_of(me.kid)
+        key = membership.members[slot].consensus_key if slot in membership.validator_slots else b""
+        keys = None if membership.has_ended else me.keys.find(key)
         self._peers = [*membership.validator_slots]
         self._index = {
             validator: ValidatorIndex(index) for index, validator in enumerate(self._peers)

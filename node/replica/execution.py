@@ -16,6 +16,7 @@ from consensus.crypto.signing import key_id
 from consensus.encoding import DIGEST_BYTES, Digest
 from consensus.evidence import ITEM_EVIDENCE, OffenceKind, epoch_of, verify_evidence
 from consensus.protocol.messages import BODY_BYTES_MAX, BlockFlag, BlockHash, Body, Header
+from consensus.protocol.timing import TIMER_MS_MAX
 from consensus.protocol.validators import Validators
 from consensus.simplex.engine import BuiltBlock
 from node.game.operations import (
@@ -34,6 +35,7 @@ from node.game.receipts import DONE, BlockResult, Receipt, ReceiptCode, RollResu
 from node.game.session import SHORT_WINDOW_MS, GameSession
 from node.replica.batch_wait import BatchWait
 from node.replica.genesis import rebuys_used
+from node.replica.inclusion import InclusionList
 from node.replica.membership import (
     MEMBER_OPERATIONS,
     Admit,
@@ -92,6 +94,8 @@ class Execution:
         state: ChainState,
         mempool: Mempool,
         system_items: Callable[[ChainState], Sequence[bytes]],
+        *,
+        inclusion: InclusionList | None = None,
     ) -> None:
         """Start execution at a final block.
 
@@ -101,6 +105,7 @@ class Execution:
             state: The state after that block.
             mempool: The pending actions.
             system_items: Returns the system items that this node could propose on a given state.
+            inclusion: The actions that this node insists on. The default is none.
         """
         self.context = context
         self.validators = state.membership.validators(Digest(state.position.leader_seed))
@@ -116,6 +121,7 @@ class Execution:
         self._final_executed_ms: dict[int, int] = {}
         self._held_ms: dict[int, int] = {}  # player -> monotonic time until which `build` omits it
         self._mempool = mempool
+        self._inclusion = inclusion or InclusionList(mempool)
         self._system_items = system_items
         self.base = base
         self.final = state
@@ -197,9 +203,13 @@ class Execution:
     def early_ms(self, block: BlockHash) -> int:
         """Return the milliseconds that this node must still wait before it votes for `block`.
 
-        This is 0 unless the block closes betting earlier than this node's own clock allows.
+        This is 0 unless the block closes betting earlier than this node's own clock allows. If it
+        closes betting without an overdue action, the wait outlasts the view (PROTOCOL 12.5).
         """
-        close_ms = self._close_times_ms(block, self._states[block]).values()
+        state = self._states[block]
+        if state.result.closed and self._inclusion.is_overdue_after(state, self._now_ms):
+            return TIMER_MS_MAX
+        close_ms = self._close_times_ms(block, state).values()
         return max([self._now_ms, *close_ms]) - self._now_ms
 
     def close_ms(self, block: BlockHash, session: GameSession | None, time_ms: int) -> int:
@@ -244,15 +254,28 @@ class Execution:
         Too long means more than the estimated network delay (Δ̂). Such actions stay out of the
         block, because validators would postpone their votes for it, which would delay everybody's
         bets. Returns True if `state`, the result of `actions`, closes the betting of any session
-        that early.
+        that early, or before actions that must come first.
         """
         times_ms = self._close_times_ms(parent, state)
         early = {slot: ms for slot, ms in times_ms.items() if ms > self._now_ms + self._delta_ms}
+        if state.result.closed and self._has_backlog(parent, state):
+            early = dict.fromkeys(state.result.closed, self._now_ms + self._delta_ms + 1) | early
         for action in actions if early else ():
             for operation in action.operations:
                 if isinstance(operation, Roll | Tick) and operation.session in early:
                     self._held_ms[action.player] = early[operation.session]
         return bool(early)
+
+    def _has_backlog(self, parent: BlockHash, state: ChainState) -> bool:
+        """Return True if this leader's block lacks actions that a validator may insist on.
+
+        Once every leader has failed in turn, that is any action, because the others' lists may
+        differ from this node's.
+        """
+        if state.position.view - self._states[parent].position.view > self.validators.n:
+            due_ms = self._mempool.earliest_inclusion_ms(state.game.accounts, {})
+            return due_ms is not None and due_ms <= state.time_ms
+        return self._inclusion.is_overdue_after(state, self._now_ms)
 
     def _execution_time_ms(self, block: BlockHash, time_ms: int) -> int | None:
         """Return the monotonic time at which this node executed the block stamped `time_ms`.

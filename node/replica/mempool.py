@@ -116,7 +116,7 @@ class Mempool:
         """
 
     def __len__(self) -> int:
-        return sum(map(len, self._pending.values()))
+        return len(self._by_envelope)
 
     def verify_and_add(
         self, envelope: bytes, roster: Roster, *, trusted: bool = False

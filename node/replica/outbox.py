@@ -17,6 +17,7 @@ from node.replica.batch_wait import BATCH_SIZES
 from node.replica.effects import Submission, SubmissionResult
 from node.replica.membership import MEMBER_OPERATIONS, NextKeys
 from node.replica.mempool import (
+    ACTIONS_AHEAD_MAX,
     OPERATIONS_PER_ACTION_MAX,
     Action,
     AnyOperation,
@@ -170,18 +171,25 @@ class Outbox:
         game.begin_block(tip.height + 1, time_ms, tip.beacon.can_close())
         return game.apply(player, operation, 0)
 
-    def may_sign(self, player: int, tip: ChainState) -> bool:
+    def may_sign(self, player: int, tip: ChainState, *, is_held_up: bool) -> bool:
         """Return True if a new action can be signed because no earlier one is still in flight.
 
         An action is a signed batch of operations. It is normally in flight until a block contains
         it. An action with many operations, as bots submit, stays in flight until that block is
         final. The reason is that bots submit their next operations when a block becomes final, so
         waiting until then lets all of those share one action.
+
+        An action that `is_held_up` is not waited for. A cheater could hold it back until betting
+        closes, and the operations behind it would miss the roll (PROTOCOL 12.5).
         """
-        if tip.is_sealed or self._last_seq > tip.game.accounts[player].seq:
+        if tip.is_sealed:
             return False
         if self._in_doubt_seq in self._signed:
             return False  # it may need to be signed again, and no later action may overtake it
+        if is_held_up and len(self._signed) < ACTIONS_AHEAD_MAX:
+            return True
+        if self._last_seq > tip.game.accounts[player].seq:
+            return False
         last = self._signed.get(self._last_seq)
         return last is None or len(last.operations) not in BATCH_SIZES
 

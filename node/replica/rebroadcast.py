@@ -29,7 +29,7 @@ class Rebroadcaster:
     def send_pending(
         self, peer: PeerId | None, tip: ChainState, clock_ms: int
     ) -> list[Send[PeerId]]:
-        """Return messages that send `peer` each player's next action after state `tip`.
+        """Return messages that send `peer` the players' next actions after state `tip`.
 
         The actions are chosen by the same rules as for a block with the timestamp `clock_ms`. A
         cheating player therefore cannot make this node resend actions that no block may include, or
@@ -43,11 +43,7 @@ class Rebroadcaster:
             RESEND_BYTES_MAX,
             is_eligible=lambda player: accounts[player].free_ms <= clock_ms,
         )
-        return [
-            Send(peer, frame(FrameType.ACTION, action.envelope))
-            for action in actions
-            if action.seq == seqs[action.player] + 1
-        ]
+        return [Send(peer, frame(FrameType.ACTION, action.envelope)) for action in actions]
 
     def rebroadcast(
         self, tip: ChainState, timing: Timing, now: Now, *, has_pending: bool

@@ -7,6 +7,7 @@
 - `KeyRing` holds the private keys.
 - `StateTransfer` downloads and serves snapshots.
 - `Rebroadcaster` rebroadcasts pending actions.
+- `InclusionList` tracks the actions without which betting may not close.
 - `EarlyDice` reports the dice of a roll before it is settled.
 - `TableTimers` submits operations when game timers expire.
 - `AbsenceWatch` reports the validators that this node has lost contact with.
@@ -73,6 +74,7 @@ from node.replica.effects import BlockExecuted, PeerId, ReplicaEffect, Submissio
 from node.replica.epoch import Epoch, LocalNode
 from node.replica.epoch_change import build_epoch_change
 from node.replica.inbound import MessageProcessor, Parse
+from node.replica.inclusion import InclusionList
 from node.replica.key_ring import EpochKeys, KeyRing
 from node.replica.membership import Member, Membership, RenewEpoch, SetVote
 from node.replica.mempool import Action, AnyOperation, Mempool
@@ -185,6 +187,8 @@ class Replica:
         self._mempool = Mempool(setup.chain_id, self.budget.verify)
         base, state = self._load_base(recovered.snapshot)
         self._mempool.prune(state.game.seqs())
+        self._inclusion = InclusionList(self._mempool)
+        self._held_up_ms = 0  # from when queued operations no longer wait for the action in flight
         self._epoch = self._create_epoch(base, state, recovered)
         self.engine = self._epoch.engine
         """The consensus engine of the current epoch, exposed for inspection."""
@@ -232,6 +236,7 @@ class Replica:
             kid=self._kid,
             keys=self._keys,
             load_block=self.budget.load_block,
+            inclusion=self._inclusion,
             slot_count=self.setup.slot_count,
             signing_floor=self._signing_floor,
         )
@@ -244,6 +249,7 @@ class Replica:
     def start(self, now: Now) -> list[ReplicaEffect]:
         """Start the replica, or resume it after a restart, and return the initial effects."""
         self._epoch.start(now, self.linked)
+        self._held_up_ms = now.mono_ms + self._inclusion.patience_ms
         self._collect(self._transfer.resume(self._trusted_epoch()), now)
         self._send_pending(None, now)
         return self._step(now)
@@ -326,6 +332,8 @@ class Replica:
         timers = {
             **self._epoch.timers(),
             "action retransmission": self._rebroadcaster.deadline_ms,
+            "inclusion list": self._inclusion.deadline_ms,
+            "queued operations": self._held_up_ms if self._outbox.queued else None,
             "game timer": self._timers.deadline_ms,
             "absence report": self._absence.deadline_ms,
         }
@@ -366,6 +374,7 @@ class Replica:
             rolls=self._epoch.rolls_waiting(),
             final=final,
             accused=self._epoch.accused(),
+            kept_out=self._inclusion.kept_out(final, self.validators.f),
             is_connected=is_connected,
         )
 
@@ -551,8 +560,14 @@ class Replica:
         self._effects += self._rebroadcaster.rebroadcast(
             tip_state, self.engine.timing, now, has_pending=has_pending
         )
+        relays = self.is_validator and self.validators.f > 0
+        self._effects += self._inclusion.advance(
+            execution.final, tip_state, self.engine, now, relays=relays
+        )
         return earliest(
             self._epoch.deadline_ms,
+            self._inclusion.deadline_ms,
+            self._held_up_ms if self._outbox.queued and now.mono_ms < self._held_up_ms else None,
             self._rebroadcaster.deadline_ms,
             self._timers.deadline_ms,
             self._absence.deadline_ms,
@@ -765,9 +780,10 @@ class Replica:
 
     def _sign(self, now: Now) -> None:
         """Sign the queued operations as one action, unless an earlier action is still in flight."""
-        player, tip = self.player, self._tip
-        if player is None or not self._outbox.may_sign(player, tip):
+        player, tip, is_held_up = self.player, self._tip, now.mono_ms >= self._held_up_ms
+        if player is None or not self._outbox.may_sign(player, tip, is_held_up=is_held_up):
             return
+        self._held_up_ms = now.mono_ms + self._inclusion.patience_ms
         member = self.final.membership.members[player]
         keys = self._keys.next_rotation_step(member, self.setup.chain_id, self._epoch.number + 1)
         if isinstance(keys, RequestEntropy):

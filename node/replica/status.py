@@ -26,6 +26,7 @@ class ReplicaStatus:
         final: The state after the newest final block.
         accused: The offences for which this node has evidence that is not in a final block, by
             member slot.
+        kept_out: The players whose actions do not become final although the views advance.
         is_connected: Returns True if this node has a link to a slot. None if unknown.
     """
 
@@ -38,6 +39,7 @@ class ReplicaStatus:
     rolls: tuple[RollWaiting, ...]
     final: ChainState
     accused: Mapping[int, OffenceKind]
+    kept_out: tuple[int, ...] = ()
     is_connected: Callable[[int], bool] | None = None
 
     @property

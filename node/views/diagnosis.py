@@ -22,6 +22,8 @@ from node.views.wording import join_names, plural
 
 CLOCK_SKEW_MS_MIN = 60_000
 """Smallest clock skew that is reported to the user. Consensus tolerates any skew (PROTOCOL 8)."""
+NAMES_MAX = 3
+"""The most players that a message lists as kept out. Those who have waited longest come first."""
 TOO_FEW_VALIDATORS = "the game is over because too few voting players are left to keep it fair"
 
 
@@ -35,6 +37,7 @@ class Cause(enum.Enum):
     NO_SIGNING_FLOOR = "no_signing_floor"
     BEHIND = "behind"
     NETWORK = "network"
+    KEPT_OUT = "kept_out"
     VOTES = "votes"
     SHARES = "shares"
     DEALINGS = "dealings"
@@ -42,7 +45,7 @@ class Cause(enum.Enum):
     PLAYERS = "players"
 
 
-_STALLS = frozenset({Cause.VOTES, Cause.SHARES, Cause.DEALINGS})
+_STALLS = frozenset({Cause.KEPT_OUT, Cause.VOTES, Cause.SHARES, Cause.DEALINGS})
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -55,7 +58,7 @@ class Diagnosis:
         player: The message for a player.
         developer: The message for a developer, with views, heights and votes.
         offenders: The members that are proven Byzantine but are still validators.
-        stall: What the table needs from other computers now: `VOTES`, `SHARES`, `DEALINGS` or None.
+        stall: What the table needs from other computers now: one of `_STALLS`, or None.
             Unlike `cause`, it ignores problems of this node that do not hold up the table.
     """
 
@@ -132,6 +135,7 @@ def explain(status: ReplicaStatus, stalling: Sequence[int] = ()) -> Diagnosis:
         )
     waiting = (
         _behind(status)
+        or _kept_out(status)
         or _missing_votes(status)
         or _missing_shares(status)
         or _no_quorum_connected(status)
@@ -322,6 +326,27 @@ def _lacks_quorum(status: ReplicaStatus) -> bool:
     progress = status.progress
     is_view_shared = any(index != progress.own_index for index in progress.current.nullify)
     return bool(_no_quorum_connected(status) or (is_view_shared and _missing_votes(status)))
+
+
+def _kept_out(status: ReplicaStatus) -> Diagnosis | None:
+    """Diagnose a table that has a quorum, but lets no block with certain actions become final.
+
+    The message blames nobody, because a failed view does not show who made it fail.
+    """
+    if not status.kept_out or status.progress.fetching or _no_quorum_connected(status):
+        return None
+    names = _names(status, status.kept_out[:NAMES_MAX])
+    return Diagnosis(
+        cause=Cause.KEPT_OUT,
+        player=(
+            f"the dice wait for the moves of {names}, which a voting computer is keeping out: "
+            "it is cheating, or its network is failing"
+        ),
+        developer=(
+            f"actions of {names} are overdue in view {status.progress.view}, at final height "
+            f"{status.final.height}; betting may not close without them"
+        ),
+    )
 
 
 def _missing_votes(status: ReplicaStatus) -> Diagnosis | None:

@@ -79,13 +79,13 @@ def test_action_that_was_lost_many_times_is_resent_within_the_longest_interval(
     assert not follower.pending
 
 
-def test_only_the_next_action_of_each_player_is_sent_on_a_new_link(table: CrapsCluster) -> None:
-    envelopes = [send_action(table, ahead, 1, [FOLLOWER]) for ahead in range(1, ACTIONS_AHEAD_MAX)]
+def test_only_actions_that_a_block_may_include_are_sent_on_a_new_link(table: CrapsCluster) -> None:
+    envelopes = [send_action(table, ahead, 1, [FOLLOWER]) for ahead in (1, 2, ACTIONS_AHEAD_MAX)]
     table.network.run(table.network.now_ms + 10)
     effects = table.replicas[FOLLOWER].peer_up(PeerId(0), table.network.clock(FOLLOWER))
     frames = [getattr(effect, "frame", b"") for effect in effects]
     actions = [data for data in frames if data.startswith(bytes((FrameType.ACTION,)))]
-    assert actions == [frame(FrameType.ACTION, envelopes[0])]
+    assert actions == [frame(FrameType.ACTION, envelope) for envelope in envelopes[:2]]
 
 
 def test_batching_delay_for_a_busy_player_does_not_cancel_the_rebroadcast(

@@ -1,0 +1,147 @@
+"""Betting does not close without a bet that was made in good time (PROTOCOL 12.5)."""
+
+from collections.abc import Collection
+
+import pytest
+
+from consensus.crypto.signing import key_id
+from consensus.protocol.messages import FrameType, frame
+from netsim.cluster.craps_cluster import CrapsCluster
+from netsim.model.distributions import DurationDistribution
+from netsim.model.network_model import Links
+from node.game.craps.bets import CrapsBet
+from node.game.operations import PlaceBet, Ready, Roll, Sit
+from node.game.params import GameParams
+from node.game.receipts import DONE
+from node.replica import rebroadcast
+from node.replica.mempool import sign_action
+from node.views.diagnosis import Cause, Diagnosis, explain
+
+pytestmark = [pytest.mark.simulation, pytest.mark.slow]
+
+LAN = Links(latency=DurationDistribution("uniform(1ms,4ms)"), stream=True)
+PARAMS = GameParams(betting_min_ms=3_000, betting_max_ms=60_000)
+VICTIM, SHOOTER = 0, 1
+BET = PlaceBet(0, CrapsBet.FIELD, 0, 5, roll=1)
+VETOES = [(2, [1]), (3, [1]), (3, [1, 2]), (4, [1, 2]), (7, [1, 2, 3, 4])]
+"""Table sizes, and cheaters that have a veto but no quorum."""
+
+
+def wait(table: CrapsCluster, ms: int) -> None:
+    table.network.run(table.network.now_ms + ms)
+
+
+def open_betting(n: int, cheaters: Collection[int]) -> CrapsCluster:
+    """Return a table at which the shooter may call the first roll."""
+    table = CrapsCluster(n, seed=1, links=LAN, params=PARAMS, damaged=[*cheaters])
+    table.submit_and_wait(SHOOTER, Sit(0))
+    table.submit_and_wait(VICTIM, Sit(0))
+    table.submit_and_wait(SHOOTER, PlaceBet(0, CrapsBet.PASS, 0, 5))
+    wait(table, PARAMS.betting_min_ms + 100)
+    return table
+
+
+def ignore(table: CrapsCluster, cheaters: Collection[int], content: bytes) -> None:
+    """Let the cheaters ignore every action and block that has `content`."""
+    table.network.should_drop = lambda _from, to, data: to in cheaters and content in data
+
+
+def diagnose(table: CrapsCluster, host: int) -> Diagnosis:
+    return explain(table.replicas[host].status(lambda _slot: True))
+
+
+@pytest.mark.parametrize(("n", "cheaters"), VETOES)
+def test_table_that_keeps_a_bet_out_stops_and_says_why(n: int, cheaters: list[int]) -> None:
+    table = open_betting(n, cheaters)
+    ignore(table, cheaters, key_id(table.identity_of(VICTIM)))
+    table.submit(VICTIM, BET)
+    wait(table, 2_000)
+    table.submit(SHOOTER, Roll(0))
+    wait(table, 20_000)
+    assert not table.rolls
+    for host in table.honest:
+        diagnosis = diagnose(table, host)
+        assert diagnosis.cause is diagnosis.stall is Cause.KEPT_OUT
+        assert diagnosis.player.startswith("the dice wait for the moves of player 0")
+    table.network.should_drop = None
+    table.run_until(lambda: bool(table.rolls) and not table.replicas[VICTIM].pending)
+    assert table.answers[VICTIM][-1].receipt == DONE
+    assert diagnose(table, VICTIM).stall is not Cause.KEPT_OUT
+
+
+def test_stall_is_reported_although_other_blocks_keep_coming() -> None:
+    table = open_betting(3, [SHOOTER])
+    ignore(table, [SHOOTER], key_id(table.identity_of(VICTIM)))
+    table.submit(VICTIM, BET)
+    height = table.replicas[VICTIM].final.height
+    for _ in range(12):
+        table.submit(SHOOTER, Ready(0))
+        wait(table, 1_000)
+    assert table.replicas[VICTIM].final.height > height + 3
+    assert diagnose(table, VICTIM).stall is Cause.KEPT_OUT
+
+
+@pytest.mark.parametrize(("n", "cheaters"), VETOES)
+def test_bets_behind_one_that_is_held_until_the_close_count_too(
+    n: int, cheaters: list[int]
+) -> None:
+    table = open_betting(n, cheaters)
+    table.network.should_drop = lambda _from, to, _data: to in cheaters
+    for _ in range(4):
+        table.submit(VICTIM, BET)
+        wait(table, 250)
+    wait(table, 1_750)
+    table.submit(SHOOTER, Roll(0))
+    table.network.should_drop = None
+    table.run_until(lambda: bool(table.rolls) and not table.replicas[VICTIM].pending)
+    assert [answer.receipt.code for answer in table.answers[VICTIM][-4:]] == [DONE.code] * 4
+
+
+@pytest.mark.parametrize(("n", "cheaters"), VETOES)
+def test_cheaters_gain_no_time_by_seeming_distant(n: int, cheaters: list[int]) -> None:
+    table = open_betting(n, cheaters)
+    for host in table.honest:
+        replica = table.replicas[host]
+        for cheater in cheaters:
+            index = replica.validators.index_of_kid[replica.validators.kids[cheater]]
+            replica.engine.timing.sample(index, 20_000)
+        assert replica.engine.delta_ms > 2_000
+    ignore(table, cheaters, key_id(table.identity_of(VICTIM)))
+    table.submit(VICTIM, BET)
+    wait(table, 2_000)
+    for host in table.honest:
+        replica = table.replicas[host]
+        assert replica._inclusion.is_overdue_after(replica.final, table.network.clock(host).mono_ms)
+
+
+def test_action_that_is_shown_to_one_validator_is_final_before_it_is_overdue(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """A cheater can keep the rebroadcasts at their longest interval, as they are here."""
+    monkeypatch.setattr(rebroadcast, "RESEND_DELTAS", 256)
+    cheater, table = 3, open_betting(4, [3])
+    leader = table.validators.leader(table.replicas[0].engine.view)
+    target = next(host for host in table.honest if host != leader)
+    seq = table.replicas[target].final.game.accounts[cheater].seq + 1
+    action = sign_action(table.key_of(cheater), table.chain_id, cheater, seq, [Sit(0)])
+    table.network.transmit(cheater, target, frame(FrameType.ACTION, action.envelope))
+    wait(table, 850)
+    assert table.replicas[target].final.game.accounts[cheater].seq == seq
+
+
+@pytest.mark.parametrize("outage_ms", [0, 2_000])
+def test_more_actions_than_fit_into_blocks_do_not_stop_the_dice(outage_ms: int) -> None:
+    cheater, table = 3, open_betting(4, [3])
+    table.network.crash(cheater)
+    table.network.should_drop = lambda _from, _to, data: data[0] != FrameType.ACTION
+    first = table.replicas[0].final.game.accounts[cheater].seq + 1
+    flood = [
+        sign_action(table.key_of(cheater), table.chain_id, cheater, seq, [BET] * 2_800).envelope
+        for seq in range(first, first + 8)
+    ]
+    table.network.perform(0, table.replicas[0].forward(flood, table.network.clock(0)))
+    wait(table, outage_ms)
+    table.network.should_drop = None
+    table.submit(SHOOTER, Roll(0))
+    wait(table, outage_ms + 1_000)
+    assert table.rolls
