@@ -25,8 +25,9 @@ from bench.runtimes import play
 from bench.table import PARAMS, make_keys, make_table
 from consensus.crypto.signing import Domain, key_id, sign_envelope
 from consensus.encoding import digest, encode
+from consensus.protocol.validators import quorum
 from node.replica.genesis import Join
-from node.replica.membership import Admit, majority
+from node.replica.membership import Admit
 from node.replica.replica import Replica
 from node.runtime.runtime import ProtocolRuntime, replica_setup
 from node.storage.journal import NodeJournal
@@ -63,7 +64,7 @@ async def start_table(
         absent = Keys(digest("former", number.to_bytes(2)))
         request = encode(Join(member_of(absent, f"former {number}")))
         envelope = sign_envelope(absent.identity, Domain.JOIN, table.chain_id, request)
-        for runtime in runtimes[: majority(NODES)]:
+        for runtime in runtimes[: quorum(NODES)]:
             [result] = await runtime.submit([Admit(envelope, PARAMS.buy_in, ())])
             assert not result.receipt.code, result
         for runtime in runtimes:

@@ -729,7 +729,7 @@ class AccountingChecker:
     def _approve(self, player: int, join: bytes, stack: int) -> None:
         """Count validator `player`'s approval of a request to join the table.
 
-        Once a majority has approved, add the new player to the ledger with `stack` chips. `join` is
+        Once enough have approved, add the new player to the ledger with `stack` chips. `join` is
         the signed request or its id.
         """
         request_id = join
@@ -747,7 +747,7 @@ class AccountingChecker:
         identity, nickname, is_guest = self._applicants[request_id]
         if hashlib.sha256(identity).digest()[:8] in self._params.barred:
             raise InvariantViolationError(f"validity: player {player} approved a barred key")
-        if not self.lifecycle.admits(player, request_id, stack):
+        if not self.lifecycle.admits(player, request_id, stack, is_guest=bool(is_guest)):
             return
         if is_guest:
             self.guests.append(len(self.identities))

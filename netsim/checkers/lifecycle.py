@@ -83,12 +83,13 @@ class LifecycleChecker:
             self.must_end = True
         return None
 
-    def admits(self, player: int, request_id: bytes, stack: int) -> bool:
-        """Count an approval of a join request. Return True if a majority has now approved it."""
+    def admits(self, player: int, request_id: bytes, stack: int, *, is_guest: bool) -> bool:
+        """Count an approval of a join request. Return True if that admits the applicant."""
         approvers = self._admissions.setdefault((request_id, stack), [])
         if player not in approvers:
             approvers.append(player)
-        return 2 * sum(slot not in self._removed for slot in approvers) > len(self._validators)
+        count = sum(slot not in self._removed for slot in approvers)
+        return self._is_enough(count, needs_quorum=not is_guest)
 
     def _passes(self, player: int, motion: tuple[int, ...], time_ms: int) -> bool:
         approvals = self._approvals.setdefault(motion, {})
@@ -97,10 +98,12 @@ class LifecycleChecker:
             slot in self._validators and slot not in self._removed and time_ms < at_ms + APPROVAL_MS
             for slot, at_ms in approvals.items()
         )
+        takes_vote = motion[0] == REMOVE and motion[1] in self._validators
+        return self._is_enough(count, needs_quorum=takes_vote)
+
+    def _is_enough(self, approvals: int, *, needs_quorum: bool) -> bool:
         n = len(self._validators)
-        if motion[0] == REMOVE and motion[1] in self._validators:
-            return count >= n - (n - 1) // 3
-        return 2 * count > n
+        return 3 * approvals > 2 * n if needs_quorum else 2 * approvals > n
 
     def compare(self, host: int, removed: Sequence[int], *, is_locked: bool, ended: bool) -> None:
         """Check a host's state after a block against the checker's own model of the table.

@@ -282,7 +282,14 @@ class CrapsCluster:
                 or membership.admission_refusal()
             ):
                 continue
-            approved = {r.member.identity for r in membership.join_requests if host in r.approvers}
+            approved = {
+                request.member.identity
+                for request in membership.join_requests
+                if host in request.approvers
+                # After validators have left, it can take a repeated approval to admit.
+                if sum(map(membership.may_approve, request.approvers))
+                < membership.approvals_needed(request.member)
+            }
             waiting = [index for index in newcomers if index >= len(membership.members)]
             if owed := [
                 self.approval_of(index, host)

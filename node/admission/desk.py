@@ -25,7 +25,6 @@ from node.replica.membership import (
     Admit,
     Member,
     Membership,
-    majority,
     request_id,
     verify_join_request,
 )
@@ -209,7 +208,7 @@ class Desk:
             for proposal in membership.join_requests
             if proposal.member.identity == identity
         )
-        return Answer(max(approvals, default=0), majority(len(membership.validator_slots)))
+        return Answer(max(approvals, default=0), membership.approvals_needed(request.applicant))
 
     def withdraw(self, identity: bytes) -> None:
         """Drop the request of an applicant. They may ask again, even if they were declined."""
@@ -273,7 +272,7 @@ class Desk:
         """Return the message for an applicant whose request has been declined, otherwise "".
 
         A join request counts as declined if the local player has declined it, or if so many
-        validators have declined it that the remaining ones cannot form a majority to approve it.
+        validators have declined it that the remaining ones are too few to admit the applicant.
         """
         declined, membership = request_id(applicant), venue.membership
         validators = [membership.members[slot] for slot in membership.validator_slots]
@@ -285,7 +284,7 @@ class Desk:
         ]
         if declined in self._declined:
             names = [_own_name(venue)]
-        elif len(validators) - len(names) >= majority(len(validators)):
+        elif len(validators) - len(names) >= membership.approvals_needed(applicant):
             return ""
         return f"{names[0]} declined your request: ask them before you try again"
 
@@ -443,7 +442,7 @@ class Desk:
             applicant, approvers = request.applicant, request.approvers
             # After validators have left, it can take a repeated approval to admit.
             count = sum(map(membership.may_approve, approvers))
-            has_approved = me in approvers and count < majority(len(membership.validator_slots))
+            has_approved = me in approvers and count < membership.approvals_needed(applicant)
             if has_approved or not (approvers or room) or not self._is_approved(venue, request):
                 continue
             if not approvers:
@@ -465,7 +464,7 @@ class Desk:
             guest=bool(applicant.guest),
             stack=applicant.opening_stack,
             approvals=sum(map(membership.may_approve, request.approvers)),
-            needed=majority(len(membership.validator_slots)),
+            needed=membership.approvals_needed(applicant),
             approved=venue.me in request.approvers or self._is_approved(venue, request),
             uninvited=standing == Standing.UNINVITED and not request.approvers,
             replaces=applicant.replaces,

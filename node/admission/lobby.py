@@ -627,7 +627,7 @@ class Lobby:
         if len(voters) == 1 < len(screen.computers):
             texts.append(f"Only {voters[0]}'s computer votes, so {voters[0]} is the house.")
         elif 0 < len(voters) < len(screen.computers):
-            texts.append(f"Only {join_names(sorted(voters))} vote.")
+            texts.append(f"Only {join_names(sorted(voters))} vote now. Any computer can later.")
         others = {entry.name for entry in screen.barred} - {
             c.member.nickname for c in screen.computers
         }

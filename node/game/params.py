@@ -52,11 +52,10 @@ _NameId = Annotated[bytes, msgspec.Meta(min_length=NAME_ID_BYTES, max_length=NAM
 
 
 class JoinRule(enum.IntEnum):
-    """The approval that a new player needs to join a running table."""
+    """Whether the validators may admit new players to a running table (PROTOCOL 13.3)."""
 
     CLOSED = 0
-    MAJORITY = 1
-    """More than half of the validators must approve."""
+    OPEN = 1
 
 
 class GameParams(Record, frozen=True):
@@ -124,10 +123,10 @@ class GameParams(Record, frozen=True):
         RuleHelp(
             "Late arrivals",
             "choice",
-            "Who must approve a player who joins after the start.",
-            {0: "No late arrivals", 1: "Most computers"},
+            "Whether a player may join after the start.",
+            {0: "No late arrivals", 1: "With approval"},
         ),
-    ] = JoinRule.MAJORITY
+    ] = JoinRule.OPEN
     rules: Annotated[bytes, msgspec.Meta(max_length=RULES_BYTES_MAX)] = b""
     """The encoded choice of game and house options. Empty means the defaults."""
     rebuys_max: Annotated[

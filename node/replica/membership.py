@@ -569,7 +569,7 @@ class Membership(msgspec.Struct, eq=False):
         return True
 
     def approve(self, slot: int, applicant: Member) -> int | Receipt:
-        """Record a validator's approval of a verified join request. Admission takes a majority.
+        """Record a validator's approval of a verified join request (see `approvals_needed`).
 
         Args:
             slot: The slot of the approving validator.
@@ -589,7 +589,7 @@ class Membership(msgspec.Struct, eq=False):
         approvers = tuple(dict.fromkeys((*request.approvers, slot)))
         self._root = None
         # Even a repeated approval can suffice, if validators have left since the first one.
-        if sum(map(self.may_approve, approvers)) >= majority(len(self.validator_slots)):
+        if sum(map(self.may_approve, approvers)) >= self.approvals_needed(applicant):
             # Requests with the same name or key can no longer be approved.
             self.join_requests = tuple(
                 other
@@ -668,16 +668,16 @@ class Membership(msgspec.Struct, eq=False):
 
     # Motions.
 
-    def approvals_needed(self, motion: Motion) -> int:
-        """Return how many validators must approve a motion.
+    def approvals_needed(self, subject: Motion | Member) -> int:
+        """Return how many validators must approve a motion or an applicant (PROTOCOL 13.3, 13.5).
 
-        Removing a validator takes a quorum, and any other motion takes a majority. If a bare
-        majority could remove validators, it could shrink the set until it was a quorum by itself.
+        Admitting a computer or removing a validator takes a quorum, because a bare majority could
+        otherwise make itself a quorum. Anything else takes a majority.
         """
         count = len(self.validator_slots)
-        if isinstance(motion, Remove) and motion.slot in self.validator_slots:
-            return quorum(count)
-        return majority(count)
+        adds_vote = isinstance(subject, Member) and not subject.guest
+        takes_vote = isinstance(subject, Remove) and subject.slot in self.validator_slots
+        return quorum(count) if adds_vote or takes_vote else count // 2 + 1
 
     def open_motions(self, time_ms: int) -> dict[Motion, tuple[int, ...]]:
         """Map each motion that has valid approvals at block time `time_ms` to its approvers."""
@@ -910,11 +910,6 @@ class Membership(msgspec.Struct, eq=False):
         if self.has_ended:
             self.join_requests = self.approvals = ()
         self._root = None
-
-
-def majority(validator_count: int) -> int:
-    """Return the smallest number of validators that is more than half of them."""
-    return validator_count // 2 + 1
 
 
 OFFENCES = {

@@ -70,7 +70,7 @@ def _any_stack(approves: Any, self: Desk, venue: Any, request: Any) -> Any:
 
 
 GROUP_BUGS = (
-    _bug("approval-by-key", "majority", "An approval counts for another request of that key.",
+    _bug("approval-by-key", "approvals", "An approval counts for another request of that key.",
          "approve", _approve_by_key),
     _bug("role-ignored", "computer-admission", "A phone on the roster counts as a computer.",
          "knows",

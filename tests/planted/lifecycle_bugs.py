@@ -11,7 +11,7 @@ from node.game.operations import Rebuy
 from node.game.state import GameState
 from node.group import evidence, standings
 from node.replica import membership
-from node.replica.membership import Membership
+from node.replica.membership import Member, Membership
 from tests.planted.declaration import bug
 
 
@@ -93,7 +93,12 @@ def _rebuy_miscounted(patcher: Patcher) -> None:
 @bug("lone-motion", rule="lifecycle", scenario="short-lifecycle", seeds=3)
 def _lone_motion(patcher: Patcher) -> None:
     """One validator can remove a player."""
-    patcher.patch(Membership, "approvals_needed", lambda *_args: 1)
+    needed = Membership.approvals_needed
+    patcher.patch(
+        Membership,
+        "approvals_needed",
+        lambda self, subject: needed(self, subject) if isinstance(subject, Member) else 1,
+    )
 
 
 @bug("sole-validator", rule="lifecycle", scenario="one-of-two-leaves", seeds=3)

@@ -19,9 +19,7 @@ class LifecycleDriver:
     """Drives a table through membership changes, crashes and rolls."""
 
     def __init__(self, seed: int) -> None:
-        self.table = CrapsCluster(
-            1, seed, newcomers=15, params=GameParams(join_rule=JoinRule.MAJORITY)
-        )
+        self.table = CrapsCluster(1, seed, newcomers=15, params=GameParams(join_rule=JoinRule.OPEN))
         self.rng = random.Random(seed)
         self.rolls = 0
 

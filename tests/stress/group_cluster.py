@@ -43,7 +43,6 @@ from node.replica.membership import (
     Membership,
     SetVote,
     genesis_members,
-    majority,
     new_member,
 )
 from node.storage.keystore import Keys
@@ -308,8 +307,8 @@ class GroupCluster:
     def admit(self, table: Table, approver: bytes, applicant: Member) -> None:
         """Apply one member's approval of `applicant`.
 
-        If this admits the applicant, check that it has at least as many approvals as a majority of
-        the validators. An admitted computer becomes a validator at once.
+        If this admits the applicant, check that a quorum of the validators has approved it, or a
+        majority for a phone. An admitted computer becomes a validator at once.
         """
         membership = self.membership(table)
         slot = membership.slot_of(key_id(approver))
@@ -318,10 +317,9 @@ class GroupCluster:
         self._approvers[table.chain_id, applicant].add(approver)
         if isinstance(admitted := membership.approve(slot, applicant), int):
             member = membership.members[admitted]
-            is_agreed = len(self._approvers[table.chain_id, member]) >= majority(
-                len(membership.validator_slots)
-            )
-            require(is_agreed, f"majority: too few have approved {member.nickname} like this")
+            count, n = len(self._approvers[table.chain_id, member]), len(membership.validator_slots)
+            is_agreed = 2 * count > n if member.guest else 3 * count > 2 * n
+            require(is_agreed, f"approvals: too few have approved {member.nickname} like this")
             self.counts["phones" if member.guest else "computers"] += 1
             membership.apply(slot, SetVote(1), self.now_ms)
             if not membership.is_ending:

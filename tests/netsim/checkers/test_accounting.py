@@ -36,25 +36,28 @@ def test_rebuy_beyond_the_limit_of_the_whole_game_is_a_violation(
 @pytest.mark.parametrize(
     ("bug", "violation"), [("", None), ("bar", "approved a barred key"), ("majority", "has stacks")]
 )
-def test_admission_of_a_barred_key_or_without_a_majority_is_a_violation(
+def test_admission_of_a_barred_key_or_without_a_quorum_is_a_violation(
     monkeypatch: pytest.MonkeyPatch, bug: str, violation: str | None
 ) -> None:
-    text = 'name = "x"\nduration = "8s"\n[nodes]\ncount = 4\nnewcomers = 1\n'
+    text = 'name = "x"\nduration = "8s"\n[nodes]\ncount = 3\nnewcomers = 1\n'
     scenario = resolve(parse_scenario(text + '[[fault]]\nkind = "join"\nat = "1s"\n'), 1)
     if bug == "majority":
-        monkeypatch.setattr("node.replica.membership.majority", lambda _count: 1)
+        monkeypatch.setattr("node.replica.membership.Membership.approvals_needed", lambda *_: 2)
     else:
-        barred = (key_id(CoreTierRun(scenario, 1).cluster.identity_of(4)),)
+        barred = (key_id(CoreTierRun(scenario, 1).cluster.identity_of(3)),)
         monkeypatch.setattr(
             "netsim.scenario.schema.PLAYER_PARAMS", replace(PLAYER_PARAMS, barred=barred)
         )
     if bug == "bar":
         monkeypatch.setattr("node.replica.execution.key_id", lambda _key: b"")
     run = CoreTierRun(scenario, 1)
+    if bug == "majority":
+        for host in (0, 1):
+            run.cluster.submit(host, run.cluster.admission_of(3))
     run.advance(10**7)
     if violation is None:
         assert run.violation is None
-        assert len(run.cluster.replicas[0].final.membership.members) == 4
+        assert len(run.cluster.replicas[0].final.membership.members) == 3
     else:
         assert run.violation is not None
         assert violation in run.violation.text

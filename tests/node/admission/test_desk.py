@@ -343,11 +343,12 @@ def test_approval_without_a_click(case: str) -> None:
     assert ann.desk.approves_unasked(ann.venue, request) == is_approved
 
 
-def test_computer_needs_a_click_by_a_majority_and_is_told_the_count() -> None:
-    table = Table("Ann", "Bob", "Cy", "Dee")
+def test_computer_needs_a_click_by_a_quorum_and_is_told_the_count() -> None:
+    table = Table("Ann", "Bob", "Cy", "Dee", "Fay")
     ann = table.clerks[0]
     for count, clerk in enumerate(table.clerks[1:]):
-        assert (table.settle(), ann.receive(signed("Eve"))) == ([], Answer(count, 3))
+        assert (table.settle(), ann.receive(signed("Eve"))) == ([], Answer(count, 4))
+        assert clerk.desk.view(clerk.venue, clerk.requests[0]).needed == 4
         assert not clerk.desk.view(clerk.venue, clerk.requests[0]).approved
         clerk.click()
         assert clerk.desk.view(clerk.venue, clerk.requests[0]).approved
@@ -468,12 +469,16 @@ def test_known_applicants_are_forwarded_first_and_the_rest_follow() -> None:
 
 @pytest.mark.parametrize(
     ("stacks", "admitted"),
-    [((900, 840), None), ((900, 840, 840), 840), ((OPENING_STACK_MAX + 1,) * 2, OPENING_STACK_MAX)],
+    [
+        ((900, 840), None),
+        ((900, 840, 840, 840), 840),
+        ((OPENING_STACK_MAX + 1,) * 2, OPENING_STACK_MAX),
+    ],
 )
 def test_validator_approves_only_the_stack_that_it_expects_until_its_player_clicks(
     stacks: tuple[int, ...], admitted: int | None
 ) -> None:
-    table = Table(*("Ann", "Bob", "Cy")[: len(stacks)])
+    table = Table(*("Ann", "Bob", "Cy", "Eve")[: len(stacks)])
     for clerk, stack in zip(table.clerks, stacks, strict=True):
         clerk.know(entry("Dee"))
         clerk.expect_stack("Dee", stack)
@@ -540,8 +545,8 @@ def test_declined_applicant_is_told_once_and_can_ask_again(ann: Clerk) -> None:
     assert (ann.ask("Cy"), ann.listed, ann.desk.declined) == ("", ["Cy"], ())
 
 
-def test_declines_of_others_count_once_no_majority_is_left_and_end_with_the_request() -> None:
-    ann, bob, cy = clerks = Table("Ann", "Bob", "Cy").clerks
+def test_declines_of_others_count_once_no_quorum_is_left_and_end_with_the_request() -> None:
+    ann, bob, cy, *_ = clerks = Table("Ann", "Bob", "Cy", "Eve", "Fay").clerks
     ann.ask("Dee")
     bob.click(approves=False)
     assert (ann.ask("Dee"), bob.listed, cy.listed) == ("", [], ["Dee"])
@@ -549,7 +554,7 @@ def test_declines_of_others_count_once_no_majority_is_left_and_end_with_the_requ
     assert "declined your request" in ann.ask("Dee")
     ann.table.settle()
     assert ann.ask("Dee") == ""
-    assert [clerk.listed for clerk in clerks] == [["Dee"]] * 3
+    assert [clerk.listed for clerk in clerks] == [["Dee"]] * 5
 
 
 def test_declined_phone_is_not_seated_when_another_validator_approves_it() -> None:

@@ -328,4 +328,7 @@ async def test_lobby_says_who_votes_unless_everyone_does(tmp_path: Path) -> None
             "Only Ann's computer votes, so Ann is the house." in (await bob.lobby()).agreement.notes
         )
         cy.join(link)
-        assert "Only Ann and Cy vote." in (await cy.lobby()).agreement.notes
+        assert (
+            "Only Ann and Cy vote now. Any computer can later."
+            in (await cy.lobby()).agreement.notes
+        )

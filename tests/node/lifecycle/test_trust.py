@@ -201,7 +201,7 @@ async def test_player_who_missed_a_newcomer_needs_one_click(tmp_path: Path) -> N
         await together(ann, bob, cy, dee, eve)
         assert "Eve" not in friends(cy)
         old = await end_game(ann, bob, cy, dee, eve)
-        voters = "Only Ann, Bob, Cy and Dee vote."
+        voters = "Only Ann, Bob, Cy and Dee vote now. Any computer can later."
         assert (await ann.view()).next_game.notes == (voters,)
         assert (await cy.view()).next_game.notes == ("Not yet approved by you: Eve.", voters)
         for player in (ann, bob, cy, dee, eve):

@@ -315,8 +315,8 @@ def test_membership_operations_beyond_a_players_limit_for_one_block_are_refused(
     ("rule", "player", "code"),
     [
         (JoinRule.CLOSED, 0, ReceiptCode.CLOSED_TABLE),
-        (JoinRule.MAJORITY, 3, ReceiptCode.NOT_A_VALIDATOR),
-        (JoinRule.MAJORITY, 0, ReceiptCode.JOIN_INVALID),
+        (JoinRule.OPEN, 3, ReceiptCode.NOT_A_VALIDATOR),
+        (JoinRule.OPEN, 0, ReceiptCode.JOIN_INVALID),
     ],
 )
 def test_admitting_a_member_is_refused_if_table_closed_sender_non_voting_or_request_bad(
@@ -368,7 +368,7 @@ def admit_with(harness: ExecutionHarness, player: int, stack: int) -> int:
 
 
 @pytest.mark.parametrize("stack", [0, GameParams().buy_in, 8_400, OPENING_STACK_MAX])
-def test_admission_needs_a_majority_that_agrees_on_the_opening_stack(stack: int) -> None:
+def test_admission_needs_a_quorum_that_agrees_on_the_opening_stack(stack: int) -> None:
     harness = ExecutionHarness(4)
     for player, approved_stack in ((0, stack), (1, 77), (2, stack)):
         assert admit_with(harness, player, approved_stack) == ReceiptCode.DONE

@@ -313,6 +313,35 @@ def test_applicant_with_the_name_or_a_key_of_an_existing_member_is_refused(
     assert membership.approve(1, newcomer) == Receipt(ReceiptCode.DUPLICATE_MEMBER)
 
 
+@pytest.mark.parametrize(
+    ("validators", "for_computer", "for_guest"),
+    [(1, 1, 1), (2, 2, 2), (3, 3, 2), (4, 3, 3), (5, 4, 3), (6, 5, 4), (7, 5, 4)],
+)
+def test_admission_takes_a_quorum_or_for_a_guest_a_majority(
+    validators: int, for_computer: int, for_guest: int
+) -> None:
+    for guest, needed in enumerate((for_computer, for_guest)):
+        membership = make_membership(validators)
+        applicant = replace(make_member("carla", wants_vote=0), guest=guest)
+        outcomes = [membership.approve(slot, applicant) for slot in range(needed)]
+        assert outcomes == [*[DONE] * (needed - 1), validators]
+
+
+def test_two_of_three_gain_no_vote_through_a_guest_or_by_taking_turns_to_leave() -> None:
+    membership, computer = make_membership(3), make_member("computer")
+    phone = replace(make_member("phone", wants_vote=0), guest=1)
+    assert [membership.approve(slot, phone) for slot in (1, 2)] == [DONE, 3]
+    assert membership.apply(3, SetVote(1), NOW_MS) == Receipt(ReceiptCode.GUEST)
+    heir = replace(computer, replaces=(3,))
+    assert membership.approve(1, heir) == Receipt(ReceiptCode.NOT_A_GUEST)
+    for slot, vote in ((1, 0), (1, 1), (2, 0), (2, 1)):
+        assert membership.apply(slot, SetVote(vote), NOW_MS) == DONE
+        assert all(isinstance(membership.approve(own, computer), Receipt) for own in (1, 2))
+        membership.seal(NOW_MS)
+    assert sorted(membership.validator_slots) == [0, 1, 2]
+    assert membership.validate_removal(1, 0) == Receipt(ReceiptCode.VOTE_IS_NEEDED)
+
+
 def test_validator_with_too_many_pending_join_requests_evicts_only_its_own() -> None:
     membership = make_membership(3)
     assert membership.approve(1, make_member("of 1")) == DONE
@@ -320,16 +349,15 @@ def test_validator_with_too_many_pending_join_requests_evicts_only_its_own() -> 
         assert membership.approve(0, make_member(f"new {i}")) == DONE
     pending = [request.member.nickname for request in membership.join_requests]
     assert pending == ["of 1", *(f"new {i}" for i in range(2, REQUESTS_PER_VALIDATOR + 2))]
-    assert membership.approve(2, make_member("of 2")) == DONE
-    assert membership.approve(0, make_member("of 2")) == 3
+    assert [membership.approve(slot, make_member("of 2")) for slot in (2, 1, 0)] == [DONE, DONE, 3]
 
 
 def test_admission_drops_pending_requests_with_the_same_name() -> None:
-    membership = make_membership(3)
+    membership = make_membership(2)
     namesake = msgspec.structs.replace(make_member("other"), nickname="Carla")
     for applicant in (namesake, make_member("carla"), make_member("dan")):
         assert membership.approve(0, applicant) == DONE
-    assert membership.approve(1, make_member("carla")) == 3
+    assert membership.approve(1, make_member("carla")) == 2
     assert [request.member.nickname for request in membership.join_requests] == ["dan"]
 
 
@@ -344,7 +372,7 @@ def test_approvals_count_only_from_current_validators_that_are_not_convicted() -
     assert [request.approvers for request in membership.join_requests] == [(2, 3)]
     assert membership.approve(1, make_member("carla")) == Receipt(ReceiptCode.NOT_A_VALIDATOR)
     assert membership.approve(0, make_member("carla")) == Receipt(ReceiptCode.NOT_A_VALIDATOR)
-    assert membership.approve(4, make_member("carla")) == 7
+    assert [membership.approve(slot, make_member("carla")) for slot in (4, 5)] == [DONE, 7]
 
 
 def test_approval_from_a_validator_that_has_since_been_removed_is_not_counted() -> None:
@@ -354,7 +382,7 @@ def test_approval_from_a_validator_that_has_since_been_removed_is_not_counted() 
         membership.approve_motion(slot, Remove(0), NOW_MS)
     assert membership.approve(1, make_member("carla")) == DONE
     assert membership.approve(2, make_member("carla")) == DONE
-    assert membership.approve(3, make_member("carla")) == 5
+    assert [membership.approve(slot, make_member("carla")) for slot in (3, 4)] == [DONE, 5]
 
 
 @pytest.mark.parametrize(
@@ -639,7 +667,7 @@ def test_repeated_request_of_a_candidate_or_validator_does_not_count_toward_the_
             assert membership.apply(slot, SetVote(vote), NOW_MS) == DONE
 
 
-def test_repeated_approval_admits_an_applicant_once_departures_have_made_it_a_majority() -> None:
+def test_repeated_approval_admits_an_applicant_once_departures_have_made_it_a_quorum() -> None:
     membership, newcomer = make_membership(4), make_member("carla")
     for slot in (0, 1):
         assert membership.approve(slot, newcomer) == DONE
