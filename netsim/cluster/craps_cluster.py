@@ -89,11 +89,11 @@ def _keys_of(member: Member) -> MemberKeys:
     return MemberKeys(member.identity, member.consensus_key, member.dealing_key, member.nickname)
 
 
-SCRIPTED_PARAMS = GameParams(betting_min_ms=3_000, betting_max_ms=60_000)
+SCRIPTED_PARAMS = GameParams(betting_min_ms=3_000, betting_max_ms=60_000, max_sessions=100)
 """Default parameters of a cluster's table.
 
 Betting may close early, so that a test can roll soon. The automatic roll comes late, so that it
-rarely precedes the test's own.
+rarely precedes the test's own. A test may open further sessions.
 """
 
 

@@ -955,7 +955,9 @@ class Scenario(_Section, frozen=True):
         """The parameters of each table. Raises `OperatorError` if `[table]` is invalid."""
         # The automatic roll must not precede that of a shooter with a human pace.
         betting_max_ms = max(PLAYER_PARAMS.betting_max_ms, 2 * self.workload.roll_every.ms)
-        params = msgspec.structs.replace(PLAYER_PARAMS, betting_max_ms=betting_max_ms)
+        params = msgspec.structs.replace(
+            PLAYER_PARAMS, betting_max_ms=betting_max_ms, max_sessions=self.workload.sessions
+        )
         game = () if self.table.game == "craps" else (f"game={self.table.game}",)
         return change_params(params, (*game, *self.table.rules))
 

@@ -86,7 +86,8 @@ class GameParams(Record, frozen=True):
         RuleHelp(
             "Sets of dice", "sets", "Maximum number of sets of dice in play at the same time."
         ),
-    ] = 100
+    ] = 1
+    """With more than one, a player who is behind can roll alone, at any speed, until they lead."""
     sessions_per_player: Annotated[int, msgspec.Meta(ge=1, le=SESSIONS_MAX)] = 32
     """The most open sessions that one player may have created."""
     operations_per_block: Annotated[int, msgspec.Meta(ge=1, le=65_536)] = 4_096
@@ -154,6 +155,12 @@ class GameParams(Record, frozen=True):
     ] = 0
     minutes_played: Minutes = 0
     """The part of the time limit `minutes` that this game has used up at earlier tables."""
+
+
+def dice_text(params: GameParams) -> str:
+    """Return the phrase that warns of a table with several sets of dice, or "" if it has one."""
+    sets = params.max_sessions
+    return f"Up to {sets:,} sets of dice: players can roll on their own" if sets > 1 else ""
 
 
 def encode_params(params: GameParams) -> bytes:

@@ -34,10 +34,7 @@ class ReceiptCode(RefusalCode):
         "the limit is {} operations per player in one block: send the rest again",
     )
     NO_GAME = 5, "this table has no game type {}: choose one that it offers"
-    TOO_MANY_SESSIONS = (
-        6,
-        "the table is at its limit of {} open sessions: join one, or wait for one to end",
-    )
+    TOO_MANY_SESSIONS = 6, "the table's rules limit the sets of dice to {}: join an open session"
     TOO_MANY_OWN_SESSIONS = 7, "you are at the limit of {} open sessions: finish one first"
     NO_SESSION = 8, "session {} has ended or was never opened: sit to join or open one"
     ALREADY_SEATED = 9, "you already have a seat: place a bet, or leave first"

@@ -120,8 +120,9 @@ class OpenTable:
             with runtime.events.subscribe(*VIEW_EVENTS) as events:
                 while runtime.replica.player is None:
                     await events.receive()
-            if not self.place.unwelcome():
-                await runtime.submit((Sit(max(0, table_view(runtime).session)),))
+            view = table_view(runtime)
+            if not (self.place.unwelcome() or view.dice_text):
+                await runtime.submit((Sit(max(0, view.session)),))
         self._is_seating = False
         runtime.events.publish(GroupChanged())
 

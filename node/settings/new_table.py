@@ -14,7 +14,7 @@ import msgspec
 
 from node.errors import OperatorError
 from node.game.options import StakeLimits, rule_help
-from node.game.params import GameParams, encode_params, validate_params
+from node.game.params import GameParams, dice_text, encode_params, validate_params
 from node.game.registry import (
     NUMBERS,
     OPTION_FORMATS,
@@ -244,8 +244,9 @@ def _with_labels(problem: str, game: str) -> str:
 
 
 def table_summary(params: GameParams, rules: GameRules) -> str:
-    """Return one line with a table's game, main bet limits, buy-in and any time limit."""
+    """Return one line with a table's game, main bet limits, buy-in, length and any extra dice."""
     limits = next(iter(stake_limits(rules.options).values()))
     bets = f"Bets {limits.minimum:,}-{limits.maximum:,}"
-    length = f" · {params.minutes} min" if params.minutes else ""
-    return f"{game_title(rules)} · {bets} · Buy-in {params.buy_in:,}{length}"
+    length = f"{params.minutes} min" if params.minutes else ""
+    terms = game_title(rules), bets, f"Buy-in {params.buy_in:,}", length, dice_text(params)
+    return " · ".join(filter(None, terms))

@@ -97,7 +97,7 @@ def render_table(view: TableView, pending: Sequence[str] = (), width: int = WIDT
 
 def member_notices(view: TableView) -> list[str]:
     """Return notices about players who do not vote, cheated, are absent or want to join."""
-    warnings = view.no_vote_text, view.clock_text, view.version_text
+    warnings = view.dice_text, view.no_vote_text, view.clock_text, view.version_text
     texts = [as_sentence(text) for text in warnings if text]
     texts += filter(None, (view.offer_text, view.welcome_text))
     if view.ended:

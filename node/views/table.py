@@ -14,7 +14,7 @@ from typing import TypeAlias
 from consensus.encoding import Digest
 from consensus.protocol.validators import faults_tolerated
 from node.game.operations import bets_of
-from node.game.params import CHIPS_MAX, GameParams
+from node.game.params import CHIPS_MAX, GameParams, dice_text
 from node.game.players import Account
 from node.game.receipts import BetResult, ReceiptCode, RollResult
 from node.game.rules import Bet, BetKey, GameRules
@@ -175,6 +175,8 @@ class TableView:
             reserves the amount by which its largest possible win exceeds its stake.
         bets_per_seat: The most bets that one seat may have.
         buy_in: The opening stack of a new player.
+        dice_text: A warning that the rules allow several sets of dice, or "". A player must see it
+            before sitting down, so nothing takes a seat for them at such a table.
         seq: The sequence number of the local player's last signed action (PROTOCOL 11.8).
         session: The slot of the displayed session, or -1 if no session is open.
         betting: Whether bets are accepted now (R7).
@@ -233,6 +235,7 @@ class TableView:
     bank_share: int = CHIPS_MAX
     bets_per_seat: int = GameParams().bets_per_seat
     buy_in: int = 0
+    dice_text: str = ""
     chain: str = ""
     seq: int = 0
     session: int = -1
@@ -426,6 +429,7 @@ def build_view(
         layout=state.treasury.layout,
         minted=state.minted,
         buy_in=state.params.buy_in,
+        dice_text=dice_text(state.params),
         epoch=0 if membership is None else membership.epoch,
         validator_slots=() if membership is None else membership.validator_slots,
         ended=membership is not None and membership.has_ended,

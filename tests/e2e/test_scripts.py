@@ -25,7 +25,7 @@ def test_command_never_starts_a_node(nodes: NodeProcesses, tmp_path: Path) -> No
 
 
 def test_script_opens_a_lobby_plays_a_roll_and_leaves(nodes: NodeProcesses) -> None:  # noqa: F811
-    host = nodes.start("anna", "host", *UNTIMED)
+    host = nodes.start("anna", "host", *UNTIMED, "--rule", "max_sessions=2")
     assert host.stdout is not None
     invite = host.stdout.readline().strip()
     assert nodes.type("anna", "invite") == invite

@@ -52,9 +52,10 @@ async def run_node(
 
 
 @asynccontextmanager
-async def solo_node(data_dir: DataDir) -> AsyncIterator[Node]:
+async def solo_node(data_dir: DataDir, sessions: int = 1) -> AsyncIterator[Node]:
     """Yield the node of a one-member table, which is the same each time. Fail after 30 seconds."""
-    table, keys, _ = make_table(1, ports=[0], params=encode_params(GameParams(betting_min_ms=0)))
+    params = GameParams(betting_min_ms=0, max_sessions=sessions)
+    table, keys, _ = make_table(1, ports=[0], params=encode_params(params))
     table = Table(table.descriptor, table.accepts, ((f"{HOST}:0",),))
     with trio.fail_after(30):
         async with running_node(data_dir, table, keys[0]) as node:
@@ -62,7 +63,7 @@ async def solo_node(data_dir: DataDir) -> AsyncIterator[Node]:
 
 
 @asynccontextmanager
-async def solo_client(data_dir: DataDir) -> AsyncIterator[ControlClient]:
+async def solo_client(data_dir: DataDir, sessions: int = 1) -> AsyncIterator[ControlClient]:
     """Yield a client of the control socket of a `solo_node`."""
-    async with solo_node(data_dir), await open_control(data_dir.root) as client:
+    async with solo_node(data_dir, sessions), await open_control(data_dir.root) as client:
         yield client

@@ -154,7 +154,7 @@ def test_validator_set_does_not_change_while_roll_waits_for_shares() -> None:
 
 def test_no_session_closes_betting_while_validator_change_is_due() -> None:
     """Otherwise a table with many sessions would always have a pending roll and never seal."""
-    params = GameParams(betting_max_ms=20_000)
+    params = GameParams(betting_max_ms=20_000, max_sessions=100)
     table = CrapsCluster(4, seed=5, params=params)
     table.network.should_drop = lambda _from, _to, data: data[0] == FrameType.REVEAL
     with pytest.raises(InvariantViolationError, match="0 of 1 rolls"):

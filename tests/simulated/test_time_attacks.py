@@ -25,7 +25,7 @@ from node.replica.mempool import AnyOperation, sign_action
 pytestmark = pytest.mark.simulation
 
 CHEATER = 3
-PARAMS = GameParams()
+PARAMS = GameParams(max_sessions=100)
 PASS_BET = PlaceBet(0, CrapsBet.PASS, 0, 10)
 FIELD_BET = PlaceBet(0, CrapsBet.FIELD, 0, 5)
 
@@ -151,7 +151,7 @@ def test_automatic_pauses_from_other_sessions_do_not_keep_the_timer_from_rolling
 
 def test_validator_cannot_keep_the_timer_from_rolling_by_switching_its_vote_off_and_on() -> None:
     """Its rolls in another session keep the epoch open, and ticks arrive while its vote is off."""
-    params = GameParams(betting_min_ms=1_000, betting_max_ms=2_000)
+    params = GameParams(betting_min_ms=1_000, betting_max_ms=2_000, max_sessions=100)
     links = Links(latency=DurationDistribution("60ms"))
     table = CrapsCluster(4, seed=1, params=params, links=links, damaged=[CHEATER])
     spare_bet = PlaceBet(1, CrapsBet.PASS, 0, 10)

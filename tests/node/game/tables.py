@@ -19,7 +19,9 @@ from node.game.snapshot import GameLeaves
 from node.game.state import GameState
 from tests.node.game.tiny import GAME, GAMES
 
-SHORT_TIMERS = GameParams(betting_min_ms=2_000, betting_max_ms=30_000, absent_ms=90_000)
+SHORT_TIMERS = GameParams(
+    betting_min_ms=2_000, betting_max_ms=30_000, absent_ms=90_000, max_sessions=100
+)
 
 
 def count_chips(state: GameState) -> int:

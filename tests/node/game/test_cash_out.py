@@ -113,7 +113,7 @@ def close_rolls(game: GameHarness, *slots: int) -> None:
 
 
 def table_params(**changes: int | bytes) -> GameParams:
-    return GameParams(absent_ms=86_400_000, **changes)  # type: ignore[arg-type]
+    return GameParams(absent_ms=86_400_000, max_sessions=100, **changes)  # type: ignore[arg-type]
 
 
 def test_each_account_counts_its_own_worst_outcome_of_a_closed_roll() -> None:

@@ -44,6 +44,7 @@ def params(options: CrapsParams) -> GameParams:
         buy_in=1_000_000,
         bank=100_000_000,
         rake_bp=300,
+        max_sessions=100,
         operations_per_block=64,
         betting_min_ms=0,
         betting_max_ms=TIMER_MS_MAX,

@@ -49,6 +49,12 @@ def test_player_gets_the_lowest_free_seat_and_cannot_sit_twice() -> None:
     assert game.expect_ok((2, Sit(0))) == [(0,)]
 
 
+def test_table_has_one_set_of_dice_unless_its_rules_say_otherwise() -> None:
+    game = GameHarness(params=GameParams()).open_session(0)
+    refusal = game.expect_refusal(1, CreateSession(GAME))
+    assert (refusal.code, refusal.values) == (ReceiptCode.TOO_MANY_SESSIONS, (1,))
+
+
 def test_one_hundred_sessions_run_at_once_and_one_more_is_refused() -> None:
     game = GameHarness(players=8, params=session_limits())
     slots = game.expect_ok(*((i % 8, CreateSession(GAME)) for i in range(100)))

@@ -279,7 +279,7 @@ def test_reserve_ratio_never_causes_the_refund_of_a_bet_that_did_not_win() -> No
 
 def test_refusal_reports_no_negative_increase_while_the_reserve_is_short() -> None:
     """A receipt has no negative integers (PROTOCOL 2), although this call lowers the worst case."""
-    state = GameState.genesis(GameParams(bank=630, reserve_bp=20_000), 1)
+    state = GameState.genesis(GameParams(bank=630, reserve_bp=20_000, max_sessions=100), 1)
 
     def play(*operations: Record, dice: tuple[int, int] | None = None) -> list[Receipt]:
         state.begin_block(state.height + 1, state.time_ms + 1, can_close=True)

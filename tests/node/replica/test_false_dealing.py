@@ -44,7 +44,10 @@ def test_roll_is_refused_after_the_second_settlement_of_its_block_convicts_a_dea
         )
         for i, key in enumerate(keys)
     ]
-    context, pool = ChainContext(CHAIN, GameParams(), verify), Mempool(CHAIN, verify)
+    context, pool = (
+        ChainContext(CHAIN, GameParams(max_sessions=100), verify),
+        Mempool(CHAIN, verify),
+    )
     pool.prune([0] * 4)
     state = genesis_state(context, Membership.genesis(members, range(4)))
     items: list[bytes] = []

@@ -20,7 +20,7 @@ LATE_MS_MAX = 500
 
 def cluster_with_place_bet(players: int) -> CrapsCluster:
     """Return a cluster with two sessions, where only the timer rolls the dice in session 0."""
-    params = GameParams(betting_min_ms=1_000, betting_max_ms=WINDOW_MS)
+    params = GameParams(betting_min_ms=1_000, betting_max_ms=WINDOW_MS, max_sessions=100)
     table = CrapsCluster(
         players, seed=1, params=params, links=Links(latency=DurationDistribution("1ms"))
     )

@@ -15,7 +15,7 @@ from node.settings.new_table import (
     table_settings,
     table_summary,
 )
-from node.settings.table_rules import rule_settings
+from node.settings.table_rules import describe_params, parse_params, rule_settings
 
 SKIP_EDGES = {"allow_unsound": "1"}
 
@@ -98,3 +98,9 @@ def test_defaults_shown_in_the_form_change_nothing(preset: str) -> None:
 def test_invalid_value_is_refused_with_its_label(values: dict[str, Any], message: str) -> None:
     with pytest.raises(OperatorError, match=message):
         table_settings(TableRequest("Anna", **values))
+
+
+def test_lobbies_name_the_rule_that_allows_several_sets_of_dice() -> None:
+    table = parse_params("craps", ["max_sessions=100"])
+    assert table_summary(*table).endswith("Up to 100 sets of dice: players can roll on their own")
+    assert describe_params(*table).endswith("max_sessions=100")

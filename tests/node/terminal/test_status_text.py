@@ -182,8 +182,8 @@ async def test_terminal_prints_standings_on_request_and_when_the_game_ends(
 async def test_player_opens_joins_and_finishes_a_second_session_in_the_terminal(
     data_dir: DataDir,  # noqa: F811
 ) -> None:
-    async with solo_client(data_dir) as client, open_terminal(client) as driver:
-        await driver.expect("Nobody is playing yet")
+    async with solo_client(data_dir, sessions=2) as client, open_terminal(client) as driver:
+        await driver.expect("Up to 2 sets of dice: players can roll on their own.")
         driver.type("sit")
         await driver.expect("you take a seat")
         driver.type("pass 10")

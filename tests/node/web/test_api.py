@@ -5,7 +5,7 @@ import re
 import socket
 import subprocess
 import sys
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from http.client import parse_headers
 from pathlib import Path
 from urllib.error import HTTPError
@@ -13,14 +13,30 @@ from urllib.parse import urlsplit
 from urllib.request import Request, urlopen
 
 import pytest
+from msgspec.structs import replace
 
 from node.app.requests import ROUTES
 from node.web.http import REQUESTS_BURST
 from node.web.openapi import openapi
 from tests.node.processes import is_node_running, wait_until
-from tests.node.web.conftest import BITCRAPS, ROOT, TIMEOUT_SECONDS, start_node, store_table
+from tests.node.web.conftest import (
+    BITCRAPS,
+    ROOT,
+    TIMEOUT_SECONDS,
+    UNTIMED,
+    single_node_table,
+    start_node,
+    store_table,
+)
 
 DOCS = Path(__file__).parents[3] / "docs"
+
+
+@pytest.fixture(scope="module")
+def address(data_dir: Path) -> Iterator[str]:
+    """The URL of Anna's page at a table with two sets of dice."""
+    with single_node_table(data_dir, replace(UNTIMED, max_sessions=2)) as (address, _):
+        yield address
 
 
 def test_openapi_document_matches_served_types(*, rewrite: bool) -> None:

@@ -4,12 +4,20 @@ import re
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 from playwright.sync_api import Page, Route, expect
 
 from consensus.beacon.block_items import recompute_seed
 from node.game.craps.rules import load_rules
 from node.game.rules import derive_roll
-from tests.node.web.conftest import ROLLED_BY_ANNA, Visit, play_one_roll, single_node_table
+from tests.node.web.conftest import (
+    ROLLED_BY_ANNA,
+    UNTIMED,
+    Visit,
+    play_one_roll,
+    single_node_table,
+    start_guest_server,
+)
 
 pytestmark = pytest.mark.extended
 
@@ -143,3 +151,15 @@ def test_roll_sheet_survives_the_end_of_its_session(visit: Visit, tmp_path: Path
         finish = [{"op": "leave", "session": 0}, {"op": "finish_session", "session": 0}]
         assert [result["refused"] for result in page.evaluate(SUBMIT_JS, finish)] == ["", ""]
         expect(page.locator("#sheet")).not_to_contain_text("Where these dice came from")
+
+
+def test_players_see_that_a_table_has_several_sets_of_dice_before_they_sit_down(
+    tmp_path: Path, visit: Visit
+) -> None:
+    params = replace(UNTIMED, max_sessions=100)
+    with single_node_table(tmp_path / "anna", params, "join") as (address, _):
+        page, phone = visit(address), visit(start_guest_server(address))
+        expect(phone.locator(".rules")).to_contain_text("Up to 100 sets of dice")
+        expect(page.locator("#status")).to_contain_text("This table has several sets of dice.")
+        sit(page)
+        expect(page.locator("#status")).not_to_contain_text("sets of dice")

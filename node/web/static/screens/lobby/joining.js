@@ -178,7 +178,7 @@ function controls(key, values) {
   if (key === "form") {
     const askRestore = () => ask(namesake?.name ?? "");
     const remedy = namesake?.guest && button("secondary", TEXT.askRestore, askRestore);
-    return nameForm({ onName, problem, remedy });
+    return nameForm({ onName, problem, remedy, terms: game.view.dice_text });
   }
   if (key === "newRules") {
     const labels = TEXT.follow.map((text) => fill(text, values));

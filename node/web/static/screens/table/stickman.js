@@ -150,6 +150,7 @@ function noticeKey(game) {
   if (game.connectionError) return outageOf(game);
   if (!game.isMember && !isBigScreen) return "syncing";
   if (game.waitingFor.length) return game.view.height ? "paused" : "starting";
+  if (game.view.dice_text && !game.isSeated && !isBigScreen) return "severalDice";
   if (game.view.session < 0) return "empty";
   if (game.rolling) return "";
   if (game.view.paused) return game.view.paused_by ? "pausedByPlayer" : "pausedIdle";

@@ -151,7 +151,8 @@ function onState(state) {
   if (betting.hasBetSinceRoll) game.winnings = {};
   if (shouldSit && game.isMember && !game.connectionError) {
     shouldSit = false;
-    if (!(game.isSeated || view.ended || game.isRemoved || hasLeft())) submit([op.sit()]);
+    if (!(game.isSeated || view.ended || game.isRemoved || hasLeft() || view.dice_text))
+      submit([op.sit()]);
   }
   if (hasGuestKey) continueJoining();
   checks.trackEarlyRoll();

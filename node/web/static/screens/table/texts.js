@@ -7,6 +7,7 @@ export const TEXT = {
     starting: ["Connecting to {name}…", "The game starts in a moment."],
     syncing: ["Almost there.", "Your computer is catching up with the table."],
     empty: ["The table is open.", "Sit down to start the game."],
+    severalDice: ["This table has several sets of dice.", "Players can roll on their own, unseen."],
     watching: ["You’re watching.", "Sit down to play."],
     paused: ["Waiting for {name}.", "Disconnected for now. All bets are safe."],
     pausedByPlayer: ["{pausedBy} paused the game.", "No rolls until a voting player resumes it."],
