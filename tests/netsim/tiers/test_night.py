@@ -2,17 +2,22 @@
 
 import json
 import re
+from collections.abc import Sequence
 from pathlib import Path
 from unittest.mock import patch
 
 import pytest
 
+from consensus.crypto.signing import key_id
+from consensus.protocol.effects import Now
 from netsim.runner.simulate import simulate
 from netsim.scenario.schema import ScenarioError, load_scenario, parse_scenario
+from netsim.tiers.node_runtime import SimulatedRuntime
 from netsim.tiers.outcome import Outcome
 from node.analysis.event_log import TraceEvent
 from node.game.registry import valid_rules
 from node.lifecycle import result_exchange
+from node.replica.effects import PeerId, ReplicaEffect
 from node.storage.config import DataDir
 from node.storage.table_file import load_table, params_of
 from tests.fork_server import ROOT
@@ -79,6 +84,26 @@ def test_player_continues_alone_and_the_other_returns_by_the_offer() -> None:
     outcome.assert_ok()
     assert texts(events, "table", -1)[1:] == ["table 2 continues a game: player 0"]
     assert [texts(events, "press", host)[0] for host in (0, 1)] == ["Continue", "Rejoin"]
+
+
+@pytest.mark.slow
+@pytest.mark.simulation
+def test_player_whose_bets_are_kept_out_is_offered_continue() -> None:
+    receive = SimulatedRuntime._receive
+
+    def ignore_player_0(
+        runtime: SimulatedRuntime, frames: Sequence[tuple[PeerId, bytes]], now: Now
+    ) -> list[ReplicaEffect]:
+        if runtime.progress[1] and not runtime.table.descriptor.continues:
+            victim = key_id(runtime.replica.final.membership.identity_of(0))
+            frames = [(peer, data) for peer, data in frames if peer or victim not in data]
+        return receive(runtime, frames, now)
+
+    with patch.object(SimulatedRuntime, "_receive", ignore_player_0):
+        outcome, events = play(ALL_BUTTONS, "80s", nodes=2, think="2s")
+    outcome.assert_ok()
+    assert texts(events, "press", 0)[0] == "Continue"
+    assert texts(events, "table", -1)[1].startswith("table 2 continues a game")
 
 
 @pytest.mark.slow
