@@ -174,7 +174,7 @@ class AccountingChecker:
         """The frequency of each outcome of the first two dice, in order from 1-1 to 6-6."""
         self.bet_sums: dict[str, list[int]] = {}
         """The four totals that estimate a bet's house edge, by bet name (see `house_edge.Sums`)."""
-        self.lifecycle = LifecycleChecker(validators or len(identities))
+        self.lifecycle = LifecycleChecker(validators or len(identities), self.guests)
         self._pauses = PauseChecker()
         self._resumed_ms = self._played_ms = 0
         self._last_hands: list[int] | None = None  # session slots, once time is up

@@ -23,8 +23,9 @@ class LifecycleChecker:
     the table makes a change that the validators have not approved.
     """
 
-    def __init__(self, founders: int) -> None:
-        """Start with a running table whose first epoch has this many validators."""
+    def __init__(self, founders: int, guests: Sequence[int]) -> None:
+        """Start with `founders` validators. The caller adds each guest's slot to `guests`."""
+        self._guests = guests
         self._validators_min = min(VALIDATORS_MIN, founders)
         self._validators: Sequence[int] = range(founders)
         self._epoch = 0
@@ -98,8 +99,8 @@ class LifecycleChecker:
             slot in self._validators and slot not in self._removed and time_ms < at_ms + APPROVAL_MS
             for slot, at_ms in approvals.items()
         )
-        takes_vote = motion[0] == REMOVE and motion[1] in self._validators
-        return self._is_enough(count, needs_quorum=takes_vote)
+        removes_computer = motion[0] == REMOVE and motion[1] not in self._guests
+        return self._is_enough(count, needs_quorum=removes_computer)
 
     def _is_enough(self, approvals: int, *, needs_quorum: bool) -> bool:
         n = len(self._validators)

@@ -163,8 +163,8 @@ class SetVote(Record, frozen=True, tag=22):
 class Remove(Record, frozen=True, tag=23):
     """Operation by which a validator approves the permanent removal of the member in `slot`.
 
-    The removal needs the approval of a majority of the validators, or of a quorum if the member is
-    a validator. The member then leaves each of its game sessions as if it had submitted `Leave`
+    The removal needs the approval of a quorum of the validators, or of a majority if the member is
+    a guest. The member then leaves each of its game sessions as if it had submitted `Leave`
     (rule R30 in docs/craps.md). If a roll is pending in a session, it leaves after that roll. Its
     chips stay in the ledger.
     """
@@ -671,13 +671,12 @@ class Membership(msgspec.Struct, eq=False):
     def approvals_needed(self, subject: Motion | Member) -> int:
         """Return how many validators must approve a motion or an applicant (PROTOCOL 13.3, 13.5).
 
-        Admitting a computer or removing a validator takes a quorum, because a bare majority could
-        otherwise make itself a quorum. Anything else takes a majority.
+        Admitting or removing a computer takes a quorum. A bare majority could otherwise make itself
+        a quorum, or shut out a player who waits for a vote. Anything else takes a majority.
         """
         count = len(self.validator_slots)
-        adds_vote = isinstance(subject, Member) and not subject.guest
-        takes_vote = isinstance(subject, Remove) and subject.slot in self.validator_slots
-        return quorum(count) if adds_vote or takes_vote else count // 2 + 1
+        member = self.members[subject.slot] if isinstance(subject, Remove) else subject
+        return quorum(count) if isinstance(member, Member) and not member.guest else count // 2 + 1
 
     def open_motions(self, time_ms: int) -> dict[Motion, tuple[int, ...]]:
         """Map each motion that has valid approvals at block time `time_ms` to its approvers."""

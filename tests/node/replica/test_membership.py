@@ -567,9 +567,10 @@ def test_validator_displaces_only_its_own_approvals() -> None:
     assert membership.open_motions(NOW_MS)[Remove(4)] == (1,)
 
 
-@pytest.mark.parametrize(("target", "needed"), [(5, 3), (4, 4)])
-def test_removal_takes_a_majority_or_for_a_validator_a_quorum(target: int, needed: int) -> None:
-    membership = make_membership(5, followers=1)
+@pytest.mark.parametrize(("target", "needed"), [(6, 3), (5, 4), (4, 4)])
+def test_removal_takes_a_quorum_or_for_a_guest_a_majority(target: int, needed: int) -> None:
+    guest = replace(make_member("guest", wants_vote=0), guest=1)
+    membership = Membership.genesis((*make_membership(5, followers=1).members, guest), range(5))
     for slot in range(needed):
         assert membership.validate_removal(slot, target) is None
         membership.approve_motion(slot, Remove(target), NOW_MS)

@@ -154,7 +154,7 @@ export const TEXT = {
     ],
     quitLobby: ["Quit and close the table?", "The players who have joined are sent away.", "Quit"],
     quitPractice: ["Quit and end the practice game?", "{guests}", "Quit"],
-    votes: "Most of the computers have to agree.",
+    votes: "Enough other computers have to agree.",
     guests: "Phones that play through this computer lose their connection to it.",
   },
   back: "Press Back again to leave BitCraps.",
