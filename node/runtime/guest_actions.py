@@ -1,7 +1,7 @@
 """Forwarding of actions that were signed elsewhere, such as in a guest's browser.
 
 The node forwards these actions unchanged and cannot forge them. It returns the result once the
-action is finalized. It also caches each member's latest result, whichever node forwarded the
+action is finalized. It also caches each member's latest results, whichever node forwarded the
 action. A guest that loses its connection or switches to another node can therefore resend the
 action and get the result. The cache is in memory, so the result of an older action, or of one from
 before a restart or a state sync, is unknown. Such an action is never reported as dropped.
@@ -18,6 +18,7 @@ from node.clock import monotonic_ms
 from node.errors import ErrorCode, OperatorError
 from node.game.receipts import BlockResult, Receipt, ReceiptCode
 from node.replica.mempool import ACTIONS_AHEAD_MAX, Action
+from node.runtime.submissions import BRIEF_WAIT_SECONDS
 from transport.rate_limit import TokenBucket
 
 RESULT_TIMEOUT_SECONDS = 20
@@ -62,28 +63,30 @@ class GuestActions:
     """Tracks the actions that this node forwards for guests (players in a browser) until final.
 
     It holds at most one action per member and sequence number, and only for the sequence numbers
-    that may execute next. A member's new request ends the wait of their previous one. Otherwise a
-    guest could keep any number of requests open with actions that never execute.
+    that may execute next. A member's new request ends the wait of their previous one of the same
+    kind, brief or not. Otherwise a guest could keep any number of requests open.
     """
 
     def __init__(self, wake: Callable[[], None]) -> None:
         """Create an empty tracker. `wake` is called when `take` has something to return."""
         self._wake = wake
         self._pending: dict[tuple[int, int], _PendingAction] = {}
-        self._waits: dict[int, trio.CancelScope] = {}
+        self._waits: dict[tuple[int, bool], trio.CancelScope] = {}
         self._rates: defaultdict[int, TokenBucket] = defaultdict(
             lambda: TokenBucket(FORWARDED_BYTES_PER_SECOND, FORWARDED_BYTES_BURST)
         )
-        self._last_results: dict[int, tuple[int, bytes, Outcome]] = {}
+        self._last_results: dict[tuple[int, int], tuple[int, bytes, Outcome]] = {}
+        """By member, and sequence number modulo `ACTIONS_AHEAD_MAX`."""
         self.queued: list[bytes] = []
         """Signed actions that have not been passed to the replica yet."""
 
-    async def forward(self, action: Action, final_seq: int) -> Outcome:
+    async def forward(self, action: Action, final_seq: int, *, is_brief: bool = False) -> Outcome:
         """Forward a verified action and wait until it is finalized.
 
         Args:
             action: The action, with its signature already verified.
             final_seq: The sequence number of the signer's last finalized action.
+            is_brief: Return no receipts if the action is not final after `BRIEF_WAIT_SECONDS`.
 
         Raises:
             OperatorError: The signer is over the rate limit, or the wait timed out or was ended by
@@ -92,7 +95,8 @@ class GuestActions:
                 has executed or will execute.
         """
         if action.seq <= final_seq:
-            if (last := self._last_results.get(action.player)) is None or last[0] != action.seq:
+            last = self._last_results.get((action.player, action.seq % ACTIONS_AHEAD_MAX))
+            if last is None or last[0] != action.seq:
                 raise OperatorError(RESULT_UNKNOWN)
             _, envelope, outcome = last
             return outcome if action.is_same(envelope) else _conflict_outcome(action)
@@ -112,13 +116,17 @@ class GuestActions:
         if pending is None or not pending.action.is_same(action.envelope):
             # This node does not forward the action, but another one may have.
             raise OperatorError(RESULT_UNKNOWN)
-        if earlier := self._waits.get(action.player):
+        if earlier := self._waits.get((action.player, is_brief)):
             earlier.cancel()
-        with trio.move_on_after(RESULT_TIMEOUT_SECONDS) as self._waits[action.player]:
+        is_next = action.seq == final_seq + 1
+        seconds = RESULT_TIMEOUT_SECONDS if is_next and not is_brief else BRIEF_WAIT_SECONDS
+        with trio.move_on_after(seconds) as self._waits[action.player, is_brief]:
             await pending.done.wait()
-        if pending.outcome is None:
-            raise OperatorError("the action is not final yet; send it again", ErrorCode.UNAVAILABLE)
-        return pending.outcome
+        if pending.outcome or is_brief:
+            return pending.outcome or (0, ())
+        if not is_next:  # An earlier action may be lost, and the guest would then resend forever.
+            raise OperatorError(RESULT_UNKNOWN)
+        raise OperatorError("the action is not final yet; send it again", ErrorCode.UNAVAILABLE)
 
     def take(self) -> list[bytes]:
         """Remove and return the guests' queued signed actions, to be passed to the replica."""
@@ -133,7 +141,7 @@ class GuestActions:
         for (player, seq, receipts), envelope in zip(result.actions, envelopes, strict=True):
             outcome = result.height, receipts
             if len(envelope) <= FORWARDED_BYTES_MAX:
-                self._last_results[player] = seq, envelope, outcome
+                self._last_results[player, seq % ACTIONS_AHEAD_MAX] = seq, envelope, outcome
             if (pending := self._pending.pop((player, seq), None)) is not None:
                 is_same = pending.action.is_same(envelope)
                 pending.outcome = outcome if is_same else _conflict_outcome(pending.action)

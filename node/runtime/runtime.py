@@ -281,10 +281,11 @@ class ProtocolRuntime:
         """
         return await self.submissions.submit(operations)
 
-    async def forward(self, envelope: bytes) -> Outcome:
+    async def forward(self, envelope: bytes, *, is_brief: bool = False) -> Outcome:
         """Forward an action that a member signed elsewhere, and return its finalized result.
 
-        The same envelope may be sent again, because it executes at most once.
+        The same envelope may be sent again, because it executes at most once. `is_brief` is as for
+        `GuestActions.forward`.
 
         Raises:
             OperatorError: The action is invalid, contains membership operations, or was not
@@ -302,7 +303,7 @@ class ProtocolRuntime:
         final_seq = self.replica.final.game.accounts[action.player].seq
         if self.replica.final.membership.has_ended and action.seq > final_seq:
             return 0, (Receipt(ReceiptCode.GAME_OVER),) * len(action.operations)
-        return await self._guest_actions.forward(action, final_seq)
+        return await self._guest_actions.forward(action, final_seq, is_brief=is_brief)
 
     def submit_nowait(self, operation: AnyOperation, callback: Callback) -> int:
         """Submit an operation without waiting, and return the ticket number of its result.

@@ -19,7 +19,7 @@ from node.game.odds import entry_statistics
 from node.game.receipts import Receipt, describe
 from node.game.rules import CatalogEntry, GameRules
 from node.group.game_report import GameReport
-from node.runtime.guest_actions import FORWARDED_BYTES_MAX
+from node.runtime.guest_actions import FORWARDED_BYTES_MAX, RESULT_UNKNOWN
 from node.runtime.reporting import guest_servers
 from node.terminal.standings_text import standings_csv
 from node.web.app_state import AppState, app_events
@@ -197,10 +197,12 @@ def _results(
 class SubmitOperations(Request, frozen=True):
     """Submit operations and wait until each is final or refused.
 
-    If one of them is invalid, none is submitted.
+    If one of them is invalid, none is submitted. With a `key`, which the client chooses anew for
+    each request, the reply is an empty list if the results take more than 0.4 s.
     """
 
     operations: OperationsRequest
+    key: str = ""
 
     async def handle(self, caller: Caller) -> tuple[OperationResult, ...]:
         named = self.operations if isinstance(self.operations, tuple) else (self.operations,)
@@ -208,7 +210,20 @@ class SubmitOperations(Request, frozen=True):
         if any(map(needs_default_session, named)):
             session = max(0, table.view().session)  # Sitting at 0 opens a session.
         operations = tuple(to_protocol(operation, table.rules, session) for operation in named)
-        return _results(await Submit(operations).handle(caller), table.rules)
+        return _results(await Submit(operations).handle(caller, self.key), table.rules)
+
+
+@ROUTES.add("GET /operations/{key}")
+class GetLateResults(Request, frozen=True):
+    """Wait for the results of one of the last 16 `POST /operations` that got an empty list."""
+
+    key: str
+
+    async def handle(self, caller: Caller) -> tuple[OperationResult, ...]:
+        table = await caller.node.at_table()
+        if (results := table.runtime.submissions.late_results.get(self.key)) is None:
+            raise OperatorError(RESULT_UNKNOWN, ErrorCode.NOT_FOUND)
+        return _results(((one.height, one.receipt) for one in await results()), table.rules)
 
 
 @dataclass(frozen=True, slots=True)
@@ -266,10 +281,12 @@ class ForwardAction(Request, frozen=True):
     """Forward an action that a guest has signed (PROTOCOL 11.8), and wait until it is final.
 
     A resent action executes at most once. It gets the same reply if the node still has its result,
-    and otherwise the error `refused`, which means that it may or may not have executed.
+    and otherwise the error `refused`, which means that it may or may not have executed. With
+    `brief`, the reply is an empty list if the action is not final after 0.4 s.
     """
 
     envelope: bytes
+    brief: bool = False
 
     async def handle(self, caller: Guest) -> tuple[OperationResult, ...]:
         if (size := len(self.envelope)) > FORWARDED_BYTES_MAX:
@@ -279,7 +296,7 @@ class ForwardAction(Request, frozen=True):
             )
         table = await caller.node.at_table()
         caller.charge(1)
-        height, receipts = await table.runtime.forward(self.envelope)
+        height, receipts = await table.runtime.forward(self.envelope, is_brief=self.brief)
         return _results(((height, receipt) for receipt in receipts), table.rules)
 
 

@@ -106,4 +106,14 @@ declare global {
     newestSet: ValidatorSet;
   };
   type BlockResult = Partial<VerifiedBlock & Failure & { invalid: string }>;
+
+  /** A batch of operations that a node has replied to. */
+  interface Submitted {
+    /** One result for each operation, or none if they are not final yet. */
+    reply: OrFailure<Api<"OperationResult">[]>;
+    /** Waits for the results. */
+    askAgain?: () => Promise<Submitted["reply"]>;
+    /** A guest's signed action. */
+    envelope?: Bytes;
+  }
 }

@@ -12,6 +12,7 @@ from node.game.operations import Operation, Sit, TakeDown
 from node.game.receipts import DONE, BlockResult, ReceiptCode
 from node.replica.mempool import ACTIONS_AHEAD_MAX, Action, sign_action
 from node.runtime.guest_actions import FORWARDED_BYTES_BURST, FORWARDED_BYTES_MAX, GuestActions
+from node.runtime.submissions import BRIEF_WAIT_SECONDS
 
 KEY = SigningKey(b"k" * 32)
 GUEST = 3
@@ -41,28 +42,35 @@ async def assert_result_is_unknown(actions: GuestActions, action: Action, final_
 
 async def test_executed_action_whose_result_is_forgotten_is_not_reported_as_dropped() -> None:
     running, restarted = GuestActions(lambda: None), GuestActions(lambda: None)
-    older, latest = make_action(6, Sit(0)), make_action(7, Sit(0))
-    for action in (older, latest):
+    older, *kept = (make_action(seq, Sit(0)) for seq in range(1, ACTIONS_AHEAD_MAX + 2))
+    latest = kept[-1]
+    for action in (older, *kept):
         result = BlockResult(action.seq, 0, ((GUEST, action.seq, (DONE,)),), (), ())
         running.on_block_executed(result, [action.envelope])
-    await assert_result_is_unknown(running, older, final_seq=7)
-    await assert_result_is_unknown(restarted, latest, final_seq=7)
+    for action in kept:
+        assert await running.forward(action, latest.seq) == (action.seq, (DONE,))
+    await assert_result_is_unknown(running, older, latest.seq)
+    await assert_result_is_unknown(restarted, latest, latest.seq)
     assert running.take() == restarted.take() == []
 
 
-async def test_only_the_latest_request_of_a_guest_waits(mock_clock: trio.abc.Clock) -> None:
+async def test_one_request_of_each_kind_waits_and_none_for_long_behind_a_gap(
+    autojump_clock: trio.abc.Clock,
+) -> None:
     guest_actions = GuestActions(lambda: None)
 
-    async def forward_with_a_gap(seq: int) -> None:
-        with pytest.raises(OperatorError, match="send it again"):
-            await guest_actions.forward(make_action(seq, Sit(0)), final_seq=0)
+    async def forward_briefly(action: Action) -> None:
+        assert await guest_actions.forward(action, final_seq=0, is_brief=True) == (0, ())
 
     async with trio.open_nursery() as nursery:
         for seq in (2, 2, 3):
-            nursery.start_soon(forward_with_a_gap, seq)
+            nursery.start_soon(assert_result_is_unknown, guest_actions, make_action(seq, Sit(0)), 0)
+            nursery.start_soon(forward_briefly, make_action(seq, Sit(0)))
         await trio.testing.wait_all_tasks_blocked()
-        assert len(nursery.child_tasks) == 1
-        nursery.cancel_scope.cancel()
+        assert len(nursery.child_tasks) == 2
+    assert trio.current_time() == BRIEF_WAIT_SECONDS
+    await forward_briefly(make_action(1, Sit(0)))
+    assert trio.current_time() == 2 * BRIEF_WAIT_SECONDS
 
 
 async def test_guest_over_the_rate_limit_must_wait_and_other_guests_need_not(

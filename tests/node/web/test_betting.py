@@ -52,7 +52,7 @@ def show(static_page: Page) -> Show:
     """Return a function that draws a view on a small phone. Operations are never accepted."""
     page = static_page
     page.set_viewport_size({"width": 320, "height": 640})
-    page.route("**/api/v1/operations", lambda route: route.fulfill(json={"error": "refused"}))
+    page.route("**/api/v1/operations*", lambda route: route.fulfill(json={"error": "refused"}))
 
     def draw(view: TableView) -> Page:
         page.evaluate(SHOW_JS, page_state(view))
@@ -79,7 +79,7 @@ def button(page: Page, name: str) -> Locator:
 
 def sent_by(target: Locator) -> Any:
     """Tap a button, and return the operations that the page submits."""
-    with target.page.expect_request("**/api/v1/operations") as request:
+    with target.page.expect_request("**/api/v1/operations*") as request:
         target.click()
     request.value.response()
     return request.value.post_data_json

@@ -149,7 +149,7 @@ def test_guest_fails_over_when_serving_node_is_killed(
     assert verified.rstrip().endswith("cannot show that the voting computers did not collude")
 
     wait_for_fallbacks(phone, 3)
-    with phone.expect_request("**/actions"):
+    with phone.expect_request("**/actions*"):
         phone.locator("#bet-field").click()
     four_nodes.nodes["Anna"].kill()  # The bet in flight must be applied exactly once.
     expect(phone.locator(".toast")).to_contain_text("Anna’s computer went offline")

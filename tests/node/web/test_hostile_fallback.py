@@ -187,7 +187,7 @@ def test_fallback_gets_one_signature_per_tap_and_its_results_do_not_outlast_it(
     assert hostile.posts.qsize() == 1
 
     hostile.reply = None
-    with phone.expect_request(f"http://{hostile.address}/api/v1/actions"):
+    with phone.expect_request(f"http://{hostile.address}/api/v1/actions*"):
         phone.locator("#bet-field").click()
     regain_host(phone)
     expect(phone.locator("#bet-field .my-chip")).to_have_count(0)

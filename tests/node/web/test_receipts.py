@@ -43,7 +43,7 @@ def test_refused_tap_is_signed_once_and_is_no_receipt_for_the_next(
             route.fulfill(response=route.fetch(post_data=held[0]))
 
     phone = seated(visit, party, "Ben")
-    phone.route("**/actions", hold_and_swap)
+    phone.route("**/actions*", hold_and_swap)
     phone.locator("#bet-field").click()
     expect(phone.locator("body > .toast")).to_have_text("Sign it again")
     assert len(held) == 1
@@ -84,7 +84,7 @@ def test_receipt_supported_by_the_block_of_an_earlier_bet_fails_verification(
     claimed = proof["height"] + blocks_later
     phone.route(f"**/api/v1/blocks/{claimed}", lambda route: route.fulfill(json=proof))
     results = [{"height": claimed, "refused": ""}]
-    phone.route("**/actions", lambda route: route.fulfill(json=results))
+    phone.route("**/actions*", lambda route: route.fulfill(json=results))
     phone.locator("#bet-field").click()
     expect(phone.locator(".trust")).to_contain_text("Verification failed")
 

@@ -95,7 +95,8 @@ window.sendEvent = (name, json) => {
 };
 window.posted = [];
 window.fetch = async (url, { method, body } = {}) => {
-  if (method === "POST") posted.push([url.replace("/api/v1/", ""), JSON.parse(body ?? "{}")]);
+  const path = url.replace("/api/v1/", "").split("?key=")[0];
+  if (method === "POST") posted.push([path, JSON.parse(body ?? "{}")]);
   const [, name] = /v1.(app|table)(?:\\?|$)/.exec(url) ?? [];
   return name ? new Response(open(name).readable) : Response.json({ error: "" });
 };

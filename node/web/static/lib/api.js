@@ -289,10 +289,17 @@ export async function download(path, name) {
 }
 
 /**
+ * Return true if `source` is a fallback that the page has left.
+ *
+ * @param {Server} source
+ */
+export const isAbandoned = (source) => source.url !== "" && source !== server;
+
+/**
  * POST a signed envelope, and retry after a network error, a 429 or a 503. Retrying is safe because
  * the table applies an envelope at most once.
  *
- * @param {"actions"} path
+ * @param {"actions" | "actions?brief=1"} path
  * @param {Bytes} body
  * @param {Server} source The `server` of the state from which the envelope was built. If that is
  *   a fallback, no other server gets the envelope: a forged state can make it one that never
@@ -302,7 +309,7 @@ export async function download(path, name) {
  */
 export async function postSigned(path, body, source) {
   for (let isFirstAttempt = true; ; isFirstAttempt = false) {
-    if (source.url && source !== server) return [null, false];
+    if (isAbandoned(source)) return [null, false];
     try {
       const response = await apiFetch(path, { method: "POST", body });
       if (![429, 503].includes(response.status)) return [await readJson(response), isFirstAttempt];

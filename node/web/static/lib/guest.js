@@ -15,6 +15,7 @@ import { sha256 } from "../verify/sha2.js";
 import {
   guestInvite,
   hasFailedOver,
+  isAbandoned,
   postSigned,
   request,
   requestTable,
@@ -157,10 +158,29 @@ export function join(name, withdraw = false) {
   return request("POST", `join?${query}`, lastJoin.envelope);
 }
 
-// By server, [table id, sequence number] of the last action with a result. A fallback's may be
-// forged.
-/** @type {WeakMap<Server, [string, number]>} */
-const lastSeqs = new WeakMap();
+/**
+ * The actions that may have used up their sequence numbers, which a state does not show yet.
+ *
+ * @type {Set<{table: string, server: Server, seq: number, hasResult: boolean}>}
+ */
+const actions = new Set();
+
+/**
+ * Return the lowest free sequence number, so that the next action fills the gap of a lost one.
+ *
+ * @param {Game} game
+ */
+function nextSeq({ server, view }) {
+  for (const action of actions) {
+    // A fallback's result may be forged.
+    const isOver = action.hasResult && (action.seq <= view.seq || action.server !== server);
+    if (isOver || action.table !== chain || isAbandoned(action.server)) actions.delete(action);
+  }
+  const used = new Set([...actions].map((action) => action.seq));
+  let seq = view.seq + 1;
+  while (used.delete(seq)) seq += 1;
+  return seq;
+}
 
 /**
  * Sign operations as one action and submit it. Whatever the node answers, they are not signed
@@ -168,17 +188,22 @@ const lastSeqs = new WeakMap();
  *
  * @param {Game} game The game model from whose table the operations were built.
  * @param {Encodable[]} operations The operations, in protocol form.
- * @returns {Promise<[OrFailure<Api<"OperationResult">[]>, Bytes?]>}
- *   [one result per operation or {error}, the signed action].
+ * @returns {Promise<Submitted>}
  */
-export async function submit({ chain: table, server, view }, operations) {
-  if (chain !== table) return [{ error: TEXT.status.ended[0] }];
-  const [lastTable, lastSeq = 0] = lastSeqs.get(server) ?? [];
-  const seq = Math.max(lastTable === table ? lastSeq : 0, view.seq) + 1;
-  const envelope = signEnvelope(ACTION, encode([seq, operations]));
-  const [results, isFirstAttempt] = await postSigned("actions", envelope, server);
-  if (results && !results.error) lastSeqs.set(server, [table, seq]);
-  // After a lost response, a refusal at height 0 may be for an action that was delivered.
-  const isKnown = results && (isFirstAttempt || results[0]?.height);
-  return [isKnown ? results : { error: TEXT.outcomeUnknown }, envelope];
+export async function submit(game, operations) {
+  if (chain !== game.chain) return { reply: { error: TEXT.status.ended[0] } };
+  const action = { table: chain, server: game.server, seq: nextSeq(game), hasResult: false };
+  const envelope = signEnvelope(ACTION, encode([action.seq, operations]));
+  actions.add(action);
+  /** @param {Parameters<typeof postSigned>[0]} path */
+  const post = async (path) => {
+    const [results, isFirstAttempt] = await postSigned(path, envelope, action.server);
+    if (path !== "actions" && Array.isArray(results) && !results.length) return results;
+    action.hasResult = true;
+    if (!results || results.error) actions.delete(action);
+    // After a lost response, a refusal at height 0 may be for an action that was delivered.
+    const isKnown = results && (isFirstAttempt || results[0]?.height);
+    return isKnown ? results : { error: TEXT.outcomeUnknown };
+  };
+  return { reply: await post("actions?brief=1"), askAgain: () => post("actions"), envelope };
 }

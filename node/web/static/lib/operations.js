@@ -100,6 +100,9 @@ export const toProtocol = (operation) =>
 /** @type {{operations: Operation[], resolve: (height: number) => void}[]} */
 let outbox = [];
 let isSending = false;
+const ACTIONS_AHEAD_MAX = 16; // A node accepts no more actions, and keeps no more results.
+/** @type {Promise<void>[]} For each of the latest batches, resolves once it has its results. */
+const answered = [];
 let resultChecks = Promise.resolve();
 
 /**
@@ -115,6 +118,10 @@ export function submit(operations) {
   });
 }
 
+/**
+ * Send one batch at a time, which keeps the taps in order. The node replies within 0.4 s, with or
+ * without results, so a batch that a cheater holds back does not hold back the next.
+ */
 async function flushOutbox() {
   isSending = true;
   while (outbox.length) {
@@ -122,23 +129,46 @@ async function flushOutbox() {
     outbox = [];
     const operations = batch.flatMap((entry) => entry.operations);
     const { chain } = game;
-    const [reply, envelope] = isOwner
-      ? [await request("POST", "operations", operations)]
+    const submitted = isOwner
+      ? await submitAsOwner(operations)
       : await guest.submit(game, operations.map(toProtocol));
-    let offset = 0;
-    for (const { operations, resolve } of batch) {
-      const results = Array.isArray(reply)
-        ? reply.slice(offset, (offset += operations.length))
-        : [{ height: 0, refused: reply.error || TEXT.blocked.disconnected }];
-      const refusal = results.map((result) => result.refused).find(Boolean);
-      if (refusal) toast(refusal);
-      resolve(refusal ? 0 : Math.max(0, ...results.map((result) => result.height)));
-    }
-    // One at a time, or slow proofs would use up the browser's connections and block the next bet.
-    if (envelope && Array.isArray(reply))
-      resultChecks = resultChecks.finally(() => verifyResults(chain, envelope, operations, reply));
+    // One request at a time waits for results, because a browser has only six connections.
+    const turn = answered.at(-1) ?? Promise.resolve();
+    answered.push(turn.then(() => answer(batch, chain, submitted)).catch(reportError));
+    if (answered.length === ACTIONS_AHEAD_MAX) await answered.shift();
   }
   isSending = false;
+}
+
+/** @param {Operation[]} operations @returns {Promise<Submitted>} */
+async function submitAsOwner(operations) {
+  const key = crypto.getRandomValues(new BigUint64Array(1))[0];
+  const reply = await request("POST", `operations?key=${key}`, operations);
+  return { reply, askAgain: () => request("GET", `operations/${key}`) };
+}
+
+/**
+ * Wait for a batch's results, and give each tap its own.
+ *
+ * @param {typeof outbox} batch
+ * @param {string} chain The id of the table to which it was submitted.
+ * @param {Submitted} submitted
+ */
+async function answer(batch, chain, { reply: first, askAgain, envelope }) {
+  const reply = askAgain && Array.isArray(first) && !first.length ? await askAgain() : first;
+  let offset = 0;
+  for (const { operations, resolve } of batch) {
+    const results = Array.isArray(reply)
+      ? reply.slice(offset, (offset += operations.length))
+      : [{ height: 0, refused: reply.error || TEXT.blocked.disconnected }];
+    const refusal = results.map((result) => result.refused).find(Boolean);
+    if (refusal) toast(refusal);
+    resolve(refusal ? 0 : Math.max(0, ...results.map((result) => result.height)));
+  }
+  const operations = batch.flatMap((entry) => entry.operations);
+  // One at a time, or slow proofs would use up the browser's connections and block the next bet.
+  if (envelope && Array.isArray(reply))
+    resultChecks = resultChecks.finally(() => verifyResults(chain, envelope, operations, reply));
 }
 
 /** Drop the operations that have not been sent yet. */

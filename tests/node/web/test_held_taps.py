@@ -1,0 +1,128 @@
+"""A tap reaches the node while earlier taps have no result, and still gets its own result."""
+
+import subprocess
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+import psutil
+import pytest
+from playwright.sync_api import Page, Route, expect
+
+from node.replica.mempool import ACTIONS_AHEAD_MAX
+from node.web.http import CONNECTIONS_PER_BROWSER
+from tests.node.web.conftest import (
+    TIMEOUT_SECONDS,
+    FourNodeTable,
+    Party,
+    Visit,
+    read_page_url,
+    start_guest_server,
+    start_node,
+    store_table,
+    wait_for_table,
+)
+from tests.node.web.test_guest_failover import bet_on_field, wait_for_fallbacks
+from tests.node.web.test_guests import sit_down
+
+pytestmark = pytest.mark.extended
+
+TAP_JS = """async (chips) => {
+  const { op, submit } = await import("/lib/operations.js");
+  window.accepted ??= [];
+  const index = accepted.push(null) - 1;
+  const operation = chips > 0 ? op.bet("field", chips) : op.reduce("field", -chips);
+  submit([operation]).then((height) => (accepted[index] = height > 0));
+}"""
+TOO_MUCH = 1_000_000
+
+
+@contextmanager
+def suspended(node: subprocess.Popen[str]) -> Iterator[None]:
+    process = psutil.Process(node.pid)
+    process.suspend()
+    try:
+        yield
+    finally:
+        process.resume()
+
+
+def tap(page: Page, chips: int) -> None:
+    """Change the field bet, and wait until the node has replied that it has the operation."""
+    with page.expect_response(lambda reply: "brief=" in reply.url or "key=" in reply.url) as sent:
+        page.evaluate(TAP_JS, chips)
+    assert sent.value.ok
+
+
+def assert_results(page: Page, accepted: list[bool], stake: int) -> None:
+    page.wait_for_function("() => !accepted.includes(null)")
+    assert page.evaluate("accepted") == accepted
+    expect(page.locator("#bet-field .my-chip")).to_have_text(str(stake))
+
+
+def place_first_bet(page: Page) -> None:
+    expect(page.locator("#players .me:not(.watching)")).to_be_visible()
+    bet_on_field(page, 5)
+
+
+@pytest.mark.parametrize(
+    ("viewer", "taps"), [("owner", CONNECTIONS_PER_BROWSER + 2), ("guest", ACTIONS_AHEAD_MAX)]
+)
+def test_taps_reach_the_node_in_order_at_a_stalled_table(
+    visit: Visit, tmp_path: Path, viewer: str, taps: int
+) -> None:
+    store_table({name: tmp_path / name for name in ("Anna", "Carl")})
+    with ExitStack() as stack:
+        anna, carl = (
+            start_node("run", "--data", tmp_path / name, "--exit-on-eof", "--admit-all", "--page")
+            for name in ("Anna", "Carl")
+        )
+        for node in (anna, carl):
+            stack.callback(node.communicate, timeout=TIMEOUT_SECONDS)
+        wait_for_table(address := read_page_url(anna))
+        if viewer == "owner":
+            page = visit(address)
+            page.evaluate("import('/lib/operations.js').then((m) => m.submit([m.op.sit()]))")
+        else:
+            page = sit_down(visit, start_guest_server(address), "Ben")
+        place_first_bet(page)
+        amounts = [10, TOO_MUCH, *[-10, 10] * (taps // 2 - 1)]
+        with suspended(carl):
+            for chips in amounts:
+                tap(page, chips)
+            page.evaluate(TAP_JS, 7)  # The guest's is one too many, and has to wait.
+            assert page.evaluate("accepted") == [None] * (taps + 1)
+        assert_results(page, [chips != TOO_MUCH for chips in (*amounts, 7)], 22)
+        page.close()
+
+
+def test_held_taps_get_their_results_from_a_fallback(
+    visit: Visit, four_nodes: FourNodeTable
+) -> None:
+    phone = sit_down(visit, four_nodes.guest_urls["Anna"], "Ben")
+    place_first_bet(phone)
+    wait_for_fallbacks(phone, 3)
+    with suspended(four_nodes.nodes["Dora"]), suspended(four_nodes.nodes["Emil"]):
+        for chips in (10, TOO_MUCH, 20):
+            tap(phone, chips)
+        four_nodes.nodes["Anna"].kill()
+        expect(phone.locator(".toast")).to_contain_text("Anna’s computer went offline")
+        tap(phone, 7)
+    assert_results(phone, [True, False, True, True], 42)
+
+
+def test_next_tap_fills_the_gap_of_a_lost_action(visit: Visit, own_party: Party) -> None:
+    phone = sit_down(visit, own_party.guest_url, "Ben")
+    place_first_bet(phone)
+    held: list[Route] = []
+    phone.route("**/actions?brief=1", lambda route: route.fulfill(json=[]), times=1)
+    phone.route("**/actions", lambda route: held.append(route))  # noqa: PLW0108  # Playwright sets an attribute on it.
+    tap(phone, 10)
+    tap(phone, 20)
+    with phone.expect_request("**/actions"):
+        held[0].fulfill(json={"error": "lost"})
+    tap(phone, 7)
+    expect(phone.locator("#bet-field .my-chip")).to_have_text("32")
+    held[1].continue_()
+    phone.unroute("**/actions")
+    assert_results(phone, [False, True, True], 32)
