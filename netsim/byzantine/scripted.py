@@ -1,8 +1,8 @@
 """Cheaters that change their behavior during a run, as a scenario's `Cheat` faults prescribe.
 
 Each cheater runs an honest replica, and all of them follow one script. They sign nothing that could
-convict them. They only drop, delay and replay frames, falsify unsigned numbers, close links, and
-make claims that nobody can disprove.
+convict them. They only drop, delay and replay frames, falsify unsigned numbers, close links,
+submit legal operations, and make claims that nobody can disprove.
 """
 
 import random
@@ -12,12 +12,15 @@ from functools import partial
 
 from msgspec.structs import asdict, replace
 
-from consensus.crypto.signing import parse_envelope
+from consensus.crypto.signing import key_id, parse_envelope
 from consensus.encoding import INT_MAX, Record, decode_as
 from consensus.protocol.messages import (
     Blocks,
+    Body,
     DealMessage,
+    Draft,
     FrameType,
+    Proposal,
     StateChunk,
     VoteKind,
     frame,
@@ -25,10 +28,15 @@ from consensus.protocol.messages import (
     parse_vote,
 )
 from netsim.byzantine.consensus_attacks import HonestStrategy
+from netsim.checkers.invariants import quorum_of
 from netsim.cluster.craps_cluster import CrapsCluster
+from netsim.cluster.players import RandomPlayer, create_session
 from netsim.model.distributions import US_PER_MS, Window
 from netsim.scenario import schema as s
-from node.replica.membership import RenewEpoch, ReportAbsent, SetVote
+from node.game.operations import Leave, Rebuy, SetPaused
+from node.replica.membership import Remove, RenewEpoch, ReportAbsent, SetLocked, SetVote
+from node.replica.mempool import AnyOperation
+from node.replica.state import ChainState
 
 TICK_MS = 50
 """Interval at which the cheaters act and replay frames. It is shorter than any view timeout."""
@@ -42,12 +50,18 @@ RENEWAL_SHARE = 0.25
 
 It is small, because most other faults have an effect only if an epoch lasts a while.
 """
+MEDDLE_MS = 2_000
+"""Interval at which the cheaters submit operations during a `meddle` fault."""
+REQUEST_SHARE = 0.5
+"""The probability per turn that a cheater asks for its lost vote, or approves the next newcomer."""
+VETO_MS = 25_000
+"""How long after healing cheaters with a veto go on meddling. It covers two automatic rolls."""
 
 _SILENCE = s.OmitFrames(at=Window(0, 0), direction="both")
 
 
 class Scripted(HonestStrategy):
-    """Cheats as the scenario's `omit`, `delay`, `replay`, `lie` and `refuse-links` faults say."""
+    """Cheats as the scenario's faults say, such as `omit`, `lie` and `meddle`."""
 
 
 class CheatDriver:
@@ -57,11 +71,13 @@ class CheatDriver:
     links, and drops, delays or falsifies them as the active faults prescribe.
     """
 
-    def __init__(self, cluster: CrapsCluster, hosts: Sequence[int], rng: random.Random) -> None:
+    def __init__(
+        self, scenario: s.Scenario, cluster: CrapsCluster, hosts: Sequence[int], rng: random.Random
+    ) -> None:
         """Intercept all frames to and from `hosts`. They act honestly until a cheat starts."""
         self.hosts = hosts
         self.is_suspended = False
-        """While this is True, the cheaters behave like honest nodes."""
+        """While this is True, the cheaters behave like honest nodes, except as `VETO_MS` says."""
         self.uses: Counter[s.Cheat] = Counter()
         """How often each cheat has affected a frame or a link."""
         self._cluster, self._network, self._rng = cluster, cluster.network, rng
@@ -69,9 +85,19 @@ class CheatDriver:
         self._is_healed, self._is_acting = False, True
         self._received: dict[str, bytes] = {}  # the newest frame of each kind from an honest node
         self._refused: list[tuple[int, int]] = []  # the closed links, as (cheater, peer)
+        self._scenario, self._healed_ms = scenario, 0
+        self._censored: dict[bytes, int] = {}  # action -> number of rolls before it was first seen
         if hosts:
             self._network.should_drop = self._intercept
             self._network.at(TICK_MS, self._tick)
+
+    @property
+    def has_quorum(self) -> bool:
+        """True if the cheaters are a quorum by themselves, against which nothing is promised."""
+        sets = (
+            self._cluster.replicas[host].final.membership.validator_slots for host in self.hosts
+        )
+        return any(sum(map(slots.count, self.hosts)) >= quorum_of(len(slots)) for slots in sets)
 
     def start(self, cheat: s.Cheat) -> None:
         """Start a cheat, in addition to those that are active."""
@@ -91,11 +117,11 @@ class CheatDriver:
         """Keep the cheaters' behavior constant from now on. Call this when the other faults end.
 
         The cheats that are active now continue for the rest of the run. If `is_silent` is true,
-        they are replaced by dropping all frames.
+        the cheaters also drop all frames, and keep their links open.
         """
-        self._is_healed = True
+        self._is_healed, self._healed_ms = True, self._network.now_ms
         if is_silent:
-            self._active = [_SILENCE]
+            self._active = [_SILENCE, *self._meddling()]
 
     def stop_acting(self) -> None:
         """Make the cheaters stop submitting player actions, so that the table can become idle."""
@@ -124,6 +150,14 @@ class CheatDriver:
         if frames:
             send_burst()
 
+    def _meddling(self) -> list[s.Meddle]:
+        return [cheat for cheat in self._active if isinstance(cheat, s.Meddle)]
+
+    def _in_force(self) -> Sequence[s.Cheat]:
+        if not self.is_suspended:
+            return self._active
+        return self._meddling() if self._network.now_ms < self._healed_ms + VETO_MS else ()
+
     def _use(self, cheat: s.Cheat, cheater: int) -> None:
         self.uses[cheat] += 1
         self._network.trace.note_attack(self._network.now_ms, cheater)
@@ -139,14 +173,22 @@ class CheatDriver:
         If a cheat delays or falsifies the frame, this method sends the replacement itself.
         """
         is_outgoing = sender in self.hosts
-        if is_outgoing == (receiver in self.hosts) or self.is_suspended:
+        if is_outgoing == (receiver in self.hosts):
             return False
         kind = kind_of(data)
         cheater, peer = (sender, receiver) if is_outgoing else (receiver, sender)
         if not is_outgoing:
             self._received[kind] = data
         lie, delay_ms = None, 0
-        for cheat in self._active:
+        for cheat in self._in_force():
+            if isinstance(cheat, s.Meddle):
+                if (
+                    not is_outgoing
+                    and kind in {"action", "proposal"}
+                    and self._censors(cheat, cheater, data)
+                ):
+                    return True
+                continue
             if not _targets(cheat, peer):
                 continue
             if not isinstance(cheat, s.FrameCheat):
@@ -173,6 +215,61 @@ class CheatDriver:
         self._network.at(self._network.now_ms + delay_ms, send)
         return True
 
+    def _victims(self, cheat: s.Meddle) -> list[int]:
+        """Return the honest players that a cheat targets, and their guests."""
+        peers = [peer for peer in self._cluster.honest if _targets(cheat, peer)]
+        guests = enumerate(self._scenario.table.guests, self._scenario.table_size)
+        return [*peers, *(guest for guest, host in guests if host in peers)]
+
+    def _censors(self, cheat: s.Meddle, cheater: int, data: bytes) -> bool:
+        """Return True if an action or a proposal carries an action that `cheat` keeps out."""
+        cluster, final = self._cluster, self._cluster.replicas[cheater].final
+        spared = () if isinstance(cheat, s.Censor) else final.membership.validator_slots
+        kids = [key_id(cluster.identity_of(v)) for v in self._victims(cheat) if v not in spared]
+        rolls = sum(session.rolls for session in final.game.sessions if session is not None)
+        return any(
+            not cheat.late or self._censored.setdefault(action, rolls) == rolls
+            for action in _actions_in(data)
+            if parse_envelope(action).kid in kids
+        )
+
+    def _meddle(self, cheat: s.Meddle) -> None:
+        """Let each cheater play a turn. They all add the same operation, so that motions add up."""
+        cluster, rng, scenario = self._cluster, self._rng, self._scenario
+        victim = rng.choice(self._victims(cheat) or self.hosts)
+        final = cluster.replicas[self.hosts[0]].final
+        choices: list[AnyOperation] = [
+            SetVote(0), ReportAbsent((victim,)), Remove(victim), RenewEpoch(final.membership.epoch),
+            SetPaused(1), SetLocked(1), create_session(cluster.params), Leave(0), Rebuy(),
+        ]  # fmt: skip
+        choices += (SetPaused(0), SetLocked(0)) * 4  # Few attacks work at a paused or locked table.
+        rng.shuffle(choices)
+        if any(member.dropped for member in final.membership.members):
+            choices.remove(SetVote(0))  # They need their votes to keep that member out.
+        shared = min(choices, key=partial(self._honest_votes_after, final))
+        for host in self.hosts:
+            replica = cluster.replicas[host]
+            if replica.pending:
+                continue
+            operations = [*RandomPlayer(host, rng, scenario.workload).next_operations(replica)]
+            newcomer = len(replica.final.membership.members)
+            if rng.random() < REQUEST_SHARE:
+                if not replica.is_validator:
+                    operations.append(SetVote(1))
+                elif newcomer < scenario.player_count:
+                    operations.append(cluster.approval_of(newcomer, host))
+            self._use(cheat, host)
+            cluster.submit(host, *operations, shared)
+
+    def _honest_votes_after(self, final: ChainState, operation: AnyOperation) -> int:
+        """Return how many honest members vote next epoch if all cheaters submit `operation` now."""
+        trial = final.membership.fork()
+        if isinstance(operation, SetVote | ReportAbsent | RenewEpoch | SetLocked):
+            for host in self.hosts:
+                trial.apply(host, operation, final.time_ms)
+        slots = trial.next_validators() or trial.validator_slots
+        return sum(slot not in self.hosts for slot in slots)
+
     def _falsify(self, data: bytes) -> bytes:
         """Return the frame with one random integer field of its message changed to a false value.
 
@@ -191,14 +288,18 @@ class CheatDriver:
     def _tick(self) -> None:
         network = self._network
         network.at(network.now_ms + TICK_MS, self._tick)
-        active = () if self.is_suspended else self._active
+        active = self._in_force()
         self._refuse_links([cheat for cheat in active if isinstance(cheat, s.RefuseLinks)])
         if network.now_ms % STATUS_MS == 0:
             for cheat in active:
                 if isinstance(cheat, s.Lie):
                     self._lie_unasked(cheat)
-        if active and self._is_acting:
+        if not active or not self._is_acting or self.has_quorum:
+            return
+        if not (meddling := self._meddling()):
             self._act()
+        elif network.now_ms % MEDDLE_MS == 0:
+            self._meddle(self._rng.choice(meddling))
 
     def _lie_unasked(self, cheat: s.Lie) -> None:
         """Make the Byzantine hosts send false messages that no peer has requested.
@@ -262,6 +363,14 @@ def kind_of(data: bytes) -> str:
         return VoteKind(parse_vote(parse_envelope(data[1:]).payload).kind).name.lower()
     frame_type = FrameType.PROPOSAL if data[0] == FrameType.DRAFT else FrameType(data[0])
     return frame_type.name.lower().replace("_", "-")
+
+
+def _actions_in(data: bytes) -> Sequence[bytes]:
+    """Return the signed actions in a frame of the kind "action" or "proposal"."""
+    _, message = parse_frame(data)
+    if isinstance(message, Draft | Proposal):
+        return decode_as(message.body, Body).actions
+    return (data[1:],)
 
 
 def _targets(cheat: s.Cheat, peer: int) -> bool:

@@ -425,7 +425,12 @@ class AccountingChecker:
         """Check the members and the chips in a host's state at the current height."""
         membership = state.membership
         removed = [slot for slot, member in enumerate(membership.members) if member.removed]
-        # First, because a wrong removal also changes the balances.
+        # First, because a wrong admission or removal also changes the balances.
+        if len(membership.members) != len(self.identities):
+            raise InvariantViolationError(
+                f"lifecycle: host {host} has {len(membership.members)} members, but the approvals "
+                f"have admitted {len(self.identities)}"
+            )
         self.lifecycle.compare(
             host, removed, is_locked=membership.is_locked, ended=membership.has_ended
         )

@@ -1,7 +1,7 @@
 """Liveness checks for honest nodes.
 
 They check that honest validators stay in the validator set, that their messages are not postponed
-for long, and that nodes recover quickly from an outage.
+for long, that timely bets count, and that nodes recover quickly from an outage.
 
 The caller samples the simulated network several times per second, and passes the current links and
 replicas to the checks. Times are virtual milliseconds, and a host's number is its member slot.
@@ -9,10 +9,12 @@ Every check raises `InvariantViolationError` when it fails.
 """
 
 from collections.abc import Collection, Mapping, Sequence
-from typing import TypeAlias
+from typing import NamedTuple, TypeAlias
 
 from netsim.checkers.invariants import InvariantViolationError, quorum_of
+from node.game.operations import PlaceBet
 from node.replica.membership import Membership
+from node.replica.mempool import ActionBody, AnyOperation
 from node.replica.replica import Replica
 from node.replica.status import ReplicaStatus
 from node.views.diagnosis import explain
@@ -34,6 +36,12 @@ f is the number of Byzantine validators that the table tolerates, and counts as 
 limit grows with f, because each validator's share of a node's CPU time shrinks in proportion to f
 (PROTOCOL 8).
 """
+GOOD_TIME_MS = 2_000
+"""A bet that is made this long before betting closes must count for that roll, on a LAN."""
+GOOD_TIME_ROUND_TRIPS = 20
+"""What a distant host adds to `GOOD_TIME_MS`, in round trips to it."""
+UNEXPLAINED_MS_MAX = 60_000
+"""How long a connected player's bet may wait before her node must report a stall."""
 
 Links: TypeAlias = Mapping[int, Collection[int]]
 """For each running host, the running hosts that it is linked to, including itself."""
@@ -43,10 +51,8 @@ class VoteChecker:
     """Checks that a well-connected honest validator is never dropped from the validator set.
 
     Well-connected means linked to more than half of the honest validators, counting itself.
-    A validator is dropped only if a quorum reports it as absent. For a well-connected one, the
-    cheaters and the honest validators without a link to it are too few to form that quorum. The
-    check is suspended while there are more than max(f, 1) cheaters, where f is the number that the
-    validator set tolerates.
+    A validator is dropped only if a quorum reports it as absent. The check is suspended while the
+    cheaters and the honest validators without a link to it are enough to form that quorum.
     """
 
     def __init__(self, byzantine: Collection[int]) -> None:
@@ -60,16 +66,14 @@ class VoteChecker:
     def on_links(self, links: Links, now_ms: int, height: int) -> None:
         """Restart the grace period of each honest validator that has too few links now.
 
-        A validator has too few links if `links` lists at most half of the honest validators for it.
-        During its grace period, it may be dropped from the validator set. All grace periods also
-        restart while more than max(f, 1) validators are Byzantine.
+        A validator has too few links if `links` lists at most half of the honest validators for it,
+        or if the rest are a quorum. During its grace period, it may be dropped from the set.
         """
         n = len(self._validators)
         honest = [host for host in self._validators if host not in self._byzantine]
-        is_outnumbered = n - len(honest) > max((n - 1) // 3, 1)
         for host in honest:
             linked = sum(peer in links.get(host, ()) for peer in honest)
-            if is_outnumbered or 2 * linked <= len(honest):
+            if n - linked >= quorum_of(n) or 2 * linked <= len(honest):
                 self._graces[host] = now_ms + GRACE_MS, height + GRACE_ROTATIONS * n
 
     def on_state(self, membership: Membership, now_ms: int, height: int) -> None:
@@ -96,6 +100,84 @@ class VoteChecker:
         if membership.epoch != self._epoch:
             self._resigned.clear()
         self._epoch, self._validators = membership.epoch, membership.validator_slots
+
+
+class _Bet(NamedTuple):
+    player: int
+    operation: PlaceBet
+    host: int
+    made_ms: int
+
+
+class InclusionChecker:
+    """Checks that betting never closes without a timely bet of a connected honest player or guest.
+
+    A host is connected once it is linked to all running honest hosts and has caught up with them.
+    A bet that was made earlier counts as made at that time. So does one that waits behind a
+    node's first action after a start, at the time when that action becomes final (PROTOCOL 12.5).
+    """
+
+    def __init__(self, distance_ms: int = 0) -> None:
+        """Start with no bet. `distance_ms` is the longest one-way delay beyond that of a LAN."""
+        self._good_time_ms = GOOD_TIME_MS + GOOD_TIME_ROUND_TRIPS * 2 * distance_ms
+        self._bets: list[_Bet] = []  # those that are in no final block
+        self._links: Links = {}
+        self._final_seqs: dict[int, int] = {}
+        self._first_seqs: dict[int, int] = {}  # host -> number of its first action since its start
+        self._connected_ms: dict[int, int] = {}
+
+    def on_submitted(
+        self, player: int, host: int, operations: Sequence[AnyOperation], now_ms: int
+    ) -> None:
+        """Record the operations that `host` has accepted from its player or from a guest."""
+        self._bets += [
+            _Bet(player, each, host, now_ms) for each in operations if type(each) is PlaceBet
+        ]
+
+    def on_links(self, replicas: Mapping[int, Replica], links: Links, now_ms: int) -> None:
+        """Note which hosts are connected. Pass no links while a fault slows down the network."""
+        if links != self._links:
+            self._links, self._connected_ms = links, {}
+        height = max((replica.final.height for replica in replicas.values()), default=0)
+        for host, peers in links.items():
+            if len(peers) == len(links) and replicas[host].final.height == height:
+                self._connected_ms.setdefault(host, now_ms)
+
+    def on_restart(self, host: int, stored_seq: int) -> None:
+        """Forget the bets that a host may have lost. `stored_seq` numbers its last saved action."""
+        self._first_seqs[host] = max(stored_seq, self._final_seqs.get(host, 0)) + 1
+        self._bets = [bet for bet in self._bets if bet.host != host]
+        self._connected_ms = {}
+
+    def on_action(self, player: int, action: ActionBody) -> None:
+        """Record an action of a final block."""
+        self._final_seqs[player] = action.seq
+        if action.seq <= self._first_seqs.get(player, 0):
+            self._connected_ms.pop(player, None)
+        for operation in action.operations:
+            if made := next((bet for bet in self._bets if bet[:2] == (player, operation)), None):
+                self._bets.remove(made)
+
+    def stalled_hosts(self, now_ms: int) -> list[int]:
+        """Return the connected hosts at which a bet has waited for `UNEXPLAINED_MS_MAX`."""
+        return [
+            host
+            for host, since_ms in self._connected_ms.items()
+            if any(
+                bet.host == host and now_ms - max(bet.made_ms, since_ms) >= UNEXPLAINED_MS_MAX
+                for bet in self._bets
+            )
+        ]
+
+    def on_close(self, session: int, closed_ms: int, validators: Sequence[int]) -> None:
+        """Check a final block that closes betting. An honest host first had it at `closed_ms`."""
+        for player, bet, host, made_ms in self._bets:
+            early_ms = closed_ms - max(made_ms, self._connected_ms.get(host, closed_ms))
+            if bet.session == session and early_ms >= self._good_time_ms:
+                raise InvariantViolationError(
+                    f"inclusion: the validators {sorted(validators)} closed betting without a bet "
+                    f"that player {player} had made at host {host} {early_ms} ms before"
+                )
 
 
 def check_may_sign(host: int, replica: Replica) -> None:

@@ -41,6 +41,7 @@ RULES = {
     "finality": "A node's finalized height never decreases.",
     "halt": "An honest node does not halt.",
     "hung": "Every seed finishes within the time limit.",
+    "inclusion": "Betting does not close without a connected honest player's timely bet.",
     "late-bet": "No bet changes between the close of betting and the settlement of the roll.",
     "liveness": "After healing, the table makes progress within the scenario's time limit.",
     "rate-limit": "A player whose operations were all rejected must wait before acting again.",

@@ -208,6 +208,16 @@ class RandomPlayer(Behavior):
         return (TakeDown(slot, *key) if self.rng.random() < 0.6 else set_working,)
 
 
+class ImpatientPlayer(RandomPlayer):
+    """Plays like `random`, and goes on betting on the field while its operations are pending."""
+
+    def next_operations(self, replica: Replica) -> Sequence[AnyOperation]:
+        """Return the operations of a random player, or one more bet if that player would wait."""
+        if 0 < len(replica.pending) < BETS_MAX:
+            return (PlaceBet(0, _FIELD, 0, 5),)
+        return super().next_operations(replica)
+
+
 def _point_of(session: GameSession) -> int:
     return session.board[POINT] if session.board else 0
 
@@ -265,6 +275,7 @@ class PacedPlayer(BetsOnlyPlayer):
 
 BEHAVIORS: Mapping[str, type[Behavior]] = {
     "random": RandomPlayer,
+    "impatient": ImpatientPlayer,
     "bets-only": BetsOnlyPlayer,
     "spectator": Spectator,
 }

@@ -199,10 +199,11 @@ def _find_missing_coverage(scenario: Scenario, counters: Mapping[str, int]) -> l
     """Return the scenario's coverage expectations that the counters do not meet."""
     missing = [f"counter {name}" for name in scenario.expect.counters if not counters.get(name)]
     if scenario.workload.kind == "play":
+        guests = len(scenario.table.guests) if scenario.expect.bets or not scenario.byzantine else 0
         for name, minimum in (
             ("bets_settled", scenario.expect.bets),
             ("rolls", scenario.expect.rolls),
-            ("guests", len(scenario.table.guests) * scenario.table_count),
+            ("guests", guests * scenario.table_count),
         ):
             if counters.get(name, 0) < minimum:
                 missing.append(f"{counters.get(name, 0)} {name} of {minimum}")

@@ -29,6 +29,7 @@ _SWARM_DRAW_ORDER: tuple[type[s.Fault], ...] = (
     s.LatencySpike, s.Throttle, s.VersionChange, s.DegradedLinks, s.Wipe, s.FollowerFlood,
     s.Removal, s.GameEnd, s.DegradedRelay, s.RelayDown, s.RelayDisconnect, s.FaultyLeader,
     s.Distance, s.HonestRestore, s.OmitFrames, s.DelayFrames, s.ReplayFrames, s.Lie, s.RefuseLinks,
+    s.Meddle, s.Censor,
 )  # fmt: skip
 """Order in which swarm testing draws, for each kind of fault, whether a seed omits it.
 
@@ -145,11 +146,25 @@ def _apply_swarm(scenario: s.Scenario, seed: int) -> s.Scenario:
     }
     omitted = {kind for kind in kinds if rngs.get(kind, rng).random() < swarm.omit_fault}
     faults = tuple(fault for fault in scenario.fault if type(fault) not in omitted)
+    if swarm.fault_mixes and (mix := rng.choice(swarm.fault_mixes)):
+        faults = tuple(fault for fault in scenario.fault if fault.tag in mix)
     scenario = replace(scenario, fault=faults, link=_draw_link_settings(scenario.link, swarm, rng))
     if rng.random() < swarm.omit_byzantine:
         liveness = replace(scenario.liveness, down=rng.choice((0, scenario.f)))
         faults = tuple(fault for fault in faults if not isinstance(fault, s.Cheat))
         scenario = replace(scenario, fault=faults, byzantine=(), liveness=liveness)
+    if swarm.byzantine_counts and scenario.byzantine:
+        drawn = scenario.resolve_count(rng.choice(swarm.byzantine_counts))
+        count = min(drawn, scenario.faulty_max // len(scenario.byzantine))
+        entries = tuple(replace(entry, count=count) for entry in scenario.byzantine)
+        scenario = replace(scenario, byzantine=entries)
+    if scenario.nodes.newcomers and rng.random() < swarm.guests:
+        scenario = replace(
+            scenario,
+            table=replace(scenario.table, guests=(0,) * scenario.nodes.newcomers),
+            nodes=replace(scenario.nodes, newcomers=0),
+            fault=tuple(fault for fault in faults if not isinstance(fault, s.NewMember)),
+        )
     return scenario
 
 

@@ -89,7 +89,7 @@ PROCESS_NODES_MAX = 16
 PROCESS_DURATION_US_MAX = 2 * 3_600 * US_PER_S
 """Limit on the duration of a process-tier scenario, which runs in real time."""
 Verdict: TypeAlias = Literal["ok", "violated", "unknown"]
-FaultyCount: TypeAlias = Literal["f", "f+1", "max(f,1)"]
+FaultyCount: TypeAlias = Literal["f", "f+1", "max(f,1)", "quorum-1"]
 SCRIPTED = "scripted"
 """The Byzantine strategy that carries out a scenario's `Cheat` faults."""
 FRAME_KINDS = tuple(
@@ -119,7 +119,7 @@ class NodesSection(_Section, frozen=True):
         table_size: Nodes per table. 0 puts all nodes at one table.
         faulty: Limit on hosts per table that are Byzantine or have a disk that loses data. `f` is
             the number that the protocol tolerates: fewer than a third of the table. `max(f,1)` also
-            allows one at a table of two or three.
+            allows one at a table of two or three. `quorum-1` is the most that have no quorum.
         newcomers: Additional hosts per table, for `join` faults or a `follower-flood`.
         cpu: Processing time for each input.
         write: Latency of each disk write.
@@ -738,12 +738,33 @@ class RefuseLinks(Cheat, tag="refuse-links", frozen=True):
     """Byzantine hosts with the strategy `scripted` close their links until the fault ends."""
 
 
+class Meddle(Cheat, tag="meddle", frozen=True):
+    """The `scripted` cheaters play, and submit random legal operations.
+
+    They give up and take back their votes, admit the next newcomer, report and remove `peers`,
+    pause and lock the table, open sessions and ask for new epochs. They look one step ahead, and
+    prefer an operation that costs an honest member its vote.
+
+    They also keep out the actions of those `peers`, and guests of `peers`, who have no vote. They
+    ignore every proposal with such an action, so its view fails if it needs their votes.
+
+    Attributes:
+        late: If true, they keep an action out only until the next roll.
+    """
+
+    late: bool = False
+
+
+class Censor(Meddle, tag="censor", frozen=True):
+    """Like `meddle`, but the cheaters also keep out the actions of `peers` who have a vote."""
+
+
 AnyFault: TypeAlias = (
     DegradedLinks | Partition | Clog | BlackHole | Reset | LatencySpike | Throttle | Crash | Pause
     | SlowHost | ClockStep | DiskFull | LyingDisk | BitRot | MisdirectedWrite | Wipe | Restore
     | VersionChange | NewMember | Departure | Removal | GameEnd | FollowerFlood | DegradedRelay
     | RelayDown | RelayDisconnect | FaultyLeader | Distance | HonestRestore | OmitFrames
-    | DelayFrames | ReplayFrames | Lie | RefuseLinks
+    | DelayFrames | ReplayFrames | Lie | RefuseLinks | Meddle | Censor
 )  # fmt: skip
 
 
@@ -832,6 +853,11 @@ class SwarmSection(_Section, frozen=True):
         corruption: The range from which `corruption` under `[link]` is drawn.
         latency: The choices for `latency` under `[link]`.
         table_sizes: The choices for the number of nodes per table.
+        fault_mixes: The choices for the kinds of fault that a seed keeps. An empty choice leaves
+            that to `omit_fault`, which must be set.
+        byzantine_counts: The choices for `count` in the `[[byzantine]]` entries. A draw is limited
+            to `faulty` under `[nodes]`.
+        guests: Probability that a seed's newcomers are guests of node 0. It then has no `join`.
     """
 
     omit_fault: Probability = 0.0
@@ -843,6 +869,9 @@ class SwarmSection(_Section, frozen=True):
     corruption: Range = (0.0, 0.0)
     latency: tuple[DurationDistribution, ...] = ()
     table_sizes: tuple[Annotated[int, msgspec.Meta(ge=1, le=TABLE_MAX)], ...] = ()
+    fault_mixes: tuple[tuple[str, ...], ...] = ()
+    byzantine_counts: tuple[FaultyCount, ...] = ()
+    guests: Probability = 0.0
 
     @property
     def omits_entries(self) -> bool:
@@ -854,7 +883,8 @@ class ExpectSection(_Section, frozen=True):
     """The `[expect]` section: minimum coverage, below which a run's verdict is `unknown`.
 
     Attributes:
-        bets: Minimum number of settled bets, if the workload is `play`.
+        bets: Minimum number of settled bets, if the workload is `play`. With 0, Byzantine hosts may
+            also keep guests from playing.
         rolls: Minimum number of rolls, if the workload is `play`.
         counters: Coverage counters that must not be zero: built-in ones, or those of plug-ins.
         plugins_used: Whether every strategy, behavior and invariant that the plug-ins define must
@@ -948,6 +978,7 @@ class Scenario(_Section, frozen=True):
     def resolve_count(self, count: int | str) -> int:
         """Convert a count that may be a `FaultyCount`, such as "f+1", to an integer."""
         counts = {"f": self.f, "f+1": self.f + 1, "max(f,1)": max(self.f, 1)}
+        counts["quorum-1"] = self.table_size - self.f - 1
         return counts[count] if isinstance(count, str) else count
 
     @property
@@ -1101,6 +1132,10 @@ def validate_scenario(scenario: Scenario) -> Iterator[tuple[str, str]]:
     for key, entries in (("omit_fault", scenario.fault), ("omit_byzantine", scenario.byzantine)):
         if entries and getattr(scenario.swarm, key) == 1:
             yield f"$.swarm.{key}", "every seed would omit these entries; use a value below 1"
+    optional = {fault.tag for fault in scenario.fault if scenario.swarm.omit_fault}
+    for mix in scenario.swarm.fault_mixes:
+        if not optional.issuperset(mix):
+            yield "$.swarm.fault_mixes", f"{list(mix)} needs omit_fault, and faults of these kinds"
     if scenario.heals_at.us > scenario.duration.us:
         yield "$.liveness.at", f"{scenario.heals_at} is after the end at {scenario.duration}"
     for index, operation in enumerate(scenario.operation):

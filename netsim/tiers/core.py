@@ -126,12 +126,18 @@ class CoreTierRun:
         self._evidence = EvidenceMonitor(cluster, sorted(self._strategies), self.faulty)
         self._players = PlayerDriver(scenario, cluster, self.faulty, self._make_rng, registry)
         scripted = [node for node, name in self._strategies.items() if name == s.SCRIPTED]
-        self._cheats = cheats = CheatDriver(cluster, scripted, self._make_rng("cheats"))
+        self._cheats = cheats = CheatDriver(scenario, cluster, scripted, self._make_rng("cheats"))
         self._injector = FaultInjector(
             scenario, cluster, self._players, cheats, self._make_rng, log=log
         )
         self._liveness = LivenessMonitor(
-            scenario, cluster, self._injector, cheats, faulty=self.faulty, heal=self._heal
+            scenario,
+            cluster,
+            self._injector,
+            cheats,
+            faulty=self.faulty,
+            heal=self._heal,
+            inclusion=self._players.inclusion,
         )
         cluster.on_replayed = self._observer.post_block
         cluster.on_record = record
@@ -269,6 +275,7 @@ class CoreTierRun:
     def _begin(self) -> None:
         for slot in range(self.scenario.table_size + len(self.scenario.table.guests)):
             self._players.add_player(slot)
+        self._observer.on_posted = self._liveness.on_posted
         self._monitor.start()
         self.cluster.begin()
         self._liveness.start()
@@ -329,6 +336,10 @@ class CoreTierRun:
     def _step(self, until_ms: int) -> None:
         scenario = self.scenario
         self.network.run(until_ms)
+        if self._cheats.has_quorum:
+            self.trace.count("takeovers")
+            self.is_done = True
+            return
         healed_ms = self._healed_ms
         if healed_ms is None or until_ms < healed_ms + scenario.duration.ms - scenario.heals_at.ms:
             return

@@ -32,10 +32,11 @@ REBOOT_MS = 500
 """Delay before a host restarts after a disk fault has ended in a power cut."""
 _OUTAGES = (
     s.Crash, s.Partition, s.HonestRestore, s.NewMember, s.Departure, s.Removal, s.GameEnd,
+    s.Cheat, s.Distance,
 )  # fmt: skip
-"""The kinds of fault that only stop hosts, cut links or change the members.
+"""The kinds of fault that only stop hosts, cut or lengthen links, cheat, or change the members.
 
-They do not slow down the remaining hosts and links, so they do not make `FaultInjector.is_degraded`
+They do not disturb the remaining hosts and links, so they do not make `FaultInjector.is_degraded`
 true.
 """
 
@@ -100,7 +101,7 @@ class FaultInjector:
         A temporary fault counts for twice its duration, because nodes cannot tell when it ends and
         their retries may stay backed off for that long.
         """
-        return bool(self.distant) or self._network.now_ms < self._degraded_until_ms
+        return self._network.now_ms < self._degraded_until_ms
 
     def schedule(self, injection: Injection) -> None:
         """Schedule a fault, whose start must lie in the future.

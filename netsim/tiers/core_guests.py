@@ -3,6 +3,7 @@
 from typing import cast
 
 from consensus.crypto.signing import key_id
+from netsim.checkers.liveness import InclusionChecker
 from netsim.cluster.craps_cluster import CrapsCluster
 from netsim.cluster.players import Behavior
 from node.replica.membership import MEMBER_OPERATIONS
@@ -30,11 +31,11 @@ class Guest:
         self.pending: tuple[Action, ...] = ()
         self._seq = self._sent_at_boot = 0
 
-    def take_turn(self, behavior: Behavior | None) -> None:
+    def take_turn(self, behavior: Behavior | None, inclusion: InclusionChecker) -> None:
         """Take a simulated guest's next step: ask to join, sign an action, or resend a lost one.
 
         The node that serves the guest must be running. `behavior` chooses the operations. If it is
-        None, the guest only completes its last action.
+        None, the guest only completes its last action. `inclusion` is told of each new one.
         """
         cluster, network = self._cluster, self._cluster.network
         replica, boots = cluster.replicas[self.host], network.hosts[self.host].boots
@@ -56,6 +57,7 @@ class Guest:
                 self.pending = (
                     sign_action(key, cluster.chain_id, self.player, seq + 1, operations),
                 )
+                inclusion.on_submitted(self.player, self.host, operations, network.now_ms)
         # A host forwards an action only once, and forgets it when it restarts.
         if self.pending and self._sent_at_boot != boots:
             self._sent_at_boot = boots

@@ -4,12 +4,17 @@ This module runs the liveness checkers. If an injected fault keeps a connected v
 getting its blocks finalized, the module can also prolong that fault, to see whether the harm lasts.
 """
 
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
 
+from consensus.crypto.signing import parse_envelope
+from consensus.encoding import decode_as
+from consensus.protocol.effects import ActionLogged
+from consensus.protocol.messages import Body, Header
 from netsim.byzantine.scripted import CheatDriver
 from netsim.checkers.invariants import quorum_of
 from netsim.checkers.liveness import (
+    InclusionChecker,
     Links,
     MutingChecker,
     RecoveryChecker,
@@ -23,6 +28,8 @@ from netsim.model.distributions import US_PER_MS
 from netsim.scenario import schema as s
 from netsim.tiers.core_faults import FaultInjector
 from netsim.tiers.core_restores import RestoreLosses, abstains
+from node.game.receipts import BlockResult
+from node.replica.mempool import ActionBody
 from node.replica.replica import Replica
 
 SAMPLE_MS = 250
@@ -62,6 +69,7 @@ class LivenessMonitor:
         *,
         faulty: Sequence[int],
         heal: Callable[[Sequence[int]], None],
+        inclusion: InclusionChecker,
     ) -> None:
         """Create the monitor. It samples nothing before `start`.
 
@@ -73,11 +81,13 @@ class LivenessMonitor:
             faulty: Hosts that are Byzantine or have a faulty disk.
             heal: Ends the faults once the monitor has prolonged them for as long as it may. It is
                 called with the leaders of the next views, whose absence delays the table most.
+            inclusion: Knows the bets of the honest players.
         """
         self._scenario, self._cluster, self._network = scenario, cluster, cluster.network
         self._injector, self._cheats, self._faulty, self._heal = injector, cheats, faulty, heal
         self._votes = VoteChecker(cluster.invariants.byzantine)
         self._muting, self._recovery = MutingChecker(), RecoveryChecker()
+        self._inclusion = inclusion
         self._has_recovery_bound = not faulty and _is_lan(scenario)
         self._bound: Sequence[int] = range(len(self._network.hosts))
         self._height = 0
@@ -102,6 +112,15 @@ class LivenessMonitor:
             if not self._is_roll_lost:
                 self._progress_ms = self._network.now_ms
             self._votes.on_state(final.membership, self._network.now_ms, height)
+
+    def on_posted(self, result: BlockResult, header: Header, body: Body, stored_ms: int) -> None:
+        """Check the next final block, which an honest host first stored at `stored_ms`."""
+        for envelope, (player, _, _) in zip(body.actions, result.actions, strict=True):
+            action = decode_as(parse_envelope(envelope).payload, ActionBody)
+            self._inclusion.on_action(player, action)
+        for session in () if self._cheats.has_quorum else result.closed:
+            validators = [host for host, _ in self._cluster.invariants.keys_at(header.epoch)]
+            self._inclusion.on_close(session, stored_ms, validators)
 
     def on_healed(self) -> None:
         """Note how many actions each player had finalized when the table was healed."""
@@ -152,8 +171,10 @@ class LivenessMonitor:
                 check_may_sign(host, replica)
         self._votes.on_links(links, now_ms, self._height)
         self._muting.check({host: replicas[host] for host in links}, now_ms)
+        if self._cheats.hosts and _is_lan(self._scenario):
+            self._watch_bets(replicas, {} if self._injector.is_degraded else links)
         if self._has_recovery_bound:
-            lan_links = {} if self._injector.is_degraded else links
+            lan_links = {} if self._injector.is_degraded or self._injector.distant else links
             losses = {host: self._losses(group) for host, group in lan_links.items() if restored}
             voters = [
                 host
@@ -172,6 +193,19 @@ class LivenessMonitor:
         elif self._scenario.liveness.hold.ms:
             voters = [h for h in replicas if h not in restored or not abstains(replicas[h])]
             self._hold_harmful_faults(newest, links, voters)
+
+    def _watch_bets(self, replicas: Mapping[int, Replica], links: Links) -> None:
+        """Track who is connected, and check that a node whose bet is stuck reports a stall."""
+        now_ms = self._network.now_ms
+        for host in replicas:
+            if self._network.hosts[host].booted_ms >= now_ms - SAMPLE_MS:
+                records = self._network.hosts[host].disk.records
+                seqs = [record.seq for record in records if type(record) is ActionLogged]
+                self._inclusion.on_restart(host, max(seqs, default=0))
+        self._inclusion.on_links(replicas, links, now_ms)
+        for host in self._inclusion.stalled_hosts(now_ms):
+            if not (replica := replicas[host]).final.membership.has_ended:
+                check_stall_is_reported(host, replica.status(partial(_is_linked, replica)))
 
     def _losses(self, helpers: Collection[int]) -> RestoreLosses:
         return RestoreLosses(self._cluster, self._injector.restored, helpers)

@@ -1,6 +1,6 @@
 """Checks and coverage counters that run on the replicas' effects in the core tier."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from consensus.crypto.signing import Envelope, parse_envelope
 from consensus.encoding import DecodeError, decode_as
@@ -77,6 +77,8 @@ class EffectObserver:
         self._ledger = ledger
         self._faulty = faulty
         self._checks_cash_out = checks_cash_out
+        self.on_posted: Callable[[BlockResult, Header, Body, int], None] = lambda *_block: None
+        """Called with each final block, and the time at which an honest host first stored it."""
         self._cashed_out_height = 0
         self._faulty_votes: dict[tuple[int, int, int, bool], bytes] = {}
         # Virtual time at which an honest node first stored a block: by block hash until the block
@@ -128,6 +130,7 @@ class EffectObserver:
         block_hash = self._cluster.invariants.hash_at(header.height)
         stored_ms = self._stored_ms_by_hash.pop(block_hash, now_ms)
         self._stored_ms_by_block_time[result.time_ms] = stored_ms
+        self.on_posted(result, header, body, stored_ms)
         if any(item[1] == 3 for item in body.system):
             self._trace.count("evidence")
         self._trace.note(now_ms, -1, "final", f"{header.height} view {header.view}")

@@ -3,8 +3,10 @@
 import random
 from collections.abc import Callable, Sequence
 
+from netsim.checkers.liveness import InclusionChecker
 from netsim.cluster.craps_cluster import CrapsCluster
 from netsim.cluster.players import Behavior, BetsOnlyPlayer, operation_of
+from netsim.model.distributions import US_PER_MS
 from netsim.scenario import schema as s
 from netsim.tiers.core_guests import Guest
 from netsim.tiers.registry import Registry
@@ -45,6 +47,9 @@ class PlayerDriver:
         self._away: dict[int, bool] = {}
         hosts = enumerate(scenario.table.guests, scenario.table_size)
         self._guests = {index: Guest(cluster, index, host) for index, host in hosts}
+        distances_us = [f.delay.mean_us for f in scenario.fault if isinstance(f, s.Distance)]
+        self.inclusion = InclusionChecker(sum(distances_us) // US_PER_MS)
+        """Is told of every bet that these players make."""
         self.is_playing = True
         """False once `stop` has been called."""
 
@@ -101,7 +106,7 @@ class PlayerDriver:
         player = None if self._away.get(slot) else self._players.get(slot)
         if guest := self._guests.get(slot):
             if guest.host not in self._faulty and self._is_responsive(guest.host):
-                guest.take_turn(player if self.is_playing else None)
+                guest.take_turn(player if self.is_playing else None, self.inclusion)
             else:
                 network.trace.count("guest_outages")
             return
@@ -111,6 +116,9 @@ class PlayerDriver:
         if operations:
             network.trace.input(network.now_ms, slot, _PLAYER_INPUT, len(operations))
             self._cluster.submit(slot, *operations)
+            pending = self._cluster.replicas[slot].pending
+            accepted = [each for each in operations if any(each is other for other in pending)]
+            self.inclusion.on_submitted(slot, slot, accepted, network.now_ms)
 
     def _submit_scripted(self, operation: s.ScriptedOperation) -> None:
         if operation.node in self._faulty or not self._is_responsive(operation.node):

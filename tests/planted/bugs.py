@@ -838,6 +838,7 @@ _SCENARIO_TEXTS = {
     '[liveness]\nwithin = "120s"\n',
 }
 _KEY_LABELS = {
+    "frame-cheats": "omission",
     "double-proposer": "proposer",
     "overspender": "spendthrift",
     "memory-flooder": "hoarder",

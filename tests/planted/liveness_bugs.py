@@ -4,6 +4,9 @@ They take away a validator's right to vote, keep a player's actions from becomin
 the table.
 """
 
+from collections.abc import Callable
+from copy import copy
+from pathlib import Path
 from typing import Any
 
 from msgspec.structs import replace
@@ -14,10 +17,13 @@ from consensus.simplex.backoff import ViewBackoff
 from consensus.simplex.block_sync import Fetch
 from netsim.runner.patcher import Patcher
 from node.game.params import PLAYERS_MAX
+from node.game.state import GameState
 from node.replica import absence
 from node.replica.execution import _Transition
-from node.replica.membership import Membership
+from node.replica.inclusion import InclusionList
+from node.replica.membership import Member, Membership, Motion
 from node.replica.peer_budget import PeerBudget
+from node.replica.state import ChainState
 from node.replica.state_sync import StateSync
 from tests.planted.declaration import bug
 
@@ -31,7 +37,7 @@ different periods therefore span at least `ABSENT_MS`.
 _FETCHED_OPEN_BLOCKS_MAX = 48
 
 
-@bug("skipped-leader-dropped", rule="vote", scenario="omission", seeds=10)
+@bug("skipped-leader-dropped", rule="vote", scenario="frame-cheats", seeds=10)
 def _skipped_leader_dropped(patcher: Patcher) -> None:
     """A leader whose views are skipped loses its right to vote.
 
@@ -69,7 +75,7 @@ def _skipped_leader_dropped(patcher: Patcher) -> None:
     patcher.patch(absence.AbsenceWatch, "due_report", lambda *_args: None)
 
 
-@bug("long-fetch-abandoned", rule="L", scenario="omission", seeds=20)
+@bug("long-fetch-abandoned", rule="L", scenario="frame-cheats", seeds=20)
 def _long_fetch_abandoned(patcher: Patcher) -> None:
     """A long chain of non-final blocks is not fetched."""
 
@@ -122,8 +128,67 @@ def _replay_charged_to_dealer(patcher: Patcher) -> None:
     patcher.patch(PeerBudget, "_is_responding", charge_validators_always)
 
 
+def _do_not_insist(patcher: Patcher, is_ignored: Callable[[Membership, int], object]) -> None:
+    """Let betting close without the overdue actions of some players."""
+    is_overdue_after = InclusionList.is_overdue_after
+
+    def is_another_overdue(self: InclusionList, state: ChainState, *rest: Any) -> bool:
+        others = copy(self)
+        others._entries = {
+            key: entry
+            for key, entry in self._entries.items()
+            if not is_ignored(state.membership, entry.action.player)
+        }
+        return is_overdue_after(others, state, *rest)
+
+    patcher.patch(InclusionList, "is_overdue_after", is_another_overdue)
+
+
+@bug("sleeper-kept-out", rule="inclusion", scenario="omission", seeds=200)
+def _sleeper_kept_out(patcher: Patcher) -> None:
+    """Betting closes without the actions of a member who lost her vote while she was away.
+
+    One of four can then give up its vote while she sleeps, which drops her too, and take it back.
+    As one of three, it has a veto.
+    """
+    _do_not_insist(patcher, lambda membership, player: membership.members[player].dropped)
+
+
+@bug("veto-keeps-bets-out", rule="inclusion", scenario="omission", seeds=200)
+def _veto_keeps_bets_out(patcher: Patcher) -> None:
+    """At a table of two or three, betting closes without a player's overdue actions."""
+    _do_not_insist(patcher, lambda membership, _player: len(membership.members) < 4)
+
+
+@bug("majority-admits-computer", rule="lifecycle", scenario="omission", seeds=200)
+def _majority_admits_computer(patcher: Patcher) -> None:
+    """A majority admits a computer, so two of three can make themselves a quorum."""
+    approvals_needed = Membership.approvals_needed
+
+    def as_for_a_guest(self: Membership, subject: Motion | Member) -> int:
+        if isinstance(subject, Member):
+            subject = replace(subject, guest=1)
+        return approvals_needed(self, subject)
+
+    patcher.patch(Membership, "approvals_needed", as_for_a_guest)
+
+
+@bug("private-dice", rule="validity", scenario="omission", seeds=200)
+def _private_dice(patcher: Patcher) -> None:
+    """A player can open a second session late in a game, although the rules allow only one."""
+    free_slot = GameState._free_slot
+
+    def find_slot(self: GameState) -> int | None:
+        # Before the first roll, honest players who open the session together would find the bug.
+        has_rolled = any(session and session.rolls for session in self.sessions)
+        return len(self.sessions) if has_rolled else free_slot(self)
+
+    patcher.patch(GameState, "_free_slot", find_slot)
+
+
 _CHEATERS = '[[byzantine]]\nstrategy = "scripted"\ncount = "f"\n'
 LIVENESS_SCENARIOS = {
+    "frame-cheats": Path(__file__).with_name("frame-cheats.toml").read_text(encoding="utf-8"),
     "own-blocks-only": 'duration = "10s"\n[nodes]\ncount = 4\n[liveness]\nwithin = "60s"\n'
     '[link]\nlatency = "uniform(1ms,4ms)"\n[[byzantine]]\nstrategy = "scripted"\nnodes = [3]\n'
     '[[fault]]\nkind = "distance"\nat = "0s"\nnodes = [2]\ndelay = "150ms"\n'
@@ -137,4 +202,4 @@ LIVENESS_SCENARIOS = {
     '[[fault]]\nkind = "replay"\nat = "3s"\nfor = "1500ms"\npeers = "one"\nframes = ["deal"]\n'
     "per_s = 3000\n",
 }
-"""Scenarios as TOML, by name. Each has only the faults needed to trigger one planted bug."""
+"""Scenarios as TOML, by name. Each has only the faults needed to trigger its planted bugs."""

@@ -7,16 +7,25 @@ from msgspec.structs import replace
 
 from consensus.protocol.messages import FrameType
 from netsim.checkers.invariants import InvariantViolationError
-from netsim.checkers.liveness import GRACE_MS, GRACE_ROTATIONS, VoteChecker, check_stall_is_reported
+from netsim.checkers.liveness import (
+    GRACE_MS,
+    GRACE_ROTATIONS,
+    InclusionChecker,
+    VoteChecker,
+    check_stall_is_reported,
+)
 from netsim.cluster.craps_cluster import CrapsCluster
 from netsim.runner.patcher import Patcher
 from netsim.runner.simulate import simulate
 from netsim.scenario.resolve import resolve
-from netsim.scenario.schema import load_scenario, parse_scenario
+from netsim.scenario.schema import parse_scenario
 from netsim.tiers.core import CoreTierRun
+from node.game.operations import PlaceBet, Sit
 from node.replica.membership import Membership
+from node.replica.mempool import ActionBody
 from node.replica.peer_budget import PeerBudget
 from node.views import diagnosis
+from tests.planted.bugs import load_bug_scenario
 
 pytestmark = pytest.mark.simulation
 
@@ -52,7 +61,14 @@ def linked(*hosts: int) -> dict[int, Sequence[int]]:
 
 @pytest.mark.parametrize(
     ("n", "byzantine", "online"),
-    [(4, [3], [0, 1, 2]), (2, [1], [0]), (3, [2], [0, 1]), (7, [5, 6], [0, 1, 2])],
+    [
+        (4, [3], [0, 1, 2]),
+        (2, [1], [0]),
+        (3, [2], [0, 1]),
+        (7, [5, 6], [0, 1, 2]),
+        (3, [1, 2], [0]),
+        (4, [2, 3], [0, 1]),
+    ],
 )
 def test_connected_honest_validator_that_is_dropped_violates_the_vote_rule(
     n: int, byzantine: list[int], online: list[int]
@@ -66,8 +82,45 @@ def test_validator_that_gave_up_its_vote_or_cheats_may_be_dropped() -> None:
     watch(5, [4], linked(0, 1, 2, 3)).on_state(membership_of(5, [1, 2, 3], resigned=[0]), 1, 1)
 
 
-def test_set_with_more_cheaters_than_it_tolerates_protects_nobody() -> None:
-    watch(5, [3, 4], linked(0, 1, 2)).on_state(membership_of(5, range(1, 5)), 1, 1)
+def test_set_in_which_the_cheaters_are_a_quorum_protects_nobody() -> None:
+    watch(4, [1, 2, 3], linked(0)).on_state(membership_of(4, range(1, 4)), 1, 1)
+
+
+BET = PlaceBet(0, 16, 0, 5)
+
+
+def bet_at_one_second(player: int, links: Mapping[int, Sequence[int]]) -> InclusionChecker:
+    """Return a checker that has seen host 0 start, and then take a bet of `player`."""
+    checker = InclusionChecker()
+    checker.on_restart(0, 0)
+    checker.on_links(dict(enumerate(CrapsCluster(2, 0).replicas)), links, 0)
+    checker.on_submitted(player, 0, [BET], 1_000)
+    return checker
+
+
+@pytest.mark.parametrize("player", [pytest.param(0, id="own"), pytest.param(2, id="guest")])
+def test_betting_may_close_without_a_bet_only_for_two_seconds(player: int) -> None:
+    checker = bet_at_one_second(player, linked(0, 1))
+    checker.on_close(0, 2_999, [0, 1])
+    checker.on_action(1, ActionBody(2, (BET,)))
+    with pytest.raises(InvariantViolationError, match=f"^inclusion: .* player {player} had made"):
+        checker.on_close(0, 3_000, [0, 1])
+    assert [checker.stalled_hosts(ms) for ms in (60_999, 61_000)] == [[], [0]]
+    checker.on_action(player, ActionBody(2, (BET,)))
+    checker.on_close(0, 3_000, [0, 1])
+
+
+def test_bet_at_a_host_that_is_cut_off_need_not_count() -> None:
+    assert not bet_at_one_second(0, linked(0) | linked(1)).stalled_hosts(10**6)
+
+
+@pytest.mark.parametrize(("seq", "hosts"), [(1, []), (2, [0])])
+def test_only_the_first_action_after_a_start_excuses_the_bets_behind_it(
+    seq: int, hosts: list[int]
+) -> None:
+    checker = bet_at_one_second(0, linked(0, 1))
+    checker.on_action(0, ActionBody(seq, (Sit(0),)))
+    assert checker.stalled_hosts(10**6) == hosts
 
 
 def test_validator_that_was_away_may_be_dropped_until_both_the_time_and_the_blocks_pass() -> None:
@@ -201,6 +254,6 @@ def test_restore_is_skipped_only_if_a_cheater_is_the_only_other_validator(
     ],
 )
 def test_table_that_keeps_a_quorum_after_a_restore_must_go_on(seed: int) -> None:
-    outcome, _ = simulate(load_scenario("omission"), seed)
+    outcome, _ = simulate(load_bug_scenario("frame-cheats"), seed)
     assert outcome.verdict == "ok"
     assert "no_quorum" not in outcome.counters

@@ -36,7 +36,8 @@ KINDS = {
     "degraded-relay": f"loss = 0.1\n{RELAY}",
     "relay-down": RELAY, "relay-disconnect": NODE_1 + RELAY, "faulty-leader": NODE_1,
     "distance": NODE_1, "honest-restore": NODE_1, "omit": CHEATER, "delay": CHEATER,
-    "replay": CHEATER, "lie": CHEATER, "refuse-links": CHEATER,
+    "replay": CHEATER, "lie": CHEATER, "refuse-links": CHEATER, "meddle": CHEATER,
+    "censor": CHEATER,
 }  # fmt: skip
 """The keys and sections with which each kind of fault must happen at a busy table."""
 NOT_FOR_A_TIME = {
