@@ -11,7 +11,6 @@ import msgspec
 from consensus.protocol.effects import Now, Send
 from consensus.protocol.messages import FrameType, frame
 from consensus.simplex.engine import Engine
-from node.game.operations import Tick
 from node.replica.effects import PeerId
 from node.replica.mempool import Action, Mempool
 from node.replica.rebroadcast import RESEND_BYTES_MAX
@@ -21,7 +20,7 @@ PERIOD_MS_MIN = 300
 """The shortest period of an `InclusionList`.
 
 A bet is signed within two periods, listed within one more, and overdue after another two. On a LAN
-that is 1.5 s, which keeps the promise that a bet counts if it is made 2 s before betting closes.
+that is 1.5 s. A page adds up to 0.4 s, so a bet counts if it is made 2 s before betting closes.
 """
 PERIOD_ROUND_TRIPS = 4
 """The period on a slower network, in round trips. It is about twice what a block takes."""
@@ -125,15 +124,14 @@ class InclusionList:
     def is_overdue_after(self, state: ChainState, now_ms: int) -> bool:
         """Return True if an overdue action is still missing in `state`, the state after a block.
 
-        An action of a rate-limited player does not count. Neither does a mere `Tick`, because
-        several validators may submit one for the same roll.
+        An action of a rate-limited player does not count. Any other does, even a mere `Tick`,
+        because the player's bets may wait behind it.
         """
         accounts = state.game.accounts
         return any(
             now_ms >= entry.since_ms + self.patience_ms
             and accounts[player].seq < seq
             and accounts[player].free_ms <= state.time_ms
-            and not all(type(operation) is Tick for operation in entry.action.operations)
             for (player, seq), entry in self._entries.items()
         )
 

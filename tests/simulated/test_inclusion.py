@@ -10,7 +10,7 @@ from netsim.cluster.craps_cluster import CrapsCluster
 from netsim.model.distributions import DurationDistribution
 from netsim.model.network_model import Links
 from node.game.craps.bets import CrapsBet
-from node.game.operations import PlaceBet, Ready, Roll, Sit
+from node.game.operations import PlaceBet, Ready, Roll, Sit, Tick
 from node.game.params import GameParams
 from node.game.receipts import DONE
 from node.replica import rebroadcast
@@ -67,6 +67,20 @@ def test_table_that_keeps_a_bet_out_stops_and_says_why(n: int, cheaters: list[in
     table.run_until(lambda: bool(table.rolls) and not table.replicas[VICTIM].pending)
     assert table.answers[VICTIM][-1].receipt == DONE
     assert diagnose(table, VICTIM).stall is not Cause.KEPT_OUT
+
+
+def test_first_action_after_a_restart_must_come_before_the_roll_even_if_it_is_a_tick() -> None:
+    table = open_betting(3, [SHOOTER])
+    ignore(table, [SHOOTER], key_id(table.identity_of(VICTIM)))
+    table.network.crash(VICTIM)
+    table.network.boot(VICTIM)
+    table.replicas[VICTIM]._outbox.submit_internal(Tick(0))
+    table.submit(VICTIM)
+    table.submit(VICTIM, BET)
+    wait(table, 2_000)
+    table.submit(SHOOTER, Roll(0))
+    wait(table, 5_000)
+    assert not any(result.closed for result in table.results)
 
 
 def test_stall_is_reported_although_other_blocks_keep_coming() -> None:

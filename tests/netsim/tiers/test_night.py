@@ -96,7 +96,7 @@ def test_player_whose_bets_are_kept_out_is_offered_continue() -> None:
     ) -> list[ReplicaEffect]:
         if runtime.progress[1] and not runtime.table.descriptor.continues:
             victim = key_id(runtime.replica.final.membership.identity_of(0))
-            frames = [(peer, data) for peer, data in frames if peer or victim not in data]
+            frames = [(peer, data) for peer, data in frames if peer or data.find(victim) < 0]
         return receive(runtime, frames, now)
 
     with patch.object(SimulatedRuntime, "_receive", ignore_player_0):
