@@ -23,8 +23,8 @@ import trio
 from bench.measures import rounded
 from bench.runtimes import play
 from bench.table import PARAMS, make_keys, make_table
-from consensus.crypto.signing import Domain, key_id, sign_envelope
-from consensus.encoding import digest, encode
+from consensus.crypto.signing import key_id
+from consensus.encoding import digest
 from consensus.protocol.validators import quorum
 from node.replica.genesis import Join
 from node.replica.membership import Admit
@@ -32,7 +32,7 @@ from node.replica.replica import Replica
 from node.runtime.runtime import ProtocolRuntime, replica_setup
 from node.storage.journal import NodeJournal
 from node.storage.keystore import Keys, credentials_of
-from node.storage.table_file import member_of
+from node.storage.table_file import member_of, sign_join
 from transport.base import Address
 
 NODES = 4
@@ -62,8 +62,8 @@ async def start_table(
         await nursery.start(runtimes[-1].run, Address("127.0.0.1", port))
     for number in range(former):
         absent = Keys(digest("former", number.to_bytes(2)))
-        request = encode(Join(member_of(absent, f"former {number}")))
-        envelope = sign_envelope(absent.identity, Domain.JOIN, table.chain_id, request)
+        request = Join(member_of(absent, f"former {number}"))
+        envelope = sign_join(absent, table.chain_id, request)
         for runtime in runtimes[: quorum(NODES)]:
             [result] = await runtime.submit([Admit(envelope, PARAMS.buy_in, ())])
             assert not result.receipt.code, result

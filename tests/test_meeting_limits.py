@@ -85,7 +85,7 @@ def join_bytes() -> int:
     member = MemberKeys(
         identity=key, consensus_key=key, dealing_key=key, nickname="a" * NAME_BYTES_MAX
     )
-    payload = encode(Join(member, guest=1))
+    payload = encode(Join(member, proof=bytes(SIGNATURE_BYTES)))
     return len(build_envelope(KeyId(bytes(KID_BYTES)), payload, bytes(SIGNATURE_BYTES)))
 
 

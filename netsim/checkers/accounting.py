@@ -739,7 +739,7 @@ class AccountingChecker:
         """
         request_id = join
         if len(join) != 32:
-            (identity, *keys, nickname), is_guest = _decode(parse_envelope(join).payload)
+            (identity, *keys, nickname), is_guest, _proof = _decode(parse_envelope(join).payload)
             fields = identity, nickname, *keys, is_guest
             request_id = _hash(b"join-request", encoding.encode(fields))
             self._applicants[request_id] = identity, nickname, is_guest

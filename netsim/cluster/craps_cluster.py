@@ -58,6 +58,7 @@ from node.replica.membership import (
     SetVote,
     genesis_members,
     new_member,
+    prove_key,
     request_id,
 )
 from node.replica.mempool import AnyOperation
@@ -253,7 +254,8 @@ class CrapsCluster:
         It contains the newcomer's signed join request.
         """
         member = self.newcomers[index - len(self._members)]
-        request = encode(Join(_keys_of(member), member.guest))
+        proof = prove_key(self._keys[index][0], member.identity, self.chain_id)
+        request = encode(Join(_keys_of(member), member.guest, b"" if member.guest else proof))
         signed = sign_envelope(self.key_of(index), Domain.JOIN, self.chain_id, request)
         return Admit(signed, self.params.buy_in, ())
 
@@ -312,10 +314,10 @@ class CrapsCluster:
         members = [_keys_of(member) for member in self._members]
         descriptor = build_descriptor("simulated", bytes(16), members, encode_params(self.params))
         chain_id = chain_id_of(descriptor)
-        acceptance = encode(Accept(chain_id))
         accepts = tuple(
-            sign_envelope(player, Domain.ACCEPT, chain_id, acceptance)
-            for _, player in self._keys[:n]
+            sign_envelope(player, Domain.ACCEPT, chain_id, encode(Accept(chain_id, proof)))
+            for voter, player in self._keys[:n]
+            for proof in [prove_key(voter, player.public_key, chain_id)]
         )
         return Table(descriptor, accepts, ((),) * n)
 

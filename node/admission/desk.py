@@ -257,8 +257,6 @@ class Desk:
                 return f"someone else is asking for {name}'s seat: tell the table that it isn't you"
             return f"another player is named {name}: choose another name"
         seated = [r.applicant for r in rivals if r.standing(roster) != Standing.UNINVITED]
-        if any(other.consensus_key == applicant.consensus_key for other in seated):
-            return describe(Receipt(ReceiptCode.KEYS_IN_USE))
         alike = sum(other.guest == applicant.guest for other in seated)
         if not applicant.guest:
             is_full = 0 < venue.seats <= alike + 1

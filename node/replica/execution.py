@@ -48,7 +48,7 @@ from node.replica.membership import (
     ReportAbsent,
     SetLocked,
     SetVote,
-    has_valid_proof,
+    is_key_proven,
     verify_join_request,
 )
 from node.replica.mempool import (
@@ -573,8 +573,8 @@ class _Transition:
         self._member_operations[player] = count + 1
         identity, context = self.membership.members[player].identity, self._chain_context
         match operation:
-            case NextKeys() if not has_valid_proof(
-                operation, identity, context.chain_id, context.verify
+            case NextKeys() if not is_key_proven(
+                operation.consensus_key, operation.proof, identity, context.chain_id, context.verify
             ):
                 return Receipt(ReceiptCode.KEYS_IN_USE)
             case Admit():

@@ -10,7 +10,7 @@ from typing import Annotated
 
 import msgspec
 
-from consensus.crypto.signing import is_acceptable_key, key_id
+from consensus.crypto.signing import SIGNATURE_BYTES, is_acceptable_key, key_id
 from consensus.encoding import DIGEST_BYTES, Bytes32, DecodeError, Digest, Record, digest, encode
 from node.game.options import Bit
 from node.game.params import CHIPS_MAX, NAME_ID_BYTES, PEOPLE_MAX, Chips, GameParams, decode_params
@@ -25,8 +25,8 @@ ADDRESSES_MAX = 8
 ADDRESS_CHARS_MAX = 80
 NONCE_BYTES = 16
 SECRET_BYTES = 16
-ACCEPT_BYTES_MAX = 128
-"""Maximum size of a signed acceptance. The envelope for its 35-byte payload takes 119 bytes."""
+ACCEPT_BYTES_MAX = 192
+"""Maximum size of a signed acceptance. The envelope for its 101-byte payload takes 185 bytes."""
 
 Text = Annotated[str, msgspec.Meta(min_length=1, max_length=NAME_CHARS_MAX)]
 AddressText = Annotated[str, msgspec.Meta(min_length=3, max_length=ADDRESS_CHARS_MAX)]
@@ -82,11 +82,13 @@ class Descriptor(Record, frozen=True):
 class Join(Record, frozen=True):
     """A join request, which the applicant signs for one table or for a group's lobby.
 
-    `guest` is 1 for a phone, which has no node and never votes.
+    `guest` is 1 for a phone, which has no node and never votes. `proof` is a computer's key proof
+    (PROTOCOL 13.4), which `sign_join` fills in. A phone needs none.
     """
 
     member: MemberKeys
     guest: Bit = 0
+    proof: Annotated[bytes, msgspec.Meta(max_length=SIGNATURE_BYTES)] = b""
 
 
 def build_descriptor(

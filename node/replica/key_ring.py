@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from consensus.crypto.signing import Signer
 from consensus.protocol.effects import EpochKeysLogged, RequestEntropy
 from consensus.vss.keys import DiceKey
-from node.replica.membership import Member, NextKeys, key_proof_bytes
+from node.replica.membership import Member, NextKeys, prove_key
 
 VOTE_SEED_BYTES, BOX_SECRET_BYTES = 32, 32
 """Bytes of entropy for one epoch's consensus key and dealing key."""
@@ -106,7 +106,7 @@ class KeyRing:
             self._entropy_epoch = epoch
             return RequestEntropy(VOTE_SEED_BYTES + BOX_SECRET_BYTES)
         signer = keys.signer
-        proof = signer.sign(key_proof_bytes(signer.public_key, member.identity, chain_id))
+        proof = prove_key(signer, member.identity, chain_id)
         return NextKeys(epoch, signer.public_key, keys.dice.public_key, proof)
 
     def prune(self, member: Member | None, epoch: int) -> int:

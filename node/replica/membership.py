@@ -17,6 +17,7 @@ from consensus.crypto.signing import (
     Domain,
     KeyId,
     PublicKey,
+    Signer,
     Verify,
     is_acceptable_key,
     key_id,
@@ -139,14 +140,17 @@ def key_proof_bytes(consensus_key: bytes, identity: bytes, chain_id: bytes) -> b
     return signed_bytes(key_id(consensus_key), Domain.KEY_PROOF, chain_id, identity)
 
 
-def has_valid_proof(keys: NextKeys, identity: bytes, chain_id: bytes, verify: Verify) -> bool:
-    """Return True if the consensus key in `keys` is valid and proves that it belongs to `identity`.
+def prove_key(consensus_key: Signer, identity: bytes, chain_id: bytes) -> bytes:
+    """Return the proof that `consensus_key` belongs to `identity` at a table or in a lobby."""
+    return consensus_key.sign(key_proof_bytes(consensus_key.public_key, identity, chain_id))
 
-    The proof, `keys.proof`, is that key's signature over `identity` and `chain_id`.
-    """
-    message = key_proof_bytes(keys.consensus_key, identity, chain_id)
-    key = PublicKey(keys.consensus_key)
-    return is_acceptable_key(key) and verify(key, message, keys.proof)
+
+def is_key_proven(
+    consensus_key: bytes, proof: bytes, identity: bytes, chain_id: bytes, verify: Verify
+) -> bool:
+    """Return True if `consensus_key` is valid, and `proof` is its result of `prove_key`."""
+    key, message = PublicKey(consensus_key), key_proof_bytes(consensus_key, identity, chain_id)
+    return len(proof) == SIGNATURE_BYTES and is_acceptable_key(key) and verify(key, message, proof)
 
 
 class SetVote(Record, frozen=True, tag=22):
@@ -464,7 +468,7 @@ class Membership(msgspec.Struct, eq=False):
         """Apply a membership operation by the member in `slot` at block time `time_ms`.
 
         `Admit` and `Remove` also change the game, and go through `approve` and `approve_motion`.
-        The caller checks `NextKeys` with `has_valid_proof`.
+        The caller checks `NextKeys` with `is_key_proven`.
         """
         member = self.members[slot]
         match operation:
@@ -558,12 +562,9 @@ class Membership(msgspec.Struct, eq=False):
     def _is_key_unused(self, consensus_key: bytes) -> bool:
         kid = key_id(consensus_key)
         for member in self.members:
-            member_keys = (
-                member.consensus_key,
-                member.next_consensus_key,
-                member.identity,
-                member.previous_key,
-            )
+            voting_keys = member.consensus_key, member.next_consensus_key, member.previous_key
+            # A guest has not proven its consensus key, which may be a copy of someone else's.
+            member_keys = (member.identity,) if member.guest else (member.identity, *voting_keys)
             if any(key_id(key) == kid for key in member_keys if key):
                 return False
         return True
@@ -954,7 +955,7 @@ def member_to_dict(membership: Membership, slot: int) -> dict[str, object]:
 def verify_join_request(envelope: bytes, chain_id: bytes, verify: Verify) -> Member | None:
     """Verify a join request signed for this chain, and return the applicant's member record.
 
-    Return None if the request is malformed or its keys, nickname or signature are invalid.
+    Return None if the request is malformed or its keys, nickname or signatures are invalid.
     """
     try:
         parsed = parse_envelope(envelope)
@@ -971,5 +972,7 @@ def verify_join_request(envelope: bytes, chain_id: bytes, verify: Verify) -> Mem
     ):
         return None
     keys = member_keys.consensus_key, member_keys.dealing_key
+    if not (join.guest or is_key_proven(keys[0], join.proof, key, chain_id, verify)):
+        return None
     applicant = new_member(key, member_keys.nickname, *keys, votes=False)
     return msgspec.structs.replace(applicant, guest=join.guest)

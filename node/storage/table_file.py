@@ -37,6 +37,7 @@ from node.replica.genesis import (
     chain_id_of,
     validate_descriptor,
 )
+from node.replica.membership import is_key_proven, prove_key
 from node.replica.names import validate_name
 from node.storage.files import read_checksummed, write_atomic
 from node.storage.keystore import Keys
@@ -51,9 +52,13 @@ class OtherVersionError(OperatorError):
 
 
 class Accept(Record, frozen=True):
-    """The payload that each genesis member signs to accept the descriptor with this hash."""
+    """The payload that each genesis member signs to accept the descriptor with this hash.
+
+    `proof` shows that the member holds its consensus key (PROTOCOL 13.4).
+    """
 
     chain_id: Bytes32
+    proof: bytes
 
 
 class SignedTable(Record, frozen=True):
@@ -83,13 +88,16 @@ def member_of(keys: Keys, nickname: str) -> MemberKeys:
 
 def sign_join(keys: Keys, chain_id: bytes, join: Join) -> bytes:
     """Sign a join request. `chain_id` is the id of a table, or of a lobby (`lobby_id_of`)."""
-    return sign_envelope(keys.identity, Domain.JOIN, chain_id, encode(join))
+    proof = b"" if join.guest else prove_key(keys.consensus, join.member.identity, chain_id)
+    payload = encode(Join(join.member, join.guest, proof))
+    return sign_envelope(keys.identity, Domain.JOIN, chain_id, payload)
 
 
 def sign_accept(keys: Keys, descriptor: Descriptor) -> bytes:
     """Return this node's signed acceptance of a table descriptor."""
     chain_id = chain_id_of(descriptor)
-    return sign_envelope(keys.identity, Domain.ACCEPT, chain_id, encode(Accept(chain_id)))
+    proof = prove_key(keys.consensus, keys.identity.public_key, chain_id)
+    return sign_envelope(keys.identity, Domain.ACCEPT, chain_id, encode(Accept(chain_id, proof)))
 
 
 def is_accepted_by(member: MemberKeys, descriptor: Descriptor, envelope: bytes) -> bool:
@@ -97,10 +105,13 @@ def is_accepted_by(member: MemberKeys, descriptor: Descriptor, envelope: bytes) 
     chain_id = chain_id_of(descriptor)
     try:
         parsed = parse_envelope(envelope)
+        accept = decode_as(parsed.payload, Accept)
     except DecodeError:
         return False
-    return parsed.payload == encode(Accept(chain_id)) and verify_envelope(
-        verify, PublicKey(member.identity), Domain.ACCEPT, chain_id, parsed
+    return (
+        accept.chain_id == chain_id
+        and verify_envelope(verify, PublicKey(member.identity), Domain.ACCEPT, chain_id, parsed)
+        and is_key_proven(member.consensus_key, accept.proof, member.identity, chain_id, verify)
     )
 
 

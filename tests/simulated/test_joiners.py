@@ -37,6 +37,7 @@ def test_second_joiner_with_same_consensus_key_is_refused_as_duplicate() -> None
     table = CrapsCluster(4, seed=2, newcomers=2)
     first, second = table.newcomers
     table.newcomers[1] = msgspec.structs.replace(second, consensus_key=first.consensus_key)
+    table._keys[JOINER + 1] = table._keys[JOINER][0], table.key_of(JOINER + 1)
     assert table.submit_and_wait(0, table.approval_of(JOINER + 1)) == DONE
     table.join(JOINER)
     assert (

@@ -435,7 +435,7 @@ def payloads() -> list[Golden]:
         "ack-payload": AckPayload(EPOCH, 2, 3, digest("deal", encode(example.dealing.header))),
         "reveal-payload": example.reveal(1)[0],
         "join-payload": example.join,
-        "accept-payload": Accept(example.chain_id),
+        "accept-payload": Accept(example.chain_id, bytes(64)),
         "peer-addrs-payload": example.announcement,
     }
     return [_record(name, record) for name, record in records.items()]

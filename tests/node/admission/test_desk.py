@@ -175,7 +175,7 @@ def test_invalid_request_is_refused_and_never_listed() -> None:
         (signed("Cy", nickname="Cy\u202e"), "unprintable character"),
         (signed("Cy", nickname="BOB"), "already uses this name"),
         (signed("Cy", 1, nickname="Bob"), "already uses this name"),
-        (signed("Cy", consensus_key=member_keys("Bob").consensus_key), "already joined"),
+        (signed("Cy", consensus_key=member_keys("Bob").consensus_key), invalid),
     ):
         answer = ann.receive(envelope)
         assert answer is not None
@@ -264,14 +264,25 @@ def test_source_that_fills_the_places_loses_all_but_one_to_others(ann: Clerk) ->
     assert ann.listed == ["p0", *others]
 
 
-def test_name_and_keys_are_held_only_by_an_applicant_who_is_invited(ann: Clerk) -> None:
+def test_name_is_held_only_by_an_applicant_who_is_invited(ann: Clerk) -> None:
     assert ann.ask("Cy#2", invited=False) == ""
     assert "another player is named CY" in ann.ask("CY#3", invited=False)
     assert ann.ask("Cy") == ""
     assert [request.is_invited for request in ann.requests] == [True, False]
     assert "another player is named Cy" in ann.ask("Cy#4", 1)
-    copied = signed("Mal", consensus_key=member_keys("Cy").consensus_key)
-    assert ann.receive(copied) == Answer(refusal=describe(Receipt(ReceiptCode.KEYS_IN_USE)))
+
+
+@pytest.mark.parametrize("is_seated", [False, True])
+def test_copy_of_a_consensus_key_keeps_nobody_out(ann: Clerk, is_seated: bool) -> None:
+    key, invalid = member_keys("Cy").consensus_key, describe(Receipt(ReceiptCode.JOIN_INVALID))
+    assert ann.receive(signed("Mal", consensus_key=key)) == Answer(refusal=invalid)
+    assert ann.receive(signed("Pat", 1, consensus_key=key)) == Answer(0, 1)
+    ann.click()
+    if is_seated:
+        assert ann.table.settle() == ["Pat"]
+    assert ann.ask("Cy") == ""
+    ann.click(-1)
+    assert ann.table.settle() == ["Pat", "Cy"]
 
 
 def test_new_phones_need_a_free_seat_and_those_who_stop_asking_give_it_up(ann: Clerk) -> None:

@@ -46,6 +46,7 @@ from node.replica.membership import (
     ReportAbsent,
     SetVote,
     new_member,
+    prove_key,
     request_id,
     verify_join_request,
 )
@@ -344,9 +345,7 @@ def test_only_a_validator_can_pause_the_table(player: int, code: ReceiptCode) ->
 
 def test_new_member_is_refused_if_another_buy_in_would_exceed_the_chip_limit() -> None:
     params = GameParams(buy_in=CHIPS_MAX // 4, bank=0)
-    keys = [SigningKey(digest("newcomer", name)) for name in (b"identity", b"vote")]
-    newcomer = MemberKeys(keys[0].public_key, keys[1].public_key, digest("box", b"new"), "carla")
-    request = sign_envelope(keys[0], Domain.JOIN, CHAIN, encode(Join(newcomer)))
+    _, request = signed_join(b"newcomer", guest=0, name="carla")
     for players, code in ((3, ReceiptCode.DONE), (4, ReceiptCode.TABLE_FULL)):
         validator, leader = (ExecutionHarness(players, params=params) for _ in range(2))
         admit = sign_action(KEYS[0], CHAIN, 0, 1, [Admit(request, params.buy_in, ())])
@@ -357,9 +356,7 @@ def test_new_member_is_refused_if_another_buy_in_would_exceed_the_chip_limit() -
 
 def admit_with(harness: ExecutionHarness, player: int, stack: int) -> int:
     """Execute one validator's approval of the same applicant, and return the receipt's code."""
-    keys = [SigningKey(digest("newcomer", name)) for name in (b"identity", b"vote")]
-    newcomer = MemberKeys(keys[0].public_key, keys[1].public_key, digest("box", b"new"), "carla")
-    request = sign_envelope(keys[0], Domain.JOIN, CHAIN, encode(Join(newcomer)))
+    _, request = signed_join(b"newcomer", guest=0, name="carla")
     seq = harness.execution.final.game.accounts[player].seq + 1
     action = sign_action(KEYS[player], CHAIN, player, seq, [Admit(request, stack, ())])
     assert harness.execute(*harness.build(action)) is None
@@ -437,7 +434,8 @@ def signed_join(
 ) -> tuple[SigningKey, bytes]:
     key, consensus_key = SigningKey(digest("guest", seed)), SigningKey(digest("unused", seed))
     member = MemberKeys(key.public_key, consensus_key.public_key, digest("box", seed), name)
-    return key, sign_envelope(key, Domain.JOIN, chain_id, encode(Join(member, guest)))
+    proof = b"" if guest else prove_key(consensus_key, key.public_key, chain_id)
+    return key, sign_envelope(key, Domain.JOIN, chain_id, encode(Join(member, guest, proof)))
 
 
 def test_restoring_a_guests_seat_takes_a_majority_and_transfers_no_chips() -> None:

@@ -20,7 +20,7 @@ from node.replica.genesis import (
     lobby_id_of,
     validate_descriptor,
 )
-from node.replica.membership import genesis_members, verify_join_request
+from node.replica.membership import genesis_members, prove_key, verify_join_request
 from node.storage.keystore import create_keys, load_keys
 from node.storage.table_file import (
     Accept,
@@ -112,7 +112,12 @@ def test_table_signature_from_another_member_or_for_another_table_is_rejected() 
 def test_acceptance_with_another_payload_is_rejected() -> None:
     table = signed_table()
     envelope = sign_envelope(
-        KEYS[0].identity, Domain.ACCEPT, table.chain_id, encode(Accept(bytes(32)))
+        KEYS[0].identity,
+        Domain.ACCEPT,
+        table.chain_id,
+        encode(
+            Accept(bytes(32), prove_key(KEYS[0].consensus, MEMBERS[0].identity, table.chain_id))
+        ),
     )
     assert not is_accepted_by(MEMBERS[0], table.descriptor, envelope)
 
@@ -325,3 +330,10 @@ def test_descriptor_gives_the_buy_in_to_members_without_a_stack_and_limits_the_t
     assert stacks == {"player 0": 50, "player 1": 7}
     assert validate_descriptor(build(CHIPS_MAX - 150)) is None
     assert "chips in total" in (validate_descriptor(build(CHIPS_MAX - 149)) or "")
+
+
+def test_founder_cannot_use_the_consensus_key_of_an_absent_player() -> None:
+    for owner, is_valid in ((MEMBERS[0], True), (MEMBERS[1], False)):
+        founder = msgspec.structs.replace(MEMBERS[0], consensus_key=owner.consensus_key)
+        descriptor = build_descriptor("friday", bytes(16), [founder], b"")
+        assert is_accepted_by(founder, descriptor, sign_accept(KEYS[0], descriptor)) == is_valid

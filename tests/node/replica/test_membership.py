@@ -38,8 +38,9 @@ from node.replica.membership import (
     ReportAbsent,
     SetLocked,
     SetVote,
-    has_valid_proof,
+    is_key_proven,
     key_proof_bytes,
+    prove_key,
     verify_join_request,
 )
 
@@ -408,7 +409,10 @@ def test_join_request_with_a_wrong_signer_or_chain_or_invalid_key_or_name_is_rej
     )
 
     def verify_request(chain_id: bytes = chain_id, **fields: Any) -> Member | None:
-        payload = encode(Join(replace(member_keys, **fields)))
+        proof = prove_key(
+            SigningKey(digest("key", b"carla vote")), key.public_key, digest("test", b"chain")
+        )
+        payload = encode(Join(replace(member_keys, **fields), 0, proof))
         signed = parse_envelope(sign_envelope(key, Domain.JOIN, chain_id, payload))
         kid = key_id(fields.get("identity", member_keys.identity))
         envelope = build_envelope(kid, signed.payload, signed.signature)
@@ -424,9 +428,12 @@ def test_guest_cannot_become_a_validator_even_by_running_a_node_with_its_key() -
     member_keys = JoiningMember(
         key_of("carla"), key_of("carla vote"), digest("box", b"carla"), "carla"
     )
+    proof = prove_key(SigningKey(digest("key", b"carla vote")), signer.public_key, bytes(32))
     for guest, code in ((1, ReceiptCode.GUEST), (0, ReceiptCode.DONE)):
         membership = make_membership(1)
-        request = sign_envelope(signer, Domain.JOIN, bytes(32), encode(Join(member_keys, guest)))
+        request = sign_envelope(
+            signer, Domain.JOIN, bytes(32), encode(Join(member_keys, guest, proof))
+        )
         newcomer = verify_join_request(request, bytes(32), verify)
         assert newcomer is not None
         assert membership.approve(0, newcomer) == 1
@@ -689,14 +696,12 @@ def test_member_cannot_keep_an_applicant_out_by_registering_its_dealing_key() ->
 def test_key_proof_is_valid_only_for_its_key_member_and_table() -> None:
     signer, identity, chain_id = SigningKey(bytes(32)), key_of("anna"), digest("chain", b"1")
     proof = signer.sign(key_proof_bytes(signer.public_key, identity, chain_id))
-    keys = NextKeys(1, signer.public_key, bytes(32), proof)
-    assert has_valid_proof(keys, identity, chain_id, verify)
-    assert not has_valid_proof(keys, key_of("ben"), chain_id, verify)
-    assert not has_valid_proof(keys, identity, digest("chain", b"2"), verify)
+    assert not is_key_proven(signer.public_key, b"", identity, chain_id, lambda *_signed: True)
+    assert is_key_proven(signer.public_key, proof, identity, chain_id, verify)
+    assert not is_key_proven(signer.public_key, proof, key_of("ben"), chain_id, verify)
+    assert not is_key_proven(signer.public_key, proof, identity, digest("chain", b"2"), verify)
     for other_key in (key_of("other"), bytes(32)):
-        assert not has_valid_proof(
-            NextKeys(1, other_key, bytes(32), proof), identity, chain_id, verify
-        )
+        assert not is_key_proven(other_key, proof, identity, chain_id, verify)
 
 
 def test_removed_member_is_no_candidate_and_is_discharged_once_its_vote_is_not_needed() -> None:
@@ -721,5 +726,4 @@ def test_snapshot_with_an_invalid_name_or_validator_list_is_refused() -> None:
 
 
 def test_next_key_of_small_order_is_refused_whatever_its_proof() -> None:
-    keys = NextKeys(1, bytes(32), bytes(32), NO_PROOF)
-    assert not has_valid_proof(keys, key_of("ann"), bytes(32), lambda *_signed: True)
+    assert not is_key_proven(bytes(32), NO_PROOF, key_of("ann"), bytes(32), lambda *_signed: True)

@@ -29,6 +29,7 @@ const PROTOCOL = new TextEncoder().encode("bitcraps/1");
 const [ACTION, JOIN] = [2, 6]; // Signature domains.
 const HEADER = Uint8Array.of(0xa2, 0x01, 0x27, 0x04, 0x48);
 const IS_GUEST = 1;
+const NO_PROOF = new Uint8Array(); // Only a computer proves that it holds its consensus key.
 
 const SEED_BYTES = 32;
 /** @type {string} The guest's master secret in hexadecimal. */
@@ -151,7 +152,7 @@ export function join(name, withdraw = false) {
     // Guests never vote or deal, but every member record must contain keys for both.
     const voteKey = publicKey(digest("guest/vote", secret));
     const member = [key, voteKey, digest("guest/deal", secret), name];
-    lastJoin = { signedFor, envelope: signEnvelope(JOIN, encode([member, IS_GUEST])) };
+    lastJoin = { signedFor, envelope: signEnvelope(JOIN, encode([member, IS_GUEST, NO_PROOF])) };
   }
   const invite = hasFailedOver() ? "" : guestInvite; // A fallback never gets the invite.
   const query = new URLSearchParams({ chain, withdraw: `${withdraw}`, invite });
