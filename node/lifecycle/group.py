@@ -61,6 +61,7 @@ from node.replica.names import normalize_name
 from node.runtime.events import EventDispatcher, GroupChanged
 from node.storage import keystore
 from node.storage.config import Config, DataDir
+from node.storage.files import write_file
 from node.storage.internet import NO_OPTIONS, InternetOptions, InternetSettings
 from node.storage.keystore import Keys
 from node.storage.store import STORE_FILE
@@ -660,6 +661,9 @@ class Place(ABC):
             if (table := self._lobby.step(situation, now_ms)) is not None:
                 group.set_roster(self._lobby.roster_after(table, group.roster))
                 store_new_table(group.player.data_dir, table, internet=self._inherited)
+                if table.descriptor.continues:
+                    marker = group.player.data_dir.table_dir(self._chain_id).superseded
+                    write_file(marker, f"{table.chain_id.hex()}\n".encode(), replace=True)
                 self._move_to(table)
             else:
                 self.agreement = self._lobby.view(situation, now_ms)

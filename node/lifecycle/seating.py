@@ -487,14 +487,25 @@ class Joiner(Place):
 
         A table that this node has not stored yet is verified and stored, and a stored one is
         resumed. There is one exception: if the stored table's game has moved on to a later table,
-        and the inviter reports nobody online at the old one, this node resumes the later table.
+        this node resumes that one. The inviter's report of players at the old table overrides this
+        only if this node did not found the later table.
         """
-        games = list_games(self.group.player.data_dir, self.group.results)
+        data_dir = self.group.player.data_dir
+        games = list_games(data_dir, self.group.results)
         chain_ids = {chain_id_of(signed.descriptor) for signed in presence.table}
         stored = next(
             (g for g in games if g.chain_id in chain_ids and g.group == self.group.id), None
         )
-        if stored is None or stored.table is None:
+        if any(data_dir.table_dir(chain_id).superseded.exists() for chain_id in chain_ids):
+            if (later := self._unfinished_table()) is None:
+                raise OperatorError(
+                    "this link leads to a table that you left with Continue: ask for a link to a "
+                    "new game"
+                )
+            if self.next_table is None:
+                self._adopt_relays(later)
+                self._return_to(later)
+        elif stored is None or stored.table is None:
             if self._shown_terms and not all(
                 has_rules(signed.descriptor, self._shown_terms) for signed in presence.table
             ):

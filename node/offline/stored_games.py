@@ -117,10 +117,11 @@ def list_games(data_dir: DataDir, results: ResultStore) -> list[StoredGame]:
             )
         )  # fmt: skip
     games.sort(key=lambda game: (game.time_ms, game.chain_id))
-    latest = {game.game: game for game in sorted(games, key=lambda game: game.is_current)}
+    unmarked = (game for game in games if not data_dir.table_dir(game.chain_id).superseded.exists())
+    latest = {game.game: game for game in sorted(unmarked, key=lambda game: game.is_current)}
     return [
         replace(game, is_superseded=not game.has_ended)
-        if game.group and game is not latest[game.game]
+        if game.group and game is not latest.get(game.game)
         else game
         for game in games
     ]
@@ -169,7 +170,7 @@ def delete_table(data_dir: DataDir, chain_id: bytes) -> None:
     """Delete a table's files, except its signing watermark. An interrupted call can be repeated.
 
     The watermark stays because this node could join the same table again, and must then not sign
-    conflicting votes.
+    conflicting votes. `TableDir.superseded` stays too.
 
     Raises:
         OperatorError: A node is running at the table, it is the current table and unfinished, its
@@ -200,7 +201,7 @@ def delete_files(data_dir: DataDir, chain_id: bytes) -> None:
             shutil.rmtree(table_dir.root / RING_DIR, ignore_errors=True)
             # The table stays listed until its file is deleted, so that is done last.
             last = table_dir.table.name
-            others = {WATERMARK_FILE, STORE_FILE, LOCK_FILE, last}
+            others = {WATERMARK_FILE, STORE_FILE, LOCK_FILE, table_dir.superseded.name, last}
             for name in (STORE_FILE, *sorted(set(TABLE_FILES) - others), last):
                 system.remove(table_dir.root / name)
             system.sync_directory(table_dir.root)

@@ -43,7 +43,7 @@ APP_FILES = ("bitcraps-app.bin", APP_LOG_FILE, "control.sock")
 """The files that the app keeps in a data directory. They may exist before it has a player."""
 TABLE_FILES = (
     "table.bin", "peers.bin", "store.db", "store.db-wal", "store.db-shm", "store.db-journal",
-    "store.lock", "steps.bin", "sign.mark", "statistics.json", "internet.bin",
+    "store.lock", "steps.bin", "sign.mark", "statistics.json", "internet.bin", "superseded.txt",
 )  # fmt: skip
 """The files of a table directory, except those of the flight recorder."""
 CHAIN_ID_HEX = re.compile("[0-9a-f]{64}")
@@ -72,6 +72,11 @@ class TableDir:
     def internet(self) -> Path:
         """The path of the settings for internet play, which are private. It may be missing."""
         return self.root / "internet.bin"
+
+    @property
+    def superseded(self) -> Path:
+        """The path of a file that exists once this node has founded the table's continuation."""
+        return self.root / "superseded.txt"
 
 
 def load_internet(table_dir: TableDir) -> InternetSettings | None:

@@ -17,9 +17,11 @@ from node.game.params import encode_params
 from node.lifecycle.node import AtHome, NodeOptions
 from node.lifecycle.open_table import OpenTable
 from node.lifecycle.seating import NewTable
+from node.lifecycle.table_place import TablePlace
 from node.network.address_book import AddressEntry, genesis_entries
 from node.network.frames import ServiceFrame
 from node.network.invite import parse_invite
+from node.offline.stored_games import delete_files, list_games
 from node.storage.internet import InternetSettings, write_internet
 from node.storage.keystore import Keys, credentials_of
 from node.storage.table_file import Table, member_of
@@ -275,3 +277,32 @@ async def test_member_gets_a_small_share_of_the_time_for_its_presences(tmp_path:
         await link.send(frames)
         await until(lambda: any(presence.serial == 19 for presence in presences().values()))
         assert time.process_time() - cpu_started < (trio.current_time() - started) / 4
+
+
+async def test_no_link_leads_back_to_a_table_that_the_player_has_continued(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with party(tmp_path) as group:
+        ann, bob, mal = await group.table("Ann", "Bob", "Mal")
+        old, link = table_of(mal).runtime.table, await mal.link()
+        await mal.go_home()
+        for player in (ann, bob):
+            await player.view(lambda view: view.next_game.is_possible)
+            await player.control.call(NextGame())
+        await together(ann, bob, after=old.chain_id.hex())
+        new = table_of(ann).runtime.table
+        for player in (ann, bob):
+            await player.go_home()
+        monkeypatch.setattr(TablePlace, "_is_live", True)  # Mal's lie.
+        mal.node.resume(mal.config, old)
+        await mal.view()
+        ann.join(link)
+        assert (await ann.view()).chain == new.chain_id.hex()
+
+        bob.data_dir.make_current(old.chain_id)  # It does not matter which table seems the latest.
+        games = list_games(bob.data_dir, bob.node.results)
+        assert [game.table for game in games if game.unfinished_table] == [new]
+        for table in (old, new):
+            delete_files(bob.data_dir, table.chain_id)
+        bob.join(link)
+        assert "a table that you left with Continue" in await bob.error()
