@@ -32,13 +32,24 @@ _TABLE_RULES = {name: getattr(GameParams(), name) for name in rule_help(GamePara
 
 The other fields have options of their own, or are not for players to choose.
 """
+_SHOWN_ELSEWHERE = {"buy_in", "bank", "rules", "barred", "rebuys_used", "minutes_played"}
+"""The fields of `GameParams` that are no table rules, but have texts of their own."""
 
 
 def describe_params(params: GameParams, rules: GameRules) -> str:
     """Return one line with the game, the chip amounts and every rule that is not the default."""
     changed = (f"{name}={value}" for name, value in _changed_rules(params, rules).items())
     chips = (f"bank {params.bank:,}", f"buy-in {params.buy_in:,}")
-    return ", ".join((rules.name, *chips, *changed))
+    return ", ".join((rules.name, *chips, *changed, *_other_changes(GameParams(), params)))
+
+
+def _other_changes(old: GameParams, new: GameParams) -> list[str]:
+    """Return `NAME=VALUE` for each changed field that only a modified program can set."""
+    return [
+        f"{name}={value}"
+        for name, value in msgspec.structs.asdict(new).items()
+        if name not in {*_TABLE_RULES, *_SHOWN_ELSEWHERE} and value != getattr(old, name)
+    ]
 
 
 def rule_settings(params: GameParams, rules: GameRules) -> tuple[str, ...]:
@@ -47,6 +58,10 @@ def rule_settings(params: GameParams, rules: GameRules) -> tuple[str, ...]:
     The lines give the game, the buy-in and every rule. The bank's size is left out, because it may
     be reduced automatically when a stopped game continues at a new table.
     """
+    return (*_labeled_settings(params, rules), *_other_changes(GameParams(), params))
+
+
+def _labeled_settings(params: GameParams, rules: GameRules) -> tuple[str, ...]:
     formats = OPTION_FORMATS[NUMBERS[rules.name]]
     settings = [f"Game: {rules.name}", f"Buy-in: {params.buy_in:,}"]
     for record in (params, rules.options):
@@ -55,7 +70,7 @@ def rule_settings(params: GameParams, rules: GameRules) -> tuple[str, ...]:
             if rule.choices:
                 text = rule.choices[value]
             elif rule.unit == "ms":
-                text = f"{value / 1_000:g} s"
+                text = f"{value / 1_000:.10g} s"
             elif rule.unit == "minutes":
                 text = f"{value} min" if value else "open-ended"
             else:
@@ -71,15 +86,16 @@ def changed_settings(old: GameParams, new: GameParams) -> list[str]:
     game, its house rules are compared with that game's defaults, and not with `old`.
     """
     old_rules, rules = valid_rules(old.rules), valid_rules(new.rules)
-    game, *settings = rule_settings(new, rules)
+    game, *settings = _labeled_settings(new, rules)
     is_same_game = old_rules.name == rules.name
-    before = rule_settings(
+    before = _labeled_settings(
         old, old_rules if is_same_game else house_rules(rules.name, (), new.buy_in)
     )
     return [
         *([] if is_same_game else [game]),
         *([] if new.bank == old.bank else [f"Bank: {new.bank:,}"]),
         *(setting for setting in settings if setting not in before),
+        *_other_changes(old, new),
     ]
 
 

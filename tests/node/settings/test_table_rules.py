@@ -1,12 +1,20 @@
 """Changing the rules of a table for the next game."""
 
 import pytest
+from msgspec.structs import asdict, replace
 
 from node.errors import OperatorError
 from node.game.craps.params import CrapsParams
+from node.game.options import rule_help
 from node.game.params import GameParams
-from node.game.registry import rules_of_table
-from node.settings.table_rules import change_params, changed_settings, describe_params, parse_params
+from node.game.registry import OPTIONS, rules_of_table
+from node.settings.table_rules import (
+    change_params,
+    changed_settings,
+    describe_params,
+    parse_params,
+    rule_settings,
+)
 
 
 @pytest.mark.parametrize(
@@ -59,3 +67,23 @@ def test_default_minimum_bet_is_at_most_the_buy_in(
     assert not isinstance(rules, str)
     assert isinstance(rules.options, CrapsParams)
     assert (rules.options.field.minimum, rules.options.field.maximum) == limits
+
+
+# A proposal cannot have `minutes_played`: the lobby refuses it.
+@pytest.mark.parametrize(
+    "name",
+    [n for n, v in asdict(GameParams()).items() if isinstance(v, int) and n != "minutes_played"],
+)
+def test_no_parameter_changes_unseen(name: str) -> None:
+    old, rules = parse_params("craps", ["absent_ms=1000000"])
+    new = replace(old, **{name: getattr(old, name) ^ 1})
+    assert len(changed_settings(old, new)) == len(changed_settings(new, old)) == 1
+    assert describe_params(new, rules) != describe_params(old, rules)
+    assert name == "bank" or rule_settings(new, rules) != rule_settings(old, rules)
+
+
+def test_every_house_rule_has_a_label_of_its_own() -> None:
+    for options in OPTIONS.values():
+        labels = {rule.label for rule in rule_help(options).values()}
+        labels -= {rule.label for rule in rule_help(GameParams).values()}
+        assert len(labels) == len(options.__struct_fields__)
