@@ -10,7 +10,7 @@ addresses may belong to an uninvolved host, and are dialed less often (see `dial
 import ipaddress
 import math
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Annotated
 
@@ -103,6 +103,8 @@ class _Entry:
 
     Each accepted announcement moves it `ANNOUNCEMENT_INTERVAL_SECONDS` further into the future.
     """
+    is_overridden: bool = False
+    """True if `addresses` come from an invite, and are not those in `envelope`."""
 
 
 class AddressBook:
@@ -114,10 +116,13 @@ class AddressBook:
         entries: Sequence[AddressEntry],
         path: Path | None = None,
         verified: Iterable[tuple[bytes, str]] = (),
+        *,
+        is_own_file: bool = False,
     ) -> None:
         """Load `entries`, which are in slot order. If `path` is set, save every change there.
 
         `verified` pairs identity keys with the addresses at which those members last answered.
+        An entry's addresses override its announcement only if they come from this node's own file.
         """
         self._verified = dict(verified)
         self._chain_id = chain_id
@@ -138,6 +143,8 @@ class AddressBook:
                 entry = _Entry(
                     payload.addresses, payload.guest_address, member.announcement, payload.issued_ms
                 )
+                if is_own_file and member.addresses != payload.addresses:
+                    entry.addresses, entry.is_overridden = member.addresses, True
             self._entries[member.identity] = entry
         self.members = tuple((member.identity, member.nickname) for member in entries)
 
@@ -196,9 +203,9 @@ class AddressBook:
         return entry.guest_address if entry is not None else ""
 
     def has_announced(self, identity: bytes) -> bool:
-        """Return True if the book holds a signed address announcement from this member."""
+        """Return True if this member has signed the addresses that the book holds for it."""
         entry = self._entries.get(identity)
-        return entry is not None and bool(entry.envelope)
+        return entry is not None and bool(entry.envelope) and not entry.is_overridden
 
     def set_members(
         self, members: Sequence[tuple[bytes, str]], guests: Iterable[bytes] = ()
@@ -245,10 +252,11 @@ class AddressBook:
     def prefer_addresses(self, identity: bytes, preferred: Sequence[str]) -> None:
         """Put `preferred`, the addresses from an invite, first among a member's known addresses.
 
-        They stay first until the member next announces its addresses.
+        They stay first until the member's latest announcement arrives again, or a newer one.
         """
         if (addresses := self._prepend_addresses(identity, preferred)) is not None:
-            self._entries[identity] = _Entry(addresses)
+            entry = self._entries.get(identity, _Entry(()))
+            self._entries[identity] = replace(entry, addresses=addresses, is_overridden=True)
             self.save()
 
     def _prepend_addresses(
@@ -300,7 +308,8 @@ class AddressBook:
         entry = self._entries.get(identity, _Entry(()))
         budget_used_until = max(entry.budget_used_until, now) + ANNOUNCEMENT_INTERVAL_SECONDS
         if (
-            payload.issued_ms <= entry.issued_ms
+            payload.issued_ms < entry.issued_ms
+            or (payload.issued_ms == entry.issued_ms and not entry.is_overridden)
             or budget_used_until > now + ANNOUNCEMENT_BURST * ANNOUNCEMENT_INTERVAL_SECONDS
         ):
             return None
@@ -397,7 +406,7 @@ def load_address_book(path: Path, table: Table) -> AddressBook:
         return AddressBook(table.chain_id, genesis_entries(table), path)
     try:
         record = decode_as(read_checksummed(path, _BOOK_TAG, BOOK_BYTES_MAX), _BookFile)
-        return AddressBook(table.chain_id, record.entries, path, record.verified)
+        return AddressBook(table.chain_id, record.entries, path, record.verified, is_own_file=True)
     except DecodeError as error:
         raise OperatorError(f"{path} is not a valid address book: {error}") from None
 

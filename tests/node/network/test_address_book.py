@@ -248,3 +248,19 @@ def test_oversized_announcement_is_not_decoded_and_a_stranger_has_announced_noth
     book, body = make_book(), bytes(ANNOUNCEMENT_BYTES_MAX + 1)
     assert str(len(body)) in str(book.receive_announcement(body, now=0.0))
     assert not book.has_announced(bytes(32))
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_invite_does_not_make_old_announcements_new(tmp_path: Path, restarts: bool) -> None:
+    book, invited = make_book(tmp_path / "peers.bin"), ("192.0.2.9:7100",)
+    book.receive_announcement(make_announcement(), now=0.0)
+    book.prefer_addresses(ANNOUNCER, invited)
+    if restarts:
+        book = load_address_book(tmp_path / "peers.bin", TABLE)
+    for issued_ms in range(ANNOUNCEMENT_BURST):
+        assert book.receive_announcement(make_announcement(issued_ms=issued_ms), now=0.0) is None
+    assert book.addresses_of(ANNOUNCER) == (*invited, *NEW_ADDRESSES)
+    assert not book.has_announced(ANNOUNCER)
+    for outcome in (ANNOUNCER, None):
+        assert book.receive_announcement(make_announcement(), now=0.0) == outcome
+    assert (book.addresses_of(ANNOUNCER), book.has_announced(ANNOUNCER)) == (NEW_ADDRESSES, True)
