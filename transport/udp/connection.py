@@ -14,6 +14,7 @@ from collections.abc import Callable
 from contextlib import closing
 from contextvars import copy_context
 from dataclasses import dataclass, field
+from functools import partial
 
 import trio
 
@@ -53,11 +54,12 @@ LINGER_SECONDS = 5
 """A closed stream keeps sending its unacknowledged data for up to this long."""
 LINGERING_MAX = 64
 """Maximum number of closed streams of a listener that still wait for acknowledgments."""
-STRAYS_PER_SECOND = 64
+STRAYS_PER_SECOND = 16
 """Rate limit for datagrams with an unknown connection ID that arrive on a stream's own socket.
 
 That socket shares the listener's port and receives everything that its peer sends there. Such
-datagrams are passed to the listener, where each one could open a new stream and socket.
+datagrams are passed to the listener, where each one could open a new stream and socket. The streams
+that were opened from one address and port share a limit, so opening more of them does not raise it.
 """
 FLOOD_PAUSE_FACTOR = 3
 """The listener's pause after a full batch of datagrams, as a multiple of the batch's duration.
@@ -444,7 +446,7 @@ class UdpListener:
         self._pending_hellos: dict[bytes, _PendingHello] = {}
         self._stun_servers: dict[Address, Address] = {}
         self._pending_bindings: dict[bytes, _PendingBinding] = {}
-        self._stray_limit = TokenBucket(STRAYS_PER_SECOND, STRAYS_PER_SECOND)
+        self._stray_limits: dict[bytes, tuple[SocketAddress, TokenBucket]] = {}
         self._has_stopped = False
 
     async def serve(self) -> None:
@@ -533,7 +535,9 @@ class UdpListener:
             self._create_stream(TO_SERVER + welcome[1:PREFIX_BYTES], address) if welcome else None
         )
 
-    def _handle_stray(self, datagram: bytes, source: SocketAddress, called_host: str) -> None:
+    def _handle_stray(
+        self, limit: TokenBucket, datagram: bytes, source: SocketAddress, called_host: str
+    ) -> None:
         """Handle a datagram that arrived on a stream's socket but does not belong to that stream.
 
         The streams' sockets share the listener's port, so they can receive such datagrams. A stream
@@ -542,7 +546,7 @@ class UdpListener:
         """
         if datagram[1:PREFIX_BYTES] not in self._streams:
             now_ms = round(trio.current_time() * 1_000)
-            if self._has_stopped or self._stray_limit.take(1, now_ms):
+            if self._has_stopped or limit.take(1, now_ms):
                 return
         self._handle_datagram(datagram, source, called_host)
 
@@ -622,12 +626,16 @@ class UdpListener:
             )
             return None
 
+        limits = dict(self._stray_limits.values())
+        limit = limits.get(remote) or TokenBucket(STRAYS_PER_SECOND, STRAYS_PER_SECOND)
+        self._stray_limits[connection_id] = remote, limit
+
         def unregister() -> None:
-            del self._streams[connection_id]
+            del self._streams[connection_id], self._stray_limits[connection_id]
 
         stream = self._streams[connection_id] = DatagramStream(
             prefix, self.family, remote, udp_socket, self._local,
-            unregister, self._handle_stray, called_host,
+            unregister, partial(self._handle_stray, limit), called_host,
         )  # fmt: skip
         return stream
 

@@ -266,7 +266,10 @@ async def test_number_of_closed_streams_awaiting_an_acknowledgment_is_limited() 
 @pytest.mark.parametrize("is_listening", [True, False])
 @pytest.mark.trio(run=run_in_virtual_time)
 async def test_sockets_of_open_streams_do_not_bypass_the_listener(*, is_listening: bool) -> None:
-    """Each of them receives its peer's calls, which would otherwise open a socket each."""
+    """Each of them receives its peer's calls, which would otherwise open a socket each.
+
+    No caller uses up the limit of another, and none gets a new limit with a new stream.
+    """
     accepted: list[DatagramStream] = []
     with closing(UdpSocket(socket.AF_INET, ("127.0.0.1", 0))) as unused:
         address = Address(*unused._socket.getsockname())
@@ -288,17 +291,18 @@ async def test_sockets_of_open_streams_do_not_bypass_the_listener(*, is_listenin
             nursery.cancel_scope.cancel()
             with trio.CancelScope(shield=True):
                 await trio.testing.wait_all_tasks_blocked()
-        for caller in callers * 32:
-            call(caller)
-        with trio.CancelScope(shield=True):
-            await trio.sleep(0.015)  # The streams read their sockets every 10 ms.
+        for _ in range(2):
+            for caller in callers * 32:
+                call(caller)
+            with trio.CancelScope(shield=True):
+                await trio.sleep(0.015)  # The streams read their sockets every 10 ms.
         nursery.cancel_scope.cancel()
     for stream in accepted:
         stream.abort()
     for caller in callers:
         caller.close()
     await trio.testing.wait_all_tasks_blocked()
-    expected = pytest.approx(STRAYS_PER_SECOND, abs=1) if is_listening else 0
+    expected = STRAYS_PER_SECOND * len(callers) if is_listening else 0
     assert len(accepted) - len(callers) == expected
 
 
