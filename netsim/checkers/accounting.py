@@ -54,6 +54,8 @@ OPERATION_COST_MS, BURST_ALLOWANCE_MS = 10, 1_000
 Each such operation adds `OPERATION_COST_MS` to the player's bucket, which drains with block time.
 No block may include the player's actions while the bucket holds more than `BURST_ALLOWANCE_MS`.
 """
+OUTAGE_GAP_MS, OUTAGE_OVERDUE_MS = 10_000, 1_000
+"""A longer gap between blocks is an outage if it leaves a roll more overdue (PROTOCOL 12.4)."""
 LATE_TICK_MS = 30_000
 """How overdue a game timer may be and still fire.
 
@@ -208,7 +210,7 @@ class AccountingChecker:
         """Apply the next finalized block, and check the result that a replica reported for it."""
         self.height += 1
         self._run_clock(time_ms)
-        self._time_ms = time_ms
+        self._advance_time(time_ms)
         height = self.height
         if (result.height, result.time_ms) != (height, time_ms):
             raise InvariantViolationError(
@@ -265,6 +267,18 @@ class AccountingChecker:
             self._closes[height] = hash_
             self._dealers_at[height] = self._consume_secrets()
         self._check_conservation()
+
+    def _advance_time(self, time_ms: int) -> None:
+        """Take the time of a new block, and restart the timers if it ends an outage."""
+        gap_ms, self._time_ms = time_ms - self._time_ms, time_ms
+        overdue_ms = time_ms - self._params.betting_max_ms - OUTAGE_OVERDUE_MS
+        is_overdue = any(
+            self._resumed_ms < session.since_ms < overdue_ms
+            for session in self._sessions.values()
+            if any(session.seats.values()) and not session.is_called
+        )
+        if gap_ms > OUTAGE_GAP_MS and is_overdue and not self._pauses.is_paused():
+            self._restart_timers(was_manual=False)
 
     def _run_clock(self, time_ms: int) -> None:
         """In a game with a time limit, count the playing time up to a new block (PROTOCOL 12.4).

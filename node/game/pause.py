@@ -15,6 +15,13 @@ A later `Tick` restarts the timers instead. Such a delay means that the blocks' 
 jumped or that the table has stalled, so the players did not have that time to act. The limit is
 three message delays on the slowest link.
 """
+OUTAGE_GAP_MS = 10_000
+"""The longest gap between two blocks that is never an outage: one delay on the slowest link."""
+OUTAGE_OVERDUE_MS = 1_000
+"""How long after an automatic roll was due a longer gap must end, to count as an outage.
+
+An idle table has long gaps too, but a `Tick` operation ends them when the roll is due.
+"""
 
 
 class Pause(Record, frozen=True):
@@ -24,7 +31,7 @@ class Pause(Record, frozen=True):
         manual: 1 if the last player in `pausers` has paused the table and nobody has resumed it.
         automatic_rolls: The number of automatic rolls since a player's last operation.
         resumed_ms: The block time at which the timers were last restarted. They restart when a
-            pause ends, and when a `Tick` operation is more than `TICK_LATE_MS_MAX` late.
+            pause or an outage ends, and when a `Tick` is more than `TICK_LATE_MS_MAX` late.
         pausers: The players who have paused the table and may not do so again until the coming
             roll is made, oldest first.
     """

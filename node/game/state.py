@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from consensus.encoding import Record
 from node.game import operations as op
 from node.game.params import CHIPS_MAX
-from node.game.pause import TICK_LATE_MS_MAX
+from node.game.pause import OUTAGE_GAP_MS, OUTAGE_OVERDUE_MS, TICK_LATE_MS_MAX
 from node.game.receipts import (
     DONE,
     RULES_FAILED,
@@ -66,11 +66,16 @@ class GameState(SharedState):
         """Start executing the block with this height and timestamp.
 
         `can_close` is True if dice can be generated, so that this block may close betting for a
-        roll.
+        roll. The first block after an outage restarts the timers, so that the bets that were made
+        during the outage still count. That happens once for each roll (PROTOCOL 12.4).
         """
         self._run_clock(time_ms)
+        follows_gap = time_ms - self.time_ms > OUTAGE_GAP_MS and not self.pause.is_paused
         self.height, self.time_ms, self.can_close = height, time_ms, can_close
         self._operation_counts = {}
+        overdue_ms = time_ms - self.params.betting_max_ms - OUTAGE_OVERDUE_MS
+        if follows_gap and self._has_window_before(overdue_ms, after_ms=self.pause.resumed_ms):
+            self._restart_timers()
 
     def apply(self, player: int, operation: Record, index: int) -> Receipt:
         """Apply a player's operation at `index` in the block, and return its receipt."""
@@ -649,7 +654,7 @@ class GameState(SharedState):
         self.pause = replace(self.pause, manual=0, automatic_rolls=0)
 
     def _restart_timers(self) -> None:
-        """Restart the timers of all sessions with bets, after a pause or a `Tick` that came late.
+        """Restart the timers of all sessions with bets, after a pause, an outage or a late `Tick`.
 
         Absence timers always restart. The betting window, which ends in an automatic roll, restarts
         only once per roll, unless a validator paused the table. Otherwise a player could postpone a
@@ -673,10 +678,10 @@ class GameState(SharedState):
         if not self.pause.manual and not self._has_window_before(self.pause.resumed_ms + 1):
             self.pause = replace(self.pause, pausers=())
 
-    def _has_window_before(self, time_ms: int) -> bool:
-        """Return True if a betting window that is still open started before `time_ms`."""
+    def _has_window_before(self, time_ms: int, *, after_ms: int = -1) -> bool:
+        """Return True if an open betting window started before `time_ms`, and after `after_ms`."""
         sessions = filter(None, self.sessions)
-        return any(other.phase == Phase.BETTING and other.since_ms < time_ms for other in sessions)
+        return any(s.phase == Phase.BETTING and after_ms < s.since_ms < time_ms for s in sessions)
 
     _HANDLERS: ClassVar[Mapping[type, Callable[["GameState", int, Any, int], Receipt]]] = {
         op.CreateSession: _create_session,

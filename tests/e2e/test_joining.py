@@ -283,7 +283,7 @@ def test_data_directory_hosting_a_lobby_cannot_host_or_join_a_second_table(
     """Two tables would share one data directory, and the seat at the first would be lost."""
     host = nodes.start("ben", "host", "--name", "bens", "--seats", "2")
     assert host.stdout is not None
-    assert host.stdout.readline().startswith("bitcraps9:")
+    assert host.stdout.readline().startswith("bitcraps10:")
     nodes.open_table(["anna"], bot=())
     invite = nodes.type("anna", "invite")
     assert "another node is already running in" in nodes.cli("ben", "join", invite, code=1)

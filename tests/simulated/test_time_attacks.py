@@ -79,15 +79,17 @@ def test_players_can_bet_throughout_a_window_that_a_cheater_has_backdated(caller
     is_called = caller == "the cheater"
     table = open_backdated_window(PARAMS.betting_min_ms if is_called else PARAMS.betting_max_ms)
     opened_ms = table.network.now_ms
+    table.submit(0, FIELD_BET)
     if is_called:
-        table.submit(0, FIELD_BET)  # The next leader has both actions, and must keep this one.
-        send_action(table, Roll(0))
+        send_action(table, Roll(0))  # The next leader has both actions, and must keep the bet.
     wait(table, 2_000)
     height = len(table.results)
     for player in range(CHEATER):
         assert table.submit_and_wait(player, FIELD_BET) == DONE
     assert table.network.now_ms - opened_ms < 4_000
-    wait(table, 10_000)
+    wait(table, 5_000)
+    assert table.submit_and_wait(0, FIELD_BET) == DONE  # A longer gap would restart the window.
+    wait(table, 5_000)
     assert len(table.results) - height < 10, "the leaders must not wait by making empty blocks"
     table.run_until(lambda: bool(table.rolls))
     assert abs(table.network.now_ms - opened_ms - PARAMS.betting_min_ms) < 1_500
@@ -179,3 +181,36 @@ def test_validator_cannot_keep_the_timer_from_rolling_by_switching_its_vote_off_
         data = frame(FrameType.ACTION, action.envelope)
         for host in range(4):
             table.network.transmit(0 if host == CHEATER else CHEATER, host, data, may_drop=False)
+
+
+def table_in_open_window(size: int) -> CrapsCluster:
+    """Return a table on a LAN, at which player 0 has just made the first bet."""
+    links = Links(latency=DurationDistribution("2ms"), stream=True)
+    table = CrapsCluster(size, seed=1, params=PARAMS, links=links)
+    table.submit_and_wait(0, Sit(0))
+    wait(table, 1_000)
+    table.submit_and_wait(0, PASS_BET)
+    return table
+
+
+def test_bets_made_during_an_outage_count_for_the_coming_roll() -> None:
+    table = table_in_open_window(3)
+    table.network.partition([0, 1], [2])
+    for _ in range(2):
+        wait(table, 4_000)
+        table.submit(0, PlaceBet(0, CrapsBet.FIELD, 0, 5, roll=1))
+    wait(table, 24_000)
+    table.network.heal()
+    wait(table, PARAMS.betting_min_ms)
+    assert [answer.receipt for answer in table.answers[0][-2:]] == [DONE, DONE]
+    assert (table.replicas[0].final.game.chips_at_stake(0), len(table.rolls)) == (20, 0)
+    table.run_until(lambda: bool(table.rolls))
+
+
+@pytest.mark.parametrize("offline", range(4))
+def test_one_offline_validator_of_four_causes_no_outage(offline: int) -> None:
+    table = table_in_open_window(4)
+    wait(table, 1_000)
+    table.network.crash(offline)
+    wait(table, PARAMS.betting_max_ms + 5_000)
+    assert table.rolls

@@ -260,9 +260,9 @@ def test_players_found_a_table_at_their_terminals_and_one_is_left_out_admitted_a
         return terminal
 
     anna = open_terminal("host", "--data", data_dirs[0], "--name", "two", "--buy-in", 700)
-    old_invite = anna.read_until(r"bitcraps9:\S+\n").split()[-1]
+    old_invite = anna.read_until(r"bitcraps10:\S+\n").split()[-1]
     anna.type("invite reset")
-    invite = anna.read_until(r"bitcraps9:\S+\n").split()[-1]
+    invite = anna.read_until(r"bitcraps10:\S+\n").split()[-1]
     _, errors = run_checked("join", "--data", data_dirs[1], old_invite, code=1)
     assert errors.endswith("this link is no longer valid: ask for the new one\n")
     ben = open_terminal("join", "--data", data_dirs[1], invite)
@@ -351,16 +351,16 @@ def test_join_prompts_for_the_invite_at_a_terminal(data_dirs: list[Path]) -> Non
         ([*HOST_ALONE, "--rule", "bar=2", "--rule", "bar=12"], "rule bar is given twice"),
         ([*HOST_ALONE, "--rule", "line=5-"], "'5-' is not MIN-MAX"),
         (["join", "hello"], "'hello' is not an invite: paste the host's whole link"),
-        (["join", "bitcraps9:hellohello"], "the invite is damaged"),
+        (["join", "bitcraps10:hellohello"], "the invite is damaged"),
         (
             ["join", "bitcraps1:hellohello"],
-            "rules version 1, but this BitCraps uses version 9: ask the host",
+            "rules version 1, but this BitCraps uses version 10: ask the host",
         ),
         (
-            ["join", "bitcraps10:hellohello"],
-            "rules version 10, but this BitCraps uses version 9: you need to update",
+            ["join", "bitcraps11:hellohello"],
+            "rules version 11, but this BitCraps uses version 10: you need to update",
         ),
-        (["join", "bitcraps9:!"], "the invite is cut off"),
+        (["join", "bitcraps10:!"], "the invite is cut off"),
         (["join"], "no invite: pass it as an argument, or pass `-`"),
         (["run"], "has no table yet: open one with `host`, or use an invite with `join`"),
         (["play"], "has no table yet"),
@@ -539,7 +539,7 @@ def test_demo_is_playable_at_a_terminal(tmp_path: Path) -> None:
 @pytest.mark.process
 def test_single_player_hosts_and_plays_in_one_terminal(data_dirs: list[Path]) -> None:
     terminal = PseudoTerminal("host", "--data", data_dirs[0], "--name", "solo", "--seats", 1)
-    assert "bitcraps9:" not in terminal.read_until(r"You are alone at this table")
+    assert "bitcraps10:" not in terminal.read_until(r"You are alone at this table")
     terminal.type("sit")
     terminal.read_until(r"you take a seat")
     terminal.type("pass 10")

@@ -11,7 +11,7 @@ from consensus.encoding import Digest, decode_as, digest
 from node.game.game_clock import GameClock
 from node.game.operations import CreateSession, Operation, PlaceBet, Ready, Roll, Sit
 from node.game.params import GameParams
-from node.game.pause import Pause
+from node.game.pause import OUTAGE_GAP_MS, Pause
 from node.game.receipts import Receipt, RollResult
 from node.game.registry import GameFactory
 from node.game.session import GameSession, Phase, seats_root_of
@@ -196,6 +196,11 @@ class GameHarness:
             assert rebuilt_session.seat_of == session.seat_of
             assert rebuilt_session.due_ms(state.params) == session.due_ms(state.params)
             assert (session.layout == 0) == (session.phase == Phase.OPEN)
+
+    def pass_time(self, ms: int) -> None:
+        """Run empty blocks for this long, so close together that there is no outage."""
+        for left_ms in range(ms, 0, -OUTAGE_GAP_MS):
+            self.run_block(ms=min(left_ms, OUTAGE_GAP_MS))
 
     def expect_ok(self, *actions: tuple[int, Operation], ms: int = 1_000) -> list[tuple[int, ...]]:
         """Run a block whose operations must all succeed, and return their receipt values."""

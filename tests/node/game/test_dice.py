@@ -94,7 +94,8 @@ def test_sitting_down_again_resets_the_ready_flag_and_the_absence_timer() -> Non
     assert not seat.ready
     game.expect_ok((0, Leave(0)))
     for _ in range(4):
-        game.expect_ok((1, PlaceBet(0, FIELD, 0, 1)), (1, Tick(0)), ms=30_000)
+        game.pass_time(30_000)
+        game.expect_ok((1, PlaceBet(0, FIELD, 0, 1)), (1, Tick(0)), ms=0)
         game.run_block(outcomes=[(0, 2)], ms=0)
     game.expect_ok((0, Sit(0)))
     seat = game.session().seats[0]
@@ -169,6 +170,7 @@ def test_every_timer_reported_as_due_can_fire_while_the_dice_beacon_is_not_ready
 ) -> None:
     game = GameHarness().open_session(0, 1)
     game.expect_ok((0, PlaceBet(0, RIDE, 0, 1)), (1, PlaceBet(0, RIDE, 0, 1)))
+    game.run_block(ms=60_000, can_close=False)  # Only this first gap counts as an outage.
     game.run_block(ms=idle_ms, can_close=False)
     fired = 0
     while (due := game.state.due(can_close=False)) is not None:

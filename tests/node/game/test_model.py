@@ -415,6 +415,14 @@ class ReferenceModel:
             return True
         return bool(absent) or is_late
 
+    def has_missed_roll(self) -> bool:
+        """Return True if a window that has never restarted ended more than a second ago."""
+        return not self.is_paused() and any(
+            self.resumed_ms < table.window_start_ms < self.now - PARAMS.betting_max_ms - 1_000
+            for table in self.tables
+            if table and table.all_bets() and not table.closed
+        )
+
     def is_paused(self) -> bool:
         return self.is_paused_manually or self.automatic_rolls == 2
 
@@ -539,6 +547,10 @@ class ModelComparison(RuleBasedStateMachine):
         assert callable(apply_to_model)
         roots_before = roots(self.game.state)
         self.model.now = self.game.state.time_ms + ms
+        if ms > 10_000 and self.model.has_missed_roll():
+            self.model.restart_timers()
+            self.game.run_block(ms=ms)
+            roots_before, ms = roots(self.game.state), 0
         (receipt,) = self.game.run_block((player, operation), ms=ms)
         closed_before = self.model.count_closed()
         succeeded = apply_to_model()

@@ -14,7 +14,7 @@ from node.game.operations import (
     Tick,
     place,
 )
-from node.game.pause import TICK_LATE_MS_MAX
+from node.game.pause import OUTAGE_OVERDUE_MS, TICK_LATE_MS_MAX
 from node.game.receipts import DONE, ReceiptCode
 from tests.node.game.tables import SHORT_TIMERS, GameHarness
 from tests.node.game.tiny import FIELD, GAME, RIDE
@@ -127,7 +127,8 @@ def test_automatic_pauses_from_other_sessions_restart_a_window_only_once(
     game.roll(2)
     starts = []
     for _ in range(2):
-        game.expect_ok((1, Tick(1)), (1, Tick(2)), ms=MAX_MS)
+        game.pass_time(MAX_MS)
+        game.expect_ok((1, Tick(1)), (1, Tick(2)), ms=0)
         game.run_block(outcomes=[(1, 2), (2, 2)])
         assert game.state.pause.is_paused
         game.expect_ok((1, operation), ms=1)
@@ -141,7 +142,8 @@ def test_automatic_pauses_from_other_sessions_restart_a_window_only_once(
 def test_automatic_rolls_that_overtake_an_older_window_do_not_pause(game: GameHarness) -> None:
     for slot in (1, 2):
         game.expect_ok((1, CreateSession(GAME)), (1, Sit(slot)), (1, PlaceBet(slot, RIDE, 0, 1)))
-    game.expect_ok((1, Tick(1)), (1, Tick(2)), (0, Tick(0)), ms=MAX_MS)
+    game.pass_time(MAX_MS)
+    game.expect_ok((1, Tick(1)), (1, Tick(2)), (0, Tick(0)), ms=0)
     assert (game.closed, game.state.pause.automatic_rolls) == ((0, 1, 2), 1)
 
 
@@ -158,24 +160,37 @@ def test_batch_of_bets_is_left_to_the_path_that_ends_an_automatic_pause(game: Ga
     assert game.state.fork().apply_batch(1, [FIELD_BET], 0) is None
 
 
+def test_gap_of_an_idle_table_is_no_outage(game: GameHarness) -> None:
+    game.expect_ok((2, Tick(0)), ms=MAX_MS + OUTAGE_OVERDUE_MS)
+    assert game.closed == (0,)
+
+
+def test_neither_timer_nor_shooter_rolls_right_after_an_outage(game: GameHarness) -> None:
+    game.run_block((2, Tick(0)), (0, Roll(0)), ms=MAX_MS + OUTAGE_OVERDUE_MS + 1)
+    assert game.closed == ()
+    assert game.state.due() == (game.state.time_ms + MAX_MS, 0)
+
+
 def test_tick_at_the_limit_of_lateness_still_rolls(game: GameHarness) -> None:
-    game.expect_ok((2, Tick(0)), ms=MAX_MS + TICK_LATE_MS_MAX)
+    game.pass_time(MAX_MS + TICK_LATE_MS_MAX)
+    game.expect_ok((2, Tick(0)), ms=0)
     assert game.closed == (0,)
 
 
 @pytest.mark.parametrize("late_ms", [TICK_LATE_MS_MAX + 1, HOUR_MS])
 def test_late_tick_restarts_the_timers_of_all_sessions(game: GameHarness, late_ms: int) -> None:
     game.expect_ok((1, CreateSession(GAME)), (1, Sit(1)), (1, PlaceBet(1, RIDE, 0, 1)), ms=0)
-    assert game.expect_ok((2, Tick(0)), ms=MAX_MS + late_ms) == [(0,)]
+    game.pass_time(MAX_MS + late_ms)
+    assert game.expect_ok((2, Tick(0)), ms=0) == [(0,)]
     assert game.closed == ()
     assert game.state.due() == (game.state.time_ms + MAX_MS, 0)
 
 
-def test_late_ticks_restart_a_window_only_once_and_still_pause_an_unattended_table(
+def test_outages_restart_a_window_only_once_and_still_pause_an_unattended_table(
     game: GameHarness,
 ) -> None:
     for _ in range(2):
-        game.expect_ok((2, Tick(0)), ms=HOUR_MS)
+        game.run_block((2, Tick(0)), ms=HOUR_MS)
         assert not game.closed
         assert game.expect_ok((2, Tick(0)), ms=HOUR_MS) == [(0,)], "nobody counts as absent"
         assert list(game.closed) == [0]

@@ -155,6 +155,7 @@ def test_table_at_its_session_limit_reuses_the_slot_of_an_abandoned_session() ->
 def test_slot_of_a_session_with_a_bet_is_never_reused() -> None:
     game = GameHarness(params=session_limits(sessions=1)).open_session(0)
     game.bet(0, RIDE, 10)
+    game.run_block(ms=10_000_000)
     assert (
         game.expect_refusal(2, CreateSession(GAME), ms=10_000_000).code
         == ReceiptCode.TOO_MANY_SESSIONS
