@@ -26,9 +26,10 @@ from node.app.demo_table import (
     prepare,
 )
 from node.control.control_socket import open_control
+from node.game.params import KB_PER_MINUTE_MAX
 
 NODES = 4
-RULES = ("betting_min_ms=0", "betting_max_ms=600000")
+RULES = ("betting_min_ms=0", "betting_max_ms=600000", f"kb_per_minute={KB_PER_MINUTE_MAX}")
 """The bots roll without waiting, and the table does not roll by itself while it is idle."""
 POLL_SECONDS = 1
 MIB = 2**20

@@ -25,7 +25,7 @@ from bench import runtimes
 from bench.measures import rounded
 from bench.table import BANK, BUY_IN, make_keys, make_table
 from consensus.crypto.signing import key_id
-from node.game.params import GameParams
+from node.game.params import KB_PER_MINUTE_MAX, GameParams
 from node.network.interfaces import reserve_port
 from node.recording.recorder import RecordedReplica, RecordingTape
 from node.recording.ring_buffer import RING_DIR, RecordingRing
@@ -43,7 +43,7 @@ HOST = "127.0.0.1"
 WARMUP_ROLLS = 2
 OVERHEAD_MAX = 0.03
 """Target: the recorder adds at most this fraction of CPU time."""
-PARAMS = GameParams(buy_in=BUY_IN, bank=BANK, betting_min_ms=0)
+PARAMS = GameParams(buy_in=BUY_IN, bank=BANK, betting_min_ms=0, kb_per_minute=KB_PER_MINUTE_MAX)
 
 
 @dataclass(frozen=True, slots=True)

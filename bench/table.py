@@ -4,7 +4,7 @@ from consensus.encoding import digest
 from netsim.cluster.genesis import build_signed_table, member_keys
 from node.game.craps.params import CrapsParams
 from node.game.options import StakeLimits
-from node.game.params import TIMER_MS_MAX, GameParams, encode_params
+from node.game.params import KB_PER_MINUTE_MAX, TIMER_MS_MAX, GameParams, encode_params
 from node.game.registry import CRAPS, encode_choice
 from node.storage.keystore import Keys
 from node.storage.table_file import Table
@@ -19,6 +19,7 @@ PARAMS = GameParams(
     max_sessions=SESSIONS_MAX,
     sessions_per_player=SESSIONS_MAX,
     operations_per_block=65_536,
+    kb_per_minute=KB_PER_MINUTE_MAX,
     betting_min_ms=3_000,
     betting_max_ms=TIMER_MS_MAX,
     absent_ms=TIMER_MS_MAX,

@@ -34,6 +34,7 @@ from node.control.control import NodeAccess
 from node.control.control_socket import open_control
 from node.game.craps.bets import CrapsBet
 from node.game.operations import CreateSession, Operation, PlaceBet, Roll, Sit
+from node.game.params import KB_PER_MINUTE_MAX
 from node.game.registry import CRAPS
 from node.lifecycle.open_table import OpenTable
 from node.replica.genesis import Join
@@ -51,7 +52,7 @@ PLAYERS = 8
 ROLLS_PER_SECOND = 10
 QUICK_RULES = ("betting_min_ms=1000", "betting_max_ms=2000")
 """Short timers, so that guests who only watch do not delay the game for long."""
-FAST_RULES = ("betting_min_ms=0",)
+FAST_RULES = ("betting_min_ms=0", f"kb_per_minute={KB_PER_MINUTE_MAX}")
 BETS = tuple(
     PlaceBet(0, kind, number, 5)
     for kind, number in ((CrapsBet.FIELD, 0), (CrapsBet.ANY_SEVEN, 0), (CrapsBet.HORN, 11))

@@ -30,7 +30,7 @@ from consensus.simplex.double_sign_guard import ABSTAIN_VIEWS
 from consensus.simplex.engine import CLOCK_LEAD_MS_MAX, NOTARIZATION_TIMEOUT_DELTAS
 from consensus.vss.dealing import BATCH, OUTER_PATH_LENGTH
 from node.game.params import SESSIONS_MAX, GameParams
-from node.game.players import BURST_ALLOWANCE_MS, OPERATION_COST_MS
+from node.game.players import BURST_ALLOWANCE_MS, action_cost_ms
 from node.network.mesh import OUTBOX_BYTES_MAX
 from node.network.peer import INBOX_BYTES_MAX
 from node.replica.absence import SILENT_BLOCKS_MAX
@@ -152,7 +152,7 @@ PAIRS = {
         SILENT_BLOCKS_MAX,
     ),
     "node's automatic operations fit in the player's burst allowance": (
-        2 * MEMBER_OPERATIONS_MAX * OPERATION_COST_MS,
+        2 * MEMBER_OPERATIONS_MAX * action_cost_ms(1_000, 1, PARAMS),
         BURST_ALLOWANCE_MS,
     ),
 }

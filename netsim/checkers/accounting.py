@@ -48,10 +48,9 @@ the last operation of any of them, or at the start of betting if that is later.
 CLOCK_STEP_MS = 30_000
 """In a game with a time limit, the most playing time that one block can use up."""
 FIRST_DEALING_SECRETS, LATER_DEALING_SECRETS = 8, 64
-OPERATION_COST_MS, BURST_ALLOWANCE_MS = 10, 1_000
-"""The parameters of the leaky bucket that limits operations that move no chips (PROTOCOL 11.9).
+ACTION_COST_BYTES, OPERATION_COST_BYTES, BURST_ALLOWANCE_MS = 1_000, 100, 60_000
+"""The parameters of the leaky bucket that limits each player's actions (PROTOCOL 11.9).
 
-Each such operation adds `OPERATION_COST_MS` to the player's bucket, which drains with block time.
 No block may include the player's actions while the bucket holds more than `BURST_ALLOWANCE_MS`.
 """
 OUTAGE_GAP_MS, OUTAGE_OVERDUE_MS = 10_000, 1_000
@@ -246,15 +245,11 @@ class AccountingChecker:
                 raise InvariantViolationError(
                     f"rate-limit: an action of player {player} was included {early_ms} ms too early"
                 )
-            chipless_operations = sum(
-                len(operation[2]) if operation[0] == PLACE_BETS else 1
-                for operation, receipt in zip(operations, receipts, strict=True)
-                if receipt.code != DONE
-                or operation[0] not in {PLACE_BET, PLACE_BETS, REDUCE, TAKE_DOWN}
-            )
+            weight = sum(len(each[2]) if each[0] == PLACE_BETS else 1 for each in operations)
+            cost_bytes = len(envelope) + ACTION_COST_BYTES + weight * OPERATION_COST_BYTES
             self._rate_clocks_ms[player] = (
                 max(self._rate_clocks_ms.get(player, 0), time_ms)
-                + chipless_operations * OPERATION_COST_MS
+                + cost_bytes * 60 // self._params.kb_per_minute
             )
             for operation, receipt in zip(operations, receipts, strict=True):
                 self._apply(player, operation, receipt, index)

@@ -44,7 +44,7 @@ RULES = {
     "inclusion": "Betting does not close without a connected honest player's timely bet.",
     "late-bet": "No bet changes between the close of betting and the settlement of the roll.",
     "liveness": "After healing, the table makes progress within the scenario's time limit.",
-    "rate-limit": "A player whose operations were all rejected must wait before acting again.",
+    "rate-limit": "A player who has used up the data limit must wait before acting again.",
     "payout": "Every bet pays what the independent reference model computes.",
     "raised": "No input makes a node raise an exception.",
     "recovery": "On a LAN without cheaters, a linked quorum serves every player within 15 seconds.",

@@ -33,7 +33,7 @@ from netsim.model.host import Disk, SimulatedNode
 from netsim.model.network_model import Links
 from node.game.craps.bets import CrapsBet
 from node.game.operations import CreateSession, PlaceBet, Ready, Roll, Sit
-from node.game.params import GameParams, encode_params
+from node.game.params import KB_PER_MINUTE_MAX, GameParams, encode_params
 from node.game.receipts import DONE, BlockResult, Receipt, RollResult
 from node.recording.recorder import EntryValues, RecordedReplica, RecordingTape
 from node.replica.effects import (
@@ -90,11 +90,13 @@ def _keys_of(member: Member) -> MemberKeys:
     return MemberKeys(member.identity, member.consensus_key, member.dealing_key, member.nickname)
 
 
-SCRIPTED_PARAMS = GameParams(betting_min_ms=3_000, betting_max_ms=60_000, max_sessions=100)
+SCRIPTED_PARAMS = GameParams(
+    betting_min_ms=3_000, betting_max_ms=60_000, max_sessions=100, kb_per_minute=KB_PER_MINUTE_MAX
+)
 """Default parameters of a cluster's table.
 
 Betting may close early, so that a test can roll soon. The automatic roll comes late, so that it
-rarely precedes the test's own. A test may open further sessions.
+rarely precedes the test's own. A test may open further sessions, and act at any rate.
 """
 
 

@@ -254,6 +254,7 @@ class WorkloadSection(_Section, frozen=True):
         think: The mean time between two decisions of a player.
         sessions: For `play`: the number of sessions that run side by side at each table.
         bets_per_s: For `bets-only`: how many bets are placed or taken down per table and second.
+            More than eight for each player need a higher `kb_per_minute` in `table.rules`.
         leave_per_min: How often per minute each player leaves a seat. The player soon sits again.
         pause_per_min: How often per minute each player tries to pause the table. The players soon
             resume it.

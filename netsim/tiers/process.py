@@ -36,7 +36,7 @@ from node.bots.strategies import STRATEGIES
 from node.control.control_socket import open_control
 from node.control.requests import GetStatus
 from node.errors import OperatorError
-from node.game.params import GameParams, encode_params
+from node.game.params import KB_PER_MINUTE_MAX, GameParams, encode_params
 from node.game.registry import NUMBERS
 from node.lifecycle.stored_tables import store_new_table
 from node.network.interfaces import reserve_port
@@ -63,6 +63,7 @@ GAME_PARAMS = GameParams(
     bank=1_000_000_000,
     betting_min_ms=500,
     betting_max_ms=2_000,
+    kb_per_minute=KB_PER_MINUTE_MAX,
 )
 """Table parameters for process tests.
 

@@ -26,6 +26,7 @@ from node.cli.run_options import guests_option
 from node.cli.status import roll_to_dict
 from node.cli.table_options import game_option
 from node.errors import OperatorError, trying_to
+from node.game.params import KB_PER_MINUTE_MAX
 from node.offline.inspection import NodeSummary, common_height
 from node.storage.config import DataDir
 from node.storage.internet import NO_OPTIONS
@@ -39,7 +40,7 @@ HOST = "host"
 
 With the usual nickname, "you", the guests would read "waiting for you" about the user.
 """
-QUICK_RULES = ("betting_min_ms=2000", "betting_max_ms=4000")
+QUICK_RULES = ("betting_min_ms=2000", "betting_max_ms=4000", f"kb_per_minute={KB_PER_MINUTE_MAX}")
 """Short timers for a bots-only table, so that an offline shooter delays play only briefly."""
 
 

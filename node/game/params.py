@@ -34,6 +34,10 @@ RAKE_BP_MAX = 1_000
 """The rake is limited to 10% of a win, which is enough for a game among friends."""
 TIMER_MS_MAX = 24 * 60 * 60 * 1_000
 MINUTES_MAX = 24 * 60
+KB_PER_MINUTE_MIN = 600
+"""The default and lowest rate limit. It allows eight taps a second, which no person keeps up."""
+KB_PER_MINUTE_MAX = 10**9
+"""A rate limit at which every action is free, for benchmarks and for bots that never wait."""
 
 Chips = Annotated[int, msgspec.Meta(ge=0, le=CHIPS_MAX)]
 Timer = Annotated[int, msgspec.Meta(ge=0, le=TIMER_MS_MAX)]
@@ -155,6 +159,11 @@ class GameParams(Record, frozen=True):
     ] = 0
     minutes_played: Minutes = 0
     """The part of the time limit `minutes` that this game has used up at earlier tables."""
+    kb_per_minute: Annotated[
+        int,
+        msgspec.Meta(ge=KB_PER_MINUTE_MIN, le=KB_PER_MINUTE_MAX),
+        RuleHelp("Data limit", "kB", "What one player may add to the game's record in a minute."),
+    ] = KB_PER_MINUTE_MIN
 
 
 def dice_text(params: GameParams) -> str:

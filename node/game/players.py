@@ -9,21 +9,19 @@ from typing import NamedTuple
 import msgspec
 
 from consensus.encoding import INT_MAX, DecodeError, Uint, decode_as, encode_values
-from node.game.params import Chips
+from node.game.params import Chips, GameParams
 
 HISTORY_ROLLS = 16
 """The number of rolls in an account's history: enough for the UI, and small in a Merkle leaf."""
-OPERATION_COST_MS = 10
-"""The rate-limit cost of one operation that moves no chips, such as a refused one.
-
-The limit is a leaky bucket for each player: each such operation adds this cost to the player's
-rate-limit debt, which drains as block timestamps advance. A player can thus add about 100 such
-operations per second to the chain, instead of thousands.
-"""
-BURST_ALLOWANCE_MS = 1_000
+ACTION_COST_BYTES = 1_000
+"""What the rate limit adds to an action's size, for the block and certificate that it can cause."""
+OPERATION_COST_BYTES = 100
+"""What the rate limit adds for each operation, which is short but takes time to execute."""
+BURST_ALLOWANCE_MS = 60_000
 """The rate-limit debt that a player may build up before their next action is delayed.
 
-It allows a burst of 100 operations, which is more than a person can enter at once.
+The limit is a leaky bucket for each player: every action adds to the debt, which drains as block
+timestamps advance. A player may use a whole minute's allowance at once.
 """
 _ENTRY = struct.Struct(">QQQQ")
 _OLDER_HISTORY_BYTES = (HISTORY_ROLLS - 1) * _ENTRY.size
@@ -56,7 +54,7 @@ class Account(msgspec.Struct, gc=False):
     owed_ms: int = 0
     """The block time at which the player's full rate-limit allowance is back (PROTOCOL 11.9).
 
-    Each operation that moves no chips pushes this time ahead by `OPERATION_COST_MS`.
+    Each action pushes this time ahead by its `action_cost_ms`.
     """
     history: bytes = b""
     """The player's recent rolls as packed `RollHistoryEntry` values, oldest first.
@@ -76,9 +74,9 @@ class Account(msgspec.Struct, gc=False):
         """The earliest block time at which the rate limit allows this player's next action."""
         return max(self.owed_ms - BURST_ALLOWANCE_MS, 0)
 
-    def charge(self, operations: int, time_ms: int) -> None:
-        """Count a number of operations that moved no chips against the player's rate limit."""
-        self.owed_ms = min(max(self.owed_ms, time_ms) + operations * OPERATION_COST_MS, INT_MAX)
+    def charge(self, cost_ms: int, time_ms: int) -> None:
+        """Count an action in the block at `time_ms` against the player's rate limit."""
+        self.owed_ms = min(max(self.owed_ms, time_ms) + cost_ms, INT_MAX)
 
     def record_roll(self, session: int, number: int, won: int, lost: int) -> None:
         """Add a settled roll to the totals and the history, keeping the last `HISTORY_ROLLS`."""
@@ -93,6 +91,12 @@ class Account(msgspec.Struct, gc=False):
     def roll_history(self) -> tuple[RollHistoryEntry, ...]:
         """Return the player's most recent settled rolls, oldest first."""
         return tuple(RollHistoryEntry(*entry) for entry in _ENTRY.iter_unpack(self.history))
+
+
+def action_cost_ms(size_bytes: int, operations: int, params: GameParams) -> int:
+    """Return the time in which the rate limit allows one action of this size (PROTOCOL 11.9)."""
+    cost_bytes = size_bytes + ACTION_COST_BYTES + operations * OPERATION_COST_BYTES
+    return cost_bytes * 60 // params.kb_per_minute
 
 
 def parse_account(leaf: bytes) -> Account:

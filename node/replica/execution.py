@@ -19,18 +19,9 @@ from consensus.protocol.messages import BODY_BYTES_MAX, BlockFlag, BlockHash, Bo
 from consensus.protocol.timing import TIMER_MS_MAX
 from consensus.protocol.validators import Validators
 from consensus.simplex.engine import BuiltBlock
-from node.game.operations import (
-    CreateSession,
-    PlaceBet,
-    PlaceBets,
-    Reduce,
-    Roll,
-    SetPaused,
-    TakeDown,
-    Tick,
-    weight,
-)
+from node.game.operations import CreateSession, Roll, SetPaused, Tick
 from node.game.params import OPENING_STACK_MAX, JoinRule
+from node.game.players import action_cost_ms
 from node.game.receipts import DONE, BlockResult, Receipt, ReceiptCode, RollResult
 from node.game.session import SHORT_WINDOW_MS, GameSession
 from node.replica.batch_wait import BatchWait
@@ -81,7 +72,6 @@ which takes 0.1 ms or more.
 """
 _JUSTIFICATION_BYTES = 64 << 10
 _DEAL_CERTIFICATE, _SETTLEMENT = 1, 2
-_MOVES_CHIPS = frozenset({PlaceBet, PlaceBets, Reduce, TakeDown})
 
 
 class Execution:
@@ -539,17 +529,11 @@ class _Transition:
         game, player, operations = self.game, action.player, action.operations
         is_removed = self.membership.is_removed(player)
         receipts = None if is_removed else game.apply_batch(player, operations, first)
-        if receipts is not None:
-            charged_count = len([receipt for receipt in receipts if receipt.code])
-        else:
-            receipts, charged_count = [], 0
-            for index, operation in enumerate(operations, first):
-                receipts.append(self._apply_one(player, operation, index))
-                if receipts[-1].code or type(operation) not in _MOVES_CHIPS:
-                    charged_count += weight(operation)
-        if charged_count:
-            # `next_seq` has already copied this account
-            game.accounts[player].charge(charged_count, self.time_ms)
+        if receipts is None:
+            numbered = enumerate(operations, first)
+            receipts = [self._apply_one(player, operation, index) for index, operation in numbered]
+        cost_ms = action_cost_ms(len(action.envelope), action.weight, game.params)
+        game.accounts[player].charge(cost_ms, self.time_ms)  # `next_seq` has copied this account.
         return tuple(receipts)
 
     def _apply_one(self, player: int, operation: AnyOperation, index: int) -> Receipt:

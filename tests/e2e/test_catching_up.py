@@ -10,7 +10,7 @@ from node.bots.strategies import STRATEGIES
 from node.control.control_socket import ControlClient, open_control
 from node.game.craps.bets import CrapsBet
 from node.game.operations import CreateSession, PlaceBet, Sit, TakeDown
-from node.game.params import GameParams, encode_params
+from node.game.params import KB_PER_MINUTE_MAX, GameParams, encode_params
 from node.game.registry import CRAPS
 from node.lifecycle.node import Node
 from node.lifecycle.stored_tables import store_new_table
@@ -53,7 +53,9 @@ class RestartableNode:
             return await client.view()
 
 
-SEATING = make_table(4, params=encode_params(GameParams(betting_min_ms=0)))
+SEATING = make_table(
+    4, params=encode_params(GameParams(betting_min_ms=0, kb_per_minute=KB_PER_MINUTE_MAX))
+)
 
 
 async def fill_blocks(node: RestartableNode, count: int) -> None:

@@ -541,10 +541,7 @@ def _impure_execution(patcher: Patcher) -> None:
 
 @bug("no-spam-delay", rule="rate-limit", scenario="invalid-bet-spammer", seeds=3)
 def _no_spam_delay(patcher: Patcher) -> None:
-    """Actions that move no chips are not delayed.
-
-    This disables the rate limit that keeps a player from spamming the table at no cost.
-    """
+    """The rate limit delays no action, so a player can spam the table at no cost."""
     patcher.patch(Account, "free_ms", property(lambda _account: 0))
 
 

@@ -21,7 +21,7 @@ from netsim.checkers.invariants import InvariantViolationError
 from netsim.cluster.craps_cluster import CrapsCluster
 from node.game.craps.board import POINT
 from node.game.operations import PlaceBet, Roll, Sit
-from node.game.params import GameParams
+from node.game.params import KB_PER_MINUTE_MAX, GameParams
 from node.group import evidence
 from node.group.standings import Decision, HeldResult, Source, counted, merge, standings
 from node.group.summary import Result, Summary, summarize, summary_id
@@ -41,7 +41,7 @@ This is long enough for it to receive the shares of all other validators.
 """
 CONTINUE_MS = 10_000
 """The virtual time within which the table that replaces a stopped one must complete a roll."""
-_PARAMS = GameParams(betting_min_ms=0)
+_PARAMS = GameParams(betting_min_ms=0, kb_per_minute=KB_PER_MINUTE_MAX)
 _VOTING_FRAMES = frozenset({FrameType.VOTE, FrameType.CERTIFICATE})
 
 

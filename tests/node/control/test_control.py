@@ -31,7 +31,7 @@ from node.errors import (
     TableClosedError,
 )
 from node.game.operations import CreateSession, PlaceBet, Ready, Sit
-from node.game.params import GameParams, encode_params
+from node.game.params import KB_PER_MINUTE_MAX, GameParams, encode_params
 from node.game.receipts import Receipt
 from node.lifecycle.node import Node
 from node.replica.effects import BlockExecuted, SubmissionResult
@@ -49,7 +49,7 @@ SUBMIT_LINE = b'{"do":"Submit","with":{"operations":[%s]}}\n' % msgspec.json.enc
 @contextlib.asynccontextmanager
 async def stalled_node(data_dir: Path) -> AsyncIterator[Node]:
     """Run a node whose table has no quorum, and so finalizes nothing. Fail after 10 seconds."""
-    params = GameParams(max_sessions=100, sessions_per_player=100)
+    params = GameParams(max_sessions=100, sessions_per_player=100, kb_per_minute=KB_PER_MINUTE_MAX)
     table, keys, _ = make_table(2, params=encode_params(params))
     with trio.fail_after(10):
         async with running_node(DataDir(data_dir), table, keys[0]) as node:

@@ -5,7 +5,7 @@ import pytest
 from netsim.cluster.craps_cluster import CRAPS, CrapsCluster
 from node.game.craps.bets import CrapsBet
 from node.game.operations import CreateSession, PlaceBet, Sit
-from node.game.params import GameParams
+from node.game.params import KB_PER_MINUTE_MAX, GameParams
 from node.game.receipts import DONE, BlockResult
 from node.replica import batch_wait
 from node.replica.batch_wait import BUSY_STREAK, SLOW_DELTA_MS, BatchWait
@@ -17,7 +17,9 @@ BET = PlaceBet(0, CrapsBet.FIELD, 0, 1)
 @pytest.fixture
 def table() -> CrapsCluster:
     """Return a cluster of four players seated in one session."""
-    table = CrapsCluster(4, seed=1, params=GameParams(buy_in=10_000, bank=10**9))
+    table = CrapsCluster(
+        4, seed=1, params=GameParams(buy_in=10_000, bank=10**9, kb_per_minute=KB_PER_MINUTE_MAX)
+    )
     table.submit_and_wait(0, CreateSession(CRAPS))
     for player in range(4):
         table.submit_and_wait(player, Sit(0))

@@ -30,7 +30,7 @@ from node.game.operations import (
     TakeDown,
 )
 from node.game.params import CHIPS_MAX, OPENING_STACK_MAX, GameParams, JoinRule
-from node.game.players import BURST_ALLOWANCE_MS, OPERATION_COST_MS
+from node.game.players import BURST_ALLOWANCE_MS
 from node.game.receipts import ReceiptCode
 from node.game.session import Phase
 from node.replica import mempool
@@ -216,18 +216,23 @@ def test_block_with_too_many_protocol_entries_is_rejected() -> None:
     assert ExecutionHarness(4).execute(header, oversized_body) == error
 
 
+def flood(*operations: AnyOperation) -> list[Action]:
+    """Return player 0's first three actions, whose 7,200 operations exceed the rate limit."""
+    repeated = operations * (2_400 // len(operations))
+    return [sign_action(KEYS[0], CHAIN, 0, seq, repeated) for seq in (1, 2, 3)]
+
+
 def test_player_who_floods_refused_operations_is_rate_limited_and_others_are_not() -> None:
-    validator = ExecutionHarness(4)
-    operation_count = 2 * BURST_ALLOWANCE_MS // OPERATION_COST_MS
-    flood = sign_action(KEYS[0], CHAIN, 0, 1, [PlaceBet(0, 1, 0, 10)] * operation_count)
-    leader = ExecutionHarness(4)
-    block = leader.build(flood, bet(1, 1))
+    validator, leader = ExecutionHarness(4), ExecutionHarness(4)
+    actions = flood(PlaceBet(0, 1, 0, 10))
+    block = leader.build(*actions, bet(1, 1))
     assert leader.execute(*block) is validator.execute(*block) is None
-    free_ms = block[0].time_ms + operation_count * OPERATION_COST_MS - BURST_ALLOWANCE_MS
+    cost_ms = sum(len(action.envelope) // 10 + 100 + 24_000 for action in actions)
+    free_ms = block[0].time_ms + cost_ms - BURST_ALLOWANCE_MS
     accounts = validator.execution.final.game.accounts
-    assert [account.free_ms for account in accounts] == [free_ms, 20, 0, 0]
+    assert [account.free_ms for account in accounts] == [free_ms, 0, 0, 0]
     early_block = leader.build(
-        sign_action(KEYS[0], CHAIN, 0, 2, [Ready(0)]), bet(1, 2), time_ms=free_ms - 1
+        sign_action(KEYS[0], CHAIN, 0, 4, [Ready(0)]), bet(1, 2), time_ms=free_ms - 1
     )
     assert early_block[1].actions == (bet(1, 2).envelope,)
     timely_block = leader.build(time_ms=free_ms)
@@ -240,13 +245,35 @@ def test_player_who_floods_refused_operations_is_rate_limited_and_others_are_not
     assert validator.execute(*timely_block) is None
 
 
+@pytest.mark.parametrize(
+    ("actions", "pairs", "kb_per_minute", "is_limited"),
+    [(1, 1, 600, False), (16, 1, 600, True), (1, 100, 600, True), (1, 100, 10**9, False)],
+    ids=["a fast person", "many small actions", "large actions", "a benchmark"],
+)
+def test_player_who_places_and_takes_down_bets_adds_no_more_than_the_rules_allow(
+    actions: int, pairs: int, kb_per_minute: int, *, is_limited: bool
+) -> None:
+    """The player offers this many actions seven times a second, for seven seconds."""
+    leader = ExecutionHarness(1, params=GameParams(kb_per_minute=kb_per_minute))
+    assert leader.apply(0, Sit(0)) == ReceiptCode.DONE
+    operations: list[AnyOperation] = [PlaceBet(0, 1, 0, 10), TakeDown(0, 1, 0)]
+    stored = 0
+    for time_ms in range(2_000, 9_000, 140):
+        seqs = range(stored + 2, stored + 2 + actions)
+        offered = (sign_action(KEYS[0], CHAIN, 0, seq, operations * pairs) for seq in seqs)
+        header, body = leader.build(*offered, time_ms=time_ms)
+        assert leader.execute(header, body) is None
+        stored += len(body.actions)
+    assert (stored < 50 * actions) == is_limited
+    # Only the last block may exceed the allowance for a minute and seven seconds.
+    assert (stored - actions) * (1_000 + 200 * pairs) <= kb_per_minute * 67_000 // 60
+    assert is_limited or leader.execution.final.game.accounts[0].owed_ms <= 9_000, "no debt grows"
+
+
 def test_rate_limited_action_does_not_trigger_a_new_block_until_the_limit_expires() -> None:
     validator = ExecutionHarness(4)
-    flood = sign_action(
-        KEYS[0], CHAIN, 0, 1, [Ready(0)] * (2 * BURST_ALLOWANCE_MS // OPERATION_COST_MS)
-    )
-    assert validator.execute(*ExecutionHarness(4).build(flood)) is None
-    validator.pool.add(sign_action(KEYS[0], CHAIN, 0, 2, [Ready(0)]))
+    assert validator.execute(*ExecutionHarness(4).build(*flood(Ready(0)))) is None
+    validator.pool.add(sign_action(KEYS[0], CHAIN, 0, 4, [Ready(0)]))
     execution, free_ms = validator.execution, validator.execution.final.game.accounts[0].free_ms
     assert not execution.set_clocks(1, free_ms - 7, 1)
     assert not execution.has_work(validator.tip)

@@ -9,6 +9,7 @@ from netsim.cluster.craps_cluster import CrapsCluster
 from netsim.model.distributions import DurationDistribution
 from netsim.model.network_model import Links
 from node.game.operations import CreateSession, Ready
+from node.game.params import GameParams
 from node.replica import mempool, rebroadcast
 from node.replica.effects import PeerId
 from node.replica.mempool import ACTIONS_AHEAD_MAX, sign_action
@@ -24,7 +25,7 @@ REFUSED = Ready(9)
 def table() -> CrapsCluster:
     """Four validators and a follower, whose actions reach a block only by being sent."""
     lan = Links(latency=DurationDistribution("uniform(1ms,4ms)"), stream=True)
-    table = CrapsCluster(4, seed=1, links=lan, newcomers=1, damaged=[PLAYER])
+    table = CrapsCluster(4, seed=1, links=lan, newcomers=1, damaged=[PLAYER], params=GameParams())
     table.join(FOLLOWER)
     table.network.run(table.network.now_ms + 1_000)
     return table
@@ -54,8 +55,9 @@ def submit_lost_action(table: CrapsCluster) -> None:
 def test_rate_limited_action_does_not_keep_another_from_being_resent(
     table: CrapsCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    send_action(table, 1, 2_800)
-    table.network.run(table.network.now_ms + 1_000)
+    for _ in range(3):
+        send_action(table, 1, 2_800)
+        table.network.run(table.network.now_ms + 1_000)
     parked = send_action(table, 1, 2_800)
     monkeypatch.setattr(rebroadcast, "RESEND_BYTES_MAX", len(parked))
     table.network.run(table.network.now_ms + 1_000)

@@ -18,7 +18,7 @@ from consensus.protocol.messages import FrameType
 from node.clock import wall_clock_ms
 from node.game.craps.bets import CrapsBet
 from node.game.operations import CreateSession, Operation, PlaceBet, Roll, Sit, TakeDown
-from node.game.params import GameParams, encode_params
+from node.game.params import KB_PER_MINUTE_MAX, GameParams, encode_params
 from node.game.receipts import ReceiptCode
 from node.lifecycle.node import Node
 from node.network.mesh import LocalLinkProvider
@@ -36,7 +36,7 @@ from tests.node.tables import HOST, make_table
 from transport.base import Address, Counters
 from transport.endpoint import dial
 
-PARAMS = GameParams(betting_min_ms=0)
+PARAMS = GameParams(betting_min_ms=0, kb_per_minute=KB_PER_MINUTE_MAX)
 PASS = PlaceBet(0, CrapsBet.PASS, 0, 10)
 
 
