@@ -197,7 +197,9 @@ class TimelineBuilder:
                         text = f"view {record.view} of epoch {record.epoch} was nullified"
                         yield self._event("view-change", text, view=record.view)
                     elif isinstance(record, EvidenceLogged):
-                        yield self._event("evidence", "proof of cheating stored", peer=record.slot)
+                        yield self._event(
+                            "evidence", "proof of an offence stored", peer=record.slot
+                        )
             case SubmissionResult(_, height, receipt):
                 yield self._event("receipt", describe(receipt, rules), block=height)
             case PeerFault(peer, fault):

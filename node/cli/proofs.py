@@ -338,9 +338,9 @@ def _result_text(result: dict[str, Any]) -> str:
             f"rolls   {result['rolls']:,} rolls and {result['payouts']:,} payouts recomputed",
             f"chips   {result['chips']:,} after every block, equal to the number issued",
         ]
-        for cheat in result["convictions"]:
-            proof = f"proven in block {cheat['height']:,}"
-            lines.append(f"cheat   {cheat['name']} {cheat['offence']}: {proof}")
+        for conviction in result["convictions"]:
+            proof = f"proven in block {conviction['height']:,}"
+            lines.append(f"offence {conviction['name']} {conviction['offence']}; {proof}")
     else:
         lines += [f"roll    {_roll_text(roll, result['session'])}" for roll in result["rolls"]]
     if "bet" in result:

@@ -146,7 +146,7 @@ def _status_to_dict(
 
 def _member_text(member: Mapping[str, object]) -> str:
     """Return a member's name, with notes on anything unusual about their status."""
-    notes = [f"caught cheating: {member['offence']}"] if member["cheated"] else []
+    notes = [str(member["offence"])] if member["cheated"] else []
     if member["removed"]:
         notes.append("removed")
     elif member["guest"]:

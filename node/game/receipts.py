@@ -95,7 +95,7 @@ class ReceiptCode(RefusalCode):
     TOO_LATE = 57, "too late for that roll: check the table, and try again"
     CHEATED = (
         60,
-        "this seat was caught cheating, so it can no longer vote; it can still play",
+        "this seat signed twice or cheated, so it can no longer vote; it can still play",
     )
     KEYS_FOR_WRONG_EPOCH = (
         62,

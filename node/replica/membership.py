@@ -912,13 +912,15 @@ class Membership(msgspec.Struct, eq=False):
         self._root = None
 
 
+_SIGNED_TWICE = "signed twice: cheating, or two copies"
+"""Two running copies of an honest player's data directory leave the same evidence as a cheater."""
 OFFENCES = {
-    OffenceKind.TWO_NOTARIZE: "voted for two blocks in one view",
-    OffenceKind.NULLIFY_AND_FINALIZE: "voted both to skip a view and to finalize its block",
-    OffenceKind.TWO_FINALIZE: "voted to finalize two blocks in one view",
-    OffenceKind.TWO_DEALINGS: "dealt two conflicting sets of dice secrets",
-    OffenceKind.FALSE_SHARE: "revealed a false share of a dice secret",
-    OffenceKind.FALSE_DEALING: "dealt dice secrets that could not be reconstructed",
+    OffenceKind.TWO_NOTARIZE: f"{_SIGNED_TWICE} (voted for two blocks in one view)",
+    OffenceKind.NULLIFY_AND_FINALIZE: f"{_SIGNED_TWICE} (voted to skip and to finalize one view)",
+    OffenceKind.TWO_FINALIZE: f"{_SIGNED_TWICE} (voted to finalize two blocks in one view)",
+    OffenceKind.TWO_DEALINGS: f"{_SIGNED_TWICE} (dealt two conflicting sets of dice secrets)",
+    OffenceKind.FALSE_SHARE: "cheated: revealed a false share of a dice secret",
+    OffenceKind.FALSE_DEALING: "cheated: dealt dice secrets that could not be reconstructed",
 }
 """Player-facing description of each offence. Each text follows the offender's name."""
 
@@ -929,12 +931,12 @@ def offence_text(member: Member) -> str:
 
 
 def conviction_text(name: str, offence: str, *, votes: bool) -> str:
-    """Return the message that tells players that a member was convicted of cheating.
+    """Return the message that tells players that a member was convicted of an offence.
 
     Pass `votes=True` if the member is still a validator, which it remains until the epoch ends.
     """
     consequence = "will lose their vote" if votes else "can no longer vote"
-    return f"{name} was caught cheating and {consequence}: {name} {offence}"
+    return f"{name} {consequence}, because {name} {offence}"
 
 
 def member_to_dict(membership: Membership, slot: int) -> dict[str, object]:

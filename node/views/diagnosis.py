@@ -213,10 +213,7 @@ def _with_offenders(status: ReplicaStatus, diagnosis: Diagnosis) -> Diagnosis:
             )
         elif slot in status.accused:
             offence = status.accused[slot]
-            player.append(
-                f"{name} was caught cheating, which an upcoming block will record: {name} "
-                f"{OFFENCES[offence]}"
-            )
+            player.append(f"an upcoming block will record that {name} {OFFENCES[offence]}")
             developer.append(f"evidence of {offence.name} against {name} is waiting for a block")
         else:
             continue

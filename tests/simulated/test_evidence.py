@@ -130,8 +130,8 @@ def test_diagnosis_names_offender_and_offence_until_offender_is_removed(
     for _ in range(2):  # the second pass runs after a restart
         diagnosis = diagnose()
         assert diagnosis.player.endswith(
-            "; player 1 was caught cheating, which an upcoming block will record: player 1 "
-            "voted for two blocks in one view"
+            "; an upcoming block will record that player 1 signed twice: cheating, or two copies "
+            "(voted for two blocks in one view)"
         )
         assert diagnosis.developer.endswith(
             "; evidence of TWO_NOTARIZE against player 1 is waiting for a block"
@@ -141,8 +141,8 @@ def test_diagnosis_names_offender_and_offence_until_offender_is_removed(
         table.network.boot(0)
     bet_until_convicted(table)
     assert diagnose().player.endswith(
-        "; player 1 was caught cheating and will lose their vote: player 1 voted for two blocks "
-        "in one view"
+        "; player 1 will lose their vote, because player 1 signed twice: cheating, or two copies "
+        "(voted for two blocks in one view)"
     )
     assert diagnose().developer.endswith(
         "; player 1 is convicted of TWO_NOTARIZE, no longer leads, and is removed at the next seal"

@@ -50,15 +50,15 @@ def test_audit_names_the_offender_and_rolls_and_bets_remain_provable(
     if strategy == "equivocator":
         possible = {OFFENCES[item] for item in list(OffenceKind)[:3]}
     assert conviction.offence in possible
+    copies_can_do_it = not kind.name.startswith("FALSE_")
+    assert ("signed twice: cheating, or two copies" in conviction.offence) == copies_can_do_it
     assert conviction == Conviction(conviction.height, member.nickname, conviction.offence)
     assert 0 < conviction.height < table.replicas[0].final.height
     member_dict = member_to_dict(table.replicas[0].final.membership, 3)
     assert (member_dict["cheated"], member_dict["offence"]) == (True, conviction.offence)
-    assert (
-        _member_text(member_dict) == f"player 3 (caught cheating: {conviction.offence}, not voting)"
-    )
+    assert _member_text(member_dict) == f"player 3 ({conviction.offence}, not voting)"
     assert run_command(["verify", str(tmp_path)]) == 0
-    assert f"cheat   player 3 {conviction.offence}: proven in block" in capsys.readouterr().out
+    assert f"offence player 3 {conviction.offence}; proven in block" in capsys.readouterr().out
     assert run_command(["verify", str(tmp_path), "--json"]) == 0
     convictions = json.loads(capsys.readouterr().out)["convictions"]
     assert convictions == [

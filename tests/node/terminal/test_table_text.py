@@ -531,10 +531,10 @@ def test_calling_a_bet_off_or_back_to_default_is_announced() -> None:
 def test_cheater_is_announced_once_with_the_offence_and_stays_listed_in_the_table() -> None:
     carla = replace(CARLA, cheated=True, votes=False, wants_vote=False, offence="dealt twice")
     after = replace(TABLE, players=(ANNA, BEN, carla, DMITRI))
-    announcement = "carla was caught cheating and will lose their vote: carla dealt twice."
+    announcement = "carla will lose their vote, because carla dealt twice."
     assert describe_changes(TABLE, after) == [f"  {announcement}"]
     assert describe_changes(after, after) == []
-    notice = "carla was caught cheating and can no longer vote: carla dealt twice."
+    notice = "carla can no longer vote, because carla dealt twice."
     assert f"  {notice}" in render_table(after, ()).splitlines()
 
 

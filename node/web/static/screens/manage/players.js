@@ -62,7 +62,7 @@ function playerRow(player, index) {
   const isMe = index === view.me;
   const { net } = player;
   const problem = player.cheated
-    ? WORDS.cheated
+    ? capitalize(player.offence)
     : view.offline.includes(player.name) && WORDS.offline;
   const role = index === view.shooter ? WORDS.shooter : !player.seated && WORDS.away;
   const path = view.connections[index];

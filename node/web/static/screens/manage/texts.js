@@ -74,7 +74,6 @@ export const TEXT = {
     offline: "Offline",
     away: "Not seated",
     computerOf: "{name}’s computer",
-    cheated: "Caught cheating",
     stack: "stack ",
     net: "net ",
     remove: "Remove",
