@@ -167,7 +167,7 @@ def test_summary_gives_the_viewers_place_and_names_a_tie(
         const { summary } = await import('/screens/results/panels.js');
         const { patch } = await import('/lib/dom.js');
         const parent = document.createElement('div');
-        patch(parent, summary('Friday', null, ranking, 'final'));
+        patch(parent, summary('Friday', null, ranking, 'final', 0));
         return parent.textContent;
     }"""
     assert text in static_page.evaluate(script, ranking)
@@ -192,7 +192,29 @@ def test_summary_names_the_best_player_and_never_the_bank(
         const { summary } = await import('/screens/results/panels.js');
         const { patch } = await import('/lib/dom.js');
         const parent = document.createElement('div');
-        patch(parent, summary('Friday', charts, ranking, 'final'));
+        patch(parent, summary('Friday', charts, ranking, 'final', 0));
         return parent.querySelector('h1').textContent;
     }"""
     assert static_page.evaluate(script, [charts, ranking]) == text
+
+
+@pytest.mark.parametrize(
+    ("on_hold", "text"),
+    [
+        (1_010, "The lead depends on the unsettled roll.Your result is at least"),
+        (495, "The lead depends on the unsettled roll.Your result is at least"),
+        (494, "Anna is ahead.You are 1st of 2"),
+    ],
+)
+def test_summary_names_no_leader_or_place_that_chips_on_hold_could_change(
+    static_page: Page, on_hold: int, text: str
+) -> None:
+    ranking = [{"name": "Anna", "net": -5, "isMe": True}, {"name": "Ben", "net": -500}]
+    script = """async ([ranking, onHold]) => {
+        const { summary } = await import('/screens/results/panels.js');
+        const { patch } = await import('/lib/dom.js');
+        const parent = document.createElement('div');
+        patch(parent, summary('Friday', null, ranking, 'open', onHold));
+        return parent.textContent;
+    }"""
+    assert text in static_page.evaluate(script, [ranking, on_hold])

@@ -44,27 +44,32 @@ function headline(ranking, phase) {
  * @param {?GameCharts} charts
  * @param {Line[]} everyone
  * @param {Phase} phase
+ * @param {number} onHold The most that an unsettled roll can add to anyone's net. A winner or a
+ *   place that it could change is not named.
  */
-export function summary(name, charts, everyone, phase) {
+export function summary(name, charts, everyone, phase, onHold) {
   // Someone who only watched must not beat those who played and lost.
   /** @param {Line} line */
-  const hasWatched = ({ row = -1 }) =>
-    !charts?.gaps.length && charts?.bankrolls[row]?.every((n) => !n);
+  const hasWatched = ({ row = -1, net }) =>
+    !net && !charts?.gaps.length && charts?.bankrolls[row]?.every((n) => !n);
   const ranking = everyone.filter((player) => !hasWatched(player));
   const me = ranking.find((player) => player.isMe);
   const facts = [name, charts && counted(charts.rolls, "roll"), duration(charts?.duration_ms ?? 0)];
   const place = me && ordinal(1 + ranking.findIndex((player) => player.net === me.net));
   const isTied = ranking.filter((player) => player.net === me?.net).length > 1;
+  /** @param {Line} line */
+  const mayMove = (line) =>
+    everyone.some((other) => other !== line && Math.abs(other.net - line.net) <= onHold);
+  const title =
+    onHold && ranking.slice(0, 1).every(mayMove) ? TEXT.undecided : headline(ranking, phase);
+  const placeText =
+    me && onHold && mayMove(me) ? TEXT.atLeast : TEXT[isTied ? "tied" : "place"][phase];
   return h(
     "div.summary",
     { role: "status" },
-    h("div", h("p.rules", facts.filter(Boolean).join(" · ")), h("h1", headline(ranking, phase))),
+    h("div", h("p.rules", facts.filter(Boolean).join(" · ")), h("h1", title)),
     me &&
-      h(
-        "p.mine",
-        h("span", fill(TEXT[isTied ? "tied" : "place"][phase], { place, count: ranking.length })),
-        netChips(me.net),
-      ),
+      h("p.mine", h("span", fill(placeText, { place, count: ranking.length })), netChips(me.net)),
   );
 }
 

@@ -80,7 +80,7 @@ function drawReport({ standings, charts }, me) {
   const wideWidth = hasThreeColumns ? 440 : 652;
   const chartWidth = innerWidth >= WIDE_MIN_WIDTH ? wideWidth : Math.min(innerWidth, 640) - 48;
   return [
-    panels.summary(result.name, charts, ranking, phase),
+    panels.summary(result.name, charts, ranking, phase, standings.game.on_hold),
     TEXT.status[result.status] && h("p.note", TEXT.status[result.status]),
     standings.tables.map((table) => panels.decision(table.result, decide)),
     h(
@@ -116,8 +116,9 @@ function drawLastState(error) {
       return { name, bought_in, net, stack: bought_in + net, color, isMe };
     })
     .sort((a, b) => b.net - a.net);
+  const isSettled = game.view.sessions.every((session) => session.betting);
   return [
-    panels.summary(game.view.table, null, ranking, "final"),
+    panels.summary(game.view.table, null, ranking, "final", isSettled ? 0 : Infinity),
     h("p.note", error ? TEXT.noReport : TEXT.loading),
     game.view.layout > 0 && h("p.note", TEXT.faceValue),
     h("div.columns", h("div", panels.ledger(ranking, "final", 0))),

@@ -22,6 +22,8 @@ export const TEXT = {
       even: "Everyone is even.",
     },
   },
+  undecided: "The lead depends on the unsettled roll.",
+  atLeast: "Your result is at least",
   place: { final: "You finished {place} of {count}", open: "You are {place} of {count}" },
   tied: { final: "You tied for {place} of {count}", open: "You are tied for {place} of {count}" },
   /** @type {Record<string, string>} */
