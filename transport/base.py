@@ -91,6 +91,10 @@ class PathInfo(NamedTuple):
     forwarder: bytes = b""
     """For a forwarded link, the identity key of the first member that forwards it; else empty."""
     starts_over_bluetooth: bool = False
+    via: bytes = b""
+    """The third party that was asked to carry the link: a member's identity key, or a broker's
+    label. It is empty for a direct link.
+    """
 
 
 class MonitoredPath(Protocol):

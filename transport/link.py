@@ -25,6 +25,7 @@ from transport.base import (
     LinkRefused,
     PathInfo,
 )
+from transport.delay_meter import TIMING, DelayMeter
 from transport.framing import FrameReader, join_frames
 from transport.in_transit import InTransit
 from transport.noise import CipherState, Handshake, NoiseError
@@ -287,6 +288,8 @@ class Link:
         self.idle_timeout_seconds = IDLE_TIMEOUT_SECONDS
         """How long the link stays open without receiving a byte."""
         self._carrier = carrier
+        self._meter = DelayMeter(trio.current_time()) if carrier.path.via else None
+        self._header_bytes = COUNT_BYTES + (TIMING.size if self._meter else 0)
         self._sending, self._receiving = sending, receiving
         self._counters = counters
         self._reader = FrameReader(MESSAGE_BYTES_MAX)
@@ -306,6 +309,11 @@ class Link:
     def path(self) -> PathInfo:
         """The transport name, round-trip time and loss rate of this link."""
         return self._carrier.path
+
+    @property
+    def delay_seconds(self) -> float:
+        """The recent round-trip time to the peer if a third party carries the link, or else 0."""
+        return self._meter.seconds(trio.current_time()) if self._meter else 0.0
 
     @property
     def idle_seconds(self) -> float:
@@ -448,7 +456,10 @@ class Link:
                 self._receiving.rekey()
             self._counters.bytes_received += len(record)
             self._on_acknowledgement(int.from_bytes(plaintext[:COUNT_BYTES]))
-            frames = self._reader.feed(plaintext[COUNT_BYTES:])
+            frames = self._reader.feed(plaintext[self._header_bytes :])
+            if self._meter and len(plaintext) >= self._header_bytes:
+                timing = plaintext[COUNT_BYTES : self._header_bytes]
+                self._meter.on_received(timing, trio.current_time(), is_ping=frames == [b""])
             for frame in frames:
                 if frame:
                     self._ready.append(frame)
@@ -456,7 +467,7 @@ class Link:
                     self._pings += 1
             # An honest peer fills every record that completes no frame. Count a shorter one as a
             # ping, so that it is throttled too.
-            if not frames and len(plaintext) < COUNT_BYTES + RECORD_DATA_BYTES_MAX:
+            if not frames and len(plaintext) < self._header_bytes + RECORD_DATA_BYTES_MAX:
                 self._pings += 1
 
     def _on_acknowledgement(self, count: int) -> None:
@@ -495,9 +506,11 @@ class Link:
         self._counters.writes += 1
         self._counters.bytes_sent += len(stream)
         for start in range(0, len(stream), RECORD_DATA_BYTES_MAX):
-            count = (self._receiving.nonce % _COUNT_MODULUS).to_bytes(COUNT_BYTES)
+            header = (self._receiving.nonce % _COUNT_MODULUS).to_bytes(COUNT_BYTES)
+            if self._meter:
+                header += self._meter.stamp(trio.current_time())
             record = self._sending.encrypt(
-                b"", count + stream[start : start + RECORD_DATA_BYTES_MAX]
+                b"", header + stream[start : start + RECORD_DATA_BYTES_MAX]
             )
             if self._sending.nonce % REKEY_RECORDS == 0:
                 self._sending.rekey()

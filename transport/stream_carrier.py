@@ -104,12 +104,9 @@ class StreamCarrier:
 
     def _tcp_info(self) -> bytes:
         """Return the kernel's `struct tcp_info` for this socket, or empty bytes outside Linux."""
-        if TCP_INFO is None:
+        if TCP_INFO is None or not isinstance(self._stream, trio.SocketStream):
             return b""
         with contextlib.suppress(OSError):
-            assert isinstance(self._stream, trio.SocketStream), (
-                "the only trio streams in use are TCP sockets"
-            )
             info: bytes = self._stream.socket.getsockopt(
                 socket.IPPROTO_TCP, TCP_INFO, _TCP_INFO_BYTES
             )

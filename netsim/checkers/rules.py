@@ -40,6 +40,7 @@ RULES = {
     "evidence": "Evidence never convicts an honest node.",
     "finality": "A node's finalized height never decreases.",
     "halt": "An honest node does not halt.",
+    "hostage": "A forwarder or relay keeps a table below 80% of its pace for at most 30 s in all.",
     "hung": "Every seed finishes within the time limit.",
     "inclusion": "Betting does not close without a connected honest player's timely bet.",
     "late-bet": "No bet changes between the close of betting and the settlement of the roll.",

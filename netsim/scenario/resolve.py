@@ -29,7 +29,7 @@ _SWARM_DRAW_ORDER: tuple[type[s.Fault], ...] = (
     s.LatencySpike, s.Throttle, s.VersionChange, s.DegradedLinks, s.Wipe, s.FollowerFlood,
     s.Removal, s.GameEnd, s.DegradedRelay, s.RelayDown, s.RelayDisconnect, s.FaultyLeader,
     s.Distance, s.HonestRestore, s.OmitFrames, s.DelayFrames, s.ReplayFrames, s.Lie, s.RefuseLinks,
-    s.Meddle, s.Censor,
+    s.Meddle, s.Censor, s.FaultyForwarder,
 )  # fmt: skip
 """Order in which swarm testing draws, for each kind of fault, whether a seed omits it.
 

@@ -627,6 +627,28 @@ class VersionChange(NodeFault, tag="version", frozen=True):
     adds: Probability = 0.3
 
 
+Forwards = Literal["honest", "delay", "delay-large", "stall", "trickle", "drop", "close"]
+
+
+class FaultyForwarder(NodeFault, tag="faulty-forwarder", frozen=True):
+    """Full nodes send no votes or blocks, and mistreat the links that they forward for others.
+
+    Attributes:
+        behaviors: The seed draws one of these for each phase, and one or both directions. `delay`
+            holds every record, `delay-large` spares pings, and `stall` holds one record in ten.
+            `trickle` pauses after each record. `drop` passes nothing on, and `close` ends the link.
+            Handshakes pass at once, so that the path looks good.
+        delays: The seed draws the length of a phase's holds and pauses from one of these.
+        phase: How long a phase lasts.
+    """
+
+    behaviors: Annotated[tuple[Forwards, ...], msgspec.Meta(min_length=1)] = ("delay",)
+    delays: Annotated[tuple[DurationDistribution, ...], msgspec.Meta(min_length=1)] = (
+        DurationDistribution("1s"),
+    )
+    phase: DurationDistribution = DurationDistribution("20s")
+
+
 class FaultyLeader(NodeFault, tag="faulty-leader", frozen=True):
     """Full nodes misbehave in the views that they lead, and vote as usual in all others.
 
@@ -764,8 +786,8 @@ AnyFault: TypeAlias = (
     DegradedLinks | Partition | Clog | BlackHole | Reset | LatencySpike | Throttle | Crash | Pause
     | SlowHost | ClockStep | DiskFull | LyingDisk | BitRot | MisdirectedWrite | Wipe | Restore
     | VersionChange | NewMember | Departure | Removal | GameEnd | FollowerFlood | DegradedRelay
-    | RelayDown | RelayDisconnect | FaultyLeader | Distance | HonestRestore | OmitFrames
-    | DelayFrames | ReplayFrames | Lie | RefuseLinks | Meddle | Censor
+    | RelayDown | RelayDisconnect | FaultyLeader | FaultyForwarder | Distance | HonestRestore
+    | OmitFrames | DelayFrames | ReplayFrames | Lie | RefuseLinks | Meddle | Censor
 )  # fmt: skip
 
 
@@ -829,6 +851,8 @@ class LivenessSection(_Section, frozen=True):
             from getting its own blocks finalized. Later faults and healing are postponed meanwhile.
             Once one extension has lasted this long, or for 120 views, the table is healed at once.
             Core tier only.
+        pace: If set, this period shows the table's usual pace, so the cheater should then be
+            switched off. From then until healing, the invariant `hostage` applies. Node tier only.
     """
 
     at: Duration | None = None
@@ -837,6 +861,7 @@ class LivenessSection(_Section, frozen=True):
     down: Literal["f"] | Count = 0
     cheaters: Literal["continue", "silent", "random"] = "continue"
     hold: Duration = Duration(0)
+    pace: Window | None = None
 
 
 class SwarmSection(_Section, frozen=True):
@@ -1190,7 +1215,9 @@ def _validate_table(scenario: Scenario) -> Iterator[tuple[str, str]]:
 
 
 def _validate_players(scenario: Scenario) -> Iterator[tuple[str, str]]:
-    workload = scenario.workload
+    workload, pace = scenario.workload, scenario.liveness.pace
+    if pace is not None and (scenario.tier != "node" or pace.last_us >= scenario.heals_at.us):
+        yield "$.liveness.pace", "pace needs tier node, and a period that ends before healing"
     if workload.players != WorkloadSection().players:
         if workload.kind != "play" or workload.roll_every.us:
             yield "$.workload.players", "player behaviors need kind play, without roll_every"
@@ -1242,7 +1269,7 @@ NETWORK_FAULTS = (DegradedLinks, Partition, Clog, BlackHole, Reset, LatencySpike
 _TIER_FAULTS: Mapping[Tier, tuple[type[Fault], ...]] = {
     "node": (
         *NETWORK_FAULTS, Crash, Pause, SlowHost, ClockStep, VersionChange, RelayFault,
-        FaultyLeader, GameEnd, Removal,
+        FaultyLeader, FaultyForwarder, GameEnd, Removal,
     ),
     "process": (*NETWORK_FAULTS, Crash, Pause, Wipe),
 }  # fmt: skip
@@ -1266,6 +1293,8 @@ def _validate_tier(scenario: Scenario) -> Iterator[tuple[str, str]]:
         for index, fault in enumerate(scenario.fault):
             if isinstance(fault, Reset):
                 yield f"$.fault[{index}].kind", "a connection reset needs tier node or process"
+            if isinstance(fault, FaultyForwarder):
+                yield f"$.fault[{index}].kind", "a faulty-forwarder needs tier node"
             if isinstance(fault, FaultyLeader):
                 yield f"$.fault[{index}].kind", "a faulty-leader needs tier node; use [[byzantine]]"
         return
@@ -1313,7 +1342,7 @@ def _validate_tier(scenario: Scenario) -> Iterator[tuple[str, str]]:
 
 def _describe_supporting_tiers(fault: Fault) -> str:
     tiers = [tier for tier, kinds in _TIER_FAULTS.items() if isinstance(fault, kinds)]
-    core = () if isinstance(fault, FaultyLeader | RelayFault) else ("core",)
+    core = () if isinstance(fault, FaultyLeader | FaultyForwarder | RelayFault) else ("core",)
     return f"tier {' or '.join((*core, *tiers))}"
 
 
@@ -1424,7 +1453,8 @@ def _validate_aim(scenario: Scenario, fault: Fault, path: str) -> Iterator[tuple
         yield f"{path}.{key}", f"{value} needs tier node"
     if fault.on and isinstance(fault, HonestRestore):
         yield f"{path}.on", "the backup precedes the fault, so an honest-restore needs a time"
-    if role and (fault.counts_as_faulty or isinstance(fault, HonestRestore | FaultyLeader)):
+    is_fixed = isinstance(fault, HonestRestore | FaultyLeader | FaultyForwarder)
+    if role and (fault.counts_as_faulty or is_fixed):
         yield f"{path}.nodes", f"the nodes of a {fault.tag} are fixed before the run, so no role"
     if role and isinstance(fault, Clog) and fault.swizzle:
         yield f"{path}.nodes", "swizzle draws its own nodes, so it cannot have a role"

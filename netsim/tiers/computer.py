@@ -6,10 +6,12 @@ from typing import Any, TypeVar
 
 import trio
 
+from netsim.byzantine.faulty_forwarder import ForwarderAttack
 from netsim.byzantine.faulty_leader import LeaderAttack
 from netsim.cluster.version_skew import VersionSkew
 from netsim.model.process import PROCESS, Process
 from netsim.model.virtual_sockets import HOST, VirtualNetwork
+from netsim.tiers.node_pace import Wait
 from node.app.home import Home
 from node.app.servers import Servers
 from node.control.api import Handled
@@ -35,6 +37,8 @@ class Computer:
         name: Its player's nickname.
         skew: Rewrites its frames while it simulates another protocol version.
         attack: Rewrites its frames while it is a faulty leader.
+        forwarder: Mistreats the links of others while it is a faulty forwarder.
+        waits: When its player has waited for the result of an action or a roll.
         boots: How often the app has started.
     """
 
@@ -44,6 +48,8 @@ class Computer:
         self.process = Process(network.at)
         self.skew: VersionSkew | None = None
         self.attack: LeaderAttack | None = None
+        self.forwarder: ForwarderAttack | None = None
+        self.waits: list[Wait] = []
         self.boots = 0
         self._network = network
         self._app: tuple[Node, Home] | None = None

@@ -25,6 +25,7 @@ import trio.testing
 
 from consensus.crypto.signing import key_id
 from consensus.protocol.effects import Send
+from netsim.byzantine.faulty_forwarder import ForwarderAttack
 from netsim.byzantine.faulty_leader import LeaderAttack
 from netsim.checkers.consent import Consents, Founding
 from netsim.checkers.custom import TICK_MS
@@ -50,6 +51,7 @@ from netsim.tiers.faults import (
 )
 from netsim.tiers.network_faults import NetworkFaults, build_network_model
 from netsim.tiers.node_liveness import Recovery
+from netsim.tiers.node_pace import check_pace
 from netsim.tiers.node_players import Party, PhoneGuest, Player
 from netsim.tiers.node_runtime import SimulatedRuntime
 from netsim.tiers.node_tables import Hosts, ObservedTable, ObservedTables
@@ -334,7 +336,7 @@ class NodeTierRun:
                     span = log.start(injection, index, ends_at=("heal", "crash"))
                     self.network.at(process.blocked_until_us, partial(log.stop, span))
                 self.trace.count("pauses")
-            case s.SlowHost() | s.ClockStep() | s.FaultyLeader():
+            case s.SlowHost() | s.ClockStep() | s.FaultyLeader() | s.FaultyForwarder():
                 ends = [self._start_host_fault(self.computers[index], injection) for index in nodes]
                 await trio.sleep(seconds)
                 for end in ends:
@@ -391,6 +393,11 @@ class NodeTierRun:
                 attack = node.attack = LeaderAttack(fault, key, partial(self._send_later, node))
                 span = start(evidence=lambda: attack.frames, replaces=True)
                 return partial(stop, span, partial(setattr, node, "attack", None))
+            case s.FaultyForwarder() as fault:
+                rng = random.Random(f"forwarder {self._run_label} {node.index} {self._now_ms()}")
+                forwarder = node.forwarder = ForwarderAttack(fault, rng, self.network)
+                span = start(evidence=lambda: forwarder.frames, replaces=True)
+                return partial(stop, span, partial(setattr, node, "forwarder", None))
             case _:
                 raise AssertionError(f"{injection.fault} is not a host fault")
 
@@ -501,10 +508,11 @@ class NodeTierRun:
             node.restart()
             node.process.resume()
             self._restore_speed(node)
-            node.attack = node.skew = None
+            node.attack = node.forwarder = node.skew = None
 
     async def _heal_and_check_liveness(self) -> None:
         await trio.sleep(self.scenario.heals_at.us / 1_000_000)
+        check_pace(self.scenario, [wait for node in self.computers for wait in node.waits])
         active_faults = self._model.describe_faults(self.network.now_us)
         faults_at_heal = (
             f"; healed at {self._now_ms()} ms: {active_faults}" if active_faults else ""
@@ -553,15 +561,17 @@ class NodeTierRun:
 
         If either NAT is symmetric, the best path is through a member that forwards the traffic.
         Otherwise it is hole-punched. Both kinds need help from a member without NAT, so if there is
-        no such member, all links must go through the scenario's MQTT brokers.
+        no such member, all links must go through the scenario's MQTT brokers. A link may also stay
+        at a broker that is faster than its forwarder, or after that forwarder has failed.
         """
         kinds, relays = self.scenario.link.nat, self.scenario.relays
         is_unreachable = len(kinds) >= len(self.computers) and "none" not in kinds
         if relays.only or (relays.count and is_unreachable):
             return all(path == "broker" for path in self.link_paths().values())
+        indirect = {"forwarded", "broker"}
         # A node reports a punched link as "udp" if the peer has not sent its public address yet.
         return all(
-            path in ({"forwarded"} if "symmetric" in {kinds[a], kinds[b]} else {"punched", "udp"})
+            path in (indirect if "symmetric" in {kinds[a], kinds[b]} else {"punched", "udp"})
             for (a, b), path in self.link_paths().items()
             if max(a, b) < len(kinds) and "none" not in {kinds[a], kinds[b]}
         )

@@ -12,6 +12,7 @@ import trio
 from consensus.protocol.effects import LogRecord, Now, Send
 from netsim.model.process import Process
 from netsim.tiers.computer import Computer
+from netsim.tiers.node_pace import Wait
 from netsim.tiers.node_tables import ObservedTables
 from node.replica.effects import PeerId, ReplicaEffect
 from node.replica.replica import Replica
@@ -81,12 +82,18 @@ class SimulatedRuntime(ProtocolRuntime):
             await wait(None if deadline_ms is None else deadline_ms + process.uncounted_ms)
 
         self._wakeup.wait = wait_on_trio_clock  # type: ignore[method-assign]
+        self.mesh.nat.forwarding._send_now = self._forward  # noqa: SLF001  (the cheater's own node)
         self._observer = tables.observe(computer.index, self)
 
     def now(self) -> Now:
         """Return the times that the node's `RunningClock` and wall clock would show."""
         now = super().now()
         return Now(now.mono_ms - self._computer.process.uncounted_ms, now.wall_ms)
+
+    def _forward(self, recipient: bytes, frame: bytes) -> bool:
+        if (attack := self._computer.forwarder) is None:
+            return self.mesh.send_now(recipient, frame)
+        return attack.forward(self.mesh.send_now, recipient, frame)
 
     def _step(self) -> None:
         self._computer.process.suspend(self._computer.process.cpu_us)
@@ -96,8 +103,11 @@ class SimulatedRuntime(ProtocolRuntime):
             self._tables.trace.count("long_waits")
         if not (self.replica.pending or self.replica.final.closed):
             self._wait_is_long_at = None
+            for wait in self._computer.waits[-1:]:
+                wait.end = min(wait.end, trio.current_time())
         elif self._wait_is_long_at is None:
             self._wait_is_long_at = trio.current_time() + LONG_WAIT_SECONDS
+            self._computer.waits.append(Wait(self._computer.index, trio.current_time()))
 
     def _receive(self, frames: Sequence[tuple[PeerId, bytes]], now: Now) -> list[ReplicaEffect]:
         self._observer.on_receive(frames)
@@ -112,6 +122,8 @@ class SimulatedRuntime(ProtocolRuntime):
         self._observer.on_effects(effects)
         if computer.attack is not None:
             effects = list(computer.attack.rewrite(self.replica, effects))
+        if computer.forwarder is not None:
+            effects = computer.forwarder.silence(effects)
         if (skew := computer.skew) is not None:
             effects = [
                 rewritten

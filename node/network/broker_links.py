@@ -1,15 +1,14 @@
 """Links through an MQTT broker, for nodes that cannot reach each other (PROTOCOL 14.6).
 
-A link through the broker is the last resort. `nat_traversal.py` tries to replace it with a direct
-link, and this module tries to replace it with a link that another member forwards. A node stays
-subscribed while its table runs, even if all of its links are direct, because a newcomer or a member
-who missed a game may dial it at any time.
+`nat_traversal.py` tries to replace such a link with a direct one, and `path_choice.py` compares it
+with other indirect paths. A node stays subscribed while its table runs, even if all of its links
+are direct, because a newcomer or a member who missed a game may dial it at any time.
 """
 
+import math
 import operator
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
-from dataclasses import replace
 from functools import partial
 
 import trio
@@ -18,12 +17,14 @@ from node.errors import OperatorError, printable_line
 from node.network import backoff
 from node.network.channel import Channel, PathRank
 from node.network.group_links import GroupLinks
-from node.network.nat_traversal import LinkOwner, NatTraversal
+from node.network.nat_traversal import LinkOwner
+from node.network.path_choice import Path
 from node.network.peer import PeerState
 from node.storage.internet import PUBLIC_RELAYS, InternetSettings
 from transport.base import Counters
-from transport.broker.rendezvous import Rendezvous
+from transport.broker.rendezvous import Rendezvous, broker_label
 from transport.broker.session import BrokerError, BrokerUrl, Obstacle
+from transport.broker.stream import ANY_BROKER
 from transport.link import Credentials, Link, open_link
 
 HTTPS_PORT = 443
@@ -31,12 +32,6 @@ OUTAGE_CHECK_SECONDS = 2
 """Interval between checks that at least one relay (MQTT broker) is reachable."""
 FAILOVER_SECONDS = 1.0
 """How long a peer's link may be unresponsive before the peer is dialed through an MQTT broker."""
-ASK_MEMBERS_SECONDS = 8.0
-"""Delay before the first attempt to replace a link through a broker with a forwarded link.
-
-A forwarded link runs through another member. The delay gives NAT hole punching time to open a
-direct link first. The delays before later attempts grow as in `backoff.PUNCHED`.
-"""
 
 
 @asynccontextmanager
@@ -124,11 +119,10 @@ async def dial_brokered(
 class BrokerLinks:
     """Dials the members of a mesh through a broker while they have no better link."""
 
-    def __init__(  # noqa: PLR0917  (independent dependencies)
+    def __init__(
         self,
         rendezvous: Rendezvous,
         mesh: LinkOwner,
-        nat: NatTraversal,
         group_links: GroupLinks,
         credentials: Credentials,
         prologue: bytes,
@@ -138,7 +132,7 @@ class BrokerLinks:
         New links are handed to `mesh`, which must also run `rendezvous`.
         """
         self.rendezvous = rendezvous
-        self._mesh, self._nat, self._group_links = mesh, nat, group_links
+        self._mesh, self._group_links = mesh, group_links
         self._credentials, self._prologue = credentials, prologue
         self._follower_dials = backoff.Pacer(backoff.BROKERED.turn)
 
@@ -154,7 +148,7 @@ class BrokerLinks:
                 continue
             if peer.discharged:
                 return
-            lifetime = await self._dial(peer)
+            lifetime = await self.dial(peer)
             is_offline = not any(broker.is_connected for broker in self.rendezvous.status)
             # A dial without a broker publishes nothing, and does not show that the peer is absent.
             if lifetime >= backoff.BROKERED.stable or is_offline:
@@ -178,29 +172,40 @@ class BrokerLinks:
         await trio.sleep(-(trio.current_time() + self._head_start(peer)) % interval)
 
     async def watch_link(self, peer: PeerState, channel: Channel) -> None:
-        """Watch a peer's link, and try to replace it if it uses a broker or stops responding.
+        """Dial a peer through a broker whenever its link on another path stops responding."""
+        while channel.rank is not PathRank.BROKERED:
+            await channel.link.wait_unresponsive()
+            await trio.sleep(FAILOVER_SECONDS + self._head_start(peer))
+            if channel.link.idle_seconds >= FAILOVER_SECONDS:
+                self._mesh.spawn(partial(self.dial, peer))
+                await trio.sleep(backoff.BROKERED.pause_max)
 
-        If the link runs through an MQTT broker, the end with the smaller identity key asks other
-        members, at growing intervals, to forward the connection instead. If any other link stops
-        responding, this node dials the peer through the broker.
-        """
-        if channel.rank is not PathRank.BROKERED:
-            while True:
-                await channel.link.wait_unresponsive()
-                await trio.sleep(FAILOVER_SECONDS + self._head_start(peer))
-                if channel.link.idle_seconds >= FAILOVER_SECONDS:
-                    self._mesh.spawn(partial(self._dial, peer))
-                    await trio.sleep(backoff.BROKERED.pause_max)
-        if self._credentials.identity < peer.identity:
-            for pause in replace(backoff.PUNCHED, pause_min=ASK_MEMBERS_SECONDS).pauses():
-                await trio.sleep(pause)
-                self._mesh.spawn(partial(self._nat.try_forwarders, peer))
+    def paths_besides(self, channel: Channel) -> list[Path]:
+        """Return a path through each connected broker to which a link could move."""
+        brokers = [broker for broker in self.rendezvous.status if broker.is_connected]
+        if channel.rank is PathRank.BROKERED:
+            if len(brokers) == 1:
+                return []
+            brokers.sort(key=lambda broker: broker.is_in_use)
+        labels = (broker_label(broker.url) for broker in brokers)
+        return [Path(PathRank.BROKERED, label) for label in labels if label != channel.via]
 
     def _head_start(self, peer: PeerState) -> float:
         return backoff.BROKERED.head_start(self._credentials.identity, peer.identity)
 
-    async def _dial(self, peer: PeerState) -> float:
-        opening = dial_brokered(
-            self.rendezvous, peer.identity, self._credentials, self._prologue, self._mesh.counters
-        )
-        return await self._mesh.run_link_attempt(peer, opening, dialed=True)
+    async def dial(
+        self, peer: PeerState, via: bytes = ANY_BROKER, within: float = math.inf
+    ) -> float:
+        """Run a link through the broker with the label `via`, and return its lifetime in seconds.
+
+        The result is 0 if no link opens. `within` is as for `PeerState.permit_within`.
+        """
+
+        async def open_brokered() -> Link:
+            carrier = await self.rendezvous.dial(peer.identity, via)
+            return await open_link(
+                carrier, self._credentials, self._prologue, peer.permit_within(within),
+                self._mesh.counters, initiator=True,
+            )  # fmt: skip
+
+        return await self._mesh.run_link_attempt(peer, open_brokered(), dialed=True)

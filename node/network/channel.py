@@ -47,7 +47,7 @@ the peer request that block.
 
 
 class PathRank(enum.IntEnum):
-    """Quality of the network path to a member. A link with a higher rank replaces a lower one."""
+    """Quality of the network path to a member. See `Channel.outranks`."""
 
     NONE = 0
     BROKERED = 1
@@ -90,6 +90,7 @@ class Channel:
         self.link = link
         self._opened_at = trio.current_time()
         self.rank = _RANK_BY_TRANSPORT.get(link.path.name, PathRank.DIRECT)
+        self.via = link.path.via
         # Any other path may use Bluetooth.
         self.sends_small_first = self.rank is not PathRank.DIRECT
         self.is_punched = False  # True if the link was opened by NAT hole punching
@@ -127,11 +128,14 @@ class Channel:
         Both ends must reach the same decision. A better path wins unless it is idle. If both peers
         dialed at the same time, the link dialed by the smaller identity key wins. A peer that dials
         later has lost its link, for example after an address change, so then the newer link wins.
+        Between two paths through third parties, a later dial also wins, because its dialer has
+        compared them.
         """
+        is_later = trio.current_time() > self._opened_at + SIMULTANEOUS_DIAL_SECONDS
+        if is_later and (self.rank == newer.rank or (self.via and newer.via)):
+            return False
         if self.rank != newer.rank:
             return self.rank > newer.rank and not self.is_idle
-        if trio.current_time() > self._opened_at + SIMULTANEOUS_DIAL_SECONDS:
-            return False
         return self.dialed_by_smaller and not newer.dialed_by_smaller
 
     def queue(self, frame: bytes) -> None:

@@ -41,10 +41,11 @@ HANDSHAKE_COST_BYTES = 16 << 10
 The charge covers the work of the link's handshake.
 """
 HANDSHAKE_INTERVAL_SECONDS = 0.1
-"""Minimum interval between incoming forwarded links from one member.
+"""Minimum interval between incoming forwarded links from one member through one forwarder.
 
 Faster attempts are refused. Each handshake counts against the rate limit of the forwarder, so the
-member could otherwise use up that limit.
+member could otherwise use up that limit. Each forwarder has its own interval, because it can forge
+attempts, which must not keep the member from using another forwarder.
 """
 FIRST_RECORD_BYTES = 32
 """The size of the first handshake message, which starts a connection."""
@@ -120,6 +121,7 @@ class ForwardedCarrier(MonitoredPath):
             via.round_trip,
             forwarder=via.forwarder or self.via.peer,
             starts_over_bluetooth=via.starts_over_bluetooth,
+            via=self.via.peer,
         )
 
     async def send_frames(self, frames: Sequence[bytes]) -> None:
@@ -205,7 +207,7 @@ class Forwarding:
         self._forwarded_pairs: dict[tuple[bytes, bytes], None] = {}
         self._refusals = Counter[tuple[bytes, bytes]]()
         self._asked_at: dict[tuple[bytes, bytes], float] = {}
-        self._accepted_at: dict[bytes, float] = {}  # time of each member's last accepted connection
+        self._accepted_at: dict[tuple[bytes, bytes], float] = {}  # by forwarder and initiator
 
     def open(
         self, via: Link, name: str, other: bytes, *, initiator: bool = True
@@ -261,11 +263,11 @@ class Forwarding:
             and len(record) == FIRST_RECORD_BYTES  # Any other is left over from a closed link.
             and other in self._peers
         ):
-            now = trio.current_time()
-            if now < self._accepted_at.get(other, -math.inf) + HANDSHAKE_INTERVAL_SECONDS:
+            now, source = trio.current_time(), (via.peer, other)
+            if now < self._accepted_at.get(source, -math.inf) + HANDSHAKE_INTERVAL_SECONDS:
                 self._send_now(via.peer, forwarding_frame(Direction.FROM_RESPONDER, other))
                 return cost
-            self._accepted_at[other] = now
+            self._accepted_at[source] = now
             cost += HANDSHAKE_COST_BYTES
             carrier = self.open(via, name, other, initiator=False)
             self.incoming.append((other, carrier))

@@ -76,3 +76,17 @@ def _is_unicast(address: Address) -> bool:
 def public_first(addresses: Sequence[Address]) -> list[Address]:
     """Return the addresses sorted so that public ones come first."""
     return sorted(addresses, key=lambda address: not address.is_public)
+
+
+def credible_addresses(
+    from_stun: Sequence[Address], from_members: Sequence[Address]
+) -> list[Address]:
+    """Return the reports of this node's address, without those of members that STUN contradicts.
+
+    A member could report an address of its own, and then carry a link that seems direct. STUN comes
+    first, so that members cannot displace its answer either.
+    """
+    if any(address.is_public for address in from_stun):
+        hosts = {address.host for address in from_stun}
+        from_members = [each for each in from_members if each.host in hosts or not each.is_routable]
+    return list(dict.fromkeys((*from_stun, *from_members)))

@@ -30,6 +30,7 @@ from node.network.frames import ServiceFrame
 from node.network.group_links import NO_GROUP_LINKS, GroupLinks
 from node.network.mdns import Advertise
 from node.network.nat_traversal import NatTraversal, Task
+from node.network.path_choice import PathChoice
 from node.network.peer import INBOX_BYTES_MAX, INBOX_FRAMES_MAX, PeerState, PeerStatus
 from node.replica.effects import PeerId
 from node.storage.internet import InternetSettings
@@ -130,7 +131,7 @@ LocalLinkFactory: TypeAlias = Callable[[bytes, bytes], LocalLinkProvider]
 
 
 class Mesh:
-    """Maintains one link to every other reachable member, over the best path by `PathRank`."""
+    """Maintains one link to every other reachable member, over the best path that it finds."""
 
     def __init__(
         self,
@@ -178,6 +179,7 @@ class Mesh:
         self._active_peers: list[PeerState] = []
         self._unflushed: list[Channel] = []
         self._turn = 0
+        self._avoided_until: dict[bytes, float] = {}
         self._follower_dials = backoff.Pacer(backoff.DIRECT.turn)
         self._throttled: Collection[int] = ()
         self._backlog_since: dict[int, float] = {}
@@ -194,9 +196,7 @@ class Mesh:
             rendezvous = Rendezvous(
                 internet.brokers, internet.secret, credentials, is_member=self._is_known
             )
-            self.broker_links = BrokerLinks(
-                rendezvous, self, self.nat, group_links, credentials, self._group
-            )
+            self.broker_links = BrokerLinks(rendezvous, self, group_links, credentials, self._group)
         self.register(FrameType.PEER_ADDRS, self._receive_announcement)
         self.register(ServiceFrame.OBSERVED_ADDRESSES, self.nat.receive_addresses)
         # Forwarding is charged by the byte instead.
@@ -250,7 +250,7 @@ class Mesh:
             peer = PeerState(
                 index, contact.identity, contact.name, contact.discharged, contact.guest
             )
-            peer.is_follower = contact.is_follower
+            peer.is_follower, peer.paths = contact.is_follower, PathChoice(self._avoided_until)
             self._peers[contact.slot] = peer
             if contact.identity == self._credentials.identity:
                 peer.version = self._credentials.version
@@ -646,8 +646,7 @@ class Mesh:
             old.close("replaced by a newer link")
         if peer.is_forgotten or peer.discharged:
             return
-        peer.channel, peer.version = channel, link.peer_version
-        peer.dial_schedule.reset()
+        peer.set_channel(channel)
         for frame in self._book.announcements():
             channel.queue(frame)
         if channel.rank is not PathRank.DIRECT:
@@ -678,12 +677,12 @@ class Mesh:
             is_disconnected = peer.channel is channel
             peer.unlinked.set()
             if is_disconnected:
-                peer.channel = None
+                peer.set_channel(None)
                 self._record_link_change(peer, up=False)
             self.nat.forwarding.on_link_closed(link, is_disconnected=is_disconnected)
 
     async def _watch_speed(self, peer: PeerState, channel: Channel) -> None:
-        """Record a link change each time that a link becomes slow or stops being slow."""
+        """Report when a link becomes slow or stops being slow, and look for a better path."""
         was_slow = peer.is_slow
         while True:
             peer.check_speed(channel)
@@ -691,7 +690,18 @@ class Mesh:
                 was_slow = not was_slow
                 log.info("link speed changed peer=%d slow=%s", peer.index, was_slow)
                 self._record_link_change(peer, up=True)
+            if channel.via and self._credentials.identity < peer.identity and not peer.discharged:
+                self._compare_paths(peer, channel)
             await trio.sleep(TIMEOUT_POLL_SECONDS)
+
+    def _compare_paths(self, peer: PeerState, channel: Channel) -> None:
+        """Start a trial of another path for a link that a third party carries, if one is due."""
+        brokers, delay = self.broker_links, channel.link.delay_seconds
+        others = [*(brokers.paths_besides(channel) if brokers else ()), *self.nat.paths_to(peer)]
+        if trial := peer.paths.start_trial(channel.rank, delay, others, trio.current_time()):
+            path, within = trial
+            dialer = brokers if brokers and path.rank is PathRank.BROKERED else self.nat
+            self.spawn(partial(dialer.dial, peer, path.via, within))
 
     async def _read_link(self, peer: PeerState, link: Link) -> None:
         """Move frames from a link into the peer's inbox until it closes, applying backpressure."""

@@ -8,7 +8,7 @@ and decides which one to keep.
 
 import math
 import operator
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from functools import partial
 from typing import Protocol, TypeAlias
 
@@ -20,10 +20,13 @@ from node.network.forwarding import ForwardedCarrier, Forwarding
 from node.network.hole_punching import (
     OBSERVED_ADDRESSES_MAX,
     ObservedAddresses,
+    credible_addresses,
     parse_observed_addresses,
     public_first,
 )
+from node.network.path_choice import Path
 from node.network.peer import PeerState
+from node.storage.internet import InternetSettings
 from transport.base import BROKER_PATH, Address, Counters, parse_address
 from transport.endpoint import LinkListener
 from transport.link import Credentials, Link, open_link
@@ -58,6 +61,11 @@ FAILOVER_HEAD_START_SECONDS = 0.2
 """How long the node with the greater identity key waits before it replaces a failed link through a
 forwarder, so that both ends do not try at once.
 """
+BROKER_HEAD_START_SECONDS = 2.0
+"""How long a broker gets to restore a link before forwarders are asked, if one of them has failed.
+
+That forwarder could otherwise win every race, and close each new link.
+"""
 
 Task: TypeAlias = Callable[[], Awaitable[object]]
 
@@ -66,6 +74,7 @@ class LinkOwner(Protocol):
     """The part of `Mesh` that NAT traversal uses."""
 
     counters: Counters
+    internet: InternetSettings | None
     other_peers: list[PeerState]
     peers_by_identity: dict[bytes, PeerState]
 
@@ -148,8 +157,7 @@ class NatTraversal:
     async def keep_forwarded(self, peer: PeerState) -> None:
         """Connect to a peer through another member whenever it has no link and cannot be dialed.
 
-        Candidate forwarders are tried in order of path rank, best first, with exponential backoff
-        between rounds.
+        There is exponential backoff between the rounds of attempts.
         """
         own, pauses = self._credentials.identity, backoff.FORWARDED.pauses()
         if self._mesh.local_links is not None:
@@ -173,20 +181,52 @@ class NatTraversal:
     async def try_forwarders(self, peer: PeerState) -> bool:
         """Try to reach `peer` through each other member in turn, who would forward the traffic.
 
-        This is done only while `peer` has no link, or only one through an MQTT broker. Members whom
-        this node reaches only through a broker are skipped. Return True if a link was opened and
-        lasted long enough to count as stable.
+        This is done only while `peer` has no link. The forwarder that failed last is asked last.
+        Return True if a link was opened and lasted long enough to count as stable.
         """
-        has_linked = False
+        paths = sorted(self.paths_to(peer), key=lambda path: self._failed_at(peer, path))
+        if self._mesh.internet and paths and self._failed_at(peer, paths[-1]) > -math.inf:
+            await trio.sleep(BROKER_HEAD_START_SECONDS)
+        for path in paths:
+            if peer.channel is None and await self.dial(peer, path.via) > backoff.FORWARDED.stable:
+                return True
+        return False
+
+    def _failed_at(self, peer: PeerState, path: Path) -> float:
+        """Return when a forwarder last failed `peer`, or the member through whom it is reached."""
+        channel = self._mesh.peers_by_identity[path.via].channel
+        assert channel is not None, "a forwarder has a link"
+        return max(peer.paths.failed_at(path.via), peer.paths.failed_at(channel.via))
+
+    def paths_to(self, peer: PeerState) -> Iterator[Path]:
+        """Yield a path through each member who could forward a link to `peer`, best rank first.
+
+        Members who are reached through a broker, or through the current forwarder, are left out.
+        """
+        avoided = {peer.identity, peer.channel and peer.channel.via}
         for via in sorted(self._mesh.other_peers, key=lambda candidate: -candidate.rank):
-            if via.channel and peer.rank <= PathRank.BROKERED < via.rank and not peer.discharged:
-                carrier = self.forwarding.open(via.channel.link, via.name, peer.identity)
-                lifetime = await self._link_via(peer, carrier, initiator=True)
-                has_linked |= lifetime > backoff.FORWARDED.stable
-        return has_linked
+            hops = via.identity, via.channel and via.channel.via
+            if via.rank > PathRank.BROKERED and avoided.isdisjoint(hops):
+                yield Path(PathRank.FORWARDED, via.identity, via.is_slow)
+
+    async def dial(self, peer: PeerState, via: bytes, within: float = math.inf) -> float:
+        """Run a link through the member with the key `via`, and return its lifetime in seconds.
+
+        The result is 0 if no link opens. `within` is as for `PeerState.permit_within`.
+        """
+        member = self._mesh.peers_by_identity.get(via)
+        if member is None or member.channel is None or peer.discharged:
+            return 0.0
+        carrier = self.forwarding.open(member.channel.link, member.name, peer.identity)
+        return await self._link_via(peer, carrier, within, initiator=True)
 
     async def _link_via(
-        self, peer: PeerState, carrier: ForwardedCarrier, *, initiator: bool
+        self,
+        peer: PeerState,
+        carrier: ForwardedCarrier,
+        within: float = math.inf,
+        *,
+        initiator: bool,
     ) -> float:
         """Open a link over `carrier`, and run the link until it closes.
 
@@ -196,7 +236,7 @@ class NatTraversal:
             await carrier.aclose()
             return 0.0
         opening = open_link(
-            carrier, self._credentials, self._prologue, partial(operator.eq, peer.identity),
+            carrier, self._credentials, self._prologue, peer.permit_within(within),
             self._mesh.counters, initiator=initiator,
         )  # fmt: skip
         return await self._mesh.run_link_attempt(peer, opening, dialed=initiator)
@@ -243,8 +283,7 @@ class NatTraversal:
                     channel.link.idle_seconds + FORWARDER_ACTIVITY_MARGIN_SECONDS
                     < idle_channel.link.idle_seconds
                 ):
-                    carrier = self.forwarding.open(channel.link, via.name, peer.identity)
-                    await self._link_via(peer, carrier, initiator=True)
+                    await self.dial(peer, via.identity)
                 elif pause < FAILOVER_POLL_SECONDS:
                     # At an idle table every link is idle, so test this one.
                     channel.link.send_probe()
@@ -319,8 +358,7 @@ class NatTraversal:
             if self.stun_servers:
                 nursery.start_soon(self._query_stun)
             from_peers = await self._listener.discover_address(targets)
-        # STUN comes first, so that members cannot displace its answer with false addresses.
-        if responses := list(dict.fromkeys((*self._stun_addresses, *from_peers))):
+        if responses := credible_addresses(self._stun_addresses, from_peers):
             self.observed_addresses = tuple(public_first(responses)[:OBSERVED_ADDRESSES_MAX])
         return self.observed_addresses
 

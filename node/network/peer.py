@@ -2,15 +2,16 @@
 
 import math
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 
 import trio
 
 from node.network.channel import Channel, PathRank, PeerCounters
 from node.network.dial_schedule import DialSchedule
+from node.network.path_choice import PathChoice
 from node.replica.effects import PeerId
-from transport.base import Address
+from transport.base import Address, LinkFault, LinkRefused
 from transport.link import IDLE_TIMEOUT_SECONDS
 from transport.rate_limit import TokenBucket
 
@@ -114,6 +115,7 @@ class PeerState:
     has_new_network: bool = False
     """True if this node has woken up or changed its network since it last dialed the peer."""
     dial_schedule: DialSchedule = field(default_factory=DialSchedule)
+    paths: PathChoice = field(default_factory=PathChoice)
     banned_until: float = 0.0
     new_links: TokenBucket = field(default_factory=lambda: TokenBucket(1, NEW_LINKS_BURST))
     linked_indirectly: trio.Event = field(default_factory=trio.Event)
@@ -128,6 +130,8 @@ class PeerState:
     """When the last two links that stopped delivering data were closed, in order."""
     slow_until: float = -math.inf
     """Until when the path counts as slow because of its round-trip time."""
+    slow_via: bytes = b""
+    """The third party on that slow path, if any. It cannot make another path count as slow."""
     counters: PeerCounters = field(default_factory=PeerCounters)
 
     @property
@@ -149,6 +153,7 @@ class PeerState:
         link = channel.link
         if link.path.round_trip >= SLOW_ROUND_TRIP_SECONDS / (2 if self.is_slow else 1):
             self.slow_until = trio.current_time() + SLOW_MEMORY_SECONDS
+            self.slow_via = channel.via
         match channel.rank:
             case PathRank.BLUETOOTH:  # Its queue is short, so silence means that the peer is gone.
                 is_queued = False
@@ -167,6 +172,36 @@ class PeerState:
     def is_direct(self) -> bool:
         """True if the peer is linked directly over TCP or UDP."""
         return self.rank is PathRank.DIRECT
+
+    def permit_within(self, seconds: float) -> Callable[[bytes], bool]:
+        """Return the check of the peer's identity for a handshake that this node starts now.
+
+        With finite `seconds`, the handshake is a trial. The check then raises `LinkRefused` if the
+        answer took longer or the link has been replaced, so that the peer never sees a new link.
+        """
+        deadline, compared = trio.current_time() + seconds, self.channel
+
+        def permit(identity: bytes) -> bool:
+            is_outdated = seconds < math.inf and self.channel not in {compared, None}
+            if is_outdated or trio.current_time() > deadline:
+                raise LinkRefused(LinkFault.LOCAL, "the path is no better than the current one")
+            return identity == self.identity
+
+        return permit
+
+    def set_channel(self, new: Channel | None) -> None:
+        """Replace or remove the link, and remember how a third party has carried the old one."""
+        old, self.channel, now = self.channel, new, trio.current_time()
+        if old is not None and old.via and (new is None or new.via):
+            # The greater key starts no trials, so it dials only if the link has broken there.
+            is_compared = new is not None and new.dialed_by_smaller
+            self.paths.on_failure(old.via, old.link.delay_seconds if is_compared else math.inf, now)
+        if new is not None:
+            self.version = new.link.peer_version
+            self.dial_schedule.reset()
+            self.paths.on_link(new.link.peer_static, now)
+            if self.slow_via not in {b"", new.via}:
+                self.slow_until = -math.inf
 
     def has_room(self, frames: int = 0, size: int = 0) -> bool:
         """Return True if the inbox stays below its limits with this many more frames and bytes."""

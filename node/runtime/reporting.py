@@ -19,6 +19,8 @@ from node.views.players import PlayerLink, PlayerSession, replicated_player
 from node.views.table import RollView, TableView, build_view, sessions_of
 from node.views.versions import versions_text
 
+HELD_UP_SECONDS = 1.0
+"""From this round trip through a third party on, the path may be why a member's vote is missing."""
 _CONNECTIONS = {
     PathRank.NONE: "",
     PathRank.BROKERED: "relay",
@@ -174,7 +176,13 @@ def diagnose_table(runtime: ProtocolRuntime) -> Diagnosis:
     peers = runtime.mesh.statistics()
     status = runtime.replica.status(lambda slot: slot < len(peers) and peers[slot].up)
     known = peers[: len(status.names)]
-    return explain(status, [slot for slot, peer in enumerate(known) if peer.keeps_stalling])
+    stalling = [slot for slot, peer in enumerate(known) if peer.keeps_stalling]
+    held_up = [
+        peer.index
+        for peer in runtime.mesh.other_peers
+        if peer.channel is not None and peer.channel.link.delay_seconds >= HELD_UP_SECONDS
+    ]
+    return explain(status, stalling, held_up)
 
 
 def collect_statistics(runtime: ProtocolRuntime) -> RuntimeStatistics:

@@ -121,10 +121,13 @@ def stalling_text(names: str) -> str:
     )
 
 
-def explain(status: ReplicaStatus, stalling: Sequence[int] = ()) -> Diagnosis:
+def explain(
+    status: ReplicaStatus, stalling: Sequence[int] = (), held_up: Sequence[int] = ()
+) -> Diagnosis:
     """Diagnose what a running node is waiting for, and name any proven Byzantine validators.
 
     `stalling` holds the slots of the members whose links connect but then stop delivering data.
+    `held_up` holds those whose messages arrive late through a forwarder or a relay.
     """
     if status.final.membership.has_ended:
         advice = f"{TOO_FEW_VALIDATORS}: type `continue` to play on at a new table"
@@ -149,6 +152,7 @@ def explain(status: ReplicaStatus, stalling: Sequence[int] = ()) -> Diagnosis:
         _halted(status)
         or _voting_disabled(status)
         or _no_signing_floor(status)
+        or _slow_path(status, held_up, waiting)
         or _broken_path(status, stalling, waiting)
         or waiting
     )
@@ -262,6 +266,28 @@ def _no_signing_floor(status: ReplicaStatus) -> Diagnosis | None:
             f"no signing floor: need Status from {recovery_reports_needed(n)} intact peers in "
             f"views up to {status.progress.view}, the highest view proven locally"
         ),
+    )
+
+
+def _slow_path(
+    status: ReplicaStatus, held_up: Sequence[int], waiting: Diagnosis
+) -> Diagnosis | None:
+    """Diagnose a stall in which a third party may be holding back what the table waits for.
+
+    It blames nobody, because the member, the third party or the network could be slow.
+    """
+    slots = tuple(slot for slot in waiting.slots if slot in held_up)
+    if not slots or waiting.cause not in _STALLS:
+        return None
+    names = _names(status, slots)
+    return Diagnosis(
+        cause=Cause.NETWORK,
+        slots=slots,
+        player=(
+            f"the connection to {names} runs through another computer and is slow or interrupted: "
+            "if this lasts, join the same network or add a relay"
+        ),
+        developer=f"indirect links to {names} are held up; {waiting.developer}",
     )
 
 

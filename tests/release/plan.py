@@ -72,6 +72,7 @@ OTHER_SWEEPS = {
     "timed": Seeds(15, 6.0),
     "guests": Seeds(5, 4.5),
     "game-night": Seeds(200, 8.0),
+    "forwarder": Seeds(200, 13.0),
     "idle": Seeds(3, 5.5),
 }
 """Scenarios get more seeds the more faults they mix, and the less a seed costs."""

@@ -8,6 +8,7 @@ A broker returns a node's own publishes to it. This echo shows that the broker w
 how much data the node queues there.
 """
 
+import hashlib
 import logging
 import math
 import os
@@ -36,12 +37,17 @@ from transport.broker.session import (
     BrokerUrl,
     ConnectBroker,
 )
-from transport.broker.stream import HEARTBEAT_SECONDS, OPEN_TIMEOUT_SECONDS, BrokeredStream
+from transport.broker.stream import (
+    ANY_BROKER,
+    HEARTBEAT_SECONDS,
+    OPEN_TIMEOUT_SECONDS,
+    BrokeredStream,
+)
 from transport.link import Credentials
 from transport.rate_limit import TokenBucket
 from transport.stream_carrier import StreamCarrier
 
-__all__ = ["SECRET_BYTES", "BrokerStatus", "Rendezvous"]
+__all__ = ["SECRET_BYTES", "BrokerStatus", "Rendezvous", "broker_label"]
 
 log = logging.getLogger(__name__)
 
@@ -112,6 +118,11 @@ SEEN_REQUESTS_MAX = 4_096
 """Number of past stream requests that are remembered, so that a replayed one gets no response."""
 
 
+def broker_label(url: BrokerUrl) -> bytes:
+    """Return the 8 bytes with which a request for a stream names a broker."""
+    return hashlib.sha256(f"{url.host}:{url.port}".encode()).digest()[: len(ANY_BROKER)]
+
+
 class BrokerStatus(NamedTuple):
     """The state of a node's connection to one broker."""
 
@@ -132,6 +143,7 @@ class _Broker:
 
     index: int
     url: BrokerUrl
+    label: bytes
     session: BrokerSession | None = None
     scope: trio.CancelScope = field(default_factory=trio.CancelScope)
     error: BrokerError | None = None
@@ -219,7 +231,7 @@ class Rendezvous:
         """The number of messages published so far, on all brokers together."""
         self.tried = trio.Event()
         """Set once a broker has been connected, or a connection to each has failed."""
-        self._brokers = [_Broker(index, url) for index, url in enumerate(urls)]
+        self._brokers = [_Broker(index, url, broker_label(url)) for index, url in enumerate(urls)]
         self._cipher = GroupCipher(secret, credentials)
         self._identity, self._connect = credentials.identity, connect or mqtt.connect_broker
         self._streams: dict[bytes, BrokeredStream] = {}  # By address, oldest first.
@@ -264,13 +276,16 @@ class Rendezvous:
             for stream in list(self._streams.values()):
                 self._remove(stream)
 
-    async def dial(self, identity: bytes) -> StreamCarrier:
+    async def dial(self, identity: bytes, preferred: bytes = ANY_BROKER) -> StreamCarrier:
         """Open a stream to the node with this identity key. `run` must be running.
+
+        Both ends use the broker whose `broker_label` is `preferred`, until it fails.
 
         Raises:
             LinkRefused: The node did not answer within `OPEN_TIMEOUT_SECONDS`.
         """
         stream = BrokeredStream(self._identity, identity, self._wake, None)
+        stream.preferred = preferred
         self._streams[stream.address] = stream
         self._wake()
         try:
@@ -309,6 +324,9 @@ class Rendezvous:
             and not broker.is_late
             and (stream is None or broker.index in stream.brokers)
         ]
+        for broker in usable:
+            if stream and broker.label == stream.preferred and broker.failed_at < stream.opened_at:
+                return broker
         return min(usable, key=lambda broker: broker.failed_at, default=None)
 
     def _fail_over(self, broker: _Broker) -> None:
@@ -414,7 +432,7 @@ class Rendezvous:
         accept: Callable[[BrokeredStream], None],
     ) -> None:
         if segment.flags & OPEN:
-            stream = self._stream_for_request(publish.sender, segment.source)
+            stream = self._stream_for_request(publish.sender, segment)
         else:
             stream = self._streams.get(segment.destination)
         if stream is None:
@@ -430,11 +448,12 @@ class Rendezvous:
             else:
                 self._remove(stream)
 
-    def _stream_for_request(self, peer: bytes, remote_id: bytes) -> BrokeredStream | None:
+    def _stream_for_request(self, peer: bytes, request: Segment) -> BrokeredStream | None:
         """Return the stream for a peer's connection request, and create it if the request is new.
 
         Return None if the request is a repeat and its stream has already closed.
         """
+        remote_id = request.source
         if (address := self._seen_requests.get(peer + remote_id)) is not None:
             return self._streams.get(address)
         is_member = self.is_member(peer)
@@ -451,6 +470,8 @@ class Rendezvous:
         elif len(requests) >= REQUESTS_MAX:
             self._remove(requests[0])
         stream = BrokeredStream(self._identity, peer, self._wake, remote_id)
+        label = request.offset.to_bytes(len(ANY_BROKER))
+        stream.preferred = label if label in (b.label for b in self._brokers) else ANY_BROKER
         self._streams[stream.address] = stream
         self._seen_requests[peer + remote_id] = stream.address
         if len(self._seen_requests) > SEEN_REQUESTS_MAX:

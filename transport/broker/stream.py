@@ -14,6 +14,7 @@ import trio
 
 from transport.base import BROKER_PATH, PathInfo
 from transport.broker.envelope import CLOSE, OPEN, RESEND, STREAM_ID_BYTES, Segment, stream_address
+from transport.delay_meter import TIMING
 from transport.framing import LENGTH_PREFIX_BYTES
 from transport.link import COUNT_BYTES
 from transport.noise import TAG_BYTES
@@ -42,7 +43,9 @@ OPEN_RETRY_SECONDS = 1
 """
 LINGER_SECONDS = 4
 """How long a closed stream still tries to deliver its last data."""
-PING_BYTES = 2 * LENGTH_PREFIX_BYTES + COUNT_BYTES + TAG_BYTES
+ANY_BROKER = bytes(8)
+"""The label in a request for a stream that prefers no broker."""
+PING_BYTES = 2 * LENGTH_PREFIX_BYTES + COUNT_BYTES + TIMING.size + TAG_BYTES
 """Size of a link's keepalive ping in the stream. Every other write is larger.
 
 The stream recognizes a ping by this size, and holds it until the node's next MQTT message. A node
@@ -79,6 +82,8 @@ class BrokeredStream:
         self.expires_at = now + OPEN_TIMEOUT_SECONDS
         self.brokers: set[int] = set()
         """Indices of the brokers through which the peer is known to be reachable."""
+        self.preferred, self.opened_at = ANY_BROKER, now
+        """The label of the broker that both ends use, unless it has failed since that time."""
         self.needs_all_brokers = True
         """True if the next MQTT message must carry a segment of this stream to all brokers."""
         self._wake = wake
@@ -100,7 +105,7 @@ class BrokeredStream:
     @property
     def path(self) -> PathInfo:
         """The stream's network path, named `BROKER_PATH`, without round-trip time or loss."""
-        return PathInfo(BROKER_PATH)
+        return PathInfo(BROKER_PATH, via=self.preferred)
 
     @property
     def idle_seconds(self) -> float:
@@ -213,6 +218,7 @@ class BrokeredStream:
         else:
             destination = self.peer[:STREAM_ID_BYTES]
             flags |= OPEN
+            offset = int.from_bytes(self.preferred)
             if self.needs_all_brokers:
                 self._request_at = now + max(OPEN_RETRY_SECONDS, 2 * self.idle_seconds)
         if self._is_closed and self._sent == self._acknowledged + len(self._outgoing):

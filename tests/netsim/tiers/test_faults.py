@@ -37,7 +37,7 @@ KINDS = {
     "relay-down": RELAY, "relay-disconnect": NODE_1 + RELAY, "faulty-leader": NODE_1,
     "distance": NODE_1, "honest-restore": NODE_1, "omit": CHEATER, "delay": CHEATER,
     "replay": CHEATER, "lie": CHEATER, "refuse-links": CHEATER, "meddle": CHEATER,
-    "censor": CHEATER,
+    "censor": CHEATER, "faulty-forwarder": NODE_1,
 }  # fmt: skip
 """The keys and sections with which each kind of fault must happen at a busy table."""
 NOT_FOR_A_TIME = {

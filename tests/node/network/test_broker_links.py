@@ -11,7 +11,7 @@ from netsim.model.broker import SimulatedBrokers
 from node.errors import OperatorError
 from node.game.params import encode_params
 from node.lifecycle.seating import NewTable
-from node.network import broker_links
+from node.network import path_choice
 from node.network.broker_links import open_rendezvous
 from node.network.channel import PathRank
 from node.network.invite import Invite, parse_invite
@@ -22,7 +22,7 @@ from node.storage.keystore import credentials_of
 from tests.node.admission.lobbies import KEYS, run_in_virtual_time
 from tests.node.lifecycle.groups import PARAMS, party
 from tests.node.network.test_forwarding import block_direct_paths, skip_punching
-from tests.node.network.test_mesh import MeshPeer, channel_of, running_meshes, set_delays
+from tests.node.network.test_mesh import MeshPeer, channel_of, running_meshes
 from tests.node.tables import HOST, free_ports
 
 pytestmark = [pytest.mark.slow, pytest.mark.trio(run=run_in_virtual_time)]
@@ -65,8 +65,7 @@ async def test_direct_link_and_then_a_member_replace_the_broker() -> None:
 async def test_relay_only_node_keeps_brokered_links_although_it_knows_addresses(
     hidden: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(broker_links, "ASK_MEMBERS_SECONDS", 2.0)
-    set_delays(monkeypatch, "PUNCHED", pause_max=2)
+    monkeypatch.setattr(path_choice, "SETTLE_SECONDS", 2.0)
     async with running_meshes(3, start=[]) as (peers, nursery):
         use_brokers(peers, relay_only=[hidden])
         for peer in peers:
@@ -84,8 +83,7 @@ async def test_brokered_link_is_not_replaced_by_one_that_runs_over_it(
     host: int, remote: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Member 1 has no broker, so it reaches the remote member over the host's brokered link."""
-    monkeypatch.setattr(broker_links, "ASK_MEMBERS_SECONDS", 2.0)
-    set_delays(monkeypatch, "PUNCHED", pause_max=2)
+    monkeypatch.setattr(path_choice, "SETTLE_SECONDS", 2.0)
     async with running_meshes(3, start=[]) as (peers, nursery):
         use_brokers([peers[host], peers[remote]], relay_only=[remote])
         for peer in peers:

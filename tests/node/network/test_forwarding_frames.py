@@ -104,6 +104,15 @@ async def test_member_that_reconnects_too_fast_is_refused(
     assert len(member.forwarding.incoming) == 2
 
 
+async def test_forwarder_cannot_use_up_a_members_connections_through_another(
+    member: Member, autojump_clock: MockClock
+) -> None:
+    request = forwarding_frame(OF_INITIATOR, MEMBER, bytes(FIRST_RECORD_BYTES))
+    for via in (member.link, member.remote_end):
+        member.forwarding.handle_frame(via, "forwarder", request)
+    assert len(member.forwarding.incoming) == 2
+
+
 @pytest.mark.parametrize(
     ("record", "fault"), [(b"", LinkFault.CLOSED), (b"x", LinkFault.STALLED)], ids=["close", "full"]
 )
@@ -227,7 +236,8 @@ async def test_forwarded_path_names_its_first_hop_and_whether_that_is_bluetooth(
         (PathInfo("tcp", 0.5), PathInfo("forwarded", 0.5, forwarder=B.identity.public_key)),
     ):
         member = await forwarder_between(via, via)
-        assert member.forwarding.open(member.link, "forwarder", MEMBER).path == expected
+        path = member.forwarding.open(member.link, "forwarder", MEMBER).path
+        assert path == expected._replace(via=member.link.peer)
 
 
 @pytest.mark.parametrize(

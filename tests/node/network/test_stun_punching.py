@@ -7,7 +7,7 @@ import pytest
 import trio
 
 from bench.servers import LOOPBACK, Server, unused_port
-from node.network.hole_punching import ObservedAddresses
+from node.network.hole_punching import ObservedAddresses, credible_addresses
 from node.storage.internet import InternetSettings
 from tests.node.network.test_forwarding import block_direct_paths
 from tests.node.network.test_mesh import running_meshes
@@ -33,6 +33,13 @@ async def test_brokered_link_becomes_direct_although_one_stun_server_is_down(
         mosquitto.kill()
         anna.send(1, b"hello")
         await ben.until(lambda: (0, b"hello") in ben.frames)
+
+
+def test_member_cannot_report_another_public_host_than_stun() -> None:
+    stun, own, lan = Address("8.8.8.8", 1), Address("8.8.8.8", 2), Address("10.0.0.1", 1)
+    reports = [Address("9.9.9.9", 1), Address("2620:fe::9", 1), own, lan]
+    assert credible_addresses([stun], reports) == [stun, own, lan]
+    assert credible_addresses([], reports) == reports
 
 
 async def test_many_discoveries_at_once_send_one_query_to_a_stun_server() -> None:

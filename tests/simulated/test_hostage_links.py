@@ -1,0 +1,94 @@
+"""Full nodes leave a forwarder or a relay that holds up their links (PROTOCOL 14.8)."""
+
+from dataclasses import dataclass, field
+from pathlib import Path
+
+import pytest
+import trio
+from trio.testing import MockClock
+
+from netsim.model.environment import deterministic_environment
+from netsim.runner.simulate import simulate
+from netsim.scenario.resolve import resolve
+from netsim.scenario.schema import load_scenario, parse_scenario
+from netsim.tiers.node import NodeTierRun
+from node.runtime.reporting import diagnose_table
+from node.views.diagnosis import Cause, Diagnosis
+from tests.cases import long_cases
+
+pytestmark = pytest.mark.slow
+
+TABLE = """
+name = "hostage"
+tier = "node"
+duration = "1h"
+workload.think = "4s"
+link.transport = "udp"
+link.nat = {nat}
+relays.count = {relays}
+[[fault]]
+at = "12s"
+for = "1h"
+{fault}
+"""
+
+
+def cheater(behavior: str, delay: str = "3s") -> str:
+    return (
+        f'kind = "faulty-forwarder"\nnodes = [0]\nbehaviors = ["{behavior}"]\ndelays = ["{delay}"]'
+    )
+
+
+@dataclass
+class Seen:
+    """The route of node 2's link to node 3, and its diagnosis, in each second."""
+
+    routes: list[str] = field(default_factory=list)
+    diagnoses: list[Diagnosis] = field(default_factory=list)
+
+
+def watch(root: Path, fault: str, *, public: int, relays: int) -> Seen:
+    """Watch a table from just before a fault until 40 s after its start.
+
+    The first `public` nodes can forward, and the others are behind symmetric NATs.
+    """
+    nat = ["none"] * public + ["symmetric"] * (4 - public)
+    scenario = parse_scenario(TABLE.format(nat=nat, relays=relays, fault=fault))
+    run, seen = NodeTierRun(resolve(scenario, 1), 1, 0, root), Seen()
+
+    def look(now_ms: int) -> None:
+        if now_ms >= 11_000:
+            runtime = run.runtimes()[2]
+            seen.routes.append(runtime.mesh.statistics()[3].remote)
+            seen.diagnoses.append(diagnose_table(runtime))
+
+    with deterministic_environment(1):
+        trio.run(run.run, 52_000, look, clock=MockClock(autojump_threshold=0))
+    assert run.violation is None
+    return seen
+
+
+@pytest.mark.parametrize("behavior", ["trickle", *long_cases("delay-large", "drop", "close")])
+def test_link_moves_to_an_honest_forwarder(tmp_path: Path, behavior: str) -> None:
+    routes = watch(tmp_path, cheater(behavior), public=2, relays=0).routes
+    assert (routes[0], set(routes[20:])) == ("through player 0", {"through player 1"})
+
+
+def test_link_leaves_a_relay_that_is_just_too_quick_to_count_as_failed(tmp_path: Path) -> None:
+    fault = 'kind = "degraded-relay"\nlatency = "300ms"'
+    routes = watch(tmp_path, fault, public=0, relays=2).routes
+    assert routes[0] == "through relay relay0.invalid"
+    assert set(routes[30:]) == {"through relay relay1.invalid"}
+
+
+def test_only_path_is_kept_however_slow_and_its_other_end_is_not_blamed(tmp_path: Path) -> None:
+    seen = watch(tmp_path, cheater("trickle", "5s"), public=1, relays=0)
+    assert set(seen.routes) == {"through player 0"}
+    causes = {diagnosis.cause for diagnosis in seen.diagnoses[15:] if {1, 3} & {*diagnosis.slots}}
+    assert causes - {Cause.PLAYERS} == {Cause.NETWORK}
+
+
+@pytest.mark.parametrize("seed", long_cases(0, 1))
+def test_forwarder_scenario_keeps_its_pace(seed: int) -> None:
+    outcome, _ = simulate(load_scenario("forwarder"), seed)
+    assert (outcome.violations, outcome.verdict) == ((), "ok")
