@@ -46,10 +46,10 @@ from netsim.scenario.replay_token import Token, parse_token
 from netsim.scenario.schema import (
     SEED_MAX,
     Scenario,
-    format_scenario,
     list_builtin_scenarios,
     read_builtin_scenario,
 )
+from netsim.scenario.toml_format import format_scenario
 from netsim.tiers.outcome import Outcome, Run
 from node.cli.broken_pipe import BrokenPipeGroup
 from node.errors import OperatorError, install_hint

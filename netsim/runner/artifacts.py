@@ -11,7 +11,8 @@ from pathlib import Path
 import msgspec
 
 from netsim.model.trace import write_events
-from netsim.scenario.schema import Scenario, format_scenario
+from netsim.scenario.schema import Scenario
+from netsim.scenario.toml_format import format_scenario
 from netsim.tiers.outcome import Outcome, Run
 from node.errors import OperatorError
 from node.storage.files import open_regular

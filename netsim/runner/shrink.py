@@ -21,10 +21,10 @@ from netsim.scenario.schema import (
     LinkSection,
     Scenario,
     ScenarioError,
-    format_scenario,
     parse_scenario,
     to_dict,
 )
+from netsim.scenario.toml_format import format_scenario
 from netsim.tiers.outcome import Outcome
 from node.views.wording import plural
 

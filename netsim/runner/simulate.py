@@ -20,7 +20,8 @@ from netsim.runner.plugins import activate_plugins, class_summaries, plugin_sour
 from netsim.scenario.counters import unused_classes
 from netsim.scenario.replay_token import encode_scenario
 from netsim.scenario.resolve import Request, resolve_requests
-from netsim.scenario.schema import Scenario, format_scenario
+from netsim.scenario.schema import Scenario
+from netsim.scenario.toml_format import format_scenario
 from netsim.tiers.outcome import FaultRecord, Outcome, Run, TableResult
 from node.errors import OperatorError
 from node.system import IS_WINDOWS

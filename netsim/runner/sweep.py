@@ -49,7 +49,8 @@ from netsim.runner.workers import POLL_SECONDS, Responses, Worker, write_respons
 from netsim.scenario.counters import never_reached
 from netsim.scenario.plugin_file import PluginError
 from netsim.scenario.reachable import reachable_counters
-from netsim.scenario.schema import Scenario, format_scenario
+from netsim.scenario.schema import Scenario
+from netsim.scenario.toml_format import format_scenario
 from node.errors import OperatorError
 
 RERUN_EVERY = 20

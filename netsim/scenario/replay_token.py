@@ -19,12 +19,12 @@ from netsim.scenario.schema import (
     SEED_MAX,
     Scenario,
     ScenarioError,
-    format_scenario,
     list_builtin_scenarios,
     load_scenario,
     parse_scenario,
     scenario_hash,
 )
+from netsim.scenario.toml_format import format_scenario
 from node.errors import OperatorError
 
 PREFIX = "netsim1"

@@ -10,13 +10,14 @@ from netsim.__main__ import cli
 from netsim.runner import shrink
 from netsim.runner.simulate import simulate
 from netsim.scenario import schema as s
+from netsim.scenario.toml_format import format_scenario
 from tests.netsim.tiers.test_faults import IDLE, NODE_1, fault, scenario_of
 
 
 @pytest.mark.process
 def test_run_and_sweep_name_the_missing_fault_and_exit_with_2(tmp_path: Path) -> None:
     file = tmp_path / "t.toml"
-    file.write_text(s.format_scenario(scenario_of(IDLE + fault("full"))), encoding="utf-8")
+    file.write_text(format_scenario(scenario_of(IDLE + fault("full"))), encoding="utf-8")
     common = [str(file), "--runs", str(tmp_path)]
     run = CliRunner().invoke(cli, ["run", *common, "--json"])
     assert (run.exit_code, json.loads(run.stdout)["missing"]) == (2, ["fault 1 (full)"])
@@ -113,4 +114,4 @@ def test_shrinker_can_remove_the_only_player_with_a_behavior() -> None:
     workload = f"[workload]\nplayers = {['random'] * 4 + ['spectator']}\n"
     scenario = scenario_of(workload + "[table]\nguests = [0]")
     for smaller in (*shrink._fewer_nodes(scenario), *shrink._fewer_guests(scenario)):
-        assert s.parse_scenario(s.format_scenario(smaller)).workload.players == ("random",) * 4
+        assert s.parse_scenario(format_scenario(smaller)).workload.players == ("random",) * 4

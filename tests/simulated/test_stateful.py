@@ -28,7 +28,8 @@ from netsim.runner.shrink import shrink
 from netsim.runner.simulate import merge_results, simulate
 from netsim.scenario import schema as s
 from netsim.scenario.resolve import resolve
-from netsim.scenario.schema import format_scenario, parse_scenario
+from netsim.scenario.schema import parse_scenario
+from netsim.scenario.toml_format import format_scenario
 from netsim.tiers.core import CoreTierRun
 from tests.planted.bugs import BUGS, planted
 

@@ -14,7 +14,8 @@ from netsim.runner.simulate import simulate
 from netsim.runner.sweep import Sweep, save_sweep
 from netsim.scenario.replay_token import TokenError, parse_token
 from netsim.scenario.resolve import resolve
-from netsim.scenario.schema import ScenarioError, format_scenario, parse_scenario
+from netsim.scenario.schema import ScenarioError, parse_scenario
+from netsim.scenario.toml_format import format_scenario
 from netsim.tiers.outcome import Outcome, Run
 
 pytestmark = pytest.mark.simulation

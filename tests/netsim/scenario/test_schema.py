@@ -8,12 +8,12 @@ from netsim.scenario import schema as s
 from netsim.scenario.resolve import resolve
 from netsim.scenario.schema import (
     ScenarioError,
-    format_scenario,
     list_builtin_scenarios,
     load_scenario,
     parse_scenario,
     scenario_hash,
 )
+from netsim.scenario.toml_format import format_scenario
 
 SCENARIO_TEXT = """
 name = "try"

@@ -12,6 +12,7 @@ from netsim.runner.plugins import activate_plugins
 from netsim.runner.simulate import simulate
 from netsim.scenario import schema as s
 from netsim.scenario.resolve import resolve
+from netsim.scenario.toml_format import format_scenario
 from netsim.tiers.core import CoreTierRun
 from node.replica import replica
 from node.replica.effects import PeerId
@@ -175,7 +176,7 @@ def test_invalid_cheat_limit_or_hold_is_rejected(text: str, reason: str) -> None
 def test_resolved_omission_run_survives_its_file_format_with_the_same_digest() -> None:
     """`netsim shrink` and `netsim replay` depend on this."""
     scenario = s.load_scenario("omission")
-    resolved = s.parse_scenario(s.format_scenario(resolve(scenario, 5)))
+    resolved = s.parse_scenario(format_scenario(resolve(scenario, 5)))
     first, second = (simulate(each, 5, until_ms=20_000)[0] for each in (scenario, resolved))
     assert first.counters["cheats"]
     assert first.digest == second.digest

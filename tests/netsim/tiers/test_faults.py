@@ -14,6 +14,7 @@ from netsim.runner.shrink import shrink
 from netsim.runner.simulate import simulate
 from netsim.scenario import schema as s
 from netsim.scenario.resolve import resolve
+from netsim.scenario.toml_format import format_scenario
 from netsim.tiers.core import CoreTierRun
 from netsim.tiers.outcome import Outcome
 from tests.planted.bugs import BUGS, planted
@@ -271,7 +272,7 @@ class Ticking(Invariant):
 @pytest.mark.parametrize("tier", ["core", "node"])
 def test_fault_starts_at_the_counter_of_a_plugin(tier: str, tmp_path: Path) -> None:
     (plugin := tmp_path / "counting.py").write_text(COUNTING, encoding="utf-8")
-    text = s.format_scenario(scenario_of(IDLE + aimed("ticks", "leader", "nth = 2"), tier))
+    text = format_scenario(scenario_of(IDLE + aimed("ticks", "leader", "nth = 2"), tier))
     with pytest.raises(s.ScenarioError, match="'ticks' is not one of betting_closes, "):
         api.parse_scenario(text)
     outcome = api.simulate(api.parse_scenario(text, [plugin]), 1)
@@ -294,7 +295,7 @@ def test_failure_after_an_aimed_fault_shrinks_to_that_fault_and_replays() -> Non
         assert shrunk is not None
         [left] = shrunk.scenario.fault
         assert (left.on, s.role_of(left)) == ("betting_closes", "leader")
-        again, _ = simulate(s.parse_scenario(s.format_scenario(shrunk.scenario)), shrunk.seed)
+        again, _ = simulate(s.parse_scenario(format_scenario(shrunk.scenario)), shrunk.seed)
     assert (again.verdict, again.digest) == ("violated", shrunk.outcome.digest)
 
 
