@@ -100,9 +100,10 @@ class Timing:
         self.longest_round_trip_ms = 0
         """Upper bound of the smoothed round-trip times to all linked validators."""
         self.near_round_trip_ms = 0
-        """The round-trip time to the slowest of the f fastest linked validators; 0 if f is 0.
+        """The round-trip time to the slowest of the f fastest validators; 0 if f is 0.
 
         Cheaters that are not a quorum leave f honest peers, and so cannot raise it above theirs.
+        For that reason, a peer that has not been measured counts as fast.
         """
         self.clock_lead_ms: int | None = None
         """How far the local clock is ahead of the peers' median, for display. None until a quorum
@@ -329,6 +330,11 @@ class Timing:
         if self._q < 2 or not trips:
             return DELTA_MS_DEFAULT
         self.longest_round_trip_ms = trips[-1] // _SMOOTHING
-        self.near_round_trip_ms = max(trips[: self._f], default=0) // _SMOOTHING
+        known = sorted(
+            max(trip or 0, slow_trip if self.is_slow(peer) else 0)
+            for peer, trip in enumerate(self._round_trips)
+            if peer != self._me
+        )
+        self.near_round_trip_ms = max(known[: self._f], default=0) // _SMOOTHING
         delta_ms = trips[: self._q - 1][-1] // (2 * _SMOOTHING)
         return min(max(delta_ms, DELTA_MS_MIN), DELTA_MS_MAX)

@@ -170,7 +170,7 @@ class InclusionChecker:
         ]
 
     def on_close(self, session: int, closed_ms: int, validators: Sequence[int]) -> None:
-        """Check a final block that closes betting. An honest host first had it at `closed_ms`."""
+        """Check a final block that closes betting. That was first proposed at `closed_ms`."""
         for player, bet, host, made_ms in self._bets:
             early_ms = closed_ms - max(made_ms, self._connected_ms.get(host, closed_ms))
             if bet.session == session and early_ms >= self._good_time_ms:

@@ -113,14 +113,14 @@ class LivenessMonitor:
                 self._progress_ms = self._network.now_ms
             self._votes.on_state(final.membership, self._network.now_ms, height)
 
-    def on_posted(self, result: BlockResult, header: Header, body: Body, stored_ms: int) -> None:
-        """Check the next final block, which an honest host first stored at `stored_ms`."""
+    def on_posted(self, result: BlockResult, header: Header, body: Body, called_ms: int) -> None:
+        """Check the next final block. If it closes betting, that was proposed at `called_ms`."""
         for envelope, (player, _, _) in zip(body.actions, result.actions, strict=True):
             action = decode_as(parse_envelope(envelope).payload, ActionBody)
             self._inclusion.on_action(player, action)
         for session in () if self._cheats.has_quorum else result.closed:
             validators = [host for host, _ in self._cluster.invariants.keys_at(header.epoch)]
-            self._inclusion.on_close(session, stored_ms, validators)
+            self._inclusion.on_close(session, called_ms, validators)
 
     def on_healed(self) -> None:
         """Note how many actions each player had finalized when the table was healed."""

@@ -27,8 +27,10 @@ from netsim.checkers.invariants import InvariantViolationError, quorum_of
 from netsim.checkers.memory_bounds import exceeded_bounds
 from netsim.cluster.craps_cluster import CrapsCluster
 from node.game.cash_out import cash_out
+from node.game.operations import Roll, Tick
 from node.game.receipts import BlockResult
 from node.replica.effects import BlockExecuted
+from node.replica.mempool import ActionBody
 from node.replica.peer_budget import BLOCK_US
 from node.replica.state import ChainState
 
@@ -78,13 +80,15 @@ class EffectObserver:
         self._faulty = faulty
         self._checks_cash_out = checks_cash_out
         self.on_posted: Callable[[BlockResult, Header, Body, int], None] = lambda *_block: None
-        """Called with each final block, and the time at which an honest host first stored it."""
+        """Called with each final block, and the time of its call for a roll, if it has one."""
         self._cashed_out_height = 0
         self._faulty_votes: dict[tuple[int, int, int, bool], bytes] = {}
         # Virtual time at which an honest node first stored a block: by block hash until the block
         # is finalized, and then by the timestamp in its header.
         self._stored_ms_by_hash: dict[bytes, int] = {}
         self._stored_ms_by_block_time: dict[int, int] = {}
+        # By a parent's hash, when an honest node first stored a child that calls for a roll.
+        self._called_ms: dict[bytes, int] = {}
         # (host, boot count) -> monotonic time until which the flooders have used up their share
         self._flooded_until_us: dict[tuple[int, int], int] = {}
 
@@ -107,7 +111,7 @@ class EffectObserver:
                     elif isinstance(record, CertificateLogged) and record.kind == VoteKind.NULLIFY:
                         self._trace.count("view_changes")
                     elif isinstance(record, BlockLogged) and host not in self._faulty:
-                        self._stored_ms_by_hash.setdefault(record.hash, self._network.now_ms)
+                        self._on_stored(record)
             case Committed() if effect.height == self._ledger.height + 1:
                 self._next_block = effect
             case BlockExecuted(height, result) if host not in self._faulty:
@@ -120,6 +124,15 @@ class EffectObserver:
             case _:
                 pass
 
+    def _on_stored(self, block: BlockLogged) -> None:
+        if block.hash in self._stored_ms_by_hash:
+            return
+        now_ms = self._stored_ms_by_hash[block.hash] = self._network.now_ms
+        for envelope in decode_as(block.body, Body).actions:
+            action = decode_as(parse_envelope(envelope).payload, ActionBody)
+            if any(isinstance(operation, Roll | Tick) for operation in action.operations):
+                self._called_ms.setdefault(decode_as(block.header, Header).parent_hash, now_ms)
+
     def post_block(self, result: BlockResult, header: Header, body: Body) -> None:
         """Apply the next final block to the checker's own ledger, and record it in the trace."""
         now_ms = self._network.now_ms
@@ -130,7 +143,7 @@ class EffectObserver:
         block_hash = self._cluster.invariants.hash_at(header.height)
         stored_ms = self._stored_ms_by_hash.pop(block_hash, now_ms)
         self._stored_ms_by_block_time[result.time_ms] = stored_ms
-        self.on_posted(result, header, body, stored_ms)
+        self.on_posted(result, header, body, self._called_ms.pop(header.parent_hash, stored_ms))
         if any(item[1] == 3 for item in body.system):
             self._trace.count("evidence")
         self._trace.note(now_ms, -1, "final", f"{header.height} view {header.view}")

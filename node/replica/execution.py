@@ -106,9 +106,9 @@ class Execution:
         self._due_cache: tuple[ChainState, int, int | None] = (state, -1, None)
         self._batch_wait = BatchWait()
         self._clock_ms = self._now_ms = self._delta_ms = 0
-        self._executed_ms: dict[BlockHash, int] = {}  # when this node executed each non-final block
-        # block time of a final block -> when this node executed it
-        self._final_executed_ms: dict[int, int] = {}
+        self._finalized_ms: dict[int, int] = {}  # a recent block's time -> when it became final
+        # (parent, sessions) -> when a block on that parent could first have closed their betting
+        self._called_ms: dict[tuple[BlockHash, tuple[int, ...]], int] = {}
         self._held_ms: dict[int, int] = {}  # player -> monotonic time until which `build` omits it
         self._mempool = mempool
         self._inclusion = inclusion or InclusionList(mempool)
@@ -161,7 +161,6 @@ class Execution:
         """Store the state that the last `build` call computed, under the new block's hash."""
         assert self._built is not None, "adopt() must follow build()"
         self._parents[block], self._states[block] = self._built
-        self._executed_ms[block] = self._now_ms
         self._built = None
 
     def execute(self, block: BlockHash, header: Header, body: Body) -> str | None:
@@ -186,8 +185,6 @@ class Execution:
         if state.receipts_root != header.receipts_root:
             return "receipts root differs"
         self._parents[block], self._states[block] = parent, state
-        if not self.is_replaying:
-            self._executed_ms[block] = self._now_ms
         return None
 
     def early_ms(self, block: BlockHash) -> int:
@@ -197,30 +194,37 @@ class Execution:
         closes betting without an overdue action, the wait outlasts the view (PROTOCOL 12.5).
         """
         state = self._states[block]
-        if state.result.closed and self._inclusion.is_overdue_after(state, self._now_ms):
-            return TIMER_MS_MAX
-        close_ms = self._close_times_ms(block, state).values()
-        return max([self._now_ms, *close_ms]) - self._now_ms
+        wait_ms = max([self._now_ms, *self._close_times_ms(state).values()]) - self._now_ms
+        if wait_ms or not state.result.closed:
+            return wait_ms
+        # Later actions came after the call. On a slow network, they could make every view fail.
+        call = self._parents.get(block, self.base), state.result.closed
+        called_ms = self._called_ms.setdefault(call, self._now_ms)
+        is_overdue = self._inclusion.is_overdue_after(state, called_ms, self._clock_ms)
+        return TIMER_MS_MAX if is_overdue else 0
 
-    def close_ms(self, block: BlockHash, session: GameSession | None, time_ms: int) -> int:
+    def close_ms(self, session: GameSession | None, time_ms: int) -> int:
         """Return the earliest local monotonic time at which a new block may close betting.
 
-        `time_ms` is the new block's timestamp. Betting in `session` must have opened in `block` or
-        an ancestor. The result is 0 if no wait applies.
+        `time_ms` is the new block's timestamp. The result is 0 if no wait applies.
 
         The minimum betting time is measured on the local clock, because the leader chooses the
-        timestamp, and a Byzantine leader could use it to cut betting short (PROTOCOL 12.5).
+        timestamp, and a Byzantine leader could use it to cut betting short (PROTOCOL 12.5). It
+        starts when the window's first block is final, because only then do the players see it.
         """
         if session is None:
             return 0
         open_ms, betting_min_ms = time_ms - session.since_ms, self.context.params.betting_min_ms
         needed_ms = betting_min_ms if open_ms >= betting_min_ms else SHORT_WINDOW_MS
-        seen_ms = self._execution_time_ms(block, session.since_ms)
-        # A close before the needed time is valid only if all players are ready.
-        return 0 if open_ms < needed_ms or seen_ms is None else seen_ms + needed_ms
+        if not 0 < needed_ms <= open_ms:
+            return 0  # A close before the needed time is valid only if all players are ready.
+        if session.since_ms > self.final.time_ms:
+            return self._now_ms + self._delta_ms + needed_ms
+        opened_ms = self._finalized_ms.get(session.since_ms)  # None if old, or before a restart
+        return 0 if opened_ms is None else opened_ms + needed_ms
 
-    def _close_times_ms(self, block: BlockHash, state: ChainState) -> dict[int, int]:
-        """For each session in which `block` closes betting, return the earliest time allowed.
+    def _close_times_ms(self, state: ChainState) -> dict[int, int]:
+        """For each session in which a block closes betting, return the earliest time allowed.
 
         `state` is the state after that block. The result maps session slots to local monotonic
         times. `close_ms` explains how these enforce the minimum betting time. A session is left out
@@ -233,7 +237,7 @@ class Execution:
             # Until the automatic roll is due, only the shooter can close betting.
             is_called = state.time_ms < session.since_ms + self.context.params.betting_max_ms
             if not is_called or session.seats_not_ready(session.dice):
-                times_ms[slot] = self.close_ms(block, session, state.time_ms)
+                times_ms[slot] = self.close_ms(session, state.time_ms)
         return times_ms
 
     def _hold_early_callers(
@@ -246,7 +250,7 @@ class Execution:
         bets. Returns True if `state`, the result of `actions`, closes the betting of any session
         that early, or before actions that must come first.
         """
-        times_ms = self._close_times_ms(parent, state)
+        times_ms = self._close_times_ms(state)
         early = {slot: ms for slot, ms in times_ms.items() if ms > self._now_ms + self._delta_ms}
         if state.result.closed and self._has_backlog(parent, state):
             early = dict.fromkeys(state.result.closed, self._now_ms + self._delta_ms + 1) | early
@@ -265,23 +269,11 @@ class Execution:
         if state.position.view - self._states[parent].position.view > self.validators.n:
             due_ms = self._mempool.earliest_inclusion_ms(state.game.accounts, {})
             return due_ms is not None and due_ms <= state.time_ms
-        return self._inclusion.is_overdue_after(state, self._now_ms)
-
-    def _execution_time_ms(self, block: BlockHash, time_ms: int) -> int | None:
-        """Return the monotonic time at which this node executed the block stamped `time_ms`.
-
-        That block is `block` or one of its ancestors. Return None if the time is unknown, for
-        example because the node started later.
-        """
-        while block != self.base:
-            if self._states[block].time_ms == time_ms:
-                return self._executed_ms.get(block)
-            block = self._parents[block]
-        return self._final_executed_ms.get(time_ms)
+        return self._inclusion.is_overdue_after(state, self._now_ms, self._clock_ms)
 
     def inherit(self, previous: "Execution") -> None:
         """Carry over the local start times of open betting windows from the previous epoch."""
-        self._final_executed_ms = previous._final_executed_ms  # noqa: SLF001  # (same class)
+        self._finalized_ms = previous._finalized_ms  # noqa: SLF001  # (same class)
 
     def _apply_body(
         self, transition: "_Transition", parent_state: ChainState, body: Body
@@ -323,25 +315,20 @@ class Execution:
                 parents[other] = parent
         self._states, self._parents, self.base = states, parents, block
         self.final = states[block]
-        self._update_execution_times(block)
+        self._called_ms = {call: ms for call, ms in self._called_ms.items() if call[0] in states}
         if self.is_replaying:
             self.replayed.append(self.final.result)
         else:
             self._finalized.append(self.final)
+            self._note_time_of_finality()
         self._mempool.prune(self.final.game.seqs())
 
-    def _update_execution_times(self, final: BlockHash) -> None:
-        """Remember when this node executed each final block, by its own clock.
-
-        `close_ms` measures the minimum betting time from these times.
-        """
-        seen_ms, cutoff_ms = self._executed_ms, self._now_ms - self.context.params.betting_min_ms
-        self._executed_ms = {block: seen_ms[block] for block in self._parents if block in seen_ms}
-        opened_ms = self._final_executed_ms
-        while opened_ms and opened_ms[oldest := next(iter(opened_ms))] <= cutoff_ms:
-            del opened_ms[oldest]
-        if final in seen_ms:
-            opened_ms[self.final.position.time_ms] = seen_ms[final]
+    def _note_time_of_finality(self) -> None:
+        """Remember that a block has just become final, for as long as `close_ms` needs that."""
+        times_ms, cutoff_ms = self._finalized_ms, self._now_ms - self.context.params.betting_min_ms
+        while times_ms and times_ms[oldest := next(iter(times_ms))] <= cutoff_ms:
+            del times_ms[oldest]
+        times_ms[self.final.time_ms] = self._now_ms
 
     def pop_finalized(self) -> ChainState:
         """Remove and return the oldest final state that the caller has not yet processed."""

@@ -11,6 +11,7 @@ import msgspec
 from consensus.protocol.effects import Now, Send
 from consensus.protocol.messages import FrameType, frame
 from consensus.simplex.engine import Engine
+from node.game.operations import Roll, Tick
 from node.replica.effects import PeerId
 from node.replica.mempool import Action, Mempool
 from node.replica.rebroadcast import RESEND_BYTES_MAX
@@ -24,6 +25,11 @@ that is 1.5 s. A page adds up to 0.4 s, so a bet counts if it is made 2 s before
 """
 PERIOD_ROUND_TRIPS = 4
 """The period on a slower network, in round trips. It is about twice what a block takes."""
+RELAY_DELTAS = 6
+"""How long a listed action waits at least before it is relayed, in multiples of Δ̂.
+
+It spares slow links if the period is short, because one validator is near or offline.
+"""
 KEPT_OUT_MS, KEPT_OUT_VIEWS = 10_000, 3
 """A listed action counts as kept out after this time, and this many views plus f.
 
@@ -87,7 +93,7 @@ class InclusionList:
             return []
         self._reviewed, self.deadline_ms = inputs, None
         self._review(final, engine, now)
-        return self._relay(tip) if relays else []
+        return self._relay(tip, engine.delta_ms) if relays else []
 
     def _review(self, final: ChainState, engine: Engine, now: Now) -> None:
         """List this node's choice for the next block, and drop final and rate-limited actions."""
@@ -110,39 +116,45 @@ class InclusionList:
         ):
             self._entries.setdefault((action.player, action.seq), _Entry(action, now.mono_ms))
 
-    def _relay(self, tip: ChainState) -> list[Send[PeerId]]:
+    def _relay(self, tip: ChainState, delta_ms: int) -> list[Send[PeerId]]:
         """Broadcast, once, each action from an earlier review that no notarized block has."""
         sends: list[Send[PeerId]] = []
         for (player, seq), entry in self._entries.items():
-            if entry.since_ms == self._now_ms:
+            if self._now_ms < entry.since_ms + RELAY_DELTAS * delta_ms:
                 self.deadline_ms = self._now_ms + self._period_ms
             elif not entry.is_relayed and tip.game.accounts[player].seq < seq:
                 entry.is_relayed = True
                 sends.append(Send(None, frame(FrameType.ACTION, entry.action.envelope)))
         return sends
 
-    def is_overdue_after(self, state: ChainState, now_ms: int) -> bool:
-        """Return True if an overdue action is still missing in `state`, the state after a block.
+    def is_overdue_after(self, state: ChainState, called_ms: int, clock_ms: int) -> bool:
+        """Return True if the state after a block lacks an action that was overdue at `called_ms`.
 
-        An action of a rate-limited player does not count. Any other does, even a mere `Tick`,
-        because the player's bets may wait behind it.
+        A player who is rate limited at `clock_ms`, this node's table clock, does not count. The
+        block's own time would not do, because a cheater can hold it back.
         """
         accounts = state.game.accounts
         return any(
-            now_ms >= entry.since_ms + self.patience_ms
+            called_ms >= entry.since_ms + self.patience_ms
             and accounts[player].seq < seq
-            and accounts[player].free_ms <= state.time_ms
+            and accounts[player].free_ms <= clock_ms
             for (player, seq), entry in self._entries.items()
         )
 
     def kept_out(self, final: ChainState, f: int) -> tuple[int, ...]:
         """Return the players whose actions have waited for longer than `f` faults can explain."""
+        # Honest leaders hold back a player who calls the roll early, for up to the time to bet.
+        held_ms = {
+            player: final.game.params.betting_min_ms
+            for (player, _), entry in self._entries.items()
+            if any(isinstance(operation, Roll | Tick) for operation in entry.action.operations)
+        }
         players = {
             player: None
             for (player, seq), entry in self._entries.items()
             if final.game.accounts[player].seq < seq
             and entry.views >= f + KEPT_OUT_VIEWS
-            and self._now_ms >= entry.since_ms + KEPT_OUT_MS
+            and self._now_ms >= entry.since_ms + KEPT_OUT_MS + held_ms.get(player, 0)
         }
         return tuple(players)
 

@@ -182,13 +182,11 @@ class Outbox:
         An action that `is_held_up` is not waited for. A cheater could hold it back until betting
         closes, and the operations behind it would miss the roll (PROTOCOL 12.5).
         """
-        if tip.is_sealed:
-            return False
         if self._in_doubt_seq in self._signed:
             return False  # it may need to be signed again, and no later action may overtake it
         if is_held_up and len(self._signed) < ACTIONS_AHEAD_MAX:
             return True
-        if self._last_seq > tip.game.accounts[player].seq:
+        if tip.is_sealed or self._last_seq > tip.game.accounts[player].seq:
             return False
         last = self._signed.get(self._last_seq)
         return last is None or len(last.operations) not in BATCH_SIZES

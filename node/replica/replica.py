@@ -375,6 +375,7 @@ class Replica:
             final=final,
             accused=self._epoch.accused(),
             kept_out=self._inclusion.kept_out(final, self.validators.f),
+            is_timer_stuck=self._timers.is_stuck,
             is_connected=is_connected,
         )
 
@@ -785,7 +786,11 @@ class Replica:
             return
         self._held_up_ms = now.mono_ms + self._inclusion.patience_ms
         member = self.final.membership.members[player]
-        keys = self._keys.next_rotation_step(member, self.setup.chain_id, self._epoch.number + 1)
+        keys = None
+        if not tip.is_sealed:  # Otherwise the action is too late for the next epoch's keys.
+            keys = self._keys.next_rotation_step(
+                member, self.setup.chain_id, self._epoch.number + 1
+            )
         if isinstance(keys, RequestEntropy):
             self._effects.append(keys)
             keys = None

@@ -24,6 +24,12 @@ REQUEST_RETRY_MS = 2_000
 The table limits the rate of these requests by block time. The leader's clock can differ from this
 node's, so even a request that waited for the limit may be refused and need repeating.
 """
+ATTEMPTS_STUCK = 8
+"""A timer counts as stuck after this many attempts to fire it, which take at least 7 s.
+
+The pause between them doubles from 100 ms up to `REQUEST_RETRY_MS`. A leader who holds the
+block time back could otherwise make this node use up its player's rate limit.
+"""
 
 
 class TableTimers:
@@ -41,8 +47,14 @@ class TableTimers:
         self._final: ChainState | None = None
         self._due: tuple[int, int] | None = None
         self._next_scan_ms = 0
+        self._attempts = self._next_attempt_ms = 0  # to fire the timer `_due`
         self.deadline_ms: int | None = None
         """Monotonic time at which `due_operation` must be called again, or None."""
+
+    @property
+    def is_stuck(self) -> bool:
+        """True if blocks become final, but their time does not reach a timer that has expired."""
+        return self._attempts >= ATTEMPTS_STUCK
 
     def schedule_check(self, now: Now) -> None:
         """Schedule a check of the game's timers. Call this when a block has become final.
@@ -66,11 +78,9 @@ class TableTimers:
             if now.mono_ms < self._next_scan_ms:
                 self.deadline_ms = self._next_scan_ms
                 return None
-            self._final, self._due, self._next_scan_ms = (
-                final,
-                final.next_due(),
-                now.mono_ms + SCAN_INTERVAL_MS,
-            )
+            self._final, self._next_scan_ms = final, now.mono_ms + SCAN_INTERVAL_MS
+            if (due := final.next_due()) != self._due:
+                self._due, self._attempts, self._next_attempt_ms = due, 0, 0
         if self._due is None or validator_slot is None:
             return None
         (due_ms, session), validator_slots = self._due, final.membership.validator_slots
@@ -79,7 +89,7 @@ class TableTimers:
         wait_ms = due_ms + turn_ms - clock_ms
         if wait_ms <= 0 and 0 <= session < len(final.game.sessions):
             # Leaders would hold an early tick back, and this player's bets would wait behind it.
-            close_ms = execution.close_ms(execution.base, final.game.sessions[session], clock_ms)
+            close_ms = execution.close_ms(final.game.sessions[session], clock_ms)
             wait_ms = close_ms + turn_ms - now.mono_ms
         if wait_ms > 0:
             self.deadline_ms = now.mono_ms + wait_ms
@@ -90,7 +100,13 @@ class TableTimers:
         operation = SetVote(wants_vote) if session == NO_SESSION else Tick(session)
         if self._submitted == (final.height, operation):
             return None
+        if now.mono_ms < self._next_attempt_ms:
+            self.deadline_ms = self._next_attempt_ms
+            return None
         self._submitted = (final.height, operation)
+        self._attempts = min(self._attempts + 1, ATTEMPTS_STUCK)
+        pause_ms = min(SCAN_INTERVAL_MS << self._attempts, REQUEST_RETRY_MS)
+        self._next_attempt_ms = now.mono_ms + pause_ms
         return operation
 
     def may_request(self, allowed_ms: int, timing: Timing, now: Now) -> bool:

@@ -352,12 +352,19 @@ def _lacks_quorum(status: ReplicaStatus) -> bool:
 
 
 def _kept_out(status: ReplicaStatus) -> Diagnosis | None:
-    """Diagnose a table that has a quorum, but lets no block with certain actions become final.
+    """Diagnose a table that has a quorum, but keeps certain actions or the true time out.
 
     The message blames nobody, because a failed view does not show who made it fail.
     """
-    if not status.kept_out or status.progress.fetching or _no_quorum_connected(status):
+    is_held = status.kept_out or status.is_timer_stuck
+    if not is_held or status.progress.fetching or _no_quorum_connected(status):
         return None
+    if not status.kept_out:
+        return Diagnosis(
+            cause=Cause.KEPT_OUT,
+            player="the time is up, but a voting computer is holding the table's clock back",
+            developer=f"a timer has expired, but the final block time is {status.final.time_ms}",
+        )
     names = _names(status, status.kept_out[:NAMES_MAX])
     return Diagnosis(
         cause=Cause.KEPT_OUT,

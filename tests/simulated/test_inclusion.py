@@ -1,11 +1,14 @@
 """Betting does not close without a bet that was made in good time (PROTOCOL 12.5)."""
 
-from collections.abc import Collection
+from collections.abc import Callable, Collection
+from itertools import permutations
 
 import pytest
 
 from consensus.crypto.signing import key_id
-from consensus.protocol.messages import FrameType, frame
+from consensus.protocol.messages import FrameType, VoteKind, frame
+from consensus.protocol.validators import ValidatorIndex
+from consensus.simplex.engine import Engine
 from netsim.cluster.craps_cluster import CrapsCluster
 from netsim.model.distributions import DurationDistribution
 from netsim.model.network_model import Links
@@ -14,8 +17,11 @@ from node.game.operations import PlaceBet, Ready, Roll, Sit, Tick
 from node.game.params import GameParams
 from node.game.receipts import DONE
 from node.replica import rebroadcast
+from node.replica.inclusion import PERIOD_MS_MIN
+from node.replica.membership import EPOCH_MS_MIN, RenewEpoch, SetVote
 from node.replica.mempool import sign_action
 from node.views.diagnosis import Cause, Diagnosis, explain
+from tests.simulated.scenarios import is_vote_or_certificate
 
 pytestmark = [pytest.mark.simulation, pytest.mark.slow]
 
@@ -111,21 +117,96 @@ def test_bets_behind_one_that_is_held_until_the_close_count_too(
     assert [answer.receipt.code for answer in table.answers[VICTIM][-4:]] == [DONE.code] * 4
 
 
-@pytest.mark.parametrize(("n", "cheaters"), VETOES)
-def test_cheaters_gain_no_time_by_seeming_distant(n: int, cheaters: list[int]) -> None:
-    table = open_betting(n, cheaters)
-    for host in table.honest:
-        replica = table.replicas[host]
-        for cheater in cheaters:
-            index = replica.validators.index_of_kid[replica.validators.kids[cheater]]
-            replica.engine.timing.sample(index, 20_000)
-        assert replica.engine.delta_ms > 2_000
-    ignore(table, cheaters, key_id(table.identity_of(VICTIM)))
+@pytest.mark.parametrize("is_one_offline", [False, True])
+def test_cheaters_gain_no_time_by_seeming_distant(is_one_offline: bool) -> None:
+    table = open_betting(4, [1, 2])
+    timing = table.replicas[VICTIM].engine.timing
+    if is_one_offline:
+        timing.on_link_lost(ValidatorIndex(3))
+    for cheater in (1, 2):
+        timing.sample(ValidatorIndex(cheater), 20_000)
+    assert timing.delta_ms > 2_000
     table.submit(VICTIM, BET)
-    wait(table, 2_000)
-    for host in table.honest:
-        replica = table.replicas[host]
-        assert replica._inclusion.is_overdue_after(replica.final, table.network.clock(host).mono_ms)
+    assert table.replicas[VICTIM]._inclusion.patience_ms == 2 * PERIOD_MS_MIN
+
+
+def hold_frames(table: CrapsCluster, condition: Callable[[], object]) -> Callable[[], None]:
+    """Hold back the shooter's frames while `condition` is true. The result releases them."""
+    held: list[tuple[int, bytes]] = []
+
+    def hold(sender: int, to: int, data: bytes) -> bool:
+        if is_held := sender == SHOOTER and bool(condition()):
+            held.append((to, data))
+        return is_held
+
+    def release() -> None:
+        assert held, "nothing was held back"
+        table.network.should_drop = None
+        for to, data in held:
+            table.network.transmit(SHOOTER, to, data)
+
+    table.network.should_drop = hold
+    return release
+
+
+def test_time_to_bet_starts_only_when_the_payout_is_final() -> None:
+    table = open_betting(2, [SHOOTER])
+    table.submit_and_wait(SHOOTER, PlaceBet(0, CrapsBet.PLACE, 6, 6))  # It outlasts the come-out.
+    shooter, victim = table.replicas[SHOOTER], table.replicas[VICTIM]
+    release = hold_frames(table, lambda: shooter._tip.result.rolls)
+    table.submit(SHOOTER, Roll(0))
+    wait(table, PARAMS.betting_min_ms + 500)
+    assert victim.final.closed, "the victim should not have seen the payout"
+    release()
+    table.submit(SHOOTER, PlaceBet(0, CrapsBet.PASS, 0, 5), Roll(0))
+    wait(table, PARAMS.betting_min_ms - 100)
+    assert len(table.rolls) == 1
+    wait(table, 5_000)
+    assert len(table.rolls) == 2
+
+
+def test_bet_is_signed_although_the_end_of_the_epoch_is_held_back() -> None:
+    table = open_betting(2, [SHOOTER])
+    wait(table, EPOCH_MS_MIN)
+    victim = table.replicas[VICTIM]
+    table.network.should_drop = lambda _from, to, data: (
+        to == VICTIM and is_vote_or_certificate(data, VoteKind.FINALIZE)
+    )
+    table.submit(SHOOTER, RenewEpoch(0))
+    wait(table, 300)
+    table.submit(VICTIM, BET)
+    wait(table, 1_000)
+    assert victim._tip.is_sealed
+    assert (victim.pending, victim._outbox.queued) == ((BET,), [])
+
+
+def test_frozen_block_time_is_a_stall_and_does_not_use_up_the_rate_limit(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """A veto lets only its own blocks pass, so every block has the time that it chooses."""
+    table, build = open_betting(2, [SHOOTER]), Engine._build
+    with monkeypatch.context() as frozen:
+        frozen.setattr(
+            Engine, "_build", lambda own, tip, proof, _ms: build(own, tip, proof, tip.time_ms + 1)
+        )
+        wait(table, PARAMS.betting_max_ms + 20_000)
+        diagnosis = diagnose(table, VICTIM)
+        assert diagnosis.stall is Cause.KEPT_OUT
+        assert "holding the table's clock back" in diagnosis.player
+        assert table.replicas[VICTIM].final.game.accounts[VICTIM].seq < 25
+    wait(table, 3_000)
+    assert diagnose(table, VICTIM).stall is None
+
+
+def test_players_who_keep_betting_do_not_stop_a_slow_table() -> None:
+    table = open_betting(3, [])
+    table.network.model.spike([*permutations(range(3), 2)], 1_000_000, 10**10)
+    for _ in range(4):  # The nodes measure the delay.
+        table.submit_and_wait(SHOOTER, SetVote(1))
+    for tap in range(56):
+        table.submit(tap % 3, Roll(0) if tap == 6 + SHOOTER else SetVote(1))
+        wait(table, 500)
+    assert table.rolls
 
 
 def test_action_that_is_shown_to_one_validator_is_final_before_it_is_overdue(

@@ -604,7 +604,7 @@ def test_validator_measures_the_betting_time_that_a_block_claims_on_its_own_cloc
     state = execution.final
     execution._states[validator.tip] = replace(state, result=replace(state.result, closed=(0,)))
     assert execution.early_ms(validator.tip) == max(0, needed_ms - 100)
-    assert execution.close_ms(validator.tip, None, state.time_ms) == 0, "a slot without a session"
+    assert execution.close_ms(None, state.time_ms) == 0, "a slot without a session"
 
 
 def test_evidence_alone_is_no_work_and_an_ended_table_has_none() -> None:
