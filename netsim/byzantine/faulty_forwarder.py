@@ -63,6 +63,10 @@ class ForwarderAttack:
                 return True
             case "close":
                 frame = frame[:HEADER_BYTES]
+            case "cut" if size:
+                if previous_us > now_us:
+                    return True
+                frame, due_us = frame[:HEADER_BYTES], now_us + self._delay_us
             case "trickle":
                 due_us = max(now_us, previous_us + self._delay_us)
             case "delay":

@@ -626,7 +626,7 @@ class VersionChange(NodeFault, tag="version", frozen=True):
     adds: Probability = 0.3
 
 
-Forwards = Literal["honest", "delay", "delay-large", "stall", "trickle", "drop", "close"]
+Forwards = Literal["honest", "delay", "delay-large", "stall", "trickle", "drop", "close", "cut"]
 
 
 class FaultyForwarder(NodeFault, tag="faulty-forwarder", frozen=True):
@@ -636,7 +636,7 @@ class FaultyForwarder(NodeFault, tag="faulty-forwarder", frozen=True):
         behaviors: The seed draws one of these for each phase, and one or both directions. `delay`
             holds every record, `delay-large` spares pings, and `stall` holds one record in ten.
             `trickle` pauses after each record. `drop` passes nothing on, and `close` ends the link.
-            Handshakes pass at once, so that the path looks good.
+            `cut` drops for one delay, then closes. Handshakes pass at once, so the path looks good.
         delays: The seed draws the length of a phase's holds and pauses from one of these.
         phase: How long a phase lasts.
     """

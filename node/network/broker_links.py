@@ -21,7 +21,7 @@ from node.network.nat_traversal import LinkOwner
 from node.network.path_choice import Path
 from node.network.peer import PeerState
 from node.storage.internet import PUBLIC_RELAYS, InternetSettings
-from transport.base import Counters
+from transport.base import Counters, LinkRefused
 from transport.broker.rendezvous import Rendezvous, broker_label
 from transport.broker.session import BrokerError, BrokerUrl, Obstacle
 from transport.broker.stream import ANY_BROKER
@@ -202,7 +202,12 @@ class BrokerLinks:
         """
 
         async def open_brokered() -> Link:
-            carrier = await self.rendezvous.dial(peer.identity, via)
+            try:
+                carrier = await self.rendezvous.dial(peer.identity, via)
+            except LinkRefused:
+                if via == ANY_BROKER:
+                    peer.paths.reset_head_start()
+                raise
             return await open_link(
                 carrier, self._credentials, self._prologue, peer.permit_within(within),
                 self._mesh.counters, initiator=True,

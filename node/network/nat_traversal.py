@@ -61,11 +61,6 @@ FAILOVER_HEAD_START_SECONDS = 0.2
 """How long the node with the greater identity key waits before it replaces a failed link through a
 forwarder, so that both ends do not try at once.
 """
-BROKER_HEAD_START_SECONDS = 2.0
-"""How long a broker gets to restore a link before forwarders are asked, if one of them has failed.
-
-That forwarder could otherwise win every race, and close each new link.
-"""
 
 Task: TypeAlias = Callable[[], Awaitable[object]]
 
@@ -184,19 +179,17 @@ class NatTraversal:
         This is done only while `peer` has no link. The forwarder that failed last is asked last.
         Return True if a link was opened and lasted long enough to count as stable.
         """
-        paths = sorted(self.paths_to(peer), key=lambda path: self._failed_at(peer, path))
-        if self._mesh.internet and paths and self._failed_at(peer, paths[-1]) > -math.inf:
-            await trio.sleep(BROKER_HEAD_START_SECONDS)
-        for path in paths:
+        while self._mesh.internet and peer.paths.is_in_head_start(trio.current_time()):  # noqa: ASYNC110  (its end can move)
+            await trio.sleep(FAILOVER_POLL_SECONDS)
+        for path in sorted(self.paths_to(peer), key=lambda path: self._failed_at(peer, path.via)):
             if peer.channel is None and await self.dial(peer, path.via) > backoff.FORWARDED.stable:
                 return True
         return False
 
-    def _failed_at(self, peer: PeerState, path: Path) -> float:
+    def _failed_at(self, peer: PeerState, via: bytes) -> float:
         """Return when a forwarder last failed `peer`, or the member through whom it is reached."""
-        channel = self._mesh.peers_by_identity[path.via].channel
-        assert channel is not None, "a forwarder has a link"
-        return max(peer.paths.failed_at(path.via), peer.paths.failed_at(channel.via))
+        channel = self._mesh.peers_by_identity[via].channel
+        return max(map(peer.paths.failed_at, (via, channel.via if channel else via)))
 
     def paths_to(self, peer: PeerState) -> Iterator[Path]:
         """Yield a path through each member who could forward a link to `peer`, best rank first.
@@ -273,7 +266,8 @@ class NatTraversal:
             await trio.sleep(FAILOVER_HEAD_START_SECONDS)
         pause = PROBE_TIMEOUT_SECONDS
         while peer.channel is idle_channel and idle_channel.is_idle:
-            for via in self._mesh.other_peers:
+            members = self._mesh.other_peers
+            for via in sorted(members, key=lambda member: self._failed_at(peer, member.identity)):
                 channel = via.channel
                 if channel is None or channel is idle_channel or channel.rank is PathRank.BROKERED:
                     continue

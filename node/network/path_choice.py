@@ -33,6 +33,10 @@ FORWARDER_MEMORY_SECONDS = 300.0
 """How long a forwarder's first failure is remembered. It is long, because a forwarder replaces a
 broker without being faster.
 """
+HEAD_START_SECONDS = 2.0, 8.0, 15.0
+"""How long only brokers may restore a link after the first, second and any later failure of a
+forwarder, which could otherwise win every race. The last value covers the slowest possible dial.
+"""
 GROWTH = 4
 """The factor from one pause between trials to the next, and from one failure's memory to the next.
 It is large, so that a cheater gets only a few chances in one night.
@@ -82,6 +86,7 @@ class PathChoice:
         self._histories: dict[bytes, _History] = {}
         self._peer_static = b""
         self._linked_at = math.inf
+        self._head_start_at, self._head_start_step = -math.inf, -1
 
     def on_link(self, peer_static: bytes, now: float) -> None:
         """Note a new link. If the peer has restarted, that explains the earlier failures."""
@@ -98,6 +103,19 @@ class PathChoice:
         history.memory_factor *= GROWTH
         until = now + FORWARDER_MEMORY_SECONDS * history.memory_factor
         self._avoided_until[via] = max(until, self._avoided_until.get(via, now))
+
+    def give_brokers_head_start(self, now: float) -> None:
+        """Begin the next longer head start, because a forwarder has failed."""
+        self._head_start_at = now
+        self._head_start_step = min(self._head_start_step + 1, len(HEAD_START_SECONDS) - 1)
+
+    def reset_head_start(self) -> None:
+        """Make the current and the next head start short, because no broker reached the peer."""
+        self._head_start_step = -1
+
+    def is_in_head_start(self, now: float) -> bool:
+        """Return True while forwarders must wait for the brokers to restore the link."""
+        return now < self._head_start_at + HEAD_START_SECONDS[max(self._head_start_step, 0)]
 
     def failed_at(self, via: bytes) -> float:
         """Return when the path through `via` last failed, or minus infinity."""

@@ -196,6 +196,8 @@ class PeerState:
             # The greater key starts no trials, so it dials only if the link has broken there.
             is_compared = new is not None and new.dialed_by_smaller
             self.paths.on_failure(old.via, old.link.delay_seconds if is_compared else math.inf, now)
+            if old.rank is PathRank.FORWARDED:
+                self.paths.give_brokers_head_start(now)
         if new is not None:
             self.version = new.link.peer_version
             self.dial_schedule.reset()

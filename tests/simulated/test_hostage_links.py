@@ -1,6 +1,7 @@
 """Full nodes leave a forwarder or a relay that holds up their links (PROTOCOL 14.8)."""
 
 from dataclasses import dataclass, field
+from itertools import groupby
 from pathlib import Path
 
 import pytest
@@ -79,6 +80,24 @@ def test_link_leaves_a_relay_that_is_just_too_quick_to_count_as_failed(tmp_path:
     routes = watch(tmp_path, fault, public=0, relays=2).routes
     assert routes[0] == "through relay relay0.invalid"
     assert set(routes[30:]) == {"through relay relay1.invalid"}
+
+
+def relay_fault(settings: str) -> str:
+    return f'\n[[fault]]\nat = "11s"\nfor = "1h"\n{settings}'
+
+
+def test_forwarder_that_closes_young_links_loses_them_to_a_slow_relay(tmp_path: Path) -> None:
+    slow = relay_fault('kind = "degraded-relay"\nlatency = "400ms"')
+    routes = watch(tmp_path, cheater("cut", "6s") + slow, public=1, relays=1).routes
+    assert (routes[0], set(routes[30:])) == ("through player 0", {"through relay relay0.invalid"})
+
+
+def test_failing_forwarder_is_asked_again_promptly_while_the_relay_is_down(tmp_path: Path) -> None:
+    fault = cheater("cut", "6s") + relay_fault('kind = "relay-down"')
+    routes = watch(tmp_path, fault, public=1, relays=1).routes
+    outages = [len([*seconds]) for route, seconds in groupby(routes) if not route]
+    assert len(outages) >= 3
+    assert max(outages) <= 3
 
 
 def test_only_path_is_kept_however_slow_and_its_other_end_is_not_blamed(tmp_path: Path) -> None:
