@@ -312,7 +312,8 @@ class VirtualSocket(trio.socket.SocketType):
             if listener is not None and not self._closed:
                 accepted = VirtualSocket(network, target)
                 accepted._peer, accepted._port = self, listener._port
-                network.open.append(accepted)
+                self._peer = accepted  # From now on, a reset or a close reaches both ends.
+                network.open += accepted, self
                 listener._accept_queue.append(accepted)
                 listener._notify()
             network.send_segment(target, self.host, self, b"", lambda _data: on_response(accepted))
@@ -326,8 +327,6 @@ class VirtualSocket(trio.socket.SocketType):
         await self._wait_until(lambda: bool(responses))
         if responses[0] is None:
             raise ConnectionRefusedError(errno.ECONNREFUSED, "connection refused")
-        self._peer = responses[0]
-        network.open.append(self)
 
     async def send(self, data: bytes | memoryview) -> int:
         """Wait for buffer space, send at most one segment, and return the number of bytes sent."""
