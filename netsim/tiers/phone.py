@@ -25,6 +25,8 @@ RETRY_SECONDS = 1.0
 FIRST_EVENT_SECONDS = 5.0
 IDLE_SECONDS = 4.5
 """An event stream is dead if not even a heartbeat arrives for this long."""
+ACTION_SECONDS = 25.0
+"""An action is sent again if it has no response for this long."""
 SERVER_CHECK_SECONDS = 3.0
 """After a failover, the interval between two searches for a better server."""
 _NETWORK_ERRORS = (OSError, trio.BrokenResourceError, h11.RemoteProtocolError)
@@ -111,7 +113,10 @@ class Phone:
         # What a fallback has shown may be forged, so an action based on it goes nowhere else.
         while source.address == self._origin or source is self._server:
             try:
-                results = await self._request("POST", "actions", action.envelope)
+                with trio.fail_after(ACTION_SECONDS):
+                    results = await self._request("POST", "actions", action.envelope)
+            except trio.TooSlowError:
+                await trio.sleep(RETRY_SECONDS)
             except RefusedError as error:
                 if error.status not in {0, 429, 503}:
                     raise

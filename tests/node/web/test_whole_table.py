@@ -505,3 +505,31 @@ def test_player_who_asks_for_a_seat_at_the_groups_other_table_sees_that(show: Op
     send(page, replace(view, offer=replace(offer, is_asking=True)))
     expect(page.get_by_role("dialog")).to_contain_text("Waiting for Ben and Carla to let you in.")
     expect(page.get_by_role("button", name="Rejoin the game")).to_have_count(0)
+
+
+def test_player_who_waits_for_others_to_agree_can_rejoin_them_instead(show: Open) -> None:
+    waiting, offer = replace(AGREED, waiting_for=("Ben",)), OfferView(("Ben", "Carla"), 900, "")
+    page = show(replace(FULL_TABLE, next_game=waiting, offer=offer))
+    buttons = page.get_by_role("dialog").locator(".choices").get_by_role("button")
+    expect(buttons).to_have_text(["Rejoin the game", "Start without Ben", "Cancel"])
+    buttons.first.click()
+    assert page.evaluate("posted") == [["next-game", {"shown": "seen"}]]
+
+
+def test_action_that_gets_no_response_is_sent_again(show: Open) -> None:
+    page = show(FULL_TABLE)
+    page.clock.install()
+    page.evaluate("""async () => {
+        const { postSigned } = await import("/lib/api.js");
+        const original = fetch;
+        window.sent = [];
+        window.fetch = (url, options) => {
+            if (!url.endsWith("/actions")) return original(url, options);
+            sent.push([...options.body]);
+            return new Promise((_, reject) => options.signal.addEventListener("abort", reject));
+        };
+        postSigned("actions", Uint8Array.of(7), { url: "" });
+    }""")
+    page.clock.fast_forward(30_000)
+    page.clock.run_for(2_000)
+    assert page.evaluate("sent") == [[7], [7]]

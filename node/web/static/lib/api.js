@@ -9,6 +9,7 @@ import { localStorage, sessionStorage } from "./storage.js";
 const API = "/api/v1/";
 const IDLE_TIMEOUT_MS = 4_500; // The node sends a heartbeat every 2 s.
 const FIRST_EVENT_TIMEOUT_MS = 5_000;
+const ACTION_TIMEOUT_MS = 25_000; // The node answers within 20 s, with or without a result.
 const RETRY_MS = 1_000;
 const HOST_CHECK_MS = 3_000; // After a failover, the interval between looks for a better server.
 
@@ -296,8 +297,8 @@ export async function download(path, name) {
 export const isAbandoned = (source) => source.url !== "" && source !== server;
 
 /**
- * POST a signed envelope, and retry after a network error, a 429 or a 503. Retrying is safe because
- * the table applies an envelope at most once.
+ * POST a signed envelope, and retry after a network error, a timeout, a 429 or a 503. That is safe
+ * because the table applies an envelope at most once.
  *
  * @param {"actions" | "actions?brief=1"} path
  * @param {Bytes} body
@@ -310,8 +311,13 @@ export const isAbandoned = (source) => source.url !== "" && source !== server;
 export async function postSigned(path, body, source) {
   for (let isFirstAttempt = true; ; isFirstAttempt = false) {
     if (isAbandoned(source)) return [null, false];
+    // A connection can die unnoticed, and every later tap would wait behind this one.
+    const attempt = new AbortController();
+    const { signal } = attempt;
+    server.requests.signal.addEventListener("abort", () => attempt.abort(), { signal });
+    watchdog(attempt)(ACTION_TIMEOUT_MS);
     try {
-      const response = await apiFetch(path, { method: "POST", body });
+      const response = await apiFetch(path, { method: "POST", body, signal });
       if (![429, 503].includes(response.status)) return [await readJson(response), isFirstAttempt];
     } catch {
       // Retry below, possibly at another server.

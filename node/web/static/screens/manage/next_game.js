@@ -46,7 +46,7 @@ function offerControls({ names, stack, house, is_asking: isAsking }) {
   return [
     statusLine(`${moved} ${house && fill(NEXT.house, { name: house })}`),
     primaryButton([NEXT.rejoin], { onclick: () => send({ shown: game.view.next_game.shown }) }),
-    decline,
+    !game.view.next_game.has_agreed && decline, // The agreement has its own Cancel.
   ];
 }
 
@@ -71,7 +71,7 @@ function controls(choices) {
   const isAlone = next.computers.length === 1 && game.validators.length > 1;
   const agreement = { ...next, notes: isAlone ? [...next.notes, STALLED.alone] : next.notes };
   return [
-    !offer && problem && h("p.reason", problem),
+    offer ? offerControls(offer) : problem && h("p.reason", problem),
     !next.has_agreed && proposal(),
     agreementControls(agreement, {
       choices: next.offer
