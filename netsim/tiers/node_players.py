@@ -120,6 +120,7 @@ class Player:
                 await trio.sleep(LOOK_SECONDS)
                 with suppress(OperatorError):
                     if (press := await self._choose()) is not None:
+                        self._waiting = None, 0.0
                         await self._press(press)
 
     async def standings(self) -> StandingsReport:
@@ -179,7 +180,7 @@ class Player:
     async def _press(self, press: _Press) -> None:
         """Press a button after a person's reaction time, in which the screen may have changed."""
         await trio.sleep(self._scenario.workload.reaction.draw(self._rng) / US_PER_S)
-        tables, self._waiting = self._party.tables, (None, 0.0)
+        tables = self._party.tables
         note = partial(tables.trace.note, host=self.computer.index)
         note(tables.now_ms(), kind="press", text=press.label)
         if press.founds is not None:
@@ -292,12 +293,13 @@ class Player:
     def _choose_next_game(self, view: TableView) -> _Press | None:
         """Return a button of the page's `next_game.js`: an offer, Play again or Continue."""
         game, buttons = view.next_game, self._scenario.workload.buttons
+        rejoin = None
+        if view.offer is not None and not view.offer.is_asking and "offer" in buttons:
+            request = control.NextGame(shown=game.shown)
+            rejoin = _Press("Rejoin", request, "offer_clicks", follows=view.offer.names)
         if view.offer is not None and not game.has_agreed:
-            if view.offer.is_asking or "offer" not in buttons:
-                return None
-            rejoin = control.NextGame(shown=game.shown)
-            return _Press("Rejoin", rejoin, "offer_clicks", follows=view.offer.names)
-        is_suggested = (
+            return rejoin
+        is_suggested = game.has_agreed or (
             "play-again" in buttons if view.ended else game.text and "continue" in buttons
         )
         if game.is_checking or not (game.is_possible and is_suggested):
@@ -306,8 +308,8 @@ class Player:
         if game.has_agreed and not game.must_confirm:
             if not self._has_lost_patience(view.chain, game.waiting_for, game.disputed):
                 return None
-            if not (without := game.waiting_for or game.disputed[:1]):
-                return _Press("Cancel", control.NextGame("cancel"))
+            if rejoin or not (without := game.waiting_for or game.disputed[:1]):
+                return rejoin or _Press("Cancel", control.NextGame("cancel"))
         elif game.disputed and not (game.has_agreed or without):
             without = game.disputed[:1]
         return self._agree(view, game, without)

@@ -12,6 +12,7 @@ from consensus.crypto.signing import key_id
 from consensus.protocol.effects import Now
 from netsim.runner.simulate import simulate
 from netsim.scenario.schema import ScenarioError, load_scenario, parse_scenario
+from netsim.tiers.node_players import Player
 from netsim.tiers.node_runtime import SimulatedRuntime
 from netsim.tiers.outcome import Outcome
 from node.analysis.event_log import TraceEvent
@@ -84,6 +85,25 @@ def test_player_continues_alone_and_the_other_returns_by_the_offer() -> None:
     outcome.assert_ok()
     assert texts(events, "table", -1)[1:] == ["table 2 continues a game: player 0"]
     assert [texts(events, "press", host)[0] for host in (0, 1)] == ["Continue", "Rejoin"]
+
+
+@pytest.mark.slow
+@pytest.mark.simulation
+def test_player_who_has_pressed_continue_in_vain_takes_an_offer() -> None:
+    choose = Player._choose
+
+    async def hesitate(player: Player) -> object:
+        """Player 1 presses nothing until player 2 is at the next table."""
+        runtime = player._party.players[2].computer.runtime
+        has_moved = runtime is not None and runtime.table.descriptor.continues
+        return await choose(player) if has_moved or player.computer.index != 1 else None
+
+    fault = '[[fault]]\nkind = "partition"\non = "rolls"\ngroups = [[0], [1, 2]]\nfor = "42s"'
+    with patch.object(Player, "_choose", hesitate):
+        outcome, events = play(f"{ALL_BUTTONS}\n{fault}", "60s", nodes=3, think="3s")
+    outcome.assert_ok()
+    presses = [text for text in texts(events, "press", 2) if text != "Confirm a result"]
+    assert presses[:2] == ["Continue", "Rejoin"]
 
 
 @pytest.mark.slow
