@@ -125,6 +125,8 @@ def main(root: Path) -> None:
         player.wait_for_output("carla wants to join")
         player.type_line("admit carla")
     carla.wait_for_output("friday: at the table")
+    anna.wait_for_output("carla joins the table")
+    anna.wait_for_output("From now on")  # She votes, so the next computer needs all three.
     invite_command = [
         sys.executable,
         "-m",
@@ -140,7 +142,7 @@ def main(root: Path) -> None:
     )
     outdated = format_invite(replace(invite, addresses=("10.9.0.1:9",)))
     dora = TerminalPlayer(root, "dora", "join", outdated)
-    anna.wait_for_output("dora wants to join on a computer (0 of 2 approvals)")
+    anna.wait_for_output("dora wants to join on a computer (0 of 3 approvals)")
     dora.process.kill()
     dora.process.wait()
     doctor_command = [sys.executable, "-m", "node", "doctor", "--data", str(root / "anna")]
