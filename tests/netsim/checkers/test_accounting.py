@@ -34,7 +34,8 @@ def test_rebuy_beyond_the_limit_of_the_whole_game_is_a_violation(
 
 
 @pytest.mark.parametrize(
-    ("bug", "violation"), [("", None), ("bar", "approved a barred key"), ("majority", "has stacks")]
+    ("bug", "violation"),
+    [("", None), ("bar", "approved a barred key"), ("majority", "approvals have admitted 3")],
 )
 def test_admission_of_a_barred_key_or_without_a_quorum_is_a_violation(
     monkeypatch: pytest.MonkeyPatch, bug: str, violation: str | None
