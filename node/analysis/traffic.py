@@ -285,7 +285,7 @@ class _TrafficReader:
                 authors.add(action.kid)
                 if (ms := self._action_ms.pop(action.signature, None)) is not None:
                     waiting_ms.append(ms)
-                    self._mark_omission(action.kid, ms)
+                    self._mark_omission(action.kid, ms, height)
         block = ReceivedBlock(
             self._now.ms,
             height,
@@ -297,10 +297,11 @@ class _TrafficReader:
         self._last_blocks = [*self._last_blocks[-1:], block]
         return block
 
-    def _mark_omission(self, author: bytes, action_ms: int) -> None:
-        # If two leaders in a row left the action out, its author was probably rate limited.
+    def _mark_omission(self, author: bytes, action_ms: int, height: int) -> None:
+        # If two leaders in a row left the action out, its author was probably rate limited. And a
+        # late block of an earlier view can hold actions that were final before the last block.
         match self._last_blocks:
-            case [earlier, last] if earlier.ms < action_ms <= last.ms:
+            case [earlier, last] if earlier.ms < action_ms <= last.ms and height > last.height:
                 if author not in last.authors and last.omitted_ms is None:
                     last.omitted_ms = action_ms
             case _:
