@@ -141,6 +141,11 @@ class InclusionList:
             for (player, seq), entry in self._entries.items()
         )
 
+    @property
+    def has_waited_long(self) -> bool:
+        """True if an action has been listed for `KEPT_OUT_MS`, however few views have ended."""
+        return any(self._now_ms >= entry.since_ms + KEPT_OUT_MS for entry in self._entries.values())
+
     def kept_out(self, final: ChainState, f: int) -> tuple[int, ...]:
         """Return the players whose actions have waited for longer than `f` faults can explain."""
         # Honest leaders hold back a player who calls the roll early, for up to the time to bet.

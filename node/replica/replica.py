@@ -375,6 +375,7 @@ class Replica:
             final=final,
             accused=self._epoch.accused(),
             kept_out=self._inclusion.kept_out(final, self.validators.f),
+            has_waited_long=self._inclusion.has_waited_long,
             is_timer_stuck=self._timers.is_stuck,
             is_connected=is_connected,
         )

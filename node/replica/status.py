@@ -27,6 +27,7 @@ class ReplicaStatus:
         accused: The offences for which this node has evidence that is not in a final block, by
             member slot.
         kept_out: The players whose actions do not become final although the views advance.
+        has_waited_long: True if an action has waited long for a final block.
         is_timer_stuck: True if a game timer has long expired, but not by the blocks' time.
         is_connected: Returns True if this node has a link to a slot. None if unknown.
     """
@@ -41,6 +42,7 @@ class ReplicaStatus:
     final: ChainState
     accused: Mapping[int, OffenceKind]
     kept_out: tuple[int, ...] = ()
+    has_waited_long: bool = False
     is_timer_stuck: bool = False
     is_connected: Callable[[int], bool] | None = None
 

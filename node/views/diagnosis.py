@@ -158,6 +158,8 @@ def explain(
     )
     # The dice come first, because they can be stuck while blocks are still being finalized.
     stall = _missing_shares(status) or _missing_dealings(status) or waiting
+    if stall.cause is Cause.CONSENSUS and status.has_waited_long:
+        stall = replace(stall, cause=Cause.VOTES)  # A new view alone does not end a stall.
     is_stall = waiting.cause is not Cause.BEHIND and stall.cause in _STALLS
     return _with_offenders(status, replace(diagnosis, stall=stall.cause if is_stall else None))
 

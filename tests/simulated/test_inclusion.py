@@ -89,6 +89,23 @@ def test_first_action_after_a_restart_must_come_before_the_roll_even_if_it_is_a_
     assert not any(result.closed for result in table.results)
 
 
+def test_stall_does_not_end_before_the_waiting_bet_is_final() -> None:
+    """Each gap in the report would start the wait for Continue again."""
+    table = open_betting(3, [SHOOTER])
+    table.network.should_drop = lambda _from, to, _data: to == SHOOTER
+    table.submit(VICTIM, BET)
+    wait(table, 30_000)
+    table.network.should_drop = None
+    table.network.reconnect(VICTIM, SHOOTER)
+    table.network.reconnect(2, SHOOTER)
+    for _ in range(5_000):
+        if not table.replicas[VICTIM].pending:
+            return
+        assert diagnose(table, VICTIM).stall is not None
+        wait(table, 1)
+    pytest.fail("the bet did not become final")
+
+
 def test_stall_is_reported_although_other_blocks_keep_coming() -> None:
     table = open_betting(3, [SHOOTER])
     ignore(table, [SHOOTER], key_id(table.identity_of(VICTIM)))
