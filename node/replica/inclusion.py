@@ -64,7 +64,7 @@ class InclusionList:
         """Monotonic time at which `advance` must be called again, or None."""
 
     @property
-    def patience_ms(self) -> int:
+    def wait_ms_max(self) -> int:
         """How long a listed action may wait before it is overdue."""
         return 2 * self._period_ms
 
@@ -135,7 +135,7 @@ class InclusionList:
         """
         accounts = state.game.accounts
         return any(
-            called_ms >= entry.since_ms + self.patience_ms
+            called_ms >= entry.since_ms + self.wait_ms_max
             and accounts[player].seq < seq
             and accounts[player].free_ms <= clock_ms
             for (player, seq), entry in self._entries.items()

@@ -249,7 +249,7 @@ class Replica:
     def start(self, now: Now) -> list[ReplicaEffect]:
         """Start the replica, or resume it after a restart, and return the initial effects."""
         self._epoch.start(now, self.linked)
-        self._held_up_ms = now.mono_ms + self._inclusion.patience_ms
+        self._held_up_ms = now.mono_ms + self._inclusion.wait_ms_max
         self._collect(self._transfer.resume(self._trusted_epoch()), now)
         self._send_pending(None, now)
         return self._step(now)
@@ -785,7 +785,7 @@ class Replica:
         player, tip, is_held_up = self.player, self._tip, now.mono_ms >= self._held_up_ms
         if player is None or not self._outbox.may_sign(player, tip, is_held_up=is_held_up):
             return
-        self._held_up_ms = now.mono_ms + self._inclusion.patience_ms
+        self._held_up_ms = now.mono_ms + self._inclusion.wait_ms_max
         member = self.final.membership.members[player]
         keys = None
         if not tip.is_sealed:  # Otherwise the action is too late for the next epoch's keys.

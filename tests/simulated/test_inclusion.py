@@ -144,7 +144,7 @@ def test_cheaters_gain_no_time_by_seeming_distant(is_one_offline: bool) -> None:
         timing.sample(ValidatorIndex(cheater), 20_000)
     assert timing.delta_ms > 2_000
     table.submit(VICTIM, BET)
-    assert table.replicas[VICTIM]._inclusion.patience_ms == 2 * PERIOD_MS_MIN
+    assert table.replicas[VICTIM]._inclusion.wait_ms_max == 2 * PERIOD_MS_MIN
 
 
 def hold_frames(table: CrapsCluster, condition: Callable[[], object]) -> Callable[[], None]:
