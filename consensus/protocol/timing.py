@@ -86,6 +86,8 @@ class Timing:
         """
         # the time of this node's proposal in the current view, and the validators yet to vote on it
         self._proposed_ms = self._awaited_mask = 0
+        # who completed the quorum for this node's last proposal, and after how many ms
+        self._last_voter = ValidatorIndex(0), 0
         self._offsets = [0] * validators.n
         self._newest_answered = [-1] * validators.n
         # Send times of requests: wall-clock ms -> monotonic ms. A peer can cause requests to itself
@@ -113,7 +115,7 @@ class Timing:
         """The estimated one-way network delay Δ̂, in ms.
 
         It is half the round-trip time to the slowest of the q - 1 fastest connected peers, which
-        form a quorum with this node.
+        form a quorum with this node, unless this node's last proposal needed a slower peer.
         """
 
     def inherit(self, previous: "Timing") -> None:
@@ -210,10 +212,15 @@ class Timing:
         """Take a sample from a validator's first vote on this node's proposal.
 
         The sample includes the peer's execution and disk time, which are part of a view's duration.
+        The vote that completes a quorum sets a lower bound for the estimate. Otherwise a nearby
+        cheater who never votes would make this node time out on the peers that it now needs.
         """
         if self._awaited_mask >> peer & 1:
             self._awaited_mask &= ~(1 << peer)
-            self.sample(peer, now.mono_ms - self._proposed_ms)
+            round_trip_ms = now.mono_ms - self._proposed_ms
+            if len(self._round_trips) - self._awaited_mask.bit_count() == self._q - 1:
+                self._last_voter = peer, round_trip_ms
+            self.sample(peer, round_trip_ms)
 
     def on_new_link(self, peer: ValidatorIndex) -> None:
         """Forget the round-trip time of a validator's previous link."""
@@ -336,5 +343,7 @@ class Timing:
             if peer != self._me
         )
         self.near_round_trip_ms = max(known[: self._f], default=0) // _SMOOTHING
-        delta_ms = trips[: self._q - 1][-1] // (2 * _SMOOTHING)
+        voter, vote_ms = self._last_voter
+        needed = min(vote_ms * _SMOOTHING, self._round_trips[voter] or 0, trips[-1])
+        delta_ms = max(trips[: self._q - 1][-1], needed) // (2 * _SMOOTHING)
         return min(max(delta_ms, DELTA_MS_MIN), DELTA_MS_MAX)

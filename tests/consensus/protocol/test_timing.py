@@ -44,6 +44,13 @@ class TimingHarness:
         for peer, round_trip_ms in round_trips.items():
             self.respond(requested_at, peer, round_trip_ms, (offsets or {}).get(peer, 0))
 
+    def propose(self, votes: dict[int, int]) -> None:
+        """Propose a block, and deliver each peer's vote after the given number of ms."""
+        self.timing.on_proposed(self.now)
+        for peer, ms in votes.items():
+            self.timing.on_notarize_vote(ValidatorIndex(peer), Now(self.now_ms + ms, WALL_MS))
+        self.timing.on_view_entered()
+
     def respond(self, requested_at: Now, peer: int, round_trip_ms: int, offset_ms: int = 0) -> None:
         now = Now(requested_at.mono_ms + round_trip_ms, requested_at.wall_ms + round_trip_ms)
         wall_ms = requested_at.wall_ms + round_trip_ms // 2 + offset_ms
@@ -55,6 +62,24 @@ def test_delay_estimate_is_half_the_round_trip_to_the_peer_that_completes_a_quor
     assert node.timing.delta_ms == DELTA_MS_DEFAULT
     node.measure({1: 60, 2: 80, 3: 100, 4: 120, 5: 4_000, 6: 9_000})
     assert node.timing.delta_ms == 60
+
+
+def test_nearby_peer_that_never_votes_does_not_shorten_the_delay_estimate() -> None:
+    node = TimingHarness(4)
+    node.measure({1: 40, 2: 60, 3: 200})
+    node.propose({2: 60, 3: 200})
+    node.measure({1: 40})
+    assert node.timing.delta_ms == 100
+    node.propose({1: 40, 2: 60})
+    assert node.timing.delta_ms == 30
+
+
+def test_peer_that_completes_a_quorum_cannot_lengthen_the_estimate_with_slow_responses() -> None:
+    node = TimingHarness(4)
+    node.measure({1: 9_000, 2: 60, 3: 200})
+    node.propose({2: 60, 1: 150})
+    node.measure({1: 9_000})
+    assert node.timing.delta_ms == 100
 
 
 def test_round_trip_on_a_slow_link_counts_as_at_least_half_a_second_per_validator() -> None:
