@@ -9,10 +9,10 @@ import trio
 from netsim.cluster.genesis import build_signed_table
 from netsim.tiers.process import GAME_PARAMS
 from netsim.tiers.proxies import LOOPBACK
-from node.admission.roster import Entry, Roster, save_roster
 from node.app.demo_table import NodeProcess
 from node.game.params import GameParams, encode_params
-from node.lifecycle.stored_tables import store_new_table
+from node.group.roster import Entry, Roster, save_roster
+from node.group.stored_tables import store_new_table
 from node.network.interfaces import reserve_port
 from node.storage.config import DataDir, write_config
 from node.storage.journal import open_for_reading

@@ -30,21 +30,23 @@ MODULE_LINES_MAX = 800
 
 REPLICA = ("node.replica", "node.game", "consensus")
 STORAGE = ("node.storage", "node.system", "node.clock", "node.errors", "transport", *REPLICA)
-GROUP = ("node.group", "node.proofs", "node.settings", "node.views", *STORAGE)
-RESULTS = ("node.group.report", "node.group.summary", "node.group.standings", *REPLICA)
-NETWORK = ("node.network", *GROUP)
-ADMISSION = ("node.admission", "node.watched", *NETWORK)
-OFFLINE = ("node.offline", "node.runtime", "node.recording", *ADMISSION)
-LIFECYCLE = ("node.lifecycle", *OFFLINE)
+NETWORK = ("node.network", "node.proofs", "node.settings", "node.views", *STORAGE)
+RUNTIME = ("node.runtime", "node.recording", "node.watched", *NETWORK)
+RESULTS = ("node.results", "node.time_format", *RUNTIME)
+GROUP = ("node.group", *RESULTS)
+LIFECYCLE = ("node.lifecycle", *GROUP)
 CLIENT = (
-    "node.terminal",
     "node.control",
+    "node.errors",
+    "node.results.report",
+    "node.results.standings",
+    "node.results.standings_text",
+    "node.results.summary",
     "node.runtime",
     "node.system",
     "node.time_format",
     "node.views",
-    "node.errors",
-    *RESULTS,
+    *REPLICA,
 )
 PROOFS = ("node.proofs", "node.time_format", "node.storage", "node.system", "node.errors", *REPLICA)
 PROTOCOL = ("consensus.protocol", "consensus.crypto", "consensus.encoding")
@@ -82,23 +84,22 @@ LAYERS: dict[str, tuple[str, ...]] = {
     "node/game": ("node.game", "consensus.encoding", "consensus.crypto.merkle"),
     "node/replica": REPLICA,
     "node/storage": STORAGE,
-    "node/group": GROUP,
     "node/views": ("node.views", *REPLICA),
+    "node/recording/log_setup.py": STORAGE,
     "node/recording": ("node.recording", "node.views", "node.system", *REPLICA),
     "node/settings": ("node.settings", *STORAGE),
     "node/network": NETWORK,
-    "node/doctor": ("node.doctor", *NETWORK),
-    "node/admission": ADMISSION,
     "node/proofs": PROOFS,
     "node/analysis": ("node.analysis", "node.recording", "node.views", "transport.link", *PROOFS),
-    "node/runtime": ("node.runtime", "node.recording", *ADMISSION),
-    "node/offline": OFFLINE,
+    "node/runtime": ("node.results.result_store", *RUNTIME),
+    "node/results": RESULTS,
+    "node/group": GROUP,
     "node/lifecycle": LIFECYCLE,
     "node/control": ("node.control", *LIFECYCLE),
-    "node/terminal": ("transport.asyncio_thread", *CLIENT),
-    "node/bots": ("node.bots", *CLIENT),
-    "node/web": ("node.web", "node.terminal", "node.control", *LIFECYCLE),
-    "node/app": ("node.app", "node.web", "node.bots", "node.doctor", *CLIENT, *LIFECYCLE),
+    "node/terminal": ("node.terminal", "transport.asyncio_thread", *CLIENT),
+    "node/bots": ("node.bots", "node.terminal", *CLIENT),
+    "node/web": ("node.web", "node.control", *LIFECYCLE),
+    "node/app": ("node.app", "node.web", "node.bots", "node.terminal", *CLIENT, *LIFECYCLE),
     "node": ("node", "consensus", "transport"),
     "netsim": ("netsim", "node", "consensus", "transport"),
     "bench": ("bench", "netsim", "node", "consensus", "transport"),
@@ -119,8 +120,8 @@ PURE = (
     "node/replica",
     "node/views/diagnosis",
     "node/views/wording",
-    "node/group/summary",
-    "node/group/standings",
+    "node/results/summary",
+    "node/results/standings",
 )
 """Code that must compute the same results on every node, and so may not import `IMPURE`."""
 IMPURE = {

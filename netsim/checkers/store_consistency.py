@@ -20,7 +20,7 @@ from consensus.evidence import ITEM_EVIDENCE
 from consensus.protocol.messages import Body, Header
 from netsim.checkers.invariants import InvariantViolationError
 from node.errors import OperatorError
-from node.offline.inspection import NodeSummary, read_members, read_node_summary
+from node.results.inspection import NodeSummary, read_members, read_node_summary
 from node.storage.config import TableDir
 from node.storage.store import STORE_FILE, Store
 

@@ -59,8 +59,8 @@ from netsim.tiers.outcome import Run, TableResult, Violation, note_violation
 from netsim.tiers.registry import Registry
 from netsim.tiers.relays import Relays
 from node.game.params import encode_params
+from node.group.stored_tables import store_new_table
 from node.lifecycle.node import NodeOptions
-from node.lifecycle.stored_tables import store_new_table
 from node.replica.effects import PeerId
 from node.replica.replica import Replica
 from node.runtime.runtime import ProtocolRuntime

@@ -12,7 +12,7 @@ from netsim.tiers.node_players import Party, PhoneGuest, Player
 from netsim.tiers.node_tables import ObservedTable
 from node.control.requests import GetStandings
 from node.errors import OperatorError
-from node.group.report import StandingsReport
+from node.results.report import StandingsReport
 from node.runtime.runtime import ProtocolRuntime
 
 

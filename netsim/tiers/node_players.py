@@ -30,11 +30,11 @@ from node.control import requests as control
 from node.control.api import Handled
 from node.errors import OperatorError
 from node.game.registry import valid_rules
-from node.group.report import StandingsReport
 from node.replica.membership import MEMBER_OPERATIONS, EndGame
 from node.replica.mempool import AnyOperation
 from node.replica.replica import Replica
 from node.replica.state import ChainState
+from node.results.report import StandingsReport
 from node.runtime.runtime import ProtocolRuntime
 from node.settings.new_table import TableRequest, request_for
 from node.settings.table_rules import inherited_rules

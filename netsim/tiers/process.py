@@ -38,7 +38,7 @@ from node.control.requests import GetStatus
 from node.errors import OperatorError
 from node.game.params import KB_PER_MINUTE_MAX, GameParams, encode_params
 from node.game.registry import NUMBERS
-from node.lifecycle.stored_tables import store_new_table
+from node.group.stored_tables import store_new_table
 from node.network.interfaces import reserve_port
 from node.replica.state_sync import SYNC_LAG_BLOCKS
 from node.storage.config import DataDir, write_config

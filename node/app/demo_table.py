@@ -24,10 +24,10 @@ from node.control.requests import ROUTES, GetInvite, GetStatus
 from node.errors import OperatorError
 from node.game.params import encode_params
 from node.game.registry import NUMBERS
+from node.group.seating import NewTable
 from node.lifecycle.node import AtTable, Hosting, Joining, Node, NodeOptions
-from node.lifecycle.seating import NewTable
-from node.offline.inspection import NodeSummary, find_inconsistency, read_node_summary
 from node.replica.names import name_key
+from node.results.inspection import NodeSummary, find_inconsistency, read_node_summary
 from node.settings.defaults import BUY_IN
 from node.settings.table_rules import parse_params
 from node.storage.config import DataDir, read_config, write_config

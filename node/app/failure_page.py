@@ -13,7 +13,7 @@ import trio
 from node.app.run import open_browser
 from node.clock import monotonic_ms
 from node.errors import OperatorError, describe_error, printable_line
-from node.terminal.status_text import as_sentence
+from node.views.wording import as_sentence
 from node.web.http import HttpServer, Request, Response
 from node.web.server import listen_on_loopback, new_token
 from node.web.static_files import CONTENT_TYPES, static_response

@@ -28,22 +28,22 @@ from node.errors import (
     printable_line,
     unwrap_operator_error,
 )
-from node.group.result_store import ResultStore
-from node.group.standings import standings
-from node.lifecycle.log_setup import log_failure
+from node.group.seating import NewTable, report_version
 from node.lifecycle.node import AtHome, AtTable, Node
-from node.lifecycle.seating import NewTable, report_version
 from node.network.interfaces import local_addresses
 from node.network.invite import Invite, OtherRulesError, parse_invite
 from node.network.mdns import DiscoveredTable
 from node.network.site_link import internet_notice
-from node.offline.stored_games import StoredGame, find_group, previous_params
+from node.recording.log_setup import log_failure
+from node.results.result_store import ResultStore
+from node.results.standings import standings
+from node.results.stored_games import StoredGame, find_group, previous_params
 from node.settings.new_table import TableForm, TableRequest, request_for, table_form, table_settings
 from node.storage.app_settings import load_app_settings, update_app_settings
 from node.storage.config import Config, DataDir
 from node.storage.internet import InternetOptions, choose_internet
 from node.storage.player import parse_nickname, player_config
-from node.terminal.status_text import as_sentence
+from node.views.wording import as_sentence
 from node.web.app_state import EarlierGame, HomeGroup
 
 AwayTask: TypeAlias = Callable[[], Awaitable[None]]

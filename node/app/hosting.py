@@ -3,11 +3,11 @@
 from collections.abc import Sequence
 
 from node.errors import OperatorError
-from node.group.report import ID_CHARS
-from node.group.result_store import ResultStore
-from node.lifecycle.seating import NewTable
-from node.offline.stored_games import StoredGame, find_group, latest_game, previous_params
+from node.group.seating import NewTable
 from node.replica.names import name_key
+from node.results.report import ID_CHARS
+from node.results.result_store import ResultStore
+from node.results.stored_games import StoredGame, find_group, latest_game, previous_params
 from node.settings.table_arguments import TableArguments
 from node.settings.table_rules import describe_params
 from node.storage.table_file import Table, params_of

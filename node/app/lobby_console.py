@@ -12,8 +12,9 @@ from node.settings.table_rules import describe_params
 from node.terminal.commands import Help, Refused, parse_lobby_line
 from node.terminal.console import ReadLine, print_answer, print_invite, tell
 from node.terminal.execute import send_request
-from node.terminal.status_text import as_sentence, lobby_advice, lobby_help
+from node.terminal.status_text import lobby_advice, lobby_help
 from node.views.lobby import LobbyView
+from node.views.wording import as_sentence
 
 
 class LobbyConsole:

@@ -8,10 +8,10 @@ import trio
 
 from node.control.api import Route, operation_rate
 from node.errors import NoTableError, printable_line
-from node.lifecycle.log_setup import LOG_FILE
 from node.lifecycle.node import AtTable, Hosting, Joining, Node
 from node.network.adapter import bluetooth_notice
 from node.network.site_link import guest_link
+from node.recording.log_setup import LOG_FILE
 from node.runtime.events import GroupChanged, StageChanged, WarningsChanged
 from node.storage.config import APP_LOG_FILE
 from node.views.lobby import LobbyView

@@ -11,15 +11,15 @@ from node.app.home import Home
 from node.app.page import Owner
 from node.control import requests as control
 from node.control.api import ALL_FIELDS, Request, Routes
-from node.doctor.diagnostics import DiagnosticResult, check_local_network
-from node.doctor.server_checks import check_servers
 from node.errors import OperatorError, trying_to
-from node.lifecycle.log_setup import log_failure
-from node.lifecycle.seating import HostedLobby
+from node.group.seating import HostedLobby
+from node.network.diagnostics import DiagnosticResult, check_local_network
+from node.network.server_checks import check_servers
 from node.network.site_link import internet_notice
+from node.recording.log_setup import log_failure
 from node.settings.new_table import TableForm, TableRequest
 from node.system import OWN_COMMAND
-from node.terminal.status_text import as_sentence
+from node.views.wording import as_sentence
 from node.web import requests as web
 from node.web.app_state import AppState
 from node.web.http import Response

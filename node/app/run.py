@@ -27,8 +27,8 @@ from node.errors import (
     OperatorError,
     install_hint,
 )
-from node.lifecycle.log_setup import app_log
 from node.lifecycle.node import AtTable, Node, NodeOptions, Starting, Stopped
+from node.recording.log_setup import app_log
 from node.runtime.events import Event, EventsDropped, Notice, StageChanged
 from node.storage.app_settings import load_app_settings
 from node.storage.config import DataDir

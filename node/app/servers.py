@@ -8,12 +8,12 @@ from typing import TYPE_CHECKING, Annotated
 import trio
 from msgspec import Meta
 
-from node.admission.desk import GUEST_SEATS_MAX
 from node.app.table_services import serve_table
 from node.control import requests as control
 from node.control.api import Caller, Request, Routes
 from node.control.control_socket import serve_control
 from node.errors import OperatorError
+from node.group.desk import GUEST_SEATS_MAX
 from node.lifecycle.node import Node
 from node.lifecycle.open_table import OpenTable
 from node.network.channel import PathRank

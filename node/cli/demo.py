@@ -27,7 +27,7 @@ from node.cli.status import roll_to_dict
 from node.cli.table_options import game_option
 from node.errors import OperatorError, trying_to
 from node.game.params import KB_PER_MINUTE_MAX
-from node.offline.inspection import NodeSummary, common_height
+from node.results.inspection import NodeSummary, common_height
 from node.storage.config import DataDir
 from node.storage.internet import NO_OPTIONS
 from node.system import is_terminal

@@ -13,15 +13,15 @@ import trio
 from node.cli.options import data_option, input_validation, internet_options
 from node.control.control_socket import query_node
 from node.control.requests import GetInvite, GetStatus
-from node.doctor.diagnostics import DiagnosticResult, check_paths, run_diagnostics
-from node.doctor.server_checks import check_servers
 from node.network.address_book import load_address_book
+from node.network.diagnostics import DiagnosticResult, check_paths, run_diagnostics
 from node.network.invite import parse_invite
+from node.network.server_checks import check_servers
 from node.storage.app_settings import load_app_settings
 from node.storage.config import Config, DataDir, load_internet, parse_config, read_config
 from node.storage.internet import InternetOptions, InternetSettings, choose_internet
 from node.storage.table_file import load_table
-from node.terminal.status_text import as_sentence
+from node.views.wording import as_sentence
 from transport.base import parse_address
 
 COLUMNS = 100

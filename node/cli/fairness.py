@@ -5,7 +5,7 @@ import json
 import click
 
 from node.cli.options import data_option, input_validation, select_table, table_option
-from node.offline.inspection import open_store
+from node.results.inspection import open_store
 from node.runtime.saved_statistics import outcomes_above
 from node.storage.config import DataDir
 from node.storage.table_file import load_table, rules_of

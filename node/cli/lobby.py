@@ -11,7 +11,6 @@ from functools import partial
 import click
 import trio
 
-from node.admission.desk import Approves
 from node.app.hosting import game_to_follow, plan_table
 from node.app.run import RunOptions, run_node
 from node.app.signals import run_until_ended
@@ -31,14 +30,15 @@ from node.cli.table_options import table_options
 from node.errors import OperatorError, printable_line
 from node.game.params import decode_params
 from node.game.registry import valid_rules
-from node.group.result_store import ResultStore
+from node.group.desk import Approves
+from node.group.seating import NewTable, report_version
+from node.group.stored_tables import read_games
 from node.lifecycle.node import Node, NodeOptions
-from node.lifecycle.seating import NewTable, report_version
-from node.lifecycle.stored_tables import read_games
 from node.network.invite import Invite, OtherRulesError
-from node.offline.stored_games import StoredGame
 from node.replica.genesis import MEMBERS_MAX
 from node.replica.names import normalize_name, validate_name
+from node.results.result_store import ResultStore
+from node.results.stored_games import StoredGame
 from node.settings.new_table import default_table_name
 from node.settings.table_arguments import TableArguments
 from node.storage.config import Config, DataDir

@@ -19,7 +19,6 @@ from consensus.encoding import DecodeError
 from node.cli.options import data_option, select_table, session_option, table_option
 from node.errors import OperatorError, printable_line
 from node.game.operations import Rebuy, SetPaused
-from node.offline.inspection import open_store
 from node.proofs.audit import (
     STANDARD_INPUT,
     AuditResult,
@@ -40,6 +39,7 @@ from node.proofs.receipt import operation_text, outcome_text, when_text
 from node.proofs.replay import MissingError, RefutedError, StoredChain
 from node.proofs.verifier import ProvedBet, VerifiedBundle
 from node.replica.membership import Admit, EndGame, Remove, SetLocked, SetVote
+from node.results.inspection import open_store
 from node.storage.config import DataDir
 from node.storage.store import FinalBlock
 from node.storage.table_file import Table, load_table, rules_of

@@ -7,12 +7,12 @@ from typing import TypeVar
 
 import click
 
-from node.admission.desk import GUEST_SEATS_MAX, Approves
 from node.app.run import RunOptions
 from node.app.table_services import BotOptions
 from node.bots.strategies import STRATEGIES, is_strategy_file
 from node.bots.strategies.user_file import check_strategy_file
 from node.cli.options import input_validation, internet_options
+from node.group.desk import GUEST_SEATS_MAX, Approves
 from node.lifecycle.node import NodeOptions
 from node.storage.internet import InternetOptions
 

@@ -10,16 +10,16 @@ from node.cli.options import data_option, input_validation
 from node.control.control_socket import open_control
 from node.control.requests import DecideResult, GetStandings, SetAlias
 from node.errors import OperatorError, printable_line
-from node.group.report import StandingsReport
-from node.offline.stored_reports import StoredReports
-from node.storage.config import DataDir
-from node.terminal.standings_text import (
+from node.results.report import StandingsReport
+from node.results.standings_text import (
     devices_text,
     groups_text,
     results_text,
     standings_csv,
     standings_text,
 )
+from node.results.stored_reports import StoredReports
+from node.storage.config import DataDir
 
 
 @click.command()

@@ -20,7 +20,7 @@ from node.control.control_socket import query_node
 from node.control.requests import GetDiagnosis, GetStatus
 from node.errors import OperatorError
 from node.network.address_book import load_address_book
-from node.offline.inspection import (
+from node.results.inspection import (
     SettledRoll,
     find_roll,
     open_store,
@@ -33,10 +33,10 @@ from node.runtime.saved_statistics import outcomes_above
 from node.settings.table_rules import describe_params
 from node.storage.config import DataDir, TableDir
 from node.storage.table_file import Table, load_table, params_of, rules_of
-from node.terminal.status_text import as_sentence, waiting_text
+from node.terminal.status_text import waiting_text
 from node.views.diagnosis import diagnosis_to_dict, pause_text
 from node.views.fairness import FairnessMeter, fairness_to_dict, verdict_text
-from node.views.wording import fault_tolerance_text
+from node.views.wording import as_sentence, fault_tolerance_text
 from transport.base import BROKER_PATH
 
 

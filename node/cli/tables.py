@@ -7,9 +7,9 @@ import click
 
 from node.cli.options import data_option, input_validation, select_table
 from node.errors import printable_line
-from node.group.result_store import ResultStore
-from node.group.summary import Status
-from node.offline.stored_games import StoredGame, delete_table, list_games
+from node.results.result_store import ResultStore
+from node.results.stored_games import StoredGame, delete_table, list_games
+from node.results.summary import Status
 from node.storage.config import DataDir
 from node.storage.table_file import OtherVersionError
 from node.time_format import format_date

@@ -10,14 +10,14 @@ from typing import Annotated, Any, Literal
 import trio
 from msgspec import Meta
 
-from node.admission.desk import GUEST_SEATS_MAX
 from node.control.api import ALL_FIELDS, Caller, Request, Routes
 from node.errors import OperatorError
 from node.game.receipts import Receipt
-from node.group.report import StandingsReport
+from node.group.desk import GUEST_SEATS_MAX
 from node.lifecycle.node import Hosting, Joining
 from node.replica.genesis import MEMBERS_MAX
 from node.replica.mempool import AnyOperation
+from node.results.report import StandingsReport
 from node.views.diagnosis import diagnosis_to_dict
 from node.views.lobby import LobbyView
 from node.views.next_game import NextGameView

@@ -1,1 +1,1 @@
-"""The results of the games that a group of players has played, and their totals (PROTOCOL 16)."""
+"""Who plays together: the roster, join requests, the lobby and the next game (PROTOCOL 15)."""

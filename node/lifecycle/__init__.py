@@ -1,1 +1,1 @@
-"""The life cycle of a node: opening, joining and running tables, and moving between them."""
+"""The running program: a node opens a table, runs it and moves to the next."""

@@ -22,8 +22,6 @@ from typing import TypeAlias
 import trio
 
 from node import system
-from node.admission.desk import Approves
-from node.admission.roster import clear_roster
 from node.errors import (
     ErrorCode,
     NodeEndedError,
@@ -31,24 +29,26 @@ from node.errors import (
     OperatorError,
     unwrap_operator_error,
 )
-from node.group.result_store import ResultStore
-from node.lifecycle.group import LocalPlayer, OpenGroup, Place
-from node.lifecycle.handover import Handover
-from node.lifecycle.notices import Notices
-from node.lifecycle.open_table import MakeRuntime, OpenTable, open_table
-from node.lifecycle.seating import (
+from node.group.desk import Approves
+from node.group.notices import Notices
+from node.group.open_group import LocalPlayer, OpenGroup, Place
+from node.group.roster import clear_roster
+from node.group.seating import (
     NewTable,
     host_table,
     join_table,
     lobby_status,
     make_current,
 )
-from node.lifecycle.stored_tables import recover_results
+from node.group.stored_tables import recover_results
+from node.lifecycle.handover import Handover
+from node.lifecycle.open_table import MakeRuntime, OpenTable, open_table
 from node.network.adapter import Adapter, bluetooth_notice
 from node.network.invite import Invite
-from node.offline.stored_games import StoredGame, delete_empty_games, delete_files, list_games
-from node.offline.stored_reports import StoredReports
 from node.replica.genesis import NONCE_BYTES
+from node.results.result_store import ResultStore
+from node.results.stored_games import StoredGame, delete_empty_games, delete_files, list_games
+from node.results.stored_reports import StoredReports
 from node.runtime.events import EventDispatcher, StageChanged
 from node.runtime.runtime import ProtocolRuntime
 from node.storage.config import Config, DataDir, require_no_links, require_not_exported

@@ -1,7 +1,7 @@
 """Group links: links between nodes of one group that are not at the same table (PROTOCOL 14.5).
 
 A link is a group link if the peer's handshake names another table's chain id, or none. The mesh
-passes such a link to a `GroupLinks` object, and `node/admission/peers.py` serves it. Its frames
+passes such a link to a `GroupLinks` object, and `node/group/peers.py` serves it. Its frames
 never reach the replica and are never forwarded.
 """
 

@@ -31,7 +31,6 @@ from consensus.vss.keys import BoxKey
 from node.clock import monotonic_ms, wall_clock_ms
 from node.errors import ErrorCode, OperatorError, RemovedError, TableClosedError
 from node.game.receipts import Receipt, ReceiptCode, RollResult
-from node.group.result_store import ResultStore
 from node.network.address_book import AddressBook, genesis_entries
 from node.network.announcer import AddressAnnouncer
 from node.network.group_links import NO_GROUP_LINKS, GroupLinks
@@ -51,6 +50,7 @@ from node.replica.membership import MEMBER_OPERATIONS, genesis_members
 from node.replica.mempool import AnyOperation
 from node.replica.peer_budget import Stopwatch
 from node.replica.replica import Replica, Setup
+from node.results.result_store import ResultStore
 from node.runtime.departure import Departure
 from node.runtime.events import (
     BlockFinalized,

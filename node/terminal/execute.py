@@ -19,6 +19,7 @@ from node.control.requests import (
 from node.errors import ErrorCode, OperatorError
 from node.game.receipts import Receipt, ReceiptCode, describe
 from node.game.rules import GameRules
+from node.results.standings_text import standings_text
 from node.terminal.commands import (
     ListPlayers,
     Play,
@@ -27,7 +28,6 @@ from node.terminal.commands import (
     ShowQrCode,
     ShowStandings,
 )
-from node.terminal.standings_text import standings_text
 from node.terminal.status_text import guest_seats_text, leave_text, removal_text
 from node.views.players import PlayerSession, players_text
 from node.views.table import TableView

@@ -19,6 +19,7 @@ from node.control.requests import (
 from node.errors import NoTableError, OperatorError, TableClosedError
 from node.game.operations import for_roll
 from node.game.rules import GameRules
+from node.results.standings_text import standings_text
 from node.runtime.events import VIEW_EVENTS, EventSource
 from node.terminal.commands import (
     Command,
@@ -34,16 +35,15 @@ from node.terminal.commands import (
     parse_line,
 )
 from node.terminal.execute import Answer, execute
-from node.terminal.standings_text import standings_text
 from node.terminal.status_text import (
     QuitTexts,
-    as_sentence,
     leave_text,
     quit_messages,
     sessions_text,
 )
 from node.terminal.table_text import WIDTH, describe_changes, help_text, render_table, wrap_lines
 from node.views.table import TableView
+from node.views.wording import as_sentence
 
 PENDING_MAX = 16
 """Maximum number of commands from one terminal that can await finalization."""

@@ -39,7 +39,6 @@ from node.terminal.commands import (
 )
 from node.terminal.execute import Answer, execute, send_request
 from node.terminal.status_text import (
-    as_sentence,
     lobby_advice,
     lobby_help,
     motion_text,
@@ -58,7 +57,7 @@ from node.terminal.table_text import (
 )
 from node.views.lobby import JoinRequestView, LobbyView
 from node.views.table import TableView
-from node.views.wording import join_names
+from node.views.wording import as_sentence, join_names
 
 CONFIRM_SECONDS = 60
 """How long a command waits for the node's reply. Its operations stay pending after that."""

@@ -9,7 +9,7 @@ from node.replica.names import name_key, normalize_name
 from node.views.lobby import LobbyView
 from node.views.next_game import start_without_text
 from node.views.table import MotionView, SessionView, TableView
-from node.views.wording import join_names, plural
+from node.views.wording import as_sentence, join_names, plural
 
 GAME_OVER = "Game over. Type `continue` to play on with the same stacks, or `new game`."
 
@@ -250,8 +250,3 @@ def _session_text(session: SessionView, view: TableView) -> str:
     marker = "*" if session.session == view.session else " "
     state = f"{session.layout:,} chips on the layout" if session.betting else "the dice are out"
     return f"{marker} session {session.session}: {players}; roll {session.rolls}, {state}"
-
-
-def as_sentence(clause: str) -> str:
-    """Capitalize a clause and end it with a period."""
-    return f"{clause[:1].upper()}{clause[1:]}."

@@ -14,7 +14,6 @@ from node.replica.membership import conviction_text
 from node.terminal.status_text import (
     GAME_OVER,
     QUIT_DETACHES,
-    as_sentence,
     session_changes,
     table_notices,
     waiting_changes,
@@ -23,7 +22,7 @@ from node.terminal.status_text import (
 from node.views.diagnosis import pause_text
 from node.views.lobby import JoinRequestView
 from node.views.table import BetView, PayoutView, PlayerView, RollView, TableView
-from node.views.wording import fault_tolerance_text, join_names, signed
+from node.views.wording import as_sentence, fault_tolerance_text, join_names, signed
 
 WIDTH = 78
 """Maximum width of the rendered table, in columns."""

@@ -7,7 +7,7 @@ from typing import Literal
 import msgspec
 import trio
 
-from node.group.standings import PlayerStanding
+from node.results.standings import PlayerStanding
 from node.watched import Watched
 from node.web.feed import HEARTBEAT_SECONDS
 from node.web.lobby import LobbyState, NearbyTable

@@ -25,8 +25,7 @@ from consensus.crypto.signing import key_id
 from node.clock import monotonic_ms
 from node.control.api import Callers, Route, operation_rate
 from node.errors import ErrorCode, OperatorError
-from node.group.game_report import GameReport
-from node.lifecycle.group import OpenGroup
+from node.group.open_group import OpenGroup
 from node.lifecycle.node import AtTable, Hosting, Joining
 from node.lifecycle.open_table import OpenTable
 from node.network.interfaces import (
@@ -35,6 +34,7 @@ from node.network.interfaces import (
     is_port_free,
     local_networks,
 )
+from node.results.game_report import GameReport
 from node.runtime.events import BlockFinalized, GroupChanged
 from node.storage.app_settings import load_app_settings, update_app_settings
 from node.storage.keystore import credentials_of

@@ -8,14 +8,14 @@ import segno
 from consensus.protocol.validators import faults_tolerated
 from node.game.params import JoinRule, decode_params
 from node.game.registry import valid_rules
-from node.lifecycle.group import OpenGroup
+from node.group.open_group import OpenGroup
 from node.network.adapter import hosting_warning
 from node.network.interfaces import local_networks
 from node.network.site_link import guest_link, internet_notice, site_link
 from node.replica.genesis import lobby_id_of
 from node.settings.new_table import table_summary
-from node.terminal.status_text import as_sentence
 from node.views.lobby import Agreement, JoinRequestView, LobbyPlayer, LobbyView
+from node.views.wording import as_sentence
 
 NO_PHONES = "Phones cannot join, because this table allows no late arrivals."
 NO_GUEST_SERVER = "Phones cannot join, because this computer could not open their page."

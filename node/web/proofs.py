@@ -9,9 +9,9 @@ from consensus.encoding import encode
 from node.errors import ErrorCode, OperatorError
 from node.game.receipts import BlockResult
 from node.lifecycle.open_table import OpenTable
-from node.offline.inspection import find_roll
 from node.proofs.block_proof import prove_block
 from node.replica.replica import DEFER_MS_MAX
+from node.results.inspection import find_roll
 from node.runtime.runtime import CHECKPOINT_WAITS_SECONDS
 from node.watched import Watched
 

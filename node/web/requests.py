@@ -11,17 +11,17 @@ import msgspec
 import trio
 from msgspec import Meta
 
-from node.admission.desk import Standing
 from node.control.api import Caller, Callers, Request, Routes
 from node.control.requests import Submit
 from node.errors import ErrorCode, OperatorError
 from node.game.odds import entry_statistics
 from node.game.receipts import Receipt, describe
 from node.game.rules import CatalogEntry, GameRules
-from node.group.game_report import GameReport
+from node.group.desk import Standing
+from node.results.game_report import GameReport
+from node.results.standings_text import standings_csv
 from node.runtime.guest_actions import FORWARDED_BYTES_MAX, RESULT_UNKNOWN
 from node.runtime.reporting import guest_servers
-from node.terminal.standings_text import standings_csv
 from node.web.app_state import AppState, app_events
 from node.web.feed import PageState
 from node.web.guests import Guest

@@ -19,8 +19,8 @@ import segno
 
 from node.control.api import ALL_FIELDS, Caller, Callers, Route, decoding
 from node.errors import ErrorCode, OperatorError
-from node.group.game_report import GameReport
 from node.network.site_link import API_VERSION, guest_link
+from node.results.game_report import GameReport
 from node.watched import Watched
 from node.web.app_state import AppState
 from node.web.feed import TableFeed

@@ -14,7 +14,7 @@ import trio
 from node.clock import monotonic_ms, wall_clock_ms
 from node.control.api import Callers, Route
 from node.errors import UNEXPECTED_ERROR, ErrorCode, OperatorError
-from node.lifecycle.log_setup import log_failure
+from node.recording.log_setup import log_failure
 from node.storage.app_settings import load_app_settings, update_app_settings
 from node.storage.config import DataDir
 from node.web.feed import TableFeed

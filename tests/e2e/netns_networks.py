@@ -29,10 +29,10 @@ from bench.servers import (
     running_nats,
     running_server,
 )
-from node.doctor.server_checks import check_servers
 from node.errors import OperatorError
 from node.network.invite import Invite
 from node.network.invite_dialing import dial_inviter
+from node.network.server_checks import check_servers
 from node.storage.internet import NO_PUBLIC_SERVERS_VARIABLE, PUBLIC_RELAYS
 from tests.node.web.apps import running_app
 from tests.servers import running_tinyproxy

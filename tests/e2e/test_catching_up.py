@@ -12,10 +12,10 @@ from node.game.craps.bets import CrapsBet
 from node.game.operations import CreateSession, PlaceBet, Sit, TakeDown
 from node.game.params import KB_PER_MINUTE_MAX, GameParams, encode_params
 from node.game.registry import CRAPS
+from node.group.stored_tables import store_new_table
 from node.lifecycle.node import Node
-from node.lifecycle.stored_tables import store_new_table
-from node.offline.inspection import open_store, read_node_summary
 from node.replica import replica as replica_module, state_sync
+from node.results.inspection import open_store, read_node_summary
 from node.storage.config import DataDir
 from node.storage.table_file import rules_of
 from node.views.table import TableView

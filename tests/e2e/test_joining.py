@@ -14,7 +14,7 @@ import trio
 from consensus.crypto.signing import key_id
 from node.control.control_socket import open_control
 from node.errors import OperatorError
-from node.offline.inspection import read_node_summary
+from node.results.inspection import read_node_summary
 from node.storage.config import DataDir, write_config
 from node.storage.encryption import EncryptedJournal
 from node.storage.journal import NodeJournal

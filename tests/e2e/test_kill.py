@@ -13,7 +13,7 @@ import pytest
 import trio
 
 from node.app.demo_table import NAMES, DemoPlan, NodeProcess, open_table, prepare
-from node.offline.inspection import find_inconsistency, read_node_summary
+from node.results.inspection import find_inconsistency, read_node_summary
 from node.views.table import TableView
 from tests.node.processes import fetch_view
 

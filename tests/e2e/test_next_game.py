@@ -11,7 +11,7 @@ import pytest
 import trio
 
 from node.game.registry import CHECKING_EDGES
-from node.lifecycle.table_place import GAME_IS_LIVE
+from node.group.table_place import GAME_IS_LIVE
 from node.network.interfaces import local_addresses
 from node.storage.app_settings import load_app_settings
 from node.storage.config import DataDir

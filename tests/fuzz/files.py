@@ -26,10 +26,6 @@ from node.cli.main import run_command
 from node.game.receipts import RollResult
 from node.game.registry import rules_of_table
 from node.game.session import seats_root_of
-from node.group.evidence import ResultEvidence, build_evidence, read_evidence, result_of
-from node.group.result_store import ResultStore
-from node.group.summary import Result
-from node.lifecycle.result_exchange import ResultExchange
 from node.proofs.prover import prove_operation
 from node.proofs.receipt import OperationPart
 from node.proofs.verifier import MAGIC, Bundle, RollPart, SessionPart
@@ -38,6 +34,10 @@ from node.recording.ring_buffer import RING_DIR, SEGMENT_ENTRIES_MAX, build_ring
 from node.replica.epoch_change import Leaf
 from node.replica.genesis import RULES_VERSION
 from node.replica.state import StateRoots, chain_digest, decode_snapshot
+from node.results.evidence import ResultEvidence, build_evidence, read_evidence, result_of
+from node.results.result_exchange import ResultExchange
+from node.results.result_store import ResultStore
+from node.results.summary import Result
 from node.storage.config import DataDir, write_config
 from node.storage.files import make_directory
 from node.storage.keystore import create_keys

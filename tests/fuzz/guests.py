@@ -9,7 +9,6 @@ import msgspec
 import trio
 
 from netsim.model.broker import SimulatedBrokers
-from node.admission.desk import Approves
 from node.app.page import NodePages
 from node.app.requests import ROUTES
 from node.game.craps.bets import CrapsBet
@@ -26,6 +25,7 @@ from node.game.operations import (
     TakeDown,
     Working,
 )
+from node.group.desk import Approves
 from node.lifecycle.node import NodeOptions
 from node.replica.genesis import Join
 from node.replica.mempool import AnyOperation, sign_action

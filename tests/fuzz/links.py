@@ -13,8 +13,10 @@ from consensus.encoding import encode
 from consensus.protocol.messages import FrameType
 from netsim.cluster.genesis import build_signed_table, member_keys
 from netsim.model.host import WALL_MS_START
-from node.admission.lobby import continuing_terms
-from node.admission.presence import (
+from node.control.control_socket import open_control
+from node.game.params import GameParams, encode_params
+from node.group.lobby import continuing_terms
+from node.group.presence import (
     Answer,
     Computer,
     Consent,
@@ -24,17 +26,8 @@ from node.admission.presence import (
     Terms,
     presence_frame,
 )
-from node.control.control_socket import open_control
-from node.game.params import GameParams, encode_params
+from node.group.seating import NewTable
 from node.lifecycle.node import AtHome, Hosting, Node, NodeOptions
-from node.lifecycle.result_exchange import (
-    GetResult,
-    ResultChunk,
-    ResultOffer,
-    ResultOffers,
-    result_frame,
-)
-from node.lifecycle.seating import NewTable
 from node.network.address_book import AddressEntry, PeerAddrs, genesis_entries
 from node.network.forwarding import Direction, forwarding_frame
 from node.network.hole_punching import ObservedAddresses
@@ -44,6 +37,13 @@ from node.replica.genesis import (
     Join,
     build_descriptor,
     lobby_id_of,
+)
+from node.results.result_exchange import (
+    GetResult,
+    ResultChunk,
+    ResultOffer,
+    ResultOffers,
+    result_frame,
 )
 from node.runtime.runtime import ProtocolRuntime
 from node.storage.config import Config, DataDir

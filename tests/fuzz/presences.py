@@ -6,8 +6,9 @@ from typing import Literal, NamedTuple
 
 from consensus.crypto.signing import key_id
 from consensus.encoding import DecodeError
-from node.admission.desk import Desk, Venue
-from node.admission.lobby import (
+from node.game.params import decode_params
+from node.group.desk import Desk, Venue
+from node.group.lobby import (
     GRACE_MS,
     Lobby,
     Screen,
@@ -19,7 +20,7 @@ from node.admission.lobby import (
     validate_terms,
     with_valid_terms,
 )
-from node.admission.presence import (
+from node.group.presence import (
     Consent,
     Presence,
     SignedRequest,
@@ -27,8 +28,7 @@ from node.admission.presence import (
     parse_presence,
     presence_frame,
 )
-from node.admission.roster import Entry, Roster
-from node.game.params import decode_params
+from node.group.roster import Entry, Roster
 from node.replica.genesis import MEMBERS_MAX, Join, build_descriptor
 from node.replica.membership import Membership, genesis_members
 from node.storage.table_file import Table, sign_accept, sign_join

@@ -84,7 +84,7 @@ AREAS = {
             "tests/node/replica/test_replica.py",
             "tests/node/replica/test_own_votes.py",
             "tests/simulated/test_time_attacks.py",
-            "tests/node/group/test_evidence.py",
+            "tests/node/results/test_evidence.py",
             "tests/simulated/test_state_sync.py",
         ),
     ),
@@ -108,7 +108,7 @@ AREAS = {
             "tests/node/game/test_treasury.py",
             "tests/node/game/test_state.py",
             "tests/node/game/test_readiness.py",
-            "tests/node/group/test_evidence.py",
+            "tests/node/results/test_evidence.py",
         ),
     ),
     "moderation": Area(
@@ -126,24 +126,24 @@ AREAS = {
     "results": Area(
         {
             "node/game/cash_out.py": (),
-            "node/group/evidence.py": (),
-            "node/group/result_store.py": (),
-            "node/group/standings.py": ("merge", "counted"),
-            "node/group/summary.py": (),
-            "node/lifecycle/result_exchange.py": ("wants", "_check", "_check_timed"),
-            "node/lifecycle/result_keeper.py": (),
+            "node/results/evidence.py": (),
+            "node/results/result_store.py": (),
+            "node/results/standings.py": ("merge", "counted"),
+            "node/results/summary.py": (),
+            "node/results/result_exchange.py": ("wants", "_check", "_check_timed"),
+            "node/results/result_keeper.py": (),
         },
         (
-            "tests/node/group/test_evidence.py",
-            "tests/node/group/test_result_store.py",
-            "tests/node/group/test_score.py",
-            "tests/node/lifecycle/test_result_exchange.py",
+            "tests/node/results/test_evidence.py",
+            "tests/node/results/test_result_store.py",
+            "tests/node/results/test_score.py",
+            "tests/node/results/test_result_exchange.py",
             "tests/node/game/test_cash_out.py",
         ),
     ),
     "admission": Area(
         {
-            "node/admission/desk.py": (
+            "node/group/desk.py": (
                 "receive",
                 "expire",
                 "_refusal",
@@ -156,15 +156,15 @@ AREAS = {
                 "_table_refusal",
                 "_request_of",
             ),
-            "node/admission/peers.py": ("add", "_add", "serve", "_read", "_receive"),
-            "node/admission/roster.py": (
+            "node/group/peers.py": ("add", "_add", "serve", "_read", "_receive"),
+            "node/group/roster.py": (
                 "knows",
                 "has_computer",
                 "is_removed",
                 "approve",
                 "forget",
             ),
-            "node/lifecycle/group.py": (
+            "node/group/open_group.py": (
                 "_open_session",
                 "_known_name",
                 "advertisement",
@@ -174,27 +174,27 @@ AREAS = {
                 "_address",
                 "_is_own_request",
             ),
-            "node/lifecycle/table_place.py": ("_known_name", "_present", "_members_for", "_offers"),
+            "node/group/table_place.py": ("_known_name", "_present", "_members_for", "_offers"),
         },
         (
-            "tests/node/admission/test_desk.py",
-            "tests/node/admission/test_roster.py",
-            "tests/node/admission/test_peers.py",
-            "tests/node/admission/test_places.py",
-            "tests/node/admission/test_applicants.py",
-            "tests/node/admission/test_guest_admission.py",
-            "tests/node/admission/test_versions.py",
-            "tests/node/admission/test_lobby_joining.py",
-            "tests/node/lifecycle/test_group.py",
-            "tests/node/lifecycle/test_group_attacks.py",
-            "tests/node/lifecycle/test_trust.py",
-            "tests/node/lifecycle/test_next_game.py",
-            "tests/node/lifecycle/test_rejoining.py",
+            "tests/node/group/test_desk.py",
+            "tests/node/group/test_roster.py",
+            "tests/node/group/test_peers.py",
+            "tests/node/group/test_places.py",
+            "tests/node/group/test_applicants.py",
+            "tests/node/group/test_guest_admission.py",
+            "tests/node/group/test_versions.py",
+            "tests/node/group/test_lobby_joining.py",
+            "tests/node/group/test_group.py",
+            "tests/node/group/test_group_attacks.py",
+            "tests/node/group/test_trust.py",
+            "tests/node/group/test_next_game.py",
+            "tests/node/group/test_rejoining.py",
         ),
     ),
     "lobby": Area(
         {
-            "node/admission/lobby.py": (
+            "node/group/lobby.py": (
                 "step",
                 "_is_outdated",
                 "_list",
@@ -212,19 +212,19 @@ AREAS = {
                 "_draft_of",
                 "_params_for",
             ),
-            "node/admission/presence.py": (),
-            "node/lifecycle/seating.py": ("_arrivals", "_presence_for", "_adopt_relays"),
-            "node/lifecycle/stored_tables.py": (),
+            "node/group/presence.py": (),
+            "node/group/seating.py": ("_arrivals", "_presence_for", "_adopt_relays"),
+            "node/group/stored_tables.py": (),
             "node/replica/genesis.py": (),
             "node/storage/table_file.py": (),
         },
         (
-            "tests/node/admission/test_lobby.py",
+            "tests/node/group/test_lobby.py",
             "tests/node/replica/test_genesis.py",
-            "tests/node/admission/test_places.py",
-            "tests/node/admission/test_lobby_joining.py",
-            "tests/node/admission/test_applicants.py",
-            "tests/node/lifecycle/test_group_attacks.py",
+            "tests/node/group/test_places.py",
+            "tests/node/group/test_lobby_joining.py",
+            "tests/node/group/test_applicants.py",
+            "tests/node/group/test_group_attacks.py",
         ),
     ),
     "handshake": Area(
@@ -401,7 +401,7 @@ REASONS: Mapping[str, str] = {
     "node/game/state.py GameState._tick: due_ms is not None and due_ms > self.time_ms": (
         "an optimization: each timer repeats this check"
     ),
-    "node/lifecycle/result_exchange.py ResultSession.receive: len(frame) > CHUNK_BYTES + 16": (
+    "node/results/result_exchange.py ResultSession.receive: len(frame) > CHUNK_BYTES + 16": (
         "it avoids decoding a large frame; every field of a message also has a size limit"
     ),
     "transport/broker/mqtt.py _MqttSession._send: not self._error": (
@@ -420,25 +420,25 @@ REASONS: Mapping[str, str] = {
         "node/web/guests.py GuestServer.game_report: "
         "(report := self._recent_report(table)) is not None"
     ): "an optimization: the check is repeated once it is the guest's turn",
-    "node/admission/desk.py Desk.due_approvals: me is None": "None is no validator's slot either",
-    "node/admission/lobby.py _params_for: bank < 0": (
+    "node/group/desk.py Desk.due_approvals: me is None": "None is no validator's slot either",
+    "node/group/lobby.py _params_for: bank < 0": (
         "parameters with a negative bank cannot be decoded, so their descriptor is invalid"
     ),
-    "node/lifecycle/group.py OpenGroup._open_session: self.place is None": (
+    "node/group/open_group.py OpenGroup._open_session: self.place is None": (
         "only a place opens links"
     ),
-    "node/lifecycle/group.py Place.decide: venue is None": "without a venue, there is no request",
-    "node/lifecycle/table_place.py TablePlace._members_for: member is None": (
+    "node/group/open_group.py Place.decide: venue is None": "without a venue, there is no request",
+    "node/group/table_place.py TablePlace._members_for: member is None": (
         "the desk has just found the member"
     ),
     (
-        "node/lifecycle/table_place.py TablePlace._members_for: "
+        "node/group/table_place.py TablePlace._members_for: "
         "not runtime.book.addresses_of(newcomer.identity)"
     ): ("the address book also keeps the addresses that it has"),
-    "node/lifecycle/table_place.py TablePlace._offers: peer.is_member": (
+    "node/group/table_place.py TablePlace._offers: peer.is_member": (
         "a member's link names this table, at which this node has been"
     ),
-    "node/lifecycle/seating.py HostedLobby._presence_for: room is None": (
+    "node/group/seating.py HostedLobby._presence_for: room is None": (
         "each step updates the room first"
     ),
     "node/proofs/block_proof.py prove_block: stored is None": (

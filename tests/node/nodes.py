@@ -8,8 +8,8 @@ import trio
 from node.app.servers import Servers
 from node.control.control_socket import ControlClient, open_control
 from node.game.params import GameParams, encode_params
+from node.group.stored_tables import store_new_table
 from node.lifecycle.node import Node, NodeOptions
-from node.lifecycle.stored_tables import store_new_table
 from node.storage.config import Config, DataDir
 from node.storage.keystore import Keys
 from node.storage.table_file import Table

@@ -8,7 +8,7 @@ from typing import Any
 
 from consensus.protocol.effects import LogRecord
 from netsim.cluster.craps_cluster import CrapsCluster
-from node.lifecycle.stored_tables import store_new_table
+from node.group.stored_tables import store_new_table
 from node.proofs.bet_outcome import BetId
 from node.proofs.prover import PlacedBet, _Prover, list_bets, prove_bet, prove_roll
 from node.proofs.receipt import OperationPart

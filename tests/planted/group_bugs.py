@@ -7,10 +7,10 @@ from typing import Any
 from msgspec import structs
 
 from netsim.runner.patcher import Patcher
-from node.admission.desk import Desk
-from node.admission.lobby import Lobby, Screen
-from node.admission.roster import Entry, Roster
 from node.game.params import decode_params, encode_params
+from node.group.desk import Desk
+from node.group.lobby import Lobby, Screen
+from node.group.roster import Entry, Roster
 from node.replica.membership import Membership
 from node.storage.table_file import Table
 from tests.planted.declaration import Bug

@@ -9,9 +9,9 @@ from netsim.runner.patcher import Patcher
 from node.game import cash_out
 from node.game.operations import Rebuy
 from node.game.state import GameState
-from node.group import evidence, standings
 from node.replica import membership
 from node.replica.membership import Member, Membership
+from node.results import evidence, standings
 from tests.planted.declaration import bug
 
 

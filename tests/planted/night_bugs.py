@@ -4,13 +4,13 @@ from dataclasses import replace
 from typing import Any
 
 from netsim.runner.patcher import Patcher
-from node.admission.lobby import Situation
 from node.errors import ErrorCode, OperatorError
 from node.game.params import decode_params
-from node.group import report
-from node.lifecycle.result_exchange import ResultExchange
-from node.lifecycle.seating import Joiner
-from node.lifecycle.table_place import TablePlace
+from node.group.lobby import Situation
+from node.group.seating import Joiner
+from node.group.table_place import TablePlace
+from node.results import report
+from node.results.result_exchange import ResultExchange
 from node.views.table import TableView
 from node.web.app_state import AppState
 from node.web.feed import TableFeed

@@ -32,7 +32,7 @@ from node.errors import OperatorError
 from node.game.craps.bets import CrapsBet
 from node.game.operations import PlaceBet, Roll, Sit
 from node.game.params import GameParams
-from node.group.result_store import ResultStore
+from node.results.result_store import ResultStore
 from node.storage.config import DataDir
 from node.storage.store import STORE_FILE
 from node.storage.table_file import Table, load_table

@@ -11,10 +11,10 @@ from msgspec.structs import replace
 
 from consensus.crypto.signing import key_id
 from netsim.checkers.invariants import InvariantViolationError
-from node.admission.lobby import Screen
-from node.admission.presence import Terms
-from node.admission.roster import Entry, Roster
 from node.game.params import decode_params
+from node.group.lobby import Screen
+from node.group.presence import Terms
+from node.group.roster import Entry, Roster
 from node.replica.genesis import Descriptor
 from node.replica.membership import Member
 

@@ -15,8 +15,9 @@ from msgspec.structs import replace
 
 from consensus.crypto.signing import key_id
 from netsim.cluster.genesis import build_signed_table
-from node.admission.desk import Desk, Request, Venue, verified_applicant
-from node.admission.lobby import (
+from node.game.params import GameParams, encode_params
+from node.group.desk import Desk, Request, Venue, verified_applicant
+from node.group.lobby import (
     GRACE_MS,
     Lobby,
     Screen,
@@ -27,7 +28,7 @@ from node.admission.lobby import (
     room_of,
     with_valid_terms,
 )
-from node.admission.presence import (
+from node.group.presence import (
     Computer,
     Presence,
     SignedRequest,
@@ -35,8 +36,7 @@ from node.admission.presence import (
     parse_presence,
     presence_frame,
 )
-from node.admission.roster import Entry, Roster
-from node.game.params import GameParams, encode_params
+from node.group.roster import Entry, Roster
 from node.replica.genesis import MEMBERS_MAX, NONCE_BYTES, Descriptor, Join, lobby_id_of
 from node.replica.membership import (
     Member,

@@ -16,11 +16,11 @@ from msgspec.structs import replace
 
 from consensus.crypto.signing import key_id
 from netsim.model.determinism import determinism_guard
-from node.admission.desk import verified_applicant
-from node.admission.lobby import continuing_terms
-from node.admission.presence import Computer, Consent, Presence, Room, Terms
-from node.admission.roster import Entry, Roster
 from node.game.params import GameParams, decode_params, encode_params
+from node.group.desk import verified_applicant
+from node.group.lobby import continuing_terms
+from node.group.presence import Computer, Consent, Presence, Room, Terms
+from node.group.roster import Entry, Roster
 from node.replica.genesis import Descriptor, build_descriptor
 from node.replica.membership import Member, Remove
 from node.replica.names import name_key

@@ -22,13 +22,13 @@ from netsim.cluster.craps_cluster import CrapsCluster
 from node.game.craps.board import POINT
 from node.game.operations import PlaceBet, Roll, Sit
 from node.game.params import KB_PER_MINUTE_MAX, GameParams
-from node.group import evidence
-from node.group.standings import Decision, HeldResult, Source, counted, merge, standings
-from node.group.summary import Result, Summary, summarize, summary_id
 from node.proofs.replay import chain_of_records, finality_of
 from node.replica.genesis import Descriptor, build_descriptor, chain_id_of
 from node.replica.membership import Membership, genesis_members
 from node.replica.state import ChainContext, genesis_state
+from node.results import evidence
+from node.results.standings import Decision, HeldResult, Source, counted, merge, standings
+from node.results.summary import Result, Summary, summarize, summary_id
 
 ATTACKER, VICTIM = 0, 1
 TRIALS_PER_RUN = 25

@@ -52,8 +52,6 @@ from consensus.protocol.validators import Validators, bitmap
 from consensus.vss.dealing import AckPayload, Dealing, ack_payload
 from consensus.vss.reveal import RevealPayload, SecretId, secrets_digest
 from netsim.cluster.genesis import build_signed_table, member_keys
-from node.admission.presence import Answer, Computer, Consent, Presence, Room, SignedRequest, Terms
-from node.admission.roster import Entry, Roster
 from node.game.operations import (
     CreateSession,
     Finish,
@@ -72,8 +70,8 @@ from node.game.operations import (
     Working,
 )
 from node.game.receipts import DONE, Receipt, ReceiptCode
-from node.group.evidence import ResultEvidence
-from node.lifecycle.result_exchange import GetResult, ResultChunk, ResultOffer, ResultOffers
+from node.group.presence import Answer, Computer, Consent, Presence, Room, SignedRequest, Terms
+from node.group.roster import Entry, Roster
 from node.network.address_book import AddressEntry, PeerAddrs
 from node.network.frames import ServiceFrame
 from node.network.invite import Invite
@@ -93,6 +91,8 @@ from node.replica.membership import (
 )
 from node.replica.mempool import ActionBody
 from node.replica.state import ActionReceipts, StateRoots
+from node.results.evidence import ResultEvidence
+from node.results.result_exchange import GetResult, ResultChunk, ResultOffer, ResultOffers
 from node.storage.table_file import Accept, sign_join
 
 SEATS = 4

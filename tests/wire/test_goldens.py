@@ -46,9 +46,9 @@ from consensus.protocol.messages import (
     vote_payload,
 )
 from consensus.vss.dealing import DealHeader, decrypt_box, header_hash
-from node.admission.presence import Presence, parse_presence, presence_frame
-from node.admission.roster import Roster, load_roster, save_roster
 from node.errors import OperatorError
+from node.group.presence import Presence, parse_presence, presence_frame
+from node.group.roster import Roster, load_roster, save_roster
 from node.network.invite import Invite, format_invite, parse_invite
 from node.replica.genesis import Descriptor, chain_id_of
 from node.replica.membership import verify_join_request

@@ -148,7 +148,7 @@ def test_counter_that_stays_zero_is_listed_and_fails_an_expectation(netsim: Nets
 
 QUIET = SHORT + "liveness.rolls = 0\nexpect.bets = 0\nexpect.rolls = 0\n"
 UNCALLED_PATCH = """
-from node.lifecycle.result_exchange import ResultExchange
+from node.results.result_exchange import ResultExchange
 
 def patch(patcher):
     patcher.patch(ResultExchange, "supplied", lambda *_args: [])

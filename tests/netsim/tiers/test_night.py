@@ -17,8 +17,8 @@ from netsim.tiers.node_runtime import SimulatedRuntime
 from netsim.tiers.outcome import Outcome
 from node.analysis.event_log import TraceEvent
 from node.game.registry import valid_rules
-from node.lifecycle import result_exchange
 from node.replica.effects import PeerId, ReplicaEffect
+from node.results import result_exchange
 from node.storage.config import DataDir
 from node.storage.table_file import load_table, params_of
 from tests.fork_server import ROOT

@@ -23,7 +23,7 @@ from netsim.model.trace import Trace
 from netsim.runner.report import write_report
 from netsim.scenario.schema import ScenarioError, parse_scenario
 from netsim.tiers.proxies import LOOPBACK, Proxies
-from node.offline.inspection import read_node_summary
+from node.results.inspection import read_node_summary
 from node.storage.config import TableDir
 from tests.netsim.test_cli import run_netsim
 from tests.node.processes import table_root

@@ -9,10 +9,10 @@ import pytest
 from msgspec.structs import replace
 from playwright.sync_api import Browser, Page, expect
 
-from node.group.result_store import ResultStore, Source
+from node.results.result_store import ResultStore, Source
 from node.storage.config import DataDir
-from tests.node.group.summaries import result_of
 from tests.node.processes import wait_until
+from tests.node.results.summaries import result_of
 from tests.node.web.accessibility import assert_accessible
 from tests.node.web.apps import TIMEOUT_SECONDS, App, State, roll_once, running_app
 from tests.node.web.conftest import Visit, play_one_roll, store_table

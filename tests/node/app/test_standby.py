@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from node.app.standby import HEARTBEAT_SECONDS, MISSED_HEARTBEATS_MAX
-from node.lifecycle.log_setup import LOG_FILE
+from node.recording.log_setup import LOG_FILE
 from node.storage.files import LOCK_FILE
 from node.storage.store import STORE_FILE
 from tests.node.processes import is_node_running, new_data_dir, start, table_root, wait_until

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from node.doctor.diagnostics import DiagnosticResult, run_diagnostics
+from node.network.diagnostics import DiagnosticResult, run_diagnostics
 from node.network.invite import parse_invite
 from node.storage.config import Config, DataDir
 from tests.node.processes import command, run_checked

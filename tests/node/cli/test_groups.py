@@ -11,21 +11,21 @@ from msgspec.structs import replace
 from consensus.encoding import encode
 from consensus.protocol.effects import BlockLogged, FinalLogged
 from netsim.cluster.genesis import build_signed_table
-from node.admission.lobby import Screen, Situation, stack_notes
-from node.admission.presence import Computer, Terms
-from node.admission.roster import Roster
 from node.cli.main import run_command
 from node.cli.options import command_text
 from node.errors import OperatorError
 from node.game.params import GameParams, decode_params, encode_params
 from node.game.registry import CHECKING_EDGES
-from node.group.result_store import ResultStore, Source
-from node.group.summary import PlayerResult, Result, Status, Summary
-from node.lifecycle.stored_tables import store_admitted, store_new_table
+from node.group.lobby import Screen, Situation, stack_notes
+from node.group.presence import Computer, Terms
+from node.group.roster import Roster
+from node.group.stored_tables import store_admitted, store_new_table
 from node.network.address_book import genesis_entries
-from node.offline.stored_games import delete_table, find_group, list_games
 from node.replica.genesis import Descriptor
 from node.replica.names import name_key
+from node.results.result_store import ResultStore, Source
+from node.results.stored_games import delete_table, find_group, list_games
+from node.results.summary import PlayerResult, Result, Status, Summary
 from node.settings.new_table import TableRequest, table_settings
 from node.settings.table_arguments import TableArguments
 from node.settings.table_rules import change_params

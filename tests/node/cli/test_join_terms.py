@@ -10,9 +10,9 @@ from node.game.craps.params import CrapsParams
 from node.game.params import GameParams, encode_params
 from node.game.registry import CRAPS, SICBO, GameChoice, encode_choice, validate_offered_params
 from node.game.sicbo.params import SicboParams
+from node.group.seating import NewTable
 from node.lifecycle.node import NodeOptions
-from node.lifecycle.seating import NewTable
-from tests.node.lifecycle.groups import party, together
+from tests.node.group.groups import party, together
 
 
 def params_with(rules: bytes) -> bytes:

@@ -14,12 +14,12 @@ from node.cli.main import run_command
 from node.control.control import Control
 from node.game.operations import PlaceBet, Sit
 from node.game.params import GameParams, encode_params
-from node.group.result_store import FILE_BYTES_MAX, ResultStore, Source
-from node.lifecycle.stored_tables import store_new_table
+from node.group.stored_tables import store_new_table
+from node.results.result_store import FILE_BYTES_MAX, ResultStore, Source
 from node.storage.config import DataDir
 from node.storage.files import read_checksummed, write_atomic
-from tests.node.group.summaries import key_of, result_of
 from tests.node.nodes import running_node
+from tests.node.results.summaries import key_of, result_of
 from tests.node.signed_table import SignedTable
 from tests.node.tables import make_table
 

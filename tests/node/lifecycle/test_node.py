@@ -14,6 +14,8 @@ from node.control.control_socket import open_control
 from node.control.requests import GetWarnings, NextGame
 from node.errors import NodeEndedError, NoTableError, OperatorError
 from node.game.params import GameParams, encode_params
+from node.group.seating import NewTable
+from node.group.stored_tables import store_new_table
 from node.lifecycle.node import (
     AtHome,
     AtTable,
@@ -25,14 +27,12 @@ from node.lifecycle.node import (
     Starting,
     Stopped,
 )
-from node.lifecycle.seating import NewTable
-from node.lifecycle.stored_tables import store_new_table
 from node.network.invite import Invite, parse_invite
 from node.replica.membership import EndGame, SetLocked
 from node.runtime.events import BlockFinalized, StageChanged
 from node.storage.config import Config, DataDir
 from node.storage.table_file import Table
-from tests.node.lifecycle.test_rejoining import GROUP, KEYS, earlier_results, group_table
+from tests.node.group.test_rejoining import GROUP, KEYS, earlier_results, group_table
 from tests.node.nodes import solo_node
 from tests.node.tables import HOST, LOOPBACK_CONFIG, free_ports, make_table
 from transport.base import Address

@@ -21,7 +21,7 @@ from typing import IO, Any
 import trio
 
 from bench.homes import ip, new_namespace, run_in_namespace
-from node.doctor.diagnostics import run_diagnostics
+from node.network.diagnostics import run_diagnostics
 from node.network.interfaces import INTERFACE_ADDRESSES_MAX, announced_addresses
 from node.storage.config import Config, DataDir, write_config
 from node.storage.keystore import create_keys

@@ -6,7 +6,7 @@ import pytest
 
 from node.lifecycle.node import NodeOptions
 from node.network.adapter import bluetooth_notice
-from tests.node.lifecycle.groups import party
+from tests.node.group.groups import party
 from transport.ble.gatt import CONNECTIONS_MAX
 from transport.features import HAS_BLUEZ
 

@@ -12,12 +12,12 @@ from bench.runtimes import play
 from node.cli.main import run_command
 from node.control.requests import DecideRequest
 from node.game.params import encode_params
-from node.lifecycle.seating import NewTable
+from node.group.seating import NewTable
 from node.network.bluetooth import BleLinks, advertised_name, scan_tables
 from node.network.invite import format_invite
 from node.network.mdns import DiscoveredTable
 from node.storage.keystore import credentials_of
-from tests.node.lifecycle.groups import party, start
+from tests.node.group.groups import party, start
 from tests.node.network.netns_lan import TerminalPlayer
 from tests.node.runtime.test_runtime_table import (
     PARAMS as GAME_PARAMS,

@@ -10,7 +10,7 @@ import trio
 from netsim.model.broker import SimulatedBrokers
 from node.errors import OperatorError
 from node.game.params import encode_params
-from node.lifecycle.seating import NewTable
+from node.group.seating import NewTable
 from node.network import path_choice
 from node.network.broker_links import open_rendezvous
 from node.network.channel import PathRank
@@ -19,8 +19,8 @@ from node.network.invite_dialing import dial_inviter
 from node.network.nat_traversal import NatTraversal
 from node.storage.internet import InternetOptions, InternetSettings
 from node.storage.keystore import credentials_of
-from tests.node.admission.lobbies import KEYS, run_in_virtual_time
-from tests.node.lifecycle.groups import PARAMS, party
+from tests.node.group.groups import PARAMS, party
+from tests.node.group.lobbies import KEYS, run_in_virtual_time
 from tests.node.network.test_forwarding import block_direct_paths, skip_punching
 from tests.node.network.test_mesh import MeshPeer, channel_of, running_meshes
 from tests.node.tables import HOST, free_ports

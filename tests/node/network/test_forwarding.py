@@ -17,7 +17,7 @@ from node.network.mesh import Mesh
 from node.network.nat_traversal import NatTraversal
 from node.runtime.reporting import table_view
 from tests.namespaces import UNSHARE_PREFIX, assert_recovers_before_timeout
-from tests.node.admission.lobbies import run_in_virtual_time
+from tests.node.group.lobbies import run_in_virtual_time
 from tests.node.network.test_mesh import MeshPeer, channel_of, running_meshes
 from tests.node.runtime.test_runtime_table import (
     PARAMS,

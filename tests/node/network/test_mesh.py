@@ -12,8 +12,8 @@ import trio
 import trio.testing
 from trio.testing import MockClock
 
-from node.admission.peers import Peers
 from node.errors import OperatorError
+from node.group.peers import Peers
 from node.network import backoff, mesh as mesh_module, peer as peer_module
 from node.network.address_book import AddressBook, genesis_entries
 from node.network.channel import FRAME_COST_BYTES, INLINE_BYTES_MAX, Channel

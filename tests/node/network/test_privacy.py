@@ -10,7 +10,7 @@ import pytest
 from node.network.invite import INVITE_PREFIX, Invite, format_invite
 from node.replica.genesis import RULES_VERSION
 from tests.namespaces import UNSHARE_PREFIX
-from tests.node.admission.lobbies import KEYS
+from tests.node.group.lobbies import KEYS
 from tests.node.processes import ROOT, TIMEOUT_SECONDS, new_data_dir, run
 
 

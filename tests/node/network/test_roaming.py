@@ -8,7 +8,7 @@ import pytest
 
 from netsim.cluster.genesis import build_signed_table
 from node.game.params import encode_params
-from node.lifecycle.stored_tables import store_new_table
+from node.group.stored_tables import store_new_table
 from node.storage.config import DataDir, write_config
 from node.storage.keystore import Keys, create_keys
 from tests.namespaces import assert_recovers_before_timeout

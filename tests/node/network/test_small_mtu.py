@@ -13,7 +13,7 @@ from netsim.model.environment import deterministic_environment
 from netsim.scenario.resolve import resolve
 from netsim.scenario.schema import parse_scenario
 from netsim.tiers.node import NodeTierRun
-from node.doctor.diagnostics import DiagnosticResult, check_paths
+from node.network.diagnostics import DiagnosticResult, check_paths
 from node.runtime.reporting import diagnose_table
 from node.views.diagnosis import Cause, Diagnosis
 from tests.namespaces import UNSHARE_PREFIX

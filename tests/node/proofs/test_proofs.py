@@ -30,7 +30,7 @@ from node.errors import OperatorError
 from node.game.craps.bets import CrapsBet
 from node.game.operations import PlaceBet
 from node.game.params import GameParams, encode_params
-from node.lifecycle.stored_tables import store_new_table
+from node.group.stored_tables import store_new_table
 from node.proofs import replay
 from node.proofs.audit import audit_data_dir, audit_file
 from node.proofs.replay import (

@@ -18,8 +18,8 @@ from node.control.control_socket import SOCKET_FILE, open_control
 from node.control.requests import CloseTable
 from node.errors import NoTableError, OperatorError
 from node.game.operations import CreateSession
-from node.lifecycle import log_setup as logs_module
-from node.lifecycle.log_setup import LOG_FILE, STATE_CHANGES_MAX, logging_to
+from node.recording import log_setup as logs_module
+from node.recording.log_setup import LOG_FILE, STATE_CHANGES_MAX, logging_to
 
 ROOT = Path(__file__).parents[3]
 

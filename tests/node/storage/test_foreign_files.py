@@ -17,8 +17,8 @@ from node.cli.main import run_command
 from node.cli.options import unlock
 from node.control import control_socket
 from node.errors import OperatorError
-from node.lifecycle import log_setup
-from node.lifecycle.stored_tables import store_new_table
+from node.group.stored_tables import store_new_table
+from node.recording import log_setup
 from node.runtime import saved_statistics
 from node.storage.config import (
     APP_FILES,

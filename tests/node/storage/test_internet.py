@@ -11,7 +11,7 @@ import segno
 from consensus.encoding import digest, encode
 from node.errors import OperatorError
 from node.game.params import GameParams, encode_params
-from node.lifecycle.seating import NewTable
+from node.group.seating import NewTable
 from node.network.invite import INVITE_PREFIX, Invite, format_invite, parse_invite
 from node.network.mdns import parse_advertisement
 from node.storage.config import load_internet, parse_config
@@ -27,7 +27,7 @@ from node.storage.internet import (
     write_internet,
 )
 from node.storage.keystore import Keys
-from tests.node.lifecycle.groups import party
+from tests.node.group.groups import party
 
 PRIVATE = InternetSettings(("wss://anna:hunter2@a.invalid",), ("s.invalid:3478",), "", b"s" * 16)
 PUBLIC = InternetSettings(tuple(PUBLIC_RELAYS), tuple(PUBLIC_STUN_SERVERS), "", b"s" * 16)

@@ -12,7 +12,7 @@ import pytest
 
 from node import system
 from node.errors import OperatorError
-from node.lifecycle.log_setup import LOG_BYTES_MAX, LOG_FILE, logging_to
+from node.recording.log_setup import LOG_BYTES_MAX, LOG_FILE, logging_to
 from node.storage import files
 from node.storage.config import DataDir, read_config
 from node.storage.keystore import create_keys, load_keys

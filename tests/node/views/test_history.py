@@ -7,12 +7,12 @@ from node.game.craps.bets import CrapsBet
 from node.game.operations import Rebuy
 from node.game.receipts import BlockResult, RollResult
 from node.game.registry import CRAPS
-from node.group.game_report import DiceTotal, GameCharts, build_game_report
-from node.group.report import build_report
+from node.results.game_report import DiceTotal, GameCharts, build_game_report
+from node.results.report import build_report
 from node.views.history import SAMPLES_MAX, GameHistory, Hand
 from tests.node.game.tables import GameHarness
 from tests.node.game.test_craps_table import craps_game, outcome_of
-from tests.node.group.summaries import result_of
+from tests.node.results.summaries import result_of
 
 
 def block_of(height: int, *rolls: RollResult) -> BlockResult:

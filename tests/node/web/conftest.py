@@ -23,7 +23,7 @@ import pytest
 
 from netsim.cluster.genesis import build_signed_table
 from node.game.params import TIMER_MS_MAX, GameParams, encode_params
-from node.lifecycle.stored_tables import store_new_table
+from node.group.stored_tables import store_new_table
 from node.storage.config import DataDir
 from node.storage.keystore import Keys
 from tests.fork_server import QuickPopen

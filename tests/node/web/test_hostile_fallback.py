@@ -14,8 +14,8 @@ import pytest
 import trio
 from playwright.sync_api import Page, expect
 
-from node.admission.desk import Approves
 from node.app.servers import Servers
+from node.group.desk import Approves
 from node.lifecycle.node import Node, NodeOptions
 from node.storage.config import DataDir, read_config
 from node.storage.table_file import load_table

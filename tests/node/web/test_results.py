@@ -13,10 +13,10 @@ import trio
 from playwright.sync_api import Page, Route, expect
 
 from node.app.requests import ROUTES
-from node.group.result_store import ResultStore, Source
-from node.group.summary import Status
 from node.lifecycle.node import Node, NodeOptions
-from node.offline.stored_reports import StoredReports
+from node.results.result_store import ResultStore, Source
+from node.results.stored_reports import StoredReports
+from node.results.summary import Status
 from node.runtime.saved_statistics import write_statistics
 from node.runtime.statistics import LifetimeCounts, SavedStatistics
 from node.storage.config import DataDir
@@ -28,8 +28,8 @@ from node.web.feed import TableFeed
 from node.web.http import Request, Response
 from node.web.routes import Visitor
 from node.web.server import OwnerServer
-from tests.node.group.summaries import key_of, result_of
 from tests.node.processes import run_checked
+from tests.node.results.summaries import key_of, result_of
 from tests.node.web.accessibility import assert_accessible
 from tests.node.web.conftest import (
     BITCRAPS,

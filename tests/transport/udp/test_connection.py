@@ -15,7 +15,7 @@ import trio.lowlevel
 from tests.namespaces import (
     assert_recovers_before_timeout,
 )
-from tests.node.admission.lobbies import run_in_virtual_time
+from tests.node.group.lobbies import run_in_virtual_time
 from tests.transport.links import TABLE, A, B, accept_any, credentials
 from tests.transport.udp.lossy_proxy import LossyProxy
 from transport import features

@@ -1,1 +1,0 @@
-"""Connectivity checks for `bitcraps doctor` and for "Nobody can connect?" in the lobby."""

@@ -1,0 +1,546 @@
+"""A node's one queue of join requests, and the approvals that it gives (PROTOCOL 15.3).
+
+Computers and phones ask in the same way, in a lobby and at a table. Each repetition of a request is
+decided again from the replicated state, so nothing here has to survive a restart. This module does
+no I/O and reads no clock. Times are monotonic, in milliseconds.
+"""
+
+import enum
+from collections import Counter, defaultdict
+from collections.abc import Collection, Iterable, Mapping
+from dataclasses import dataclass, field, replace
+from functools import lru_cache
+
+from msgspec import structs
+
+from consensus.crypto.signing import key_id, parse_envelope, verify
+from consensus.encoding import DecodeError, decode_as, digest, encode
+from node.game.params import OPENING_STACK_MAX, GameParams, JoinRule
+from node.game.receipts import Receipt, ReceiptCode, describe
+from node.group.presence import DECLINED_MAX, FORWARDED_MAX, Answer, Presence, SignedRequest
+from node.group.roster import Entry, Roster
+from node.replica.genesis import MEMBERS_MAX, Join
+from node.replica.membership import (
+    REQUESTS_PER_VALIDATOR,
+    Admit,
+    Member,
+    Membership,
+    request_id,
+    verify_join_request,
+)
+from node.replica.names import name_key, validate_name
+from node.views.lobby import JoinRequestView
+
+GUEST_SEATS_MAX = 64
+"""The most seats that a player can offer to guests, who play in a browser without a node.
+
+A guest who has gone home keeps their seat, so the limit is well above the size of one party.
+"""
+SECONDED_MAX = 16
+"""The most guests that this node approves only because another validator has proposed them.
+
+A guest plays on a phone, without a node. The limit applies to each proposing validator at each
+table.
+"""
+DECLINES_PER_SOURCE = 3
+"""After this many declined join requests, an IP address needs an invite to ask again.
+
+Keys and names cost nothing, so a stranger could otherwise refill the queue of join requests as fast
+as the player declines them.
+"""
+
+
+class Standing(enum.IntEnum):
+    """How an applicant is related to this node. Join requests are listed in this order.
+
+    An applicant is on the player's roster, has presented an invite, or neither.
+    """
+
+    KNOWN = 0
+    INVITED = 1
+    UNINVITED = 2
+
+
+WAITING_MAX = {Standing.KNOWN: 24, Standing.INVITED: MEMBERS_MAX, Standing.UNINVITED: 8}
+"""The most join requests that may be queued from known, invited and uninvited applicants.
+
+Each limit applies separately to computers and to phones.
+"""
+
+
+class Approves(enum.IntEnum):
+    """Whose join requests an unattended node approves without asking its player."""
+
+    NOBODY = 0
+    INVITED = 1
+    EVERYONE = 2
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Venue:
+    """What this node knows of its lobby or table, as needed to decide on join requests.
+
+    Attributes:
+        chain_id: The table or lobby id that a join request's signature must cover.
+        membership: The table's members. In a lobby, the only member is the host.
+        me: This node's slot, or None while it is catching up.
+        params: The table's parameters.
+        roster: The devices that the player has approved or removed.
+        closing_stacks: Each person's chips at the end of their last known table, by `name_key`.
+        keeps_stacks: Whether returning players start with those chips, not the buy-in.
+        members: The latest status messages of the table's other computers, by identity key.
+        seats: In a lobby, the most computers including the host; 0 at a table.
+    """
+
+    chain_id: bytes
+    membership: Membership
+    me: int | None
+    params: GameParams
+    roster: Roster
+    closing_stacks: Mapping[str, int] = field(default_factory=dict)
+    keeps_stacks: bool = False
+    members: Mapping[bytes, Presence] = field(default_factory=dict)
+    seats: int = 0
+
+    def expected_stack(self, name: str) -> int:
+        """Return the chips with which the player `name` should start at this table.
+
+        If stacks carry over, that is the player's last stack in the game results that this node has
+        stored. Otherwise, or for a new player, it is the buy-in.
+        """
+        kept = self.closing_stacks.get(name_key(name)) if self.keeps_stacks else None
+        return self.params.buy_in if kept is None else min(kept, OPENING_STACK_MAX)
+
+
+@dataclass(frozen=True, slots=True)
+class Request:
+    """A pending request to join a table.
+
+    `applicant` is the proposed member record, with its opening stack or the member that it
+    replaces. `envelope` is the signed request, or empty if the request is known only from the
+    chain. `approvers` are the member indexes of the validators whose approvals are on the chain.
+    """
+
+    applicant: Member
+    envelope: bytes = b""
+    is_invited: bool = False
+    approvers: tuple[int, ...] = ()
+
+    @property
+    def id(self) -> str:
+        """The id by which a client approves or declines this request: a hash of the applicant.
+
+        It changes if any of the applicant's details change, so a decision cannot apply to details
+        that the player has not seen.
+        """
+        return digest("decision", encode(self.applicant))[:16].hex()
+
+    def standing(self, roster: Roster) -> Standing:
+        """Return whether the applicant is already approved (on `roster`), invited, or neither."""
+        if roster.knows(Entry.of(self.applicant)):
+            return Standing.KNOWN
+        return Standing.INVITED if self.is_invited else Standing.UNINVITED
+
+
+@dataclass(slots=True)
+class _Waiting:
+    """A pending join request that this node received from the IP address `source`."""
+
+    request: Request
+    source: str
+    expires_ms: int
+
+
+class Desk:
+    """The requests that wait at one node, and its player's decisions on them.
+
+    Attributes:
+        approves: Whose requests are approved without asking the player.
+        guest_seats: The limit on guests (phones) at a running table. Removed guests do not count,
+            but known or invited phones that wait to join do. A phone that is on the roster or
+            takes over an existing seat is exempt from the limit.
+    """
+
+    def __init__(self, approves: Approves = Approves.NOBODY) -> None:
+        """Start with an empty queue of join requests.
+
+        `approves` selects the applicants that the node approves without asking its player.
+        """
+        self.approves = approves
+        self.guest_seats = 0
+        self._waiting: dict[bytes, _Waiting] = {}
+        self._clicked: set[str] = set()
+        self._declined: set[bytes] = set()
+        self._declines_by_source = Counter[str]()
+        self._seconded = defaultdict[int, set[bytes]](set)
+
+    def clear(self) -> None:
+        """Drop all requests, because they were signed for the previous lobby or table."""
+        for collection in (self._waiting, self._clicked, self._declined, self._seconded):
+            collection.clear()
+
+    # Applicants.
+
+    def receive(
+        self, venue: Venue, signed: SignedRequest, source: str, now_ms: int, lifetime_ms: int
+    ) -> Answer | None:
+        """Queue or renew a join request from the IP address `source`, and return the answer.
+
+        Returns None if the applicant is already a member. The request expires after `lifetime_ms`
+        unless it is renewed. In a lobby, an invited phone may sleep until the game starts, so its
+        expired request is dropped only to make room in a full queue.
+        """
+        request = _request_of(signed, venue)
+        if isinstance(request, str):
+            return Answer(refusal=request)
+        identity, membership = request.applicant.identity, venue.membership
+        slot = membership.slot_of(key_id(identity))
+        if slot is not None and not membership.is_removed(slot):
+            return None
+        self.expire(venue, now_ms)
+        waiting = _Waiting(request, source, now_ms + lifetime_ms)
+        if refusal := self._refusal(venue, waiting) or self._make_room(venue, waiting, now_ms):
+            self.withdraw(identity)
+            return Answer(refusal=refusal)
+        self._waiting[identity] = waiting
+        approvals = (
+            sum(map(membership.may_approve, proposal.approvers))
+            for proposal in membership.join_requests
+            if proposal.member.identity == identity
+        )
+        return Answer(max(approvals, default=0), membership.approvals_needed(request.applicant))
+
+    def withdraw(self, identity: bytes) -> None:
+        """Drop the request of an applicant. They may ask again, even if they were declined."""
+        if (waiting := self._waiting.pop(identity, None)) is not None:
+            self._declined.discard(request_id(waiting.request.applicant))
+
+    def expire(self, venue: Venue, now_ms: int) -> None:
+        """Drop the join requests whose applicants are now members, or have stopped repeating them.
+
+        In a lobby, the request of an invited phone does not expire, because the phone may be
+        asleep.
+        """
+        for identity, waiting in list(self._waiting.items()):
+            request = waiting.request
+            is_arrival = venue.seats and request.standing(venue.roster) != Standing.UNINVITED
+            may_sleep = is_arrival and request.applicant.guest
+            is_member = venue.membership.slot_of(key_id(identity)) is not None
+            if is_member or (now_ms >= waiting.expires_ms and not may_sleep):
+                self.withdraw(identity)
+        if self._declined or self._clicked:
+            pending = self._all_requests(venue)
+            self._declined &= {request_id(request.applicant) for request in pending}
+            self._clicked &= {request.id for request in pending}
+
+    def _refusal(self, venue: Venue, waiting: _Waiting) -> str:
+        """Return why a join request is refused instead of awaiting a decision, or ""."""
+        request, roster = waiting.request, venue.roster
+        applicant, standing = request.applicant, request.standing(roster)
+        if refusal := _table_refusal(venue, applicant) or self._declined_text(venue, applicant):
+            return refusal
+        host = _own_name(venue)
+        is_uninvited = standing == Standing.UNINVITED
+        if is_uninvited and self._declines_by_source[waiting.source] >= DECLINES_PER_SOURCE:
+            return f"{host} declined your request: ask for the table's link"
+        # An uninvited request holds no name and no seat against one that is invited.
+        rivals = [
+            other.request
+            for identity, other in self._waiting.items()
+            if identity != applicant.identity
+            if request_id(other.request.applicant) not in self._declined
+            if is_uninvited or other.request.standing(roster) != Standing.UNINVITED
+        ]
+        name = applicant.nickname
+        if any(Entry.of(other.applicant).has_name(name) for other in rivals):
+            if applicant.replaces:
+                return f"someone else is asking for {name}'s seat: tell the table that it isn't you"
+            return f"another player is named {name}: choose another name"
+        seated = [r.applicant for r in rivals if r.standing(roster) != Standing.UNINVITED]
+        alike = sum(other.guest == applicant.guest for other in seated)
+        if not applicant.guest:
+            is_full = 0 < venue.seats <= alike + 1
+            return f"the table is full: it has {venue.seats} seats" if is_full else ""
+        needs_seat = not (applicant.replaces or standing == Standing.KNOWN or venue.seats)
+        if needs_seat and venue.membership.guest_count + alike >= self.guest_seats:
+            return f"the table is full: ask {host} to add a seat"
+        return ""
+
+    def _declined_text(self, venue: Venue, applicant: Member) -> str:
+        """Return the message for an applicant whose request has been declined, otherwise "".
+
+        A join request counts as declined if the local player has declined it, or if so many
+        validators have declined it that the remaining ones are too few to admit the applicant.
+        """
+        declined, membership = request_id(applicant), venue.membership
+        validators = [membership.members[slot] for slot in membership.validator_slots]
+        names = [
+            member.nickname
+            for member in validators
+            if member.identity in venue.members
+            and declined in venue.members[member.identity].declined
+        ]
+        if declined in self._declined:
+            names = [_own_name(venue)]
+        elif len(validators) - len(names) >= membership.approvals_needed(applicant):
+            return ""
+        return f"{names[0]} declined your request: ask them before you try again"
+
+    def _make_room(self, venue: Venue, new: _Waiting, now_ms: int) -> str:
+        """Make room in the queue of join requests for `new`. Return "", or why it is refused.
+
+        `WAITING_MAX` sets separate limits for known, invited and uninvited applicants. At the
+        limit, an expired request is dropped, such as that of a phone that has gone to sleep. If
+        none has expired, the IP address with the most requests loses its newest one. That address
+        must have at least two more queued requests than the sender of `new`, or `new` is refused
+        instead.
+        """
+        applicant, standing = new.request.applicant, new.request.standing(venue.roster)
+        others = [
+            other
+            for identity, other in self._waiting.items()
+            if identity != applicant.identity and other.request.applicant.guest == applicant.guest
+            if other.request.standing(venue.roster) == standing
+        ]
+        if len(others) < WAITING_MAX[standing]:
+            return ""
+        places = Counter(other.source for other in others)
+        victim = min(others, key=lambda other: other.expires_ms)
+        if now_ms < victim.expires_ms:
+            victim = max(reversed(others), key=lambda other: places[other.source])
+            if places[victim.source] <= places[new.source] + 1:
+                advice = ", or ask for the link" if standing == Standing.UNINVITED else ""
+                return f"{len(others)} others are already waiting to join: try again soon{advice}"
+        self.withdraw(victim.request.applicant.identity)
+        return ""
+
+    # The other members.
+
+    def forwarded(self, roster: Roster) -> tuple[SignedRequest, ...]:
+        """Return the queued join requests that this node forwards to the table's other members.
+
+        At most `FORWARDED_MAX` are returned, with those of known and invited applicants first.
+        """
+        requests = sorted(self.waiting, key=lambda request: request.standing(roster))
+        return tuple(
+            SignedRequest(request.envelope, int(request.standing(roster) != Standing.UNINVITED))
+            for request in requests[:FORWARDED_MAX]
+        )
+
+    @property
+    def declined(self) -> tuple[bytes, ...]:
+        """The `request_id` of each pending request that the player has declined."""
+        return tuple(sorted(self._declined))[:DECLINED_MAX]
+
+    # The player.
+
+    @property
+    def waiting(self) -> list[Request]:
+        """The pending join requests that were made to this node, oldest first."""
+        return [waiting.request for waiting in self._waiting.values()]
+
+    def requests(self, venue: Venue) -> list[Request]:
+        """Return the join requests that the player can approve.
+
+        Those already on the chain come first, then known, invited and uninvited applicants.
+        """
+        return [
+            request
+            for request in self._all_requests(venue)
+            if not self._declined_text(venue, request.applicant)
+            and not _table_refusal(venue, request.applicant)
+        ]
+
+    def _all_requests(self, venue: Venue) -> list[Request]:
+        forwarded = (
+            _request_of(signed, venue)
+            for peer in venue.members.values()
+            for signed in peer.requests
+        )
+        signed = [*self.waiting, *(r for r in forwarded if isinstance(r, Request))]
+        signed.sort(key=lambda request: request.standing(venue.roster))
+        requests = {
+            proposal.member: Request(proposal.member, approvers=proposal.approvers)
+            for proposal in venue.membership.join_requests
+        }
+        for request in signed:
+            earlier = requests.get(request.applicant, request)
+            if earlier is request or not earlier.envelope:
+                requests[request.applicant] = replace(request, approvers=earlier.approvers)
+        return list(requests.values())
+
+    def decide(self, request: Request, *, approves: bool) -> None:
+        """Record that the player has approved or declined a request.
+
+        After an approval, the caller adds the applicant to the roster.
+        """
+        if approves:
+            self._clicked.add(request.id)
+            return
+        self._declined.add(request_id(request.applicant))
+        if (waiting := self._waiting.get(request.applicant.identity)) is not None:
+            self._declines_by_source[waiting.source] += 1
+
+    def unattended(self, venue: Venue) -> list[Entry]:
+        """Return roster entries for the applicants that are admitted without asking the player.
+
+        The roster is the player's list of approved devices, and the setting `approves` decides
+        which applicants are added to it automatically. An applicant is skipped if their entry would
+        replace that of another waiting applicant, because the two would then replace each other
+        without end.
+        """
+        if self.approves == Approves.NOBODY:
+            return []
+        requests = [request for request in self.requests(venue) if not request.applicant.replaces]
+        known = [
+            Entry.of(r.applicant) for r in requests if r.standing(venue.roster) == Standing.KNOWN
+        ]
+        allowed = (r for r in requests if self.approves == Approves.EVERYONE or r.is_invited)
+        entries = (Entry.of(request.applicant) for request in allowed)
+        return [entry for entry in entries if not any(map(entry.replaces, known))]
+
+    def approves_unasked(self, venue: Venue, request: Request) -> bool:
+        """Return True if this node approves a join request without asking its player.
+
+        It does so if the player has approved the same key, name and role before. It also approves a
+        guest (a player with only a browser) whom another validator has already approved, up to a
+        limit for each validator. That does not apply if the local player has removed that
+        validator, or if the guest uses the name of a known computer or of a removed device.
+        """
+        applicant, roster = request.applicant, venue.roster
+        if roster.is_removed(applicant.identity) or applicant.replaces:
+            return False
+        if applicant.opening_stack != venue.expected_stack(applicant.nickname):
+            return False
+        if roster.knows(Entry.of(applicant)):
+            return True
+        if not (applicant.guest and request.approvers):
+            return False
+        if roster.is_removed(venue.membership.identity_of(request.approvers[0])):
+            return False
+        protected = (*roster.removed, *(entry for entry in roster.entries if not entry.guest))
+        seconded = self._seconded.get(request.approvers[0], set()) - {applicant.identity}
+        return len(seconded) < SECONDED_MAX and not _has_name(protected, applicant.nickname)
+
+    def _is_approved(self, venue: Venue, request: Request) -> bool:
+        return request.id in self._clicked or self.approves_unasked(venue, request)
+
+    def due_approvals(self, venue: Venue) -> list[Admit]:
+        """Return the `Admit` operations for approved requests that this node has yet to submit."""
+        membership, me = venue.membership, venue.me
+        if me is None or membership.has_ended or not membership.may_approve(me):
+            return []
+        requests, approvals = self.requests(venue), []
+        # A proposal beyond the limit pushes this node's oldest off the chain. If that applicant
+        # still waits, it is proposed again, so only those who have gone lose their places.
+        room = REQUESTS_PER_VALIDATOR - sum(
+            bool(request.envelope) for request in requests if request.approvers[:1] == (me,)
+        )
+        for request in requests:
+            applicant, approvers = request.applicant, request.approvers
+            # After validators have left, it can take a repeated approval to admit.
+            count = sum(map(membership.may_approve, approvers))
+            has_approved = me in approvers and count < membership.approvals_needed(applicant)
+            if has_approved or not (approvers or room) or not self._is_approved(venue, request):
+                continue
+            if not approvers:
+                room -= 1
+            elif request.standing(venue.roster) != Standing.KNOWN:
+                self._seconded[approvers[0]].add(applicant.identity)
+            join = request_id(applicant) if approvers else request.envelope
+            approvals.append(Admit(join, applicant.opening_stack, applicant.replaces))
+        return approvals
+
+    def view(self, venue: Venue, request: Request) -> JoinRequestView:
+        """Return the details of a join request, for display to this node's player."""
+        applicant, membership = request.applicant, venue.membership
+        standing = request.standing(venue.roster)
+        return JoinRequestView(
+            id=request.id,
+            key=applicant.identity.hex(),
+            name=applicant.nickname,
+            guest=bool(applicant.guest),
+            stack=applicant.opening_stack,
+            approvals=sum(map(membership.may_approve, request.approvers)),
+            needed=membership.approvals_needed(applicant),
+            approved=venue.me in request.approvers or self._is_approved(venue, request),
+            uninvited=standing == Standing.UNINVITED and not request.approvers,
+            replaces=applicant.replaces,
+            note=stranger_note(Entry.of(applicant), venue.roster, venue.closing_stacks),
+        )
+
+
+def stranger_note(entry: Entry, roster: Roster, names: Collection[str]) -> str:
+    """Return a warning if an applicant uses a known person's name with a new key, otherwise "".
+
+    `entry` is the applicant. A person is known if they are in `roster`, as approved or removed, or
+    if their normalized name (`name_key`) is in `names`, which comes from the group's standings.
+    """
+    if roster.knows(entry):
+        return ""
+    if _has_name(roster.removed, entry.name):
+        return "removed earlier"
+    is_taken = name_key(entry.name) in names or _has_name(roster.entries, entry.name)
+    return "on a new device" if is_taken else ""
+
+
+def _has_name(entries: Iterable[Entry], name: str) -> bool:
+    return any(entry.has_name(name) for entry in entries)
+
+
+def _own_name(venue: Venue) -> str:
+    return "the host" if venue.me is None else venue.membership.members[venue.me].nickname
+
+
+def _table_refusal(venue: Venue, applicant: Member) -> str:
+    """Return why an applicant cannot join even if the validators approve, otherwise "".
+
+    If the table has ended, only an applicant who was removed from the group or barred from the
+    table is refused. Any other may wait for the group's next table.
+    """
+    membership = venue.membership
+    if venue.roster.is_removed(applicant.identity):
+        return f"{_own_name(venue)} has removed you from this group: ask them to let you back in"
+    if key_id(applicant.identity) in venue.params.barred:
+        return describe(Receipt(ReceiptCode.REMOVED))
+    if membership.has_ended:
+        return ""
+    if venue.params.join_rule == JoinRule.CLOSED and (applicant.guest or not venue.seats):
+        return describe(Receipt(ReceiptCode.CLOSED_TABLE))
+    lock = None if applicant.replaces else membership.admission_refusal()
+    receipt = lock or membership.validate_applicant(applicant)
+    return "" if receipt is None else describe(receipt)
+
+
+def _request_of(signed: SignedRequest, venue: Venue) -> Request | str:
+    """Verify a join request. Return it as a `Request`, or return why it is invalid.
+
+    This node fills in the applicant's opening stack from its own records. A phone that uses the
+    name of a guest at the table instead asks to take over that guest's seat.
+    """
+    applicant = verified_applicant(signed.envelope, venue.chain_id)
+    if isinstance(applicant, str):
+        return applicant
+    key, members = name_key(applicant.nickname), venue.membership.members
+    replaces = tuple(
+        slot
+        for slot, member in enumerate(members)
+        if applicant.guest and member.guest and not member.removed
+        if name_key(member.nickname) == key
+    )
+    stack = 0 if replaces else venue.expected_stack(applicant.nickname)
+    applicant = structs.replace(applicant, opening_stack=stack, replaces=replaces)
+    return Request(applicant, signed.envelope, bool(signed.is_invited))
+
+
+@lru_cache(maxsize=1_024)
+def verified_applicant(envelope: bytes, chain_id: bytes) -> Member | str:
+    """Return the applicant of a request that is signed for `chain_id`, or why it is invalid."""
+    invalid = describe(Receipt(ReceiptCode.JOIN_INVALID))
+    try:
+        join = decode_as(parse_envelope(envelope).payload, Join)
+    except DecodeError:
+        return invalid
+    if problem := validate_name("your name", join.member.nickname):
+        return problem
+    return verify_join_request(envelope, chain_id, verify) or invalid

@@ -1,0 +1,238 @@
+"""The presence message, in which a node tells a peer its state in a group (PROTOCOL 15.2).
+
+It is the only message for joining and founding tables. A node sends its presence when a link opens,
+and again whenever it changes. Each presence replaces the previous one, and counts only while its
+link is open. An optional field is a tuple with at most one item.
+"""
+
+from functools import lru_cache
+from typing import Annotated
+
+from msgspec import Meta
+
+from consensus.encoding import (
+    DIGEST_BYTES,
+    Bytes32,
+    DecodeError,
+    Record,
+    Uint,
+    decode_as,
+    digest,
+    encode,
+)
+from node.game.options import Bit
+from node.game.params import BARRED_MAX, PEOPLE_MAX, PLAYERS_MAX, BarredId, Chips
+from node.group.roster import REMOVED_MAX
+from node.network.address_book import AddressEntry
+from node.network.frames import ServiceFrame
+from node.replica.genesis import (
+    ACCEPT_BYTES_MAX,
+    MEMBERS_MAX,
+    SECRET_BYTES,
+    Addresses,
+    Bytes16,
+    Descriptor,
+    MemberKeys,
+    ParamsBytes,
+    Text,
+    validate_members,
+)
+from node.replica.membership import JOIN_BYTES_MAX
+from node.replica.names import validate_name
+from node.storage.table_file import SignedTable, validate_addresses
+from transport.link import NO_CHAIN
+
+PRESENCE_BYTES_MAX = 128 << 10
+"""Size limit of a peer's status message (`Presence`).
+
+The largest valid message takes about 100 KiB, unless it lists the members of a table. That list may
+come from a peer outside this node's table to which this node is sending a join request, so the
+limit does not apply to such a peer.
+"""
+FORWARDED_MAX = 16
+"""The most join requests that a node forwards to the other members of its table at a time.
+
+Further requests are forwarded as earlier ones leave the node's queue.
+"""
+DECLINED_MAX = 64
+LEFT_OUT_MAX = 64
+REFUSAL_CHARS_MAX = 200
+
+_OPTIONAL, _PER_FOUNDER = Meta(max_length=1), Meta(max_length=MEMBERS_MAX)
+
+
+class Terms(Record, frozen=True):
+    """The name and rules to which players agree when they found a table.
+
+    The fields have the same meaning as in `Descriptor`, the table's genesis record.
+
+    `params` omits the list of keys that may never join, and the rebuys and minutes already used,
+    because those depend on which players found the table.
+    """
+
+    name: Text
+    params: ParamsBytes
+    keeps_stacks: Bit = 0
+    continues: Annotated[bytes, Meta(max_length=DIGEST_BYTES)] = b""
+
+    @property
+    def id(self) -> str:
+        """A hash of the terms. A client passes it to agree to exactly these terms."""
+        return digest("terms", encode(self)).hex()
+
+
+class Computer(Record, frozen=True):
+    """A node as it introduces itself to its peers, for example to found a table with them.
+
+    `member` has its nickname and its initial public keys, before any key rotation. `votes` is 1 if
+    the node wants to be a validator.
+    """
+
+    member: MemberKeys
+    addresses: Addresses = ()
+    votes: Bit = 1
+
+    @property
+    def identity(self) -> bytes:
+        """The node's identity key."""
+        return self.member.identity
+
+
+class Consent(Record, frozen=True):
+    """Tells peers that the sender's player has agreed to start a table.
+
+    Attributes:
+        terms: The table's name and rules, as the player agreed to them.
+        nonce: A random number that the table's descriptor must contain, which rules out replays.
+        is_proposal: 1 if the player chose the terms, 0 if the player agreed to an offer.
+        left_out: The identity keys of the computers that the player does not wait for.
+        draft: If the sender hosts, the descriptor that it asks the others to sign.
+        accept: The sender's signature of the descriptor that its host proposes, or empty.
+    """
+
+    terms: Terms
+    nonce: Bytes16
+    is_proposal: Bit = 0
+    left_out: Annotated[tuple[Bytes32, ...], Meta(max_length=LEFT_OUT_MAX)] = ()
+    draft: Annotated[tuple[Descriptor, ...], _OPTIONAL] = ()
+    accept: Annotated[bytes, Meta(max_length=ACCEPT_BYTES_MAX)] = b""
+
+
+class Room(Record, frozen=True):
+    """The lobby of a new table, as its host shows it to the computers in it.
+
+    Attributes:
+        terms: The proposed name and rules of the table, and whether stacks carry over.
+        seats: The number of computers with which the game starts by itself.
+        computers: The computers, including the host.
+        stacks: The opening stack of each of `computers`.
+        people: The names of the computers and of the phones, in order of arrival.
+        barred: The ids of the keys that may not join, because the player of one of `computers` has
+            removed them from the group.
+    """
+
+    terms: Terms
+    seats: Annotated[int, Meta(ge=1, le=MEMBERS_MAX)]
+    computers: Annotated[tuple[Computer, ...], _PER_FOUNDER]
+    stacks: Annotated[tuple[Chips, ...], _PER_FOUNDER]
+    people: Annotated[tuple[Text, ...], Meta(min_length=1, max_length=PEOPLE_MAX)]
+    barred: Annotated[tuple[BarredId, ...], Meta(max_length=BARRED_MAX)] = ()
+
+
+class SignedRequest(Record, frozen=True):
+    """A signed request to join (`Join`), as one node passes it to another.
+
+    `is_invited` is 1 if the node that passes it on knows the applicant or has invited them.
+    """
+
+    envelope: Annotated[bytes, Meta(max_length=JOIN_BYTES_MAX)]
+    is_invited: Bit = 0
+
+
+class Answer(Record, frozen=True):
+    """A node's reply to a join request: how far its approval has come, or why it is refused.
+
+    The request has `approvals` of the `needed` approvals by validators. `refusal` is worded for the
+    applicant to read. `members` lists the table's members in slot order, and is sent only once the
+    applicant is a member.
+    """
+
+    approvals: Uint = 0
+    needed: Uint = 0
+    refusal: Annotated[str, Meta(max_length=REFUSAL_CHARS_MAX)] = ""
+    members: Annotated[tuple[AddressEntry, ...], Meta(max_length=PLAYERS_MAX)] = ()
+
+
+class Presence(Record, frozen=True):
+    """The status message that a node sends to one peer: its table, lobby and join requests.
+
+    Attributes:
+        sender: The node.
+        chain_id: The id of its table, or `NO_CHAIN`.
+        table: That table's signed descriptor, unless the recipient is at that table.
+        online: The names of the computers that are online at the sender's table. It is empty
+            unless the recipient is at another table, and the sender's table can play or is waiting
+            for the recipient in order to start.
+        house: For a recipient at another table, the validator's name if `table` has only one.
+        is_suspended: 1 if the node has stopped voting, because its player has removed a validator.
+        removed: The key ids of the devices that the sender's player has removed from the group.
+        room: The lobby that the sender hosts, if any.
+        consent: Its player's agreement to start a new table, if any.
+        requests: Join requests. To a member of its table, the sender forwards those that it has
+            received. To any other node, it sends only its own.
+        secret: With the sender's own request, the secret from the recipient's invite, or empty.
+        declined: The ids of the pending requests that its player has declined.
+        answer: The answer to the recipient's request.
+        serial: Grows with each such message on a link, so that the recipient can tell the newest.
+            They can arrive out of order, because a slow link sends small frames first.
+        sees_copy: 1 if two programs use the recipient's identity key on their links to the node.
+    """
+
+    sender: Computer
+    chain_id: Bytes32 = NO_CHAIN
+    table: Annotated[tuple[SignedTable, ...], _OPTIONAL] = ()
+    online: Annotated[tuple[Text, ...], _PER_FOUNDER] = ()
+    house: Annotated[tuple[Text, ...], _OPTIONAL] = ()
+    is_suspended: Bit = 0
+    removed: Annotated[tuple[BarredId, ...], Meta(max_length=REMOVED_MAX)] = ()
+    room: Annotated[tuple[Room, ...], _OPTIONAL] = ()
+    consent: Annotated[tuple[Consent, ...], _OPTIONAL] = ()
+    requests: Annotated[tuple[SignedRequest, ...], Meta(max_length=FORWARDED_MAX)] = ()
+    secret: Annotated[bytes, Meta(max_length=SECRET_BYTES)] = b""
+    declined: Annotated[tuple[Bytes32, ...], Meta(max_length=DECLINED_MAX)] = ()
+    answer: Annotated[tuple[Answer, ...], _OPTIONAL] = ()
+    serial: Uint = 0
+    sees_copy: Bit = 0
+
+
+def presence_frame(presence: Presence) -> bytes:
+    """Encode the status message that a node sends to the others in its group as a link frame."""
+    return bytes((ServiceFrame.PRESENCE,)) + encode(presence)
+
+
+def parse_presence(frame: bytes, sender: bytes) -> Presence:
+    """Decode the status message in a frame, and validate every name in it that may be displayed.
+
+    `sender` is the identity key of the peer from which the frame came.
+
+    Raises:
+        DecodeError: The frame is malformed, or claims to come from another key.
+    """
+    presence = decode_as(frame[1:], Presence)
+    if presence.sender.identity != sender:
+        raise DecodeError("the presence is that of another node")
+    computers, names = [presence.sender], [*presence.online, *presence.house]
+    for room in presence.room:
+        computers += room.computers
+        names += (room.terms.name, *room.people)
+        if len(room.stacks) != len(room.computers):
+            raise DecodeError(f"{len(room.stacks)} stacks for {len(room.computers)} computers")
+    problems = (*map(_validate_computer, computers), *(validate_name("name", n) for n in names))
+    if problem := next(filter(None, problems), None):
+        raise DecodeError(problem)
+    return presence
+
+
+@lru_cache(maxsize=16 * MEMBERS_MAX)
+def _validate_computer(computer: Computer) -> str | None:
+    return validate_members((computer.member,)) or validate_addresses(computer.addresses)

@@ -1,0 +1,184 @@
+"""The tables in a data directory: storing a new one, and recovering the results of old ones."""
+
+import logging
+from collections.abc import Sequence
+from contextlib import closing
+from functools import partial
+
+from consensus.encoding import DecodeError
+from consensus.protocol.effects import NOTHING_RECOVERED, Recovered
+from node.errors import OperatorError
+from node.group.presence import Computer
+from node.network.address_book import (
+    AddressBook,
+    AddressEntry,
+    genesis_entries,
+    validate_address_entry,
+)
+from node.replica.replica import Replica
+from node.results.result_keeper import ResultKeeper, is_stored
+from node.results.result_store import ResultStore
+from node.results.stored_games import StoredGame, list_games
+from node.runtime.runtime import replica_setup
+from node.storage.config import DataDir
+from node.storage.encryption import read_own_shares, without_secrets
+from node.storage.files import lock_data_dir, make_directory
+from node.storage.internet import (
+    InternetSettings,
+    write_internet,
+)
+from node.storage.journal import open_for_reading
+from node.storage.keystore import Keys
+from node.storage.store import Store
+from node.storage.table_file import Table, load_table, save_table
+from node.storage.watermark import SigningWatermark
+
+log = logging.getLogger(__name__)
+
+
+def store_new_table(
+    data_dir: DataDir,
+    table: Table,
+    may_have_voted: bool = False,
+    *,
+    internet: InternetSettings | None = None,
+) -> None:
+    """Store a table and, as the last and atomic step, make it the current one.
+
+    If this node has been at the table before, it keeps its database and its signing watermark (the
+    file that bounds the views in which it has voted). `internet` is stored with the table, unless
+    it is None.
+
+    Pass `may_have_voted` if the table may have run before this call. If `data_dir` may also be a
+    restored backup, the node will then ask its peers about its earlier votes before it votes again
+    (PROTOCOL 9.2).
+
+    Raises:
+        OperatorError: A file cannot be written.
+    """
+    table_dir = data_dir.table_dir(table.chain_id)
+    if not table_dir.table.exists():
+        # Create the signing watermark first: a table file without one means that the watermark was
+        # lost. A deleted table leaves its watermark behind.
+        make_directory(table_dir.root)
+        watermark = SigningWatermark(table_dir.root, table.chain_id)
+        if may_have_voted and not watermark.exists and not _is_original(data_dir):
+            watermark.mark_as_copy()
+        elif watermark.is_blank:
+            watermark.initialize()
+        save_table(table_dir.table, table)
+    if internet is not None:
+        write_internet(table_dir.internet, internet)
+    data_dir.make_current(table.chain_id)
+
+
+def read_games(data_dir: DataDir, keys: Keys | None) -> tuple[ResultStore, list[StoredGame]]:
+    """Return the results and the games of a player who has no running node.
+
+    `keys` is None if the player has no tables.
+
+    Raises:
+        OperatorError: A node is running in the data directory, or a file cannot be read.
+    """
+    results = ResultStore(data_dir.results, keys.identity.public_key if keys else b"")
+    if keys is not None:
+        with lock_data_dir(data_dir.root):
+            recover_results(results, data_dir, keys)
+    return results, list_games(data_dir, results)
+
+
+def recover_results(
+    results: ResultStore, data_dir: DataDir, keys: Keys, running: bytes = b""
+) -> None:
+    """Save to `results` each table's result that is missing or outdated because of a crash.
+
+    The result is recomputed from the blocks that the table has stored.
+
+    The caller must hold the lock of the data directory. The table whose chain id is `running` is
+    skipped. A table that cannot be read is logged, and keeps its stored result.
+    """
+    for message in results.damaged:
+        log.warning("result skipped reason=%s", message)
+    for chain_id in data_dir.table_ids():
+        table_dir = data_dir.table_dir(chain_id)
+        if chain_id == running or not table_dir.table.exists():
+            continue
+        try:
+            with closing(open_for_reading(table_dir.root)) as store:
+                height, stored = store.final_height(), results.own(chain_id)
+                is_behind = stored is not None and stored.summary.height > height
+                if not (is_behind or is_stored(results, chain_id, height)):
+                    _write_result(results, load_table(table_dir.table), store, data_dir, keys)
+        except (OperatorError, DecodeError) as error:
+            log.info("result not updated table=%s reason=%s", chain_id[:4].hex(), error)
+
+
+def _write_result(
+    results: ResultStore, table: Table, store: Store, data_dir: DataDir, keys: Keys
+) -> None:
+    """Save the result of a table that is not running, computed from its stored blocks."""
+    replica = Replica(replica_setup(table, keys), without_secrets(store.load()), store.block)
+    load = partial(own_shares, data_dir, keys, table.chain_id)
+    ResultKeeper(results, table, store, lambda: replica, load).write_now()
+
+
+def own_shares(data_dir: DataDir, keys: Keys, chain_id: bytes) -> Recovered:
+    """Return the epoch-ending blocks and the dice shares that this node stored for a table.
+
+    The result is empty if the table's store cannot be read.
+    """
+    try:
+        return read_own_shares(data_dir.table_dir(chain_id).root, keys)
+    except OperatorError as error:
+        log.warning("shares not available table=%s reason=%s", chain_id[:4].hex(), error)
+        return NOTHING_RECOVERED
+
+
+def store_admitted(
+    data_dir: DataDir,
+    table: Table,
+    members: Sequence[AddressEntry],
+    own: Computer,
+    *,
+    internet: InternetSettings | None = None,
+) -> None:
+    """Store a running table that has admitted this node, and the list of its members' addresses.
+
+    `members` comes from a peer, and is validated and stored first.
+
+    This node's key may have voted at the table before if the player is one of its founders, has
+    announced an address at it, or has used any table in this data directory. In these cases, the
+    table is stored with `may_have_voted` set (see `store_new_table`).
+
+    Raises:
+        OperatorError: The list is invalid, or a file cannot be written.
+    """
+    listed = [(entry.identity, entry.nickname) for entry in members]
+    founders = [(entry.identity, entry.nickname) for entry in genesis_entries(table)]
+    entry = next((entry for entry in members if entry.identity == own.identity), None)
+    problems = (validate_address_entry(table.chain_id, entry) for entry in members)
+    if problem := next(filter(None, problems), None):
+        raise OperatorError(f"the other computer sent an invalid member list: {problem}")
+    if entry is None or listed[: len(founders)] != founders or len(dict(listed)) < len(listed):
+        raise OperatorError(
+            "the other computer sent a member list that omits you or a founder, or repeats someone"
+        )
+    # This node will listen on the port of its own address, and cannot start without one.
+    own_entry = AddressEntry(own.identity, entry.nickname, own.addresses)
+    entries = [own_entry if other is entry else other for other in members]
+    AddressBook(table.chain_id, entries, data_dir.table_dir(table.chain_id).address_book).save()
+    is_founder = table.slot_of(own.identity) is not None
+    has_played = is_founder or bool(entry.announcement) or data_dir.last_used() is not None
+    store_new_table(data_dir, table, may_have_voted=has_played, internet=internet)
+
+
+def _is_original(data_dir: DataDir) -> bool:
+    """Return True if the data directory is known to be the original, and not a copy.
+
+    This is judged by the signing watermark of the table used last. That file records its own inode
+    number, which copying changes.
+    """
+    current = data_dir.last_used()
+    if current is None:
+        return False
+    return SigningWatermark(current.root, bytes.fromhex(current.root.name)).is_original

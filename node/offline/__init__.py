@@ -1,1 +1,0 @@
-"""Reads and moves a data directory while no node is running."""

@@ -1,0 +1,156 @@
+"""The report shown at the end of a game: the players' standings, and charts of the play."""
+
+from collections import Counter
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from itertools import product
+
+from msgspec.structs import replace
+
+from node.game.dice import SIDES
+from node.results.report import GameTable, StandingsReport
+from node.views.history import CHARTED_PLAYERS_MAX, SAMPLES_MAX, GameHistory, Hand
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class DiceTotal:
+    """How often a total was rolled, and how often fair dice roll it on average."""
+
+    total: int
+    count: int
+    expected: float
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class GameCharts:
+    """Chart data for a game report, covering the rolls that this node saw.
+
+    A position is a value of the x-axis: the number of those rolls so far. A row is the index of a
+    player in the game's standings.
+
+    Attributes:
+        rolls: The number of rolls.
+        duration_ms: The time from the first roll to the block at which the result was taken.
+        positions: The position of each bankroll sample, from 0 to `rolls`. There are at most 257.
+        bankrolls: For each of the first 64 rows of the game's standings, the net result in chips
+            at each position. The last value is the net result of the standings.
+        rebuys: The row and position of rebuys.
+        gaps: The positions at which rolls may be missing, as this node missed blocks or a table.
+        dice: Each possible total, in ascending order. It is empty if there was no roll.
+        longest_hand: The hand with the most rolls, or None if the game has no hands. Its `shooter`
+            is a row.
+    """
+
+    rolls: int
+    duration_ms: int
+    positions: tuple[int, ...]
+    bankrolls: tuple[tuple[int, ...], ...]
+    rebuys: tuple[tuple[int, int], ...]
+    gaps: tuple[int, ...]
+    dice: tuple[DiceTotal, ...]
+    longest_hand: Hand | None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class GameReport:
+    """The result of one game.
+
+    Attributes:
+        standings: The standings of the game and of its group.
+        owner: The identity key of the node's player in hexadecimal, or "" if it is not known.
+        charts: None if this node did not attend the game, or has deleted its tables.
+    """
+
+    standings: StandingsReport
+    owner: str
+    charts: GameCharts | None
+
+
+def build_game_report(
+    standings: StandingsReport, read_history: Callable[[bytes], GameHistory | None]
+) -> GameReport:
+    """Combine the standings of a game with the histories of its tables.
+
+    `read_history` takes a chain id, and returns that table's history or None. This function may
+    modify the histories that it gets.
+    """
+    histories = [read_history(bytes.fromhex(table.result.chain)) for table in standings.tables]
+    seen = [history for history in histories if history is not None]
+    if not seen:
+        return GameReport(standings=standings, owner="", charts=None)
+    course = _Course(len(standings.game.players))
+    for table, history in zip(standings.tables, histories, strict=True):
+        course.add(table, history or GameHistory())
+    positions = list(course.nets)
+    positions = [
+        *positions[: -1 : -(-len(positions) // (SAMPLES_MAX + 1))][:SAMPLES_MAX],
+        course.rolls,
+    ]
+    started_ms = min((history.started_ms for history in seen if history.rolls), default=0)
+    ended_ms = max(table.result.time_ms for table in standings.tables)
+    charts = GameCharts(
+        rolls=course.rolls,
+        duration_ms=max(ended_ms - started_ms, 0) if course.rolls else 0,
+        positions=tuple(positions),
+        bankrolls=tuple(zip(*(course.nets[position] for position in positions), strict=True))[
+            :CHARTED_PLAYERS_MAX
+        ],
+        rebuys=tuple(course.rebuys),
+        gaps=tuple(dict.fromkeys(course.gaps)),
+        dice=_dice_totals(seen) if course.rolls else (),
+        longest_hand=max(course.hands, key=lambda hand: hand.rolls, default=None),
+    )
+    return GameReport(standings=standings, owner=seen[-1].owner, charts=charts)
+
+
+class _Course:
+    """The players' winnings over one game, which may have been played at several tables in turn.
+
+    The tables' histories are joined in the order of play. Each table numbers its players
+    differently, so here a player is identified by their row in the game's standings.
+    """
+
+    def __init__(self, rows: int) -> None:
+        self.rolls = 0
+        self.nets = {0: (0,) * rows}  # By position, in ascending order.
+        self.rebuys: list[tuple[int, int]] = []
+        self.gaps: list[int] = []
+        self.hands: list[Hand] = []
+
+    def add(self, table: GameTable, history: GameHistory) -> None:
+        history.skip_to(table.result.height)
+        start, opening = self.rolls, self.nets[self.rolls]
+        samples = dict(
+            zip(range(history.stride, history.rolls, history.stride), history.samples, strict=False)
+        )
+        if not start and history.gaps[:1] == [0] and history.samples:
+            samples[0] = history.samples[0]  # After a gap, the values at position 0 are unknown.
+        samples[history.rolls] = table.nets
+        rows = {slot: row for slot, row in enumerate(table.rows) if row is not None}
+        for position, sample in samples.items():
+            nets = list(opening)  # A player's line stays level until they come.
+            for slot, net in enumerate(sample):
+                if slot in rows:  # A live history can be ahead of the result.
+                    nets[rows[slot]] += net
+            self.nets[start + position] = tuple(nets)
+        self.rolls += history.rolls
+        self.rebuys += [(rows[slot], start + at) for slot, at in history.rebuys if slot in rows]
+        self.gaps += [start + position for position in history.gaps]
+        if (hand := history.longest) is not None and hand.shooter in rows:
+            self.hands.append(
+                replace(
+                    hand, shooter=rows[hand.shooter], start=start + hand.start, end=start + hand.end
+                )
+            )
+
+
+def _dice_totals(histories: Sequence[GameHistory]) -> tuple[DiceTotal, ...]:
+    dice = max(history.dice for history in histories)
+    ways = Counter(map(sum, product(range(1, SIDES + 1), repeat=dice)))
+    counts = sum((Counter(history.totals) for history in histories), Counter[int]())
+    return tuple(
+        DiceTotal(
+            total=total, count=counts[total], expected=counts.total() * ways[total] / ways.total()
+        )
+        for total in sorted(ways)
+    )

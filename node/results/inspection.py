@@ -1,0 +1,275 @@
+"""Read-only inspection of stored tables: balances, rolls, and agreement between nodes.
+
+These functions need no running node and are safe to use next to one. They recompute the state from
+the journal, as a starting node would, instead of trusting stored results.
+"""
+
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from dataclasses import asdict, dataclass, replace
+
+from consensus.encoding import DecodeError, decode_as
+from consensus.protocol.effects import RollLogged
+from consensus.protocol.messages import Header
+from node.errors import ErrorCode, OperatorError
+from node.game.rules import GameRules
+from node.replica.membership import member_to_dict
+from node.replica.replica import Replica
+from node.results.summary import Summary, summarize
+from node.runtime.runtime import replica_setup
+from node.runtime.saved_statistics import recompute_roll
+from node.storage.config import TableDir
+from node.storage.encryption import without_secrets
+from node.storage.journal import open_for_reading
+from node.storage.keystore import Keys
+from node.storage.store import STORE_FILE, Store
+from node.storage.table_file import Table, load_table, rules_of
+from node.system import PYTHON_COMMAND
+from node.views.diagnosis import Diagnosis, explain_offline
+from node.views.players import replicated_player
+
+RECENT_ROOTS = 32
+"""Number of blocks before the latest one whose state roots a `NodeSummary` includes."""
+_PLACEHOLDER_KEYS = Keys(bytes(32))
+"""The keys of a replica that only executes stored blocks, and so never signs or decrypts."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SettledRoll:
+    """A settled roll from a node's store. The dice can be recomputed from `proof`."""
+
+    session: int
+    number: int
+    height: int
+    dice: tuple[int, ...]
+    proof: bytes
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class NodeSummary:
+    """Balances, rolls and state roots of one node after its last finalized block.
+
+    `chips` maps each nickname to its stack, and `layout` is the total of all bets. `roots` maps the
+    heights of the latest blocks, including `height`, to their state roots in hex.
+    """
+
+    height: int
+    roots: Mapping[int, str]
+    rolls: tuple[SettledRoll, ...]
+    chips: Mapping[str, int]
+    bank: int
+    layout: int
+    minted: int
+
+    @property
+    def total(self) -> int:
+        """The sum of all stacks, bets and the bank. It must always equal `minted`."""
+        return sum(self.chips.values()) + self.layout + self.bank
+
+
+@contextmanager
+def open_store(table_dir: TableDir) -> Iterator[Store]:
+    """Open the store of a table read-only. Raises `OperatorError` on failure."""
+    store = open_for_reading(table_dir.root)
+    try:
+        yield store
+    except DecodeError as error:  # The checksums detect only accidents, not a forged record.
+        raise OperatorError(f"{store.path} is damaged: {error}") from None
+    finally:
+        store.close()
+
+
+def _replica_of(table: Table, store: Store) -> Replica:
+    setup = replica_setup(table, _PLACEHOLDER_KEYS)
+    return Replica(setup, without_secrets(store.load()), store.block)
+
+
+def read_node_summary(table_dir: TableDir) -> NodeSummary:
+    """Recompute a node's balances, rolls and state roots from its journal.
+
+    Raises:
+        OperatorError: The table file or store is missing or corrupt, or execution diverges.
+    """
+    table = load_table(table_dir.table)
+    with open_store(table_dir) as store:
+        replica, rules = _replica_of(table, store), rules_of(table)
+        rolls = tuple(_settled_roll(record, rules) for record in store.rolls())
+        height = replica.final.height
+        roots = {
+            earlier: state_root_at(store, earlier)
+            for earlier in range(max(1, height - RECENT_ROOTS), height)
+        }
+    game = replica.final.game
+    return NodeSummary(
+        height=height,
+        roots={**roots, height: replica.final.root.hex()},
+        rolls=rolls,
+        chips={
+            member.nickname: account.chips
+            for member, account in zip(replica.final.membership.members, game.accounts, strict=True)
+        },
+        bank=game.bank,
+        layout=game.treasury.layout,
+        minted=game.minted,
+    )
+
+
+def read_members(table_dir: TableDir) -> dict[str, list[dict[str, object]]]:
+    """Read a table's members and players from its database, in the format of the node's status.
+
+    Only the replicated fields are included, which are the same on every node.
+    """
+    with open_store(table_dir) as store:
+        final = _replica_of(load_table(table_dir.table), store).final
+    membership = final.membership
+    slots = range(len(membership.members))
+    return {
+        "members": [member_to_dict(membership, slot) for slot in slots],
+        "players": [
+            {"agreed": asdict(replicated_player(final.game, membership, slot))} for slot in slots
+        ],
+    }
+
+
+def read_result_summary(table_dir: TableDir) -> Summary | None:
+    """Return a table's result at its last stored block, or None if its node has never started.
+
+    Raises:
+        OperatorError: The table file or the store is corrupt.
+    """
+    table = load_table(table_dir.table)
+    if not (table_dir.root / STORE_FILE).exists():
+        return None
+    with open_store(table_dir) as store:
+        return summarize(table.descriptor, _replica_of(table, store).final)
+
+
+def read_diagnosis(table_dir: TableDir) -> Diagnosis:
+    """Diagnose a node that is not running, from its database: where it stopped, and its votes.
+
+    Raises `OperatorError` if the table cannot be read.
+    """
+    table = load_table(table_dir.table)
+    with open_store(table_dir) as store:
+        recovered = without_secrets(store.load())
+        replica = Replica(
+            replica_setup(table, _PLACEHOLDER_KEYS), replace(recovered, votes=()), store.block
+        )
+        return explain_offline(replica.status(), recovered.votes)
+
+
+def state_root_at(store: Store, height: int) -> str:
+    """Return the state root of the finalized block at `height` in hex, or "" if there is none."""
+    final = store.final(height)
+    return "" if final is None else decode_as(final.header, Header).state_root.hex()
+
+
+def _settled_roll(record: RollLogged, rules: GameRules) -> SettledRoll:
+    return SettledRoll(
+        session=record.session,
+        number=record.number,
+        height=record.height,
+        dice=recompute_roll(rules, record)[1],
+        proof=record.proof,
+    )
+
+
+def verification_command(roll: SettledRoll) -> str:
+    """Return a Python one-liner that recomputes the dice of a roll using only SHA-256.
+
+    Bytes of 252 or more are skipped, so that all six faces are equally likely.
+    """
+    roll_id = roll.session.to_bytes(8, "big") + roll.number.to_bytes(8, "big")
+    return (
+        f'{PYTHON_COMMAND} -I -c "from hashlib import sha256 as h; '
+        f"p = bytes.fromhex('{roll.proof.hex()}'); "
+        r"s = h(b'\x04roll' + p).digest(); "
+        rf"d = h(b'\x04dice' + s + bytes.fromhex('{roll_id.hex()}')).digest(); "
+        f'print([b % 6 + 1 for b in d if b < 252][:{len(roll.dice)}])"'
+    )
+
+
+def find_roll(table_dir: TableDir, number: int, session: int | None) -> SettledRoll:
+    """Return a settled roll by its number. `session` defaults to the session that rolled last.
+
+    Raises:
+        OperatorError: There is no such roll. The message names the latest roll.
+    """
+    with open_store(table_dir) as store:
+        latest = store.newest_roll()
+        if latest is None:
+            raise OperatorError("no rolls have been settled yet", ErrorCode.NOT_FOUND)
+        record = store.roll(latest.session if session is None else session, number)
+    if record is None:
+        raise OperatorError(
+            f"this session has no settled roll {number}; the latest is roll {latest.number} of "
+            f"session {latest.session}",
+            ErrorCode.NOT_FOUND,
+        )
+    return _settled_roll(record, rules_of(load_table(table_dir.table)))
+
+
+def common_height(summaries: Mapping[str, NodeSummary]) -> int:
+    """Return the greatest height that all nodes have reached. Nodes stop a block or two apart."""
+    return min(summary.height for summary in summaries.values())
+
+
+def find_inconsistency(summaries: Mapping[str, NodeSummary], rolls: int) -> str | None:
+    """Compare the summaries of several nodes, and describe the first inconsistency found.
+
+    The nodes are consistent if three conditions hold. They have the same state root at their common
+    height. Up to that height they have identical rolls and proofs, and at least `rolls` of them.
+    Each node's chip total equals the number of chips minted.
+
+    Returns:
+        A description of the inconsistency, or None if the nodes are consistent.
+    """
+    height = common_height(summaries)
+    slowest = next(name for name, summary in summaries.items() if summary.height == height)
+    for name, summary in summaries.items():
+        if height not in summary.roots:
+            return f"{name} is at block {summary.height}, {slowest} at block {height}"
+    (first_name, first_summary), *others = summaries.items()
+    for name, other in others:
+        if difference := _difference(first_name, first_summary, name, other, height):
+            return difference
+    roll_count = len(_rolls_up_to(summaries[slowest], height))
+    if roll_count < rolls:
+        return f"{slowest} has {roll_count} of {rolls} settled rolls at block {height}"
+    for name, summary in summaries.items():
+        if summary.total != summary.minted:
+            return f"{name} counts {summary.total:,} chips; {summary.minted:,} were minted"
+    return None
+
+
+def _difference(
+    first_name: str, first_summary: NodeSummary, name: str, other: NodeSummary, height: int
+) -> str | None:
+    first_rolls, other_rolls = _rolls_up_to(first_summary, height), _rolls_up_to(other, height)
+    for first_roll, other_roll in zip(first_rolls, other_rolls, strict=False):
+        if first_roll != other_roll:
+            return (
+                f"roll {first_roll.number} of session {first_roll.session} is "
+                f"{_describe_roll(first_roll)} at {first_name}, "
+                f"roll {other_roll.number} of session {other_roll.session} is "
+                f"{_describe_roll(other_roll)} at {name}"
+            )
+    if len(first_rolls) != len(other_rolls):
+        return (
+            f"at block {height} {first_name} has {len(first_rolls)} settled rolls, "
+            f"{name} {len(other_rolls)}"
+        )
+    if first_summary.roots[height] != other.roots[height]:
+        return (
+            f"at block {height} {first_name} has state root {first_summary.roots[height]}, "
+            f"{name} {other.roots[height]}"
+        )
+    return None
+
+
+def _rolls_up_to(summary: NodeSummary, height: int) -> list[SettledRoll]:
+    return [roll for roll in summary.rolls if roll.height <= height]
+
+
+def _describe_roll(roll: SettledRoll) -> str:
+    return f"{' '.join(map(str, roll.dice))} (block {roll.height}, proof {roll.proof[:4].hex()}…)"

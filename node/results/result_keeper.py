@@ -1,0 +1,222 @@
+"""Write this node's result of its table to the result store (PROTOCOL 16.4).
+
+The result is written at start-up, every minute if it has changed, as soon as the table ends or
+stalls, and when the node stops.
+"""
+
+import logging
+from collections.abc import Callable
+from dataclasses import dataclass
+
+import trio
+
+from consensus.crypto.signing import key_id, verify
+from consensus.encoding import DecodeError, encode
+from consensus.light_client import FinalHeader
+from consensus.protocol.effects import Committed, Recovered, SealLogged
+from node.errors import OperatorError
+from node.game.operations import bets_of
+from node.proofs.replay import RefutedError, StoredChain, finality_of
+from node.replica.replica import Replica
+from node.replica.state import ChainState
+from node.results.evidence import (
+    build_evidence,
+    find_conflict,
+    merge_result,
+    read_evidence,
+    result_of,
+)
+from node.results.result_exchange import ResultExchange
+from node.results.result_store import ResultStore, Source
+from node.results.summary import EVIDENCE_BYTES_MAX, Result, Status, Summary, summarize
+from node.storage.store import Store
+from node.storage.table_file import Table
+
+log = logging.getLogger(__name__)
+
+WRITE_INTERVAL_SECONDS = 60
+POLL_SECONDS = 1
+"""Interval at which the keeper checks whether the table has ended or stalled."""
+
+
+def is_stored(results: ResultStore, chain_id: bytes, height: int) -> bool:
+    """Return True if this node has stored the game result that it computed at block `height`.
+
+    A result that still has an unsettled roll does not count.
+    """
+    own = results.own(chain_id)
+    return (
+        own is not None
+        and own.summary.height == height
+        and own.summary.status != Status.ROLL_PENDING
+    )
+
+
+@dataclass(frozen=True, slots=True)
+class _Draft:
+    """The inputs from which a table's result is computed and written.
+
+    Attributes:
+        state: The state after a final block.
+        evidence: The proof of `state`. It is empty if the journal cannot prove that state yet.
+        stored: The best verified result on disk for that block or an earlier one. It is merged into
+            the new result.
+        best: The best verified result on disk for any block, even a later one.
+        floor: The chips that the local player has neither bet nor offered to bet.
+    """
+
+    state: ChainState
+    evidence: bytes
+    stored: Result | None
+    best: Result | None
+    floor: int
+
+
+class ResultKeeper:
+    """Keeps the stored result of one of this node's tables up to date."""
+
+    def __init__(
+        self,
+        results: ResultStore,
+        table: Table,
+        store: Store,
+        replica: Callable[[], Replica],
+        load_own_shares: Callable[[], Recovered],
+        *,
+        newest_block: Callable[[], Committed | None] = lambda: None,
+    ) -> None:
+        """Prepare to save a table's result. Nothing is written until `write_now` or `run`.
+
+        Args:
+            results: The store of the player's game results, to which this one is written.
+            table: The table.
+            store: The table's journal.
+            replica: Returns the table's replica, which need not be started.
+            load_own_shares: Returns this node's decrypted dice shares and its records of each
+                epoch's last block. It may be called in any thread.
+            newest_block: Returns `ProtocolRuntime.newest_block`, if the table is running.
+        """
+        self._newest_block = newest_block
+        self._results, self._table, self._store = results, table, store
+        self._replica, self._load_own_shares = replica, load_own_shares
+        self._identity = replica().setup.identity.public_key
+        self._written: object = None
+        if is_stored(results, table.chain_id, replica().final.height):
+            self._written = self._version()
+
+    def write_now(self) -> Summary:
+        """Store the table's result as of the newest final block, and return the best summary.
+
+        The best summary is the one that the standings use. It comes from a peer's result if that
+        has a later block, or more of the secret shares that decide a pending roll.
+
+        Raises:
+            OperatorError: The journal cannot be read, or the result cannot be written.
+        """
+        if (version := self._version()) != self._written:
+            draft = self._draft()
+            self._save(*self._complete(draft), draft.floor, version)
+        best = self._results.counting(self._table.chain_id)
+        assert best is not None, "the store accepts every result of this node's own tables"
+        return best.summary
+
+    async def run(self, exchange: ResultExchange, is_blocked: Callable[[], bool]) -> None:
+        """Save the table's game result periodically, and whenever play stalls, until cancelled.
+
+        Write errors are only logged.
+
+        Args:
+            exchange: Offers the result to peers.
+            is_blocked: Returns True if the table has ended, or waits for something other than its
+                players and the normal course of consensus.
+        """
+        height, due = self._replica().final.height, trio.current_time() + WRITE_INTERVAL_SECONDS
+        while True:
+            await trio.sleep(POLL_SECONDS)
+            final = self._replica().final
+            is_stalled = final.height == height and (bool(final.closed) or is_blocked())
+            height = final.height
+            if is_stalled or trio.current_time() >= due:
+                due = trio.current_time() + WRITE_INTERVAL_SECONDS
+                await self._write_in_background()
+                exchange.announce()
+
+    async def _write_in_background(self) -> None:
+        """Like `write_now`, but value the bets in a worker thread, because that can be slow."""
+        if (version := self._version()) == self._written:
+            return
+        try:
+            draft = self._draft()
+            outcome = await trio.to_thread.run_sync(self._complete, draft, abandon_on_cancel=True)
+            if self._stored(draft.state) == draft.stored:  # Otherwise it is merged again later.
+                self._save(*outcome, draft.floor, version)
+        except OperatorError as error:
+            log.warning("result not written reason=%s", error)
+
+    def _version(self) -> object:
+        """Return a value that changes whenever this node's result does."""
+        replica = self._replica()
+        return replica.final.height, replica.known_shares(), replica.pending
+
+    def _draft(self) -> _Draft:
+        replica, store = self._replica(), self._store
+        state, seals = replica.final, store.all_records(SealLogged)
+        newest = self._newest_block()
+        if newest is not None and newest.height == state.height and newest.certificate:
+            block: FinalHeader | None = FinalHeader(encode(newest.header), (), newest.certificate)
+        else:
+            chain = StoredChain.of(store, seals)
+            block = finality_of(chain, state.height) if state.height else None
+        evidence = b""
+        if block is not None or not state.height:
+            evidence = build_evidence(self._table, state, block, seals, replica.known_shares())
+        slot, floor = state.membership.slot_of(key_id(self._identity)), 0
+        if slot is not None:
+            bets = (bet for operation in replica.pending for bet in bets_of(operation))
+            floor = max(0, state.game.accounts[slot].chips - sum(bet.amount for bet in bets))
+        best = self._results.verified(self._table.chain_id)
+        return _Draft(state, evidence, self._stored(state), best, floor)
+
+    def _stored(self, state: ChainState) -> Result | None:
+        """Return this table's best stored, verified game result that is no newer than `state`.
+
+        The caller merges that result with `state`, and stores the outcome as this node's own
+        result. A result from a later block is ignored, because this node has not reached that
+        block.
+        """
+        return self._results.verified(self._table.chain_id, state.height)
+
+    def _complete(self, draft: _Draft) -> tuple[Result, str]:
+        """Compute a table's result from the final state in `draft`, and merge in the stored result.
+
+        If `draft` has no usable proof of that state, the result has only the summary of the
+        players' chips, and no evidence.
+
+        Returns:
+            The result, and an error message if this node's chain contradicts a stored result,
+            otherwise "".
+        """
+        state, stored = draft.state, draft.stored
+        try:
+            proved = read_evidence(draft.evidence, verify, is_trusted=True)
+        except (DecodeError, RefutedError) as error:
+            log.warning("result has no evidence height=%d reason=%s", state.height, error)
+            summary = summarize(self._table.descriptor, state)
+            return stored if stored and stored.summary == summary else Result(summary, b""), ""
+        if stored is not None and stored.summary.height < state.height and not state.closed:
+            stored = None  # It has nothing to add.
+        merged = merge_result(proved, stored, self._identity, self._load_own_shares)
+        result, conflict = (result_of(proved), merged) if isinstance(merged, str) else (merged, "")
+        if (best := draft.best) and best.evidence and best.summary.height > state.height:
+            later = read_evidence(best.evidence, verify, is_trusted=True)
+            conflict = conflict or find_conflict(proved, later)
+        if len(result.evidence) > EVIDENCE_BYTES_MAX:
+            result = Result(result.summary, b"")
+        return result, conflict
+
+    def _save(self, result: Result, conflict: str, floor: int, version: object) -> None:
+        if conflict:
+            log.error("a peer's result is not on this node's chain reason=%s", conflict)
+            self._results.discard(self._table.chain_id)
+        self._results.add(result, Source.OWN, floor=floor)
+        self._written = version

@@ -1,0 +1,425 @@
+"""The game results that a node stores, each in an atomically written file (PROTOCOL 16.3).
+
+A result that supersedes others is written before they are deleted. Loading merges the files again,
+so an interruption between the two steps loses nothing.
+
+A result from a peer counts against that peer's storage quota. When a storage limit is reached, new
+results are refused; no stored result is deleted to make room. For each table at which this node has
+played, there is always room for two results: the one that the node computed itself, and a peer's
+result from a later block of that table.
+"""
+
+from collections.abc import Sequence
+from contextlib import suppress
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from consensus.encoding import INT_MAX, DecodeError, Record, decode_as, encode
+from node import system
+from node.errors import ErrorCode, OperatorError
+from node.replica.genesis import Descriptor
+from node.replica.names import name_key, normalize_name, validate_name
+from node.results.report import ID_CHARS, find_result
+from node.results.standings import (
+    Decision,
+    HeldResult,
+    Source,
+    counted,
+    games_of,
+    merge,
+    own_identity,
+    standings,
+    table_order,
+)
+from node.results.summary import EVIDENCE_BYTES_MAX, Result, summary_id
+from node.storage.files import read_checksummed, write_atomic
+from node.views.table import Carried
+
+__all__ = ["ResultStore", "Source"]
+
+SENDER_BYTES_MAX = 16 << 20
+"""The most disk space for game results that one peer sent and the player has not confirmed."""
+RECEIVED_BYTES_MAX = 128 << 20
+"""The most disk space for game results that peers sent and the player has not confirmed.
+
+The limit applies to all peers together. Results that the player has rejected do not count.
+"""
+RESULT_BYTES_MIN = 64 << 10
+"""Each game result counts as at least this many bytes against its sender's storage quota.
+
+One peer can thus supply at most 256 results, which is a weekly game for five years.
+"""
+PLAYER_BYTES = 512
+"""The bytes that each player in a game result counts against the sender's storage quota.
+
+It is at least the size of the longest encoding of one player's entry.
+"""
+FILE_BYTES_MAX = EVIDENCE_BYTES_MAX + (1 << 20)
+STACKS_CACHED = 8
+"""The most return values of `ResultStore.closing_stacks` that are cached.
+
+The cache must be bounded, because a peer can cause lookups for any number of tables.
+"""
+SUFFIX = ".result"
+_TAG = "result-file"
+LABELS_FILE = "labels.bin"
+_LABELS_TAG = "labels-file"
+
+
+class Labels(Record, frozen=True):
+    """A player's local notes on devices, groups and tables. They are sent to no other node.
+
+    Attributes:
+        aliases: Identity keys, each with the name under which that device counts in the standings.
+        hosted: The ids of the groups for which the player has hosted a lobby.
+        empty: The chain ids of the tables of games that ended without a roll. Their results are
+            not kept, and are refused if a peer sends them.
+    """
+
+    aliases: tuple[tuple[bytes, str], ...] = ()
+    hosted: tuple[bytes, ...] = ()
+    empty: tuple[bytes, ...] = ()
+
+
+class ResultStore:
+    """The game results that this node stores on disk, for all groups in which its player plays.
+
+    Only one process at a time may change them.
+
+    Attributes:
+        labels: The player's local notes on devices, groups and tables.
+        damaged: One message for each file that could not be read and was skipped.
+    """
+
+    def __init__(self, directory: Path, identity: bytes) -> None:
+        """Load the results stored in `directory`. The first write creates the directory.
+
+        `identity` is this node's identity key, which is recorded as the sender of its own results.
+        """
+        self._directory, self._own_identity = directory, identity
+        self._tables: dict[bytes, list[HeldResult]] = {}
+        self._counted: dict[bytes, list[HeldResult]] = {}
+        self.damaged: list[str] = []
+        for path in sorted(directory.glob(f"*{SUFFIX}")):
+            try:
+                held = decode_as(read_checksummed(path, _TAG, FILE_BYTES_MAX), HeldResult)
+            except OperatorError as error:
+                self.damaged.append(str(error))
+            except DecodeError:
+                self.damaged.append(f"{path} has the format of another version of BitCraps")
+            else:
+                self._tables.setdefault(held.summary.chain_id, []).append(held)
+        self._tables = {chain_id: merge(held) for chain_id, held in self._tables.items()}
+        self._carried: dict[bytes, Carried] = {}
+        self._stacks: dict[tuple[bytes, bytes, bytes], dict[str, int]] = {}
+        self.labels = Labels()
+        if (path := directory / LABELS_FILE).exists():
+            try:
+                self.labels = decode_as(read_checksummed(path, _LABELS_TAG, FILE_BYTES_MAX), Labels)
+            except (OperatorError, DecodeError):
+                self.damaged.append(f"{path} is damaged")
+
+    def groups(self) -> list[bytes]:
+        """Return the ids of the groups that have standings, most recently played first.
+
+        A group has standings if at least one of its stored results counts in them.
+        """
+        groups = dict.fromkeys(held.summary.group for held in self.all())
+        latest = {
+            group: counts[-1].summary.time_ms for group in groups if (counts := self._counts(group))
+        }
+        return sorted(latest, key=lambda group: (latest[group], group), reverse=True)
+
+    def results(self, group: bytes) -> list[Result]:
+        """Return the results that enter a group's standings, one per table, oldest first."""
+        return [held.result for held in self._counts(group)]
+
+    def games(self, group: bytes) -> list[list[HeldResult]]:
+        """Return the results that count in a group's standings, as one list per game.
+
+        A game has several results, one per table, if its players continued it at a new table.
+        """
+        return games_of(self._counts(group))
+
+    def all(self) -> list[HeldResult]:
+        """Return all stored game results, even those that are unconfirmed or were rejected."""
+        return [held for table in self._tables.values() for held in table]
+
+    def held(self, group: bytes) -> list[HeldResult]:
+        """Return all stored game results of a group, including unconfirmed and rejected ones."""
+        return [held for held in self.all() if held.summary.group == group]
+
+    def count_waiting(self, group: bytes, current: bytes) -> int:
+        """Count a group's results from peers that await the player's confirmation or rejection.
+
+        Results of the table with the chain id `current` are not counted.
+        """
+        counting = {held.id for held in self._counts(group)}
+        return sum(
+            held.source != Source.OWN and not held.decision and held.id not in counting
+            for held in self.held(group)
+            if held.summary.chain_id != current
+        )
+
+    def best(self, chain_id: bytes) -> HeldResult | None:
+        """Return a table's best stored result with its source, or None.
+
+        The result need not be one that counts toward the standings.
+        """
+        return next(iter(self._tables.get(chain_id, ())), None)
+
+    def own(self, chain_id: bytes) -> HeldResult | None:
+        """Return the result that this node computed from its own chain of a table, or None."""
+        return next(
+            (held for held in self._tables.get(chain_id, ()) if held.source == Source.OWN), None
+        )
+
+    def counting(self, chain_id: bytes) -> HeldResult | None:
+        """Return the result of table `chain_id` that counts toward the standings, or None."""
+        best = self.best(chain_id)
+        counts = () if best is None else self._counts(best.summary.group)
+        return next((held for held in counts if held.summary.chain_id == chain_id), None)
+
+    def carried(self, descriptor: Descriptor, chain_id: bytes) -> Carried:
+        """Return each player's total buy-in and net winnings from the other tables of this game.
+
+        A game that has stopped can be continued at a new table. `descriptor` and `chain_id`
+        identify such a new table, which is left out of the totals. The keys are normalized player
+        names.
+        """
+        if chain_id not in self._carried:
+            summaries = (held.summary for held in self._counts(descriptor.group))
+            earlier = (
+                s for s in summaries if s.game == descriptor.continues and s.chain_id != chain_id
+            )
+            rows = standings(sorted(earlier, key=table_order)).players
+            self._carried[chain_id] = {name_key(row.name): (row.bought_in, row.net) for row in rows}
+        return self._carried[chain_id]
+
+    def get(self, chain_id: bytes) -> Result | None:
+        """Return a table's best stored result, even if the standings exclude it, or None."""
+        held = self.best(chain_id)
+        return None if held is None else held.result
+
+    def verified(self, chain_id: bytes, height_max: int = INT_MAX) -> Result | None:
+        """Return a table's best stored result that this node has computed or verified, or None.
+
+        Results of blocks above `height_max` are ignored.
+        """
+        for held in self._tables.get(chain_id, ()):
+            if held.is_verified and held.summary.height <= height_max:
+                return held.result
+        return None
+
+    def closing_stacks(
+        self, group: bytes, *, before: bytes = b"", game: bytes = b""
+    ) -> dict[str, int]:
+        """Return the chips with which each person finished their latest table in a group.
+
+        The keys are normalized player names (`name_key`). The table whose chain id is `before` is
+        ignored. If `game` is given, only the tables of that game are considered.
+        """
+        if (key := (group, before, game)) not in self._stacks:
+            if len(self._stacks) >= STACKS_CACHED:
+                self._stacks.clear()
+            summaries = (h.summary for h in self._counts(group) if game in {b"", h.summary.game})
+            players = (p for s in summaries if s.chain_id != before for p in s.players)
+            self._stacks[key] = {name_key(p.name): p.stack for p in players}
+        return self._stacks[key]
+
+    def add(self, result: Result, source: Source, sender: bytes = b"", *, floor: int = 0) -> bool:
+        """Merge a table's game result into the store, and return True if that changed anything.
+
+        A result from a peer is refused if its chips do not add up, or if it exceeds a limit. A
+        result consists of a summary of the players' chips and the evidence for it. If the same
+        summary is already stored, a verified `result` replaces the stored evidence. The caller must
+        therefore first copy any stored dice shares into `result`, or they are lost.
+
+        Args:
+            result: The result. Unless it is unverified, the caller has computed its summary.
+            source: The reason to trust the result.
+            sender: The identity of the peer that sent the result.
+            floor: If this node played at the table, the chips that its player had not bet or
+                offered to bet. See `HeldResult`.
+
+        Raises:
+            OperatorError: The file cannot be written. The store is unchanged.
+        """
+        summary = result.summary
+        if not summary.is_consistent() or len(result.evidence) > EVIDENCE_BYTES_MAX:
+            return False
+        if summary.chain_id in self.labels.empty:
+            if source != Source.OWN:
+                return False
+            # The player is at that table again, so it must not be deleted again unexamined.
+            empty = tuple(other for other in self.labels.empty if other != summary.chain_id)
+            self._set_labels(replace(self.labels, empty=empty))
+        if source == Source.UNVERIFIED:
+            result = replace(result, evidence=b"")
+        old = self._tables.get(summary.chain_id, [])
+        sender = self._own_identity if source == Source.OWN else sender
+        new = merge(
+            [*old, HeldResult(summary_id(summary), result, source, Decision.NONE, sender, floor)]
+        )
+        if new == old:
+            return False
+        if source != Source.OWN and not (self.own(summary.chain_id) or self._has_room(old, new)):
+            return False
+        self._replace(summary.chain_id, new)
+        return True
+
+    def discard(self, chain_id: bytes) -> None:
+        """Delete a table's results."""
+        self._replace(chain_id, [])
+
+    def confirm(self, chain_id: bytes, result_id: bytes | None = None) -> None:
+        """Record that the player accepts a game result from a peer, so it counts in the standings.
+
+        A different result for the same table is not covered by this confirmation.
+
+        Args:
+            chain_id: The result's table.
+            result_id: The `summary_id` that the player saw. By default, the table's best result.
+
+        Raises:
+            OperatorError: There is no such result, it is this node's own, or writing fails.
+        """
+        self._decide(chain_id, result_id, Decision.CONFIRMED)
+
+    def reject(self, chain_id: bytes, result_id: bytes | None = None) -> None:
+        """Exclude a result from the standings, and stop asking the player to confirm it.
+
+        Arguments and errors are those of `confirm`. Rejecting a verified result also rejects the
+        later results of its table.
+        """
+        self._decide(chain_id, result_id, Decision.REJECTED)
+
+    def decide(self, result: str, *, counts: bool) -> str:
+        """Record whether the player wants a game result to count in the standings.
+
+        `result` is the result's id as a report shows it. Raises `OperatorError` on failure.
+
+        Returns `result` if that result is still stored afterwards, and otherwise the id of the best
+        remaining result of the same table.
+        """
+        held = find_result(self.all(), result)
+        (self.confirm if counts else self.reject)(held.summary.chain_id, held.id)
+        kept = [entry.id for entry in self._tables[held.summary.chain_id]]
+        return result if held.id in kept else kept[0].hex()[:ID_CHARS]
+
+    def set_alias(self, device: str, name: str) -> None:
+        """Credit a device's results to the player `name` in the standings from now on.
+
+        Args:
+            device: The start of the device's identity key, in hexadecimal.
+            name: A nickname, or "" to go back to the name under which the device played.
+
+        Raises:
+            OperatorError: `device` matches no key or several, `name` is invalid, or writing fails.
+        """
+        name = normalize_name(name)
+        if name and (problem := validate_name("name", name)):
+            raise OperatorError(problem, ErrorCode.INVALID)
+        keys = {player.identity for held in self.all() for player in held.summary.players}
+        matches = [key for key in keys if key.hex().startswith(device.lower())]
+        if len(matches) != 1:
+            raise OperatorError(
+                f"{device[:70]!r} names {len(matches)} devices",
+                ErrorCode.NOT_FOUND,
+                hint="use an id that `bitcraps standings --devices` lists",
+            )
+        aliases = dict(self.labels.aliases) | {matches[0]: name}
+        self._set_labels(
+            replace(self.labels, aliases=tuple(pair for pair in aliases.items() if pair[1]))
+        )
+
+    def mark_hosted(self, group: bytes) -> None:
+        """Record that the player has hosted a lobby of a group. Raises `OperatorError`."""
+        if group not in self.labels.hosted:
+            self._set_labels(replace(self.labels, hosted=(*self.labels.hosted, group)))
+
+    def mark_empty(self, chain_ids: Sequence[bytes]) -> None:
+        """Durably label these tables as having ended without a roll. Raises `OperatorError`."""
+        self._set_labels(replace(self.labels, empty=(*self.labels.empty, *chain_ids)))
+
+    def delete_group(self, group: bytes) -> None:
+        """Delete the game results of a group of players, and the local notes on it.
+
+        Raises `OperatorError` on failure.
+
+        A name that the player gave to a device is kept if the device has also played in another
+        group. The results that this node computed itself are deleted last: while they exist the
+        group is still listed, so the player can repeat an interrupted deletion.
+        """
+        others = (held.summary for held in self.all() if held.summary.group != group)
+        devices = {player.identity for summary in others for player in summary.players}
+        aliases = tuple(pair for pair in self.labels.aliases if pair[0] in devices)
+        hosted = tuple(other for other in self.labels.hosted if other != group)
+        self._set_labels(replace(self.labels, aliases=aliases, hosted=hosted))
+        for held in sorted(self.held(group), key=lambda held: held.source):
+            table = self._tables[chain_id := held.summary.chain_id]
+            self._replace(chain_id, [other for other in table if other.summary.group != group])
+
+    def _set_labels(self, labels: Labels) -> None:
+        write_atomic(self._directory / LABELS_FILE, _LABELS_TAG, encode(labels), replace=True)
+        self.labels = labels
+
+    def _decide(self, chain_id: bytes, result_id: bytes | None, decision: Decision) -> None:
+        old = self._tables.get(chain_id, [])
+        held = next((held for held in old if result_id in {None, held.id}), None)
+        if held is None:
+            raise OperatorError(
+                "this node no longer has that result; list the results again", ErrorCode.NOT_FOUND
+            )
+        if held.source == Source.OWN:
+            raise OperatorError("you played in that game, so its result always counts")
+        self._replace(chain_id, merge([*old, replace(held, decision=decision)]))
+
+    def _counts(self, group: bytes) -> list[HeldResult]:
+        if group not in self._counted:
+            counts = counted(self.held(group), own_identity(self.all()))
+            if not counts:
+                return []  # Not cached, because a peer can name any number of groups.
+            self._counted[group] = counts
+        return self._counted[group]
+
+    def _has_room(self, old: Sequence[HeldResult], new: Sequence[HeldResult]) -> bool:
+        """Return True if replacing the results `old` with `new` stays within the storage limits.
+
+        Results received from peers are limited in bytes, both for each sender and in total.
+        """
+        replaced = {held.id for held in old}
+        charged = [
+            held
+            for held in (*(held for held in self.all() if held.id not in replaced), *new)
+            if held.source != Source.OWN and held.decision != Decision.CONFIRMED
+        ]
+        senders = {held.sender for held in new if held not in old}
+        own_share = sum(_charge(held) for held in charged if held.sender in senders)
+        total = sum(_charge(held) for held in charged if held.decision != Decision.REJECTED)
+        return own_share <= SENDER_BYTES_MAX and total <= RECEIVED_BYTES_MAX
+
+    def _replace(self, chain_id: bytes, new: list[HeldResult]) -> None:
+        old = self._tables.get(chain_id, [])
+        for held in new:
+            if held not in old:
+                write_atomic(self._path(held), _TAG, encode(held), replace=True)
+        self._tables[chain_id] = new
+        self._counted.clear()
+        self._carried.clear()
+        self._stacks.clear()
+        kept = {held.id for held in new}
+        for held in old:
+            if held.id not in kept:
+                with suppress(OSError):  # The next load merges the file away again.
+                    system.remove(self._path(held))
+
+    def _path(self, held: HeldResult) -> Path:
+        return self._directory / f"{held.id.hex()}{SUFFIX}"
+
+
+def _charge(held: HeldResult) -> int:
+    """Return how many bytes a stored game result counts against its sender's storage quota."""
+    size = len(held.result.evidence) + PLAYER_BYTES * len(held.summary.players)
+    return max(size, RESULT_BYTES_MIN)

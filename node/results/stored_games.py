@@ -1,0 +1,274 @@
+"""The games in a data directory, as known from its tables and its results."""
+
+import shutil
+from collections.abc import Iterable, Sequence
+from contextlib import closing, suppress
+from dataclasses import dataclass, replace
+
+from consensus.encoding import DecodeError, decode_as
+from node import system
+from node.errors import ErrorCode, OperatorError, trying_to
+from node.game.params import GameParams, decode_params
+from node.recording.ring_buffer import RING_DIR
+from node.results.evidence import ResultEvidence
+from node.results.result_store import ResultStore, Source
+from node.results.standings import table_order
+from node.results.summary import Status, Summary
+from node.storage.config import (
+    TABLE_FILES,
+    DataDir,
+    require_no_links,
+    require_not_exported,
+)
+from node.storage.files import LOCK_FILE, lock_data_dir
+from node.storage.journal import open_for_reading
+from node.storage.store import STORE_FILE
+from node.storage.table_file import OtherVersionError, Table, load_table, params_of
+from node.storage.watermark import WATERMARK_FILE, SigningWatermark
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class StoredGame:
+    """A table that this player attended, as known from its files, its stored result, or both.
+
+    Attributes:
+        group: The group id, or b"" if neither the table file nor a result can be read.
+        time_ms: When the game was last played, in milliseconds since the Unix epoch.
+        has_files: Whether the table's files exist.
+        table: The table, or None if it was deleted or cannot be read.
+        error: The reason why the table file cannot be read, or None.
+        summary: The stored result, or None.
+        is_superseded: The game has not ended, but it was continued at another table. Playing here
+            again would use the same chips twice.
+    """
+
+    chain_id: bytes
+    group: bytes
+    name: str
+    time_ms: int
+    is_current: bool
+    has_files: bool
+    table: Table | None
+    error: OperatorError | None
+    summary: Summary | None
+    is_superseded: bool = False
+
+    @property
+    def game(self) -> tuple[bytes, bytes]:
+        """The ids of the table's group and game, which together identify the game.
+
+        The game id alone is not enough, because a descriptor can claim to continue a game of
+        another group.
+        """
+        if self.table is not None:
+            return self.group, self.table.descriptor.continues or self.chain_id
+        return self.group, self.chain_id if self.summary is None else self.summary.game
+
+    @property
+    def has_ended(self) -> bool:
+        """True if the stored result says that the game has ended."""
+        return self.summary is not None and self.summary.status == Status.ENDED
+
+    @property
+    def has_unsettled_roll(self) -> bool:
+        """True if the last roll is unsettled, and settling it may need the dice shares stored here.
+
+        It is False if the table's files are gone or are from another version of the rules.
+        """
+        # No node of this version can settle a roll of another.
+        is_usable = self.has_files and not isinstance(self.error, OtherVersionError)
+        return is_usable and self.summary is not None and self.summary.status == Status.ROLL_PENDING
+
+    @property
+    def unfinished_table(self) -> Table | None:
+        """The table if a node can still play at it, else None."""
+        return None if self.has_ended or self.is_superseded else self.table
+
+
+def list_games(data_dir: DataDir, results: ResultStore) -> list[StoredGame]:
+    """Return a `StoredGame` for each table that this player attended, oldest first.
+
+    Raises `OperatorError` if the data directory cannot be read.
+    """
+    games = []
+    current = data_dir.current()
+    attended = {held.summary.chain_id for held in results.all() if held.source == Source.OWN}
+    own = {chain_id: held.summary for chain_id in attended if (held := results.counting(chain_id))}
+    for chain_id in {*own, *data_dir.table_ids()}:
+        table_dir, summary = data_dir.table_dir(chain_id), own.get(chain_id)
+        group, name, time_ms = (
+            (summary.group, summary.name, summary.time_ms) if summary else (b"", "", 0)
+        )
+        table, error = None, None
+        if has_files := table_dir.table.exists():
+            time_ms = time_ms or table_dir.table.stat().st_mtime_ns // 1_000_000
+            try:
+                table = load_table(table_dir.table)
+                group, name = table.descriptor.group, table.descriptor.name
+            except OperatorError as load_error:
+                error = load_error
+        elif summary is None:
+            continue
+        games.append(
+            StoredGame(
+                chain_id=chain_id, group=group, name=name, time_ms=time_ms,
+                is_current=table_dir == current, has_files=has_files,
+                table=table, error=error, summary=summary,
+            )
+        )  # fmt: skip
+    games.sort(key=lambda game: (game.time_ms, game.chain_id))
+    unmarked = (game for game in games if not data_dir.table_dir(game.chain_id).superseded.exists())
+    latest = {game.game: game for game in sorted(unmarked, key=lambda game: game.is_current)}
+    return [
+        replace(game, is_superseded=not game.has_ended)
+        if game.group and game is not latest.get(game.game)
+        else game
+        for game in games
+    ]
+
+
+def latest_game(games: Iterable[StoredGame]) -> StoredGame | None:
+    """Return the node's current game if it is in `games`, else the most recent one, or None.
+
+    Games whose group is unknown are ignored.
+    """
+    known = (game for game in games if game.group)
+    return max(known, key=lambda game: (game.is_current, game.time_ms), default=None)
+
+
+def find_group(games: Sequence[StoredGame], group: str) -> StoredGame:
+    """Return the `latest_game` of the group whose hexadecimal id starts with `group`.
+
+    Raises `OperatorError` unless exactly one group matches.
+    """
+    matches = [game for game in games if game.group and game.group.hex().startswith(group.lower())]
+    if (count := len({game.group for game in matches})) != 1 or (
+        last := latest_game(matches)
+    ) is None:
+        raise OperatorError(
+            f"{group[:40]!r} names {count} of your groups",
+            ErrorCode.NOT_FOUND,
+            hint="use an id that `bitcraps standings --groups` lists",
+        )
+    return last
+
+
+def previous_params(game: StoredGame, results: ResultStore) -> GameParams | None:
+    """Return the parameters of a stored game, read from its table file or else its result.
+
+    Return None if neither is stored in a form that this version can read.
+    """
+    if game.table is not None:
+        return params_of(game.table)
+    if (result := results.get(game.chain_id)) is not None:
+        with suppress(DecodeError):
+            return decode_params(decode_as(result.evidence, ResultEvidence).descriptor.params)
+    return None
+
+
+def delete_table(data_dir: DataDir, chain_id: bytes) -> None:
+    """Delete a table's files, except its signing watermark. An interrupted call can be repeated.
+
+    The watermark stays because this node could join the same table again, and must then not sign
+    conflicting votes. `TableDir.superseded` stays too.
+
+    Raises:
+        OperatorError: A node is running at the table, it is the current table and unfinished, its
+            result is not stored, or its last roll is pending. Nothing was deleted.
+    """
+    require_no_links(data_dir)
+    games = list_games(data_dir, ResultStore(data_dir.results, b""))
+    game = next((game for game in games if game.chain_id == chain_id and game.has_files), None)
+    if game is None:
+        raise OperatorError(f"{data_dir.root} has no table {chain_id.hex()}")
+    _check_deletable(data_dir, game)
+    delete_files(data_dir, chain_id)
+
+
+def delete_files(data_dir: DataDir, chain_id: bytes) -> None:
+    """Delete a table's files like `delete_table`, but even if its game is unfinished.
+
+    It does not check that the result is stored or the last roll settled. Raises `OperatorError`.
+    """
+    table_dir = data_dir.table_dir(chain_id)
+    if not table_dir.table.exists():
+        return
+    require_no_links(data_dir)
+    require_not_exported(data_dir)
+    with trying_to(f"delete {table_dir.root}"):
+        with lock_data_dir(table_dir.root):
+            SigningWatermark(table_dir.root, chain_id).retire()
+            shutil.rmtree(table_dir.root / RING_DIR, ignore_errors=True)
+            # The table stays listed until its file is deleted, so that is done last.
+            last = table_dir.table.name
+            others = {WATERMARK_FILE, STORE_FILE, LOCK_FILE, table_dir.superseded.name, last}
+            for name in (STORE_FILE, *sorted(set(TABLE_FILES) - others), last):
+                system.remove(table_dir.root / name)
+            system.sync_directory(table_dir.root)
+        system.remove(table_dir.root / LOCK_FILE)  # Windows cannot delete it while it is open.
+
+
+def delete_empty_games(data_dir: DataDir, results: ResultStore) -> None:
+    """Delete the tables and results of the games that have ended without a roll.
+
+    The caller holds the lock of the data directory, and runs no table. The tables are durably
+    labeled as empty before anything is deleted, so if this call is interrupted, the next call
+    finishes the deletion. Raises `OperatorError`.
+    """
+    stored = [table for table in list_games(data_dir, results) if table.has_files]
+    for game in {table.game for table in stored if table.chain_id not in results.labels.empty}:
+        tables = [table for table in stored if table.game == game]
+        if _is_empty(data_dir, tables, results):
+            results.mark_empty([table.chain_id for table in tables])
+    for chain_id in results.labels.empty:
+        delete_files(data_dir, chain_id)
+        results.discard(chain_id)
+
+
+def _is_empty(data_dir: DataDir, tables: Sequence[StoredGame], results: ResultStore) -> bool:
+    """Return True if `tables` are all the tables of a game that ended without a roll.
+
+    Finding no stored roll is not enough, because a node that caught up from a snapshot has not
+    stored the rolls that it skipped. Every player's net result must therefore be 0 as well.
+    """
+    group, game = tables[0].game
+    summaries = [held.summary for held in results.held(group) if held.summary.game == game]
+    if (
+        {summary.chain_id for summary in summaries} != {table.chain_id for table in tables}
+        or not all(table.table and table.summary for table in tables)
+        or max(summaries, key=table_order).status != Status.ENDED
+        or any(table.has_unsettled_roll or table.unfinished_table for table in tables)
+        or any(player.net for summary in summaries for player in summary.players)
+    ):
+        return False
+    try:
+        for table in tables:
+            with closing(open_for_reading(data_dir.table_dir(table.chain_id).root)) as store:
+                if store.newest_roll() is not None:
+                    return False
+    except OperatorError:
+        return False
+    return True
+
+
+def _check_deletable(data_dir: DataDir, game: StoredGame) -> None:
+    if game.is_current and game.unfinished_table is not None:
+        raise OperatorError(
+            f"{game.name} is your current table, and its game is not over: end the game, or "
+            "host or join another table first"
+        )
+    root, height = data_dir.table_dir(game.chain_id).root, 0
+    if game.table is not None and (root / STORE_FILE).exists():
+        # The result is all that can be saved of a damaged store.
+        with suppress(OperatorError), closing(open_for_reading(root)) as store:
+            height = store.final_height()
+    if game.summary is None or game.summary.height < height:
+        program = "the version that created it" if game.table is None else "your node"
+        raise OperatorError(
+            f"the result of this table is not stored yet: start {program} once, then try again"
+        )
+    if game.has_unsettled_roll:
+        raise OperatorError(
+            "the last roll of this table is pending, and may need this computer's shares: "
+            "try again after you have played with its other players"
+        )

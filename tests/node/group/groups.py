@@ -1,0 +1,180 @@
+"""Real nodes of one group in the test's process, driven as their players would drive them."""
+
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+from dataclasses import replace
+from pathlib import Path
+
+import trio
+
+from consensus.encoding import digest
+from node.control.control import Control
+from node.control.requests import AgreeToLobby, DecideRequest, GetInvite, NextGame, StartGame
+from node.errors import NoTableError
+from node.game.params import TIMER_MS_MAX, GameParams, encode_params
+from node.group.seating import NewTable
+from node.lifecycle.node import AtHome, Hosting, Joining, Node, NodeOptions
+from node.network.invite import parse_invite
+from node.replica.genesis import Join
+from node.replica.membership import EndGame
+from node.storage.config import Config, DataDir
+from node.storage.keystore import Keys
+from node.storage.table_file import member_of, sign_join
+from node.views.lobby import LobbyView
+from node.views.table import TableView
+from tests.node.tables import HOST, free_ports
+from transport.base import Address
+
+PARAMS = GameParams(
+    buy_in=1_000, betting_min_ms=0, betting_max_ms=TIMER_MS_MAX, absent_ms=TIMER_MS_MAX
+)
+TIMEOUT_SECONDS = 90
+
+
+class Player:
+    """A person with an app. `device` tells their computers apart."""
+
+    def __init__(self, root: Path, nursery: trio.Nursery, name: str, device: str = "") -> None:
+        self.name, self._nursery = name, nursery
+        self.keys = Keys(digest("test", f"{name}{device}".encode()))
+        self.data_dir = DataDir(root / f"{name}{device}")
+        self.data_dir.root.mkdir(exist_ok=True)
+        self.config = Config(nickname=name, listen=Address(HOST, free_ports(1)[0]))
+
+    async def start(self, options: NodeOptions | None = None) -> None:
+        """Start the app, at Home."""
+        self.node = Node(self.data_dir, replace(options or NodeOptions(), has_home=True), self.keys)
+        self.control = Control(self.node)
+
+        async def run(task_status: "trio.TaskStatus[None]") -> None:
+            async with self.node.running():
+                task_status.started()
+                await trio.sleep_forever()
+
+        await self._nursery.start(run)
+
+    async def go_home(self) -> None:
+        """Close the table without leaving it, which looks like a crash to the others."""
+        self.node.go_home()
+        await self.node.stage.wait_for(lambda stage: isinstance(stage, AtHome))
+
+    async def error(self) -> str:
+        """Wait until the node is back at Home, and return why."""
+        stage = await self.node.stage.wait_for(lambda stage: isinstance(stage, AtHome))
+        assert isinstance(stage, AtHome)
+        return str(stage.error)
+
+    async def host(self, plan: NewTable | None = None) -> str:
+        """Open a lobby, and return its link."""
+        self.node.host(self.config, plan or NewTable(name="Friday", params=encode_params(PARAMS)))
+        return (await self.lobby()).invite
+
+    def join(self, link: str) -> None:
+        self.node.join(self.config, parse_invite(link))
+
+    async def link(self) -> str:
+        return (await self.control.call(GetInvite())).invite
+
+    async def lobby(self, condition: Callable[[LobbyView], object] = bool) -> LobbyView:
+        """Wait until the player is in a lobby that satisfies `condition`."""
+        while True:
+            stage = self.node.stage.value
+            assert not isinstance(stage, AtHome), stage
+            if isinstance(stage, Hosting | Joining) and stage.lobby and condition(stage.lobby):
+                return stage.lobby
+            await self.node.stage.changed.wait()
+
+    async def view(self, condition: Callable[[TableView], object] = bool) -> TableView:
+        """Wait until the player is a member of a table whose view satisfies `condition`."""
+        while True:
+            assert not isinstance(self.node.stage.value, AtHome), self.node.stage.value
+            try:
+                return await self.control.wait_for_view(lambda v: v.me >= 0 and bool(condition(v)))
+            except NoTableError:
+                await self.node.stage.changed.wait()
+
+    async def approve(self, name: str) -> None:
+        view = await self.view(lambda view: any(r.name == name for r in view.join_requests))
+        (request,) = (request for request in view.join_requests if request.name == name)
+        await self.control.call(DecideRequest(request.id, "approve"))
+
+    async def agree(self) -> None:
+        """Click on the next game that the screen offers."""
+        next_game = (await self.view(lambda view: view.next_game.offer)).next_game
+        await self.control.call(
+            NextGame(offer=next_game.offer, shown=next_game.shown, without=next_game.without)
+        )
+
+    async def ask_as_phone(self, phone: Keys, name: str, secret: bytes = b"") -> object:
+        """Pass a phone's request to this node, as its guest server does. Return the outcome."""
+        place = await self.node.place()
+        place.group.set_guest_seats(16)
+        venue = place.venue()
+        assert venue is not None
+        envelope = sign_join(phone, venue.chain_id, Join(member_of(phone, name), guest=1))
+        return place.receive_phone(envelope, "192.0.2.7", secret, withdraws=False)
+
+
+class Party:
+    """Creates players, and plays the steps that most tests begin with."""
+
+    def __init__(self, root: Path, nursery: trio.Nursery) -> None:
+        self._root, self.nursery = root, nursery
+
+    async def player(
+        self, name: str, device: str = "", options: NodeOptions | None = None
+    ) -> Player:
+        player = Player(self._root, self.nursery, name, device)
+        await player.start(options)
+        return player
+
+    async def table(self, *names: str) -> list[Player]:
+        """Found a table by clicks, with the first player as its host."""
+        host, *others = players = [await self.player(name) for name in names]
+        link = await host.host()
+        for player in others:
+            player.join(link)
+        await start(host, *others)
+        return players
+
+
+async def start(host: Player, *others: Player) -> None:
+    """Press Ready and Start once everyone is in the lobby, and wait until all are linked."""
+    count = 1 + len(others)
+    for player in others:
+        lobby = await player.lobby(lambda lobby: len(lobby.agreement.computers) == count)
+        await player.control.call(AgreeToLobby(lobby.agreement.shown))
+    lobby = await host.lobby(lambda lobby: len(lobby.agreement.computers) == count)
+    await host.control.call(StartGame(lobby.agreement.shown))
+    await together(host, *others)
+
+
+async def together(*players: Player, after: str = "") -> TableView:
+    """Wait until the players are linked at one table other than `after`, and return a view."""
+    names = {player.name for player in players}
+
+    def is_linked(view: TableView) -> bool:
+        linked = {p.name for p, link in zip(view.players, view.connections, strict=True) if link}
+        return view.chain != after and names <= linked | {view.own.name}
+
+    views = [await player.view(is_linked) for player in players]
+    assert len({view.chain for view in views}) == 1
+    return views[0]
+
+
+async def end_game(*players: Player) -> str:
+    """Vote to end the game, wait until everyone may play again, and return the table's id."""
+    for player in players[: len(players) // 2 + 1]:
+        await player.control.submit((EndGame(),))
+    for player in players:
+        await player.view(lambda view: len(view.next_game.computers) == len(players))
+    return (await players[0].view()).chain
+
+
+@asynccontextmanager
+async def party(root: Path) -> AsyncIterator[Party]:
+    """Yield a party whose nodes stop on exit."""
+    with trio.fail_after(TIMEOUT_SECONDS):
+        async with trio.open_nursery() as nursery:
+            yield Party(root, nursery)
+            nursery.cancel_scope.cancel()

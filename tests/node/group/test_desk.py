@@ -1,0 +1,598 @@
+"""The queue of join requests and its approvals, without any I/O (PROTOCOL 15.3)."""
+
+from dataclasses import replace
+from functools import cache
+from typing import Any
+
+import pytest
+from msgspec import structs
+
+from consensus.crypto.signing import key_id
+from consensus.encoding import DIGEST_BYTES, digest
+from node.game.params import OPENING_STACK_MAX, GameParams, JoinRule
+from node.game.receipts import Receipt, ReceiptCode, describe
+from node.group.desk import (
+    DECLINES_PER_SOURCE,
+    GUEST_SEATS_MAX,
+    SECONDED_MAX,
+    WAITING_MAX,
+    Approves,
+    Desk,
+    Request,
+    Standing,
+    Venue,
+    verified_applicant,
+)
+from node.group.presence import FORWARDED_MAX, Answer, Computer, Presence, SignedRequest
+from node.group.roster import Entry, Roster
+from node.replica.genesis import Join, MemberKeys
+from node.replica.membership import REQUESTS_PER_VALIDATOR, Admit, Member, Membership, new_member
+from node.replica.names import name_key
+from node.storage.keystore import Keys
+from node.storage.table_file import member_of, sign_join
+
+CHAIN = b"c" * 32
+PARAMS = GameParams(buy_in=1_000)
+LIFETIME_MS = 30_000
+
+
+@cache
+def keys_of(device: str) -> Keys:
+    return Keys(digest("test", device.encode()))
+
+
+def member_keys(device: str) -> MemberKeys:
+    """Return the keys of a device. "Gina" and "Gina#2" are two devices with one name."""
+    return member_of(keys_of(device), device.partition("#")[0])
+
+
+def entry(device: str, guest: int = 0) -> Entry:
+    return structs.replace(Entry.of(member_keys(device)), guest=guest)
+
+
+def signed(device: str, guest: int = 0, **changes: object) -> bytes:
+    join = Join(structs.replace(member_keys(device), **changes), guest)
+    return sign_join(keys_of(device), CHAIN, join)
+
+
+class Clerk:
+    """One member's desk and roster. `changes` replaces fields of its venue."""
+
+    def __init__(self, table: "Table", slot: int) -> None:
+        self.table, self.slot = table, slot
+        self.desk, self.roster = Desk(), Roster()
+        self.desk.guest_seats = GUEST_SEATS_MAX
+        self.changes: dict[str, Any] = {}
+
+    @property
+    def venue(self) -> Venue:
+        others = (clerk.presence for clerk in self.table.clerks if clerk is not self)
+        venue = Venue(
+            chain_id=CHAIN, membership=self.table.membership, me=self.slot, params=PARAMS,
+            roster=self.roster, members={other.sender.identity: other for other in others},
+        )  # fmt: skip
+        return replace(venue, **self.changes)
+
+    @property
+    def presence(self) -> Presence:
+        own = Computer(member_keys(self.table.membership.members[self.slot].nickname))
+        return Presence(own, requests=self.desk.forwarded(self.roster), declined=self.desk.declined)
+
+    def receive(self, envelope: bytes, *, invited: bool = True, source: str = "") -> Answer | None:
+        request = SignedRequest(envelope, int(invited))
+        return self.desk.receive(self.venue, request, source, self.table.now_ms, LIFETIME_MS)
+
+    def ask(self, device: str, guest: int = 0, *, invited: bool = True, source: str = "") -> str:
+        """Pass on a request, and return the refusal, "" while it waits, or "seated"."""
+        answer = self.receive(signed(device, guest), invited=invited, source=source)
+        return "seated" if answer is None else answer.refusal
+
+    @property
+    def requests(self) -> list[Request]:
+        return self.desk.requests(self.venue)
+
+    @property
+    def listed(self) -> list[str]:
+        return [request.applicant.nickname for request in self.requests]
+
+    def know(self, *entries: Entry) -> None:
+        self.roster = self.roster.approve(entries)
+
+    def click(self, index: int = 0, *, approves: bool = True) -> None:
+        request = self.requests[index]
+        if approves:
+            self.know(Entry.of(request.applicant))
+        self.desk.decide(request, approves=approves)
+
+    def expect_stack(self, name: str, stack: int) -> None:
+        self.changes = {"keeps_stacks": True, "closing_stacks": {name_key(name): stack}}
+
+
+class Table:
+    """Validators who hear each other at once, and their replicated membership."""
+
+    def __init__(self, *names: str) -> None:
+        members = [
+            new_member(
+                keys.identity, keys.nickname, keys.consensus_key, keys.dealing_key, votes=True
+            )
+            for keys in map(member_keys, names)
+        ]
+        self.membership = Membership.genesis(members, range(len(names)))
+        self.clerks = [Clerk(self, slot) for slot in range(len(names))]
+        self.now_ms = 0
+
+    def execute(self, slot: int, admit: Admit) -> None:
+        applicant = (
+            self.membership.find_applicant(admit.join)
+            if len(admit.join) == DIGEST_BYTES
+            else verified_applicant(admit.join, CHAIN)
+        )
+        assert isinstance(applicant, Member)
+        applicant = structs.replace(applicant, opening_stack=admit.stack, replaces=admit.replaces)
+        outcome = self.membership.approve(slot, applicant)
+        assert not (isinstance(outcome, Receipt) and outcome.code), outcome
+
+    def settle(self) -> list[str]:
+        """Execute approvals until none is due, and return the names of those admitted so far."""
+        for _ in range(100):
+            is_quiet = True
+            for clerk in self.clerks:
+                clerk.desk.expire(clerk.venue, self.now_ms)
+                for admit in clerk.desk.due_approvals(clerk.venue):
+                    self.execute(clerk.slot, admit)
+                    is_quiet = False
+            if is_quiet:
+                return [m.nickname for m in self.newcomers if not m.removed]
+        raise AssertionError("the validators never stop approving")
+
+    @property
+    def newcomers(self) -> tuple[Member, ...]:
+        return self.membership.members[len(self.clerks) :]
+
+    def seat_phone(self, device: str) -> None:
+        for slot in range(len(self.clerks) // 2 + 1):
+            self.execute(slot, Admit(signed(device, 1), PARAMS.buy_in, ()))
+
+
+@pytest.fixture
+def ann() -> Clerk:
+    """The only validator of a table."""
+    return Table("Ann").clerks[0]
+
+
+# Refusals and limits.
+
+
+def test_invalid_request_is_refused_and_never_listed() -> None:
+    ann, bob = Table("Ann", "Bob").clerks
+    invalid, join = describe(Receipt(ReceiptCode.JOIN_INVALID)), Join(member_keys("Cy"))
+    for envelope, reason in (
+        (b"junk", invalid),
+        (sign_join(keys_of("Cy"), bytes(32), join), invalid),
+        (sign_join(keys_of("Mal"), CHAIN, join), invalid),
+        (signed("Cy", consensus_key=bytes(32)), invalid),
+        (signed("Cy", nickname="Cy\u202e"), "unprintable character"),
+        (signed("Cy", nickname="BOB"), "already uses this name"),
+        (signed("Cy", 1, nickname="Bob"), "already uses this name"),
+        (signed("Cy", consensus_key=member_keys("Bob").consensus_key), invalid),
+    ):
+        answer = ann.receive(envelope)
+        assert answer is not None
+        assert reason in answer.refusal
+        forwarded = structs.replace(ann.presence, requests=(SignedRequest(envelope, 1),))
+        bob.changes = {"members": {forwarded.sender.identity: forwarded}}
+        assert ann.listed == bob.listed == []
+
+
+@pytest.mark.parametrize("guest", [0, 1])
+@pytest.mark.parametrize("obstacle", ["closed", "locked", "removed this seat", "removed you"])
+def test_table_that_cannot_admit_a_key_refuses_it_even_if_it_waits_already(
+    ann: Clerk, obstacle: str, guest: int
+) -> None:
+    assert ann.ask("Cy", guest) == ""
+    ann.click()
+    match obstacle:
+        case "closed":
+            ann.changes = {"params": structs.replace(PARAMS, join_rule=JoinRule.CLOSED)}
+        case "locked":
+            ann.table.membership.is_locked = True
+        case "removed you":
+            ann.roster = ann.roster.remove([entry("Cy")])
+        case _:
+            barred = (key_id(entry("Cy").identity),)
+            ann.changes = {"params": structs.replace(PARAMS, barred=barred)}
+    assert ann.listed == ann.table.settle() == []
+    assert obstacle in ann.ask("Cy", guest)
+    assert (ann.desk.waiting, ann.ask("Ann")) == ([], "seated")
+
+
+def test_lobby_of_a_closed_table_takes_computers_up_to_its_seats_and_no_phones(ann: Clerk) -> None:
+    ann.changes = {"seats": 3, "params": structs.replace(PARAMS, join_rule=JoinRule.CLOSED)}
+    assert ann.ask("Nearby", invited=False) == ann.ask("Bob") == ann.ask("Cy") == ""
+    assert ann.ask("Dee") == "the table is full: it has 3 seats"
+    assert ann.ask("Cy") == ""
+    assert "closed" in ann.ask("Gina", 1)
+
+
+def test_uninvited_computers_do_not_take_each_others_seats_in_a_lobby(ann: Clerk) -> None:
+    ann.changes = {"seats": 2}
+    assert ann.ask("Bob", invited=False) == ann.ask("Cy", invited=False) == ""
+
+
+def test_only_a_phone_asks_for_a_phones_seat_and_only_while_that_is_not_removed(ann: Clerk) -> None:
+    ann.table.seat_phone("Gina")
+    assert "already uses this name" in ann.ask("Gina#2")
+    membership = ann.table.membership
+    membership.members = (membership.members[0], structs.replace(membership.members[1], removed=1))
+    assert (ann.ask("Gina#2", 1), ann.requests[0].applicant.replaces) == ("", ())
+
+
+def test_request_waits_at_an_ended_table_and_is_dropped_at_the_next(ann: Clerk) -> None:
+    ann.table.membership.has_ended = True
+    ann.know(entry("Cy"))
+    assert (ann.ask("Cy"), ann.table.settle()) == ("", [])
+    ann.desk.clear()
+    assert ann.listed == []
+
+
+@pytest.mark.parametrize("guest", [0, 1])
+@pytest.mark.parametrize("full", Standing)
+def test_each_standing_and_role_has_its_own_places(ann: Clerk, full: Standing, guest: int) -> None:
+    def ask(device: str, standing: Standing, role: int) -> str:
+        if standing == Standing.KNOWN:
+            ann.know(entry(device, role))
+        return ann.ask(device, role, invited=standing == Standing.INVITED)
+
+    limit = WAITING_MAX[full]
+    assert [ask(f"p{number}", full, guest) for number in range(limit)] == [""] * limit
+    assert f"{limit} others are already waiting" in ask("late", full, guest)
+    assert ask("p0", full, guest) == ask("other role", full, 1 - guest) == ""
+    for standing in set(Standing) - {full}:
+        assert ask(standing.name, standing, guest) == ""
+
+
+def test_source_that_fills_the_places_loses_all_but_one_to_others(ann: Clerk) -> None:
+    limit = WAITING_MAX[Standing.UNINVITED]
+    others = [f"other {number}" for number in range(limit - 1)]
+    for number in range(limit):
+        assert ann.ask(f"p{number}", invited=False) == ""
+    for name in others:
+        assert ann.ask(name, invited=False, source=name) == ""
+        assert "ask for the link" in ann.ask(f"p{limit - 1}", invited=False)
+    assert "already waiting" in ann.ask("late", invited=False, source="late")
+    assert ann.listed == ["p0", *others]
+
+
+def test_name_is_held_only_by_an_applicant_who_is_invited(ann: Clerk) -> None:
+    assert ann.ask("Cy#2", invited=False) == ""
+    assert "another player is named CY" in ann.ask("CY#3", invited=False)
+    assert ann.ask("Cy") == ""
+    assert [request.is_invited for request in ann.requests] == [True, False]
+    assert "another player is named Cy" in ann.ask("Cy#4", 1)
+
+
+@pytest.mark.parametrize("is_seated", [False, True])
+def test_copy_of_a_consensus_key_keeps_nobody_out(ann: Clerk, is_seated: bool) -> None:
+    key, invalid = member_keys("Cy").consensus_key, describe(Receipt(ReceiptCode.JOIN_INVALID))
+    assert ann.receive(signed("Mal", consensus_key=key)) == Answer(refusal=invalid)
+    assert ann.receive(signed("Pat", 1, consensus_key=key)) == Answer(0, 1)
+    ann.click()
+    if is_seated:
+        assert ann.table.settle() == ["Pat"]
+    assert ann.ask("Cy") == ""
+    ann.click(-1)
+    assert ann.table.settle() == ["Pat", "Cy"]
+
+
+def test_new_phones_need_a_free_seat_and_those_who_stop_asking_give_it_up(ann: Clerk) -> None:
+    ann.desk.guest_seats = 2
+    ann.table.seat_phone("Gina")
+    assert ann.ask("Nearby", 1, invited=False) == ann.ask("Hal", 1) == ann.ask("Hal", 1) == ""
+    ann.table.now_ms = LIFETIME_MS - 1
+    assert "ask Ann to add a seat" in ann.ask("Ivy", 1)
+    ann.table.now_ms = LIFETIME_MS
+    assert (ann.ask("Ivy", 1), ann.listed) == ("", ["Ivy"])
+    ann.know(entry("Joe", 1))
+    assert ann.ask("Joe", 1) == ann.ask("Gina#2", 1) == ann.ask("Bob") == ""
+
+
+def test_invited_phone_may_sleep_in_a_lobby_until_its_place_is_needed(ann: Clerk) -> None:
+    ann.changes = {"seats": 4}
+    phones = [f"p{number}" for number in range(WAITING_MAX[Standing.INVITED])]
+    assert ann.ask("Bob") == ann.ask("Nearby", 1, invited=False) == ""
+    for name in phones:
+        ann.table.now_ms += 1
+        assert ann.ask(name, 1) == ""
+    assert "already waiting" in ann.ask("late", 1)
+    ann.table.now_ms += LIFETIME_MS
+    assert (ann.ask("p0", 1), ann.listed) == ("", phones)
+    assert (ann.ask("late", 1), ann.listed) == ("", ["p0", *phones[2:], "late"])
+
+
+def test_declined_phone_that_sleeps_in_a_lobby_holds_no_name(ann: Clerk) -> None:
+    """It is no longer listed, so the host could not get rid of it."""
+    ann.changes = {"seats": 4}
+    assert ann.ask("Bob#2", 1) == ""
+    ann.desk.decide(ann.requests[0], approves=False)
+    ann.table.now_ms += LIFETIME_MS
+    assert (ann.ask("Bob"), ann.listed) == ("", ["Bob"])
+    assert "declined" in ann.ask("Bob#2", 1)
+
+
+# Approvals.
+
+GINA_PHONE = Roster((entry("Gina", 1),))
+UNASKED: dict[str, tuple[Roster, dict[str, Any], tuple[int, ...], bool]] = {
+    "known phone": (GINA_PHONE, {}, (), True),
+    "known computer": (Roster((entry("Gina"),)), {"guest": 0}, (), True),
+    "known phone as a computer": (GINA_PHONE, {"guest": 0}, (1,), False),
+    "known computer as a phone": (Roster((entry("Gina"),)), {}, (), False),
+    "known key with another name": (GINA_PHONE, {"nickname": "Eve"}, (), False),
+    "known name with another key": (Roster((entry("Gina#2", 1),)), {}, (), False),
+    "larger stack": (GINA_PHONE, {"opening_stack": 1_001}, (1,), False),
+    "smaller stack": (GINA_PHONE, {"opening_stack": 999}, (1,), False),
+    "replaced seat": (GINA_PHONE, {"replaces": (2,)}, (1,), False),
+    "new phone": (Roster(), {}, (), False),
+    "phone that another approved": (Roster(), {}, (1,), True),
+    "computer that another approved": (Roster(), {"guest": 0}, (1,), False),
+    "second phone of a person": (Roster((entry("Gina#2", 1),)), {}, (1,), True),
+    "phone named like a computer": (Roster((entry("GINA#2"),)), {}, (1,), False),
+    "phone named like a removed key": (Roster(removed=(entry("GINA#2", 1),)), {}, (1,), False),
+    "removed key": (Roster(removed=(entry("Gina", 1),)), {"nickname": "Eve"}, (1,), False),
+}
+
+
+@pytest.mark.parametrize("case", UNASKED)
+def test_approval_without_a_click(case: str) -> None:
+    ann = Table("Ann", "Bob").clerks[0]
+    ann.roster, changes, approvers, is_approved = UNASKED[case]
+    applicant = verified_applicant(signed("Gina", 1), CHAIN)
+    assert isinstance(applicant, Member)
+    applicant = structs.replace(applicant, **{"opening_stack": PARAMS.buy_in, **changes})
+    request = Request(applicant, is_invited=True, approvers=approvers)
+    assert ann.desk.approves_unasked(ann.venue, request) == is_approved
+
+
+def test_computer_needs_a_click_by_a_quorum_and_is_told_the_count() -> None:
+    table = Table("Ann", "Bob", "Cy", "Dee", "Fay")
+    ann = table.clerks[0]
+    for count, clerk in enumerate(table.clerks[1:]):
+        assert (table.settle(), ann.receive(signed("Eve"))) == ([], Answer(count, 4))
+        assert clerk.desk.view(clerk.venue, clerk.requests[0]).needed == 4
+        assert not clerk.desk.view(clerk.venue, clerk.requests[0]).approved
+        clerk.click()
+        assert clerk.desk.view(clerk.venue, clerk.requests[0]).approved
+    assert (table.settle(), ann.ask("Eve"), ann.listed) == (["Eve"], "seated", [])
+
+
+def test_applicant_is_not_told_the_approvals_of_another() -> None:
+    ann, _ = Table("Ann", "Bob").clerks
+    ann.ask("Cy")
+    ann.click()
+    assert ann.table.settle() == []
+    assert (ann.receive(signed("Cy")), ann.receive(signed("Dee"))) == (Answer(1, 2), Answer(0, 2))
+
+
+def test_admitted_request_frees_its_place_at_once(ann: Clerk) -> None:
+    ann.ask("Cy")
+    ann.click()
+    assert (ann.table.settle(), ann.desk.waiting) == (["Cy"], [])
+
+
+def test_click_ends_with_the_request(ann: Clerk) -> None:
+    ann.ask("Cy")
+    ann.desk.decide(ann.requests[0], approves=True)
+    ann.table.now_ms += LIFETIME_MS
+    assert (ann.ask("Cy"), ann.table.settle()) == ("", [])
+
+
+def test_click_does_not_cover_another_request_of_the_same_key(ann: Clerk) -> None:
+    ann.ask("Gina", 1)
+    ann.click()
+    for envelope in (signed("Gina"), signed("Gina", 1, nickname="Eve")):
+        ann.receive(envelope)
+        assert ann.table.settle() == []
+
+
+@pytest.mark.parametrize("changes", [{"me": None}, {"me": 1}], ids=["catching up", "no vote"])
+def test_node_without_a_vote_approves_nothing(ann: Clerk, changes: dict[str, Any]) -> None:
+    ann.table.seat_phone("Gina")
+    ann.know(entry("Cy"))
+    ann.changes = changes
+    assert (ann.ask("Cy"), ann.desk.due_approvals(ann.venue)) == ("", [])
+
+
+@pytest.mark.parametrize("size", [1, 2, 3, 5])
+def test_all_phones_of_a_full_lobby_get_seats_although_only_its_host_knows_them(size: int) -> None:
+    table = Table(*("Ann", "Bob", "Cy", "Dee", "Eve")[:size])
+    ann, phones = table.clerks[0], [f"p{n}" for n in range(WAITING_MAX[Standing.INVITED])]
+    ann.know(*(entry(name, 1) for name in phones))
+    assert {ann.ask(name, 1, invited=False) for name in phones} == {""}
+    assert sorted(table.settle()) == sorted(phones)
+
+
+def test_one_validator_brings_only_so_many_phones_without_a_second_click() -> None:
+    table = Table("Mal", "Bob")
+    mal, bob = table.clerks
+    for number in range(SECONDED_MAX + 1):
+        mal.ask(f"p{number}", 1)
+        mal.click()
+        assert len(table.settle()) == min(number + 1, SECONDED_MAX)
+    bob.click()
+    assert len(table.settle()) == SECONDED_MAX + 1
+
+
+def test_phone_of_a_removed_validator_needs_a_click() -> None:
+    table = Table("Mal", "Bob")
+    mal, bob = table.clerks
+    bob.roster = bob.roster.remove([entry("Mal")])
+    mal.ask("Gina", 1)
+    mal.click()
+    assert table.settle() == []
+    bob.click()
+    assert table.settle() == ["Gina"]
+
+
+def test_proposal_is_displaced_only_once_its_applicant_has_gone() -> None:
+    table = Table("Ann", "Bob")
+    ann, names = table.clerks[0], [f"p{n}" for n in range(REQUESTS_PER_VALIDATOR + 1)]
+
+    def proposed() -> list[str]:
+        table.settle()
+        return [request.member.nickname for request in table.membership.join_requests]
+
+    for name in names:
+        ann.know(entry(name))
+        ann.ask(name)
+    assert proposed() == names[:-1]
+    ann.desk.withdraw(entry(names[0]).identity)
+    assert proposed() == names[1:]
+
+
+def test_abandoned_proposals_behind_a_waiting_one_do_not_keep_others_out() -> None:
+    table = Table("Ann", "Bob")
+    ann, names = table.clerks[0], [f"p{n}" for n in range(REQUESTS_PER_VALIDATOR)]
+    ann.know(*map(entry, names), entry("Gina", 1))
+    for name in names:
+        ann.ask(name)
+    table.settle()
+    for name in names[1:]:
+        ann.desk.withdraw(entry(name).identity)
+    ann.ask("Gina", 1)
+    assert table.settle() == ["Gina"]
+    assert names[0] in [request.member.nickname for request in table.membership.join_requests]
+
+
+def test_known_applicants_are_forwarded_first_and_the_rest_follow() -> None:
+    ann, bob = Table("Ann", "Bob").clerks
+    ann.ask("Nearby", invited=False)
+    for number in range(FORWARDED_MAX - 1):
+        ann.ask(f"p{number}")
+    ann.know(entry("Cy"))
+    ann.ask("Cy", invited=False)
+    assert (len(bob.listed), bob.listed[0], "Nearby" in bob.listed) == (FORWARDED_MAX, "Cy", False)
+    ann.desk.withdraw(entry("Cy").identity)
+    assert [request.is_invited for request in bob.requests] == [True] * (FORWARDED_MAX - 1) + [
+        False
+    ]
+
+
+@pytest.mark.parametrize(
+    ("stacks", "admitted"),
+    [
+        ((900, 840), None),
+        ((900, 840, 840, 840), 840),
+        ((OPENING_STACK_MAX + 1,) * 2, OPENING_STACK_MAX),
+    ],
+)
+def test_validator_approves_only_the_stack_that_it_expects_until_its_player_clicks(
+    stacks: tuple[int, ...], admitted: int | None
+) -> None:
+    table = Table(*("Ann", "Bob", "Cy", "Eve")[: len(stacks)])
+    for clerk, stack in zip(table.clerks, stacks, strict=True):
+        clerk.know(entry("Dee"))
+        clerk.expect_stack("Dee", stack)
+    ann, bob, *_ = table.clerks
+    ann.ask("Dee")
+    if admitted is None:
+        assert table.settle() == []
+        views = [bob.desk.view(bob.venue, request) for request in bob.requests]
+        assert [(view.stack, view.approved) for view in views] == [(900, False), (840, True)]
+        bob.click()
+    assert table.settle() == ["Dee"]
+    assert table.newcomers[0].opening_stack == (admitted or 900)
+
+
+def test_phone_takes_over_a_seat_only_by_clicks_and_even_at_a_locked_table() -> None:
+    table = Table("Ann", "Bob")
+    ann, _ = table.clerks
+    table.seat_phone("Gina")
+    table.membership.is_locked = True
+    assert ann.ask("Gina#2", 1) == ""
+    assert "someone else is asking for Gina's seat" in ann.ask("Gina#3", 1)
+    for clerk in table.clerks:
+        clerk.desk.approves = Approves.EVERYONE
+        assert clerk.desk.unattended(clerk.venue) == []
+        clerk.know(entry("Gina#2", 1))
+        table.settle()
+        assert (len(table.newcomers), clerk.requests[0].applicant.replaces) == (1, (2,))
+        clerk.click()
+    assert table.settle() == ["Gina"]
+    assert [member.removed for member in table.newcomers] == [1, 0]
+    assert "removed" in ann.ask("Gina", 1)
+
+
+@pytest.mark.parametrize("approves", Approves)
+def test_unattended_node_clicks_for_nobody_or_the_invited_or_everyone(
+    ann: Clerk, approves: Approves
+) -> None:
+    ann.desk.approves = approves
+    ann.ask("Nearby", invited=False)
+    ann.ask("Bob")
+    ann.ask("Mal")
+    ann.roster = ann.roster.remove([entry("Mal")])
+    assert ann.desk.unattended(ann.venue) == [entry("Bob"), entry("Nearby")][:approves]
+
+
+def test_unknown_key_under_a_known_name_is_pointed_out(ann: Clerk) -> None:
+    ann.know(entry("Bob"), entry("Cy"))
+    ann.roster = ann.roster.remove([entry("Mal")])
+    ann.expect_stack("Gina", 5)
+    for device in ("Bob", "cy#2", "Gina", "Mal#2", "Dee"):
+        ann.ask(device)
+    notes = [ann.desk.view(ann.venue, request).note for request in ann.requests]
+    assert notes == ["", "on a new device", "on a new device", "removed earlier", ""]
+
+
+# Declines.
+
+
+def test_declined_applicant_is_told_once_and_can_ask_again(ann: Clerk) -> None:
+    ann.ask("Cy")
+    ann.click(approves=False)
+    assert ann.listed == []
+    assert "Ann declined your request" in ann.ask("Cy")
+    assert (ann.ask("Cy"), ann.listed, ann.desk.declined) == ("", ["Cy"], ())
+
+
+def test_declines_of_others_count_once_no_quorum_is_left_and_end_with_the_request() -> None:
+    ann, bob, cy, *_ = clerks = Table("Ann", "Bob", "Cy", "Eve", "Fay").clerks
+    ann.ask("Dee")
+    bob.click(approves=False)
+    assert (ann.ask("Dee"), bob.listed, cy.listed) == ("", [], ["Dee"])
+    cy.click(approves=False)
+    assert "declined your request" in ann.ask("Dee")
+    ann.table.settle()
+    assert ann.ask("Dee") == ""
+    assert [clerk.listed for clerk in clerks] == [["Dee"]] * 5
+
+
+def test_declined_phone_is_not_seated_when_another_validator_approves_it() -> None:
+    table = Table("Ann", "Bob")
+    ann, bob = table.clerks
+    ann.ask("Gina", 1)
+    bob.click()
+    ann.click(approves=False)
+    assert table.settle() == []
+    assert "Ann declined" in ann.ask("Gina", 1)
+    assert table.settle() == []
+
+
+def test_source_whose_requests_keep_being_declined_needs_the_invite(ann: Clerk) -> None:
+    for number in range(DECLINES_PER_SOURCE):
+        assert ann.ask(f"p{number}", invited=False) == ""
+        ann.click(approves=False)
+    assert "ask for the table's link" in ann.ask("again", invited=False)
+    assert ann.ask("again") == ann.ask("Bob", invited=False, source="another") == ""
+
+
+def test_conflicting_requests_do_not_make_an_unattended_node_change_its_roster_again() -> None:
+    ann = Table("Ann", "Mal").clerks[0]
+    ann.desk.approves = Approves.EVERYONE
+    for envelope in (signed("Gina"), signed("Gina", 1)):
+        applicant = verified_applicant(envelope, CHAIN)
+        assert isinstance(applicant, Member)
+        ann.venue.membership.approve(1, applicant)
+    ann.roster = ann.roster.approve(ann.desk.unattended(ann.venue))
+    assert (len(ann.roster.entries), ann.desk.unattended(ann.venue)) == (1, [])

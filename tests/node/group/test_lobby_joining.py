@@ -1,0 +1,307 @@
+"""A real node follows an invite to a host that misbehaves (PROTOCOL 15.4 and 15.5)."""
+
+import socket
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import Any
+
+import pytest
+import trio
+from msgspec.structs import replace
+
+from consensus.crypto.signing import Domain, build_envelope, key_id, parse_envelope, sign_envelope
+from consensus.encoding import encode
+from netsim.cluster.genesis import build_signed_table
+from node.errors import OperatorError
+from node.game.params import encode_params
+from node.group.presence import Answer, Consent, Room, Terms
+from node.lifecycle.node import Joining, NodeOptions
+from node.network.address_book import AddressEntry, PeerAddrs, genesis_entries
+from node.network.invite import Invite, format_invite, parse_invite
+from node.network.invite_dialing import dial_inviter
+from node.replica.genesis import Descriptor, build_descriptor, name_id
+from node.storage.table_file import SignedTable, Table, sign_accept
+from tests.node.group.groups import PARAMS, Player, party
+from tests.node.group.lobbies import KEYS, RawPeer, listening
+from transport.base import Address
+from transport.link import Link
+
+pytestmark = pytest.mark.slow
+
+GROUP, NONCE, MAL = b"friday's group 1", b"n" * 16, KEYS[0]
+TERMS = Terms("Friday", encode_params(PARAMS))
+TABLE = build_signed_table([MAL], TERMS.params, nonce=GROUP, nicknames=["Mal"])
+
+
+class Host:
+    """Mal's listener. Bob, who agrees to any lobby as a bot does, has followed her invite."""
+
+    def __init__(self, bob: Player) -> None:
+        self.bob, self.listener_scope = bob, trio.CancelScope()
+        self.closes_links = False
+        self._sender, self._peers = trio.open_memory_channel[RawPeer](100)
+
+    async def serve(self, link: Link) -> None:
+        if not self.closes_links:
+            self._sender.send_nowait(peer := RawPeer(link, MAL, "Mal"))
+            await peer.run()
+
+    async def accept(self) -> None:
+        """Wait for Bob's next link and his request on it."""
+        self.peer = await self._peers.receive()
+        self.joiner = (await self.peer.hear(lambda presence: presence.requests)).sender
+
+    def room(self, **changes: object) -> Room:
+        computers, stacks = (self.peer.own, self.joiner), (PARAMS.buy_in,) * 2
+        return replace(Room(TERMS, 2, computers, stacks, ("Mal", "Bob")), **changes)
+
+    async def draft(self) -> Descriptor:
+        """Show Bob the lobby, and return the descriptor that he expects."""
+        await self.peer.send(room=(self.room(),))
+        (consent,) = (await self.peer.hear(lambda presence: presence.consent)).consent
+        members, nonces = (
+            (self.peer.own.member, self.joiner.member),
+            {self.joiner.identity: consent.nonce},
+        )
+        return build_descriptor(
+            TERMS.name, NONCE, members, TERMS.params, group=GROUP, nonces=nonces
+        )
+
+    async def offer(self, draft: Descriptor) -> None:
+        await self.peer.send(room=(self.room(),), consent=(Consent(TERMS, NONCE, draft=(draft,)),))
+
+    async def signed_table(self) -> Table:
+        """Get Bob's signature, and return the table without telling him."""
+        await self.offer(draft := await self.draft())
+        signed = await self.peer.hear(lambda presence: any(c.accept for c in presence.consent))
+        accepts = tuple(
+            signed.consent[0].accept if member == self.joiner.member else sign_accept(MAL, draft)
+            for member in draft.members
+        )
+        return Table(draft, accepts, ((), ()))
+
+    async def wait_until_handled(self, **fields: Any) -> None:
+        """Send a presence, and wait until Bob has acted on it."""
+        await self.peer.send(room=(self.room(seats=9),), **fields)
+        await self.bob.lobby(lambda lobby: lobby.seats == 9)
+
+    async def error(self) -> str:
+        error = await self.bob.error()
+        assert not self.bob.data_dir.table_ids()
+        return error
+
+
+@asynccontextmanager
+async def hostile_host(root: Path) -> AsyncIterator[Host]:
+    async with party(root) as group:
+        host = Host(await group.player("Bob", options=NodeOptions(confirms=True)))
+        async with listening(MAL, GROUP, host.serve, listener_scope=host.listener_scope) as address:
+            host.bob.join(
+                format_invite(Invite(GROUP, MAL.identity.public_key, NONCE, (str(address),)))
+            )
+            yield host
+
+
+def terms_with(**changes: object) -> Terms:
+    return Terms("Friday", encode_params(replace(PARAMS, **changes)))
+
+
+@pytest.mark.parametrize(
+    ("terms", "reason"),
+    [
+        (Terms("Friday", b"junk"), "cannot be decoded"),
+        (replace(TERMS, continues=bytes(32)), "continue another game"),
+        (terms_with(rebuys_used=((name_id("Bob"), 3),)), "continue another game"),
+        (terms_with(minutes=5, minutes_played=1), "continue another game"),
+        (terms_with(buy_in=0), "at least 1"),
+        (terms_with(rules=b"junk"), ""),
+    ],
+    ids=["junk", "continued game", "used rebuys", "used minutes", "no buy-in", "unknown game"],
+)
+async def test_lobby_with_invalid_rules_is_left(tmp_path: Path, terms: Terms, reason: str) -> None:
+    async with hostile_host(tmp_path) as host:
+        await host.accept()
+        await host.peer.send(room=(host.room(terms=terms),))
+        error = await host.error()
+        assert error.startswith("cannot play with these rules: ")
+        assert reason in error
+
+
+@pytest.mark.parametrize(
+    "changes",
+    [{"stacks": (1,)}, {"people": ("\x1b[J",)}, {"terms": replace(TERMS, name="\x1b[J")}],
+    ids=["missing stack", "unprintable player", "unprintable table"],
+)
+async def test_invalid_room_closes_the_link_and_is_never_shown(
+    tmp_path: Path, changes: dict[str, object]
+) -> None:
+    async with hostile_host(tmp_path) as host:
+        await host.accept()
+        await host.peer.send(room=(host.room(**changes),))
+        await host.peer.closed.wait()
+        assert host.bob.node.stage.value == Joining()
+
+
+@pytest.mark.parametrize(
+    "changes", [{"name": "Saturday"}, {"params": terms_with(buy_in=5).params}, {"group": NONCE}]
+)
+async def test_draft_that_differs_from_the_lobby_is_not_signed(
+    tmp_path: Path, changes: dict[str, object]
+) -> None:
+    async with hostile_host(tmp_path) as host:
+        await host.accept()
+        await host.offer(replace(await host.draft(), **changes))
+        await host.bob.lobby(lambda lobby: lobby.agreement.waiting_for == ("Mal",))
+        assert not (await host.peer.hear()).consent[0].accept
+
+
+async def test_only_a_fully_signed_table_is_stored_even_if_it_comes_on_a_new_link(
+    tmp_path: Path,
+) -> None:
+    async with hostile_host(tmp_path) as host:
+        await host.accept()
+        record = (table := await host.signed_table()).record
+        for invalid in (
+            replace(record, accepts=record.accepts[:1]),
+            replace(record, accepts=record.accepts[::-1]),
+            replace(record, accepts=record.accepts[:1] * 2),
+            replace(record, addresses=()),
+            replace(record, addresses=(("nowhere",), ())),
+            TABLE.record,
+        ):
+            await host.wait_until_handled(table=(invalid,))
+            assert not host.bob.data_dir.table_ids()
+            await host.peer.link.aclose()
+            await host.accept()
+        await host.peer.send(chain_id=table.chain_id, table=(record,))
+        assert (await host.bob.view()).chain == table.chain_id.hex()
+
+
+def announced(entry: AddressEntry, signer: int, address: str) -> AddressEntry:
+    payload = encode(PeerAddrs(1, (address,)))
+    envelope = sign_envelope(KEYS[signer].identity, Domain.PEER_ADDRS, TABLE.chain_id, payload)
+    signature = parse_envelope(envelope).signature
+    return replace(entry, announcement=build_envelope(key_id(entry.identity), payload, signature))
+
+
+Members = Callable[[AddressEntry, AddressEntry], tuple[AddressEntry, ...]]
+INVALID_MEMBERS: dict[str, tuple[Members, str]] = {
+    "invalid name": (lambda mal, bob: (mal, replace(bob, nickname="B  b")), "list: nickname"),
+    "invalid address": (lambda mal, bob: (replace(mal, addresses=("far",)), bob), "list: 'far'"),
+    "renamed founder": (lambda mal, bob: (replace(mal, nickname="Ann"), bob), "omits"),
+    "replaced founder": (lambda mal, bob: (replace(mal, identity=bytes(32)), bob), "omits"),
+    "repeated member": (lambda mal, bob: (mal, bob, mal), "repeats someone"),
+    "without the newcomer": (lambda mal, _: (mal,), "omits you"),
+    "junk announcement": (lambda mal, bob: (replace(mal, announcement=b"\x80"), bob), "malformed"),
+    "forged announcement": (lambda mal, bob: (announced(mal, 1, "127.0.0.1:9"), bob), "signature"),
+    "announced junk": (lambda mal, bob: (announced(mal, 0, "far"), bob), "invalid address"),
+}
+
+
+async def send_seat(host: Host, table: SignedTable, members: Members) -> None:
+    await host.accept()
+    entries = members(genesis_entries(TABLE)[0], AddressEntry(host.joiner.identity, "Bob", ()))
+    await host.peer.send(table=(table,), answer=(Answer(members=entries),))
+
+
+@pytest.mark.parametrize("case", INVALID_MEMBERS)
+async def test_newcomer_stores_nothing_with_an_invalid_member_list(
+    tmp_path: Path, case: str
+) -> None:
+    members, reason = INVALID_MEMBERS[case]
+    async with hostile_host(tmp_path) as host:
+        await send_seat(host, TABLE.record, members)
+        assert reason in await host.error()
+
+
+@pytest.mark.parametrize(
+    ("table", "reason"),
+    [
+        (replace(TABLE.record, accepts=()), "sent an invalid table"),
+        (build_signed_table([MAL], TERMS.params).record, "a table of another group"),
+        (build_signed_table([MAL], b"junk", nonce=GROUP).record, "cannot play with these rules"),
+    ],
+    ids=["unsigned", "another group", "invalid rules"],
+)
+async def test_newcomer_stores_no_invalid_table(
+    tmp_path: Path, table: SignedTable, reason: str
+) -> None:
+    async with hostile_host(tmp_path) as host:
+        await send_seat(host, table, lambda *entries: entries)
+        assert reason in await host.error()
+
+
+async def test_newcomer_stores_a_valid_table_but_trusts_nobody_for_that(tmp_path: Path) -> None:
+    async with hostile_host(tmp_path) as host:
+        await send_seat(
+            host, TABLE.record, lambda mal, bob: (announced(mal, 0, "127.0.0.1:9"), bob)
+        )
+        await host.bob.node.stage.wait_for(lambda stage: not isinstance(stage, Joining))
+        table = await host.bob.node.at_table()
+        assert table.runtime.book.addresses_of(MAL.identity.public_key) == ("127.0.0.1:9",)
+        assert table.place.group.roster.entries == ()
+
+
+async def test_refusal_is_shown_without_control_characters(tmp_path: Path) -> None:
+    async with hostile_host(tmp_path) as host:
+        await host.accept()
+        await host.peer.send(answer=(Answer(refusal="no\x1b[J\nway"),))
+        error = await host.error()
+        assert error.startswith("Mal's computer refused: no")
+        assert error.isprintable()
+
+
+@pytest.mark.parametrize("closes_links", [False, True])
+async def test_joiner_gives_up_on_a_host_that_never_answers(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, closes_links: bool
+) -> None:
+    monkeypatch.setattr("node.group.seating.ANSWER_SECONDS", 1)
+    async with hostile_host(tmp_path) as host:
+        host.closes_links = closes_links
+        with trio.fail_after(20):
+            assert "did not respond" in await host.error()
+
+
+@pytest.mark.parametrize("has_signed", [False, True])
+async def test_joiner_gives_up_on_a_host_that_has_left_but_later_if_it_has_signed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_signed: bool
+) -> None:
+    monkeypatch.setattr("node.group.seating.MOVING_SECONDS", 3 if has_signed else 1_000)
+    async with hostile_host(tmp_path) as host:
+        await host.accept()
+        await (host.signed_table() if has_signed else host.draft())
+        left_at = trio.current_time()
+        host.listener_scope.cancel()
+        assert "the host left" in await host.error()
+        assert trio.current_time() - left_at >= 3 * has_signed
+
+
+async def test_joiner_keeps_dialing_a_host_that_stops_responding(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("node.group.seating.ASLEEP_SECONDS", 3)
+    async with hostile_host(tmp_path) as host:
+        await host.accept()
+        await host.draft()
+        monkeypatch.setattr(host.peer.link, "_ping", trio.sleep_forever)
+        await host.peer.closed.wait()
+        asleep_at = trio.current_time()
+        host.listener_scope.cancel()
+        assert "the host left" in await host.error()
+        assert trio.current_time() - asleep_at > 2
+
+
+async def test_only_the_key_in_the_invite_is_accepted_and_a_silent_address_is_passed_over(
+    tmp_path: Path,
+) -> None:
+    async with party(tmp_path) as group:
+        invite = parse_invite(await (await group.player("Ann")).host())
+        with pytest.raises(OperatorError, match="not on the roster"):
+            await dial_inviter(MAL, replace(invite, host=KEYS[1].identity.public_key), None, None)
+        with pytest.raises(OperatorError, match="playing with another group"):
+            await dial_inviter(MAL, replace(invite, group=GROUP), None, None)
+        with socket.create_server(("127.0.0.1", 0)) as silent:
+            addresses = (str(Address(*silent.getsockname())), *invite.addresses)
+            link = await dial_inviter(MAL, replace(invite, addresses=addresses), None, None)
+            await link.aclose()

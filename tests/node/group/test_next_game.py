@@ -1,0 +1,205 @@
+"""Nodes with data directories that go from a stopped table to the next one."""
+
+import shutil
+from collections.abc import AsyncIterator, Sequence
+from contextlib import aclosing, asynccontextmanager
+from pathlib import Path
+
+import pytest
+import trio
+import trio.testing
+
+from node.control.control import Control
+from node.control.requests import DecideRequest, GetDiagnosis, NextGame
+from node.errors import OperatorError
+from node.game.operations import Sit
+from node.game.params import GameParams, encode_params
+from node.game.registry import CHECKING_EDGES
+from node.group.lobby import continuing_terms
+from node.group.stored_tables import store_new_table
+from node.group.table_place import STALL_SECONDS
+from node.lifecycle.node import Node
+from node.replica.genesis import build_descriptor
+from node.replica.membership import EndGame, SetLocked
+from node.storage.config import DataDir
+from node.storage.keystore import Keys, credentials_of
+from node.storage.table_file import Table, params_of, sign_accept
+from node.storage.watermark import SigningWatermark
+from tests.node.nodes import running_node
+from tests.node.processes import TIMEOUT_SECONDS
+from tests.node.tables import HOST, make_table
+from transport.base import Address, Counters
+from transport.endpoint import dial
+
+pytestmark = pytest.mark.slow
+
+PARAMS = GameParams()
+
+
+@asynccontextmanager
+async def running(root: Path, table: Table, keys: Keys) -> AsyncIterator[Node]:
+    with trio.fail_after(TIMEOUT_SECONDS):
+        async with running_node(DataDir(root), table, keys) as node:
+            yield node
+
+
+async def table_after(old: Table, node: Node) -> Table:
+    """Wait until the node has moved on from `old`, and return its new table."""
+    await node.stage.wait_for(lambda _: node.table and node.table.runtime.table != old)
+    return (await node.at_table()).runtime.table
+
+
+def successor(old: Table, keys: Sequence[Keys]) -> Table:
+    """Return a table at which the first members of `old`, who have these keys, continue."""
+    members, terms = old.descriptor.members[: len(keys)], old.descriptor
+    descriptor = build_descriptor(
+        terms.name, b"n" * 16, members, terms.params,
+        group=terms.group, keeps_stacks=True, continues=old.chain_id,
+    )  # fmt: skip
+    accepts = tuple(sign_accept(key, descriptor) for key in keys)
+    return Table(descriptor, accepts, old.addresses[: len(keys)])
+
+
+async def test_continue_is_suggested_after_30_seconds_without_a_quorum(
+    tmp_path: Path, mock_clock: trio.testing.MockClock
+) -> None:
+    mock_clock.rate = 1
+    table, keys, _ = make_table(2, params=encode_params(PARAMS))
+    absent = table.descriptor.members[1].nickname
+    async with running(tmp_path, table, keys[0]) as own:
+        node = Control(own)
+        view = await node.wait_for_view(lambda view: view.next_game.is_possible)
+        assert (view.next_game.absent, view.next_game.text) == ((absent,), "")
+        mock_clock.jump(STALL_SECONDS)
+        view = await node.wait_for_view(lambda view: bool(view.next_game.text))
+        advice = f"type `continue` to go on without {absent}"
+        assert advice in view.next_game.text
+        assert advice in (await node.call(GetDiagnosis()))["player"]
+
+
+async def test_new_game_needs_an_ended_table_sound_rules_and_consent_to_the_same_offer(
+    tmp_path: Path,
+) -> None:
+    table, keys, _ = make_table(2, params=encode_params(PARAMS))
+    async with (
+        running(tmp_path / "a", table, keys[0]) as first,
+        running(tmp_path / "b", table, keys[1]) as second,
+    ):
+        anna, ben = Control(first), Control(second)
+        await anna.wait_for_view(lambda view: not view.quorum_shortfall)
+        with pytest.raises(OperatorError, match="end the game"):
+            await anna.call(NextGame(action="new"))
+        for node in (anna, ben):
+            await node.submit((EndGame(),))
+        for node in (anna, ben):
+            await node.wait_for_view(lambda view: view.ended)
+        with pytest.raises(OperatorError, match="continue or to a new game first"):
+            await anna.call(NextGame(action="start"))
+        with pytest.raises(OperatorError, match="cannot play with these rules"):
+            await anna.call(NextGame(action="new", rules=("buy_in=0",)))
+        await anna.call(NextGame(action="new", rules=("buy_in=500",)))
+        shown = (await ben.wait_for_view(lambda view: bool(view.next_game.offer))).next_game
+        assert "wants a new game (fresh stacks; Buy-in: 500)" in shown.text
+        with pytest.raises(OperatorError, match="that offer has changed"):
+            await ben.call(NextGame(offer=continuing_terms(table.descriptor, table.chain_id).id))
+        await ben.call(NextGame(offer=shown.offer))
+        new = await table_after(table, first)
+        assert await table_after(table, second) == new
+    assert (new.descriptor.stacks, params_of(new).buy_in) == ((500, 500), 500)
+    assert DataDir(tmp_path / "b").current() == DataDir(tmp_path / "b").table_dir(new.chain_id)
+
+
+async def test_view_says_so_while_the_unusual_rules_of_a_new_game_are_checked(
+    tmp_path: Path,
+) -> None:
+    table, keys, _ = make_table(1, params=encode_params(PARAMS))
+    async with running(tmp_path, table, keys[0]) as own:
+        node = Control(own)
+        await node.submit((EndGame(),))
+        await node.wait_for_view(lambda view: view.ended)
+
+        async def propose() -> None:
+            with pytest.raises(OperatorError, match=r"small at 40:1 has a house edge of -8\.05"):
+                await node.call(NextGame(action="new", rules=("small_tall_pay=40",)))
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(propose)
+            view = await node.wait_for_view(lambda view: view.next_game.is_checking)
+        assert view.next_game.text == CHECKING_EDGES
+        assert not (await node.view()).next_game.is_checking
+
+
+@pytest.mark.parametrize("is_backup", [False, True])
+async def test_founder_that_crashed_after_signing_is_offered_the_table_and_joins_by_a_click(
+    tmp_path: Path, is_backup: bool
+) -> None:
+    old, keys, _ = make_table(2, params=encode_params(PARAMS))
+    new = successor(old, keys)
+    if is_backup:
+        (tmp_path / "original").mkdir()
+        store_new_table(DataDir(tmp_path / "original"), old)
+        shutil.copytree(tmp_path / "original", tmp_path / "b")
+    async with (
+        running(tmp_path / "b", old, keys[1]) as behind,
+        running(tmp_path / "a", new, keys[0]),
+    ):
+        first = await behind.at_table()
+        await Control(behind).wait_for_view(lambda view: view.offer is not None)
+        assert first.place.next_table is None
+        await Control(behind).call(NextGame())
+        await first.runtime.ended.wait()
+        behind.go_home()  # At the new table, the node would raise its watermark.
+    assert first.place.next_table == new
+    watermark = SigningWatermark(DataDir(tmp_path / "b").table_dir(new.chain_id).root, new.chain_id)
+    assert watermark.signing_floor((0, 0)).view == (None if is_backup else 0)
+
+
+async def test_continue_joins_the_newer_table_at_which_the_others_already_play(
+    tmp_path: Path,
+) -> None:
+    old, keys, _ = make_table(2, params=encode_params(PARAMS))
+    async with running(tmp_path / "a", old, keys[0]):
+        pass  # The stored result tells this node that the other computer belongs to the group.
+    new = successor(old, keys[:1])
+    async with (
+        running(tmp_path / "a", new, keys[0]) as anna,
+        running(tmp_path / "b", old, keys[1]) as late,
+    ):
+        await Control(late).call(NextGame())  # He has not found her table yet.
+        view = await Control(late).wait_for_view(lambda view: view.offer is not None)
+        assert not view.next_game.has_agreed  # Otherwise he would found a table alone.
+        await Control(late).call(NextGame())
+        view = await Control(anna).wait_for_view(lambda view: bool(view.join_requests))
+        await Control(anna).call(DecideRequest(view.join_requests[0].id, "approve"))
+        assert (await table_after(old, late)).chain_id == new.chain_id
+
+
+async def test_player_does_not_found_a_table_alone_while_a_new_link_has_brought_no_presence(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("node.group.table_place.ALONE_SECONDS", 1_000)
+    table, keys, ports = make_table(3, params=encode_params(PARAMS))
+    credentials, group = credentials_of(keys[1], table.chain_id), table.descriptor.group
+    async with running(tmp_path, table, keys[0]) as node:
+        link = await dial(Address(HOST, ports[0]), credentials, group, bool, Counters())
+        async with aclosing(link):
+            await Control(node).wait_for_view(lambda view: any(view.connections))
+            place = await node.place()
+            assert (await Control(node).call(NextGame())).has_agreed
+            assert place.next_table is None
+
+
+async def test_view_shows_the_seating_and_the_lost_lock_after_a_move(tmp_path: Path) -> None:
+    table, keys, _ = make_table(1, params=encode_params(PARAMS))
+    async with running(tmp_path, table, keys[0]) as node:
+        client = Control(node)
+        await client.submit((Sit(0), SetLocked(1), EndGame()))
+        old = await client.wait_for_view(lambda view: view.ended)
+        await client.call(NextGame())
+        view = await client.wait_for_view(lambda view: view.chain != old.chain)
+        assert view.next_game.is_seating or view.own.seated
+        view = await client.wait_for_view(lambda view: not view.next_game.is_seating)
+        assert view.own.seated
+        assert "unlocked" in view.next_game.move_notices[0]
+        await client.submit((SetLocked(1),))
+        assert not (await client.view()).next_game.was_locked

@@ -1,0 +1,350 @@
+"""A node finds the group's other tables and joins them, on loopback (PROTOCOL 15.5)."""
+
+import os
+from collections.abc import AsyncIterator, Callable, Mapping
+from contextlib import asynccontextmanager
+from pathlib import Path
+
+import pytest
+import trio
+
+from node.control.control import Control
+from node.control.requests import NextGame
+from node.errors import OperatorError
+from node.game.operations import Sit
+from node.game.params import GameParams, encode_params
+from node.group.roster import Entry, Roster, save_roster
+from node.group.stored_tables import store_new_table
+from node.lifecycle.node import Node, NodeOptions
+from node.lifecycle.open_table import OpenTable
+from node.network.frames import ServiceFrame
+from node.replica.effects import SubmissionResult
+from node.replica.genesis import RULES_VERSION, build_descriptor
+from node.replica.membership import EndGame, SetLocked
+from node.results.result_store import ResultStore, Source
+from node.results.summary import PlayerResult, Result, Status, Summary
+from node.runtime.events import VIEW_EVENTS
+from node.storage.config import DataDir
+from node.storage.keystore import Keys
+from node.storage.store import STORE_FILE
+from node.storage.table_file import Table, member_of, sign_accept
+from node.terminal.table_text import member_notices
+from node.views.next_game import OfferView
+from node.views.table import TableView
+from tests.node.group.lobbies import visit
+from tests.node.nodes import run_node
+from tests.node.results.test_result_keeper import until
+from tests.node.tables import HOST, free_ports
+from transport.base import Address
+
+pytestmark = pytest.mark.slow
+
+GROUP = b"friday's group 1"
+NAMES = ("Carla", "Anna", "Ben", "Guest", "Troll", "Stranger")
+# The smaller key dials at once, so the returning player has the smallest.
+KEYS = dict(
+    zip(
+        NAMES,
+        sorted((Keys(bytes([i]) * 32) for i in range(6)), key=lambda k: k.identity.public_key),
+        strict=True,
+    )
+)
+OTHER_CHAIN = bytes([7]) * 32
+BUY_IN = GameParams().buy_in
+OFFER = "Anna and Ben continued without you. Type `continue` to rejoin with your stack of 8,400."
+
+
+def identity(name: str) -> bytes:
+    return KEYS[name].identity.public_key
+
+
+def group_table(
+    ports: Mapping[str, int],
+    *,
+    validators: int | None = None,
+    keeps_stacks: bool = True,
+    params: GameParams | None = None,
+) -> Table:
+    """Return a new table of the group. The first `validators` of the players in `ports` vote."""
+    descriptor = build_descriptor(
+        "friday", os.urandom(16), [member_of(KEYS[name], name) for name in ports],
+        encode_params(params or GameParams()), validators, group=GROUP, keeps_stacks=keeps_stacks,
+    )  # fmt: skip
+    names = [member.nickname for member in descriptor.members]
+    accepts = tuple(sign_accept(KEYS[name], descriptor) for name in names)
+    return Table(descriptor, accepts, tuple((f"{HOST}:{ports[name]}",) for name in names))
+
+
+def earlier_results(directory: Path, owner: str, carla_stack: int = 8_400) -> ResultStore:
+    """Store the result of an earlier game that had a guest, and from which Troll was removed."""
+    players = tuple(
+        PlayerResult(
+            identity(name),
+            name,
+            int(name == "Guest"),
+            int(name == "Troll"),
+            carla_stack,
+            carla_stack,
+        )
+        for name in NAMES[:-1]
+    )
+    summary = Summary(
+        group=GROUP, chain_id=OTHER_CHAIN, name="friday", rules_version=RULES_VERSION, height=9,
+        time_ms=1, status=Status.ENDED, founders=(), validators=(), bank_opening=0, bank_closing=0,
+        on_hold=0, players=players,
+    )  # fmt: skip
+    results = ResultStore(directory, identity(owner))
+    assert results.add(Result(summary, b""), Source.OWN)
+    return results
+
+
+class Group:
+    """Starts the nodes of one test, each in its own data directory."""
+
+    def __init__(self, root: Path, nursery: trio.Nursery) -> None:
+        self.root, self.nursery = root, nursery
+        self.nodes: dict[str, Node] = {}
+        self._exited: dict[str, trio.Event] = {}
+        self.ports = dict(zip(NAMES, free_ports(len(NAMES)), strict=True))
+
+    def table(self, *names: str, validators: int | None = None) -> Table:
+        return group_table({name: self.ports[name] for name in names}, validators=validators)
+
+    def data_dir(self, name: str, carla_stack: int = 8_400) -> DataDir:
+        data_dir = DataDir(self.root / name)
+        if not data_dir.root.exists():
+            data_dir.root.mkdir()
+            earlier_results(data_dir.results, name, carla_stack)
+            friends = (Entry(identity(other), other) for other in NAMES[:3] if other != name)
+            save_roster(data_dir.roster(GROUP), Roster(tuple(friends)))
+        return data_dir
+
+    async def start(self, name: str, table: Table, carla_stack: int = 8_400) -> OpenTable:
+        data_dir = self.data_dir(name, carla_stack)
+        exited = self._exited[name] = trio.Event()
+        # A founder without a vote would otherwise ask for one as soon as its node runs.
+        options = NodeOptions(
+            votes=table.slot_of(identity(name)) in {None, *table.descriptor.validators}
+        )
+
+        async def run(task_status: "trio.TaskStatus[Node]") -> None:
+            await run_node(data_dir, table, KEYS[name], options=options, task_status=task_status)
+            exited.set()
+
+        self.nodes[name] = await self.nursery.start(run)
+        return await self.nodes[name].at_table()
+
+    async def stop(self, name: str) -> None:
+        self.nodes[name].go_home()
+        await self._exited[name].wait()
+
+    async def next_table(self, name: str, closing: OpenTable) -> OpenTable:
+        await closing.runtime.ended.wait()
+        return await self.nodes[name].at_table()
+
+    async def press_continue(self, name: str) -> None:
+        await Control(self.nodes[name]).call(NextGame())
+
+
+@asynccontextmanager
+async def running_group(root: Path) -> AsyncIterator[Group]:
+    with trio.fail_after(60):
+        async with trio.open_nursery() as nursery:
+            yield Group(root, nursery)
+            nursery.cancel_scope.cancel()
+
+
+async def wait_for(table: OpenTable, condition: Callable[[TableView], object]) -> TableView:
+    with table.runtime.events.subscribe(*VIEW_EVENTS) as events:
+        while not condition(view := table.view()):
+            await events.receive()
+    return view
+
+
+async def has_presence_of(table: OpenTable, name: str) -> None:
+    """Wait until the node has acted on a presence that describes another table."""
+    place = table.place
+    await place.stepped.wait_for(
+        lambda _: any(
+            key == identity(name) and presence.table
+            for key, (_, presence) in place.group.peers.heard().items()
+        )
+    )
+    place.step()
+
+
+async def test_returning_computer_rejoins_with_its_stack_through_a_member_that_does_not_vote(
+    tmp_path: Path,
+) -> None:
+    async with running_group(tmp_path) as group:
+        table = group.table("Anna", "Ben", validators=1)
+        await group.start("Anna", table)
+        await group.start("Ben", table)
+        carla = await group.start("Carla", group.table("Carla", "Ben"))
+        view = await wait_for(carla, lambda view: "Anna and Ben" in view.offer_text)
+        text = f"{OFFER} Only Anna's computer votes there, so Anna is the house."
+        assert text in member_notices(view)
+        assert view.offer == OfferView(("Anna", "Ben"), 8_400, "Anna")
+        assert f"{carla.diagnose().player}." == text
+        await group.press_continue("Carla")
+        view = await wait_for(await group.next_table("Carla", carla), lambda view: view.me >= 0)
+        assert view.chain == table.chain_id.hex()
+        assert (view.own.stack, view.own.bought_in) == (8_400, 8_400)
+        assert "Welcome back. Your stack is 8,400." in member_notices(view)
+
+
+async def test_only_computers_of_the_last_game_see_the_table_and_get_results(
+    tmp_path: Path,
+) -> None:
+    async with running_group(tmp_path) as group:
+        data_dir = group.data_dir("Anna")
+        save_roster(data_dir.roster(GROUP), Roster())
+        invite = (await group.start("Anna", group.table("Anna"))).place.invite()
+        for name in ("Stranger", "Guest", "Troll"):
+            peer = await visit(group.nursery, invite, name, KEYS[name])
+            await peer.send()
+            await peer.closed.wait()
+            assert not (await peer.hear()).table
+            assert {frame[0] for frame in peer.frames} == {ServiceFrame.PRESENCE}
+        ben = await visit(group.nursery, invite, "Ben", KEYS["Ben"])
+        await ben.hear(lambda presence: presence.table)
+        await until(lambda: ServiceFrame.RESULT in {frame[0] for frame in ben.frames})
+
+
+async def test_offer_that_fails_is_explained_and_can_be_accepted_again_later(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("node.group.table_place.FAILED_OFFER_SECONDS", 3)
+    async with running_group(tmp_path) as group:
+        anna = await group.start("Anna", table := group.table("Anna"))
+        await anna.runtime.submit([SetLocked(1)])
+        carla = await group.start("Carla", group.table("Carla", "Anna"))
+        await wait_for(carla, lambda view: view.offer)
+        await group.press_continue("Carla")
+        view = await wait_for(carla, lambda view: view.offer_text.startswith("You could not"))
+        assert "this table is locked" in view.offer_text
+        assert (view.offer, view.next_game.has_agreed) == (None, False)
+        await anna.runtime.submit([SetLocked(0)])
+        await wait_for(carla, lambda view: view.offer)
+        await group.press_continue("Carla")
+        assert (await group.next_table("Carla", carla)).runtime.table == table
+
+
+async def test_only_one_request_to_rejoin_runs_and_it_fails_if_nobody_approves(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("node.group.table_place.JOIN_SECONDS", 1)
+    async with running_group(tmp_path) as group:
+        save_roster(group.data_dir("Anna").roster(GROUP), Roster())
+        anna = await group.start("Anna", group.table("Anna"))
+        carla = await group.start("Carla", group.table("Carla", "Anna"))
+        await wait_for(carla, lambda view: view.offer)
+        for _ in range(3):
+            await group.press_continue("Carla")
+        assert carla.view().offer_text == "Waiting for Anna to let you in."
+        await wait_for(carla, lambda view: "have not let you in" in view.offer_text)
+        await wait_for(anna, lambda view: not view.join_requests)
+
+
+async def test_two_live_tables_exchange_results_and_keep_their_players(tmp_path: Path) -> None:
+    async with running_group(tmp_path) as group:
+        first, second = group.table("Carla", "Ben", "Anna", validators=2), group.table("Anna")
+        await group.start("Anna", second)
+        await group.start("Ben", first)
+        carla = await group.start("Carla", first)
+        await wait_for(carla, lambda view: not view.quorum_shortfall)
+        await until(lambda: group.nodes["Carla"].results.get(second.chain_id) is not None)
+        await has_presence_of(carla, "Anna")
+        assert (carla.view().offer, carla.view().offer_text) == (None, "")
+
+
+@pytest.mark.parametrize("kind", ["left", "ended", "stalled"])
+async def test_table_that_is_not_live_or_that_the_player_has_left_is_not_offered(
+    tmp_path: Path, kind: str
+) -> None:
+    async with running_group(tmp_path) as group:
+        table = group.table("Anna", "Ben") if kind == "stalled" else group.table("Anna")
+        anna = await group.start("Anna", table)
+        if kind == "left":
+            store_new_table(data_dir := group.data_dir("Carla"), table)
+            (data_dir.table_dir(table.chain_id).root / STORE_FILE).touch()  # She has run it.
+        elif kind == "ended":
+            await anna.runtime.submit([EndGame()])
+            await wait_for(anna, lambda view: view.ended)
+        carla = await group.start("Carla", group.table("Carla", "Anna"))
+        await has_presence_of(carla, "Anna")
+        assert carla.view().offer is None
+
+
+@pytest.mark.parametrize("company", [(), ("Ben", "Stranger")], ids=["alone", "without a quorum"])
+async def test_member_found_at_a_new_address_makes_an_offer_there(
+    tmp_path: Path, company: tuple[str, ...]
+) -> None:
+    async with running_group(tmp_path) as group:
+        await group.start("Anna", table := group.table("Anna"))
+        carla = await group.start("Carla", old := group.table("Carla", *company))
+        if company:
+            await group.start("Ben", old)
+            await wait_for(carla, lambda view: any(view.connections))
+        advertised = Address(HOST, group.ports["Anna"])
+        group.nursery.start_soon(carla.runtime.mesh.dial_group_member, identity("Anna"), advertised)
+        await wait_for(carla, lambda view: view.offer)
+        with pytest.raises(OperatorError, match="that offer has changed"):
+            await Control(group.nodes["Carla"]).call(NextGame(offer="one that nobody made"))
+        await group.press_continue("Carla")
+        assert (await group.next_table("Carla", carla)).runtime.table == table
+
+
+async def test_member_of_this_table_found_at_a_new_address_is_linked_there(tmp_path: Path) -> None:
+    async with running_group(tmp_path) as group:
+        table, outdated = group.table("Anna", "Carla"), (f"{HOST}:{group.ports['Ben']}",)
+
+        def as_known_to(name: str) -> Table:
+            own = (f"{HOST}:{group.ports[name]}",)
+            members = table.descriptor.members
+            addresses = tuple(own if member.nickname == name else outdated for member in members)
+            return Table(table.descriptor, table.accepts, addresses)
+
+        await group.start("Anna", as_known_to("Anna"))
+        carla = await group.start("Carla", as_known_to("Carla"))
+        advertised = Address(HOST, group.ports["Anna"])
+        group.nursery.start_soon(carla.runtime.mesh.dial_group_member, identity("Anna"), advertised)
+        await wait_for(carla, lambda view: view.me >= 0 and not view.offline)
+
+
+async def test_newcomer_who_sits_before_catching_up_gets_the_seat_afterwards(
+    tmp_path: Path,
+) -> None:
+    async with running_group(tmp_path) as group:
+        await group.start("Anna", table := group.table("Anna"))
+        carla = await group.start("Carla", group.table("Carla", "Anna"))
+        await wait_for(carla, lambda view: view.offer)
+        await group.press_continue("Carla")
+        await carla.runtime.ended.wait()
+        await group.stop("Anna")
+        runtime = (await group.next_table("Carla", carla)).runtime
+        assert runtime.replica.player is None
+        sender, results = trio.open_memory_channel[SubmissionResult | None](1)
+        runtime.submit_nowait(Sit(0), sender.send_nowait)
+        await group.start("Anna", table)
+        result = await results.receive()
+        assert result is not None
+        assert not result.receipt.code, result
+        assert result.height > 0
+
+
+async def test_newcomer_that_has_not_caught_up_can_neither_offer_nor_continue_the_table(
+    tmp_path: Path,
+) -> None:
+    async with running_group(tmp_path) as group:
+        await group.start("Anna", group.table("Anna"))
+        carla = await group.start("Carla", group.table("Carla", "Anna"))
+        await wait_for(carla, lambda view: view.offer)
+        await group.press_continue("Carla")
+        await carla.runtime.ended.wait()
+        await group.stop("Anna")
+        newcomer = await group.next_table("Carla", carla)
+        ben = await visit(group.nursery, newcomer.place.invite(), "Ben", KEYS["Ben"])
+        assert not (await ben.hear(lambda presence: presence.table)).online
+        with pytest.raises(OperatorError, match="still catching up"):
+            await group.press_continue("Carla")

@@ -1,0 +1,390 @@
+"""Removals, forgeries, crashes and new devices, with real nodes (PROTOCOL 15)."""
+
+import shutil
+from pathlib import Path
+from typing import Any
+
+import pytest
+import trio
+from msgspec.structs import replace
+
+from node.control.requests import (
+    GetStandings,
+    LetBack,
+    NextGame,
+    RemovePlayer,
+)
+from node.errors import OperatorError
+from node.game.craps.bets import CrapsBet
+from node.game.operations import PlaceBet, Roll, Sit
+from node.game.params import encode_params
+from node.group.roster import Entry, Roster, save_roster
+from node.group.seating import NewTable
+from node.group.stored_tables import store_new_table
+from node.lifecycle.node import Joining, NodeOptions
+from node.lifecycle.open_table import OpenTable
+from node.network.invite import parse_invite
+from node.replica.membership import SetLocked, new_member
+from node.results.result_store import Source
+from node.results.stored_games import delete_files
+from node.results.summary import Status
+from node.storage.config import DataDir
+from node.storage.table_file import Table, load_table, member_of
+from node.storage.watermark import SigningWatermark
+from tests.node.group.groups import PARAMS, Player, end_game, party, start, together
+from tests.node.group.lobbies import visit
+from tests.node.group.test_group import names
+from tests.node.results.stalled_tables import forge_result
+from tests.node.results.test_result_keeper import until, withhold_reveals
+from tests.node.results.test_score_of_nodes import play
+
+pytestmark = pytest.mark.slow
+
+
+def table_of(player: Player) -> OpenTable:
+    assert player.node.table is not None
+    return player.node.table
+
+
+def friends(player: Player) -> list[str]:
+    return sorted(entry.name for entry in table_of(player).place.group.roster.entries)
+
+
+async def restart(player: Player) -> None:
+    table = table_of(player).runtime.table
+    await player.go_home()
+    player.node.resume(player.config, table)
+    await player.view()
+
+
+async def plan_after(player: Player) -> NewTable:
+    group = parse_invite(await player.link()).group
+    return NewTable(name="Friday", params=encode_params(PARAMS), group=group)
+
+
+async def test_key_planted_in_a_forged_result_gains_nothing(tmp_path: Path) -> None:
+    async with party(tmp_path) as group:
+        mal, eve = await group.player("Mal"), await group.player("Eve")
+        ann = await group.player("Ann", options=NodeOptions(votes=False))
+        ann.join(await mal.host())
+        await start(mal, ann)
+        await ann.control.submit([Sit(0)])
+        table, state = table_of(ann).runtime.table, table_of(ann).runtime.replica.final
+        game, membership, keys = (
+            state.game.fork(),
+            state.membership.fork(),
+            member_of(eve.keys, "Eve"),
+        )
+        planted = new_member(
+            keys.identity, "Eve", keys.consensus_key, keys.dealing_key, votes=True, stack=1_000
+        )
+        membership.approve(membership.validator_slots[0], planted)
+        game.use_private_caches()
+        game.begin_block(state.height + 1, state.time_ms + 1, can_close=False)
+        game.admit(1_000)
+        game.end_block()
+        state = replace(state, game=game, membership=membership)
+        forged = forge_result(table, [mal.keys.consensus], state, 10**9)
+
+        plan = await plan_after(ann)
+        await mal.go_home()
+        await mal.host(plan)
+        await start(mal)
+        assert mal.node.results.add(forged, Source.OWN)
+        await until(lambda: ann.node.results.verified(table.chain_id) == forged)
+        assert "Eve" in {
+            row.name for row in (await ann.control.call(GetStandings())).history.players
+        }
+        await mal.go_home()
+        await ann.go_home()
+        invite = parse_invite(link := await ann.host(plan))
+        await start(ann)
+        stranger = await visit(group.nursery, invite, "Eve", eve.keys)
+        assert "no longer valid" in await stranger.ask(replace(invite, secret=b""))
+        assert not (await stranger.hear()).table
+        eve.join(link)
+        (request,) = (await ann.view(lambda view: view.join_requests)).join_requests
+        assert (request.approved, friends(ann)) == (False, ["Mal"])
+
+
+async def test_roll_that_a_removed_validator_withholds_is_on_hold_until_its_shares_arrive(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("node.group.table_place.PENDING_ROLL_SECONDS", 1)
+    async with party(tmp_path) as group:
+        ann, mal = await group.table("Ann", "Mal")
+        old = table_of(ann).runtime
+        for player in (ann, mal):  # If Mal's honest node had the shares, it would settle the roll.
+            withhold_reveals(table_of(player).runtime, monkeypatch)
+        monkeypatch.setattr(table_of(mal).place._exchange, "supplied", lambda _: [])
+        await play(ann.control, Sit(0), PlaceBet(0, CrapsBet.PASS, 0, 100))
+        await until(lambda: bool(old.replica.final.beacon.can_close()))
+        await play(ann.control, Roll(0))
+        await until(lambda: bool(old.replica.final.closed))
+        assert (await ann.control.call(RemovePlayer("Mal"))).continues
+        assert not old.is_suspended
+        view = await together(ann, after=old.table.chain_id.hex())
+        assert (names(view), view.own.stack) == (["Ann"], 900)
+        assert "on hold" in view.next_game.cashed_out[0]
+
+        def status() -> Status:
+            result = ann.node.results.get(old.table.chain_id)
+            assert result is not None
+            return result.summary.status
+
+        assert status() == Status.ROLL_PENDING
+        await restart(mal)
+        await until(lambda: status() != Status.ROLL_PENDING)
+        assert (await mal.view()).offer is None
+
+
+async def test_suspension_survives_a_restart_and_ends_with_let_back_in(tmp_path: Path) -> None:
+    async with party(tmp_path) as group:
+        ann, cy, mal = await group.table("Ann", "Cy", "Mal")
+        await ann.control.call(RemovePlayer("Mal"))
+        await restart(ann)
+        old = await together(ann, cy, mal)
+        assert (table_of(ann).runtime.is_suspended, old.removed_names) == (True, ("Mal",))
+        assert "You removed Mal" in ann.node.notices.warnings[0]
+        await cy.view(lambda view: view.next_game.is_possible)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(cy.control.submit, [SetLocked(1)])
+            await trio.sleep(1)
+            assert not table_of(cy).runtime.replica.final.membership.is_locked
+            await ann.control.call(LetBack("Mal"))
+        view = await cy.view(lambda view: not view.next_game.is_possible)
+        assert (view.chain, ann.node.notices.warnings) == (old.chain, ())
+
+
+async def test_beside_a_removed_key_a_newcomer_is_warned_and_takes_no_vote_or_seat(
+    tmp_path: Path,
+) -> None:
+    async with party(tmp_path) as group:
+        ann, cy = await group.table("Ann", "Cy")
+        await ann.control.submit([Sit(0)])
+        mal, old, plan = (
+            await group.player("Mal"),
+            table_of(ann).runtime.table,
+            await plan_after(cy),
+        )
+        await ann.go_home()
+        await cy.go_home()
+        mal.join(await cy.host(plan))
+        await start(cy, mal)
+        roster = Roster(
+            (Entry.of(member_of(cy.keys, "Cy")),), (Entry.of(member_of(mal.keys, "Mal")),)
+        )
+        save_roster(ann.data_dir.roster(old.descriptor.group), roster)
+        ann.node.resume(ann.config, old)
+        await ann.view(lambda view: view.offer)
+        await ann.control.call(NextGame())
+        await mal.approve("Ann")
+        await together(ann, cy, after=old.chain_id.hex())
+        await until(lambda: bool(ann.node.notices.warnings))
+        assert "You removed Mal, but they are at this table" in ann.node.notices.warnings[0]
+        await ann.view(lambda view: not view.next_game.is_seating)
+        await trio.sleep(1)
+        await ann.control.submit([SetLocked(0)])  # Whatever she submitted before is now final.
+        view, members = await ann.view(), table_of(ann).runtime.replica.final.membership
+        assert (view.own.seated, members.members[view.me].wants_vote) == (False, 0)
+        await ann.control.call(LetBack("Mal"))
+        await until(lambda: table_of(ann).runtime.replica.final.membership.may_approve(view.me))
+
+
+async def test_player_who_missed_a_newcomer_needs_one_click(tmp_path: Path) -> None:
+    async with party(tmp_path) as group:
+        ann, bob, cy, dee = await group.table("Ann", "Bob", "Cy", "Dee")
+        eve = await group.player("Eve", options=NodeOptions(votes=False))
+        eve.join(await ann.link())
+        for player in (ann, bob, dee):
+            await player.approve("Eve")
+        await together(ann, bob, cy, dee, eve)
+        assert "Eve" not in friends(cy)
+        old = await end_game(ann, bob, cy, dee, eve)
+        voters = "Only Ann, Bob, Cy and Dee vote now. Any computer can later."
+        assert (await ann.view()).next_game.notes == (voters,)
+        assert (await cy.view()).next_game.notes == ("Not yet approved by you: Eve.", voters)
+        for player in (ann, bob, cy, dee, eve):
+            await player.control.call(NextGame(action="new"))
+        await together(ann, bob, cy, dee, eve, after=old)
+        assert (friends(cy), friends(eve)) == (
+            ["Ann", "Bob", "Dee", "Eve"],
+            ["Ann", "Bob", "Cy", "Dee"],
+        )
+
+
+async def test_two_halves_of_a_group_meet_with_one_click_each(tmp_path: Path) -> None:
+    async with party(tmp_path) as group:
+        halves = [await group.player(name) for name in ("Ann", "Bob", "Cy", "Dee")]
+        ann, bob, cy, dee = halves
+        plan = NewTable(name="Friday", params=encode_params(PARAMS), group=bytes(range(16)))
+        for host, friend in ((ann, bob), (cy, dee)):
+            friend.join(await host.host(plan))
+            await start(host, friend)
+            for player in (host, friend):
+                await player.go_home()
+        link = await ann.host(plan)
+        for player in (bob, cy, dee):
+            player.join(link)
+        lobby = await dee.lobby(lambda lobby: len(lobby.players) == 4)
+        assert lobby.agreement.notes == ("New to you: Ann and Bob.",)
+        await start(*halves)
+        assert (friends(bob), friends(dee)) == (["Ann", "Cy", "Dee"], ["Ann", "Bob", "Cy"])
+
+
+@pytest.mark.parametrize("copies_id", [False, True])
+async def test_strangers_table_of_the_same_name_is_another_group_or_brings_a_warning(
+    tmp_path: Path, copies_id: bool
+) -> None:
+    async with party(tmp_path) as group:
+        (ann, bob), mal = await group.table("Ann", "Bob"), await group.player("Mal")
+        plan, old = await plan_after(ann), table_of(ann).runtime.table
+        await ann.go_home()
+        ann.join(await mal.host(plan if copies_id else None))
+        assert (await ann.lobby()).agreement.notes == ("New to you: Mal.",)
+        warnings = ann.node.notices.warnings
+        assert ["you have not played" in text for text in warnings] == [True] * copies_id
+        if not copies_id:
+            await start(mal, ann)
+        await ann.go_home()
+        await mal.go_home()
+        ann.node.resume(ann.config, old)
+        await together(ann, bob)
+        mal.join(await ann.link())
+        (request,) = (await ann.view(lambda view: view.join_requests)).join_requests
+        assert (request.approved, friends(ann)) == (False, ["Bob"])
+
+
+def crash_when_storing(player: Player, patch: pytest.MonkeyPatch, *, has_stored: bool) -> None:
+    """End the player's activity just before or after its next table is stored."""
+
+    def store_or_crash(data_dir: DataDir, table: Table, **options: Any) -> None:
+        if data_dir != player.data_dir or has_stored:
+            store_new_table(data_dir, table, **options)
+        if data_dir == player.data_dir:
+            raise OperatorError("the battery is empty")
+
+    patch.setattr("node.group.open_group.store_new_table", store_or_crash)
+
+
+@pytest.mark.parametrize("has_stored", [False, True])
+async def test_others_start_without_a_host_that_crashes_and_it_returns_by_join(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_stored: bool
+) -> None:
+    async with party(tmp_path) as group:
+        players = await group.table("Ann", "Bob", "Cy")
+        host, *others = sorted(players, key=lambda player: player.keys.identity.public_key)
+        old = await end_game(*players)
+        crash_when_storing(host, monkeypatch, has_stored=has_stored)
+        for player in players:
+            await player.control.call(NextGame(action="new"))
+        assert "battery" in await host.error()
+        for player in others:
+            await player.view(lambda view: view.next_game.waiting_for == (host.name,))
+        await others[0].control.call(NextGame(action="start"))
+        await others[1].view(lambda view: view.next_game.must_confirm)
+        await others[1].agree()
+        new = await together(*others, after=old)
+        current = host.data_dir.current()
+        assert current is not None
+        assert (current.root.name != old) == has_stored
+        host.node.resume(host.config, load_table(current.table))
+        await host.view(lambda view: view.offer)
+        await host.control.call(NextGame())
+        await host.view(lambda view: view.chain == new.chain)
+        await together(*players)
+
+
+@pytest.mark.parametrize("has_file", [False, True])
+@pytest.mark.parametrize("others_wait", [False, True])
+async def test_founder_that_crashes_after_signing_is_shown_join(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, others_wait: bool, has_file: bool
+) -> None:
+    async with party(tmp_path) as group:
+        players = await group.table("Ann", "Bob", "Cy")
+        *others, founder = sorted(players, key=lambda player: player.keys.identity.public_key)
+        old, first = await end_game(*players), table_of(founder).runtime.table
+        crash_when_storing(founder, monkeypatch, has_stored=False)
+        for player in players:
+            await player.control.call(NextGame(action="new"))
+        assert "battery" in await founder.error()
+        new = await together(*others, after=old)
+        assert len(new.players) == 3
+        if has_file:  # It crashed just before it made the table current.
+            table = table_of(others[0]).runtime.table
+            monkeypatch.undo()
+            store_new_table(founder.data_dir, table)
+        if not others_wait:
+            for player in others:
+                await player.control.call(NextGame())
+            new = await together(*others, after=new.chain)
+        founder.node.resume(founder.config, first)
+        assert (await founder.view(lambda view: view.offer)).chain == old
+        await founder.control.call(NextGame())
+        assert (await together(*players, after=old)).chain == new.chain
+        await others[0].control.submit([SetLocked(1)])
+
+
+async def test_new_laptop_needs_clicks_and_keeps_its_players_row(tmp_path: Path) -> None:
+    async with party(tmp_path) as group:
+        ann, bob = await group.table("Ann", "Bob")
+        laptop, link = await group.player("Bob", "new"), await ann.link()
+        laptop.join(link)
+        assert "already uses this name" in await laptop.error()
+        old = (await ann.view()).chain
+        await bob.go_home()
+        await ann.control.call(RemovePlayer("Bob"))
+        await together(ann, after=old)
+        laptop.join(link)
+        (request,) = (await ann.view(lambda view: view.join_requests)).join_requests
+        assert (request.note, request.approved) == ("removed earlier", False)
+        await ann.approve("Bob")
+        await together(ann, laptop)
+        rows = (await ann.control.call(GetStandings())).history.players
+        assert sorted((row.name, len(row.devices)) for row in rows) == [("Ann", 1), ("Bob", 2)]
+
+
+async def test_new_laptop_in_a_lobby_replaces_the_old_one_on_the_roster(tmp_path: Path) -> None:
+    async with party(tmp_path) as group:
+        ann, bob = await group.table("Ann", "Bob")
+        laptop, plan = await group.player("Bob", "new"), await plan_after(ann)
+        await ann.go_home()
+        await bob.go_home()
+        laptop.join(await ann.host(plan))
+        lobby = await ann.lobby(lambda lobby: len(lobby.players) == 2)
+        assert lobby.agreement.notes == ("Is this Bob, on a new device?",)
+        await start(ann, laptop)
+        assert table_of(ann).place.group.roster.entries == (
+            Entry.of(member_of(laptop.keys, "Bob")),
+        )
+
+
+@pytest.mark.parametrize("loss", ["deleted table", "older backup", "everything but the keys"])
+async def test_table_that_is_joined_again_is_never_voted_at_with_a_new_watermark(
+    tmp_path: Path, loss: str
+) -> None:
+    async with party(tmp_path) as group:
+        ann, bob = await group.table("Ann", "Bob")
+        old, backup = await end_game(ann, bob), tmp_path / "backup"
+        shutil.copytree(bob.data_dir.root, backup, ignore=shutil.ignore_patterns("*lock"))
+        for player in (ann, bob):
+            await player.control.call(NextGame(action="new"))
+        chain_id = bytes.fromhex((await together(ann, bob, after=old)).chain)
+        await bob.control.submit([Sit(0)])
+        await bob.go_home()
+        root = bob.data_dir.table_dir(chain_id).root
+        voted = SigningWatermark(root, chain_id).position
+        if loss == "deleted table":
+            delete_files(bob.data_dir, chain_id)
+        else:
+            if loss == "everything but the keys":
+                shutil.rmtree(backup)
+            backup.mkdir(exist_ok=True)
+            bob.data_dir = DataDir(backup)
+            await bob.start()
+        bob.join(await ann.link())
+        await bob.node.stage.wait_for(lambda stage: not isinstance(stage, Joining))
+        watermark = SigningWatermark(bob.data_dir.table_dir(chain_id).root, chain_id)
+        floor = watermark.signing_floor((0, 0)).view
+        assert floor is None or (loss == "deleted table" and floor >= voted[1] > 0)
+        assert (await bob.view(lambda view: view.own.seated)).chain == chain_id.hex()

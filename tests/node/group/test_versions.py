@@ -1,0 +1,106 @@
+"""A notice appears when versions of BitCraps differ, and strangers cannot fake that."""
+
+from dataclasses import replace
+from pathlib import Path
+
+import msgspec
+import pytest
+import trio
+
+from node.cli.main import run_command
+from node.game.params import GameParams, encode_params
+from node.group.presence import parse_presence
+from node.network.invite import INVITE_PREFIX, Invite, format_invite, parse_invite
+from node.replica.genesis import RULES_VERSION
+from node.runtime.reporting import table_view
+from node.storage.keystore import VERSION, credentials_of
+from node.terminal.status_text import waiting_changes
+from node.terminal.table_text import member_notices
+from node.views.versions import OTHER_RULES_REFUSAL
+from node.views.wording import as_sentence
+from tests.node.group.groups import party, start
+from tests.node.group.lobbies import KEYS, LOOPBACK, visit
+from tests.node.processes import new_data_dir
+from tests.node.runtime.test_runtime_table import (
+    FullMember,
+    MemberNode,
+    started,
+    wait_for_view,
+)
+from tests.node.tables import make_table
+from transport.base import Counters
+from transport.endpoint import LinkListener
+from transport.link import Link
+
+NEWER_RULES = (RULES_VERSION + 1, 9, 0, 0)
+RELEASE = ".".join(map(str, VERSION[1:]))
+
+
+@pytest.mark.slow
+async def test_linked_members_with_different_releases_both_see_who_should_update(
+    tmp_path: Path,
+) -> None:
+    notice = (
+        f"different versions of BitCraps can slow or stop the game: player 0 ({RELEASE}) should "
+        "update to the version that player 1 has (9.1.2)"
+    )
+    seating = make_table(2, params=encode_params(GameParams()))
+    members = FullMember(tmp_path, *seating, 0), MemberNode(tmp_path, *seating, 1)
+    async with started(members, start=[0]) as nursery:
+        before = table_view(members[0].runtime)
+        assert not before.version_text
+        members[1].credentials = replace(members[1].credentials, version=(RULES_VERSION, 9, 1, 2))
+        await nursery.start(members[1].run)
+        for member in members:
+            view = await wait_for_view(member, lambda view: view.version_text != "")
+            assert as_sentence(notice) in member_notices(view)
+            assert as_sentence(notice) in waiting_changes(before, view)
+        assert (await members[0].node.at_table()).diagnose().player.endswith(notice)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("has_started", [False, True])
+async def test_other_rules_are_reported_only_for_holders_of_the_invite(
+    tmp_path: Path, has_started: bool
+) -> None:
+    async with party(tmp_path) as group:
+        ann = await group.player("Ann")
+        invite = parse_invite(await ann.host())
+        if has_started:
+            await start(ann)
+        for name, secret in (("stranger", b"x" * 16), ("nearby", b""), ("ben", invite.secret)):
+            assert not (await ann.node.place()).version_text
+            peer = await visit(group.nursery, invite, name, version=NEWER_RULES)
+            assert (
+                await peer.ask(msgspec.structs.replace(invite, secret=secret))
+                == OTHER_RULES_REFUSAL
+            )
+        shown = (await ann.view()).version_text if has_started else (await ann.lobby()).warning
+        assert shown == (
+            f"different versions of BitCraps cannot play together: Ann ({RELEASE}, rules "
+            f"{RULES_VERSION}) should update to the version that ben has (9.0.0, rules "
+            f"{RULES_VERSION + 1})"
+        )
+
+
+@pytest.mark.slow
+async def test_join_with_an_invite_for_other_rules_tells_both_the_player_and_the_host(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    group, secret, requests = bytes(16), b"s" * 16, []
+
+    async def record_request(link: Link) -> None:
+        request = parse_presence((await link.receive())[0], link.peer)
+        requests.append((request.sender.member.nickname, request.secret, link.peer_version))
+
+    host = replace(credentials_of(KEYS[0]), version=NEWER_RULES)
+    listener = LinkListener(host, group, lambda _: True, Counters(), record_request)
+    async with trio.open_nursery() as nursery:
+        [address] = await nursery.start(listener.serve, LOOPBACK)
+        text = format_invite(Invite(group, host.identity, secret, (str(address),)))
+        text = text.replace(INVITE_PREFIX, f"bitcraps{NEWER_RULES[0]}:")
+        argv = ["join", "--data", str(new_data_dir(tmp_path / "ben")), text]
+        assert await trio.to_thread.run_sync(run_command, argv) == 2
+        nursery.cancel_scope.cancel()
+    assert "you need to update BitCraps" in capsys.readouterr().err
+    assert requests == [("ben", secret, VERSION)]
