@@ -37,6 +37,7 @@ from netsim.cluster.genesis import build_signed_table, member_keys
 from node.clock import monotonic_ms
 from node.game.params import GameParams, encode_params
 from node.network.bluetooth import BleLinks
+from node.network.mesh import LinkSetup
 from node.replica.effects import PeerId, ReplicaEffect
 from node.replica.replica import Replica
 from node.runtime.events import VIEW_EVENTS
@@ -132,7 +133,7 @@ async def run_node(
         replica.sizes = run.sizes
         links = BleLinks(adapter, credentials, table.descriptor.group, table.chain_id)  # type: ignore[arg-type]  # a model
         runtime = ProtocolRuntime(
-            replica, journal, table, credentials, local_links=links,
+            replica, journal, table, LinkSetup(credentials, links),
             wall_ms=lambda: START_WALL_MS + monotonic_ms(),
         )  # fmt: skip
         async with trio.open_nursery() as nursery:

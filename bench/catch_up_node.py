@@ -13,6 +13,7 @@ from consensus.crypto.signing import key_id
 from consensus.protocol.effects import Now
 from consensus.protocol.messages import FrameType
 from node.game.operations import Sit
+from node.network.mesh import LinkSetup
 from node.replica.effects import PeerId, ReplicaEffect
 from node.replica.replica import Replica
 from node.runtime.runtime import ProtocolRuntime, replica_setup
@@ -58,7 +59,7 @@ class CatchingUpNode:
             )
 
         self.runtime = ProtocolRuntime(
-            resume(), self.journal, table, credentials_of(keys[index]), resume=resume
+            resume(), self.journal, table, LinkSetup(credentials_of(keys[index])), resume=resume
         )
         self.listen = Address("127.0.0.1", config["ports"][index])
         self._start_mib, self._start_s = rss_mib(), time.process_time()

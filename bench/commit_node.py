@@ -18,6 +18,7 @@ from consensus.protocol.effects import LogRecord
 from node.game.craps.bets import POINTS, CrapsBet
 from node.game.operations import CreateSession, Operation, PlaceBet, Reduce, Sit, TakeDown
 from node.game.registry import CRAPS
+from node.network.mesh import LinkSetup
 from node.replica.effects import PeerId, SubmissionResult
 from node.replica.key_ring import EpochKeys
 from node.replica.replica import Replica
@@ -114,7 +115,9 @@ class MeasuredNode:
         )
         replica = Replica(setup, self.journal.load(), self.journal.block)
         journal = CountedJournal(self.journal, self.counts)
-        self.runtime = ProtocolRuntime(replica, journal, table, credentials_of(keys[index]))
+        self.runtime = ProtocolRuntime(
+            replica, journal, table, LinkSetup(credentials_of(keys[index]))
+        )
         self.listen = Address("127.0.0.1", config["ports"][index])
 
     def _verify(self, key: PublicKey, message: bytes, signature: bytes) -> bool:

@@ -26,6 +26,7 @@ from bench.table import PARAMS, make_keys, make_table
 from consensus.crypto.signing import key_id
 from consensus.encoding import digest
 from consensus.protocol.validators import quorum
+from node.network.mesh import LinkSetup
 from node.replica.genesis import Join
 from node.replica.membership import Admit
 from node.replica.replica import Replica
@@ -58,7 +59,9 @@ async def start_table(
         journal = NodeJournal(folder, table.chain_id, key_id(own_keys.identity.public_key))
         stack.enter_context(closing(journal))
         replica = Replica(replica_setup(table, own_keys), journal.load(), journal.block)
-        runtimes.append(ProtocolRuntime(replica, journal, table, credentials_of(own_keys)))
+        runtimes.append(
+            ProtocolRuntime(replica, journal, table, LinkSetup(credentials_of(own_keys)))
+        )
         await nursery.start(runtimes[-1].run, Address("127.0.0.1", port))
     for number in range(former):
         absent = Keys(digest("former", number.to_bytes(2)))

@@ -27,6 +27,7 @@ from bench.table import BANK, BUY_IN, make_keys, make_table
 from consensus.crypto.signing import key_id
 from node.game.params import KB_PER_MINUTE_MAX, GameParams
 from node.network.interfaces import reserve_port
+from node.network.mesh import LinkSetup
 from node.recording.recorder import RecordedReplica, RecordingTape
 from node.recording.ring_buffer import RING_DIR, RecordingRing
 from node.replica.replica import Replica
@@ -68,7 +69,9 @@ class _BenchNode:
             tape = RecordingTape(ring.append)
             ring.get_report = tape.encode_reports
             replica = RecordedReplica(tape, *resumed) if self.is_recording else Replica(*resumed)
-            runtime = ProtocolRuntime(replica, store, self.table, credentials_of(self.keys))
+            runtime = ProtocolRuntime(
+                replica, store, self.table, LinkSetup(credentials_of(self.keys))
+            )
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(ring.run)
                 await nursery.start(runtime.run, Address(HOST, self.port))

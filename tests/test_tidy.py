@@ -91,7 +91,7 @@ LAYERS: dict[str, tuple[str, ...]] = {
     "node/network": NETWORK,
     "node/proofs": PROOFS,
     "node/analysis": ("node.analysis", "node.recording", "node.views", "transport.link", *PROOFS),
-    "node/runtime": ("node.results.result_store", *RUNTIME),
+    "node/runtime": RUNTIME,
     "node/results": RESULTS,
     "node/group": GROUP,
     "node/lifecycle": LIFECYCLE,

@@ -14,11 +14,11 @@ from netsim.model.process import Process
 from netsim.tiers.computer import Computer
 from netsim.tiers.node_pace import Wait
 from netsim.tiers.node_tables import ObservedTables
+from node.network.mesh import LinkSetup
 from node.replica.effects import PeerId, ReplicaEffect
 from node.replica.replica import Replica
 from node.runtime.runtime import Journal, ProtocolRuntime
 from node.storage.table_file import Table
-from transport.link import Credentials
 
 LONG_WAIT_SECONDS = 1.0
 """A wait of this length for the result of an action or a roll counts as noticeable to a player."""
@@ -67,13 +67,13 @@ class SimulatedRuntime(ProtocolRuntime):
         replica: Replica,
         journal: Journal,
         table: Table,
-        credentials: Credentials,
+        links: LinkSetup,
         **options: Any,  # noqa: ANN401
     ) -> None:
         """Create a `ProtocolRuntime` that runs on `computer`, and reports to `tables`."""
         process = computer.process
         observed = ObservedJournal(journal, process, self._on_durable)
-        super().__init__(replica, observed, table, credentials, **options)
+        super().__init__(replica, observed, table, links, **options)
         self._computer, self._tables = computer, tables
         self._wait_is_long_at: float | None = None
         wait = self._wakeup.wait

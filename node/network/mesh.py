@@ -18,6 +18,7 @@ from functools import partial
 from typing import Protocol, TypeAlias
 
 import trio
+from msgspec import Struct
 
 from consensus.protocol.messages import FrameType
 from node.errors import trying_to
@@ -130,6 +131,22 @@ LocalLinkFactory: TypeAlias = Callable[[bytes, bytes], LocalLinkProvider]
 """Creates the local link provider for the given Noise prologue and chain id."""
 
 
+class LinkSetup(Struct, frozen=True):
+    """How a node links to its peers.
+
+    Attributes:
+        credentials: This node's keys for link handshakes.
+        local_links: Also reaches the members nearby, such as over Bluetooth.
+        internet: Also reaches the members through these brokers.
+        group_links: Serves the nodes of the same group that are not at this table.
+    """
+
+    credentials: Credentials
+    local_links: LocalLinkProvider | None = None
+    internet: InternetSettings | None = None
+    group_links: GroupLinks = NO_GROUP_LINKS
+
+
 class Mesh:
     """Maintains one link to every other reachable member, over the best path that it finds."""
 
@@ -138,13 +155,10 @@ class Mesh:
         table: Table,
         contacts: Sequence[Contact],
         book: AddressBook,
-        credentials: Credentials,
+        links: LinkSetup,
         wake: Callable[[], None],
         *,
         wakeup: Wakeup | None = None,
-        local_links: LocalLinkProvider | None = None,
-        internet: InternetSettings | None = None,
-        group_links: GroupLinks = NO_GROUP_LINKS,
     ) -> None:
         """Create the mesh. It opens no links until `run` is called.
 
@@ -152,23 +166,21 @@ class Mesh:
             table: The table. Links are bound to its group, and handshakes name its chain id.
             contacts: The members, including this node.
             book: The members' addresses.
-            credentials: This node's keys for link handshakes.
+            links: How this node links to its peers.
             wake: Called from any task, possibly often, when frames or link changes are ready.
             wakeup: The event loop's wakeup. With it, the event loop reads link sockets directly.
-            local_links: Also reaches the members nearby, such as over Bluetooth.
-            internet: Also reaches the members through these brokers.
-            group_links: Serves the nodes of the same group that are not at this table.
         """
         self.counters = Counters()
         self.changes: list[tuple[PeerId, bool]] = []
         """Link changes that `take_changes` has not returned yet, as (peer, is_up) pairs."""
-        self.local_links, self.internet = local_links, internet
+        internet, group_links = links.internet, links.group_links
+        self.local_links, self.internet = links.local_links, internet
         self.is_relay_only = internet is not None and bool(internet.relay_only)
         """True if this node hides its address, and so neither listens nor dials directly."""
         self._group_links = group_links
         self._chain_id, self._group = table.chain_id, table.descriptor.group
         self._book = book
-        self._credentials = credentials = replace(credentials, chain_id=table.chain_id)
+        self._credentials = credentials = replace(links.credentials, chain_id=table.chain_id)
         self._wake, self._wakeup = wake, wakeup
         self._handlers: dict[int, tuple[FrameHandler, float]] = {}
         self._link_hooks: list[Callable[[trio.Nursery, Channel], None]] = []

@@ -11,7 +11,7 @@ import operator
 import os
 import time
 from collections import deque
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Container, Iterable, Sequence
 from functools import partial
 from typing import Protocol, assert_never
 
@@ -33,8 +33,7 @@ from node.errors import ErrorCode, OperatorError, RemovedError, TableClosedError
 from node.game.receipts import Receipt, ReceiptCode, RollResult
 from node.network.address_book import AddressBook, genesis_entries
 from node.network.announcer import AddressAnnouncer
-from node.network.group_links import NO_GROUP_LINKS, GroupLinks
-from node.network.mesh import Contact, LocalLinkProvider, Mesh
+from node.network.mesh import Contact, LinkSetup, Mesh
 from node.replica.effects import (
     BlockExecuted,
     DiceRevealed,
@@ -50,7 +49,6 @@ from node.replica.membership import MEMBER_OPERATIONS, genesis_members
 from node.replica.mempool import AnyOperation
 from node.replica.peer_budget import Stopwatch
 from node.replica.replica import Replica, Setup
-from node.results.result_store import ResultStore
 from node.runtime.departure import Departure
 from node.runtime.events import (
     BlockFinalized,
@@ -64,13 +62,11 @@ from node.runtime.health import HealthMonitor
 from node.runtime.peer_limits import PeerLimits
 from node.runtime.statistics import RuntimeCounters
 from node.runtime.submissions import Callback, PendingSubmissions
-from node.storage.internet import InternetSettings
 from node.storage.keystore import Keys
 from node.storage.table_file import Table, params_of
-from node.views.table import PlayerViews
+from node.views.table import Carried, PlayerViews
 from node.watched import Watched
 from transport.base import Address
-from transport.link import Credentials
 from transport.wakeup import Wakeup
 
 log = logging.getLogger(__name__)
@@ -142,10 +138,11 @@ class ProtocolRuntime:
         replica: Replica,
         journal: Journal,
         table: Table,
-        credentials: Credentials,
+        links: LinkSetup,
         *,
         events: EventDispatcher | None = None,
-        results: ResultStore | None = None,
+        carried: Callable[[], Carried] = dict,
+        earlier_players: Callable[[], Container[str]] = tuple,
         book: AddressBook | None = None,
         wall_ms: Callable[[], int] = wall_clock_ms,
         resume: Callable[[], Replica] | None = None,
@@ -153,9 +150,6 @@ class ProtocolRuntime:
         on_sync: Callable[[Now, int], None] = lambda _start, _duration_ms: None,
         counters: RuntimeCounters | None = None,
         rolls: Iterable[RollResult] = (),
-        local_links: LocalLinkProvider | None = None,
-        internet: InternetSettings | None = None,
-        group_links: GroupLinks = NO_GROUP_LINKS,
     ) -> None:
         """Take ownership of a replica. From now on only the runtime passes inputs to it.
 
@@ -163,9 +157,10 @@ class ProtocolRuntime:
             replica: The replica, not yet started.
             journal: Stores the replica's records.
             table: The table file's contents.
-            credentials: This node's keys for link handshakes.
+            links: How this node links to its peers.
             events: Receives the table's events.
-            results: The results of the player's games, which give the totals of a continued game.
+            carried: Returns the players' totals from the other tables of a continued game.
+            earlier_players: Returns the `name_key` of everyone who has played in the group before.
             book: The members' addresses. Defaults to those in the table file.
             wall_ms: Returns the wall-clock time in milliseconds.
             resume: Builds a new replica from the journal.
@@ -174,20 +169,14 @@ class ProtocolRuntime:
             on_sync: Called after each write to the disk, with its start and its duration in ms.
             counters: Counters restored from earlier runs of the node.
             rolls: Rolls settled before this start.
-            local_links: See `Mesh`.
-            internet: See `Mesh`.
-            group_links: See `Mesh`.
         """
         self.table = table
         self._wakeup = Wakeup()
         self.book = book or AddressBook(table.chain_id, genesis_entries(table))
         contacts = [Contact(slot, *member) for slot, member in enumerate(self.book.members)]
-        self.mesh = Mesh(
-            table, contacts, self.book, credentials, self._wakeup.wake, wakeup=self._wakeup,
-            local_links=local_links, internet=internet, group_links=group_links,
-        )  # fmt: skip
+        self.mesh = Mesh(table, contacts, self.book, links, self._wakeup.wake, wakeup=self._wakeup)
         self.events = EventDispatcher() if events is None else events
-        self.results = results
+        self.earlier_players = earlier_players
         self.members_changed = Watched(0)
         """A counter that grows when the membership changes, so that tasks can wait for that.
 
@@ -210,7 +199,7 @@ class ProtocolRuntime:
         self._journal = journal
         self._wall_ms = wall_ms
         self.counters = counters or RuntimeCounters()
-        self.counters.history.owner = credentials.identity.hex()
+        self.counters.history.owner = links.credentials.identity.hex()
         self.peer_limits = PeerLimits(self.mesh, self.events, self.counters)
         self.health = HealthMonitor(self.events)
         self.announcer = AddressAnnouncer(self.book, self.mesh)
@@ -219,7 +208,6 @@ class ProtocolRuntime:
         self._guest_actions = GuestActions(self._wakeup.wake)
         self.departure = Departure(lambda: self.replica, self.mesh.is_up, self.submit)
         self.rolls: deque[RollResult] = deque(rolls, maxlen=ROLLS_KEPT)
-        carried = partial(results.carried, table.descriptor, table.chain_id) if results else dict
         self.player_views = PlayerViews(table.descriptor, carried)
         self._scope = trio.CancelScope()
         self._last_membership: tuple[object, ...] = (None, None, None)

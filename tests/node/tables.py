@@ -11,7 +11,7 @@ from typing import Any, TypeAlias
 from netsim.cluster.genesis import build_signed_table, member_keys
 from node.network.address_book import AddressBook, genesis_entries
 from node.network.interfaces import PORTS
-from node.network.mesh import Contact, Mesh
+from node.network.mesh import Contact, LinkSetup, Mesh
 from node.storage.config import Config
 from node.storage.keystore import Keys, credentials_of
 from node.storage.table_file import Table
@@ -69,4 +69,4 @@ def make_mesh(table: Table, keys: Keys, wake: Callable[[], None], **options: Any
     entries = genesis_entries(table)
     contacts = [Contact(slot, entry.identity, entry.nickname) for slot, entry in enumerate(entries)]
     book = AddressBook(table.chain_id, entries)
-    return Mesh(table, contacts, book, credentials_of(keys), wake, **options)
+    return Mesh(table, contacts, book, LinkSetup(credentials_of(keys)), wake, **options)

@@ -18,7 +18,7 @@ from node.network import backoff, mesh as mesh_module, peer as peer_module
 from node.network.address_book import AddressBook, genesis_entries
 from node.network.channel import FRAME_COST_BYTES, INLINE_BYTES_MAX, Channel
 from node.network.forwarding import QUEUE_BYTES_MAX
-from node.network.mesh import OUTBOX_BYTES_MAX, Contact, Mesh
+from node.network.mesh import OUTBOX_BYTES_MAX, Contact, LinkSetup, Mesh
 from node.network.peer import INBOX_FRAMES_MAX, NEW_LINKS_BURST, PeerState
 from node.replica.effects import PeerId
 from node.storage.keystore import Keys, credentials_of
@@ -68,8 +68,8 @@ class MeshPeer:
     def configure(self, **options: Any) -> None:
         """Before `run`, replace the mesh with one that has these options and the same addresses."""
         self.mesh = Mesh(
-            self.table, contacts_of(self.table), self.mesh._book, credentials_of(self.keys),
-            self.wake, wakeup=self.wakeup, **options,
+            self.table, contacts_of(self.table), self.mesh._book,
+            LinkSetup(credentials_of(self.keys), **options), self.wake, wakeup=self.wakeup,
         )  # fmt: skip
 
     def wake(self) -> None:
@@ -695,7 +695,7 @@ async def test_added_member_can_connect_and_is_disconnected_if_its_number_is_rea
         first.mesh = Mesh(
             first.table, contacts[:2],
             AddressBook(first.table.chain_id, genesis_entries(first.table)[:2]),
-            credentials_of(first.keys), first.wake, wakeup=first.wakeup,
+            LinkSetup(credentials_of(first.keys)), first.wake, wakeup=first.wakeup,
         )  # fmt: skip
         for peer in peers:
             await nursery.start(peer.run)

@@ -36,14 +36,15 @@ PARAMS = encode_params(GameParams(betting_min_ms=0))
 @asynccontextmanager
 async def running(
     dirs: Sequence[DataDir], table: Table, keys: Sequence[Keys]
-) -> AsyncIterator[list[ProtocolRuntime]]:
+) -> AsyncIterator[tuple[list[ProtocolRuntime], list[ResultStore]]]:
     async with trio.open_nursery() as nursery:
-        runtimes = []
+        runtimes, stores = [], []
         for data_dir, own_keys in zip(dirs, keys, strict=True):
             node = await nursery.start(run_node, data_dir, table, own_keys)
             runtimes.append((await node.at_table()).runtime)
+            stores.append(node.results)
         with trio.fail_after(60):
-            yield runtimes
+            yield runtimes, stores
         nursery.cancel_scope.cancel()
 
 
@@ -62,16 +63,15 @@ def withhold_reveals(runtime: ProtocolRuntime, monkeypatch: pytest.MonkeyPatch) 
     monkeypatch.setattr(runtime.mesh, "send", send_others)
 
 
-async def settled_stacks(runtimes: Sequence[ProtocolRuntime], table: Table, height: int) -> object:
+async def settled_stacks(stores: Sequence[ResultStore], table: Table, height: int) -> object:
     """Wait until every node has a settled result from `height` on, and return the only one."""
 
     def summaries() -> list[Summary]:
-        stores = (runtime.results for runtime in runtimes if runtime.results is not None)
         return [result.summary for store in stores if (result := store.verified(table.chain_id))]
 
     await until(lambda: all(s.height >= height and s.status == Status.OPEN for s in summaries()))
     [stacks] = {(summary.players, summary.bank_closing) for summary in summaries()}
-    assert len(summaries()) == len(runtimes)
+    assert len(summaries()) == len(stores)
     return stacks
 
 
@@ -80,7 +80,7 @@ async def test_withheld_roll_is_settled_like_on_the_chain_at_this_table_and_at_t
 ) -> None:
     table, keys, _ = make_table(3, params=PARAMS)
     dirs = [DataDir(tmp_path / str(slot)) for slot in range(3)]
-    async with running(dirs, table, keys) as runtimes:
+    async with running(dirs, table, keys) as (runtimes, stores):
         for runtime in runtimes:
             withhold_reveals(runtime, monkeypatch)
         shooter = runtimes[0]
@@ -90,17 +90,17 @@ async def test_withheld_roll_is_settled_like_on_the_chain_at_this_table_and_at_t
         await shooter.submit([Roll(0)])
         await until(lambda: all(runtime.replica.final.closed for runtime in runtimes))
         height = shooter.replica.final.beacon.pending[0].height
-        stalled = await settled_stacks(runtimes, table, height)
+        stalled = await settled_stacks(stores, table, height)
         assert shooter.replica.final.closed
     for data_dir in dirs:  # as after a crash, only the stores know of the roll
         shutil.rmtree(data_dir.results)
     next_table, _, _ = make_table(3, name="saturday", params=PARAMS)
     assert next_table.descriptor.group == table.descriptor.group
-    async with running(dirs, next_table, keys) as runtimes:
-        assert await settled_stacks(runtimes, table, height) == stalled
+    async with running(dirs, next_table, keys) as (runtimes, stores):
+        assert await settled_stacks(stores, table, height) == stalled
     for data_dir in dirs:
         shutil.rmtree(data_dir.results)
-    async with running(dirs, table, keys) as runtimes:
+    async with running(dirs, table, keys) as (runtimes, stores):
         await until(lambda: not runtimes[0].replica.final.closed)
     written = ResultStore(dirs[0].results, keys[0].identity.public_key).get(table.chain_id)
     assert written is not None

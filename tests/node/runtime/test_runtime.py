@@ -16,6 +16,7 @@ from node.errors import OperatorError, TableClosedError
 from node.game.operations import Ready
 from node.game.receipts import Receipt
 from node.network import mesh as mesh_module
+from node.network.mesh import LinkSetup
 from node.replica.effects import PeerId, SubmissionResult
 from node.replica.replica import Replica
 from node.runtime import peer_limits, submissions
@@ -62,7 +63,7 @@ def make_runtime(
         cast("Replica", machine),  # The fake implements the methods that the runtime calls.
         journal,
         signed_table,
-        credentials_of(keys[me]),
+        LinkSetup(credentials_of(keys[me])),
         wall_ms=lambda: 7,
     )
     return runtime, Address(HOST, ports[me])

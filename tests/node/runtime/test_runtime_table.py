@@ -21,7 +21,7 @@ from node.game.operations import CreateSession, Operation, PlaceBet, Roll, Sit, 
 from node.game.params import KB_PER_MINUTE_MAX, GameParams, encode_params
 from node.game.receipts import ReceiptCode
 from node.lifecycle.node import Node
-from node.network.mesh import LocalLinkProvider
+from node.network.mesh import LinkSetup, LocalLinkProvider
 from node.replica.replica import Replica
 from node.runtime.reporting import collect_statistics, node_status, table_view
 from node.runtime.runtime import ProtocolRuntime, replica_setup
@@ -70,8 +70,8 @@ class MemberNode:
             setup = replica_setup(self.table, self.keys)
             replica = Replica(setup, journal.load(), journal.block)
             self._runtime = ProtocolRuntime(
-                replica, journal, self.table, self.credentials,
-                wall_ms=lambda: wall_clock_ms() + self.clock_ahead_ms, local_links=self.local_links,
+                replica, journal, self.table, LinkSetup(self.credentials, self.local_links),
+                wall_ms=lambda: wall_clock_ms() + self.clock_ahead_ms,
             )  # fmt: skip
             await self._runtime.run(self.address, task_status)
         finally:
