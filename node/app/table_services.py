@@ -80,7 +80,8 @@ def _make_strategy(rules: GameRules, name: str) -> Strategy:
 
 async def _advertise(table: OpenTable) -> None:
     """Advertise the table on the LAN and over Bluetooth, until cancelled."""
-    runtime, table.place.is_advertised = table.runtime, True
+    runtime = table.runtime
+    table.place.reception.open_to_nearby()
     advertise = partial(table.place.advertisement, runtime.table.descriptor.name)
     advertisement = runtime.bound_addresses[0], advertise
     async with trio.open_nursery() as nursery:

@@ -24,52 +24,49 @@ from msgspec.structs import replace
 
 from consensus.crypto.signing import key_id
 from node.clock import monotonic_ms
-from node.errors import ErrorCode, OperatorError, printable_line
+from node.errors import ErrorCode, OperatorError
 from node.game.params import validate_params
-from node.game.registry import validate_offered_params
+from node.group.copy_warnings import CopyWarnings
 from node.group.desk import (
     GUEST_SEATS_MAX,
     Approves,
     Desk,
-    Request,
-    Standing,
     Venue,
-    verified_applicant,
 )
 from node.group.lobby import Lobby, Screen, Situation
 from node.group.notices import Notices
 from node.group.peers import STRANGER_SECONDS, Peer, Peers, Session
 from node.group.presence import (
-    REFUSAL_CHARS_MAX,
     Answer,
     Computer,
     Presence,
     SignedRequest,
     Terms,
 )
+from node.group.reception import Reception
 from node.group.roster import Entry, Roster, load_roster, save_roster
+from node.group.rules_check import RulesCheck
+from node.group.seat_request import SeatRequest
 from node.group.stored_tables import store_admitted, store_new_table
+from node.network.adapter import Adapter
 from node.network.address_book import AddressEntry
 from node.network.invite import Invite, format_invite
 from node.network.mdns import DiscoveredTable
 from node.network.mesh import PAUSE_FACTOR, LocalLinkFactory
 from node.network.site_link import site_link
-from node.replica.genesis import NONCE_BYTES, RULES_VERSION, Join, MemberKeys, lobby_id_of
-from node.replica.membership import JOIN_BYTES_MAX
+from node.replica.genesis import NONCE_BYTES, Join, lobby_id_of
 from node.replica.names import normalize_name
 from node.results.result_store import ResultStore
 from node.runtime.events import EventDispatcher, GroupChanged
-from node.storage import keystore
 from node.storage.config import Config, DataDir
 from node.storage.files import write_file
 from node.storage.internet import NO_OPTIONS, InternetOptions, InternetSettings
 from node.storage.keystore import Keys
 from node.storage.store import STORE_FILE
 from node.storage.table_file import Table, params_of, sign_join
-from node.views.lobby import Agreement, JoinRequestView
-from node.views.versions import OTHER_RULES_REFUSAL, versions_text
+from node.views.lobby import Agreement
 from node.watched import Watched
-from transport.base import BROKER_PATH, Counters, LinkFault
+from transport.base import Counters, LinkFault
 from transport.link import NO_CHAIN
 
 log = logging.getLogger(__name__)
@@ -90,18 +87,6 @@ FAREWELL_SECONDS = 1.0
 
 The delay gives a refusal time to reach the peer.
 """
-LINGER_MS = 5_000
-"""How long the request of an uninvited computer stays listed after its link has closed.
-
-Otherwise a flood of short connections would change the list faster than anyone can read it.
-"""
-PHONE_REQUEST_MS = 30_000
-"""How long a phone's join request stays listed after it was last repeated.
-
-A page repeats its request every second, so this leaves room for a short loss of the Wi-Fi.
-"""
-COPY_ADVICE = "because a BitCraps folder was copied: one of the two must start as a new player."
-COPY_FOUND = f"Another computer is playing as you, {COPY_ADVICE}"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -114,7 +99,7 @@ class LocalPlayer:
         approves: Whose join requests are approved without asking the player.
         confirms: Whether the node agrees to start a new table without asking the player.
         internet: Overrides the table's and the player's settings for internet play.
-        bluetooth: Creates Bluetooth links, or is None without Bluetooth.
+        adapter: The Bluetooth adapter, or None if the player does not want Bluetooth.
         json_log: Whether `node.log` is written as JSON lines.
     """
 
@@ -125,8 +110,13 @@ class LocalPlayer:
     approves: Approves = Approves.NOBODY
     confirms: bool = False
     internet: InternetOptions = NO_OPTIONS
-    bluetooth: LocalLinkFactory | None = None
+    adapter: Adapter | None = None
     json_log: bool = False
+
+    @property
+    def bluetooth(self) -> LocalLinkFactory | None:
+        """Creates Bluetooth links, or is None without Bluetooth."""
+        return None if self.adapter is None else self.adapter.links(self.keys)
 
 
 class OpenGroup:
@@ -139,8 +129,7 @@ class OpenGroup:
         peers: The links to the other computers.
         place: The lobby or table that the node is at or is joining, or None at first.
         woken: Set to make `place` process the peers' messages and the join requests again.
-        copy_reports: A warning for each peer that reports another computer using this node's keys.
-        copied_peers: A warning for each peer whose keys this node sees on two computers.
+        copy_warnings: The warnings that two computers have the same keys.
     """
 
     def __init__(
@@ -163,8 +152,12 @@ class OpenGroup:
         self.peers = Peers(self._may_stay_linked, self._open_session, self.wake)
         self.place: Place | None = None
         self.woken = trio.Event()
-        self.copy_reports: dict[bytes, str] = {}
-        self.copied_peers: dict[bytes, str] = {}
+        self.copy_warnings = CopyWarnings(self.peers, self.desk, notices)
+
+    def enter(self, place: "Place") -> None:
+        """Make `place` the node's current one, and drop the join requests for the previous one."""
+        self.place = place
+        self.desk.clear()
 
     @property
     def internet(self) -> InternetSettings | None:
@@ -255,9 +248,7 @@ class Place(ABC):
         internet: The settings for internet play that are in use, or None.
         next_table: The next table, once it is stored. No other table may then become current.
         agreement: The state of the agreement on the next table, as of the last call of `step`.
-        progress: A status message while unusual house rules are being validated, otherwise "".
-        version_text: A notice that an invited player was refused for their version, or "".
-        is_advertised: Whether nearby computers may ask to join without an invite.
+        reception: Receives the join requests.
         stepped: Counts the calls of `step`, so that tasks can wait for the next one.
     """
 
@@ -267,27 +258,37 @@ class Place(ABC):
         chain_id: bytes,
         internet: InternetSettings | None,
         inherited: InternetSettings | None,
+        *,
+        own_name: str,
+        checked_params: Collection[bytes] = (),
     ) -> None:
-        """Make this lobby or table the node's current one, by storing it in `group.place`.
+        """Make this lobby or table the node's current one.
 
         `internet` holds the settings for internet play that are in use now. `inherited` holds the
-        settings that will be stored with the group's next table.
+        settings that will be stored with the group's next table. `checked_params` holds encoded
+        game parameters that are known to be sound.
         """
         self.group, self.internet = group, internet
         self.next_table: Table | None = None
         self.agreement = Agreement()
-        self.progress = self.version_text = ""
-        self.is_advertised = False
+        self.reception = Reception(
+            group.desk, own_name, venue=self.venue, is_invited=self._may_watch,
+            is_secret=group.is_secret, introduce=self._introduce, wake=group.wake,
+        )  # fmt: skip
         self.stepped = Watched(0)
         self._chain_id, self._inherited = chain_id, inherited
         self._lobby = Lobby(group.player.keys, group.id)
-        self._asking: tuple[bytes, bytes] | None = None  # A peer, and the secret of its invite.
-        self._checked_params: set[bytes] = set()
-        self._checking = trio.Lock()
+        self._seat_request = SeatRequest(
+            group.peers,
+            self.stepped,
+            group.wake,
+            self._take_seat,
+            lambda: self.next_table is not None,
+        )
+        self._rules_check = RulesCheck(checked_params, self.step)
         self._counters = Counters()  # Those of the place's link handshakes.
         self._earlier_members = _last_computers(group.results, group.id, before=chain_id)
-        group.place = self
-        group.desk.clear()
+        group.enter(self)
 
     # What differs between places.
 
@@ -295,6 +296,9 @@ class Place(ABC):
     @abstractmethod
     def own(self) -> Computer:
         """The record that describes this computer to its peers."""
+
+    def _observe(self) -> None:  # noqa: B027  (a hosted lobby has nothing to do)
+        """React to what has changed since the last `step`, before `_situation` is read."""
 
     @abstractmethod
     def _situation(self) -> Situation:
@@ -332,8 +336,8 @@ class Place(ABC):
         """
         return None
 
-    def _members_for(self, _newcomer: Computer) -> tuple[AddressEntry, ...]:
-        """Return the members' addresses to send to an admitted computer; none without a table."""
+    def _introduce(self, _newcomer: Computer) -> tuple[AddressEntry, ...]:
+        """Connect to an admitted computer. Return the members' addresses; none without a table."""
         return ()
 
     @property
@@ -374,15 +378,8 @@ class Place(ABC):
 
     # Requests.
 
-    def join_requests(self) -> tuple[JoinRequestView, ...]:
-        """Return the join requests that wait for approval at this lobby or table."""
-        desk, venue = self.group.desk, self.venue()
-        if venue is None or venue.membership.has_ended:
-            return ()
-        return tuple(desk.view(venue, request) for request in desk.requests(venue))
-
     def decide(self, request_id: str, *, approves: bool) -> None:
-        """Approve or decline one of `join_requests`, and raise `OperatorError` if it is gone."""
+        """Approve or decline a join request, and raise `OperatorError` if it is gone."""
         group, venue = self.group, self.venue()
         requests = () if venue is None else group.desk.requests(venue)
         request = next((request for request in requests if request.id == request_id), None)
@@ -398,76 +395,6 @@ class Place(ABC):
         group.desk.decide(request, approves=approves)
         self.step()
 
-    def receive_phone(
-        self, envelope: bytes, source: str, secret: bytes, *, withdraws: bool
-    ) -> Request | str | None:
-        """Handle a phone's new or repeated join request, from the IP address `source`.
-
-        The phone counts as invited if `secret` matches this node's current invite. If `withdraws`
-        is True, the phone cancels its request instead.
-
-        Returns:
-            The request if it awaits approval, the reason if it is refused, and otherwise None.
-        """
-        group, venue = self.group, self.venue()
-        assert venue is not None, "the caller has checked for which table the request is signed"
-        if len(envelope) > JOIN_BYTES_MAX:
-            return f"the join request has {len(envelope)} bytes; the limit is {JOIN_BYTES_MAX}"
-        applicant = verified_applicant(envelope, venue.chain_id)
-        if isinstance(applicant, str):
-            return applicant
-        if not applicant.guest:
-            return "only a phone can ask here: a computer joins with the table's link"
-        group.wake()
-        if withdraws:
-            group.desk.withdraw(applicant.identity)
-            return None
-        signed = SignedRequest(envelope, int(group.is_secret(secret)))
-        answer = group.desk.receive(venue, signed, source, monotonic_ms(), PHONE_REQUEST_MS)
-        if answer is None or answer.refusal:
-            return None if answer is None else answer.refusal
-        return next(request for request in group.desk.waiting if request.envelope == envelope)
-
-    def _answer(self, peer: Peer, venue: Venue | None) -> Answer | None:
-        """Return the answer to a peer's join request, or None if no request needs an answer.
-
-        A peer that is already a member of this node's table gets no answer, because it only
-        forwards the requests of others.
-        """
-        presence = peer.presence
-        if venue is None or peer.is_member or presence is None or not presence.requests:
-            peer.refusal = ""
-            return None
-        if not peer.refusal:
-            answer = self._receive_computer(peer, presence, venue)
-            if not answer.refusal:
-                return answer
-            log.info("newcomer refused peer=%s reason=%s", peer.link.remote, answer.refusal)
-            peer.refusal = answer.refusal[:REFUSAL_CHARS_MAX]
-        return Answer(refusal=peer.refusal)
-
-    def _receive_computer(self, peer: Peer, presence: Presence, venue: Venue) -> Answer:
-        group, link, sender = self.group, peer.link, presence.sender.member
-        envelope, is_invited = presence.requests[0].envelope, self._may_watch(peer)
-        if is_invited and link.peer_version != keystore.VERSION:
-            own_name = self.own.member.nickname
-            self.version_text = versions_text(
-                {sender.nickname: link.peer_version, own_name: keystore.VERSION}
-            )
-        if link.peer_version[0] != RULES_VERSION:
-            return Answer(refusal=OTHER_RULES_REFUSAL)
-        is_nearby = self.is_advertised and not presence.secret and link.path.name != BROKER_PATH
-        if not (is_invited or is_nearby or group.roster.is_removed(link.peer)):
-            return Answer(refusal="this link is no longer valid: ask for the new one")
-        if not _is_own_request(envelope, presence.sender, venue.chain_id):
-            return Answer(refusal="the join request is not that of this computer")
-        signed, source = SignedRequest(envelope, int(is_invited)), link.remote.rpartition(":")[0]
-        answer = group.desk.receive(venue, signed, source, monotonic_ms(), LINGER_MS)
-        if answer is not None:
-            return answer
-        members = self._members_for(presence.sender)
-        return Answer(members=members) if members else Answer(refusal="this key has a phone's seat")
-
     def _may_watch(self, peer: Peer) -> bool:
         """Return True if a peer may receive this node's status.
 
@@ -479,35 +406,6 @@ class Place(ABC):
         return has_invite and not self.group.roster.is_removed(peer.link.peer)
 
     # Asking for a seat at a peer's table.
-
-    async def _ask(self) -> None:
-        """Ask a peer to admit this node to its table, and wait for the answer.
-
-        `_asking` identifies the peer. The wait ends when this node has received the table, or when
-        `_asking` is changed.
-
-        Raises:
-            OperatorError: The peer refuses, or sends an invalid table.
-        """
-        asking = self._asking
-        assert asking is not None, "the caller has chosen the peer"
-        try:
-            self.group.wake()
-            while self.next_table is None and self._asking is asking:
-                changed, heard = self.stepped.changed, self.group.peers.heard().get(asking[0])
-                for answer in heard[1].answer if heard else ():
-                    assert heard is not None, "it has an answer"
-                    if answer.refusal:
-                        name = heard[1].sender.member.nickname
-                        refusal = printable_line(answer.refusal)
-                        raise OperatorError(f"{name}'s computer refused: {refusal}")
-                    if answer.members:
-                        await self._take_seat(heard[1], answer.members)
-                await changed.wait()
-        finally:
-            if self._asking is asking:
-                self._asking = None
-            self.group.wake()
 
     async def _take_seat(self, presence: Presence, members: Sequence[AddressEntry]) -> None:
         """Move to the table in `presence`, the status message of a peer that admitted this node.
@@ -523,10 +421,10 @@ class Place(ABC):
             data_dir = self.group.player.data_dir
             if self.next_table is None and self._has_run(table.chain_id):
                 raise OperatorError("the other computer sent a table that you have left")
-            await self._check_params(table.descriptor.params)
+            await self._rules_check.require_sound(table.descriptor.params)
             if problem := validate_params(params_of(table), len(table.descriptor.members)):
                 raise OperatorError(f"cannot play with these rules: {problem}")
-            is_wanted = self._asking is not None and self._asking[0] == presence.sender.identity
+            is_wanted = self._seat_request.inviter == presence.sender.identity
             if self.next_table is None and is_wanted:
                 store_admitted(data_dir, table, members, self.own, internet=self._inherited)
                 self._move_to(table)
@@ -569,7 +467,7 @@ class Place(ABC):
             raise OperatorError(
                 f"no other computer here is named {' or '.join(without)}", ErrorCode.NOT_FOUND
             )
-        await self._check_params(terms.params)
+        await self._rules_check.require_sound(terms.params)
         self._press(screen, terms, [*chain(*left_out)], is_proposal=is_proposal)
         self.step()
 
@@ -589,27 +487,6 @@ class Place(ABC):
         if (screen := self._lobby.screen(shown)) is None:
             raise OperatorError("the list of players has changed: look at it and decide again")
         return screen
-
-    async def _check_params(self, params: bytes) -> None:
-        """Raise `OperatorError` if this node must reject the encoded game parameters `params`.
-
-        They are rejected if they are invalid, or if a bet's house edge is out of bounds (see
-        `validate_offered_params`). The check runs in a worker thread, because it can take seconds.
-        """
-
-        def show(text: str) -> None:
-            self.progress = text
-            self.step()
-
-        async with self._checking:
-            if params not in self._checked_params:
-                if problem := await trio.to_thread.run_sync(
-                    validate_offered_params,
-                    params,
-                    lambda text: trio.from_thread.run_sync(show, text),
-                ):
-                    raise OperatorError(f"cannot play with these rules: {problem}")
-                self._checked_params.add(params)
 
     def _move_to(self, table: Table) -> None:
         log.info("moving to another table id=%s", table.chain_id.hex())
@@ -653,17 +530,15 @@ class Place(ABC):
         """Answer join requests, advance the lobby protocol, and update the status for each peer."""
         group, now_ms = self.group, monotonic_ms()
         venue = self.venue() if self.next_table is None else None
-        answers = {peer: self._answer(peer, venue) for peer in group.peers}
+        answers = {peer: self.reception.answer(peer, venue) for peer in group.peers}
         if venue is not None:
-            self._tidy_desk(venue, answers, now_ms)
+            self.reception.drop_departed(venue, answers, now_ms)
+            group.set_roster(group.roster.approve(group.desk.unattended(venue)))
         if self.next_table is None:
+            self._observe()
             situation = self._situation()
             if (table := self._lobby.step(situation, now_ms)) is not None:
-                group.set_roster(self._lobby.roster_after(table, group.roster))
-                store_new_table(group.player.data_dir, table, internet=self._inherited)
-                if table.descriptor.continues:
-                    marker = group.player.data_dir.table_dir(self._chain_id).superseded
-                    write_file(marker, f"{table.chain_id.hex()}\n".encode(), replace=True)
+                self._store_founded(table)
                 self._move_to(table)
             else:
                 self.agreement = self._lobby.view(situation, now_ms)
@@ -672,52 +547,32 @@ class Place(ABC):
         for peer, answer in answers.items():
             addressed = self._address(presence, peer, answer)
             peer.outgoing.set(replace(addressed, sees_copy=int(peer.link.peer in copied)))
-        self._warn_of_copies(copied)
+            self._set_link_deadline(peer, answer)
+        group.copy_warnings.update(
+            copied, self._known_name, self._seat_request.inviter, has_met_copy=self._has_met_copy
+        )
         self.stepped.set(self.stepped.value + 1)
 
-    def _warn_of_copies(self, copied: Collection[bytes]) -> None:
-        """Warn the player if two computers share the player's own keys, or those of a peer.
+    def _store_founded(self, table: Table) -> None:
+        """Store a table that the lobby has agreed on, and the approval of its founders."""
+        group = self.group
+        group.set_roster(self._lobby.roster_after(table, group.roster))
+        store_new_table(group.player.data_dir, table, internet=self._inherited)
+        if table.descriptor.continues:
+            marker = group.player.data_dir.table_dir(self._chain_id).superseded
+            write_file(marker, f"{table.chain_id.hex()}\n".encode(), replace=True)
 
-        `copied` holds the identity keys of the peers that this node has seen on two computers. A
-        peer may also report that this player's keys were copied. That cannot be checked, so it only
-        causes a warning that names the reporting peer.
+    def _is_asked(self, peer: Peer) -> bool:
+        return self._seat_request.inviter == peer.link.peer and not peer.is_member
 
-        Warnings remain while a link is down, because two computers with the same keys keep
-        displacing each other's links. An unknown peer in `copied` is reported only if it has an
-        invite and is waiting to join, because any stranger could otherwise claim a player's name.
-        """
-        group, notices = self.group, self.group.notices
-        group.copied_peers = {k: text for k, text in group.copied_peers.items() if k in copied}
-        invited = {r.applicant.identity for r in group.desk.waiting if r.is_invited}
-        for identity, presence in group.peers.presences().items():
-            name = self._known_name(identity) or presence.sender.member.nickname
-            is_trusted = self.knows(identity) or identity in (self._asking or ())[:1]
-            if presence.sees_copy and is_trusted:
-                report = f"{name}'s computer sees two computers playing as you, {COPY_ADVICE}"
-                group.copy_reports[identity] = report
-            else:
-                group.copy_reports.pop(identity, None)
-            if identity in copied and (identity in invited or self.knows(identity)):
-                text = f"Two computers are playing as {name}, {COPY_ADVICE}"
-                group.copied_peers.setdefault(identity, text)
-        notices.warn_about("copied peer", next(iter(group.copied_peers.values()), ""))
-        report = next(iter(group.copy_reports.values()), "")
-        notices.warn_of_copy(COPY_FOUND if self._has_met_copy else report)
-
-    def _tidy_desk(self, venue: Venue, answers: dict[Peer, Answer | None], now_ms: int) -> None:
-        """Drop the join requests of applicants who have left, and add automatic approvals.
-
-        Applicants that the setting `Desk.approves` admits without asking are added to the roster,
-        the player's list of approved devices.
-        """
-        group, desk = self.group, self.group.desk
-        asking = {peer.link.peer for peer, answer in answers.items() if answer is not None}
-        for request in desk.waiting:
-            has_gone = not (request.applicant.guest or request.applicant.identity in asking)
-            if has_gone and request.standing(group.roster) != Standing.UNINVITED:
-                desk.withdraw(request.applicant.identity)
-        desk.expire(venue, now_ms)
-        group.set_roster(group.roster.approve(desk.unattended(venue)))
+    def _set_link_deadline(self, peer: Peer, answer: Answer | None) -> None:
+        """Make the link to a stranger close soon, unless a join request is in progress."""
+        is_asked = self._is_asked(peer)
+        if is_asked or self.group.peers.knows(peer.link.peer) or (answer and not answer.refusal):
+            peer.scope.deadline = math.inf
+        elif self.next_table is None:
+            seconds = STRANGER_SECONDS if peer.presence is None else FAREWELL_SECONDS
+            peer.scope.deadline = min(peer.scope.deadline, trio.current_time() + seconds)
 
     def _presence(self) -> Presence:
         """Return this node's status message, which `_address` then tailors to each recipient."""
@@ -732,11 +587,9 @@ class Place(ABC):
         """Return this node's status message `presence`, reduced to the parts that `peer` may see.
 
         If this node is asking the peer for a seat, its join request is added. `answer`, the reply
-        to the peer's own join request, is added too. If the peer is a stranger and no join request
-        is in progress, this also sets a deadline for closing the link.
+        to the peer's own join request, is added too.
         """
-        identity, secret = self._asking or (b"", b"")
-        is_asked = identity == peer.link.peer and not peer.is_member
+        is_asked, secret = self._is_asked(peer), self._seat_request.secret
         if self.next_table is None:
             presence = self._presence_for(peer, presence)
         if not (self.knows(peer.link.peer) or (answer and answer.members)):
@@ -749,25 +602,7 @@ class Place(ABC):
             signed_for = lobby_id_of(self.group.id) if chain_id == NO_CHAIN else chain_id
             envelope = sign_join(self.group.player.keys, signed_for, Join(self.own.member))
             presence = replace(presence, requests=(SignedRequest(envelope),), secret=secret)
-        if is_asked or self.group.peers.knows(peer.link.peer) or (answer and not answer.refusal):
-            peer.scope.deadline = math.inf
-        elif self.next_table is None:
-            seconds = STRANGER_SECONDS if peer.presence is None else FAREWELL_SECONDS
-            peer.scope.deadline = min(peer.scope.deadline, trio.current_time() + seconds)
         return presence if answer is None else replace(presence, answer=(answer,))
-
-
-def _is_own_request(envelope: bytes, sender: Computer, chain_id: bytes) -> bool:
-    """Return True if the join request in `envelope` asks to seat the computer that sent it.
-
-    Return False if it is for a phone, or has other keys or another name than `sender`. An invalid
-    request also gives True, so that it reaches `Desk.receive`, which refuses it with the reason.
-    """
-    applicant = verified_applicant(envelope, chain_id)
-    if isinstance(applicant, str):
-        return True  # The desk says what is wrong with it.
-    keys = applicant.identity, applicant.consensus_key, applicant.dealing_key
-    return not applicant.guest and MemberKeys(*keys, applicant.nickname) == sender.member
 
 
 def _last_computers(results: ResultStore, group: bytes, *, before: bytes) -> list[Entry]:

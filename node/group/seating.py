@@ -17,6 +17,7 @@ import trio
 from consensus.protocol.validators import faults_tolerated
 from node.errors import OperatorError, trying_to
 from node.game.params import decode_params
+from node.group.copy_warnings import COPY_FOUND
 from node.group.desk import Request, Standing, Venue
 from node.group.lobby import (
     Situation,
@@ -28,7 +29,7 @@ from node.group.lobby import (
     validate_terms,
 )
 from node.group.notices import Notices
-from node.group.open_group import COPY_FOUND, LocalPlayer, OpenGroup, Place
+from node.group.open_group import LocalPlayer, OpenGroup, Place
 from node.group.peers import Peer
 from node.group.presence import Computer, Presence, Room, SignedRequest, Terms, presence_frame
 from node.network import mdns
@@ -141,10 +142,12 @@ class HostedLobby(Place):
         show: Show,
     ) -> None:
         """Create the lobby. `serve` lets computers reach it."""
-        super().__init__(group, NO_CHAIN, internet, internet)
+        super().__init__(
+            group, NO_CHAIN, internet, internet,
+            own_name=own.member.nickname, checked_params=[plan.params],
+        )  # fmt: skip
         self._plan, self._own, self._show = plan, own, show
         self._terms = Terms(plan.name, plan.params, int(plan.keeps_stacks))
-        self._checked_params.add(plan.params)
         keys = own.member.consensus_key, own.member.dealing_key
         host = new_member(own.identity, own.member.nickname, *keys, votes=True)
         self._membership = Membership.genesis([host], [0])
@@ -179,7 +182,8 @@ class HostedLobby(Place):
         """
         group, internet, player = self.group, self.internet, self.group.player
         is_hidden = internet is not None and bool(internet.relay_only)
-        self.is_advertised = self._plan.advertises and not is_hidden
+        if is_advertised := self._plan.advertises and not is_hidden:
+            self.reception.open_to_nearby()
         advertise = partial(self.advertisement, self._plan.name)
 
         async def serve_link(link: Link) -> None:
@@ -196,10 +200,10 @@ class HostedLobby(Place):
             nursery.start_soon(self._accept_brokered, listener)
             if player.bluetooth is not None:
                 local_links = player.bluetooth(group.id, NO_CHAIN)
-                if self.is_advertised:
+                if is_advertised:
                     local_links.advertise(listen, advertise)
                 nursery.start_soon(local_links.receive, listener)
-            if self.is_advertised:
+            if is_advertised:
                 nursery.start_soon(mdns.advertise_table, listen, advertise)
             task_status.started()
 
@@ -285,8 +289,8 @@ class HostedLobby(Place):
             keeps_stacks=self._plan.keeps_stacks,
             players=(LobbyPlayer(self._own.member.nickname, "computer"), *players),
             agreement=self.agreement, invite=self.link, removed_names=group.roster.removed_names,
-            requests=tuple(view for view in self.join_requests() if view.uninvited),
-            warning=self._relay_warning or self.version_text or bluetooth_warning,
+            requests=tuple(view for view in self.reception.join_requests() if view.uninvited),
+            warning=self._relay_warning or self.reception.version_text or bluetooth_warning,
         )  # fmt: skip
         self._show(lobby, "")
 
@@ -309,7 +313,7 @@ class Joiner(Place):
         show: Show,
     ) -> None:
         """Prepare to join the lobby or table that `invite` leads to. `follow` does the joining."""
-        super().__init__(group, NO_CHAIN, internet, internet)
+        super().__init__(group, NO_CHAIN, internet, internet, own_name=own.member.nickname)
         self._invite, self._own, self._show = invite, own, show
         self._host: Presence | None = None  # The latest, even if its link has closed.
         self._shown_terms: Terms | None = None  # Those of the last lobby.
@@ -352,9 +356,9 @@ class Joiner(Place):
         host = self._invite.host
         if group.results.results(group.id) and not self.knows(host):
             group.notices.warn_about("unknown host", _UNKNOWN_HOST)
-        self._asking = host, self._invite.secret
+        self._seat_request.begin(host, self._invite.secret)
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._ask)
+            nursery.start_soon(self._seat_request.wait_for_seat)
             nursery.start_soon(self._keep_linked, link, dial)
             nursery.start_soon(self._require_answer)
             if rendezvous is not None:
@@ -436,18 +440,22 @@ class Joiner(Place):
             agreement, screen = self.agreement, self._screen()
             is_asked = not agreement.has_agreed or (agreement.must_confirm and screen.shows_draft)
             if is_asked and screen.terms is not None and self.next_table is None:
+                self._observe()
                 for note in stack_notes(screen, self._situation()):
                     self.group.notices.warn(f"Warning: {note[0].lower()}{note[1:]}")
                 await self.press(screen.id)
 
-    def _situation(self) -> Situation:  # type: ignore[explicit-override]  # typing.override is 3.12
-        group, heard = self.group, self.group.peers.heard().get(self._invite.host)
+    def _observe(self) -> None:  # type: ignore[explicit-override]  # typing.override is 3.12
+        heard = self.group.peers.heard().get(self._invite.host)
         if heard is not None:
             self._host = heard[1]
         for room in heard[1].room if heard else ():
             if problem := validate_terms(room.terms):
                 raise OperatorError(f"cannot play with these rules: {problem}")
             self._shown_terms = room.terms
+
+    def _situation(self) -> Situation:  # type: ignore[explicit-override]  # typing.override is 3.12
+        group = self.group
         return joining_situation(
             self._own, group.roster, self._invite.host, group.peers.presences(),
             closing_stacks=group.results.closing_stacks(group.id),
@@ -460,7 +468,7 @@ class Joiner(Place):
             return
         peer, host = heard
         if not host.room:
-            self._show(None, self.progress or _waiting_text(host))
+            self._show(None, self._rules_check.progress or _waiting_text(host))
             return
         (room,) = host.room
         computers = [computer.member.nickname for computer in room.computers]
@@ -480,7 +488,7 @@ class Joiner(Place):
             agreement=replace(self.agreement, notes=notes), warning=versions_text(versions),
             removed_names=situation.roster.removed_names,
         )  # fmt: skip
-        self._show(lobby, self.progress)
+        self._show(lobby, self._rules_check.progress)
 
     async def _take_seat(self, presence: Presence, members: Sequence[AddressEntry]) -> None:  # type: ignore[explicit-override]  # typing.override is 3.12
         """Move to the table at which the inviter says that this node is a member.

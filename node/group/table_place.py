@@ -1,15 +1,10 @@
-"""Admissions and removals at a running table, and the move to the group's next table.
+"""Admissions at a running table, and the move to the group's next table.
 
 The commands Play again and Continue open a lobby for the next table. They work only at a *stopped*
 table, which is one that has ended or cannot make progress.
-
-If a node cannot play with other computers at its own table, its player may instead join a table
-that a known computer is playing at. The node cannot return in this way to a table at which it has
-been before (PROTOCOL 15.5).
 """
 
 import logging
-import math
 from collections.abc import Collection, Sequence
 from contextlib import suppress
 from dataclasses import asdict, replace
@@ -19,11 +14,8 @@ import trio
 from msgspec import structs
 
 from consensus.crypto.signing import key_id
-from consensus.encoding import DecodeError
-from consensus.protocol.validators import faults_tolerated
-from node.errors import ErrorCode, NoTableError, OperatorError
+from node.errors import NoTableError, OperatorError
 from node.game.params import decode_params, encode_params
-from node.game.receipts import describe
 from node.group.desk import Venue
 from node.group.lobby import (
     Screen,
@@ -35,36 +27,29 @@ from node.group.lobby import (
     with_valid_terms,
 )
 from node.group.open_group import OpenGroup, Place
+from node.group.other_tables import OtherTables
 from node.group.peers import Peer, Session
 from node.group.presence import Computer, Presence, Terms
+from node.group.removals import Removals
 from node.group.roster import Entry
-from node.network import mdns
+from node.group.stall_watch import StallWatch
 from node.network.address_book import AddressEntry
 from node.replica.genesis import MEMBERS_MAX, Descriptor
-from node.replica.membership import Member, Membership, Remove
-from node.replica.names import name_key, normalize_name
+from node.replica.membership import Member, Membership
+from node.replica.names import name_key
 from node.results.result_exchange import ResultExchange
 from node.results.standings import progress
 from node.results.summary import PlayerResult, Summary, summarize
 from node.runtime.events import GroupChanged
-from node.runtime.reporting import absent_validators, diagnose_table
+from node.runtime.reporting import absent_validators
 from node.runtime.runtime import ProtocolRuntime
 from node.settings.table_rules import change_params, changed_settings
 from node.storage.internet import InternetSettings
 from node.storage.table_file import Table, member_of
-from node.views.diagnosis import TOO_FEW_VALIDATORS, Cause
 from node.views.next_game import NextGameView, OfferView, next_game_text
-from transport.base import parse_address
 
 log = logging.getLogger(__name__)
 
-STALL_SECONDS = 30
-"""How long a table is stalled before the player is advised to continue the game at a new table.
-
-If a quorum is connected, the `continue` command is also refused until a stall has lasted this long.
-"""
-SAMPLE_SECONDS = 1.0
-"""Interval between checks whether the table makes progress."""
 ALONE_SECONDS = 7.0
 """How long a node must have had no link to a member before it may start a new table alone.
 
@@ -72,47 +57,20 @@ The wait lets the node find the other players' table first, if it has just start
 moved to a new table. It must exceed 5 s, because of two nodes, the one with the greater key waits
 that long before it dials (`backoff.DIRECT`).
 """
-PENDING_ROLL_SECONDS = 10.0
-"""The longest time that a node waits for a pending roll to settle before it stops voting.
-
-A node stops voting if its player has removed another validator from the group, and the table is too
-small to vote that validator out.
-"""
 RETRY_SECONDS = 1.0
 """Pause before this node resubmits its approval of a join request that the table has refused."""
-JOIN_SECONDS = 45.0
-"""How long a node that has asked to join another table of its group waits to be admitted."""
-FAILED_OFFER_SECONDS = 30.0
-"""How long a peer's table is not offered to the player after an attempt to join it has failed.
-
-Otherwise `continue` would keep trying to join that table instead of starting a new one.
-"""
-DECLINED_OFFER_SECONDS = 300.0
-"""How long a peer's table is not offered to the player again after they have declined to join it.
-
-That is long enough to agree on a next game without that peer.
-"""
-SEARCH_DELAY_SECONDS = 6.0
-"""The delay before a node first searches the LAN for other tables of its group.
-
-It is also the pause between searches while the node's table has no quorum.
-"""
-SEARCH_SECONDS = 30.0
-"""The pause between searches of the LAN for the group's other tables.
-
-It applies if the node's own table has ended, or if the node plays there alone.
-"""
 GAME_IS_LIVE = "this game is still running: end the game for everyone first"
 
 
 class TablePlace(Place):
-    """Handles joins, removals and the agreement on the next game while a node is at a table.
+    """Handles join requests and the agreement on the next game while a node is at a table.
 
     Attributes:
         next_game: How far the players have agreed to continue the game or to start a new one.
         offer: The best of the group's other tables that the player could move to, or None.
         offer_text: A description of `offer` for the player, or the reason why an attempt to join
             another table has just failed, or "".
+        removals: Applies the player's removals to this table.
     """
 
     def __init__(
@@ -128,24 +86,27 @@ class TablePlace(Place):
         will be stored with the group's next table.
         """
         table = runtime.table
-        super().__init__(group, table.chain_id, runtime.mesh.internet, inherited)
+        self._same_terms = continuing_terms(table.descriptor, table.chain_id)
+        self._member = member_of(group.player.keys, dict(runtime.book.members)[group.identity])
+        super().__init__(
+            group, table.chain_id, runtime.mesh.internet, inherited,
+            own_name=self._member.nickname, checked_params=[self._same_terms.params],
+        )  # fmt: skip
         self.next_game = NextGameView()
         self.offer: OfferView | None = None
         self.offer_text = ""
         self._runtime, self._exchange = runtime, exchange
         self._counters = runtime.mesh.counters
-        self._same_terms = continuing_terms(table.descriptor, table.chain_id)
-        self._checked_params.add(self._same_terms.params)
-        self._member = member_of(group.player.keys, dict(runtime.book.members)[group.identity])
+        self.removals = Removals(runtime, group.notices, lambda: group.roster, group.set_roster)
+        self._stall = StallWatch(runtime, group.peers)
+        self._other_tables = OtherTables(
+            runtime, group.peers, self._stall, self._seat_request,
+            known_name=self._known_name, has_attended=self._has_attended, own_stack=self._own_stack,
+        )  # fmt: skip
         self._summary: Summary | None = None
-        self._height, self._rolls = 0, runtime.progress[1]
-        self._stall_text = self._failure = ""
-        self._stalled_since = self._linked_at = trio.current_time()
-        self._sampled_at = -math.inf
-        self._suspends_at = math.inf
+        self._linked_at = trio.current_time()
         self._continues_when_suspended = False
-        self._known_unwelcome: set[bytes] = set()  # Removed keys that need no further warning.
-        self._ignored_until: dict[bytes, float] = {}
+        exchange.set_live_table(table.chain_id)
         self._published = self._shown()
         group.peers.register(runtime.mesh)
 
@@ -160,13 +121,13 @@ class TablePlace(Place):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._follow_members)
             nursery.start_soon(self._submit_approvals)
-            nursery.start_soon(self._join_offers)
-            nursery.start_soon(self._search_lan, nursery)
+            nursery.start_soon(self._other_tables.join)
+            nursery.start_soon(self._other_tables.search_lan, nursery)
             try:
                 await self.run()
             finally:
                 nursery.cancel_scope.cancel()
-        self._withdraw_warnings()
+        self.removals.withdraw_warnings()
         self._warn_of_results(0)
         self._runtime.stop()
 
@@ -252,7 +213,7 @@ class TablePlace(Place):
             stacks = dict.fromkeys(stacks, decode_params(terms.params).buy_in)
         return stacks | closing_stacks(game=terms.continues) if terms.continues else stacks
 
-    def _members_for(self, newcomer: Computer) -> tuple[AddressEntry, ...]:  # type: ignore[explicit-override]  # typing.override is 3.12
+    def _introduce(self, newcomer: Computer) -> tuple[AddressEntry, ...]:  # type: ignore[explicit-override]  # typing.override is 3.12
         runtime, member = self._runtime, self._member_with(newcomer.identity)
         if member is None or member.guest:
             return ()
@@ -283,7 +244,7 @@ class TablePlace(Place):
         validators, online = self._membership.validator_slots, list[str]()
         # A table that has never started may wait for this very founder.
         is_awaited = not runtime.progress[0] and runtime.table.slot_of(peer.link.peer) is not None
-        if is_awaited or self._is_live:
+        if is_awaited or self._stall.is_live:
             online = sorted(
                 m.nickname for slot, m in enumerate(members) if runtime.mesh.is_up(slot)
             )
@@ -324,13 +285,6 @@ class TablePlace(Place):
 
     # Removal.
 
-    def unwelcome(self) -> list[int]:
-        """Return the slots of people still at the table although this player removed them."""
-        slots = (self._membership.slot_of(key_id(e.identity)) for e in self.group.roster.removed)
-        return [
-            slot for slot in slots if slot is not None and not self._membership.is_removed(slot)
-        ]
-
     async def remove(self, name: str) -> bool:
         """Remove all devices of a person from the group, and vote to remove them from this table.
 
@@ -341,84 +295,14 @@ class TablePlace(Place):
         Raises:
             OperatorError: Nobody else has that name, or the vote was refused or not finalized.
         """
-        group, membership, me = self.group, self._membership, self._runtime.replica.player
-        name = normalize_name(name)
-        slots = [
-            slot
-            for slot, member in enumerate(membership.members)
-            if not member.removed and Entry.of(member).has_name(name)
-        ]
-        devices = [e for e in (*self._earlier_members, *group.roster.entries) if e.has_name(name)]
-        devices += (Entry.of(membership.members[slot]) for slot in slots)
-        if me in slots:
-            raise OperatorError("you can't remove yourself: leave the table instead")
-        if not devices:
-            raise OperatorError(f"nobody in this group is named {name!r}", ErrorCode.NOT_FOUND)
-        group.set_roster(group.roster.remove(devices))
-        self._withdraw_warnings(keep=self._known_unwelcome - {d.identity for d in devices})
-        self._known_unwelcome.update(device.identity for device in devices)
+        slots = self.removals.remove(name, self._earlier_members)
         self._lobby.cancel()
-        self._continues_when_suspended = self._must_suspend
+        self._continues_when_suspended = self.removals.must_suspend
         self.step()
-        if self._must_suspend or membership.has_ended:
-            return self._must_suspend
-        if slots and me is not None and membership.may_approve(me):
-            (result,) = await self._runtime.submit((Remove(slots[0]),))
-            if result.receipt.code:
-                raise OperatorError(describe(result.receipt))
+        if self.removals.must_suspend or self._membership.has_ended:
+            return self.removals.must_suspend
+        await self.removals.vote_out(slots)
         return False
-
-    @property
-    def _must_suspend(self) -> bool:
-        """True if this node must stop playing, because its player has removed another validator.
-
-        This applies if this node is a validator at a table that needs every validator's vote. Such
-        a table cannot vote a validator out without that validator's help.
-        """
-        membership, validators = self._membership, self._membership.validator_slots
-        if membership.has_ended or self._runtime.replica.player not in validators:
-            return False
-        is_needed = not faults_tolerated(len(validators))
-        return is_needed and any(slot in validators for slot in self.unwelcome())
-
-    def _enforce_removals(self) -> None:
-        """Warn the local player if this table has a member that they have removed from the group.
-
-        If that person is a validator, and the table is too small to vote them out, this node also
-        stops voting. It first waits up to `PENDING_ROLL_SECONDS` for a roll in progress to settle.
-        """
-        runtime, now = self._runtime, trio.current_time()
-        deadline = now + PENDING_ROLL_SECONDS
-        self._suspends_at = min(self._suspends_at, deadline) if self._must_suspend else math.inf
-        is_due = now >= self._suspends_at or not runtime.replica.final.closed
-        runtime.is_suspended = self._must_suspend and (is_due or runtime.is_suspended)
-        unwelcome = [self._membership.members[slot] for slot in self.unwelcome()]
-        self._withdraw_warnings(keep={member.identity for member in unwelcome})
-        for member in unwelcome:
-            if member.identity not in self._known_unwelcome:
-                self._known_unwelcome.add(member.identity)
-                text = (
-                    f"You removed {member.nickname}, but they are at this table. Let them back in, "
-                    "remove them again, or leave."
-                )
-                self.group.notices.warn_about(("unwelcome", member.identity), text)
-
-    def _warn_if_removed(self) -> None:
-        """Warn the local player about each known peer that has removed this player from the group.
-
-        A warning stays in place while the link to that peer is down.
-        """
-        notices, own_id = self.group.notices, key_id(self.group.identity)
-        for identity, presence in self.group.peers.presences().items():
-            if name := self._known_name(identity):
-                text = f"{name} has removed you from the group, so the others may play without you."
-                is_removed = own_id in presence.removed
-                notices.warn_about(("removed by", identity), text if is_removed else "")
-
-    def _withdraw_warnings(self, keep: Collection[bytes] = ()) -> None:
-        for identity in self._known_unwelcome.difference(keep):
-            self._known_unwelcome.remove(identity)
-            self.group.notices.warn_about(("unwelcome", identity), "")
 
     # Play again and Continue.
 
@@ -441,10 +325,10 @@ class TablePlace(Place):
                 raise OperatorError("that offer has changed: look at the table and decide again")
             await self.press(shown, terms, without=without)
         elif inviter := self._screen(shown).offered_by:
-            if inviter not in dict(self._offers()):
+            if inviter not in dict(self._other_tables.offers()):
                 raise OperatorError("that offer has changed: look at the table and decide again")
             self._lobby.cancel()
-            self._asking = self._asking or (inviter, b"")
+            self._seat_request.begin(inviter)
             self.step()
         else:
             await self.press(shown, self._same_terms, without=without, is_proposal=True)
@@ -491,10 +375,8 @@ class TablePlace(Place):
         invitations to their tables, which are then ignored for `DECLINED_OFFER_SECONDS`.
         """
         if self._lobby.click is None:
-            until = trio.current_time() + DECLINED_OFFER_SECONDS
-            self._ignored_until |= {identity: until for identity, _ in self._offers()}
-            self._failure = ""
-        self._asking = None
+            self._other_tables.decline()
+        self._seat_request.withdraw()
         super().cancel()
 
     def _require_stopped(self) -> None:
@@ -505,70 +387,48 @@ class TablePlace(Place):
             raise OperatorError(GAME_IS_LIVE)
 
     @property
-    def _lacks_quorum(self) -> bool:
-        """True if too few validators are linked and willing to vote."""
-        runtime, membership = self._runtime, self._membership
-        heard = self.group.peers.heard().values()
-        suspended = {peer.link.peer for peer, presence in heard if presence.is_suspended}
-        voting = sum(
-            runtime.mesh.is_up(slot) and membership.identity_of(slot) not in suspended
-            for slot in membership.validator_slots
-        )
-        return runtime.is_suspended or voting < runtime.replica.validators.q
-
-    @property
-    def _is_live(self) -> bool:
-        """True if this node's player is at a table that has not ended and has a quorum."""
-        membership, me = self._membership, self._runtime.replica.player
-        if self._runtime.halted or me is None or membership.is_removed(me):
-            return False
-        return not (membership.has_ended or self._lacks_quorum)
-
-    @property
-    def _is_stalled_for_long(self) -> bool:
-        return trio.current_time() - self._stalled_since >= STALL_SECONDS
-
-    @property
     def _is_stopped(self) -> bool:
         if self._runtime.replica.player is None:
             return False
         has_ended = self._membership.has_ended
-        return has_ended or self._lacks_quorum or self._is_stalled_for_long or bool(self._offers())
+        return (
+            has_ended
+            or self._stall.lacks_quorum
+            or self._stall.is_stalled_for_long
+            or bool(self._other_tables.offers())
+        )
 
-    def _note_progress(self) -> None:
-        """Update the stall timer, and withdraw the player's agreement to a new table if it is moot.
-
-        The timer restarts whenever the current table makes progress or is not held up.
+    def _cancel_moot_click(self, *, has_rolled: bool) -> None:
+        """Withdraw the player's agreement to a new table if it is moot.
 
         The agreement is withdrawn when the current table recovers. Once this node has signed the
         new table's descriptor, only a roll counts as recovery. An agreement to continue alone is
         also withdrawn when the player could join another table of the group.
         """
-        runtime, now, click = self._runtime, trio.current_time(), self._lobby.click
-        has_rolled = runtime.progress[1] != self._rolls
-        if has_rolled or now - self._sampled_at >= SAMPLE_SECONDS:
-            diagnosis, height = diagnose_table(runtime), runtime.replica.final.height
-            # A busy table lacks some votes at almost any moment, but it gets them.
-            has_voted = diagnosis.stall is Cause.VOTES and height != self._height
-            self._sampled_at, self._height, self._rolls = now, height, runtime.progress[1]
-            self._stall_text = diagnosis.player
-            if has_rolled or has_voted or not (absent_validators(runtime)[0] or diagnosis.stall):
-                self._stalled_since = now
-        if click is None:
+        if (click := self._lobby.click) is None:
             return
         is_alone = len(click.screen.computers) == 1 and click.consent.terms == self._same_terms
         is_moot = has_rolled or not (self._is_stopped or click.consent.accept)
-        if is_moot or (is_alone and self._offers()):  # The player wanted to play with the others.
+        if is_moot or (
+            is_alone and self._other_tables.offers()
+        ):  # The player wanted to play with the others.
             self._lobby.cancel()
 
+    def _observe(self) -> None:  # type: ignore[explicit-override]  # typing.override is 3.12
+        self.removals.enforce()
+        self._cancel_moot_click(has_rolled=self._stall.sample())
+        inviter = self._seat_request.inviter
+        if inviter and (self._stall.has_company or not self.knows(inviter)):
+            self._seat_request.withdraw()  # This table has resumed, or that player was removed.
+        if self._hears_member:
+            self._linked_at = trio.current_time()
+
+    @property
+    def _hears_member(self) -> bool:
+        return any(peer.is_member and peer.presence for peer in self.group.peers)
+
     def _situation(self) -> Situation:  # type: ignore[explicit-override]  # typing.override is 3.12
-        self._enforce_removals()
-        self._note_progress()
-        if self._asking is not None and (self._has_company or not self.knows(self._asking[0])):
-            self._asking = None  # This table has resumed, or the player has removed that one.
-        group, own, present, now = self.group, self.own, self._present(), trio.current_time()
-        if any(peer.is_member and peer.presence for peer in group.peers):
-            self._linked_at = now
+        group, own, present = self.group, self.own, self._present()
         elsewhere = {
             identity: presence
             for identity, (peer, presence) in group.peers.heard().items()
@@ -588,15 +448,15 @@ class TablePlace(Place):
             terms=None if offer is None else offer[0],
             computers=(own, *(presence.sender for presence in present.values())),
             phones=tuple(Entry.of(m) for m in guests if not group.roster.is_removed(m.identity)),
-            offered_by=next((identity for identity, _ in self._offers()), b""),
+            offered_by=next((identity for identity, _ in self._other_tables.offers()), b""),
         )
         if click is None:
             return replace(situation, present=screen)
         players, descriptor = self._players(), self._runtime.table.descriptor
         is_looking = (
             len(click.screen.computers) == 1
-            and not present
-            and (self._linked_at < now < self._linked_at + ALONE_SECONDS)
+            and not self._hears_member
+            and self._linked_at < trio.current_time() < self._linked_at + ALONE_SECONDS
         )
         member, game = self._member_with(group.identity), self._runtime.replica.final.game
         return replace(
@@ -644,12 +504,12 @@ class TablePlace(Place):
             if not self.agreement.notes:
                 self._press(replace(self._screen(), phones=()), self._same_terms, is_proposal=True)
                 return  # `agreement` lacks this click until the next step.
-        self._warn_if_removed()
+        self.removals.warn_if_removed(
+            key_id(self.group.identity), self.group.peers, self._known_name
+        )
         self._warn_of_results(self.group.results.count_waiting(self.group.id, self._chain_id))
-        self.offer = next((offer for _, offer in self._offers()), None)
-        has_failed = trio.current_time() < max(self._ignored_until.values(), default=-math.inf)
-        failure = self._failure if has_failed and not self._has_company else ""
-        self.offer_text = failure if self.offer is None else self.offer.text
+        self.offer = next((offer for _, offer in self._other_tables.offers()), None)
+        self.offer_text = self._other_tables.failure if self.offer is None else self.offer.text
         is_stopped = self._is_stopped
         self.next_game = self._describe(situation) if is_stopped else NextGameView()
         self._exchange.set_live_table(b"" if is_stopped else self._chain_id)
@@ -663,8 +523,8 @@ class TablePlace(Place):
         The caller compares successive values to detect when the display must be updated.
         """
         return (
-            self.next_game, self.offer, self.offer_text, self.version_text, self.join_requests(),
-            self.group.roster.removed, self.group.desk.guest_seats,
+            self.next_game, self.offer, self.offer_text, self.reception.version_text,
+            self.reception.join_requests(), self.group.roster.removed, self.group.desk.guest_seats,
         )  # fmt: skip
 
     def _warn_of_results(self, waiting: int) -> None:
@@ -695,106 +555,39 @@ class TablePlace(Place):
         view = NextGameView(
             **asdict(self.agreement),
             is_possible=True,
-            reason=self._reason(),
+            reason=self._stall.reason,
             absent=absent_validators(self._runtime)[1],
             offer="" if terms is None else terms.id,
-            terms="" if terms is None else self._terms_text(terms),
+            terms="" if terms is None else _terms_text(terms, self._same_terms),
             supporters=tuple(names[key] for key in supporters),
         )
         if self.group.identity not in supporters:  # The others have proposed something else.
             view = replace(view, has_agreed=False, must_confirm=False, waiting_for=())
-        if self.progress:
-            return replace(view, is_checking=True, text=self.progress)
-        is_removal = self._runtime.is_suspended or (bool(view.without) and self._lacks_quorum)
-        is_suggested = terms is not None or is_removal or self._is_stalled_for_long
+        if checking := self._rules_check.progress:
+            return replace(view, is_checking=True, text=checking)
+        is_removal = self._runtime.is_suspended or (bool(view.without) and self._stall.lacks_quorum)
+        is_suggested = terms is not None or is_removal or self._stall.is_stalled_for_long
         return replace(view, text=next_game_text(view)) if is_suggested and not self.offer else view
-
-    def _reason(self) -> str:
-        if self._membership.has_ended:
-            return TOO_FEW_VALIDATORS if self._membership.lacks_validators else ""
-        return self._stall_text if self._is_stalled_for_long else ""
-
-    def _terms_text(self, terms: Terms) -> str:
-        """Describe the stacks and the changed settings of a proposed next game.
-
-        Return "" if the proposal is to continue the current game unchanged.
-        """
-        if terms == self._same_terms:
-            return ""
-        stacks = "the same stacks" if terms.keeps_stacks else "fresh stacks"
-        changes = changed_settings(*map(decode_params, (self._same_terms.params, terms.params)))
-        return "; ".join((stacks, *changes)) if changes else f"{stacks}, the same rules"
 
     # The group's other tables.
 
-    @property
-    def _has_company(self) -> bool:
-        """True if the player's table is running with a quorum, and another member is connected."""
-        return any(peer.channel for peer in self._runtime.mesh.other_peers) and self._is_live
-
-    def _offers(self) -> list[tuple[bytes, OfferView]]:
-        """Return the group's other tables that the player can join, those with most players first.
-
-        Each is paired with the identity key of a peer at that table.
-        """
-        offers = []
-        for identity, (peer, presence) in self.group.peers.heard().items():
-            if peer.is_member or not (presence.online and presence.table and self.knows(identity)):
-                continue
-            is_ignored = trio.current_time() < self._ignored_until.get(identity, -math.inf)
-            if is_ignored or self._has_company or self._has_attended(peer.link.peer_chain_id):
-                continue
-            descriptor, is_asking = presence.table[0].descriptor, self._asking is not None
-            with suppress(DecodeError):
-                stack = self._stacks_at(descriptor, peer.link.peer_chain_id).get(
-                    name_key(self._member.nickname), decode_params(descriptor.params).buy_in
-                )
-                # The sender can list any names, so add its own, which Remove needs.
-                names = tuple(sorted({*presence.online, self._known_name(identity)}))
-                house = "".join(presence.house)
-                offers.append((identity, OfferView(names, stack, house, is_asking)))
-        return sorted(offers, key=lambda pair: -len(pair[1].names))
+    def _own_stack(self, descriptor: Descriptor, chain_id: bytes) -> int:
+        """Return the player's opening stack at another table. Raises `DecodeError`."""
+        buy_in = decode_params(descriptor.params).buy_in
+        return self._stacks_at(descriptor, chain_id).get(name_key(self._member.nickname), buy_in)
 
     def _has_attended(self, chain_id: bytes) -> bool:
         """Return True if this node has played at the earlier table with this `chain_id`."""
         return self.group.results.own(chain_id) is not None or self._has_run(chain_id)
 
-    async def _join_offers(self) -> None:
-        while self.next_table is None:
-            if self._asking is None:
-                await self.stepped.changed.wait()
-                continue
-            identity, _ = self._asking
-            try:
-                with trio.move_on_after(JOIN_SECONDS):
-                    await self._ask()
-                    continue
-                reason = "they have not let you in yet; ask them to admit you"
-            except OperatorError as error:
-                reason = str(error)
-            log.warning("cannot join the group's other table reason=%s", reason)
-            self._ignored_until[identity] = trio.current_time() + FAILED_OFFER_SECONDS
-            self._failure = f"You could not rejoin the others: {reason}."
 
-    async def _search_lan(self, nursery: trio.Nursery) -> None:
-        """Look for the group's known computers on the LAN by mDNS, and dial those without a link.
+def _terms_text(terms: Terms, same_terms: Terms) -> str:
+    """Describe the stacks and the changed settings of a proposed next game.
 
-        The search repeats until cancelled, but is skipped while the table is running and another
-        member is connected.
-        """
-        runtime = self._runtime
-        await trio.sleep(SEARCH_DELAY_SECONDS)
-        while True:
-            if not self._has_company and mdns.lan_address(runtime.bound_addresses[0]) is not None:
-                with suppress(OperatorError):
-                    for invite in (found.invite for found in await mdns.browse_tables()):
-                        is_linked = invite.host in self.group.peers.heard()
-                        if (
-                            invite.group == self.group.id
-                            and self.knows(invite.host)
-                            and not is_linked
-                        ):
-                            address = parse_address(invite.addresses[0])
-                            nursery.start_soon(runtime.mesh.dial_group_member, invite.host, address)
-            is_stalled = not (self._is_live or self._membership.has_ended)
-            await trio.sleep(SEARCH_DELAY_SECONDS if is_stalled else SEARCH_SECONDS)
+    Return "" if the proposal is to continue the current game unchanged.
+    """
+    if terms == same_terms:
+        return ""
+    stacks = "the same stacks" if terms.keeps_stacks else "fresh stacks"
+    changes = changed_settings(*map(decode_params, (same_terms.params, terms.params)))
+    return "; ".join((stacks, *changes)) if changes else f"{stacks}, the same rules"

@@ -15,7 +15,7 @@ import logging
 import os
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from functools import partial
 from typing import TypeAlias
 
@@ -274,7 +274,7 @@ class Node:
         player = LocalPlayer(
             data_dir=self.data_dir, keys=self.keys, config=config, votes=options.votes,
             approves=options.approves, confirms=options.confirms, internet=options.internet,
-            json_log=options.json_log,
+            adapter=self.adapter if self.uses_bluetooth.value else None, json_log=options.json_log,
         )  # fmt: skip
         group = OpenGroup(player, group_id, self.results, self.events, self.notices)
         self.notices.warn_of_copy("")
@@ -334,9 +334,8 @@ class Node:
     async def _play(self, activity: _Activity) -> None:
         """Find a table, play at it, and then play at each table that the group moves on to."""
         group = activity.group
-        if self.uses_bluetooth.value:
+        if group.player.adapter is not None:
             await self._check_bluetooth()
-            group.player = replace(group.player, bluetooth=self.adapter.links(self.keys))
         table: Table | None = await activity.find_table(group)
         handover = None
         while table is not None:

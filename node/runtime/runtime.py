@@ -244,6 +244,10 @@ class ProtocolRuntime:
             self._guest_actions.fail_all()
             self.ended.set()
 
+    def set_suspended(self, *, suspended: bool) -> None:
+        """Stop or resume taking part in consensus; see `is_suspended`."""
+        self.is_suspended = suspended
+
     def stop(self) -> None:
         """Request a graceful shutdown of `run`."""
         self._scope.cancel()

@@ -267,7 +267,7 @@ class JoinAsGuest(Request, frozen=True):
             return JoinReply("moved")
         with suppress(ValueError):
             secret = bytes.fromhex(self.invite)
-        outcome = place.receive_phone(
+        outcome = place.reception.receive_phone(
             self.envelope, caller.address, secret, withdraws=self.withdraw
         )
         if outcome is None or isinstance(outcome, str):

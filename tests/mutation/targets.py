@@ -168,13 +168,18 @@ AREAS = {
                 "_open_session",
                 "_known_name",
                 "advertisement",
-                "_receive_computer",
                 "_may_watch",
                 "_take_seat",
                 "_address",
-                "_is_own_request",
+                "_is_asked",
+                "_set_link_deadline",
             ),
-            "node/group/table_place.py": ("_known_name", "_present", "_members_for", "_offers"),
+            "node/group/reception.py": ("_receive_computer", "_is_own_request"),
+            "node/group/removals.py": (),
+            "node/group/rules_check.py": (),
+            "node/group/seat_request.py": (),
+            "node/group/other_tables.py": ("offers",),
+            "node/group/table_place.py": ("_known_name", "_present", "_introduce"),
         },
         (
             "tests/node/group/test_desk.py",
@@ -428,14 +433,14 @@ REASONS: Mapping[str, str] = {
         "only a place opens links"
     ),
     "node/group/open_group.py Place.decide: venue is None": "without a venue, there is no request",
-    "node/group/table_place.py TablePlace._members_for: member is None": (
+    "node/group/table_place.py TablePlace._introduce: member is None": (
         "the desk has just found the member"
     ),
     (
-        "node/group/table_place.py TablePlace._members_for: "
+        "node/group/table_place.py TablePlace._introduce: "
         "not runtime.book.addresses_of(newcomer.identity)"
     ): ("the address book also keeps the addresses that it has"),
-    "node/group/table_place.py TablePlace._offers: peer.is_member": (
+    "node/group/other_tables.py OtherTables.offers: peer.is_member": (
         "a member's link names this table, at which this node has been"
     ),
     "node/group/seating.py HostedLobby._presence_for: room is None": (

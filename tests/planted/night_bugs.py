@@ -7,6 +7,7 @@ from netsim.runner.patcher import Patcher
 from node.errors import ErrorCode, OperatorError
 from node.game.params import decode_params
 from node.group.lobby import Situation
+from node.group.other_tables import OtherTables
 from node.group.seating import Joiner
 from node.group.table_place import TablePlace
 from node.results import report
@@ -50,13 +51,13 @@ def _next_game_unasked(patcher: Patcher) -> None:
 @bug("ended-table-runs", rule="L", scenario=NIGHT, seeds=3)
 def _ended_table_runs(patcher: Patcher) -> None:
     """Only a table without a quorum counts as stopped."""
-    patcher.patch(TablePlace, "_is_stopped", property(lambda self: self._lacks_quorum))
+    patcher.patch(TablePlace, "_is_stopped", property(lambda self: self._stall.lacks_quorum))
 
 
 @bug("offer-hidden", rule="split", scenario=NIGHT, seeds=20)
 def _offer_hidden(patcher: Patcher) -> None:
     """A node never offers to rejoin the others."""
-    patcher.patch(TablePlace, "_offers", lambda _self: [])
+    patcher.patch(OtherTables, "offers", lambda _self: [])
 
 
 @bug("results-not-offered", rule="standings", scenario=NIGHT, seeds=20)

@@ -112,7 +112,7 @@ class Player:
         venue = place.venue()
         assert venue is not None
         envelope = sign_join(phone, venue.chain_id, Join(member_of(phone, name), guest=1))
-        return place.receive_phone(envelope, "192.0.2.7", secret, withdraws=False)
+        return place.reception.receive_phone(envelope, "192.0.2.7", secret, withdraws=False)
 
 
 class Party:

@@ -44,7 +44,7 @@ async def open_place(group: Party, *, has_started: bool = False) -> tuple[Player
 
 
 async def waiting(player: Player) -> list[str]:
-    return [request.name for request in (await player.node.place()).join_requests()]
+    return [request.name for request in (await player.node.place()).reception.join_requests()]
 
 
 def assert_has_seen_nothing(peer: RawPeer, removed: tuple[bytes, ...] = ()) -> None:
@@ -160,7 +160,7 @@ async def test_nearby_player_sees_nothing_until_approved_and_cannot_claim_an_inv
     async with party(tmp_path) as group:
         ann, invite = await open_place(group, has_started=has_started)
         place = await ann.node.place()
-        place.is_advertised = True
+        place.reception.open_to_nearby()
         found = place.advertisement("Friday", invite.addresses[0])
         assert found is not None
         assert (found.invite.secret, found.has_started) == (b"", has_started)
@@ -169,7 +169,7 @@ async def test_nearby_player_sees_nothing_until_approved_and_cannot_claim_an_inv
             assert not await peer.ask(found.invite, replace(peer.request(invite), is_invited=1))
             assert_has_seen_nothing(peer)
         await old.link.aclose()
-        (request,) = place.join_requests()
+        (request,) = place.reception.join_requests()
         assert request.uninvited
         await ann.control.call(DecideRequest(request.id, "approve"))
         await new.hear(lambda seen: seen.answer[0].members if has_started else seen.room)
@@ -179,10 +179,10 @@ async def test_nearby_player_sees_nothing_until_approved_and_cannot_claim_an_inv
 async def test_flood_of_nearby_links_changes_no_list_and_keeps_nobody_out(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_started: bool
 ) -> None:
-    monkeypatch.setattr("node.group.open_group.LINGER_MS", 600_000)
+    monkeypatch.setattr("node.group.reception.LINGER_MS", 600_000)
     async with party(tmp_path) as group:
         ann, invite = await open_place(group, has_started=has_started)
-        (await ann.node.place()).is_advertised = True
+        (await ann.node.place()).reception.open_to_nearby()
         limit = WAITING_MAX[Standing.UNINVITED]
         for number in range(limit + 3):
             peer = await visit(group.nursery, invite, f"p{number}")
@@ -197,7 +197,7 @@ async def test_flood_of_nearby_links_changes_no_list_and_keeps_nobody_out(
 async def test_table_starts_while_an_applicant_floods_it_with_presences(tmp_path: Path) -> None:
     async with party(tmp_path) as group:
         (ann, invite), bob = await open_place(group), await group.player("Bob")
-        (await ann.node.place()).is_advertised = True
+        (await ann.node.place()).reception.open_to_nearby()
         mal = await visit(group.nursery, invite, "Mal")
         request = mal.request(invite)
         for _ in range(200):

@@ -15,7 +15,7 @@ from node.game.params import encode_params
 from node.group.presence import Answer, Computer, Presence, presence_frame
 from node.group.roster import Roster
 from node.group.seating import NewTable
-from node.group.table_place import TablePlace
+from node.group.stall_watch import StallWatch
 from node.lifecycle.node import AtHome, NodeOptions
 from node.lifecycle.open_table import OpenTable
 from node.network.address_book import AddressEntry, genesis_entries
@@ -293,7 +293,7 @@ async def test_no_link_leads_back_to_a_table_that_the_player_has_continued(
         new = table_of(ann).runtime.table
         for player in (ann, bob):
             await player.go_home()
-        monkeypatch.setattr(TablePlace, "_is_live", True)  # Mal's lie.
+        monkeypatch.setattr(StallWatch, "is_live", True)  # Mal's lie.
         mal.node.resume(mal.config, old)
         await mal.view()
         ann.join(link)

@@ -39,7 +39,9 @@ async def ask(
     host: FullMember, envelope: bytes, *, withdraws: bool = False
 ) -> Request | str | None:
     place = await host.node.place()
-    return place.receive_phone(envelope, "10.0.0.1", place.group.secret, withdraws=withdraws)
+    return place.reception.receive_phone(
+        envelope, "10.0.0.1", place.group.secret, withdraws=withdraws
+    )
 
 
 async def seat(host: FullMember, number: int) -> None:
@@ -73,9 +75,9 @@ async def test_only_a_phones_valid_request_waits_and_it_can_be_withdrawn(tmp_pat
         ):
             assert reason in str(await ask(anna, envelope))
         assert isinstance(await ask(anna, request_of(anna, 0)), Request)
-        assert [request.name for request in place.join_requests()] == ["guest 0"]
+        assert [request.name for request in place.reception.join_requests()] == ["guest 0"]
         assert await ask(anna, request_of(anna, 0), withdraws=True) is None
-        assert place.join_requests() == ()
+        assert place.reception.join_requests() == ()
 
 
 async def test_guest_can_open_the_first_session_by_sitting_down_but_no_other(

@@ -16,8 +16,8 @@ from node.game.operations import Sit
 from node.game.params import GameParams, encode_params
 from node.game.registry import CHECKING_EDGES
 from node.group.lobby import continuing_terms
+from node.group.stall_watch import STALL_SECONDS
 from node.group.stored_tables import store_new_table
-from node.group.table_place import STALL_SECONDS
 from node.lifecycle.node import Node
 from node.replica.genesis import build_descriptor
 from node.replica.membership import EndGame, SetLocked

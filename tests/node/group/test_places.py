@@ -126,10 +126,10 @@ async def test_only_a_nearby_computer_without_an_old_link_may_ask_uninvited_and_
             return await peer.ask(replace(invite, secret=secret))
 
         assert "no longer valid" in await ask("Early")
-        (await ann.node.place()).is_advertised = True
+        (await ann.node.place()).reception.open_to_nearby()
         assert "no longer valid" in await ask("Mal", b"x" * 16)
         assert not await ask("Bob")
-        monkeypatch.setattr("node.group.open_group.BROKER_PATH", "tcp")
+        monkeypatch.setattr("node.group.reception.BROKER_PATH", "tcp")
         assert "no longer valid" in await ask("Far")
 
 
@@ -139,7 +139,7 @@ async def test_notice_of_another_version_outlasts_the_next_applicant(tmp_path: P
         newer = await visit(group.nursery, invite, "Ben", version=(RULES_VERSION + 1, 0, 0, 0))
         assert await newer.ask(invite)
         assert not await (await visit(group.nursery, invite, "Bob")).ask(invite)
-        assert "Ben" in (await ann.node.place()).version_text
+        assert "Ben" in (await ann.node.place()).reception.version_text
 
 
 async def test_only_known_computers_and_applicants_keep_their_links(tmp_path: Path) -> None:
@@ -170,7 +170,7 @@ async def test_lobby_shows_only_invited_players_who_wait_and_only_to_them(tmp_pa
         place, watcher = await ann.node.place(), await visit(group.nursery, invite, "Bob")
         await ann.ask_as_phone(CY, "Nearby")
         await ann.ask_as_phone(GINA, "Gina", invite.secret)
-        place.decide(place.join_requests()[0].id, approves=False)
+        place.decide(place.reception.join_requests()[0].id, approves=False)
         assert [player.name for player in (await ann.lobby()).players] == ["Ann"]
         assert (await tell(place, watcher, secret=invite.secret))[1].room == ()
 
@@ -302,7 +302,7 @@ async def test_member_is_present_only_on_the_tables_link_under_its_name_and_unle
         assert not place.venue().members
         peer, told = await tell(place, cy, is_suspended=1)
         assert place.venue().members
-        place._asking = cy.own.identity, b""
+        place._seat_request.begin(cy.own.identity)
         assert not place._address(told, peer, None).requests  # Only a group link carries one.
         place.group.set_roster(place.group.roster.remove([entry(CY, "Cy")]))
         place.step()
@@ -339,7 +339,7 @@ async def test_newcomer_that_is_catching_up_decides_nothing(tmp_path: Path) -> N
         assert place.advertisement("Friday", "10.0.0.1:1") is None
         assert not await (await visit(nursery, place.invite(), "Dee")).ask(place.invite())
         with pytest.raises(OperatorError, match="whose computer votes"):
-            place.decide(place.join_requests()[0].id, approves=True)
+            place.decide(place.reception.join_requests()[0].id, approves=True)
         with pytest.raises(OperatorError, match="still catching up"):
             await place.continue_game("", "", ())
         assert not await place.remove("Mal")  # Only a validator stops voting.
@@ -374,12 +374,12 @@ async def test_table_is_not_live_for_a_node_that_was_removed_or_has_halted(
         bob.join(await ann.host())
         await start(ann, bob)
         anns, bobs = table_of(ann), table_of(bob)
-        assert anns.place._is_live
-        assert bobs.place._is_live
+        assert anns.place._stall.is_live
+        assert bobs.place._stall.is_live
         await ann.control.call(RemovePlayer("Bob"))
         await until(lambda: any(m.removed for m in bobs.runtime.replica.final.membership.members))
         anns.runtime.halted = "a test"
-        assert (anns.place._is_live, bobs.place._is_live) == (False, False)
+        assert (anns.place._stall.is_live, bobs.place._stall.is_live) == (False, False)
 
 
 async def ended_beside_cys_table(group: Party) -> tuple[Player, TablePlace, Presence]:
@@ -418,7 +418,7 @@ async def test_seat_is_taken_only_once_from_the_computer_asked_and_at_no_earlier
         old = table_of(ann).runtime.table
         with pytest.raises(OperatorError, match="a table that you have left"):
             await place._take_seat(replace(offer, table=(old.record,)), ())
-        for place._asking in (None, (GINA.identity.public_key, b"")):
+        for place._seat_request._asking in (None, (GINA.identity.public_key, b"")):
             await place._take_seat(offer, ())  # Storing this member list would raise an error.
-        place._asking, place.next_table = (CY.identity.public_key, b""), old
+        place._seat_request._asking, place.next_table = (CY.identity.public_key, b""), old
         await place._take_seat(offer, ())

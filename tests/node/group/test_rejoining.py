@@ -214,7 +214,7 @@ async def test_only_computers_of_the_last_game_see_the_table_and_get_results(
 async def test_offer_that_fails_is_explained_and_can_be_accepted_again_later(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("node.group.table_place.FAILED_OFFER_SECONDS", 3)
+    monkeypatch.setattr("node.group.other_tables.FAILED_OFFER_SECONDS", 3)
     async with running_group(tmp_path) as group:
         anna = await group.start("Anna", table := group.table("Anna"))
         await anna.runtime.submit([SetLocked(1)])
@@ -233,7 +233,7 @@ async def test_offer_that_fails_is_explained_and_can_be_accepted_again_later(
 async def test_only_one_request_to_rejoin_runs_and_it_fails_if_nobody_approves(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("node.group.table_place.JOIN_SECONDS", 1)
+    monkeypatch.setattr("node.group.other_tables.JOIN_SECONDS", 1)
     async with running_group(tmp_path) as group:
         save_roster(group.data_dir("Anna").roster(GROUP), Roster())
         anna = await group.start("Anna", group.table("Anna"))

@@ -110,7 +110,7 @@ async def test_key_planted_in_a_forged_result_gains_nothing(tmp_path: Path) -> N
 async def test_roll_that_a_removed_validator_withholds_is_on_hold_until_its_shares_arrive(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("node.group.table_place.PENDING_ROLL_SECONDS", 1)
+    monkeypatch.setattr("node.group.removals.PENDING_ROLL_SECONDS", 1)
     async with party(tmp_path) as group:
         ann, mal = await group.table("Ann", "Mal")
         old = table_of(ann).runtime

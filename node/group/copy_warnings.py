@@ -1,0 +1,57 @@
+"""Warnings that two computers play with the same keys."""
+
+from collections.abc import Callable, Collection
+
+from node.group.desk import (
+    Desk,
+)
+from node.group.notices import Notices
+from node.group.peers import Peers
+
+COPY_ADVICE = "because a BitCraps folder was copied: one of the two must start as a new player."
+COPY_FOUND = f"Another computer is playing as you, {COPY_ADVICE}"
+
+
+class CopyWarnings:
+    """Keeps the warnings about copied keys while the node plays with one group."""
+
+    def __init__(self, peers: Peers, desk: Desk, notices: Notices) -> None:
+        """The warnings are published to `notices`."""
+        self._peers, self._desk, self._notices = peers, desk, notices
+        self._reports: dict[bytes, str] = {}  # By the peer that sees a copy of this node.
+        self._copied: dict[bytes, str] = {}  # By the peer that this node sees twice.
+
+    def update(
+        self,
+        copied: Collection[bytes],
+        known_name: Callable[[bytes], str],
+        inviter: bytes,
+        *,
+        has_met_copy: bool,
+    ) -> None:
+        """Warn the player if two computers share the player's own keys, or those of a peer.
+
+        `copied` holds the identity keys of the peers that this node has seen on two computers. A
+        peer may also report that this player's keys were copied. That cannot be checked, so it only
+        causes a warning that names the reporting peer.
+
+        Warnings remain while a link is down, because two computers with the same keys keep
+        displacing each other's links. An unknown peer in `copied` is reported only if it has an
+        invite and is waiting to join, because any stranger could otherwise claim a player's name.
+        """
+        self._copied = {k: text for k, text in self._copied.items() if k in copied}
+        invited = {r.applicant.identity for r in self._desk.waiting if r.is_invited}
+        for identity, presence in self._peers.presences().items():
+            name = known_name(identity) or presence.sender.member.nickname
+            is_trusted = known_name(identity) or identity == inviter
+            if presence.sees_copy and is_trusted:
+                report = f"{name}'s computer sees two computers playing as you, {COPY_ADVICE}"
+                self._reports[identity] = report
+            else:
+                self._reports.pop(identity, None)
+            if identity in copied and (identity in invited or known_name(identity)):
+                text = f"Two computers are playing as {name}, {COPY_ADVICE}"
+                self._copied.setdefault(identity, text)
+        self._notices.warn_about("copied peer", next(iter(self._copied.values()), ""))
+        report = next(iter(self._reports.values()), "")
+        self._notices.warn_of_copy(COPY_FOUND if has_met_copy else report)

@@ -1,0 +1,172 @@
+"""Where the join requests of phones and computers enter a node."""
+
+import logging
+from collections.abc import Callable
+
+from node.clock import monotonic_ms
+from node.group.desk import (
+    Desk,
+    Request,
+    Standing,
+    Venue,
+    verified_applicant,
+)
+from node.group.peers import Peer
+from node.group.presence import (
+    REFUSAL_CHARS_MAX,
+    Answer,
+    Computer,
+    Presence,
+    SignedRequest,
+)
+from node.network.address_book import AddressEntry
+from node.replica.genesis import RULES_VERSION, MemberKeys
+from node.replica.membership import JOIN_BYTES_MAX
+from node.storage import keystore
+from node.views.lobby import JoinRequestView
+from node.views.versions import OTHER_RULES_REFUSAL, versions_text
+from transport.base import BROKER_PATH
+
+log = logging.getLogger(__name__)
+
+LINGER_MS = 5_000
+"""How long the request of an uninvited computer stays listed after its link has closed.
+
+Otherwise a flood of short connections would change the list faster than anyone can read it.
+"""
+PHONE_REQUEST_MS = 30_000
+"""How long a phone's join request stays listed after it was last repeated.
+
+A page repeats its request every second, so this leaves room for a short loss of the Wi-Fi.
+"""
+
+
+class Reception:
+    """Checks the join requests that reach one lobby or table, and passes them to the `Desk`.
+
+    Attributes:
+        version_text: A notice that an invited player was refused for their version, or "".
+    """
+
+    def __init__(
+        self,
+        desk: Desk,
+        own_name: str,
+        *,
+        venue: Callable[[], Venue | None],
+        is_invited: Callable[[Peer], bool],
+        is_secret: Callable[[bytes], bool],
+        introduce: Callable[[Computer], tuple[AddressEntry, ...]],
+        wake: Callable[[], None],
+    ) -> None:
+        """`introduce` is called for an admitted computer, and returns the members' addresses."""
+        self.version_text = ""
+        self._desk, self._own_name, self._venue = desk, own_name, venue
+        self._is_invited, self._is_secret = is_invited, is_secret
+        self._introduce, self._wake = introduce, wake
+        self._is_open_to_nearby = False
+
+    def open_to_nearby(self) -> None:
+        """Let nearby computers ask to join without an invite."""
+        self._is_open_to_nearby = True
+
+    def join_requests(self) -> tuple[JoinRequestView, ...]:
+        """Return the join requests that wait for approval at this lobby or table."""
+        desk, venue = self._desk, self._venue()
+        if venue is None or venue.membership.has_ended:
+            return ()
+        return tuple(desk.view(venue, request) for request in desk.requests(venue))
+
+    def receive_phone(
+        self, envelope: bytes, source: str, secret: bytes, *, withdraws: bool
+    ) -> Request | str | None:
+        """Handle a phone's new or repeated join request, from the IP address `source`.
+
+        The phone counts as invited if `secret` matches this node's current invite. If `withdraws`
+        is True, the phone cancels its request instead.
+
+        Returns:
+            The request if it awaits approval, the reason if it is refused, and otherwise None.
+        """
+        venue = self._venue()
+        assert venue is not None, "the caller has checked for which table the request is signed"
+        if len(envelope) > JOIN_BYTES_MAX:
+            return f"the join request has {len(envelope)} bytes; the limit is {JOIN_BYTES_MAX}"
+        applicant = verified_applicant(envelope, venue.chain_id)
+        if isinstance(applicant, str):
+            return applicant
+        if not applicant.guest:
+            return "only a phone can ask here: a computer joins with the table's link"
+        self._wake()
+        if withdraws:
+            self._desk.withdraw(applicant.identity)
+            return None
+        signed = SignedRequest(envelope, int(self._is_secret(secret)))
+        answer = self._desk.receive(venue, signed, source, monotonic_ms(), PHONE_REQUEST_MS)
+        if answer is None or answer.refusal:
+            return None if answer is None else answer.refusal
+        return next(request for request in self._desk.waiting if request.envelope == envelope)
+
+    def answer(self, peer: Peer, venue: Venue | None) -> Answer | None:
+        """Handle a peer's join request, and return the answer, or None if none is needed.
+
+        A peer that is already a member of this node's table gets no answer, because it only
+        forwards the requests of others.
+        """
+        presence = peer.presence
+        if venue is None or peer.is_member or presence is None or not presence.requests:
+            peer.refusal = ""
+            return None
+        if not peer.refusal:
+            answer = self._receive_computer(peer, presence, venue)
+            if not answer.refusal:
+                return answer
+            log.info("newcomer refused peer=%s reason=%s", peer.link.remote, answer.refusal)
+            peer.refusal = answer.refusal[:REFUSAL_CHARS_MAX]
+        return Answer(refusal=peer.refusal)
+
+    def _receive_computer(self, peer: Peer, presence: Presence, venue: Venue) -> Answer:
+        link, sender = peer.link, presence.sender.member
+        envelope, is_invited = presence.requests[0].envelope, self._is_invited(peer)
+        if is_invited and link.peer_version != keystore.VERSION:
+            self.version_text = versions_text(
+                {sender.nickname: link.peer_version, self._own_name: keystore.VERSION}
+            )
+        if link.peer_version[0] != RULES_VERSION:
+            return Answer(refusal=OTHER_RULES_REFUSAL)
+        is_nearby = (
+            self._is_open_to_nearby and not presence.secret and link.path.name != BROKER_PATH
+        )
+        if not (is_invited or is_nearby or venue.roster.is_removed(link.peer)):
+            return Answer(refusal="this link is no longer valid: ask for the new one")
+        if not _is_own_request(envelope, presence.sender, venue.chain_id):
+            return Answer(refusal="the join request is not that of this computer")
+        signed, source = SignedRequest(envelope, int(is_invited)), link.remote.rpartition(":")[0]
+        answer = self._desk.receive(venue, signed, source, monotonic_ms(), LINGER_MS)
+        if answer is not None:
+            return answer
+        members = self._introduce(presence.sender)
+        return Answer(members=members) if members else Answer(refusal="this key has a phone's seat")
+
+    def drop_departed(self, venue: Venue, answers: dict[Peer, Answer | None], now_ms: int) -> None:
+        """Drop the join requests of applicants who have left."""
+        desk = self._desk
+        asking = {peer.link.peer for peer, answer in answers.items() if answer is not None}
+        for request in desk.waiting:
+            has_gone = not (request.applicant.guest or request.applicant.identity in asking)
+            if has_gone and request.standing(venue.roster) != Standing.UNINVITED:
+                desk.withdraw(request.applicant.identity)
+        desk.expire(venue, now_ms)
+
+
+def _is_own_request(envelope: bytes, sender: Computer, chain_id: bytes) -> bool:
+    """Return True if the join request in `envelope` asks to seat the computer that sent it.
+
+    Return False if it is for a phone, or has other keys or another name than `sender`. An invalid
+    request also gives True, so that it reaches `Desk.receive`, which refuses it with the reason.
+    """
+    applicant = verified_applicant(envelope, chain_id)
+    if isinstance(applicant, str):
+        return True  # The desk says what is wrong with it.
+    keys = applicant.identity, applicant.consensus_key, applicant.dealing_key
+    return not applicant.guest and MemberKeys(*keys, applicant.nickname) == sender.member

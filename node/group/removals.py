@@ -1,0 +1,138 @@
+"""What the removal of a person from the group means for a running table."""
+
+import math
+from collections.abc import Callable, Collection, Iterable, Sequence
+
+import trio
+
+from consensus.crypto.signing import key_id
+from consensus.protocol.validators import faults_tolerated
+from node.errors import ErrorCode, OperatorError
+from node.game.receipts import describe
+from node.group.notices import Notices
+from node.group.peers import Peers
+from node.group.roster import Entry, Roster
+from node.replica.membership import Membership, Remove
+from node.replica.names import normalize_name
+from node.runtime.runtime import ProtocolRuntime
+
+PENDING_ROLL_SECONDS = 10.0
+"""The longest time that a node waits for a pending roll to settle before it stops voting.
+
+A node stops voting if its player has removed another validator from the group, and the table is too
+small to vote that validator out.
+"""
+
+
+class Removals:
+    """Applies the player's removals to one table, and decides whether the node stops voting."""
+
+    def __init__(
+        self,
+        runtime: ProtocolRuntime,
+        notices: Notices,
+        roster: Callable[[], Roster],
+        set_roster: Callable[[Roster], None],
+    ) -> None:
+        """`roster` and `set_roster` read and store the group's roster."""
+        self._runtime, self._notices = runtime, notices
+        self._roster, self._set_roster = roster, set_roster
+        self._suspends_at = math.inf
+        self._known_unwelcome: set[bytes] = set()  # Removed keys that need no further warning.
+
+    @property
+    def _membership(self) -> Membership:
+        return self._runtime.replica.final.membership
+
+    def remove(self, name: str, earlier_members: Iterable[Entry]) -> list[int]:
+        """Remove all devices of a person from the group, and return their slots at this table.
+
+        Raises `OperatorError` if nobody else at this table, in the roster or in `earlier_members`
+        has that name.
+        """
+        membership, me = self._membership, self._runtime.replica.player
+        name = normalize_name(name)
+        slots = [
+            slot
+            for slot, member in enumerate(membership.members)
+            if not member.removed and Entry.of(member).has_name(name)
+        ]
+        devices = [e for e in (*earlier_members, *self._roster().entries) if e.has_name(name)]
+        devices += (Entry.of(membership.members[slot]) for slot in slots)
+        if me in slots:
+            raise OperatorError("you can't remove yourself: leave the table instead")
+        if not devices:
+            raise OperatorError(f"nobody in this group is named {name!r}", ErrorCode.NOT_FOUND)
+        self._set_roster(self._roster().remove(devices))
+        self.withdraw_warnings(keep=self._known_unwelcome - {d.identity for d in devices})
+        self._known_unwelcome.update(device.identity for device in devices)
+        return slots
+
+    async def vote_out(self, slots: Sequence[int]) -> None:
+        """Vote to remove the person in `slots`, if this node may. Raises `OperatorError`."""
+        membership, me = self._membership, self._runtime.replica.player
+        if slots and me is not None and membership.may_approve(me):
+            (result,) = await self._runtime.submit((Remove(slots[0]),))
+            if result.receipt.code:
+                raise OperatorError(describe(result.receipt))
+
+    def unwelcome(self) -> list[int]:
+        """Return the slots of people still at the table although this player removed them."""
+        slots = (self._membership.slot_of(key_id(e.identity)) for e in self._roster().removed)
+        return [
+            slot for slot in slots if slot is not None and not self._membership.is_removed(slot)
+        ]
+
+    @property
+    def must_suspend(self) -> bool:
+        """True if this node must stop playing, because its player has removed another validator.
+
+        This applies if this node is a validator at a table that needs every validator's vote. Such
+        a table cannot vote a validator out without that validator's help.
+        """
+        membership, validators = self._membership, self._membership.validator_slots
+        if membership.has_ended or self._runtime.replica.player not in validators:
+            return False
+        is_needed = not faults_tolerated(len(validators))
+        return is_needed and any(slot in validators for slot in self.unwelcome())
+
+    def enforce(self) -> None:
+        """Warn the local player if this table has a member that they have removed from the group.
+
+        If that person is a validator, and the table is too small to vote them out, this node also
+        stops voting. It first waits up to `PENDING_ROLL_SECONDS` for a roll in progress to settle.
+        """
+        runtime, now = self._runtime, trio.current_time()
+        deadline = now + PENDING_ROLL_SECONDS
+        self._suspends_at = min(self._suspends_at, deadline) if self.must_suspend else math.inf
+        is_due = now >= self._suspends_at or not runtime.replica.final.closed
+        runtime.set_suspended(suspended=self.must_suspend and (is_due or runtime.is_suspended))
+        unwelcome = [self._membership.members[slot] for slot in self.unwelcome()]
+        self.withdraw_warnings(keep={member.identity for member in unwelcome})
+        for member in unwelcome:
+            if member.identity not in self._known_unwelcome:
+                self._known_unwelcome.add(member.identity)
+                text = (
+                    f"You removed {member.nickname}, but they are at this table. Let them back in, "
+                    "remove them again, or leave."
+                )
+                self._notices.warn_about(("unwelcome", member.identity), text)
+
+    def warn_if_removed(
+        self, own_id: bytes, peers: Peers, known_name: Callable[[bytes], str]
+    ) -> None:
+        """Warn the local player about each known peer that has removed this player from the group.
+
+        A warning stays in place while the link to that peer is down.
+        """
+        for identity, presence in peers.presences().items():
+            if name := known_name(identity):
+                text = f"{name} has removed you from the group, so the others may play without you."
+                is_removed = own_id in presence.removed
+                self._notices.warn_about(("removed by", identity), text if is_removed else "")
+
+    def withdraw_warnings(self, keep: Collection[bytes] = ()) -> None:
+        """Withdraw the warnings about removed members, except for the identity keys in `keep`."""
+        for identity in self._known_unwelcome.difference(keep):
+            self._known_unwelcome.remove(identity)
+            self._notices.warn_about(("unwelcome", identity), "")

@@ -1,0 +1,43 @@
+"""The check of the rules that a node is asked to play by."""
+
+from collections.abc import Callable, Iterable
+
+import trio
+
+from node.errors import OperatorError
+from node.game.registry import validate_offered_params
+
+
+class RulesCheck:
+    """Checks proposed rules one at a time, and remembers those that have passed.
+
+    Attributes:
+        progress: A status message while unusual house rules are being validated, otherwise "".
+    """
+
+    def __init__(self, checked: Iterable[bytes], on_progress: Callable[[], None]) -> None:
+        """`checked` holds encoded game parameters that need no check."""
+        self.progress = ""
+        self._checked, self._on_progress = set(checked), on_progress
+        self._checking = trio.Lock()
+
+    async def require_sound(self, params: bytes) -> None:
+        """Raise `OperatorError` if this node must reject the encoded game parameters `params`.
+
+        They are rejected if they are invalid, or if a bet's house edge is out of bounds (see
+        `validate_offered_params`). The check runs in a worker thread, because it can take seconds.
+        """
+
+        def show(text: str) -> None:
+            self.progress = text
+            self._on_progress()
+
+        async with self._checking:
+            if params not in self._checked:
+                if problem := await trio.to_thread.run_sync(
+                    validate_offered_params,
+                    params,
+                    lambda text: trio.from_thread.run_sync(show, text),
+                ):
+                    raise OperatorError(f"cannot play with these rules: {problem}")
+                self._checked.add(params)

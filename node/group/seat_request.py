@@ -1,0 +1,78 @@
+"""This node's request for a seat at a peer's lobby or table."""
+
+from collections.abc import Awaitable, Callable, Sequence
+
+from node.errors import OperatorError, printable_line
+from node.group.peers import Peers
+from node.group.presence import (
+    Presence,
+)
+from node.network.address_book import AddressEntry
+from node.watched import Watched
+
+
+class SeatRequest:
+    """Knows which peer this node asks for a seat, and waits for that peer's answer."""
+
+    def __init__(
+        self,
+        peers: Peers,
+        stepped: Watched[int],
+        wake: Callable[[], None],
+        take_seat: Callable[[Presence, Sequence[AddressEntry]], Awaitable[None]],
+        has_seat: Callable[[], bool],
+    ) -> None:
+        """`take_seat` is called with the status of a peer that admits this node to its table."""
+        self._peers, self._stepped, self._wake = peers, stepped, wake
+        self._take_seat, self._has_seat = take_seat, has_seat
+        self._asking: tuple[bytes, bytes] | None = None
+
+    @property
+    def inviter(self) -> bytes:
+        """The identity key of the peer that is being asked, or empty."""
+        return self._asking[0] if self._asking else b""
+
+    @property
+    def secret(self) -> bytes:
+        """The secret of that peer's invite, or empty."""
+        return self._asking[1] if self._asking else b""
+
+    def begin(self, inviter: bytes, secret: bytes = b"") -> None:
+        """Ask `inviter` from the next step on, unless a request is already in progress."""
+        self._asking = self._asking or (inviter, secret)
+
+    def withdraw(self) -> None:
+        """Stop asking."""
+        self._asking = None
+
+    async def wait_for_inviter(self) -> bytes:
+        """Return `inviter` once there is one, or empty once this node has its next table."""
+        while not (self._has_seat() or self.inviter):
+            await self._stepped.changed.wait()
+        return b"" if self._has_seat() else self.inviter
+
+    async def wait_for_seat(self) -> None:
+        """Wait until this node has its next table, or the request is withdrawn.
+
+        Raises:
+            OperatorError: The peer refuses, or sends an invalid table.
+        """
+        asking = self._asking
+        assert asking is not None, "the caller has chosen the peer"
+        try:
+            self._wake()
+            while not self._has_seat() and self._asking is asking:
+                changed, heard = self._stepped.changed, self._peers.heard().get(asking[0])
+                for answer in heard[1].answer if heard else ():
+                    assert heard is not None, "it has an answer"
+                    if answer.refusal:
+                        name = heard[1].sender.member.nickname
+                        refusal = printable_line(answer.refusal)
+                        raise OperatorError(f"{name}'s computer refused: {refusal}")
+                    if answer.members:
+                        await self._take_seat(heard[1], answer.members)
+                await changed.wait()
+        finally:
+            if self._asking is asking:
+                self._asking = None
+            self._wake()
