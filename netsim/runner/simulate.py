@@ -19,7 +19,7 @@ from netsim.runner.parallel import WorkerRequest, run_in_workers, run_table
 from netsim.runner.plugins import activate_plugins, class_summaries, plugin_sources
 from netsim.scenario.counters import unused_classes
 from netsim.scenario.replay_token import encode_scenario
-from netsim.scenario.resolve import Request, resolve_requests
+from netsim.scenario.resolve import FaultRequest, resolve_requests
 from netsim.scenario.schema import Scenario
 from netsim.scenario.toml_format import format_scenario
 from netsim.tiers.outcome import FaultRecord, Outcome, Run, TableResult
@@ -211,7 +211,7 @@ def _find_missing_coverage(scenario: Scenario, counters: Mapping[str, int]) -> l
     return missing
 
 
-def _find_unmet(requests: Iterable[Request], records: Sequence[FaultRecord]) -> Iterator[str]:
+def _find_unmet(requests: Iterable[FaultRequest], records: Sequence[FaultRecord]) -> Iterator[str]:
     """Describe each fault or attack that the scenario asked for, but that did not happen.
 
     Each request is for one table, and `records` lists what really happened. A request that lists

@@ -52,7 +52,7 @@ Kind = TypeVar("Kind", bound=s.Fault)
 
 
 @dataclass(frozen=True, slots=True)
-class Request:
+class FaultRequest:
     """What one `[[fault]]` or `[[byzantine]]` entry asks for at one table.
 
     Attributes:
@@ -80,8 +80,8 @@ def resolve(scenario: s.Scenario, seed: int) -> s.Scenario:
     return resolve_requests(scenario, seed)[0]
 
 
-def resolve_requests(written: s.Scenario, seed: int) -> tuple[s.Scenario, list[Request]]:
-    """Return the result of `resolve`, and a `Request` for each fault and attack at each table.
+def resolve_requests(written: s.Scenario, seed: int) -> tuple[s.Scenario, list[FaultRequest]]:
+    """Return the result of `resolve`, and a `FaultRequest` for each fault and attack at each table.
 
     Entries that the `[swarm]` section omits for this seed have no request.
     """
@@ -89,9 +89,9 @@ def resolve_requests(written: s.Scenario, seed: int) -> tuple[s.Scenario, list[R
     kept = {type(fault) for fault in scenario.fault}
     numbers = [number for number, fault in enumerate(written.fault, 1) if type(fault) in kept]
     is_optional = bool(written.swarm.omit_fault)
-    faults: list[tuple[s.AnyFault, Request]] = []
+    faults: list[tuple[s.AnyFault, FaultRequest]] = []
     byzantine: list[s.Byzantine] = []
-    requests: list[Request] = []
+    requests: list[FaultRequest] = []
     for table in range(scenario.table_count):
         rng = random.Random(f"damage {seed} {table}")
         adversaries = _choose_byzantine(scenario, table, rng, requests)
@@ -110,7 +110,7 @@ def resolve_requests(written: s.Scenario, seed: int) -> tuple[s.Scenario, list[R
                 candidates = honest
             name = f"fault {numbers[index]} ({fault.tag})"
             nodes = () if getattr(fault, "swizzle", False) else s.listed_nodes(fault)
-            requests.append(request := Request(name, table, nodes, is_optional))
+            requests.append(request := FaultRequest(name, table, nodes, is_optional))
             at_table = replace(fault, tables=(table,))
             repetitions = _resolve_repetitions(scenario, at_table, fault_rng, candidates)
             faults += ((repetition, request) for repetition in repetitions)
@@ -182,11 +182,11 @@ def _draw_link_settings(
 
 
 def _choose_byzantine(
-    scenario: s.Scenario, table: int, rng: random.Random, requests: list[Request]
+    scenario: s.Scenario, table: int, rng: random.Random, requests: list[FaultRequest]
 ) -> list[s.Byzantine]:
     """Choose a table's Byzantine hosts and their strategies, and return one entry per host.
 
-    For each attack that the scenario asks for at this table, append a `Request` to `requests`.
+    For each attack that the scenario asks for at this table, append a `FaultRequest` to `requests`.
     """
     n = scenario.table_size
     assigned: dict[int, None] = {}
@@ -207,7 +207,7 @@ def _choose_byzantine(
         ]
         name = f"attack {number} ({', '.join(dict.fromkeys(drawn or strategies))})"
         is_optional = len(strategies) > 1 or scenario.swarm.omits_entries
-        requests.append(Request(name, table, nodes, is_optional, [None] if nodes else []))
+        requests.append(FaultRequest(name, table, nodes, is_optional, [None] if nodes else []))
     return entries
 
 

@@ -10,7 +10,7 @@ from typing import Any
 from netsim.checkers.house_edge import ALL_TABLES, Sums
 from netsim.checkers.invariants import InvariantViolationError
 from netsim.model.trace import Trace
-from netsim.scenario.resolve import Request
+from netsim.scenario.resolve import FaultRequest
 from netsim.scenario.schema import Scenario, Verdict
 from node.analysis.event_log import MessageStatistics, TraceEvent
 
@@ -114,7 +114,7 @@ class Run:
     resolved: Scenario
     seed: int
     directory: Path | None = None
-    requests: Sequence[Request] = ()
+    requests: Sequence[FaultRequest] = ()
     started: float = field(default_factory=time.perf_counter)
     traces: dict[int, list[TraceEvent]] = field(default_factory=dict)
     traffic: dict[int, MessageStatistics] = field(default_factory=dict)

@@ -14,7 +14,7 @@ from node.app.run import open_browser
 from node.clock import monotonic_ms
 from node.errors import OperatorError, describe_error, printable_line
 from node.views.wording import as_sentence
-from node.web.http import HttpServer, Request, Response
+from node.web.http import HttpRequest, HttpServer, Response
 from node.web.server import listen_on_loopback, new_token
 from node.web.static_files import CONTENT_TYPES, static_response
 
@@ -37,7 +37,7 @@ async def show_failure(error: Exception) -> None:
     page = _PAGE.format("".join(f"<p>{escape(printable_line(text))}</p>" for text in texts))
     secret_path = f"/{new_token()}"
 
-    async def respond(request: Request) -> Response:
+    async def respond(request: HttpRequest) -> Response:
         if request.path != secret_path:
             return static_response(request) or Response(404)
         nursery.cancel_scope.relative_deadline = STYLE_TIMEOUT_SECONDS

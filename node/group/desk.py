@@ -113,7 +113,7 @@ class Venue:
 
 
 @dataclass(frozen=True, slots=True)
-class Request:
+class DeskRequest:
     """A pending request to join a table.
 
     `applicant` is the proposed member record, with its opening stack or the member that it
@@ -146,7 +146,7 @@ class Request:
 class _Waiting:
     """A pending join request that this node received from the IP address `source`."""
 
-    request: Request
+    request: DeskRequest
     source: str
     expires_ms: int
 
@@ -335,11 +335,11 @@ class Desk:
     # The player.
 
     @property
-    def waiting(self) -> list[Request]:
+    def waiting(self) -> list[DeskRequest]:
         """The pending join requests that were made to this node, oldest first."""
         return [waiting.request for waiting in self._waiting.values()]
 
-    def requests(self, venue: Venue) -> list[Request]:
+    def requests(self, venue: Venue) -> list[DeskRequest]:
         """Return the join requests that the player can approve.
 
         Those already on the chain come first, then known, invited and uninvited applicants.
@@ -351,16 +351,16 @@ class Desk:
             and not _table_refusal(venue, request.applicant)
         ]
 
-    def _all_requests(self, venue: Venue) -> list[Request]:
+    def _all_requests(self, venue: Venue) -> list[DeskRequest]:
         forwarded = (
             _request_of(signed, venue)
             for peer in venue.members.values()
             for signed in peer.requests
         )
-        signed = [*self.waiting, *(r for r in forwarded if isinstance(r, Request))]
+        signed = [*self.waiting, *(r for r in forwarded if isinstance(r, DeskRequest))]
         signed.sort(key=lambda request: request.standing(venue.roster))
         requests = {
-            proposal.member: Request(proposal.member, approvers=proposal.approvers)
+            proposal.member: DeskRequest(proposal.member, approvers=proposal.approvers)
             for proposal in venue.membership.join_requests
         }
         for request in signed:
@@ -369,7 +369,7 @@ class Desk:
                 requests[request.applicant] = replace(request, approvers=earlier.approvers)
         return list(requests.values())
 
-    def decide(self, request: Request, *, approves: bool) -> None:
+    def decide(self, request: DeskRequest, *, approves: bool) -> None:
         """Record that the player has approved or declined a request.
 
         After an approval, the caller adds the applicant to the roster.
@@ -399,7 +399,7 @@ class Desk:
         entries = (Entry.of(request.applicant) for request in allowed)
         return [entry for entry in entries if not any(map(entry.replaces, known))]
 
-    def approves_unasked(self, venue: Venue, request: Request) -> bool:
+    def approves_unasked(self, venue: Venue, request: DeskRequest) -> bool:
         """Return True if this node approves a join request without asking its player.
 
         It does so if the player has approved the same key, name and role before. It also approves a
@@ -422,7 +422,7 @@ class Desk:
         seconded = self._seconded.get(request.approvers[0], set()) - {applicant.identity}
         return len(seconded) < SECONDED_MAX and not _has_name(protected, applicant.nickname)
 
-    def _is_approved(self, venue: Venue, request: Request) -> bool:
+    def _is_approved(self, venue: Venue, request: DeskRequest) -> bool:
         return request.id in self._clicked or self.approves_unasked(venue, request)
 
     def due_approvals(self, venue: Venue) -> list[Admit]:
@@ -451,7 +451,7 @@ class Desk:
             approvals.append(Admit(join, applicant.opening_stack, applicant.replaces))
         return approvals
 
-    def view(self, venue: Venue, request: Request) -> JoinRequestView:
+    def view(self, venue: Venue, request: DeskRequest) -> JoinRequestView:
         """Return the details of a join request, for display to this node's player."""
         applicant, membership = request.applicant, venue.membership
         standing = request.standing(venue.roster)
@@ -512,8 +512,8 @@ def _table_refusal(venue: Venue, applicant: Member) -> str:
     return "" if receipt is None else describe(receipt)
 
 
-def _request_of(signed: SignedRequest, venue: Venue) -> Request | str:
-    """Verify a join request. Return it as a `Request`, or return why it is invalid.
+def _request_of(signed: SignedRequest, venue: Venue) -> DeskRequest | str:
+    """Verify a join request. Return it as a `DeskRequest`, or return why it is invalid.
 
     This node fills in the applicant's opening stack from its own records. A phone that uses the
     name of a guest at the table instead asks to take over that guest's seat.
@@ -530,7 +530,7 @@ def _request_of(signed: SignedRequest, venue: Venue) -> Request | str:
     )
     stack = 0 if replaces else venue.expected_stack(applicant.nickname)
     applicant = structs.replace(applicant, opening_stack=stack, replaces=replaces)
-    return Request(applicant, signed.envelope, bool(signed.is_invited))
+    return DeskRequest(applicant, signed.envelope, bool(signed.is_invited))
 
 
 @lru_cache(maxsize=1_024)

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from node.clock import monotonic_ms
 from node.group.desk import (
     Desk,
-    Request,
+    DeskRequest,
     Standing,
     Venue,
     verified_applicant,
@@ -79,7 +79,7 @@ class Reception:
 
     def receive_phone(
         self, envelope: bytes, source: str, secret: bytes, *, withdraws: bool
-    ) -> Request | str | None:
+    ) -> DeskRequest | str | None:
         """Handle a phone's new or repeated join request, from the IP address `source`.
 
         The phone counts as invited if `secret` matches this node's current invite. If `withdraws`

@@ -18,7 +18,7 @@ from consensus.protocol.validators import faults_tolerated
 from node.errors import OperatorError, trying_to
 from node.game.params import decode_params
 from node.group.copy_warnings import COPY_FOUND
-from node.group.desk import Request, Standing, Venue
+from node.group.desk import DeskRequest, Standing, Venue
 from node.group.lobby import (
     Situation,
     has_rules,
@@ -248,7 +248,7 @@ class HostedLobby(Place):
             nursery.start_soon(rendezvous.run, listener.accept_brokered)
             await watch_outage(rendezvous, partial(setattr, self, "_relay_warning"))
 
-    def _arrivals(self) -> list[Request]:
+    def _arrivals(self) -> list[DeskRequest]:
         """Return the join requests of applicants who are known or invited, in order of arrival.
 
         The player approves all of these requests by starting the game.

@@ -29,7 +29,7 @@ from node.web.http import (
     TOO_MANY_REQUESTS,
     EventStream,
     Handler,
-    Request,
+    HttpRequest,
 )
 from transport.broker import mqtt
 from transport.broker.session import BrokerError, BrokerSession, BrokerUrl, ConnectBroker
@@ -41,7 +41,7 @@ from transport.rate_limit import TokenBucket
 log = logging.getLogger(__name__)
 
 NEWCOMERS = "internet"
-"""The `Request.address` shared by all remote guests who have not proven that they have a seat.
+"""The `HttpRequest.address` shared by all remote guests who have not proven that they have a seat.
 
 A guest proves that with a signature by the key of a guest at the table.
 """
@@ -470,7 +470,7 @@ class Gateway:
                 link.close()
 
     async def _respond(
-        self, link: GuestLink, request_id: int, request: Request | None, scope: trio.CancelScope
+        self, link: GuestLink, request_id: int, request: HttpRequest | None, scope: trio.CancelScope
     ) -> None:
         """Handle a guest's request and send the response.
 
@@ -491,11 +491,11 @@ class Gateway:
             link.streams.discard(request_id)
 
 
-def _parse_request(kind: int, content: bytes, address: str) -> Request:
+def _parse_request(kind: int, content: bytes, address: str) -> HttpRequest:
     target, _, body = content.partition(b"\n")
     path, _, query = target.decode("latin-1").partition("?")
     accepts = "text/event-stream" if kind == FrameKind.STREAM else "application/json"
-    return Request(
+    return HttpRequest(
         method="POST" if kind == FrameKind.POST else "GET", path=path, query=query,
         headers={"accept": accepts}, body=body, address=address, is_remote=True,
     )  # fmt: skip

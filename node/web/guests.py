@@ -42,7 +42,7 @@ from node.watched import Watched
 from node.web.app_state import AppState
 from node.web.feed import TableFeed
 from node.web.guest_gateway import Gateway
-from node.web.http import HttpServer, Request
+from node.web.http import HttpRequest, HttpServer
 from node.web.lobby import public_lobby
 from node.web.routes import API, BaseServer, Visitor
 from node.web.static_files import is_static_path
@@ -320,7 +320,7 @@ class GuestServer(BaseServer):
         member = membership.members[slot]
         return member.identity == key and bool(member.guest) and not member.removed
 
-    def visitor(self, request: Request) -> Guest:  # type: ignore[explicit-override]  # typing.override is 3.12
+    def visitor(self, request: HttpRequest) -> Guest:  # type: ignore[explicit-override]  # typing.override is 3.12
         """Return the guest who makes a request.
 
         Before the game starts, this raises `OperatorError` for any request except those that show

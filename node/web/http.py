@@ -77,7 +77,7 @@ Headers: TypeAlias = tuple[tuple[str, str], ...]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Request:
+class HttpRequest:
     """An HTTP request. Header names are lowercase; `query` is the part after the `?`."""
 
     address: str
@@ -109,7 +109,7 @@ class EventStream:
     headers: Headers = ()
 
 
-Handler = Callable[[Request], Awaitable[Response | EventStream]]
+Handler = Callable[[HttpRequest], Awaitable[Response | EventStream]]
 
 
 class ErrorReply(msgspec.Struct, frozen=True):
@@ -172,7 +172,7 @@ class HttpServer:
         handler: Handler,
         *,
         now_ms: Callable[[], int],
-        is_rate_limited: Callable[[Request], bool] = lambda _request: True,
+        is_rate_limited: Callable[[HttpRequest], bool] = lambda _request: True,
         allows_address: Callable[[str], bool] = lambda _address: True,
     ) -> None:
         """Create the server.
@@ -218,7 +218,7 @@ class HttpServer:
                 if not connection.scope.cancel_called:
                     self._connections.remove(connection)
 
-    async def _respond(self, request: Request) -> Response | EventStream:
+    async def _respond(self, request: HttpRequest) -> Response | EventStream:
         """Return the handler's response, or status 429 if the request is over the rate limit."""
         if self._is_rate_limited(request) and (
             wait_ms := self._bucket(request.address).take(1, self._now_ms())
@@ -309,7 +309,7 @@ class _Connection:
             self._request_bytes = 0
             self._omits_body = False
 
-    async def _next_request(self) -> Request | Response | None:
+    async def _next_request(self) -> HttpRequest | Response | None:
         """Return the next request, a 413 response if it is too large, or None to disconnect."""
         with trio.move_on_after(IDLE_TIMEOUT_SECONDS) as timeout:
             head = await self._next_event(timeout)
@@ -327,7 +327,7 @@ class _Connection:
             headers = {
                 name.decode("ascii"): value.decode("latin-1") for name, value in head.headers
             }
-            return Request(
+            return HttpRequest(
                 method=head.method.decode("ascii"), path=path, query=query, headers=headers,
                 body=bytes(body), address=self.address,
             )  # fmt: skip

@@ -18,7 +18,7 @@ from node.control.requests import GetDiagnosis, GetStatus
 from node.errors import OperatorError, trying_to
 from node.runtime.events import BlockFinalized
 from node.views.diagnosis import Cause
-from node.web.http import WRONG_HOST, HttpServer, Request, Response, is_local_host
+from node.web.http import WRONG_HOST, HttpRequest, HttpServer, Response, is_local_host
 
 COUNTERS = {
     "blocks": "Finalized blocks",
@@ -64,7 +64,7 @@ async def serve_metrics(
         OperatorError: The port is in use.
     """
 
-    async def handle(request: Request) -> Response:
+    async def handle(request: HttpRequest) -> Response:
         if not is_local_host(request.headers.get("host", "")):
             return WRONG_HOST
         try:

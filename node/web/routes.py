@@ -28,7 +28,7 @@ from node.web.http import (
     JSON,
     WRONG_HOST,
     EventStream,
-    Request,
+    HttpRequest,
     Response,
     error_response,
     is_local_host,
@@ -91,14 +91,14 @@ class BaseServer(ABC):
         """The feed of the table that this server shows."""
 
     @abstractmethod
-    def visitor(self, request: Request) -> Visitor:
+    def visitor(self, request: HttpRequest) -> Visitor:
         """Return the caller of an API request. Raises `OperatorError` to refuse it."""
 
     @abstractmethod
     def allows_origin(self, origin: str) -> bool:
         """Return True if pages from `origin` may make cross-origin API requests."""
 
-    async def handle_request(self, request: Request) -> Response | EventStream:
+    async def handle_request(self, request: HttpRequest) -> Response | EventStream:
         """Check the Host and Origin headers, then serve a file or an API route.
 
         An `OperatorError` becomes an error response. Any other exception is a bug. Unless a
@@ -121,7 +121,7 @@ class BaseServer(ABC):
             response, headers=(*response.headers, ("Access-Control-Allow-Origin", origin))
         )
 
-    async def handle_api(self, request: Request) -> Response | EventStream:
+    async def handle_api(self, request: HttpRequest) -> Response | EventStream:
         """Serve an API route, whatever the Host and Origin headers are."""
         try:
             return await self._route(request, self.visitor(request))
@@ -130,7 +130,7 @@ class BaseServer(ABC):
             headers = (("WWW-Authenticate", "Bearer"),) if is_unauthorized else ()
             return error_response(error.code, str(error), headers)
 
-    async def _route(self, request: Request, visitor: Visitor) -> Response | EventStream:
+    async def _route(self, request: HttpRequest, visitor: Visitor) -> Response | EventStream:
         path = request.path.removeprefix(API)
         matches = {
             route.method: (route, parameters)
@@ -158,7 +158,7 @@ class BaseServer(ABC):
             return replace(reply, content_type=route.media_type + charset)
         return Response(200, msgspec.json.encode(reply), JSON)
 
-    def _serve_file(self, request: Request) -> Response:
+    def _serve_file(self, request: HttpRequest) -> Response:
         if request.method not in {"GET", "HEAD"}:
             return Response(405, headers=(("Allow", "GET, HEAD"),))
         if request.path.startswith("/%23"):  # A messenger has percent-encoded the link's `#`.
@@ -231,7 +231,7 @@ def _fields_of(route: Route, parameters: dict[str, str], body: bytes) -> dict[st
     return fields
 
 
-def query_parameters(request: Request) -> dict[str, str]:
+def query_parameters(request: HttpRequest) -> dict[str, str]:
     """Return the parameters in a request's query. Of several with one name, the last counts."""
     return dict(parse_qsl(request.query, keep_blank_values=True))
 

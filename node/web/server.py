@@ -18,7 +18,7 @@ from node.recording.log_setup import log_failure
 from node.storage.app_settings import load_app_settings, update_app_settings
 from node.storage.config import DataDir
 from node.web.feed import TableFeed
-from node.web.http import EventStream, HttpServer, Request, Response, error_response
+from node.web.http import EventStream, HttpRequest, HttpServer, Response, error_response
 from node.web.routes import BaseServer, Visitor
 
 TOKEN_IDLE_MS_MAX = 24 * 3_600_000
@@ -103,7 +103,7 @@ class OwnerServer(BaseServer):
         )
         await trio.serve_listeners(server.handle, [listener])
 
-    async def handle_api(self, request: Request) -> Response | EventStream:  # type: ignore[explicit-override]  # typing.override is 3.12
+    async def handle_api(self, request: HttpRequest) -> Response | EventStream:  # type: ignore[explicit-override]  # typing.override is 3.12
         """Serve an API route, and answer an unexpected exception with an error response.
 
         Simply closing the connection would mislead the player, because the web page would then
@@ -120,7 +120,7 @@ class OwnerServer(BaseServer):
         """Reject all cross-origin requests: no other site may use the owner's seat."""
         return False
 
-    def visitor(self, request: Request) -> Visitor:  # type: ignore[explicit-override]  # typing.override is 3.12
+    def visitor(self, request: HttpRequest) -> Visitor:  # type: ignore[explicit-override]  # typing.override is 3.12
         """Return the owner. Raises `OperatorError` unless the request has the bearer token."""
         if self._has_token(request):
             return self._owner()
@@ -130,6 +130,6 @@ class OwnerServer(BaseServer):
             problem = "send `Authorization: Bearer TOKEN`; TOKEN follows # in the link"
         raise OperatorError(problem, ErrorCode.UNAUTHORIZED)
 
-    def _has_token(self, request: Request) -> bool:
+    def _has_token(self, request: HttpRequest) -> bool:
         token = request.headers.get("authorization", "").removeprefix("Bearer ")
         return secrets.compare_digest(token.encode(), self._secret.encode())

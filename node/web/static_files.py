@@ -16,7 +16,7 @@ from importlib import resources
 from importlib.resources.abc import Traversable
 from pathlib import PurePosixPath
 
-from node.web.http import Request, Response
+from node.web.http import HttpRequest, Response
 
 CONTENT_TYPES = {
     ".html": "text/html; charset=utf-8",
@@ -27,7 +27,7 @@ CONTENT_TYPES = {
 """The content type for each file name suffix. Files with other suffixes are not served."""
 
 
-def static_response(request: Request) -> Response | None:
+def static_response(request: HttpRequest) -> Response | None:
     """Return the response to a request for a static file, or None if its path names none.
 
     The status is 405 for a method other than GET and HEAD, and 304 if `If-None-Match` matches

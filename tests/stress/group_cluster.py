@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from consensus.crypto.signing import key_id
 from netsim.cluster.genesis import build_signed_table
 from node.game.params import GameParams, encode_params
-from node.group.desk import Desk, Request, Venue, verified_applicant
+from node.group.desk import Desk, DeskRequest, Venue, verified_applicant
 from node.group.lobby import (
     GRACE_MS,
     Lobby,
@@ -122,7 +122,7 @@ class GroupNode:
         nonce = self.cluster.random.randbytes(NONCE_BYTES)
         self.lobby.press(screen, terms, nonce, without=keys, is_proposal=terms != screen.terms)
 
-    def decide(self, request: Request) -> None:
+    def decide(self, request: DeskRequest) -> None:
         """Simulate this node's player approving a request to join."""
         self.player.requests.append(request.applicant)
         self.approve([Entry.of(request.applicant)])

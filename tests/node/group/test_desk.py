@@ -18,7 +18,7 @@ from node.group.desk import (
     WAITING_MAX,
     Approves,
     Desk,
-    Request,
+    DeskRequest,
     Standing,
     Venue,
     verified_applicant,
@@ -88,7 +88,7 @@ class Clerk:
         return "seated" if answer is None else answer.refusal
 
     @property
-    def requests(self) -> list[Request]:
+    def requests(self) -> list[DeskRequest]:
         return self.desk.requests(self.venue)
 
     @property
@@ -350,7 +350,7 @@ def test_approval_without_a_click(case: str) -> None:
     applicant = verified_applicant(signed("Gina", 1), CHAIN)
     assert isinstance(applicant, Member)
     applicant = structs.replace(applicant, **{"opening_stack": PARAMS.buy_in, **changes})
-    request = Request(applicant, is_invited=True, approvers=approvers)
+    request = DeskRequest(applicant, is_invited=True, approvers=approvers)
     assert ann.desk.approves_unasked(ann.venue, request) == is_approved
 
 

@@ -10,7 +10,7 @@ from node.errors import OperatorError
 from node.game.operations import CreateSession, Sit
 from node.game.params import GameParams, encode_params
 from node.game.receipts import ReceiptCode
-from node.group.desk import Request
+from node.group.desk import DeskRequest
 from node.replica.genesis import Join
 from node.replica.membership import JOIN_BYTES_MAX, REQUESTS_PER_VALIDATOR, Admit
 from node.replica.mempool import sign_action
@@ -37,7 +37,7 @@ def request_of(host: FullMember, number: int, guest: int = 1) -> bytes:
 
 async def ask(
     host: FullMember, envelope: bytes, *, withdraws: bool = False
-) -> Request | str | None:
+) -> DeskRequest | str | None:
     place = await host.node.place()
     return place.reception.receive_phone(
         envelope, "10.0.0.1", place.group.secret, withdraws=withdraws
@@ -74,7 +74,7 @@ async def test_only_a_phones_valid_request_waits_and_it_can_be_withdrawn(tmp_pat
             (request_of(anna, 0, guest=0), "only a phone can ask here"),
         ):
             assert reason in str(await ask(anna, envelope))
-        assert isinstance(await ask(anna, request_of(anna, 0)), Request)
+        assert isinstance(await ask(anna, request_of(anna, 0)), DeskRequest)
         assert [request.name for request in place.reception.join_requests()] == ["guest 0"]
         assert await ask(anna, request_of(anna, 0), withdraws=True) is None
         assert place.reception.join_requests() == ()
@@ -102,7 +102,7 @@ async def test_removed_guest_frees_a_seat_and_the_number_of_seats_is_checked(
         await seat(anna, 0)
         assert "is full" in str(await ask(anna, request_of(anna, 1)))
         await Control(anna.node).call(RemovePlayer("guest 0"))
-        assert isinstance(await ask(anna, request_of(anna, 1)), Request)
+        assert isinstance(await ask(anna, request_of(anna, 1)), DeskRequest)
         await seat(anna, 1)
         node = Control(anna.node)
         for seats in (-1, 65):

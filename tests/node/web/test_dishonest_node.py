@@ -23,7 +23,7 @@ from node.network.site_link import site_link
 from node.replica.mempool import ActionBody
 from node.storage.internet import InternetOptions
 from node.web.guests import GuestServer
-from node.web.http import EventStream, Request, Response
+from node.web.http import EventStream, HttpRequest, Response
 from tests.node.web.apps import TIMEOUT_SECONDS
 from tests.node.web.guest_host import GuestHost, hosting_lobby
 from tests.node.web.test_guest_failover import bet_on_field
@@ -47,10 +47,10 @@ class Liar:
     def __init__(self, page: Page) -> None:
         self.page = page
         self.replies: dict[str, object] = {}
-        self.requests: Queue[Request] = Queue()
+        self.requests: Queue[HttpRequest] = Queue()
         self._lie: tuple[int, Forge] = (0, lambda _state: None)
 
-    async def answer(self, server: GuestServer, request: Request) -> Response | EventStream:
+    async def answer(self, server: GuestServer, request: HttpRequest) -> Response | EventStream:
         kind = request.path.split("/")[3]
         if kind in self.replies:
             self.requests.put(request)
@@ -59,7 +59,9 @@ class Liar:
             return EventStream(self._states(server, replace(request, headers={})))
         return await HONEST_API(server, request)
 
-    async def _states(self, server: GuestServer, request: Request) -> AsyncGenerator[bytes, None]:
+    async def _states(
+        self, server: GuestServer, request: HttpRequest
+    ) -> AsyncGenerator[bytes, None]:
         while True:
             response = await HONEST_API(server, request)
             assert isinstance(response, Response)

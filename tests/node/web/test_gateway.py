@@ -26,7 +26,7 @@ from node.web.guest_gateway import (
     Gateway,
     guest_topic,
 )
-from node.web.http import REQUESTS_BURST, EventStream, Request, Response
+from node.web.http import REQUESTS_BURST, EventStream, HttpRequest, Response
 from transport.broker.session import BrokerSession
 from transport.noise_psk import PskResponder
 
@@ -92,14 +92,14 @@ class Host:
 
     def __init__(self) -> None:
         self.brokers = SimulatedBrokers(1, random.Random(1))
-        self.requests: list[Request] = []
+        self.requests: list[HttpRequest] = []
         self.stack = AsyncExitStack()
         self.gateway = Gateway(
             self.brokers.urls, GROUP_SECRET, credentials_of(NODE), self._handle,
             is_seated=lambda key: key == SEATED.identity.public_key, connect=self.brokers.connect,
         )  # fmt: skip
 
-    async def _handle(self, request: Request) -> Response | EventStream:
+    async def _handle(self, request: HttpRequest) -> Response | EventStream:
         async def events() -> AsyncGenerator[bytes, None]:
             while True:
                 await trio.sleep(0.01)

@@ -26,7 +26,7 @@ from node.storage.internet import InternetSettings, write_internet
 from node.storage.keystore import Keys, credentials_of
 from node.storage.table_file import member_of, sign_join
 from node.web.guest_gateway import Gateway
-from node.web.http import JSON, EventStream, Request, Response
+from node.web.http import JSON, EventStream, HttpRequest, Response
 from tests.fork_server import QuickPopen
 from tests.node.web.conftest import BITCRAPS, ROOT, TIMEOUT_SECONDS, store_table
 from tests.transport.test_noise_psk import VECTOR
@@ -186,7 +186,7 @@ def test_page_gets_exact_events_and_only_from_the_node_with_the_identity_key(
             yield json.dumps(update).encode()
 
     def gateway(url: str, credentials: Credentials, name: str) -> Gateway:
-        async def handle(request: Request) -> Response | EventStream:
+        async def handle(request: HttpRequest) -> Response | EventStream:
             if request.path == "/events":
                 return EventStream(events())
             return Response(200, f'"{name}"'.encode(), JSON)

@@ -10,14 +10,14 @@ import trio
 import trio.testing
 
 from node.web import http
-from node.web.http import EventStream, HttpServer, Request, Response
+from node.web.http import EventStream, HttpRequest, HttpServer, Response
 
 GET = b"GET /x?y=1 HTTP/1.1\r\nHost: a\r\n\r\n"
 EVENTS = GET.replace(b"/x?y=1", b"/events")
 LAST_GET = GET.replace(b"Host", b"Connection: close\r\nHost")
 
 
-async def echo(request: Request) -> Response | EventStream:
+async def echo(request: HttpRequest) -> Response | EventStream:
     if request.path == "/events":
         return EventStream(ticks())
     if request.path == "/stored":
@@ -237,7 +237,7 @@ async def test_client_that_stops_reading_events_is_dropped_without_a_traceback(
         while True:
             yield bytes(1 << 16)
 
-    async def stream_events(_request: Request) -> EventStream:
+    async def stream_events(_request: HttpRequest) -> EventStream:
         return EventStream(endless())
 
     (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")

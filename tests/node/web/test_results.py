@@ -25,7 +25,7 @@ from node.views.history import GameHistory, Hand
 from node.watched import Watched
 from node.web.app_state import AppState
 from node.web.feed import TableFeed
-from node.web.http import Request, Response
+from node.web.http import HttpRequest, Response
 from node.web.routes import Visitor
 from node.web.server import OwnerServer
 from tests.node.processes import run_checked
@@ -121,7 +121,7 @@ def answer_from_files(data_dir: DataDir, route: Route) -> None:
     node = Node(data_dir, NodeOptions(), Keys(bytes(32)))
     owner = Visitor(node, feed=TableFeed(node), app=Watched(AppState()), app_viewers=Watched(0))
     url = urlsplit(route.request.url)
-    request = Request(
+    request = HttpRequest(
         address="", method=route.request.method, path=url.path, query=url.query,
         headers={"authorization": "Bearer token"}, body=b"",
     )  # fmt: skip

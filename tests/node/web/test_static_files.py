@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from node.web.http import Request, Response
+from node.web.http import HttpRequest, Response
 from node.web.static_files import is_static_path, static_response
 
 STATIC = Path(__file__).parents[3] / "node/web/static"
@@ -13,9 +13,9 @@ TRANSFERRED_BYTES_MAX = 220_000
 """The size of all compressed files together. Never remove comments to meet it."""
 
 
-def request_for(path: str, method: str = "GET", accepts: str = "", stored: str = "") -> Request:
+def request_for(path: str, method: str = "GET", accepts: str = "", stored: str = "") -> HttpRequest:
     headers = {"accept-encoding": accepts, "if-none-match": stored}
-    return Request(address="", method=method, path=path, query="", headers=headers, body=b"")
+    return HttpRequest(address="", method=method, path=path, query="", headers=headers, body=b"")
 
 
 def fetch(path: str = "/", method: str = "GET", accepts: str = "", stored: str = "") -> Response:
