@@ -64,10 +64,10 @@ class _BenchNode:
 
     async def _play(self, rolls: int) -> tuple[float, int]:
         store = NodeJournal(self.root, self.table.chain_id, key_id(self.keys.identity.public_key))
-        with closing(store), closing(RecordingRing(self.root)) as ring:
+        tape = RecordingTape(lambda entry: ring.append(entry))  # noqa: PLW0108  (defined below)
+        ring: RecordingRing = RecordingRing(self.root, get_report=tape.encode_reports)
+        with closing(store), closing(ring):
             resumed = replica_setup(self.table, self.keys), store.load(), store.block
-            tape = RecordingTape(ring.append)
-            ring.get_report = tape.encode_reports
             replica = RecordedReplica(tape, *resumed) if self.is_recording else Replica(*resumed)
             runtime = ProtocolRuntime(
                 replica, store, self.table, LinkSetup(credentials_of(self.keys))

@@ -34,9 +34,10 @@ def record_table(
 
         def store_entry(host: int, entry: EntryValues) -> None:
             if host not in rings:
-                ring = RecordingRing(directory / f"node-{host}")
+                ring = RecordingRing(
+                    directory / f"node-{host}", get_report=lambda: tape_of(host).encode_reports()
+                )
                 rings[host] = stack.enter_context(closing(ring))
-                ring.get_report = lambda: tape_of(host).encode_reports()
             rings[host].append(entry)
 
         with determinism_guard():

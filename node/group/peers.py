@@ -83,8 +83,6 @@ class Peer:
         is_stranger: True for a group link whose key was unknown when it opened.
         presence: The latest status message from the peer, or None.
         outgoing: This node's status message for the peer. It is sent whenever it changes.
-        refusal: Why the peer's join request was refused. The refusal stands until the peer stops
-            asking.
         scope: A cancel scope, at whose deadline a group link closes.
         close: Makes the link close, without blocking.
     """
@@ -94,7 +92,6 @@ class Peer:
         self.link, self.is_member, self.is_stranger = link, is_member, is_stranger
         self.presence: Presence | None = None
         self.outgoing = Watched[Presence | None](None)
-        self.refusal = ""
         self.scope = trio.CancelScope()
         self.close: Callable[[], None] = self.scope.cancel
 

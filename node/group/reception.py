@@ -2,6 +2,7 @@
 
 import logging
 from collections.abc import Callable
+from weakref import WeakKeyDictionary
 
 from node.clock import monotonic_ms
 from node.group.desk import (
@@ -65,6 +66,7 @@ class Reception:
         self._is_invited, self._is_secret = is_invited, is_secret
         self._introduce, self._wake = introduce, wake
         self._is_open_to_nearby = False
+        self._refusals = WeakKeyDictionary[Peer, str]()  # Each stands until its peer stops asking.
 
     def open_to_nearby(self) -> None:
         """Let nearby computers ask to join without an invite."""
@@ -115,15 +117,15 @@ class Reception:
         """
         presence = peer.presence
         if venue is None or peer.is_member or presence is None or not presence.requests:
-            peer.refusal = ""
+            self._refusals.pop(peer, None)
             return None
-        if not peer.refusal:
+        if peer not in self._refusals:
             answer = self._receive_computer(peer, presence, venue)
             if not answer.refusal:
                 return answer
             log.info("newcomer refused peer=%s reason=%s", peer.link.remote, answer.refusal)
-            peer.refusal = answer.refusal[:REFUSAL_CHARS_MAX]
-        return Answer(refusal=peer.refusal)
+            self._refusals[peer] = answer.refusal[:REFUSAL_CHARS_MAX]
+        return Answer(refusal=self._refusals[peer])
 
     def _receive_computer(self, peer: Peer, presence: Presence, venue: Venue) -> Answer:
         link, sender = peer.link, presence.sender.member

@@ -59,8 +59,7 @@ class Adapter:
 
         with trio.CancelScope(shield=True):  # Cancelled links still need the thread to close.
             async with asyncio_thread() as thread:
-                self._bluetooth = Bluetooth(thread)
-                self._bluetooth.on_scanned = self._on_scanned
+                self._bluetooth = Bluetooth(thread, self._on_scanned)
                 task_status.started()
                 await self._closed.wait()
 

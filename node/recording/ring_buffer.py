@@ -85,19 +85,23 @@ class RecordingRing:
     """
 
     def __init__(
-        self, data_dir: Path, bytes_max: int = RING_BYTES_MAX, others: Sequence[Path] = ()
+        self,
+        data_dir: Path,
+        bytes_max: int = RING_BYTES_MAX,
+        others: Sequence[Path] = (),
+        get_report: Callable[[], bytes] = bytes,
     ) -> None:
         """Prepare to append to the size-limited recording in `data_dir`.
 
         The recordings in the directories `others` count toward `bytes_max`, and their files are
         deleted first, oldest first. No file is created or deleted before the first entry.
+        `get_report` is called after each flush, and returns the encoded reports of the current run.
         """
         self._ring_dir = data_dir / RING_DIR
         self._other_rings = [other / RING_DIR for other in others if other != data_dir]
         self._bytes_max = bytes_max
         self._buffer: list[EntryValues] = []
-        self.get_report: Callable[[], bytes] = lambda: b""
-        """Called after each flush to get the encoded reports of the current run."""
+        self._get_report = get_report
         self._run_bytes = self._bytes_since_report = 0
         self._has_entries = trio.Event()
         self._chain_hash: bytes | None = None
@@ -162,7 +166,7 @@ class RecordingRing:
         quarter of the bytes recorded since the last summary. If `ends_run` is true, it is written
         regardless of its size.
         """
-        report = self.get_report() if self._bytes_since_report else b""
+        report = self._get_report() if self._bytes_since_report else b""
         if report and (
             ends_run or len(report) <= max(SMALL_REPORT_BYTES, self._bytes_since_report // 4)
         ):

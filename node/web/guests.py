@@ -141,7 +141,8 @@ class GuestServer(BaseServer):
     def _close(self) -> None:
         for listener in self._listeners:
             listener.socket.close()
-        self._listeners, self._port, self._feed.backs_up = [], 0, ""
+        self._listeners, self._port = [], 0
+        self._feed.show_guest_server("", {}, "")
         self._announce("")
 
     async def open(self, seats: int | None = None) -> None:
@@ -182,7 +183,7 @@ class GuestServer(BaseServer):
         if self.address.value:
             return
         await self.open()
-        self._feed.backs_up = host
+        self._feed.show_guest_server(self.address.value, self._feed.guest_networks, host)
         reason = f", so that they can play on without {host}'s computer" if host else ""
         self._node.notices.tell(
             f"This computer now serves phones at {self.address.value}{reason}. To decline, type "
@@ -246,8 +247,8 @@ class GuestServer(BaseServer):
     def _announce(self, address: str) -> None:
         """Publish the server's address to the pages and to the other members."""
         self.address.set(address)
-        self._feed.guest_address = address
-        self._feed.guest_networks = local_networks() if address else {}
+        networks = local_networks() if address else {}
+        self._feed.show_guest_server(address, networks, self._feed.backs_up)
         self._node.events.publish(GroupChanged())
         if (table := self._node.table) is not None:
             table.runtime.announcer.set_guest_address(address)

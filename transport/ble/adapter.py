@@ -109,10 +109,12 @@ class Bluetooth:
     carry links, and might disconnect them.
     """
 
-    def __init__(self, thread: AsyncioThread) -> None:
+    def __init__(
+        self, thread: AsyncioThread, on_scanned: Callable[[str], None] = lambda _problem: None
+    ) -> None:
         """Use this computer's Bluetooth stack, in the event loop of `thread`."""
         self.can_listen = HAS_BLUEZ
-        self.on_scanned: Callable[[str], None] = lambda _problem: None
+        self._on_scanned = on_scanned
         """Called in the trio thread after each scan, with the reason why it failed or with ""."""
         self._thread = thread
         self._devices: dict[str, ConnectedDevice] = {}
@@ -183,7 +185,7 @@ class Bluetooth:
             log.warning("bluetooth scan failed reason=%r", error)
             if isinstance(error, BleakBluetoothNotAvailableError):
                 problem = _advice_for(error)
-        self._thread.token.run_sync_soon(self.on_scanned, problem)
+        self._thread.token.run_sync_soon(self._on_scanned, problem)
         return list(found)
 
     async def find_device(self, service_uuids: Collection[str]) -> DiscoveredDevice | None:

@@ -184,8 +184,8 @@ def test_disk_error_stops_the_recording_without_raising(tmp_path: Path) -> None:
 
 def test_large_run_reports_take_a_small_fraction_of_the_recording_space(tmp_path: Path) -> None:
     entries = [deadline_input(ms, 1_000) for ms in range(100)]
-    with closing(RecordingRing(tmp_path)) as recording:
-        recording.get_report = lambda: bytes(10 * ring.SMALL_REPORT_BYTES)
+    report = bytes(10 * ring.SMALL_REPORT_BYTES)
+    with closing(RecordingRing(tmp_path, get_report=lambda: report)) as recording:
         for entry in entries:
             recording.append(to_values(entry))
             recording.flush()
