@@ -18,6 +18,7 @@ from typing import Any, Literal, TypeAlias, TypeVar
 import trio
 
 from bench.netem import delay_device
+from node.control.commands import Play, parse_line
 from node.control.control_socket import ControlClient, open_control
 from node.control.requests import GetStatus
 from node.errors import OperatorError
@@ -27,7 +28,6 @@ from node.game.craps.rules import CrapsRules
 from node.game.receipts import ReceiptCode
 from node.storage.config import DataDir, write_config
 from node.storage.keystore import create_keys
-from node.terminal.commands import Play, parse_line
 from node.views.table import TableView
 
 SERVER_IPS = ("11.0.0.1", "11.0.0.2")

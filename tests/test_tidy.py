@@ -97,7 +97,7 @@ LAYERS: dict[str, tuple[str, ...]] = {
     "node/lifecycle": LIFECYCLE,
     "node/control": ("node.control", *LIFECYCLE),
     "node/terminal": ("node.terminal", "transport.asyncio_thread", *CLIENT),
-    "node/bots": ("node.bots", "node.terminal", *CLIENT),
+    "node/bots": ("node.bots", *CLIENT),
     "node/web": ("node.web", "node.control", *LIFECYCLE),
     "node/app": ("node.app", "node.web", "node.bots", "node.terminal", *CLIENT, *LIFECYCLE),
     "node": ("node", "consensus", "transport"),

@@ -1,5 +1,6 @@
 """A lobby in the terminal: prints its progress, and carries out the player's commands."""
 
+from node.control.commands import Help, Refused, lobby_help, parse_lobby_line
 from node.control.control import Control
 from node.control.requests import ResetInvite
 from node.errors import OperatorError
@@ -9,10 +10,9 @@ from node.lifecycle.node import Node
 from node.replica.genesis import MEMBERS_MAX
 from node.runtime.events import StageChanged
 from node.settings.table_rules import describe_params
-from node.terminal.commands import Help, Refused, parse_lobby_line
 from node.terminal.console import ReadLine, print_answer, print_invite, tell
 from node.terminal.execute import send_request
-from node.terminal.status_text import lobby_advice, lobby_help
+from node.terminal.status_text import lobby_advice
 from node.views.lobby import LobbyView
 from node.views.wording import as_sentence
 

@@ -7,11 +7,11 @@ from collections.abc import Sequence
 
 from node.bots.strategies import SHOOTER_BETS
 from node.bots.strategies.moves import Move, Strategy
+from node.control.commands import Play, parse_line
 from node.game.operations import Operation, bets_of
 from node.game.registry import NUMBERS
 from node.game.rules import Bet, BetKey, GameRules
 from node.replica.membership import MEMBER_OPERATIONS
-from node.terminal.commands import Play, parse_line
 from node.views.table import TableView
 
 

@@ -13,10 +13,11 @@ from typing import TypeAlias
 import click
 import trio
 
+from node.control.commands import LINE_CHARS_MAX
 from node.control.control import NodeAccess
 from node.errors import NoTableError, OperatorError
 from node.system import is_terminal
-from node.terminal.commands import LINE_CHARS_MAX, Complete
+from node.terminal.completion import Complete
 from node.terminal.execute import Answer, qr_code
 from node.terminal.play import Terminal
 from node.terminal.status_text import QuitTexts

@@ -5,6 +5,14 @@ from io import StringIO
 
 import msgspec
 
+from node.control.commands import (
+    ListPlayers,
+    Play,
+    RemoteCommand,
+    RequestCommand,
+    ShowQrCode,
+    ShowStandings,
+)
 from node.control.control import NodeAccess
 from node.control.requests import (
     GetInvite,
@@ -20,14 +28,6 @@ from node.errors import ErrorCode, OperatorError
 from node.game.receipts import Receipt, ReceiptCode, describe
 from node.game.rules import GameRules
 from node.results.standings_text import standings_text
-from node.terminal.commands import (
-    ListPlayers,
-    Play,
-    RemoteCommand,
-    RequestCommand,
-    ShowQrCode,
-    ShowStandings,
-)
 from node.terminal.status_text import guest_seats_text, leave_text, removal_text
 from node.views.players import PlayerSession, players_text
 from node.views.table import TableView

@@ -10,6 +10,18 @@ from dataclasses import replace
 
 import trio
 
+from node.control.commands import (
+    Command,
+    Help,
+    ListSessions,
+    Play,
+    Quit,
+    Redraw,
+    Refused,
+    RemoteCommand,
+    WatchSession,
+    parse_line,
+)
 from node.control.control import NodeAccess, wait_for_change
 from node.control.requests import (
     GetDiagnosis,
@@ -21,19 +33,7 @@ from node.game.operations import for_roll
 from node.game.rules import GameRules
 from node.results.standings_text import standings_text
 from node.runtime.events import VIEW_EVENTS, EventSource
-from node.terminal.commands import (
-    Command,
-    Help,
-    ListSessions,
-    Play,
-    Quit,
-    Redraw,
-    Refused,
-    RemoteCommand,
-    WatchSession,
-    complete_line,
-    parse_line,
-)
+from node.terminal.completion import complete_line
 from node.terminal.execute import Answer, execute
 from node.terminal.status_text import (
     QuitTexts,

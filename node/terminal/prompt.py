@@ -24,7 +24,7 @@ from prompt_toolkit.key_binding import KeyBindings
 from prompt_toolkit.renderer import CPR_Support
 
 from node.system import is_terminal, suspend_job
-from node.terminal.commands import Complete
+from node.terminal.completion import Complete
 from transport.asyncio_thread import asyncio_thread
 
 PROMPT = "bitcraps> "

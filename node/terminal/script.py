@@ -10,6 +10,19 @@ from dataclasses import replace
 import msgspec
 import trio
 
+from node.control.commands import (
+    Help,
+    ListSessions,
+    Play,
+    Quit,
+    Redraw,
+    Refused,
+    RemoteCommand,
+    WatchSession,
+    lobby_help,
+    parse_line,
+    parse_lobby_line,
+)
 from node.control.control import NodeAccess
 from node.control.requests import (
     AgreeToLobby,
@@ -25,22 +38,9 @@ from node.game.operations import Roll
 from node.game.rules import GameRules
 from node.replica.membership import EndGame, SetLocked
 from node.runtime.events import StageChanged
-from node.terminal.commands import (
-    Help,
-    ListSessions,
-    Play,
-    Quit,
-    Redraw,
-    Refused,
-    RemoteCommand,
-    WatchSession,
-    parse_line,
-    parse_lobby_line,
-)
 from node.terminal.execute import Answer, execute, send_request
 from node.terminal.status_text import (
     lobby_advice,
-    lobby_help,
     motion_text,
     removal_progress,
     session_changes,

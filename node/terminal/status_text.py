@@ -94,14 +94,6 @@ def removal_progress(name: str, view: TableView) -> str:
     return next((motion_text(each, view) for each in view.motions if each.removes in slots), "")
 
 
-def lobby_help(lobby: LobbyView | None) -> str:
-    """Return a clause that lists the commands in a lobby. None means that there is none yet."""
-    if lobby is None:
-        return "you are not at the table yet: wait, or press Ctrl-C to quit"
-    own = "`start`, `start without NAME`, `admit NAME`" if lobby.invite else "`ready`"
-    return f"the table has not started yet: type {own}, `invite`, `invite reset` or `let back NAME`"
-
-
 def lobby_advice(
     lobby: LobbyView, how_to_start: str = "Type `start`", *, is_asked: bool = True
 ) -> str:

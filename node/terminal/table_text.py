@@ -7,6 +7,7 @@ import re
 import textwrap
 from collections.abc import Sequence
 
+from node.control.commands import join_request_text
 from node.errors import OperatorError
 from node.game.parsing import tokenize
 from node.game.rules import GameRules
@@ -20,7 +21,6 @@ from node.terminal.status_text import (
     waiting_text,
 )
 from node.views.diagnosis import pause_text
-from node.views.lobby import JoinRequestView
 from node.views.table import BetView, PayoutView, PlayerView, RollView, TableView
 from node.views.wording import as_sentence, fault_tolerance_text, join_names, signed
 
@@ -123,26 +123,6 @@ def member_notices(view: TableView) -> list[str]:
     ]
     texts += [join_request_text(request, view.buy_in) for request in view.join_requests]
     return [*texts, *table_notices(view)]
-
-
-def join_request_text(request: JoinRequestView, buy_in: int) -> str:
-    """Return the notice for a request to join, with the command that approves it."""
-    progress = f" ({request.approvals} of {request.needed} approvals)" if request.needed > 1 else ""
-    if request.replaces:
-        name = request.name
-        advice = "you approved" if request.approved else f"if it is {name}, type `restore {name}`"
-        return f"Someone asks for {name}'s seat and chips{progress}: {advice}."
-    if request.stack != buy_in:
-        progress = f" with {request.stack:,} chips{progress}"
-    if request.approved:
-        return f"{request.name} wants to join{progress}: you approved."
-    if request.uninvited:
-        progress += " without an invite"
-    note = f", {request.note}," if request.note else ""
-    device = "phone" if request.guest else "computer"
-    return (
-        f"{request.name}{note} wants to join on a {device}{progress}: type `admit {request.name}`."
-    )
 
 
 def _no_seat_text(view: TableView) -> str:

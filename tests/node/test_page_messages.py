@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from node.cli.main import commands
-from node.terminal.commands import COMMAND_NAMES
+from node.control.commands import COMMAND_NAMES
 from node.web.static_files import read_static_files
 from tests.node.processes import usage_error
 from tests.node.web.apps import running_app
@@ -30,7 +30,7 @@ TERMINAL_ONLY = (
     "node/app/hosting.py", "node/app/lobby_console.py", "node/app/run.py", "node/app/standby.py",
     "node/control/control_socket.py:_connect", "node/network/diagnostics.py:_check_bluetooth",
     "node/settings/table_arguments.py:encode", "node/game/one_roll.py:parse_bet",
-    "node/game/craps/bet_grammar.py", "node/game/craps/bet_parser.py",
+    "node/game/craps/bet_grammar.py", "node/game/craps/bet_parser.py", "node/control/commands.py",
     # Command lines of child processes, parts of hints, and comments in the configuration file.
     "node/app/demo_table.py", "node/app/servers.py:handle", "node/errors.py:install_hint",
     "node/storage/config.py:write_config",

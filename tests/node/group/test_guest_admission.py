@@ -4,6 +4,7 @@ from pathlib import Path
 
 import pytest
 
+from node.control.commands import Play, parse_line
 from node.control.control import Control
 from node.control.requests import DecideRequest, RemovePlayer, SetGuestSeats
 from node.errors import OperatorError
@@ -17,7 +18,6 @@ from node.replica.mempool import sign_action
 from node.runtime.reporting import table_view
 from node.storage.keystore import Keys
 from node.storage.table_file import member_of, rules_of, sign_join
-from node.terminal.commands import Play, parse_line
 from node.views.table import TableView
 from tests.node.group.groups import party
 from tests.node.runtime.test_runtime_table import FullMember, running_full_members, started

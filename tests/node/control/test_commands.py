@@ -9,6 +9,7 @@ import pytest
 from hypothesis import given, settings, strategies as st
 
 from node.bots.strategies import SHOOTER_BETS
+from node.control.commands import Command, Play, Refused, parse_line
 from node.control.requests import (
     DecideRequest,
     GetInvite,
@@ -26,7 +27,7 @@ from node.game.operations import Operation, PlaceBet, Working, bets_of
 from node.game.options import StakeLimits
 from node.game.registry import CRAPS
 from node.game.rules import Bet, BetKey, Board
-from node.terminal.commands import Command, Play, Refused, complete_line, parse_line
+from node.terminal.completion import complete_line
 from node.terminal.table_text import COMMAND_HELP, help_text
 from node.views.lobby import JoinRequestView
 from node.views.next_game import NextGameView, next_game_text

@@ -1,12 +1,11 @@
-"""Parse terminal commands into operations to submit or information to display.
+"""Parse the text commands of players and bots into operations, requests or things to display.
 
 Bets are parsed by the game's rules. This module does no I/O; `node/terminal/execute.py` executes
 the parsed commands.
 """
 
 import difflib
-import re
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import TypeAlias
 
@@ -47,8 +46,6 @@ from node.game.rules import Bet, BetKey, GameRules
 from node.replica.membership import EndGame, SetLocked
 from node.replica.mempool import AnyOperation
 from node.replica.names import name_key, normalize_name
-from node.terminal.status_text import lobby_help
-from node.terminal.table_text import COMMAND_HELP, DETAILED_HELP, join_request_text
 from node.views.lobby import JoinRequestView, LobbyView
 from node.views.table import PayoutView, TableView
 from node.views.wording import join_names
@@ -151,38 +148,6 @@ RemoteCommand: TypeAlias = (
 """A command that waits for a reply from the node."""
 Command: TypeAlias = RemoteCommand | Refused | Redraw | WatchSession | ListSessions | Help | Quit
 
-Complete: TypeAlias = Callable[[str], Sequence[str]]
-"""Function that returns the lines that could replace a partly typed line."""
-
-
-def complete_line(typed: str, view: TableView, rules: GameRules) -> list[str]:
-    """Return the sorted completions of the partial command line `typed`.
-
-    If `typed` has no space, they are single command words. Otherwise they are whole phrases, such
-    as `help bets`. Case is ignored. Amounts and numbers are not completed.
-    """
-    forms = [
-        form
-        for usage, _ in (*COMMAND_HELP, *DETAILED_HELP, *rules.bet_help)
-        for form in usage.split(", ")
-    ]
-    words = {*COMMAND_NAMES, *(form.split()[0] for form in forms)}
-    arguments = {
-        "help": [*words, "bets"],
-        "admit": [request.name for request in view.join_requests if not request.replaces],
-        "restore": [request.name for request in view.join_requests if request.replaces],
-        "let back": list(view.removed_names),
-        "remove": [
-            player.name for player in view.players if not player.removed and player != view.own
-        ],
-    }
-    for word in ("default", *(form.split()[0] for form in forms if "BET" in form)):
-        arguments[word] = [bet.name for bet in view.own.bets]
-    phrases = {f"{word} {name}" for word, names in arguments.items() for name in names}
-    phrases |= {re.split(r" [A-Z[]", form)[0] for form in forms}  # Up to the first placeholder.
-    lines = phrases if " " in typed else words
-    return sorted(line for line in lines if line.casefold().startswith(typed.casefold()))
-
 
 def parse_lobby_line(line: str, lobby: LobbyView | None) -> RequestCommand | Help | Refused:
     """Parse one line of player input before the game has started.
@@ -207,6 +172,14 @@ def parse_lobby_line(line: str, lobby: LobbyView | None) -> RequestCommand | Hel
             return AgreeToLobby(shown)
         case _:
             return _parse_invitation(words) or Refused(lobby_help(lobby))
+
+
+def lobby_help(lobby: LobbyView | None) -> str:
+    """Return a clause that lists the commands in a lobby. None means that there is none yet."""
+    if lobby is None:
+        return "you are not at the table yet: wait, or press Ctrl-C to quit"
+    own = "`start`, `start without NAME`, `admit NAME`" if lobby.invite else "`ready`"
+    return f"the table has not started yet: type {own}, `invite`, `invite reset` or `let back NAME`"
 
 
 def _too_long(line: str) -> Refused:
@@ -430,6 +403,26 @@ def _parse_admit(
         return Refused("nobody is waiting to join: send them the invite")
     waiting = join_names([request.name for request in requests])
     return Refused(f"{name!r} has not asked to join; waiting: {waiting}")
+
+
+def join_request_text(request: JoinRequestView, buy_in: int) -> str:
+    """Return the notice for a request to join, with the command that approves it."""
+    progress = f" ({request.approvals} of {request.needed} approvals)" if request.needed > 1 else ""
+    if request.replaces:
+        name = request.name
+        advice = "you approved" if request.approved else f"if it is {name}, type `restore {name}`"
+        return f"Someone asks for {name}'s seat and chips{progress}: {advice}."
+    if request.stack != buy_in:
+        progress = f" with {request.stack:,} chips{progress}"
+    if request.approved:
+        return f"{request.name} wants to join{progress}: you approved."
+    if request.uninvited:
+        progress += " without an invite"
+    note = f", {request.note}," if request.note else ""
+    device = "phone" if request.guest else "computer"
+    return (
+        f"{request.name}{note} wants to join on a {device}{progress}: type `admit {request.name}`."
+    )
 
 
 def _applicant_text(request: JoinRequestView) -> str:
