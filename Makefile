@@ -5,7 +5,7 @@ BIN := $(VENV)/bin
 PIP := $(BIN)/python -m pip --disable-pip-version-check --quiet
 PYTEST := $(BIN)/python -m pytest -q
 
-.PHONY: demo test test-all test-extended test-fast test-long test-windows test-dist test-bluetooth programs check coverage release-check sweep planted-bugs soak torture crash-points bench twins catch-up mutants fuzz screenshots docs dist clean
+.PHONY: demo test test-all test-extended test-fast test-long test-windows test-dist test-bluetooth programs generated check coverage release-check sweep planted-bugs soak torture crash-points bench twins catch-up mutants fuzz screenshots docs dist clean
 
 demo: $(VENV)/.runtime
 	$(BIN)/bitcraps demo
@@ -52,6 +52,10 @@ test-windows: programs $(VENV)/.wine
 # Games over two real versions of BlueZ, in virtual machines. Needs root. `ARGS` goes to pytest.
 test-bluetooth: $(VENV)/.test
 	$(BIN)/python -m tests.bluetooth_lab $(ARGS)
+
+# Rewrites every generated and golden file. It uses one process, because some tests share a file.
+generated: $(VENV)/.dev
+	$(PYTEST) -m generated --rewrite
 
 # The checks are independent, and mypy uses one core, so they run in parallel.
 check: $(VENV)/.dev

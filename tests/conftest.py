@@ -127,6 +127,8 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
             item.add_marker(_default_kind(item))
         if _is_extended(item):
             item.add_marker("extended")
+        if "rewrite" in getattr(item, "fixturenames", ()):
+            item.add_marker("generated")
         if mark := item.get_closest_marker("posix"):
             (reason,) = mark.args
             item.add_marker(pytest.mark.skipif(os.name != "posix", reason=f"POSIX only: {reason}"))

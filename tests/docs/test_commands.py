@@ -188,7 +188,7 @@ def play_in_the_terminal(reader: Reader) -> None:
     anna = reader.start("anna", "bitcraps host --name friday")
     anna.read("Your name")
     anna.type("anna")
-    invite = anna.read(r"bitcraps10:\S+(?=\s)")
+    invite = anna.read(r"bitcraps\d+:\S+(?=\s)")
     ben = join_and_start(reader, anna, invite, is_new_player=True)
 
     for terminal in (anna, ben):

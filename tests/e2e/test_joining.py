@@ -14,6 +14,7 @@ import trio
 from consensus.crypto.signing import key_id
 from node.control.control_socket import open_control
 from node.errors import OperatorError
+from node.network.invite import INVITE_PREFIX
 from node.results.inspection import read_node_summary
 from node.storage.config import DataDir, write_config
 from node.storage.encryption import EncryptedJournal
@@ -283,7 +284,7 @@ def test_data_directory_hosting_a_lobby_cannot_host_or_join_a_second_table(
     """Two tables would share one data directory, and the seat at the first would be lost."""
     host = nodes.start("ben", "host", "--name", "bens", "--seats", "2")
     assert host.stdout is not None
-    assert host.stdout.readline().startswith("bitcraps10:")
+    assert host.stdout.readline().startswith(INVITE_PREFIX)
     nodes.open_table(["anna"], bot=())
     invite = nodes.type("anna", "invite")
     assert "another node is already running in" in nodes.cli("ben", "join", invite, code=1)

@@ -51,7 +51,7 @@ TIME_TYPES: Mapping[type, tuple[str, str]] = {
 HEADER = """\
 # netsim reference
 
-<!-- Generated from the code. To update it: python -m pytest tests/netsim/test_reference.py --rewrite -->
+<!-- Generated from the code. To update it: make generated -->
 
 This page lists everything that a scenario can contain, and every name that `netsim` prints. To get started, follow
 [Your first simulation](../tutorials/first-simulation.md). The [simulator guide](../netsim.md) explains how the parts

@@ -18,7 +18,7 @@ def test_reference_matches_the_code(rewrite: bool) -> None:
     text = generate_reference()
     if rewrite:
         REFERENCE.write_text(text, encoding="utf-8", newline="\n")
-    assert REFERENCE.read_text(encoding="utf-8") == text, "run this test with --rewrite"
+    assert REFERENCE.read_text(encoding="utf-8") == text, "run `make generated`"
 
 
 def test_key_without_a_description_is_rejected() -> None:

@@ -1,6 +1,6 @@
 """Wire format tests: golden files, the CDDL schema, bit flips and fuzzing (PROTOCOL 3, 6, 15).
 
-Only `pytest tests/wire --rewrite` changes the golden files. A changed file is a protocol change:
+Only `make generated` changes the golden files. A changed file is a protocol change:
 nodes built before and after it cannot communicate.
 """
 

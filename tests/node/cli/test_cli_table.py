@@ -19,7 +19,8 @@ import trio
 from node.cli.main import run_command
 from node.game.params import decode_params
 from node.game.registry import CHECKING_EDGES
-from node.network.invite import Invite, format_invite
+from node.network.invite import INVITE_PREFIX, Invite, format_invite
+from node.replica.genesis import RULES_VERSION
 from node.storage.config import DataDir
 from node.storage.files import write_file
 from node.storage.keystore import Keys
@@ -260,9 +261,9 @@ def test_players_found_a_table_at_their_terminals_and_one_is_left_out_admitted_a
         return terminal
 
     anna = open_terminal("host", "--data", data_dirs[0], "--name", "two", "--buy-in", 700)
-    old_invite = anna.read_until(r"bitcraps10:\S+\n").split()[-1]
+    old_invite = anna.read_until(r"bitcraps\d+:\S+\n").split()[-1]
     anna.type("invite reset")
-    invite = anna.read_until(r"bitcraps10:\S+\n").split()[-1]
+    invite = anna.read_until(r"bitcraps\d+:\S+\n").split()[-1]
     _, errors = run_checked("join", "--data", data_dirs[1], old_invite, code=1)
     assert errors.endswith("this link is no longer valid: ask for the new one\n")
     ben = open_terminal("join", "--data", data_dirs[1], invite)
@@ -351,16 +352,17 @@ def test_join_prompts_for_the_invite_at_a_terminal(data_dirs: list[Path]) -> Non
         ([*HOST_ALONE, "--rule", "bar=2", "--rule", "bar=12"], "rule bar is given twice"),
         ([*HOST_ALONE, "--rule", "line=5-"], "'5-' is not MIN-MAX"),
         (["join", "hello"], "'hello' is not an invite: paste the host's whole link"),
-        (["join", "bitcraps10:hellohello"], "the invite is damaged"),
+        (["join", f"{INVITE_PREFIX}hellohello"], "the invite is damaged"),
         (
             ["join", "bitcraps1:hellohello"],
-            "rules version 1, but this BitCraps uses version 10: ask the host",
+            f"rules version 1, but this BitCraps uses version {RULES_VERSION}: ask the host",
         ),
         (
-            ["join", "bitcraps11:hellohello"],
-            "rules version 11, but this BitCraps uses version 10: you need to update",
+            ["join", f"bitcraps{RULES_VERSION + 1}:hellohello"],
+            f"rules version {RULES_VERSION + 1}, but "
+            f"this BitCraps uses version {RULES_VERSION}: you need to update",
         ),
-        (["join", "bitcraps10:!"], "the invite is cut off"),
+        (["join", f"{INVITE_PREFIX}!"], "the invite is cut off"),
         (["join"], "no invite: pass it as an argument, or pass `-`"),
         (["run"], "has no table yet: open one with `host`, or use an invite with `join`"),
         (["play"], "has no table yet"),
@@ -539,7 +541,7 @@ def test_demo_is_playable_at_a_terminal(tmp_path: Path) -> None:
 @pytest.mark.process
 def test_single_player_hosts_and_plays_in_one_terminal(data_dirs: list[Path]) -> None:
     terminal = PseudoTerminal("host", "--data", data_dirs[0], "--name", "solo", "--seats", 1)
-    assert "bitcraps10:" not in terminal.read_until(r"You are alone at this table")
+    assert INVITE_PREFIX not in terminal.read_until(r"You are alone at this table")
     terminal.type("sit")
     terminal.read_until(r"you take a seat")
     terminal.type("pass 10")

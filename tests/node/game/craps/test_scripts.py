@@ -10,11 +10,9 @@ SCRIPTS = sorted((Path(__file__).parents[3] / "data" / "craps").glob("*.txt"))
 
 
 @pytest.mark.parametrize("path", SCRIPTS, ids=lambda path: path.stem)
-def test_golden_craps_script_produces_its_recorded_results(
-    path: Path, request: pytest.FixtureRequest
-) -> None:
+def test_golden_craps_script_produces_its_recorded_results(path: Path, rewrite: bool) -> None:
     text = path.read_text(encoding="utf-8")
-    if request.config.getoption("--rewrite", default=False):
+    if rewrite:
         path.write_text(run_script(text), encoding="utf-8")
         return
     assert run_script(text) == text

@@ -1,0 +1,155 @@
+"""A change of the replicated rules needs a new `RULES_VERSION`.
+
+The golden file has a fingerprint of each record, code, constant and bet that decides a table's
+state. It does not cover the logic of sessions and membership, only their records and constants.
+"""
+
+import hashlib
+import importlib
+import inspect
+import json
+import pkgutil
+import random
+import re
+from collections.abc import Iterator, Mapping
+from enum import IntEnum
+from pathlib import Path
+
+import msgspec
+import msgspec.inspect
+import pytest
+
+import node.game
+from consensus.encoding import Record
+from node.game.craps.params import CrapsParams
+from node.game.registry import CRAPS, NUMBERS, encode_choice, valid_rules
+from node.game.rules import CatalogEntry, GameRules
+from node.replica.genesis import RULES_VERSION
+
+ROOT = Path(__file__).parents[2]
+GOLDEN = ROOT / "tests/data/wire/rules.json"
+REPLICA_MODULES = ("execution", "genesis", "membership", "names", "state")
+LOCAL_MODULES = re.compile(r"\.(bet_\w+|felt|odds|packed_vector|parsing|position_cache)$")
+"""The modules of `node.game` that only display, parse, analyze or cache."""
+NOT_RULES = ("RULES_VERSION", "RULES_CACHE_SIZE", "VALUES_CACHED_MAX", "NO_YES")
+ROLLS = 4
+"""Each bet is followed for this many rolls. Longer bets are covered by their pay tables."""
+
+
+def shape(value: object) -> object:
+    """Reduce a value, or msgspec's description of a type, to data without names and texts."""
+    match value:
+        case msgspec.inspect.Metadata():
+            return shape(value.type)
+        case msgspec.inspect.StructType():
+            return [value.tag, [shape((field.type, field.default)) for field in value.fields]]
+        case msgspec.inspect.Type():
+            return [type(value).__name__, shape(msgspec.structs.astuple(value))]
+        case msgspec.Struct():
+            return shape(msgspec.structs.astuple(value))
+        case Mapping():
+            return shape(list(value.items()))
+        case tuple() | list():
+            return [shape(item) for item in value]
+        case bytes():
+            return value.hex()
+        case _:
+            return int(value) if isinstance(value, int) else None
+
+
+def declarations() -> Iterator[tuple[str, object]]:
+    """Yield the records, the codes and the public numeric constants of the state machine."""
+    names = [found.name for found in pkgutil.walk_packages(node.game.__path__, "node.game.")]
+    for path in (*names, *(f"node.replica.{name}" for name in REPLICA_MODULES)):
+        if LOCAL_MODULES.search(path):
+            continue
+        module = importlib.import_module(path)
+        source = inspect.getsource(module)
+        for name in re.findall(r"^class (\w+)\(", source, re.MULTILINE):
+            kind = getattr(module, name)
+            if issubclass(kind, Record):
+                yield f"{path}.{name}", msgspec.inspect.type_info(kind)
+            elif issubclass(kind, IntEnum):
+                yield f"{path}.{name}", list(kind)
+        for name in re.findall(r"^([A-Z][A-Z0-9_]+)(?::.*)? = ", source, re.MULTILINE):
+            value = getattr(module, name)
+            if name not in NOT_RULES and re.search(r"\d", str(shape(value))):
+                yield f"{path}.{name}", value
+
+
+def behavior(rules: GameRules, entry: CatalogEntry) -> Iterator[object]:
+    """Yield what the rules allow for a bet, and how each outcome settles it, on a few boards."""
+    board, bets = entry.board, dict(entry.bets)
+    dice = random.Random(str(shape(list(bets))))
+    for _ in range(ROLLS):
+        for key, bet in entry.bets:
+            yield rules.check_bet(board, bets, key, bet.stake)
+            yield rules.check_reduce(board, bets, key, bet.stake)
+            yield rules.check_working(board, bets, key, 1)
+        yield board, rules.may_shoot(board, bets), rules.may_pass_dice(board)
+        yield [rules.settle(board, bets, outcome) for outcome in range(len(rules.outcome_weights))]
+        board, _ = rules.advance(board, rules.outcome(dice.randbytes(32))[0])
+        if not rules.is_valid(board, bets):
+            return
+
+
+def fingerprints() -> dict[str, str]:
+    """Return a short hash of each rule, by the rule's name."""
+    parts = dict(declarations())
+    choices = {name: encode_choice(number) for name, number in NUMBERS.items()}
+    choices["crapless"] = encode_choice(CRAPS, CrapsParams(crapless=1))
+    for game, choice in choices.items():
+        rules = valid_rules(choice)
+        parts[f"bets of {game}"] = [list(behavior(rules, entry)) for entry in rules.bet_catalog()]
+    return {
+        name: hashlib.sha256(str(shape(part)).encode()).hexdigest()[:12]
+        for name, part in sorted(parts.items())
+    }
+
+
+def check_rules(path: Path, version: int, rules: Mapping[str, str], *, rewrite: bool) -> None:
+    """Compare `rules` with the file at `path`, which is rewritten only for a higher `version`."""
+    recorded = json.loads(path.read_bytes())
+    if version > recorded["version"]:
+        assert rewrite, "RULES_VERSION was raised: run `make generated`"
+        path.write_bytes(
+            json.dumps({"version": version, "rules": rules}, indent=1).encode() + b"\n"
+        )
+        return
+    changed = {name: rules.get(name) for name, _ in rules.items() ^ recorded["rules"].items()}
+    assert version == recorded["version"], "RULES_VERSION must never go down"
+    assert not changed, (
+        f"the rules have changed: {changed}. Raise RULES_VERSION in node/replica/genesis.py, and "
+        f"run `make generated`. If you only moved or named something, edit {path.name} by hand."
+    )
+
+
+def test_rules_are_those_recorded_for_the_rules_version(rewrite: bool) -> None:
+    check_rules(GOLDEN, RULES_VERSION, fingerprints(), rewrite=rewrite)
+
+
+@pytest.mark.parametrize("rules", [{}, {"field": "b"}, {"field": "a", "fire": "c"}])
+def test_changed_rules_are_rewritten_only_with_a_higher_version(
+    tmp_path: Path, rules: dict[str, str]
+) -> None:
+    path = tmp_path / "rules.json"
+    path.write_bytes(b'{"version": 2, "rules": {"field": "a"}}')
+    for version, rewrite in ((1, True), (2, True), (2, False), (3, False)):
+        with pytest.raises(AssertionError, match="RULES_VERSION"):
+            check_rules(path, version, rules, rewrite=rewrite)
+    check_rules(path, 3, rules, rewrite=True)
+    check_rules(path, 3, rules, rewrite=False)
+
+
+def test_documents_state_the_current_rules_version() -> None:
+    pattern = (
+        r"(?:bitcraps(?=\d+:)|rules version, currently |protocol and version "
+        r"|version: (?=.*; The rules version))(\d+)"
+    )
+    stated = [
+        (path.name, int(number))
+        for path in (*ROOT.glob("docs/**/*.md"), ROOT / "docs/bitcraps.cddl")
+        for number in re.findall(pattern, path.read_text("utf-8"))
+    ]
+    assert stated
+    assert [name for name, number in stated if number != RULES_VERSION] == []
