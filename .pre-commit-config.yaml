@@ -1,5 +1,5 @@
 # The hooks run the tools that `make check` installs, so the lock files are the only place that
-# names a version. See CONTRIBUTING.md.
+# names a version. See docs/reference/make-targets.md.
 default_install_hook_types: [pre-commit, commit-msg, pre-push]
 default_stages: [pre-commit]
 repos:

@@ -152,7 +152,7 @@ screenshots: programs
 docs: $(VENV)/.dev
 	$(BIN)/python -m tests.docs.build $(or $(DIR),runs/docs)
 
-# One file for this system that needs no Python, in dist/. See CONTRIBUTING.md.
+# One file for this system that needs no Python, in dist/. See docs/how-to/build-and-release.md.
 dist: $(VENV)/.dist
 	$(BIN)/python -m PyInstaller --clean --log-level WARN --workpath $(VENV)/build .ci/standalone/bitcraps.spec
 

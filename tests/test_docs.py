@@ -195,6 +195,16 @@ def test_craps_rules_document_lists_every_bet() -> None:
 # Links, files and identifiers.
 
 
+def test_documents_that_a_newcomer_reads_first_have_at_most_4000_words() -> None:
+    names = ("README.md", "docs/architecture.md", "CONTRIBUTING.md")
+    assert sum(len(read_text(name).split()) for name in names) <= 4_000
+
+
+def test_architecture_lists_every_package_of_the_node() -> None:
+    listed = re.findall(r"^- `node/(\w+)`:", read_text("docs/architecture.md"), re.MULTILINE)
+    assert set(listed) == {path.parent.name for path in ROOT.glob("node/*/__init__.py")}
+
+
 def test_documentation_index_links_to_every_document() -> None:
     index = ROOT / "docs/README.md"
     linked = {index.parent / link.partition("#")[0] for link in LINK.findall(read_prose(index))}

@@ -1,4 +1,4 @@
-# PyInstaller's recipe for the standalone file. `make dist` runs it; see CONTRIBUTING.md.
+# PyInstaller's recipe for the standalone file. See docs/how-to/build-and-release.md.
 # Arguments after `--` name scripts that run before the program. Only the tests under Wine pass one.
 import platform
 import sys

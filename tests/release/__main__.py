@@ -11,7 +11,7 @@ from node.errors import DirectoryInUseError, OperatorError
 from node.storage.files import lock_data_dir
 from node.system import count_cores
 from tests.release.plan import STEPS
-from tests.release.report import GUIDE, format_total, judge, read_rows, write_rows
+from tests.release.report import RESULTS_PAGE, format_total, judge, read_rows, write_rows
 from tests.release.runner import (
     EXIT_UNFINISHED,
     ResultStore,
@@ -25,14 +25,16 @@ ROOT = Path(__file__).parents[2]
 
 
 def parse_arguments(arguments: Sequence[str]) -> argparse.Namespace:
-    parser = argparse.ArgumentParser(prog="python -m tests.release", description=f"See {GUIDE}.")
+    parser = argparse.ArgumentParser(
+        prog="python -m tests.release", description="See docs/testing.md."
+    )
     parser.add_argument("--only", help="run only these steps, separated by commas")
     parser.add_argument("--seconds", type=float, default=math.inf,
                         help="start no job after this many seconds")  # fmt: skip
     parser.add_argument("--directory", type=Path, default=ROOT / "runs" / "release",
                         help="where to keep results and logs")  # fmt: skip
     parser.add_argument("--no-report", action="store_true",
-                        help=f"allow uncommitted changes, and do not write {GUIDE}")  # fmt: skip
+                        help="allow uncommitted changes, and write no results page")  # fmt: skip
     return parser.parse_args(arguments)
 
 
@@ -49,7 +51,7 @@ def select_steps(steps: Sequence[Step], only: str | None) -> list[Step]:
 def check_release(root: Path, steps: Sequence[Step], options: argparse.Namespace) -> int:
     """Run the pending jobs of the selected steps, and report the results.
 
-    A step is left out if its row in the testing guide says that it has passed on the same code.
+    A step is left out if its row in the results page says that it has passed on the same code.
 
     Returns:
         0 if all selected steps have passed, 1 if one has failed, and otherwise `EXIT_UNFINISHED`.
@@ -93,7 +95,7 @@ def check_release(root: Path, steps: Sequence[Step], options: argparse.Namespace
             for name, row in current.items()
         ]
         write_rows(root, steps, rows)
-        print(f"Wrote the results to {GUIDE}")
+        print(f"Wrote the results to {RESULTS_PAGE}")
     statuses = {current[step.name].status for step in selected}
     if "failed" in statuses:
         return 1

@@ -1,4 +1,4 @@
-"""The table of results in the testing guide.
+"""The page with the table of results.
 
 The table is the lasting record of the release check. Each row names the commit that it tested, and
 stays until its step has finished on other code. The check can therefore resume in another clone.
@@ -14,7 +14,7 @@ from node.errors import OperatorError
 from node.system import count_cores
 from tests.release.runner import CriterionError, ResultStore, Step
 
-GUIDE = Path("docs/testing.md")
+RESULTS_PAGE = Path("docs/release-results.md")
 BEGIN_MARKER = "<!-- begin of the release results -->\n"
 END_MARKER = "<!-- end of the release results -->\n"
 COLUMNS = 120
@@ -27,7 +27,7 @@ ROW = re.compile(
     r"\| (?P<date>\S+) \| (?P<minutes>\d+) \| (?P<status>\w+) \| (?P<text>.*) \|$",
     re.MULTILINE,
 )
-"""Matches the row of a step that has finished. The comment is invisible in the rendered guide."""
+"""Matches the row of a step that has finished. The comment is invisible in the rendered page."""
 
 
 @dataclass(frozen=True)
@@ -75,23 +75,25 @@ def judge(store: ResultStore, step: Step, commit: str) -> Row:
     return Row(status, text, commit, store.hashes[step.name], last.machine, last.date, minutes)
 
 
-def _split_guide(root: Path) -> tuple[str, str, str]:
-    """Return the text of the testing guide before, between and after the markers."""
-    before, _, rest = (root / GUIDE).read_text("utf-8").partition(BEGIN_MARKER)
+def _split_page(root: Path) -> tuple[str, str, str]:
+    """Return the text of the results page before, between and after the markers."""
+    before, _, rest = (root / RESULTS_PAGE).read_text("utf-8").partition(BEGIN_MARKER)
     table, end, after = rest.partition(END_MARKER)
     if not end:
-        raise OperatorError(f"{GUIDE} lacks the comments around the release results; restore them")
+        raise OperatorError(
+            f"{RESULTS_PAGE} lacks the comments around the release results; restore them"
+        )
     return before, table, after
 
 
 def read_rows(root: Path) -> dict[str, Row]:
-    """Return the finished rows of the table in the testing guide, by the name of their step."""
+    """Return the finished rows of the table in the results page, by the name of their step."""
     return {
         match["step"]: Row(
             match["status"], match["text"], match["commit"], match["code_hash"], match["machine"],
             match["date"], int(match["minutes"]),
         )
-        for match in ROW.finditer(_split_guide(root)[1])
+        for match in ROW.finditer(_split_page(root)[1])
     }  # fmt: skip
 
 
@@ -104,7 +106,7 @@ def format_total(rows: Sequence[Row]) -> str:
 
 
 def write_rows(root: Path, steps: Sequence[Step], rows: Sequence[Row]) -> None:
-    """Replace the table in the testing guide. `rows` has one row for each step, in their order."""
+    """Replace the table in the results page. `rows` has one row for each step, in their order."""
     introduction = format_total(rows)
     if machines := sorted({row.machine for row in rows if row.machine}):
         introduction += f" They ran on {' and on '.join(machines)}."
@@ -118,6 +120,8 @@ def write_rows(root: Path, steps: Sequence[Step], rows: Sequence[Row]) -> None:
                 str(row.minutes),
             )
         lines.append(f"| {' | '.join((step.name, step.title, *run, row.status, row.text))} |")
-    before, _, after = _split_guide(root)
+    before, _, after = _split_page(root)
     table = "\n".join(lines)
-    (root / GUIDE).write_bytes(f"{before}{BEGIN_MARKER}\n{table}\n\n{END_MARKER}{after}".encode())
+    (root / RESULTS_PAGE).write_bytes(
+        f"{before}{BEGIN_MARKER}\n{table}\n\n{END_MARKER}{after}".encode()
+    )

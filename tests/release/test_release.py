@@ -22,7 +22,7 @@ from tests.planted.__main__ import check_bugs
 from tests.planted.bugs import BUGS
 from tests.release import plan
 from tests.release.__main__ import check_release, parse_arguments
-from tests.release.report import BEGIN_MARKER, END_MARKER, GUIDE, read_rows
+from tests.release.report import BEGIN_MARKER, END_MARKER, RESULTS_PAGE, read_rows
 from tests.release.runner import (
     ALL_CODE,
     CriterionError,
@@ -47,10 +47,10 @@ def commit(root: Path) -> str:
 
 @pytest.fixture
 def root(tmp_path: Path) -> Path:
-    """A repository with a testing guide and one source file."""
+    """A repository with a results page and one source file."""
     root = tmp_path / "repository"
-    (root / GUIDE).parent.mkdir(parents=True)
-    (root / GUIDE).write_text(f"before\n{BEGIN_MARKER}old results\n{END_MARKER}after\n")
+    (root / RESULTS_PAGE).parent.mkdir(parents=True)
+    (root / RESULTS_PAGE).write_text(f"before\n{BEGIN_MARKER}old results\n{END_MARKER}after\n")
     (root / "code.py").write_text("1")
     git(root, "init")
     commit(root)
@@ -82,10 +82,10 @@ def test_results_survive_a_commit_of_markdown_but_not_a_commit_of_code(root: Pat
     commit(root)  # This commits the table.
     assert check(root, steps) == 0
     assert started(root) == ["a"]
-    guide = (root / GUIDE).read_text()
-    assert re.match(r"before\n.*\n\n1 of 1 steps have passed. The finished steps took 0 h", guide)
-    assert re.search(rf"\| suite \| Title \| {tested} <!--.*--> \| \d{{4}}-\d\d-\d\d \|", guide)
-    assert guide.endswith(f"| 0 | passed | 7 things |\n\n{END_MARKER}after\n")
+    page = (root / RESULTS_PAGE).read_text()
+    assert re.match(r"before\n.*\n\n1 of 1 steps have passed. The finished steps took 0 h", page)
+    assert re.search(rf"\| suite \| Title \| {tested} <!--.*--> \| \d{{4}}-\d\d-\d\d \|", page)
+    assert page.endswith(f"| 0 | passed | 7 things |\n\n{END_MARKER}after\n")
     (root / "code.py").write_text("2")
     commit(root)
     assert check(root, steps) == 0
@@ -133,7 +133,7 @@ def test_time_of_a_step_counts_every_run_of_a_job_and_only_the_cores_that_it_use
     store.write(step, light, 0, 60 * count_cores())
     store.add_seconds(step, pieces, 3_600)
     assert check(root, [step]) == 0
-    assert "took 1 h 1 min." in (root / GUIDE).read_text()
+    assert "took 1 h 1 min." in (root / RESULTS_PAGE).read_text()
 
 
 def test_netsim_step_starts_again_for_other_product_code_or_commands_but_not_for_other_tests(
@@ -161,7 +161,7 @@ def test_uncommitted_code_is_refused_unless_no_report_is_written(root: Path, nam
     with pytest.raises(OperatorError, match=name):
         check(root, [step_of(shell("a"))])
     assert check(root, [step_of(shell("a"))], "--no-report") == 0
-    assert "old results" in (root / GUIDE).read_text()
+    assert "old results" in (root / RESULTS_PAGE).read_text()
 
 
 def test_job_does_not_count_if_the_code_changed_while_it_ran(root: Path) -> None:
@@ -177,13 +177,13 @@ def test_failed_job_is_never_retried_and_skips_only_exclusive_jobs_of_its_step(r
     steps = [step_of(*jobs), step_of(shell("d"), name="other")]
     assert [check(root, steps), check(root, steps)] == [1, 1]
     assert started(root) == ["a", "c", "d"]
-    assert "| failed | failed jobs: a |" in (root / GUIDE).read_text()
+    assert "| failed | failed jobs: a |" in (root / RESULTS_PAGE).read_text()
 
 
 def test_step_fails_if_its_commands_succeed_but_miss_the_criterion(root: Path) -> None:
     job = shell("a", "echo round 1: bets 5, kill 999")
     assert check(root, [Step("kills", "Title", [job], plan.summarize_kills)]) == 1
-    assert "| failed | 999 kills, but 1,000 are required |" in (root / GUIDE).read_text()
+    assert "| failed | 999 kills, but 1,000 are required |" in (root / RESULTS_PAGE).read_text()
 
 
 def test_command_that_saves_its_progress_runs_until_it_has_finished(root: Path) -> None:
@@ -198,7 +198,8 @@ def test_options_limit_the_jobs_and_the_report_shows_the_rest_as_unfinished(root
     assert check(root, steps, "--seconds", "0") == 3
     assert started(root) == ["b"]
     assert (
-        "| first | Title |  |  |  | unfinished | 0 of 1 jobs done |" in (root / GUIDE).read_text()
+        "| first | Title |  |  |  | unfinished | 0 of 1 jobs done |"
+        in (root / RESULTS_PAGE).read_text()
     )
     with pytest.raises(OperatorError, match="no step 'third'; choose from first, second"):
         check(root, steps, "--only", "third")
@@ -327,9 +328,9 @@ def test_step_that_runs_a_package_of_tests_starts_again_when_that_package_change
         assert step.inputs == ALL_CODE or packages <= {*step.inputs}, step.name
 
 
-def test_testing_guide_has_a_place_for_the_results() -> None:
-    guide = (ROOT / GUIDE).read_text("utf-8")
-    assert guide.index(BEGIN_MARKER) < guide.index(END_MARKER)
+def test_results_page_has_a_place_for_the_results() -> None:
+    page = (ROOT / RESULTS_PAGE).read_text("utf-8")
+    assert page.index(BEGIN_MARKER) < page.index(END_MARKER)
 
 
 def test_report_counts_the_tests_that_were_skipped_under_wine() -> None:

@@ -82,7 +82,7 @@ def test_bet_made_at_the_wrong_time_or_not_offered_is_refused(
 
 
 @pytest.mark.parametrize(
-    "key", [BetKey(0, 0), BetKey(36, 0), BetKey(255, 255), BetKey(9, 7), BetKey(1, 6)]
+    "key", [BetKey(0, 0), BetKey(99, 0), BetKey(255, 255), BetKey(9, 7), BetKey(1, 6)]
 )
 def test_nonexistent_bet_is_refused(key: BetKey) -> None:
     board = board_at(6)

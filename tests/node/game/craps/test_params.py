@@ -67,7 +67,7 @@ def test_craps_rules_implement_the_game_rules_interface() -> None:
             CrapsParams(closed=(27, 26)),
             "closed is [27, 26]; list each kind once, in ascending order",
         ),
-        (CrapsParams(closed=(36,)), "closed has 36, which is not a kind of bet"),
+        (CrapsParams(closed=(99,)), "closed has 99, which is not a kind of bet"),
         (
             CrapsParams(line=StakeLimits(0, 5)),
             "line limits of 0 to 5 chips are invalid: need 1 <= min <= max",
