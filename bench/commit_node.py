@@ -5,11 +5,12 @@ or a phase or configuration key, breaks `bench.commit --against`.
 """
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 import trio
+from msgspec.structs import replace
 
 from bench.clients import Done
 from bench.table import make_keys, make_table

@@ -11,7 +11,6 @@ signer can produce many.
 
 import enum
 from collections.abc import Sequence
-from dataclasses import dataclass
 from typing import Annotated, TypeAlias
 
 import msgspec
@@ -84,8 +83,7 @@ class FalseShare(Record, frozen=True):
     path: Annotated[tuple[Bytes32, ...], msgspec.Meta(max_length=PATH_DIGESTS_MAX)]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Offence:
+class Offence(msgspec.Struct, frozen=True, kw_only=True):
     """The misbehavior that a piece of evidence proves.
 
     `number` says where it happened: it is the view of conflicting votes, the batch number of

@@ -8,7 +8,6 @@ validator set.
 """
 
 from collections.abc import Sequence
-from dataclasses import dataclass
 from typing import Annotated
 
 import msgspec
@@ -58,8 +57,7 @@ class FinalHeader(Record, frozen=True):
     certificate: CertificateBytes
 
 
-@dataclass(frozen=True, slots=True)
-class TrustedEpoch:
+class TrustedEpoch(msgspec.Struct, frozen=True):
     """An epoch with a verified validator set, and the finalized block at which it starts."""
 
     chain_id: bytes

@@ -14,7 +14,6 @@ import sys
 import traceback
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
-from dataclasses import replace
 from functools import partial
 from importlib.util import find_spec
 from pathlib import Path
@@ -23,6 +22,7 @@ from typing import Any
 
 import click
 import msgspec
+from msgspec.structs import replace
 
 from netsim.api import load_scenario
 from netsim.model.distributions import parse_duration

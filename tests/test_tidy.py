@@ -160,6 +160,7 @@ PLANTED_BUGS = PurePosixPath("tests/planted/bugs.py")
 """This module breaks the determinism rules on purpose, to test the simulator."""
 ORDER_INDEPENDENT = {"sorted", "len", "min", "max", "sum", "any", "all", "set", "frozenset", "bool"}
 """Functions that may receive a set, because their results do not depend on its iteration order."""
+NOT_A_STRUCT = "# Not a Struct, because"
 VAGUE_NAMES = {"utils", "helpers", "managers", "types", "constants"}
 # The pattern is split into pieces so that it does not match this file.
 MACHINE_SPECIFIC = re.compile(
@@ -371,6 +372,21 @@ def check_sizes(module: Module) -> Iterator[str]:
         yield f"the module has {len(code_lines)} lines of code; the limit is {MODULE_LINES_MAX}"
 
 
+def check_records(module: Module) -> Iterator[str]:
+    """Report frozen dataclasses in the product, unless the line above gives a reason.
+
+    A `msgspec.Struct` is many times faster to define and to copy.
+    """
+    if module.path.parts[0] in {"tests", "bench"}:
+        return
+    lines = ["", *module.source.split("\n")]
+    for node in module.nodes:
+        for decorator in node.decorator_list if isinstance(node, ast.ClassDef) else ():
+            is_frozen = re.search(r"dataclass\(.*frozen=True", ast.unparse(decorator))
+            if is_frozen and NOT_A_STRUCT not in lines[decorator.lineno - 1]:
+                yield f"line {decorator.lineno}: use msgspec.Struct, or write `{NOT_A_STRUCT} ...`"
+
+
 def check_name(module: Module) -> Iterator[str]:
     """Report module and package names that do not describe their contents."""
     for part in module.path.with_suffix("").parts:
@@ -398,6 +414,7 @@ CHECKS: tuple[Check, ...] = (
     check_pure,
     check_deterministic,
     check_sizes,
+    check_records,
     check_name,
 )
 
@@ -530,6 +547,7 @@ def test_committed_files_contain_no_local_path_or_package_index_url() -> None:
 
 LONG_FUNCTION = "def roll():\n" + "    pass\n" * FUNCTION_LINES_MAX
 LONG_MODULE = "x = 1\n" * (MODULE_LINES_MAX + 1)
+FROZEN_DATACLASS = "@dataclass(slots=True, frozen=True)\nclass Bet: pass"
 NOT_CODE = '    """A docstring\n    of two lines."""\n\n    # A comment.\n'
 
 
@@ -610,6 +628,7 @@ NOT_CODE = '    """A docstring\n    of two lines."""\n\n    # A comment.\n'
         (check_sizes, "node/runtime/runtime.py", "async " + LONG_FUNCTION),
         (check_sizes, "node/runtime/runtime.py", LONG_MODULE),
         (check_sizes, "node/runtime/runtime.py", f"TEXT = '''{LONG_MODULE}'''"),
+        (check_records, "node/views/table.py", FROZEN_DATACLASS),
         (check_name, "node/utils.py", ""),
         (check_name, "node/helpers/__init__.py", ""),
         (check_name, "tests/node/constants.py", ""),
@@ -625,6 +644,7 @@ def test_source_check_reports_exactly_one_violation_in_a_bad_example(
     ("path", "source"),
     [
         ("consensus/encoding.py", "import cbor2"),
+        ("node/views/table.py", f"{NOT_A_STRUCT} it hides a field.\n{FROZEN_DATACLASS}"),
         (
             "consensus/crypto/signing.py",
             "import nacl.bindings\nfrom consensus.encoding import digest",

@@ -11,10 +11,10 @@ import socket
 from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
 from functools import partial
 from typing import TypeVar
 
+import msgspec
 import trio
 
 from transport.base import (
@@ -231,8 +231,7 @@ async def _open_tcp_listeners(address: Address) -> list[trio.SocketListener]:
         raise
 
 
-@dataclass(frozen=True, slots=True)
-class _HalfOpen:
+class _HalfOpen(msgspec.Struct, frozen=True):
     """Incoming connection whose handshake has not completed."""
 
     carrier: StreamCarrier

@@ -11,9 +11,9 @@ import logging
 import os
 import struct
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
 from functools import partial
 
+import msgspec
 import trio
 
 from transport.base import (
@@ -73,8 +73,7 @@ _PAYLOAD = struct.Struct(">c32s64s32s4H")
 """Handshake payload: its format, identity key, signature, chain id and software version."""
 
 
-@dataclass(frozen=True, slots=True)
-class Credentials:
+class Credentials(msgspec.Struct, frozen=True):
     """A node's keys for the link handshake, with functions to sign and verify identities.
 
     `static` is the Noise static private key, which is new each time that the program starts.
@@ -94,8 +93,7 @@ class Credentials:
     """
 
 
-@dataclass(frozen=True, slots=True)
-class DirectReader:
+class DirectReader(msgspec.Struct, frozen=True):
     """Fast path that delivers frames in the event-loop task, without waking the link's task."""
 
     wakeup: Wakeup

@@ -176,8 +176,7 @@ class PublishedShares(Record, frozen=True):
 NOTHING_PUBLISHED = PublishedShares((), b"", b"")
 
 
-@dataclass(frozen=True, slots=True)
-class CertifiedDealing:
+class CertifiedDealing(msgspec.Struct, frozen=True):
     """One dealer's batch of secrets, as the replicated state stores it once it is certified."""
 
     batch: int
@@ -190,16 +189,14 @@ class CertifiedDealing:
         return batch_size(self.batch)
 
 
-@dataclass(frozen=True, slots=True)
-class VerifiedDealCertificate:
+class VerifiedDealCertificate(msgspec.Struct, frozen=True):
     """The result of verifying a deal certificate: the dealer and its batch of secrets."""
 
     dealer: int
     dealing: CertifiedDealing
 
 
-@dataclass(frozen=True, slots=True)
-class KnownSecret:
+class KnownSecret(msgspec.Struct, frozen=True):
     """A secret that this node reconstructed and verified, with its shares and Merkle path."""
 
     secret: bytes
@@ -207,6 +204,7 @@ class KnownSecret:
     path: bytes
 
 
+# Not a Struct, because the constructor must not accept the derived fields.
 @dataclass(frozen=True, slots=True)
 class BeaconContext:
     """The beacon's parameters for one epoch, with caches of validation results."""

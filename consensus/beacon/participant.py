@@ -12,6 +12,8 @@ effects, `Persist` first. No remote input can raise an exception.
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
+import msgspec
+
 from consensus.beacon.block_items import (
     CERTIFICATE_KIND,
     BeaconContext,
@@ -80,14 +82,12 @@ which a slow link can carry within one view.
 """
 
 
-@dataclass(frozen=True, slots=True)
-class _Held:
+class _Held(msgspec.Struct, frozen=True):
     shares: HeldShares
     deal: bytes
 
 
-@dataclass(frozen=True, slots=True)
-class RollWaiting:
+class RollWaiting(msgspec.Struct, frozen=True):
     """Status of a roll whose dice this node cannot compute yet, because it lacks secret shares.
 
     `height` is the height of the block that closed betting for the roll. `holders` are the

@@ -8,7 +8,8 @@ particular holder.
 """
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+
+import msgspec
 
 from consensus.beacon.block_items import (
     BeaconContext,
@@ -209,8 +210,7 @@ class _Secret:
         )
 
 
-@dataclass(frozen=True, slots=True)
-class InvalidReveal:
+class InvalidReveal(msgspec.Struct, frozen=True):
     """Evidence that a holder revealed a false secret share.
 
     `position` is the index of the false share in the signed message `reveal`. `leaf` is the hash of

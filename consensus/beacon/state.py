@@ -6,7 +6,6 @@ item removes the roll, and its secrets are never reused.
 """
 
 from collections.abc import Sequence
-from dataclasses import dataclass
 from typing import Annotated
 
 import msgspec
@@ -58,8 +57,7 @@ class PendingRoll(Record, frozen=True):
         return PendingRoll(self.roll, self.height, close_hash, self.positions)
 
 
-@dataclass(frozen=True, slots=True)
-class _DealerState:
+class _DealerState(msgspec.Struct, frozen=True):
     """One dealer's state: next batch number, faulty flag and certified dealings."""
 
     next_batch: int
@@ -126,8 +124,7 @@ class RollsLeaf(Record, frozen=True):
         return [roots[position.dealer, position.batch] for position in roll.positions]
 
 
-@dataclass(frozen=True, slots=True)
-class SettledRoll:
+class SettledRoll(msgspec.Struct, frozen=True):
     """A settled roll: its random seed, and the encoded `RollProof` from which the seed is derived.
 
     `height` is that of the block that closed betting for the roll. `faulty` lists the dealers whose
@@ -141,8 +138,7 @@ class SettledRoll:
     faulty: tuple[int, ...]
 
 
-@dataclass(frozen=True, slots=True)
-class DealerInventory:
+class DealerInventory(msgspec.Struct, frozen=True):
     """How many secrets for future rolls one validator has dealt, and in how many batches.
 
     Only unused secrets count. `published` is True if, for one of those batches, the shares that

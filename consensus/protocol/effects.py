@@ -6,7 +6,6 @@ effect, so a node never sends a message that it could lose in a crash (PROTOCOL 
 
 from collections import defaultdict
 from collections.abc import Iterable
-from dataclasses import dataclass
 from typing import Generic, TypeAlias, TypeVar, final
 
 import msgspec
@@ -210,8 +209,7 @@ LogRecord: TypeAlias = (
 Logged = TypeVar("Logged", bound=LogRecord)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Recovered:
+class Recovered(msgspec.Struct, frozen=True, kw_only=True):
     """The journal contents that a node loads at startup, grouped by type, oldest first.
 
     `snapshot` is the newest snapshot. Blocks, finality records and rolls start at its height.

@@ -25,6 +25,7 @@ def quorum(n: int) -> int:
     return n - faults_tolerated(n)
 
 
+# Not a Struct, because the constructor must not accept the derived fields.
 @dataclass(frozen=True, slots=True)
 class Validators:
     """The validator set of one epoch, sorted by consensus key."""

@@ -14,7 +14,8 @@ A false report can only raise these bounds, and a higher bound only keeps the no
 """
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+
+import msgspec
 
 from consensus.encoding import INT_MAX
 from consensus.protocol.effects import FloorLogged
@@ -31,8 +32,7 @@ node resumes voting earlier if the table is stuck without its vote.
 """
 
 
-@dataclass(frozen=True, slots=True)
-class SigningFloor:
+class SigningFloor(msgspec.Struct, frozen=True):
     """The highest epoch and view in which a node may have cast votes that its journal lacks.
 
     The storage layer creates this value, and only `DoubleSignGuard` interprets it.

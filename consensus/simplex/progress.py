@@ -4,7 +4,7 @@ Indices refer to the validators of the epoch. A snapshot shows only the messages
 received, which can differ from the true state of its peers.
 """
 
-from dataclasses import dataclass
+import msgspec
 
 from consensus.protocol.messages import VoteKind
 from consensus.protocol.validators import ValidatorIndex, Validators
@@ -13,8 +13,7 @@ from consensus.simplex.views import Views, ViewState
 from consensus.simplex.votes import FINALIZE, NOTARIZE, NULLIFY, mask_indices
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ViewProgress:
+class ViewProgress(msgspec.Struct, frozen=True, kw_only=True):
     """The leader, proposal and votes that this node has seen for one view.
 
     `is_nullified` is True if the view has no notarization, and this node or more than f validators
@@ -42,8 +41,7 @@ class ViewProgress:
         return tuple(ValidatorIndex(i) for i in range(n) if i not in voted)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class EngineProgress:
+class EngineProgress(msgspec.Struct, frozen=True, kw_only=True):
     """A snapshot of the engine's views, votes and pending fetch.
 
     Attributes:

@@ -9,7 +9,6 @@ encrypted box.
 """
 
 from collections.abc import Sequence
-from dataclasses import dataclass
 from functools import cached_property, lru_cache
 from hashlib import sha256, shake_256
 from itertools import chain
@@ -135,8 +134,7 @@ def is_field_element(share: bytes) -> bool:
     return len(share) == ELEMENT_BYTES and share < _PRIME
 
 
-@dataclass(frozen=True, slots=True)
-class LeafScheme:
+class LeafScheme(msgspec.Struct, frozen=True):
     """Hashes the shares of one dealing into Merkle leaves.
 
     A leaf commits to the chain, epoch, dealer, batch, secret index and holder. A dealer therefore
@@ -168,8 +166,7 @@ class LeafScheme:
         ]
 
 
-@dataclass(frozen=True)
-class HeldShares:
+class HeldShares(msgspec.Struct, frozen=True, dict=True):
     """One validator's shares of a batch of secrets, with their Merkle roots and proofs."""
 
     header: DealHeader

@@ -17,8 +17,9 @@ import itertools
 import random
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
 from typing import Generic, TypeVar
+
+import msgspec
 
 from consensus.crypto.signing import Envelope
 from consensus.encoding import decode_as
@@ -48,8 +49,7 @@ Side = int
 """A split of the machines into two groups. Bit i gives the group of machine i."""
 
 
-@dataclass(frozen=True, slots=True)
-class TwinsScenario:
+class TwinsScenario(msgspec.Struct, frozen=True):
     """One test case of the Twins method, in which one of `n` validators runs on two machines.
 
     Machines 0 to n - 1 are the validators in leader order from view 1. Machine n runs with the same

@@ -6,7 +6,8 @@ of the conflicting messages arrived too early or was lost in a crash.
 """
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+
+import msgspec
 
 from netsim.checkers.invariants import InvariantViolationError
 
@@ -29,8 +30,7 @@ OFFENCES = {
 """The description of each kind of offence."""
 
 
-@dataclass(frozen=True, slots=True)
-class ExpectedConviction:
+class ExpectedConviction(msgspec.Struct, frozen=True):
     """The requirement that the chain convicts host `offender`, which means recording its offence.
 
     The honest host `witness` has been able to prove the offence since block `height`.

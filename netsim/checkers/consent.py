@@ -1,13 +1,13 @@
 """Check that a node plays only at tables to which its player has agreed (PROTOCOL 15.4, 15.5)."""
 
 from collections.abc import Collection, Sequence
-from dataclasses import dataclass
+
+import msgspec
 
 from node.replica.genesis import Descriptor
 
 
-@dataclass(frozen=True, slots=True)
-class Founding:
+class Founding(msgspec.Struct, frozen=True):
     """A click that agrees to found a table: Start, Ready, Play again or Continue.
 
     Attributes:

@@ -7,9 +7,10 @@ The expected values come from `node.game.odds`.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
 from functools import cache
 from math import sqrt
+
+import msgspec
 
 from netsim.checkers.craps_reference import FIELD, PASS, STANDARD_CRAPS
 from netsim.checkers.dice_fairness import OUTCOMES, ROLLS_MIN
@@ -110,8 +111,7 @@ def combine_sums(parts: Iterable[Mapping[str, Mapping[str, Sequence[int]]]]) -> 
     return sums
 
 
-@dataclass(frozen=True, slots=True)
-class EdgeEstimate:
+class EdgeEstimate(msgspec.Struct, frozen=True):
     """A bet's expected and observed gain per chip, and their difference in standard deviations."""
 
     rolls: int

@@ -10,6 +10,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Protocol
 
+import msgspec
+
 from consensus.beacon.block_items import DealCertificate, Settle
 from consensus.crypto.signing import (
     Domain,
@@ -68,8 +70,7 @@ class ValidatorSets(Protocol):
         ...
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ReceiveWindow:
+class ReceiveWindow(msgspec.Struct, frozen=True, kw_only=True):
     """How far a node had progressed when a frame arrived, which decides what it may ignore.
 
     A node need not process a message about an epoch, view, batch or roll too far from these. `boot`
@@ -87,8 +88,7 @@ class ReceiveWindow:
     pending: Sequence[int] = ()
 
 
-@dataclass(frozen=True, slots=True)
-class ProvableOffence:
+class ProvableOffence(msgspec.Struct, frozen=True):
     """An offence that a node can prove: the offender's host, and the kind of offence."""
 
     offender: int

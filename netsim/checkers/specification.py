@@ -13,8 +13,9 @@ with those on its disk.
 """
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
 from typing import Any, Protocol, TypeAlias
+
+import msgspec
 
 # Each of these is a Z3 term in the proof, and a plain value in the simulator.
 Formula: TypeAlias = Any
@@ -95,8 +96,7 @@ class State(Protocol):
         """
 
 
-@dataclass(frozen=True, slots=True)
-class Condition:
+class Condition(msgspec.Struct, frozen=True):
     """A condition of a step.
 
     Attributes:
@@ -110,8 +110,7 @@ class Condition:
     holds: Callable[[State, Node, Subject], Formula]
 
 
-@dataclass(frozen=True, slots=True)
-class Step:
+class Step(msgspec.Struct, frozen=True):
     """A step that an honest node may take if all `conditions` hold, such as signing a vote.
 
     The step records a fact of type `kind`, such as a notarize vote. `place` says where the fact is

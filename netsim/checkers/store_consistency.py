@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
+import msgspec
 import trio
 
 from consensus.encoding import decode_as
@@ -29,8 +30,7 @@ BLOCKS_PER_POLL = 500
 VERIFY_TIMEOUT_SECONDS = 600
 
 
-@dataclass(frozen=True, slots=True)
-class _SeenBlock:
+class _SeenBlock(msgspec.Struct, frozen=True):
     hash: bytes
     root: str
     node: int

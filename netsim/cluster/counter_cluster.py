@@ -1,9 +1,10 @@
 """A simulated cluster of counter nodes with invariant checking, and fast fake signatures."""
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
 from hashlib import blake2b
 from typing import Protocol
+
+import msgspec
 
 from consensus.crypto.signing import PublicKey, Signer, SigningKey, Verify
 from consensus.encoding import digest
@@ -76,8 +77,7 @@ class ConsensusNode(SimulatedNode, Protocol):
         ...
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class AdversaryContext:
+class AdversaryContext(msgspec.Struct, frozen=True, kw_only=True):
     """The resources of a Byzantine host: its own keys, an honest node to wrap, and the network."""
 
     index: int

@@ -14,9 +14,9 @@ import random
 from collections import deque
 from collections.abc import AsyncIterator, Collection
 from contextlib import AbstractContextManager, asynccontextmanager
-from dataclasses import dataclass, field
 from unittest.mock import patch
 
+import msgspec
 import trio
 
 from netsim.model.distributions import US_PER_S, DurationDistribution
@@ -28,8 +28,7 @@ CONNECT_ROUND_TRIPS = 4
 """Round trips until a connection is usable: one each for TCP, TLS 1.3, WebSocket and MQTT."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class BrokerConditions:
+class BrokerConditions(msgspec.Struct, frozen=True, kw_only=True):
     """How a broker treats messages.
 
     Attributes:
@@ -40,14 +39,15 @@ class BrokerConditions:
             drops further messages. 0 is unlimited.
     """
 
-    latency: DurationDistribution = field(default_factory=lambda: DurationDistribution("20ms"))
+    latency: DurationDistribution = msgspec.field(
+        default_factory=lambda: DurationDistribution("20ms")
+    )
     loss: float = 0.0
     corruption: float = 0.0
     rate: int = 0
 
 
-@dataclass(frozen=True, slots=True)
-class Publication:
+class Publication(msgspec.Struct, frozen=True):
     """A message that `host` published at the trio time `at`, whether or not it was delivered."""
 
     at: float

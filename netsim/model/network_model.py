@@ -14,6 +14,8 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Protocol
 
+import msgspec
+
 from netsim.model.distributions import US_PER_MS, US_PER_S, DurationDistribution
 
 FRAME_OVERHEAD_BYTES = 60
@@ -47,8 +49,7 @@ Delivery = tuple[int, Integrity]
 """The arrival time of a payload in microseconds, and its integrity."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Links:
+class Links(msgspec.Struct, frozen=True, kw_only=True):
     """The behavior of all links. Probabilities are in thousandths.
 
     `latency` is the one-way delay per hop, in addition to the topology's delay. If `stream` is
@@ -56,7 +57,7 @@ class Links:
     datagrams.
     """
 
-    latency: DurationDistribution = field(
+    latency: DurationDistribution = msgspec.field(
         default_factory=lambda: DurationDistribution("uniform(5ms,20ms)")
     )
     loss: float = 0

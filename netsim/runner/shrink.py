@@ -5,9 +5,10 @@ another scenario. Because removing a fault changes the timing of all later event
 tried with several seeds.
 """
 
-import dataclasses
 from collections.abc import Callable, Iterator
+from dataclasses import dataclass
 
+import msgspec
 from msgspec.structs import replace
 
 from netsim.model.distributions import Duration, DurationDistribution
@@ -33,8 +34,7 @@ RUNS_MAX = 400
 """Default limit on trial runs. At the limit, the smallest failing run so far is returned."""
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class ShrinkResult:
+class ShrinkResult(msgspec.Struct, frozen=True):
     """The smallest failing run found, and the number of trial runs that the search used."""
 
     scenario: Scenario
@@ -43,7 +43,7 @@ class ShrinkResult:
     runs: int
 
 
-@dataclasses.dataclass(slots=True)
+@dataclass(slots=True)
 class _Shrinker:
     """A search for runs that violate `rule`. `best` is the smallest one so far."""
 
@@ -109,7 +109,7 @@ def shrink(
     _reduce(search, "operation")
     scenario, seed, outcome = search.best
     scenario = replace(scenario, seed=seed, expect=_met_expectations(scenario.expect, outcome))
-    outcome = dataclasses.replace(outcome, token=make_token(scenario, seed, outcome.digest))
+    outcome = replace(outcome, token=make_token(scenario, seed, outcome.digest))
     return ShrinkResult(scenario, seed, outcome, runs_max - search.runs_left)
 
 

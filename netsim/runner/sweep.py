@@ -19,11 +19,14 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import FIRST_COMPLETED, CancelledError, Future, ThreadPoolExecutor, wait
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 from queue import Empty, SimpleQueue
 from typing import Any, ClassVar
+
+import msgspec
+from msgspec.structs import replace
 
 from netsim.checkers.dice_fairness import chi_square, validate_dice
 from netsim.checkers.house_edge import (
@@ -387,8 +390,7 @@ def run_isolated(
         worker, may_retry = _SeedWorker(request, is_rerun=is_rerun), False
 
 
-@dataclass(frozen=True, slots=True)
-class Engine:
+class Engine(msgspec.Struct, frozen=True):
     """The threads that run the seeds of a sweep."""
 
     submit: Callable[[bytes, int, bool, int], Future[dict[str, Any]]]

@@ -9,8 +9,8 @@ import binascii
 import re
 import zlib
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
 
+import msgspec
 from msgspec.structs import replace
 
 from netsim.scenario.plugin_file import NAME_PATTERN, PluginFile
@@ -36,8 +36,7 @@ class TokenError(OperatorError):
     """The token is malformed, or its built-in scenario or a plug-in is missing or has changed."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Token:
+class Token(msgspec.Struct, frozen=True, kw_only=True):
     """A parsed replay token.
 
     `commit` and `python` identify the code and interpreter version of the original run, and

@@ -6,7 +6,6 @@ depend on the draws for another.
 
 import random
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
 from itertools import pairwise
 from typing import TypeVar
 
@@ -51,8 +50,7 @@ Item = TypeVar("Item")
 Kind = TypeVar("Kind", bound=s.Fault)
 
 
-@dataclass(frozen=True, slots=True)
-class FaultRequest:
+class FaultRequest(msgspec.Struct, frozen=True):
     """What one `[[fault]]` or `[[byzantine]]` entry asks for at one table.
 
     Attributes:
@@ -68,7 +66,7 @@ class FaultRequest:
     table: int
     nodes: Sequence[int]
     is_optional: bool
-    indexes: list[int | None] = field(default_factory=list)
+    indexes: list[int | None] = msgspec.field(default_factory=list)
 
 
 def resolve(scenario: s.Scenario, seed: int) -> s.Scenario:

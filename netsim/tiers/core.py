@@ -7,8 +7,9 @@ checks of progress to `core_liveness`.
 
 import random
 from collections.abc import Callable, Sequence
-from dataclasses import asdict
 from functools import partial
+
+import msgspec
 
 from consensus.crypto.signing import PublicKey
 from consensus.encoding import Digest, decode_as, digest
@@ -175,7 +176,10 @@ class CoreTierRun:
             digest=self.trace.digest,
             events=self.trace.events,
             now_ms=network.now_ms,
-            counters=self.trace.counters | self._registry.counts() | asdict(ledger.tally) | totals,
+            counters=self.trace.counters
+            | self._registry.counts()
+            | msgspec.to_builtins(ledger.tally)
+            | totals,
             violation=self.violation,
             done=self.is_done,
             dice=table_sums(strategies, ledger.outcome_counts, ledger.bet_sums),

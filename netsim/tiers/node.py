@@ -14,12 +14,12 @@ import tempfile
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
-from dataclasses import asdict
 from functools import partial
 from hashlib import blake2b
 from pathlib import Path
 from unittest.mock import patch
 
+import msgspec
 import trio
 import trio.testing
 
@@ -274,7 +274,7 @@ class NodeTierRun:
         """Return the coverage counters, summed over the group's tables."""
         played = Counter[str]()
         for table in self.tables:
-            played.update(asdict(table.ledger.tally))
+            played.update(msgspec.to_builtins(table.ledger.tally))
         active_guests = {
             table.hosts[slot]
             for table in self.tables

@@ -81,8 +81,7 @@ class Party:
         await trio.sleep(math.inf if workload.kind == "idle" else seconds)
 
 
-@dataclass(frozen=True, slots=True)
-class _Press:
+class _Press(msgspec.Struct, frozen=True):
     """A button, with its request. `counter` names the coverage counter and the event of a click."""
 
     label: str
@@ -346,8 +345,7 @@ def _fill_form(scenario: s.Scenario, nickname: str, group: str) -> TableRequest:
     )  # fmt: skip
 
 
-@dataclass(frozen=True, slots=True)
-class _Seat:
+class _Seat(msgspec.Struct, frozen=True):
     """What a `Behavior` reads of a replica, for a guest who has no action in flight."""
 
     final: ChainState

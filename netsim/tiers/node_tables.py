@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 
+import msgspec
 from msgspec.structs import replace
 
 from consensus.crypto.signing import verify
@@ -40,8 +41,7 @@ _DERIVED_PARAMS = ("bank", "barred", "rebuys_used", "minutes_played", "rules")
 """The parameters that depend on the group's history, or that have several encodings."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Hosts:
+class Hosts(msgspec.Struct, frozen=True, kw_only=True):
     """The computers and then the phones of a run, by host number.
 
     Attributes:

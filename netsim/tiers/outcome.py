@@ -3,9 +3,11 @@
 import time
 import traceback
 from collections.abc import Mapping, Sequence
-from dataclasses import asdict, dataclass, field
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
+
+import msgspec
 
 from netsim.checkers.house_edge import ALL_TABLES, Sums
 from netsim.checkers.invariants import InvariantViolationError
@@ -15,8 +17,7 @@ from netsim.scenario.schema import Scenario, Verdict
 from node.analysis.event_log import MessageStatistics, TraceEvent
 
 
-@dataclass(frozen=True, slots=True)
-class Violation:
+class Violation(msgspec.Struct, frozen=True):
     """A failed check.
 
     Attributes:
@@ -36,8 +37,7 @@ class Violation:
         return f"{f'table {self.table} ' if self.table else ''}at {self.at_ms} ms: {self.text}"
 
 
-@dataclass(frozen=True, slots=True)
-class FaultRecord:
+class FaultRecord(msgspec.Struct, frozen=True):
     """A fault or an attack as it really happened. Times are milliseconds since the start.
 
     Attributes:
@@ -81,8 +81,7 @@ def note_violation(error: BaseException, table: int, trace: Trace, now_ms: int) 
     return Violation(rule, text, table, now_ms)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class TableResult:
+class TableResult(msgspec.Struct, frozen=True, kw_only=True):
     """Result of one table, before it is compared with the scenario's expectations.
 
     `digest` is this table's input to the hash of the whole run, in hexadecimal. `done` is False if
@@ -97,9 +96,9 @@ class TableResult:
     violation: Violation | None
     done: bool
     traces: list[TraceEvent]
-    dice: Sums = field(default_factory=dict)
+    dice: Sums = msgspec.field(default_factory=dict)
     missing: tuple[str, ...] = ()
-    traffic: MessageStatistics = field(default_factory=MessageStatistics)
+    traffic: MessageStatistics = msgspec.field(default_factory=MessageStatistics)
     faults: tuple[FaultRecord, ...] = ()
 
 
@@ -121,8 +120,7 @@ class Run:
     """The statistics of all messages of each table, including those that were not retained."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Outcome:
+class Outcome(msgspec.Struct, frozen=True, kw_only=True):
     """Final result of a run, with its verdict and the token that replays it.
 
     Attributes:
@@ -157,9 +155,9 @@ class Outcome:
     """The faults and attacks that happened, in the order of their start."""
     note: str = ""
     """A caveat about reproducibility; empty if a replay repeats the run exactly."""
-    dice: Sums = field(default_factory=dict)
+    dice: Sums = msgspec.field(default_factory=dict)
     """Roll counts and bet results per Byzantine strategy (see `netsim.checkers.house_edge`)."""
-    explanations: Mapping[str, str] = field(default_factory=dict)
+    explanations: Mapping[str, str] = msgspec.field(default_factory=dict)
     """The docstring summary of each violated plug-in invariant that has one, by rule."""
 
     @property
@@ -178,7 +176,8 @@ class Outcome:
 
     def to_dict(self) -> dict[str, Any]:
         """Return the outcome as a JSON-serializable dict, as printed by `--json`."""
-        return asdict(self) | {
+        return {
+            **msgspec.to_builtins(self),
             "wall_seconds": round(self.wall_seconds, 3),
             "events_per_s": round(self.events / max(self.wall_seconds, 1e-6)),
         }

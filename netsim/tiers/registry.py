@@ -2,9 +2,10 @@
 
 import random
 from collections.abc import Callable, Iterator, Mapping
-from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
+
+import msgspec
 
 from netsim.byzantine.strategies import STRATEGIES
 from netsim.checkers.custom import Invariant
@@ -13,8 +14,7 @@ from netsim.scenario.counters import COUNTERS, EventCounter
 from netsim.scenario.schema import EVENTS, Scenario, WorkloadSection
 
 
-@dataclass(frozen=True, slots=True)
-class Registry:
+class Registry(msgspec.Struct, frozen=True):
     """The strategies, behaviors, invariants and counters that a simulation can use, by name.
 
     Plug-ins add to all four. `invariants` and `counters` start empty, because the built-in ones are
@@ -22,11 +22,11 @@ class Registry:
     such as `behavior field-bettor`.
     """
 
-    strategies: dict[str, type[Any]] = field(default_factory=lambda: dict(STRATEGIES))
-    behaviors: dict[str, type[Behavior]] = field(default_factory=lambda: dict(BEHAVIORS))
-    invariants: dict[str, type[Invariant]] = field(default_factory=dict)
-    counters: dict[str, EventCounter] = field(default_factory=dict)
-    uses: dict[str, int] = field(default_factory=dict)
+    strategies: dict[str, type[Any]] = msgspec.field(default_factory=lambda: dict(STRATEGIES))
+    behaviors: dict[str, type[Behavior]] = msgspec.field(default_factory=lambda: dict(BEHAVIORS))
+    invariants: dict[str, type[Invariant]] = msgspec.field(default_factory=dict)
+    counters: dict[str, EventCounter] = msgspec.field(default_factory=dict)
+    uses: dict[str, int] = msgspec.field(default_factory=dict)
 
     def counts(self) -> dict[str, int]:
         """Return the value of each plug-in counter and the `uses`, including all zeros."""

@@ -2,9 +2,9 @@
 
 import random
 from collections.abc import Sequence
-from dataclasses import replace
 
 import trio
+from msgspec.structs import replace
 
 from netsim.model.broker import BrokerConditions, Publication, SimulatedBrokers
 from netsim.model.distributions import US_PER_S

@@ -3,7 +3,8 @@
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+
+import msgspec
 
 from consensus.encoding import DecodeError, decode_as
 from consensus.protocol.effects import Committed, Send
@@ -27,8 +28,7 @@ _STALLED = "waiting for the table, which was stalled while betting was open"
 _ROLLING = "waiting for the dice shares and the block with the roll"
 
 
-@dataclass(frozen=True, slots=True)
-class Phase:
+class Phase(msgspec.Struct, frozen=True):
     """A period in which a bet waited for one thing."""
 
     text: str

@@ -8,8 +8,9 @@ stall that no incident accounts for becomes an incident of unknown cause.
 from bisect import bisect_left, bisect_right
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import replace
 from itertools import pairwise
+
+from msgspec.structs import replace
 
 from consensus.protocol.messages import VoteKind
 from node.analysis.clock_skew import find_clock_skew

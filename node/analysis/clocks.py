@@ -10,7 +10,6 @@ timestamps. Without such evidence the jump counts as sleep.
 
 from bisect import bisect_right
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, replace
 from functools import cache
 from itertools import pairwise
 from statistics import median_low
@@ -18,6 +17,7 @@ from types import UnionType
 from typing import Any, Union, get_args, get_origin, get_type_hints
 
 import msgspec
+from msgspec.structs import replace
 
 from node.recording.clock_log import CLOCK_JUMP_MS_MIN, ClockPeriod, SteadyClock
 from node.recording.entries import TIME_MS_MAX, Input, WallMs
@@ -37,8 +37,7 @@ node has finalized more than this many blocks since the jump.
 """
 
 
-@dataclass(frozen=True, slots=True)
-class _Correction:
+class _Correction(msgspec.Struct, frozen=True):
     """The error of a node's wall clock: from `since_ms` on, it is `lead_ms` ahead.
 
     `lead_ms` is relative to the common timeline onto which all nodes' recordings are merged.
@@ -57,8 +56,7 @@ class _Correction:
     """
 
 
-@dataclass(frozen=True, slots=True)
-class RunClock:
+class RunClock(msgspec.Struct, frozen=True):
     """Converts one run's recorded times to the common timeline, the validators' median clock.
 
     The inputs are steady times: wall-clock times with backward jumps removed. Without
@@ -85,7 +83,7 @@ class RunClock:
         must not be replayed, because its time is not the one that the node saw.
         """
         clock = SteadyClock()
-        return lambda entry: msgspec.structs.replace(
+        return lambda entry: replace(
             entry, wall_ms=self.correct(clock.read(entry.mono_ms, entry.wall_ms))
         )
 
@@ -231,7 +229,7 @@ def _map_times(value: Any, hint: Any, convert: Callable[[int], int]) -> Any:  # 
             fields = {
                 name: _map_times(getattr(value, name), hints[name], convert) for name in hints
             }
-            return msgspec.structs.replace(value, **fields)
+            return replace(value, **fields)
         case list() | tuple():
             is_uniform = isinstance(value, list) or arguments[-1:] == (...,)
             item_hints = arguments[:1] * len(value) if is_uniform else arguments

@@ -10,6 +10,8 @@ from collections import deque
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
+import msgspec
+
 from consensus.crypto.signing import Domain
 from consensus.encoding import DecodeError
 from consensus.protocol.effects import Committed
@@ -46,8 +48,7 @@ class _NodeHistory:
         return [format_event(event, self.names) for event in self.last_events]
 
 
-@dataclass(frozen=True, slots=True)
-class Comparison:
+class Comparison(msgspec.Struct, frozen=True):
     """Result of comparing nodes: whether they agree, and the report to print."""
 
     is_same: bool

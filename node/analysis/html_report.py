@@ -7,11 +7,12 @@ import json
 import re
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
-from dataclasses import asdict, dataclass, field
 from html import escape
 from importlib import resources
 from itertools import pairwise
 from typing import Literal
+
+import msgspec
 
 from node.analysis.event_log import EventLog, MessageStatistics, TraceEvent
 
@@ -31,8 +32,7 @@ MARGIN_MS = 50
 """How long the timeline continues after the last event."""
 
 
-@dataclass(frozen=True, slots=True)
-class Period:
+class Period(msgspec.Struct, frozen=True):
     """An injected fault or a diagnosed incident. Without `nodes`, it concerns the whole table."""
 
     start_ms: int
@@ -44,8 +44,7 @@ class Period:
     """For an incident, the time that it cost, such as "lost 1.5 s"."""
 
 
-@dataclass(frozen=True, slots=True)
-class ShownViolation:
+class ShownViolation(msgspec.Struct, frozen=True):
     """A violation of an invariant in a simulation, as the HTML report shows it.
 
     `rule` names the invariant, and `explanation` is a short description of it. `text` says what
@@ -60,8 +59,7 @@ class ShownViolation:
     nodes: Sequence[int]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class TableReport:
+class TableReport(msgspec.Struct, frozen=True, kw_only=True):
     """What the report shows of one table.
 
     Attributes:
@@ -78,11 +76,10 @@ class TableReport:
     events: Sequence[TraceEvent]
     traffic: MessageStatistics
     periods: Sequence[Period]
-    byzantine: Mapping[int, str] = field(default_factory=dict)
+    byzantine: Mapping[int, str] = msgspec.field(default_factory=dict)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Report:
+class Report(msgspec.Struct, frozen=True, kw_only=True):
     """The contents of a report. Any text may come from an attacker; the page escapes it.
 
     Attributes:
@@ -117,8 +114,8 @@ def render_report(report: Report) -> bytes:
     """Return the report as an HTML page in UTF-8 that loads nothing from the network."""
     kinds: dict[str, int] = {}
     data = {
-        **{name: getattr(report, name) for name in Report.__slots__},
-        "violations": [asdict(violation) for violation in report.violations],
+        **msgspec.structs.asdict(report),
+        "violations": [msgspec.to_builtins(violation) for violation in report.violations],
         "tables": {
             number: _table_data(table, len(report.tables), kinds)
             for number, table in report.tables.items()
@@ -182,7 +179,7 @@ def _table_data(table: TableReport, shares: int, kinds: dict[str, int]) -> dict[
         ],
         "counts": {kind: len(indexes) for kind, indexes in by_kind.items()},
         "periods": [
-            {**asdict(period), "end_ms": min(period.end_ms, end_ms)}
+            {**msgspec.structs.asdict(period), "end_ms": min(period.end_ms, end_ms)}
             for period in table.periods
             if period.start_ms <= end_ms
         ],

@@ -7,8 +7,9 @@ long delay, and hide the real one.
 
 import enum
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
 from functools import cached_property
+
+import msgspec
 
 from node.analysis.periods import Period
 from node.analysis.traffic import Traffic
@@ -40,8 +41,7 @@ class Kind(enum.StrEnum):
     UNKNOWN = "unknown"
 
 
-@dataclass(frozen=True, slots=True)
-class Incident:
+class Incident(msgspec.Struct, frozen=True):
     """A fault, such as an outage, that was found in the nodes' recordings of their inputs.
 
     Attributes:
@@ -89,8 +89,7 @@ def account_for(incidents: Iterable[Incident], wait: Period) -> bool:
     return 2 * sum(incident.accounted_ms(wait) for incident in incidents) >= wait[1] - wait[0]
 
 
-@dataclass(frozen=True)
-class Table:
+class Table(msgspec.Struct, frozen=True, dict=True):
     """The reports of some or all nodes of one table, with their times on one clock.
 
     `live[i]` is True if the node of `reports[i]` was still running at the end of its report. A
@@ -99,7 +98,7 @@ class Table:
 
     reports: Sequence[NodeReport]
     live: Sequence[bool]
-    traffic: Mapping[int, Traffic] = field(default_factory=dict)
+    traffic: Mapping[int, Traffic] = msgspec.field(default_factory=dict)
     """The timing of each recorded member's messages and disk writes, by slot."""
 
     @cached_property

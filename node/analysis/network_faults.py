@@ -14,8 +14,9 @@ A silent member without a recording may as well have crashed, so its incident ha
 from bisect import bisect_right
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
 from itertools import pairwise
+
+import msgspec
 
 from node.analysis.incidents import CONNECT_MS, Incident, Kind, Table, account_for
 from node.analysis.node_faults import absences, running_periods
@@ -48,8 +49,7 @@ were still arriving, so the network was working.
 """
 
 
-@dataclass(frozen=True, slots=True)
-class _Gap:
+class _Gap(msgspec.Struct, frozen=True):
     """A period in which `receiver` got nothing from `sender`, although neither is known to be down.
 
     Attributes:

@@ -9,11 +9,11 @@ the hashes, because that would require guessing the key too.
 import re
 from collections.abc import Generator, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing
-from dataclasses import dataclass
 from functools import cached_property, partial
 from hashlib import blake2b, sha256
 from typing import NamedTuple
 
+import msgspec
 from msgspec import DecodeError
 from msgspec.msgpack import decode, encode
 
@@ -52,8 +52,7 @@ _FIRST_EMOTICON = 0x1F600
 """First code point of the Unicode emoticons block. Each emoticon takes four bytes in UTF-8."""
 
 
-@dataclass(frozen=True)
-class Pseudonyms:
+class Pseudonyms(msgspec.Struct, frozen=True, dict=True):
     """The substitutions that hide the players of a recording.
 
     Attributes:

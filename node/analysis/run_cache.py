@@ -10,7 +10,6 @@ import re
 from collections.abc import Callable, Generator, Iterator, Sequence
 from concurrent.futures import ProcessPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
-from dataclasses import dataclass
 from functools import cache
 from hashlib import blake2b
 from multiprocessing import get_context
@@ -45,8 +44,7 @@ PARALLEL_BYTES_MIN = 2 << 20
 """Below this total size, replaying in one process is faster than starting worker processes."""
 
 
-@dataclass(frozen=True, slots=True)
-class RecordedRun:
+class RecordedRun(msgspec.Struct, frozen=True):
     """The part of a recording that covers one run of a node, and that can be replayed on its own.
 
     `parts` holds the recorded segments in order, with a `Gap` wherever data is missing.

@@ -8,10 +8,11 @@ keep skipping the blocks that the node proposes.
 
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
 from itertools import groupby, permutations
 from statistics import median_low
 from typing import NamedTuple, TypeVar
+
+import msgspec
 
 from consensus.protocol.messages import VoteKind
 from node.analysis.incidents import Incident, Kind, Table
@@ -172,8 +173,7 @@ class _Transit(NamedTuple):
     is_in_order: bool
 
 
-@dataclass(frozen=True, slots=True)
-class _SlowRoute:
+class _SlowRoute(msgspec.Struct, frozen=True):
     """A period in which most votes from one node to another were late.
 
     Attributes:

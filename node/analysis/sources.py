@@ -6,13 +6,14 @@ A `Recording` takes and returns times on the common timeline of `node/analysis/c
 import time
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from contextlib import closing
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
 from typing import TypeAlias
 
 import msgspec
 from msgspec.msgpack import decode, encode
+from msgspec.structs import replace
 
 from consensus.protocol.messages import FrameType, Message, parse_frame
 from node.analysis.bundle import open_bundle
@@ -44,8 +45,7 @@ class ReplayedReports(msgspec.Struct, array_like=True):
     gaps: list[str]
 
 
-@dataclass(frozen=True, slots=True)
-class TimedRun:
+class TimedRun(msgspec.Struct, frozen=True):
     """One recorded run of a node, with the clock correction that puts it on the common timeline.
 
     `play_sessions` has the first and last time, in ms, of each stretch of play without a long
@@ -79,8 +79,7 @@ class TimedRun:
             yield entry
 
 
-@dataclass(frozen=True)
-class Recording:
+class Recording(msgspec.Struct, frozen=True, dict=True):
     """The recording in one node's table directory. Its runs are read once, on first use."""
 
     data_dir: Path
@@ -203,16 +202,14 @@ def _sources_at(path: Path) -> list[Recording]:
     return sources
 
 
-@dataclass(frozen=True, slots=True)
-class RunStarted:
+class RunStarted(msgspec.Struct, frozen=True):
     """Marks the start of a recorded run during a replay, and holds the run's `Playback`."""
 
     start: RunStart
     playback: Playback
 
 
-@dataclass(frozen=True, slots=True)
-class Step:
+class Step(msgspec.Struct, frozen=True):
     """One step of a replay: a recorded input, its effects, and the messages parsed for it."""
 
     playback: Playback
@@ -221,8 +218,7 @@ class Step:
     messages: Sequence[tuple[FrameType, Message]]
 
 
-@dataclass(frozen=True, slots=True)
-class Divergence:
+class Divergence(msgspec.Struct, frozen=True):
     """Replay item: at this input, the current code behaves differently from the recorded node."""
 
     entry: Input
@@ -233,8 +229,7 @@ ReplayItem: TypeAlias = RunStarted | Step | Divergence | Gap
 """An item yielded by `replay_entries`."""
 
 
-@dataclass(frozen=True, slots=True)
-class Span:
+class Span(msgspec.Struct, frozen=True):
     """The time range that recordings cover, in milliseconds since the Unix epoch.
 
     `last_session_ms` is the time at which the last play session in that range started.

@@ -6,7 +6,8 @@ counts as the table's only if the recordings show that no quorum of validators w
 
 from collections import Counter
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+
+import msgspec
 
 from consensus.protocol.messages import VoteKind
 from node.analysis.incidents import Table
@@ -19,8 +20,7 @@ STALL_OVERLAP_MS = 1_000
 """Stalls of different nodes are reported as one if they overlap or are less than this far apart."""
 
 
-@dataclass(frozen=True, slots=True)
-class SharedStall:
+class SharedStall(msgspec.Struct, frozen=True):
     """A period in which some nodes had pending work but finalized no block.
 
     Attributes:
@@ -41,8 +41,7 @@ class SharedStall:
     reason: str
 
 
-@dataclass(frozen=True, slots=True)
-class _ObservedStall:
+class _ObservedStall(msgspec.Struct, frozen=True):
     report: NodeReport
     stall: Stall
 

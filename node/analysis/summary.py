@@ -2,7 +2,9 @@
 
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+
+import msgspec
+from msgspec.structs import replace
 
 from node.analysis.causes import find_incidents, is_explained
 from node.analysis.incidents import Incident, Kind, Table
@@ -20,8 +22,7 @@ from node.views.wording import join_names, name_at, plural
 LABEL_WIDTH = max(map(len, Kind))
 
 
-@dataclass(frozen=True, slots=True)
-class RecordingSummary:
+class RecordingSummary(msgspec.Struct, frozen=True):
     """Summary of recordings: a header, incidents, stalls, and notes about the whole period."""
 
     header: tuple[str, ...]

@@ -2,13 +2,14 @@
 
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
 from hashlib import blake2b
 from itertools import count
 from operator import itemgetter
 from zlib import compress, decompress
 
+import msgspec
 from msgspec.msgpack import decode, encode
+from msgspec.structs import replace
 
 from consensus.protocol.effects import (
     CertificateLogged,
@@ -56,8 +57,7 @@ EVENT_KINDS = (
 """All event kinds: message types, other inputs of a node, and their results."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class TimelineEvent:
+class TimelineEvent(msgspec.Struct, frozen=True, kw_only=True):
     """One event in a node's timeline.
 
     Attributes:
@@ -212,8 +212,7 @@ class TimelineBuilder:
                 pass  # Other effects follow from the messages already shown.
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class EventFilter:
+class EventFilter(msgspec.Struct, frozen=True, kw_only=True):
     """Selects timeline events. An unset field matches all; ranges are inclusive."""
 
     since_ms: int | None = None
@@ -244,8 +243,7 @@ def _overlaps(wanted: tuple[int, int] | None, first: int, last: int) -> bool:
     return wanted is None or (wanted[0] <= last and first <= wanted[1])
 
 
-@dataclass(frozen=True, slots=True)
-class EventChunk:
+class EventChunk(msgspec.Struct, frozen=True):
     """Compressed events of one kind, each with its sequence number within the run.
 
     The (minimum, maximum) time, height and view let a query skip the chunk without decompressing
@@ -283,8 +281,7 @@ class EventChunk:
         )
 
 
-@dataclass(frozen=True, slots=True)
-class RunEvents:
+class RunEvents(msgspec.Struct, frozen=True):
     """All timeline events of one run, in compressed chunks by event kind."""
 
     slot: int | None

@@ -15,6 +15,7 @@ from pathlib import Path
 from statistics import median
 from typing import Any
 
+import msgspec
 import trio
 
 from node.bots.strategies import STRATEGIES
@@ -127,8 +128,7 @@ class NodeProcess:
         return " ".join(text.split()) or "its log is empty"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class DemoPlan:
+class DemoPlan(msgspec.Struct, frozen=True, kw_only=True):
     """Configuration of a demo table.
 
     Attributes:
@@ -325,8 +325,7 @@ async def _add_validators(nodes: Sequence[NodeProcess], newcomers: Sequence[Node
         )
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class DemoReport:
+class DemoReport(msgspec.Struct, frozen=True, kw_only=True):
     """Result of a bots-only demo.
 
     Attributes:

@@ -8,12 +8,11 @@ time.
 import traceback
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
-from dataclasses import replace
 from functools import partial
 from typing import TypeAlias
 
-import msgspec
 import trio
+from msgspec.structs import replace
 
 from node.app.demo_table import DemoPlan, demo_directory, practice_plan, practice_table
 from node.app.nearby import NearbyTables
@@ -238,7 +237,7 @@ class Home(OwnerPage):
             notice = internet_notice(internet, is_host=True)
         except OperatorError as error:
             notice = as_sentence(str(error))
-        defaults = msgspec.structs.replace(form.defaults, internet=is_on)
+        defaults = replace(form.defaults, internet=is_on)
         return replace(form, defaults=defaults, internet_notice=notice)
 
     async def create_table(self, request: TableRequest) -> None:

@@ -1,10 +1,10 @@
 """The web page of the player who runs the node: its current screen, and its servers."""
 
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
 from typing import Any
 
 import trio
+from msgspec.structs import replace
 
 from node.control.api import Route, operation_rate
 from node.errors import NoTableError, printable_line
@@ -87,8 +87,7 @@ class NodePages:
         return self.feed.site_link or guest_link(self.feed.guest_address, self.feed.guest_invite)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Owner(Visitor):
+class Owner(Visitor, frozen=True, kw_only=True):
     """The player who runs the node, as a caller of the page's server."""
 
     page: "OwnerPage"

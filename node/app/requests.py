@@ -1,6 +1,5 @@
 """API requests from the app's web page, such as to open a table, let players in, or quit."""
 
-from dataclasses import dataclass
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -149,8 +148,7 @@ def _hosted_lobby(caller: Owner) -> HostedLobby:
     return group.place
 
 
-@dataclass(frozen=True, slots=True)
-class DoctorReply:
+class DoctorReply(msgspec.Struct, frozen=True):
     """What `bitcraps doctor` finds for a lobby.
 
     Attributes:
@@ -252,8 +250,7 @@ class ReplacePlayer(Request, frozen=True):
         await _home(caller).replace_player()
 
 
-@dataclass(frozen=True, slots=True)
-class GuestsReply:
+class GuestsReply(msgspec.Struct, frozen=True):
     """The `host:port` address that guests open in their browsers, and the invite's secret."""
 
     guest_address: str

@@ -8,11 +8,12 @@ import os
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
-from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import TYPE_CHECKING
 
+import msgspec
 import trio
+from msgspec.structs import replace
 
 from node.app.lobby_console import LobbyConsole
 from node.app.servers import GetLinks, Servers
@@ -51,8 +52,7 @@ QUIT_ENDS_DEMO = QuitTexts(
 )
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class RunOptions:
+class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
     """Options for a terminal command that runs a node, and for the services beside the node.
 
     Attributes:
@@ -66,7 +66,7 @@ class RunOptions:
         how_to_start: The words shown to a host before "to begin when everyone is here".
     """
 
-    node: NodeOptions = field(default_factory=NodeOptions)
+    node: NodeOptions = msgspec.field(default_factory=NodeOptions)
     bot: BotOptions | None = None
     exit_on_eof: bool = False
     page_port: int | None = None

@@ -1,10 +1,10 @@
 """Starts a node's local control socket and its web page, which stay up from table to table."""
 
 from contextlib import suppress
-from dataclasses import dataclass
 from functools import cached_property, partial
 from typing import TYPE_CHECKING, Annotated
 
+import msgspec
 import trio
 from msgspec import Meta
 
@@ -114,15 +114,13 @@ def _neighboring_host(table: OpenTable) -> str:
     return ""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class LocalCaller(Caller):
+class LocalCaller(Caller, frozen=True, kw_only=True):
     """A client of the local socket, which is another process of the user who runs the node."""
 
     servers: Servers
 
 
-@dataclass(frozen=True, slots=True)
-class Links:
+class Links(msgspec.Struct, frozen=True):
     """The private URL of the player's web page, and the URL for guests ("" unless requested)."""
 
     owner: str

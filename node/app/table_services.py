@@ -1,9 +1,9 @@
 """Run a node's bot at each table, or advertise the table nearby if the node has no bot."""
 
 import secrets
-from dataclasses import dataclass
 from functools import partial
 
+import msgspec
 import trio
 
 from node.bots.player import Bot, agree_to_offers
@@ -21,8 +21,7 @@ from node.storage.table_file import params_of
 from node.terminal.console import tell
 
 
-@dataclass(frozen=True, slots=True)
-class BotOptions:
+class BotOptions(msgspec.Struct, frozen=True):
     """A bot that plays instead of a person.
 
     Attributes:

@@ -4,10 +4,10 @@ import json
 import textwrap
 from collections.abc import Mapping
 from contextlib import aclosing
-from dataclasses import asdict
 from typing import Any
 
 import click
+import msgspec
 import trio
 
 from node.cli.options import data_option, input_validation, internet_options
@@ -70,7 +70,7 @@ async def _run_checks(
     def show(*found: DiagnosticResult) -> None:
         results.extend(found)
         for result in found:
-            click.echo(json.dumps(asdict(result)) if as_json else _result_text(result))
+            click.echo(json.dumps(msgspec.to_builtins(result)) if as_json else _result_text(result))
 
     async with aclosing(checks):
         async for result in checks:

@@ -5,11 +5,11 @@ original command.
 """
 
 from collections.abc import Callable, Sequence
-from dataclasses import replace
 from functools import partial
 
 import click
 import trio
+from msgspec.structs import replace
 
 from node.app.hosting import game_to_follow, plan_table
 from node.app.run import RunOptions, run_node

@@ -1,11 +1,11 @@
 """`bitcraps odds`: compute the exact odds of each bet, or of a combination of bets."""
 
-import dataclasses
 import json
 from fractions import Fraction
 from pathlib import Path
 
 import click
+import msgspec
 
 from node.cli.options import data_option, input_validation
 from node.cli.table_options import (
@@ -67,7 +67,7 @@ def odds(  # noqa: PLR0917  # click passes every option by keyword
         if isinstance(rows, str):
             raise OperatorError(rows)
     if as_json:
-        click.echo(json.dumps([dataclasses.asdict(row) for row in rows]))
+        click.echo(json.dumps([msgspec.to_builtins(row) for row in rows]))
     else:
         table_rows = [_cells(row) for row in rows]
         titles = [title for title, _ in table_rows[0]]

@@ -1,9 +1,9 @@
 """`bitcraps run` and `bitcraps play`: run a node, with a bot or a terminal as its player."""
 
-from dataclasses import replace
 from functools import partial
 
 import click
+from msgspec.structs import replace
 
 from node.app.run import RunOptions, attach_terminal, run_node
 from node.app.signals import run_until_ended

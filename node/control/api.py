@@ -10,7 +10,6 @@ examples.
 import enum
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
-from dataclasses import dataclass, field
 from typing import Any, Protocol, TypeVar
 
 import msgspec
@@ -45,12 +44,11 @@ def operation_rate() -> TokenBucket:
     return TokenBucket(OPERATIONS_PER_SECOND, OPERATIONS_BURST)
 
 
-@dataclass(frozen=True, slots=True)
-class Caller:
+class Caller(msgspec.Struct, frozen=True):
     """One client of a node, with its rate limit."""
 
     node: Node
-    rate: TokenBucket = field(default_factory=operation_rate)
+    rate: TokenBucket = msgspec.field(default_factory=operation_rate)
 
     def charge(self, operations: int) -> None:
         """Count operations toward this client's rate limit; raise `OperatorError` if over it."""
@@ -86,8 +84,7 @@ def reply_type(request: type[Any]) -> Any:  # noqa: ANN401  # any annotation
     return request.handle.__annotations__["return"]
 
 
-@dataclass(frozen=True, slots=True)
-class Route:
+class Route(msgspec.Struct, frozen=True):
     """A request's HTTP route, and who may call it.
 
     Attributes:

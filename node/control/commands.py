@@ -6,9 +6,9 @@ the parsed commands.
 
 import difflib
 from collections.abc import Sequence
-from dataclasses import dataclass
 from typing import TypeAlias
 
+import msgspec
 from msgspec.structs import replace
 
 from node.control.requests import (
@@ -71,8 +71,7 @@ _FILLER_WORDS = frozenset(
 _DICE_WORDS = frozenset(("the", "dice", "em", "'em", "them", "bones"))
 
 
-@dataclass(frozen=True, slots=True)
-class Play:
+class Play(msgspec.Struct, frozen=True):
     """Command that submits operations together, in order.
 
     Attributes:
@@ -86,52 +85,43 @@ class Play:
     note: str = ""
 
 
-@dataclass(frozen=True, slots=True)
-class Refused:
+class Refused(msgspec.Struct, frozen=True):
     """A line that cannot be carried out. `text` tells the player why."""
 
     text: str
 
 
-@dataclass(frozen=True, slots=True)
-class Redraw:
+class Redraw(msgspec.Struct, frozen=True):
     """Command that redraws the table."""
 
 
-@dataclass(frozen=True, slots=True)
-class WatchSession:
+class WatchSession(msgspec.Struct, frozen=True):
     """Command that switches the display to another session at the table."""
 
     session: int
 
 
-@dataclass(frozen=True, slots=True)
-class ListPlayers:
+class ListPlayers(msgspec.Struct, frozen=True):
     """Command that lists all players at the table."""
 
 
-@dataclass(frozen=True, slots=True)
-class ListSessions:
+class ListSessions(msgspec.Struct, frozen=True):
     """Command that lists the open sessions."""
 
 
-@dataclass(frozen=True, slots=True)
-class ShowQrCode:
+class ShowQrCode(msgspec.Struct, frozen=True):
     """Command that prints the invite as a QR code."""
 
 
-@dataclass(frozen=True, slots=True)
-class ShowStandings:
+class ShowStandings(msgspec.Struct, frozen=True):
     """Command that prints the standings of this game and of its group."""
 
 
-@dataclass(frozen=True, slots=True)
-class Quit:
+class Quit(msgspec.Struct, frozen=True):
     """Command that exits the terminal, and leaves the table if the node runs in this process."""
 
 
-@dataclass(frozen=True, slots=True)
-class Help:
+class Help(msgspec.Struct, frozen=True):
     """Command that prints the list of commands, or the help for one `topic`."""
 
     topic: str = ""

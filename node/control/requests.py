@@ -4,9 +4,9 @@ The requests that serve the page are in `node.web.requests`.
 """
 
 import logging
-from dataclasses import dataclass
 from typing import Annotated, Any, Literal
 
+import msgspec
 import trio
 from msgspec import Meta
 
@@ -190,8 +190,7 @@ class DecideRequest(Request, frozen=True):
         (await caller.node.place()).decide(self.id, approves=self.decision == "approve")
 
 
-@dataclass(frozen=True, slots=True)
-class RemoveReply:
+class RemoveReply(msgspec.Struct, frozen=True):
     """The outcome of removing a player.
 
     `continues` is true if the table is too small to vote them out, so that this node proposes to
@@ -230,8 +229,7 @@ class LetBack(Request, frozen=True):
         (await caller.node.place()).group.let_back(self.name)
 
 
-@dataclass(frozen=True, slots=True)
-class GuestSeatsReply:
+class GuestSeatsReply(msgspec.Struct, frozen=True):
     """The number of guest seats, and the number of guests."""
 
     seats: int
@@ -261,8 +259,7 @@ class SetGuestSeats(Request, frozen=True):
         return GuestSeatsReply(self.seats, table.runtime.replica.final.membership.guest_count)
 
 
-@dataclass(frozen=True, slots=True)
-class InviteReply:
+class InviteReply(msgspec.Struct, frozen=True):
     """This node's invite to the group.
 
     If the group has a web site for phones, `invite` is a URL on that site that contains the invite.
@@ -337,8 +334,7 @@ class CancelClick(Request, frozen=True):
         (await caller.node.place()).cancel()
 
 
-@dataclass(frozen=True, slots=True)
-class LeaveReply:
+class LeaveReply(msgspec.Struct, frozen=True):
     """The outcome of a request to leave the table.
 
     Attributes:

@@ -15,11 +15,12 @@ Several threads may use the caches.
 """
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
 from fractions import Fraction
 from functools import lru_cache
 from math import floor
 from typing import NamedTuple, TypeAlias
+
+import msgspec
 
 from node.game.odds import components_of, eliminate
 from node.game.position_cache import CACHES_MAX
@@ -39,8 +40,7 @@ exceeds any minimum vig (commission).
 """
 
 
-@dataclass(frozen=True, slots=True)
-class CashOut:
+class CashOut(msgspec.Struct, frozen=True):
     """How a table's chips are divided if its game stops. The fields add up to the chips minted.
 
     Attributes:

@@ -10,10 +10,11 @@ order.
 """
 
 from collections.abc import Hashable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
 from fractions import Fraction
 from math import isqrt
 from typing import NamedTuple, TypeAlias, TypeVar
+
+import msgspec
 
 from node.game.params import BASIS
 from node.game.parsing import tokenize
@@ -45,8 +46,7 @@ Wager: TypeAlias = tuple[BetKey, int]
 _Vertex = TypeVar("_Vertex", bound=Hashable)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class BetStatistics:
+class BetStatistics(msgspec.Struct, frozen=True, kw_only=True):
     """Exact statistics of one bet or a group of bets, played until all are decided.
 
     Attributes:
@@ -66,8 +66,7 @@ class BetStatistics:
     variance: Fraction
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class OddsRow:
+class OddsRow(msgspec.Struct, frozen=True, kw_only=True):
     """One row of the odds table, with each statistic as a fraction in lowest terms.
 
     `standard_deviation` is a decimal. The figures are for a stake of `chips`, which matters because

@@ -6,7 +6,6 @@ and its house options. It is empty for the first game with default options, and 
 """
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
 from typing import Annotated, TypeAlias
 
 import msgspec
@@ -45,8 +44,7 @@ _OTHER_LIMITS: Mapping[type[Record], tuple[str, ...]] = {
 """For each game, the names of the options that limit stakes but are not of type `StakeLimits`."""
 
 
-@dataclass(frozen=True, slots=True)
-class Preset:
+class Preset(msgspec.Struct, frozen=True):
     """A game with a set of house rules. `rules` has the values that differ from the default."""
 
     id: str

@@ -6,8 +6,9 @@ machine itself changes nothing, so a refused event has no side effects.
 """
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
 from typing import Generic, TypeAlias, TypeVar
+
+import msgspec
 
 from node.game.rules import Refusal
 
@@ -17,8 +18,7 @@ C = TypeVar("C")
 F = TypeVar("F")
 
 
-@dataclass(frozen=True, slots=True)
-class Transition(Generic[S, C, F]):
+class Transition(msgspec.Struct, Generic[S, C, F], frozen=True):
     """A target state, the guards that must pass first, and the effects to perform in order."""
 
     target: S
@@ -30,8 +30,7 @@ Transitions: TypeAlias = Mapping[tuple[S, E], Transition[S, C, F] | Refusal]
 """Maps (state, event) to a transition or a fixed refusal. A missing pair is a programming error."""
 
 
-@dataclass(frozen=True, slots=True)
-class StateMachine(Generic[S, E, C, F]):
+class StateMachine(msgspec.Struct, Generic[S, E, C, F], frozen=True):
     """Looks up transitions in a table. `C` is the guards' context type and `F` the effect type."""
 
     table: Transitions[S, E, C, F]

@@ -8,10 +8,11 @@ no I/O and reads no clock. Times are monotonic, in milliseconds.
 import enum
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass
 from functools import lru_cache
 
-from msgspec import structs
+import msgspec
+from msgspec.structs import replace
 
 from consensus.crypto.signing import key_id, parse_envelope, verify
 from consensus.encoding import DecodeError, decode_as, digest, encode
@@ -76,8 +77,7 @@ class Approves(enum.IntEnum):
     EVERYONE = 2
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Venue:
+class Venue(msgspec.Struct, frozen=True, kw_only=True):
     """What this node knows of its lobby or table, as needed to decide on join requests.
 
     Attributes:
@@ -97,9 +97,9 @@ class Venue:
     me: int | None
     params: GameParams
     roster: Roster
-    closing_stacks: Mapping[str, int] = field(default_factory=dict)
+    closing_stacks: Mapping[str, int] = msgspec.field(default_factory=dict)
     keeps_stacks: bool = False
-    members: Mapping[bytes, Presence] = field(default_factory=dict)
+    members: Mapping[bytes, Presence] = msgspec.field(default_factory=dict)
     seats: int = 0
 
     def expected_stack(self, name: str) -> int:
@@ -112,8 +112,7 @@ class Venue:
         return self.params.buy_in if kept is None else min(kept, OPENING_STACK_MAX)
 
 
-@dataclass(frozen=True, slots=True)
-class DeskRequest:
+class DeskRequest(msgspec.Struct, frozen=True):
     """A pending request to join a table.
 
     `applicant` is the proposed member record, with its opening stack or the member that it
@@ -529,7 +528,7 @@ def _request_of(signed: SignedRequest, venue: Venue) -> DeskRequest | str:
         if name_key(member.nickname) == key
     )
     stack = 0 if replaces else venue.expected_stack(applicant.nickname)
-    applicant = structs.replace(applicant, opening_stack=stack, replaces=replaces)
+    applicant = replace(applicant, opening_stack=stack, replaces=replaces)
     return DeskRequest(applicant, signed.envelope, bool(signed.is_invited))
 
 

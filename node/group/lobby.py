@@ -12,10 +12,10 @@ and reads no clock. Times are monotonic, in milliseconds.
 
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field, replace
 from functools import lru_cache
 
-from msgspec import structs
+import msgspec
+from msgspec.structs import replace
 
 from consensus.crypto.signing import key_id
 from consensus.encoding import DecodeError, digest, encode
@@ -67,8 +67,7 @@ node may be a block behind the host, and one block can start another minute.
 """
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Screen:
+class Screen(msgspec.Struct, frozen=True, kw_only=True):
     """The proposed table as it is shown to a player, who can click a button to agree to it.
 
     Attributes:
@@ -113,8 +112,7 @@ class Screen:
         return digest("screen", encode(fields))[:16].hex()
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Situation:
+class Situation(msgspec.Struct, frozen=True, kw_only=True):
     """The input of the lobby protocol: what a node knows of itself and its peers at one moment.
 
     Attributes:
@@ -137,7 +135,7 @@ class Situation:
     peers: Mapping[bytes, Presence]
     present: Screen
     host: bytes = b""
-    closing_stacks: Mapping[str, int] = field(default_factory=dict)
+    closing_stacks: Mapping[str, int] = msgspec.field(default_factory=dict)
     rebuys: tuple[tuple[bytes, int], ...] = ()
     minutes_played: int = 0
     people: Sequence[str] = ()
@@ -153,8 +151,7 @@ class Situation:
         return self.closing_stacks.get(name_key(name), buy_in) if is_kept else buy_in
 
 
-@dataclass(frozen=True, slots=True)
-class Click:
+class Click(msgspec.Struct, frozen=True):
     """The player's latest agreement to found a table.
 
     `screen` is what they agreed to, without the computers that they left out. `consent` is the
@@ -285,7 +282,7 @@ class Lobby:
                 ordered = tuple(accepts.get(member.identity, accept) for member in draft.members)
                 table = Table(draft, ordered, ((),) * len(ordered))
                 return _with_known_addresses(table, situation)
-        consent = structs.replace(
+        consent = replace(
             click.consent,
             draft=(draft,) if is_host and draft is not None else (),
             accept=b"" if is_host else accept,
@@ -715,14 +712,14 @@ def with_valid_terms(presence: Presence, continuing: Terms) -> Presence:
     for terms in (consent.terms for consent in presence.consent):
         is_new_game = terms.name == continuing.name and validate_terms(terms) is None
         if not (is_new_game or terms == continuing):
-            return structs.replace(presence, consent=())
+            return replace(presence, consent=())
     return presence
 
 
 def continuing_terms(descriptor: Descriptor, chain_id: bytes) -> Terms:
     """Return the terms for continuing a table's game at a new table: same rules and stacks."""
     params = decode_params(descriptor.params)
-    params = structs.replace(params, barred=(), rebuys_used=(), minutes_played=0)
+    params = replace(params, barred=(), rebuys_used=(), minutes_played=0)
     game = descriptor.continues or chain_id
     return Terms(descriptor.name, encode_params(params), descriptor.keeps_stacks, game)
 
@@ -810,7 +807,7 @@ def stack_notes(screen: Screen, situation: Situation) -> list[str]:
 def _sorted(computers: Iterable[Computer]) -> tuple[Computer, ...]:
     """Sort computers by identity key, keep the first `MEMBERS_MAX`, and drop their addresses."""
     ordered = sorted(computers, key=lambda computer: computer.identity)[:MEMBERS_MAX]
-    return tuple(structs.replace(computer, addresses=()) for computer in ordered)
+    return tuple(replace(computer, addresses=()) for computer in ordered)
 
 
 def _consents(situation: Situation, terms: Terms) -> dict[bytes, Consent]:
@@ -873,7 +870,7 @@ def _params_for(
     """
     params = decode_params(terms.params)
     bank = min(params.bank, CHIPS_MAX - sum(stacks))
-    params = structs.replace(
+    params = replace(
         params, bank=bank, barred=barred, rebuys_used=rebuys, minutes_played=minutes_played
     )
     return None if bank < 0 or validate_params(params, len(stacks)) else params

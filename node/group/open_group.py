@@ -16,9 +16,9 @@ import os
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Collection, Sequence
-from dataclasses import dataclass
 from itertools import chain
 
+import msgspec
 import trio
 from msgspec.structs import replace
 
@@ -89,8 +89,7 @@ The delay gives a refusal time to reach the peer.
 """
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class LocalPlayer:
+class LocalPlayer(msgspec.Struct, frozen=True, kw_only=True):
     """The player of this computer, and how they take part in a table.
 
     Attributes:

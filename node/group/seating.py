@@ -8,11 +8,11 @@ import math
 import os
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import aclosing, contextmanager, suppress
-from dataclasses import dataclass, replace
 from functools import partial
 
 import msgspec
 import trio
+from msgspec.structs import replace
 
 from consensus.protocol.validators import faults_tolerated
 from node.errors import OperatorError, trying_to
@@ -103,8 +103,7 @@ It receives the lobby, or None outside one, and a sentence on what the node wait
 """
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class NewTable:
+class NewTable(msgspec.Struct, frozen=True, kw_only=True):
     """The settings of a lobby.
 
     Attributes:
@@ -297,8 +296,8 @@ class HostedLobby(Place):
     def _presence_for(self, peer: Peer, presence: Presence) -> Presence:  # type: ignore[explicit-override]  # typing.override is 3.12
         room = self._room
         if room is None or all(computer.identity != peer.link.peer for computer in room.computers):
-            return msgspec.structs.replace(presence, consent=())
-        return msgspec.structs.replace(presence, room=(room,))
+            return replace(presence, consent=())
+        return replace(presence, room=(room,))
 
 
 class Joiner(Place):
@@ -384,7 +383,7 @@ class Joiner(Place):
             original = self._invite
             for found in await self._nearby_invites():
                 secret = original.secret if found.host == original.host else b""
-                self._invite = msgspec.structs.replace(
+                self._invite = replace(
                     original, host=found.host, addresses=found.addresses, secret=secret
                 )
                 with suppress(OperatorError):
@@ -557,7 +556,7 @@ class Joiner(Place):
         if (internet := self._invite.internet) is None or not self.knows(self._invite.host):
             return
         if (own := load_internet(table_dir)) is not None:
-            internet = msgspec.structs.replace(internet, site=own.site, relay_only=own.relay_only)
+            internet = replace(internet, site=own.site, relay_only=own.relay_only)
         write_internet(table_dir.internet, internet)
 
 
@@ -706,7 +705,7 @@ def _joiner_internet(invite: Invite, group: OpenGroup) -> InternetSettings | Non
     last = latest_game(game for game in games if game.group == group.id)
     known = None if last is None else load_internet(player.data_dir.table_dir(last.chain_id))
     if known is not None and known.relay_only:
-        saved = msgspec.structs.replace(saved, relay_only=True)
+        saved = replace(saved, relay_only=True)
     options = player.internet.over(saved)
     if options.relay_only and not invite.relays:
         raise OperatorError(

@@ -7,11 +7,11 @@ table, which is one that has ended or cannot make progress.
 import logging
 from collections.abc import Collection, Sequence
 from contextlib import suppress
-from dataclasses import asdict, replace
 from functools import partial
 
+import msgspec
 import trio
-from msgspec import structs
+from msgspec.structs import replace
 
 from consensus.crypto.signing import key_id
 from node.errors import NoTableError, OperatorError
@@ -222,9 +222,7 @@ class TablePlace(Place):
             runtime.mesh.dial_soon(newcomer.identity)
         # The other announcements would not fit into one frame, and its first link brings them.
         return tuple(
-            entry
-            if entry.identity == newcomer.identity
-            else structs.replace(entry, announcement=b"")
+            entry if entry.identity == newcomer.identity else replace(entry, announcement=b"")
             for entry in runtime.book.entries()
         )
 
@@ -232,7 +230,7 @@ class TablePlace(Place):
         presence, desk = super()._presence(), self.group.desk
         if self.next_table is not None:
             return presence
-        return structs.replace(
+        return replace(
             presence, is_suspended=int(self._runtime.is_suspended),
             requests=desk.forwarded(self.group.roster), declined=desk.declined,
         )  # fmt: skip
@@ -248,7 +246,7 @@ class TablePlace(Place):
             online = sorted(
                 m.nickname for slot, m in enumerate(members) if runtime.mesh.is_up(slot)
             )
-        return structs.replace(
+        return replace(
             presence, table=(runtime.table.record,), online=tuple(online[:MEMBERS_MAX]),
             house=(members[validators[0]].nickname,) if len(validators) == 1 else (),
             requests=(), declined=(),
@@ -553,7 +551,7 @@ class TablePlace(Place):
         names = {key: self._known_name(key) for key in situation.peers}
         names[self.group.identity] = self._member.nickname
         view = NextGameView(
-            **asdict(self.agreement),
+            **msgspec.to_builtins(self.agreement),
             is_possible=True,
             reason=self._stall.reason,
             absent=absent_validators(self._runtime)[1],

@@ -5,8 +5,9 @@ converted to chips.
 """
 
 from collections.abc import Mapping
-from dataclasses import dataclass
 from typing import Self
+
+import msgspec
 
 from node.game.cash_out import bet_value
 from node.game.session import Phase
@@ -14,8 +15,7 @@ from node.game.state import GameState
 from node.runtime.runtime import ProtocolRuntime
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Handover:
+class Handover(msgspec.Struct, frozen=True, kw_only=True):
     """What a node remembers of its previous table after it has moved to the next one.
 
     Attributes:

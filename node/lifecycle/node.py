@@ -15,10 +15,10 @@ import logging
 import os
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager
-from dataclasses import dataclass, field
 from functools import partial
 from typing import TypeAlias
 
+import msgspec
 import trio
 
 from node import system
@@ -69,15 +69,13 @@ from node.watched import Watched
 log = logging.getLogger(__name__)
 
 
-@dataclass(frozen=True, slots=True)
-class AtHome:
+class AtHome(msgspec.Struct, frozen=True):
     """Stage: the node has no lobby or table. `error` is the failure that ended the last one."""
 
     error: BaseException | None = None
 
 
-@dataclass(frozen=True, slots=True)
-class Joining:
+class Joining(msgspec.Struct, frozen=True):
     """Stage: the node is opening a lobby of its own, or waits for a seat at another node's table.
 
     `progress` is a sentence that tells the player what the node is waiting for, or "".
@@ -87,35 +85,30 @@ class Joining:
     progress: str = ""
 
 
-@dataclass(frozen=True, slots=True)
-class Hosting:
+class Hosting(msgspec.Struct, frozen=True):
     """Stage: the node hosts a lobby."""
 
     lobby: LobbyView
 
 
-@dataclass(frozen=True, slots=True)
-class Starting:
+class Starting(msgspec.Struct, frozen=True):
     """Stage: the node is loading a stored table. Requests for the table wait."""
 
 
-@dataclass(frozen=True, slots=True)
-class AtTable:
+class AtTable(msgspec.Struct, frozen=True):
     """Stage: the node runs a table."""
 
     table: OpenTable
 
 
-@dataclass(frozen=True, slots=True)
-class Stopped:
+class Stopped(msgspec.Struct, frozen=True):
     """Stage: the node has stopped, and cannot be started again."""
 
 
 Stage: TypeAlias = AtHome | Joining | Hosting | Starting | AtTable | Stopped
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class NodeOptions:
+class NodeOptions(msgspec.Struct, frozen=True, kw_only=True):
     """How a node takes part in its tables.
 
     Attributes:
@@ -137,13 +130,12 @@ class NodeOptions:
     json_log: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class _Activity:
+class _Activity(msgspec.Struct, frozen=True):
     group: OpenGroup
     find_table: Callable[[OpenGroup], Awaitable[Table]]
-    scope: trio.CancelScope = field(default_factory=trio.CancelScope)
-    ended: trio.Event = field(default_factory=trio.Event)
-    failures: list[Exception] = field(default_factory=list)  # Those of its services.
+    scope: trio.CancelScope = msgspec.field(default_factory=trio.CancelScope)
+    ended: trio.Event = msgspec.field(default_factory=trio.Event)
+    failures: list[Exception] = msgspec.field(default_factory=list)  # Those of its services.
 
 
 class Node:

@@ -3,13 +3,12 @@
 import math
 import secrets
 from collections.abc import Iterator
-from dataclasses import dataclass
 
+import msgspec
 import trio
 
 
-@dataclass(frozen=True, slots=True)
-class RetryPolicy:
+class RetryPolicy(msgspec.Struct, frozen=True):
     """The dialing and retry delays, in seconds, for one method of connecting to a member.
 
     Attributes:

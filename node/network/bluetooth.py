@@ -5,10 +5,10 @@ import math
 import operator
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress
-from dataclasses import replace
 from functools import partial
 
 import trio
+from msgspec.structs import replace
 
 from consensus.encoding import digest
 from node.network.backoff import BLUETOOTH

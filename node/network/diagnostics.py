@@ -6,9 +6,9 @@ connection from this computer to itself uses the loopback interface, which firew
 
 import socket
 from collections.abc import AsyncGenerator, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
 from typing import Any
 
+import msgspec
 import trio
 
 from node.errors import OperatorError
@@ -22,8 +22,7 @@ from transport.base import Address, parse_address
 from transport.features import ignore_closing_connections
 
 
-@dataclass(frozen=True, slots=True)
-class DiagnosticResult:
+class DiagnosticResult(msgspec.Struct, frozen=True):
     """The outcome of one connectivity check.
 
     Attributes:

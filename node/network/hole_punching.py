@@ -8,7 +8,8 @@ attacks.
 
 import ipaddress
 from collections.abc import Sequence
-from dataclasses import dataclass
+
+import msgspec
 
 from node.network.frames import ServiceFrame
 from transport.base import PACKED_ADDRESS_BYTES, Address, pack_address, unpack_address
@@ -27,8 +28,7 @@ lists a victim's address must send as many bytes as the victim receives.
 """
 
 
-@dataclass(frozen=True, slots=True)
-class ObservedAddresses:
+class ObservedAddresses(msgspec.Struct, frozen=True):
     """The addresses at which other peers see a member's UDP port.
 
     If `is_request` is True, the sender is about to dial and expects the receiver's addresses in

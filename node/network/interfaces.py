@@ -11,8 +11,9 @@ import secrets
 import socket
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
-from dataclasses import dataclass
 from itertools import chain
+
+import msgspec
 
 from node.errors import OperatorError
 from node.replica.genesis import ADDRESSES_MAX
@@ -44,8 +45,7 @@ _IPV6_LINK_BITS = 64
 """Prefix length of an IPv6 link (RFC 4291). Interfaces report 128 for an address from DHCPv6."""
 
 
-@dataclass(frozen=True, slots=True)
-class LocalAddress:
+class LocalAddress(msgspec.Struct, frozen=True):
     """An IP address of this computer that another computer may be able to reach.
 
     Attributes:

@@ -13,10 +13,10 @@ import struct
 import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
-from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, TypeAlias
 
+import msgspec
 import trio
 
 from node.errors import OperatorError
@@ -46,8 +46,7 @@ LAN_POLL_SECONDS = 5
 """Interval between checks whether this computer's LAN address or the invite has changed."""
 
 
-@dataclass(frozen=True, slots=True)
-class DiscoveredTable:
+class DiscoveredTable(msgspec.Struct, frozen=True):
     """A table advertised nearby: its name, the advertising member's nickname, and an invite."""
 
     name: str

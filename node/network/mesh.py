@@ -13,12 +13,13 @@ import math
 import operator
 import time
 from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
-from dataclasses import dataclass, replace
 from functools import partial
 from typing import Protocol, TypeAlias
 
+import msgspec
 import trio
 from msgspec import Struct
+from msgspec.structs import replace
 
 from consensus.protocol.messages import FrameType
 from node.errors import trying_to
@@ -90,8 +91,7 @@ FrameHandler: TypeAlias = Callable[[PeerState, Link, bytes], bool]
 """Handles a frame from a peer's link without blocking. Returns False if the frame is malformed."""
 
 
-@dataclass(frozen=True, slots=True)
-class Contact:
+class Contact(msgspec.Struct, frozen=True):
     """The member in one slot of the table.
 
     A `discharged` member is one who has been removed and whose votes the table no longer needs. It

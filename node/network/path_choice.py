@@ -9,6 +9,8 @@ import math
 from collections.abc import Iterable
 from dataclasses import dataclass
 
+import msgspec
+
 from node.network.channel import PathRank
 
 SETTLE_SECONDS = 8.0
@@ -43,8 +45,7 @@ It is large, so that a cheater gets only a few chances in one night.
 """
 
 
-@dataclass(frozen=True, slots=True)
-class Path:
+class Path(msgspec.Struct, frozen=True):
     """A path through the third party `via`, which is named as in `PathInfo.via`."""
 
     rank: PathRank

@@ -5,6 +5,7 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 
+import msgspec
 import trio
 
 from node.network.channel import Channel, PathRank, PeerCounters
@@ -45,8 +46,7 @@ messages.
 """
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class PeerStatus:
+class PeerStatus(msgspec.Struct, frozen=True, kw_only=True):
     """The state and traffic of the link to one peer, as reported by `bitcraps status`."""
 
     name: str

@@ -16,11 +16,11 @@ import os
 import re
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import dataclass
 from urllib.parse import urljoin, urlsplit
 from xml.etree import ElementTree as ET
 from xml.parsers import expat
 
+import msgspec
 import trio
 
 from node.errors import printable_line
@@ -48,16 +48,14 @@ _FAILURES = OSError, ValueError, trio.BrokenResourceError
 _SERVICE_TYPE = re.compile(r"urn:schemas-upnp-org:service:WAN(IP|PPP)Connection:\d")
 
 
-@dataclass(frozen=True, slots=True)
-class _Router:
+class _Router(msgspec.Struct, frozen=True):
     """A router's IPv4 address, and this computer's address on the same network."""
 
     host: str
     local_host: str
 
 
-@dataclass(frozen=True, slots=True)
-class _Service:
+class _Service(msgspec.Struct, frozen=True):
     """A router's connection service of the type `kind`, whose control URL is `url`."""
 
     router: _Router

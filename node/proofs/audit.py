@@ -9,9 +9,10 @@ nothing to a third party.
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
-from dataclasses import dataclass
 from pathlib import Path
 from typing import TypeVar
+
+import msgspec
 
 from consensus.crypto.signing import (
     Domain,
@@ -46,8 +47,7 @@ STANDARD_INPUT = Path("-")
 T = TypeVar("T")
 
 
-@dataclass(frozen=True, slots=True)
-class Conviction:
+class Conviction(msgspec.Struct, frozen=True):
     """A member whose offence is proven by evidence in the block at `height`.
 
     `offence` is a verb phrase that can follow the member's name in a message.
@@ -58,8 +58,7 @@ class Conviction:
     offence: str
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class AuditResult:
+class AuditResult(msgspec.Struct, frozen=True, kw_only=True):
     """Result of a successful data directory audit: counts of everything that was verified.
 
     `sole_rolls` counts the rolls made while the table had only one validator, which could therefore

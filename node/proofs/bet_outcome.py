@@ -11,7 +11,8 @@ such as a come bet to its number, later layouts are compared with that roll's po
 """
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+
+import msgspec
 
 from node.game.operations import PlaceBet
 from node.game.receipts import BetResult, RollResult
@@ -20,8 +21,7 @@ from node.game.session import GameSession, Phase
 from node.proofs.replay import RefutedError
 
 
-@dataclass(frozen=True, slots=True, order=True)
-class BetId:
+class BetId(msgspec.Struct, frozen=True, order=True):
     """Identifier of a bet: the height of a block and the index of the operation in it.
 
     If the operation placed several bets, `part` is the zero-based index of one of them.
@@ -37,8 +37,7 @@ class BetId:
         return f"{self.height}.{self.index}" + ("" if self.part is None else f".{self.part}")
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ProvedSession:
+class ProvedSession(msgspec.Struct, frozen=True, kw_only=True):
     """The verified state of the game session in `slot` after the block at `height`.
 
     `session` is None if no session was using that slot.
@@ -49,8 +48,7 @@ class ProvedSession:
     session: GameSession | None
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ProvedRoll:
+class ProvedRoll(msgspec.Struct, frozen=True, kw_only=True):
     """A verified roll, settled at `height`, with the session's state when betting closed."""
 
     height: int

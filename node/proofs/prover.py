@@ -4,7 +4,8 @@
 """
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+
+import msgspec
 
 from consensus.beacon.block_items import SETTLE_KIND, Settle
 from consensus.crypto.signing import parse_envelope
@@ -152,8 +153,7 @@ def prove_operation(
     return prover.encode_bundle(len(prover.epochs), (part, 0), (), ())
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class PlacedBet:
+class PlacedBet(msgspec.Struct, frozen=True, kw_only=True):
     """A bet that the table accepted, with the id that `prove_bet` takes."""
 
     id: BetId
@@ -180,8 +180,7 @@ def list_bets(table: Table, context: ChainContext, chain: StoredChain) -> Iterat
             )
 
 
-@dataclass(frozen=True, slots=True)
-class AcceptedOperation:
+class AcceptedOperation(msgspec.Struct, frozen=True):
     """An operation that the table accepted.
 
     `names` maps each member's slot to their name, as of the end of the operation's block.

@@ -6,7 +6,6 @@ A receipt is the agreed result of one operation, including a refusal.
 
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass
 from typing import Annotated
 
 import msgspec
@@ -57,8 +56,7 @@ class OperationPart(Record, frozen=True):
     identity: Annotated[tuple[MemberLeaves, ...], msgspec.Meta(max_length=1)]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ProvedReceipt:
+class ProvedReceipt(msgspec.Struct, frozen=True, kw_only=True):
     """A receipt whose inclusion in a final block has been verified.
 
     `index` is the position of its operation within the block.

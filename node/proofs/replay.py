@@ -5,7 +5,8 @@ gets the same result. `node/proofs/audit.py` and `node/proofs/prover.py` build o
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from dataclasses import dataclass
+
+import msgspec
 
 from consensus.encoding import DecodeError, Digest, decode_as
 from consensus.light_client import (
@@ -44,8 +45,7 @@ class MissingError(Exception):
     """Verification is inconclusive because data is missing or unreadable."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class StoredChain:
+class StoredChain(msgspec.Struct, frozen=True, kw_only=True):
     """Read access to the final blocks of a node's journal.
 
     Attributes:
@@ -90,8 +90,7 @@ def chain_of_records(records: "list[LogRecord]") -> StoredChain:
     )
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ReplayedBlock:
+class ReplayedBlock(msgspec.Struct, frozen=True, kw_only=True):
     """A re-executed block, with its epoch and the chain state before and after it."""
 
     trusted: TrustedEpoch

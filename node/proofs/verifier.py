@@ -12,7 +12,6 @@ from the table's rules and the bets on the layout when betting closed.
 """
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
 from typing import Annotated
 
 import msgspec
@@ -107,8 +106,7 @@ class Bundle(Record, frozen=True):
     down: Annotated[tuple[SessionPart, ...], msgspec.Meta(max_length=2)]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ProvedBet:
+class ProvedBet(msgspec.Struct, frozen=True, kw_only=True):
     """A verified bet: who placed it, for how much, and how it ended.
 
     Attributes:
@@ -134,16 +132,14 @@ class ProvedBet:
         return sum(row.profit - row.rake - row.lost - row.vig for row in self.rows)
 
 
-@dataclass(frozen=True, slots=True)
-class ProvedOperation:
+class ProvedOperation(msgspec.Struct, frozen=True):
     """A verified operation with its receipt, and the verified names of members by slot."""
 
     proved: ProvedReceipt
     names: Mapping[int, str]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class VerifiedBundle:
+class VerifiedBundle(msgspec.Struct, frozen=True, kw_only=True):
     """The facts that a valid proof bundle establishes, and the table they belong to.
 
     `times_ms` maps the height of each block in the bundle to its block time. `sole_rolls` counts

@@ -12,13 +12,13 @@ import logging
 import os
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
 from hashlib import sha256
 from itertools import chain
 from pathlib import Path
 from struct import Struct
 from typing import Annotated, NamedTuple
 
+import msgspec
 import trio
 from msgspec import DecodeError, Meta, msgpack
 
@@ -225,8 +225,7 @@ def _chain_hash(previous_hash: bytes, content: bytes) -> bytes:
     return sha256(previous_hash + content).digest()[:CHAIN_HASH_BYTES]
 
 
-@dataclass(frozen=True, slots=True)
-class Gap:
+class Gap(msgspec.Struct, frozen=True):
     """A part of a recording that is missing, corrupt or cannot be replayed."""
 
     location: str

@@ -5,8 +5,9 @@ tape returns the stored ones. A run can therefore be replayed without the node's
 """
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, replace
 from typing import Protocol, TypeVar
+
+from msgspec.structs import replace
 
 from consensus.crypto.signing import PublicKey, Signer, domain_and_payload
 from consensus.protocol.messages import DealMessage
@@ -217,8 +218,7 @@ class TapedDealing:
         return self._tape.call(bytes, lambda: self._dealing[0].grid(published))
 
 
-@dataclass(frozen=True)
-class TapedShares(HeldShares):
+class TapedShares(HeldShares, frozen=True):
     """A validator's secret dice shares, of which a recording stores only the revealed ones."""
 
     tape: Tape

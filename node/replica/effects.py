@@ -5,7 +5,6 @@ effects defined here are in addition to those of the consensus core.
 """
 
 from collections.abc import Iterable
-from dataclasses import dataclass
 from typing import NewType, TypeAlias, final
 
 import msgspec
@@ -77,8 +76,7 @@ class DiceRevealed(msgspec.Struct, frozen=True, gc=False):
     dice: tuple[int, ...]
 
 
-@dataclass(frozen=True, slots=True)
-class StateSyncCompleted:
+class StateSyncCompleted(msgspec.Struct, frozen=True):
     """Reports that state sync has stored a snapshot at `height` in the journal.
 
     The caller must discard the replica and create a new one from the journal.

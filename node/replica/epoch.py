@@ -6,7 +6,8 @@ translates between the two. A follower does not run a beacon.
 """
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+
+import msgspec
 
 from consensus.beacon.participant import Beacon, RollWaiting
 from consensus.crypto.signing import KeyId
@@ -50,8 +51,7 @@ _BEACON_FRAME_TYPES = frozenset(
 )
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class LocalNode:
+class LocalNode(msgspec.Struct, frozen=True, kw_only=True):
     """The data about this node that each epoch needs: its keys, stored blocks and signing floor.
 
     `signing_floor` marks the last view in which the node may have cast a vote that its journal

@@ -6,7 +6,8 @@ public halves with a `NextKeys` operation.
 """
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+
+import msgspec
 
 from consensus.crypto.signing import Signer
 from consensus.protocol.effects import EpochKeysLogged, RequestEntropy
@@ -17,8 +18,7 @@ VOTE_SEED_BYTES, BOX_SECRET_BYTES = 32, 32
 """Bytes of entropy for one epoch's consensus key and dealing key."""
 
 
-@dataclass(frozen=True, slots=True)
-class EpochKeys:
+class EpochKeys(msgspec.Struct, frozen=True):
     """The private keys with which a node signs votes and decrypts shares in one epoch."""
 
     signer: Signer

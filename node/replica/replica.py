@@ -18,7 +18,8 @@ precedes all effects that depend on it (PROTOCOL 9).
 """
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field
+
+import msgspec
 
 from consensus.beacon.reconstruction import KnownShares
 from consensus.crypto.signing import Envelope, Signer, Verify, key_id
@@ -119,8 +120,7 @@ _STATE_SYNC_FRAME_TYPES = frozenset(
 )
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Setup:
+class Setup(msgspec.Struct, frozen=True, kw_only=True):
     """The genesis data of a table and this node's private keys, from which a replica is created.
 
     `keys` are the keys listed in the descriptor or in this node's join request. Keys for later
@@ -145,7 +145,7 @@ class Setup:
     The node accepts messages from the members in these slots, even before it has executed the
     blocks that admit them.
     """
-    stopwatch: Stopwatch = field(default_factory=Stopwatch)
+    stopwatch: Stopwatch = msgspec.field(default_factory=Stopwatch)
     """Measures the time spent on each peer's messages, which counts against that peer's CPU budget.
 
     The default stopwatch has no clock, so only the estimated cost of each message counts.

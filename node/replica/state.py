@@ -5,7 +5,6 @@ beacon. `execution.py` defines how a block transforms one state into the next.
 """
 
 from collections.abc import Mapping
-from dataclasses import dataclass
 from typing import Annotated
 
 import msgspec
@@ -46,8 +45,7 @@ RECEIPTS_PER_LEAF = 64
 _PLAIN = BlockFlag.PLAIN  # checked in every step, and Enum attribute access is slow
 
 
-@dataclass(frozen=True, slots=True)
-class RollRecord:
+class RollRecord(msgspec.Struct, frozen=True):
     """A settled roll with the encoded beacon proof from which its seed can be recomputed."""
 
     session: int
@@ -141,8 +139,7 @@ class Snapshot(Record, frozen=True):
     beacon: tuple[bytes, ...]
 
 
-@dataclass(frozen=True, slots=True)
-class ChainContext:
+class ChainContext(msgspec.Struct, frozen=True):
     """The chain id, table parameters and signature verifier shared by all states of a table."""
 
     chain_id: Digest

@@ -14,7 +14,8 @@ proven to be far ahead, and runs again between rounds.
 
 from collections import deque
 from collections.abc import Collection, Sequence
-from dataclasses import dataclass
+
+import msgspec
 
 from consensus.crypto.merkle import EMPTY_ROOT, MerkleTree, verify_proof
 from consensus.encoding import DecodeError, Digest, decode_as, encode
@@ -269,8 +270,7 @@ class StateServer:
         return None if served is None else served.chunk(request)
 
 
-@dataclass(frozen=True, slots=True)
-class _Target:
+class _Target(msgspec.Struct, frozen=True):
     """The final block whose state is being downloaded."""
 
     hash: bytes

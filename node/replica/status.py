@@ -1,7 +1,8 @@
 """Status of a replica, used to diagnose why a table has stalled (PROTOCOL 10)."""
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+
+import msgspec
 
 from consensus.beacon.participant import RollWaiting
 from consensus.evidence import OffenceKind
@@ -9,8 +10,7 @@ from consensus.simplex.progress import EngineProgress
 from node.replica.state import ChainState
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ReplicaStatus:
+class ReplicaStatus(msgspec.Struct, frozen=True, kw_only=True):
     """A point-in-time summary of one node's consensus, state sync and dice progress.
 
     Attributes:

@@ -13,10 +13,10 @@ running replica, so a worker thread may process it.
 
 import logging
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, replace
 from typing import Annotated
 
 import msgspec
+from msgspec.structs import replace
 
 from consensus.beacon.block_items import BeaconContext
 from consensus.beacon.reconstruction import KnownShares, RollReconstruction
@@ -78,8 +78,7 @@ class ResultEvidence(Record, frozen=True):
     shares: Annotated[tuple[KnownShares, ...], msgspec.Meta(max_length=PENDING_ROLLS_MAX)]
 
 
-@dataclass(frozen=True, slots=True)
-class ProvedState:
+class ProvedState(msgspec.Struct, frozen=True):
     """A table's state after a final block, with the signed data that proves it.
 
     Attributes:
@@ -107,7 +106,7 @@ class ProvedState:
 
     def with_shares(self, shares: Sequence[KnownShares]) -> "ProvedState":
         """Return a copy in which `shares` replace the evidence's secret shares of pending rolls."""
-        return replace(self, evidence=msgspec.structs.replace(self.evidence, shares=tuple(shares)))
+        return replace(self, evidence=replace(self.evidence, shares=tuple(shares)))
 
 
 def build_evidence(
@@ -135,7 +134,7 @@ def build_evidence(
             # The replica has moved the position into the next epoch. Restore the one in the root.
             seed = seals[epoch - 1].hash if epoch else table.chain_id
             position = BlockPosition(header.height, header.view, header.time_ms, header.flags, seed)
-            state = msgspec.structs.replace(state, position=position)
+            state = replace(state, position=position)
         snapshot = encode_snapshot(state)
     changes = tuple(seal.step for seal in seals[:epoch])
     blocks = () if block is None else (block,)
@@ -346,7 +345,7 @@ def settle_offline(proved: ProvedState) -> tuple[ChainState, tuple[RollResult, .
         if isinstance(settled := beacon.settle(item), SettledRoll):
             rolls += [game.settle(session, settled.seed) for session in closed.pop(settled.roll)]
     game.end_block()
-    return msgspec.structs.replace(state, game=game, beacon=beacon, closed=closed), tuple(rolls)
+    return replace(state, game=game, beacon=beacon, closed=closed), tuple(rolls)
 
 
 def _merge_shares(

@@ -2,9 +2,9 @@
 
 from collections import Counter
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
 from itertools import product
 
+import msgspec
 from msgspec.structs import replace
 
 from node.game.dice import SIDES
@@ -12,8 +12,7 @@ from node.results.report import GameTable, StandingsReport
 from node.views.history import CHARTED_PLAYERS_MAX, SAMPLES_MAX, GameHistory, Hand
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class DiceTotal:
+class DiceTotal(msgspec.Struct, frozen=True, kw_only=True):
     """How often a total was rolled, and how often fair dice roll it on average."""
 
     total: int
@@ -21,8 +20,7 @@ class DiceTotal:
     expected: float
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class GameCharts:
+class GameCharts(msgspec.Struct, frozen=True, kw_only=True):
     """Chart data for a game report, covering the rolls that this node saw.
 
     A position is a value of the x-axis: the number of those rolls so far. A row is the index of a
@@ -51,8 +49,7 @@ class GameCharts:
     longest_hand: Hand | None
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class GameReport:
+class GameReport(msgspec.Struct, frozen=True, kw_only=True):
     """The result of one game.
 
     Attributes:

@@ -6,7 +6,9 @@ the journal, as a starting node would, instead of trusting stored results.
 
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
-from dataclasses import asdict, dataclass, replace
+
+import msgspec
+from msgspec.structs import replace
 
 from consensus.encoding import DecodeError, decode_as
 from consensus.protocol.effects import RollLogged
@@ -34,8 +36,7 @@ _PLACEHOLDER_KEYS = Keys(bytes(32))
 """The keys of a replica that only executes stored blocks, and so never signs or decrypts."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class SettledRoll:
+class SettledRoll(msgspec.Struct, frozen=True, kw_only=True):
     """A settled roll from a node's store. The dice can be recomputed from `proof`."""
 
     session: int
@@ -45,8 +46,7 @@ class SettledRoll:
     proof: bytes
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class NodeSummary:
+class NodeSummary(msgspec.Struct, frozen=True, kw_only=True):
     """Balances, rolls and state roots of one node after its last finalized block.
 
     `chips` maps each nickname to its stack, and `layout` is the total of all bets. `roots` maps the
@@ -126,7 +126,8 @@ def read_members(table_dir: TableDir) -> dict[str, list[dict[str, object]]]:
     return {
         "members": [member_to_dict(membership, slot) for slot in slots],
         "players": [
-            {"agreed": asdict(replicated_player(final.game, membership, slot))} for slot in slots
+            {"agreed": msgspec.to_builtins(replicated_player(final.game, membership, slot))}
+            for slot in slots
         ],
     }
 

@@ -1,8 +1,9 @@
 """The standings as the control API, the HTTP API and `bitcraps standings` report them."""
 
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
 from typing import Literal, TypeAlias
+
+import msgspec
 
 from node.errors import ErrorCode, OperatorError
 from node.replica.names import name_key
@@ -38,8 +39,7 @@ _VERDICTS = {
 }
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ResultView:
+class ResultView(msgspec.Struct, frozen=True, kw_only=True):
     """One table's result, without its players.
 
     Attributes:
@@ -65,8 +65,7 @@ class ResultView:
     trust: str
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class GameTable:
+class GameTable(msgspec.Struct, frozen=True, kw_only=True):
     """The result of one of the tables at which a game was played, with each member's part in it.
 
     `rows` and `nets` are indexed by the member's slot at this table. `rows` has the member's index
@@ -79,8 +78,7 @@ class GameTable:
     nets: tuple[int, ...]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class GroupView:
+class GroupView(msgspec.Struct, frozen=True, kw_only=True):
     """A group of players who share standings across games, as a report lists it.
 
     `id` is in hexadecimal, and `name` is the name of the group's latest game. `games` is the number
@@ -92,8 +90,7 @@ class GroupView:
     games: int
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class StandingsReport:
+class StandingsReport(msgspec.Struct, frozen=True, kw_only=True):
     """The standings of one game, and the overall standings of the group that played it.
 
     A game spans several tables if its players used Continue to move to a new one with their chips.

@@ -6,8 +6,8 @@ stalls, and when the node stops.
 
 import logging
 from collections.abc import Callable
-from dataclasses import dataclass
 
+import msgspec
 import trio
 
 from consensus.crypto.signing import key_id, verify
@@ -52,8 +52,7 @@ def is_stored(results: ResultStore, chain_id: bytes, height: int) -> bool:
     )
 
 
-@dataclass(frozen=True, slots=True)
-class _Draft:
+class _Draft(msgspec.Struct, frozen=True):
     """The inputs from which a table's result is computed and written.
 
     Attributes:

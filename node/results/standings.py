@@ -6,8 +6,8 @@ counts depends only on the set of results, not on the order in which they arrive
 
 import enum
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from dataclasses import dataclass
 
+import msgspec
 from msgspec.structs import replace
 
 from consensus.encoding import Bytes32, Record, Uint
@@ -253,8 +253,7 @@ def table_order(summary: Summary) -> tuple[bool, bool, int]:
     return bool(summary.continues), not summary.time_ms, summary.time_ms
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class PlayerStanding:
+class PlayerStanding(msgspec.Struct, frozen=True, kw_only=True):
     """One person's totals over one or more games, in chips.
 
     Attributes:
@@ -279,8 +278,7 @@ class PlayerStanding:
     net: int = 0
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Standings:
+class Standings(msgspec.Struct, frozen=True, kw_only=True):
     """The players' totals over some games, with the biggest winner first.
 
     `on_hold` is the chips that belong to nobody yet, because they depend on an unsettled roll. The

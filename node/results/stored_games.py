@@ -3,7 +3,9 @@
 import shutil
 from collections.abc import Iterable, Sequence
 from contextlib import closing, suppress
-from dataclasses import dataclass, replace
+
+import msgspec
+from msgspec.structs import replace
 
 from consensus.encoding import DecodeError, decode_as
 from node import system
@@ -27,8 +29,7 @@ from node.storage.table_file import OtherVersionError, Table, load_table, params
 from node.storage.watermark import WATERMARK_FILE, SigningWatermark
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class StoredGame:
+class StoredGame(msgspec.Struct, frozen=True, kw_only=True):
     """A table that this player attended, as known from its files, its stored result, or both.
 
     Attributes:

@@ -7,7 +7,6 @@ Publishing never blocks the event loop. A slow subscriber loses its oldest event
 from collections import deque
 from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
 from typing import Protocol, TypeAlias, get_args
 
 import msgspec
@@ -34,52 +33,45 @@ class BlockFinalized(msgspec.Struct, frozen=True, gc=False):
     actions: int
 
 
-@dataclass(frozen=True, slots=True)
-class LinkChanged:
+class LinkChanged(msgspec.Struct, frozen=True):
     """Event: the link to a peer was established, replaced or closed."""
 
     peer: PeerId
     up: bool
 
 
-@dataclass(frozen=True, slots=True)
-class PeerBanned:
+class PeerBanned(msgspec.Struct, frozen=True):
     """Event: a peer was temporarily banned for too many faults. `fault` is the last one."""
 
     peer: PeerId
     fault: str
 
 
-@dataclass(frozen=True, slots=True)
-class Halted:
+class Halted(msgspec.Struct, frozen=True):
     """Event: this node halted and no longer votes. It still serves its last state to clients."""
 
     reason: str
 
 
-@dataclass(frozen=True, slots=True)
-class StateSynced:
+class StateSynced(msgspec.Struct, frozen=True):
     """Event: this node was far behind and resumed from a downloaded state at `height`."""
 
     height: int
 
 
-@dataclass(frozen=True, slots=True)
-class VotingChanged:
+class VotingChanged(msgspec.Struct, frozen=True):
     """Event: this node stopped voting because of `reason`, or resumed if `reason` is empty."""
 
     reason: str
 
 
-@dataclass(frozen=True, slots=True)
-class ClockChanged:
+class ClockChanged(msgspec.Struct, frozen=True):
     """Event: the local clock disagrees with most peers, or agrees again if `problem` is empty."""
 
     problem: str
 
 
-@dataclass(frozen=True, slots=True)
-class GroupChanged:
+class GroupChanged(msgspec.Struct, frozen=True):
     """Event: something that clients show about the group of players has changed.
 
     That is the join requests, the agreement on the next game, another table that the player could
@@ -87,8 +79,7 @@ class GroupChanged:
     """
 
 
-@dataclass(frozen=True, slots=True)
-class StageChanged:
+class StageChanged(msgspec.Struct, frozen=True):
     """Event: the node has entered another stage of its life cycle, such as a lobby or a new table.
 
     Until a table has started, `lobby` describes the lobby in which its players gather, and
@@ -99,20 +90,17 @@ class StageChanged:
     progress: str = ""
 
 
-@dataclass(frozen=True, slots=True)
-class Notice:
+class Notice(msgspec.Struct, frozen=True):
     """Event: a message to show to the player. A warning is also kept in `Notices.warnings`."""
 
     text: str
 
 
-@dataclass(frozen=True, slots=True)
-class WarningsChanged:
+class WarningsChanged(msgspec.Struct, frozen=True):
     """Event: `Notices.warnings` has changed."""
 
 
-@dataclass(frozen=True, slots=True)
-class EventsDropped:
+class EventsDropped(msgspec.Struct, frozen=True):
     """Placeholder for `count` events that were dropped because the subscriber was too slow.
 
     A count of 0 means that the number is unknown. Every new control socket subscription starts with

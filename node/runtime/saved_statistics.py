@@ -9,7 +9,6 @@ but the node still starts.
 import logging
 from collections.abc import Sequence
 from copy import deepcopy
-from dataclasses import dataclass
 from pathlib import Path
 
 import msgspec
@@ -40,8 +39,7 @@ POLL_SECONDS = 1
 """Interval between checks for a new snapshot of the table's state, which triggers a save."""
 
 
-@dataclass(frozen=True, slots=True)
-class RestoredStatistics:
+class RestoredStatistics(msgspec.Struct, frozen=True):
     """The counters and recent rolls with which a node starts."""
 
     counters: RuntimeCounters

@@ -71,8 +71,7 @@ class LatencyHistogram:
         return 0
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class RuntimeStatistics:
+class RuntimeStatistics(msgspec.Struct, frozen=True, kw_only=True):
     """Snapshot of a node's statistics. Amounts are in chips.
 
     Counts of sessions, operations, latencies and peer faults cover all runs in this data directory.

@@ -7,10 +7,10 @@ Stalls are measured by the recorder's `RunObserver`, so that `bitcraps log` give
 import logging
 import shutil
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
 from importlib.metadata import version
 from pathlib import Path
 
+import msgspec
 import trio
 
 from node.clock import monotonic_ms, wall_clock_ms
@@ -41,8 +41,7 @@ LogLine = tuple[int, str, tuple[object, ...]]
 """The level, format string and arguments of one log line."""
 
 
-@dataclass(frozen=True, slots=True)
-class StatusSample:
+class StatusSample(msgspec.Struct, frozen=True):
     """One periodic sample of the node's status. `reason` explains what the table waits for."""
 
     mono_ms: int

@@ -7,7 +7,6 @@ come from each rule's `RuleHelp`.
 
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass
 from functools import cache
 
 import msgspec
@@ -47,8 +46,7 @@ The timers follow from the chosen pace. The form leaves out the rules that few p
 _RULE_REFERENCE = re.compile(r" \(R\d+(, R\d+)*\)")
 
 
-@dataclass(frozen=True, slots=True)
-class Pace:
+class Pace(msgspec.Struct, frozen=True):
     """A choice of game speed in the New table form.
 
     It sets how long players can bet before the shooter may roll, and how long before the dice roll
@@ -98,8 +96,7 @@ class TableRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     keep_stacks: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class RuleField:
+class RuleField(msgspec.Struct, frozen=True):
     """An input field of the New table form that sets one table rule or game option.
 
     The preset, the minimum and maximum bet, and the pace have their own controls instead.
@@ -116,8 +113,7 @@ class RuleField:
     is_limit: bool
 
 
-@dataclass(frozen=True, slots=True)
-class TableForm:
+class TableForm(msgspec.Struct, frozen=True):
     """Everything that the page needs to show the New table form.
 
     `rules` maps the name of each game to the input fields for its rules, apart from the preset, bet

@@ -1,6 +1,7 @@
 """A table's settings as a command line gives them, on top of the defaults or of an earlier game."""
 
-from dataclasses import dataclass, replace
+import msgspec
+from msgspec.structs import replace
 
 from node.errors import OperatorError
 from node.game.params import GameParams, encode_params, validate_params
@@ -9,8 +10,7 @@ from node.game.rules import GameRules
 from node.settings.table_rules import inherited_rules, parse_params
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class TableArguments:
+class TableArguments(msgspec.Struct, frozen=True, kw_only=True):
     """Unvalidated table options of `bitcraps host`; `rules` holds the `NAME=VALUE` strings."""
 
     game: str

@@ -10,7 +10,6 @@ import difflib
 import os
 import re
 from collections.abc import Sequence
-from dataclasses import dataclass
 from pathlib import Path
 
 import msgspec
@@ -49,8 +48,7 @@ TABLE_FILES = (
 CHAIN_ID_HEX = re.compile("[0-9a-f]{64}")
 
 
-@dataclass(frozen=True, slots=True)
-class TableDir:
+class TableDir(msgspec.Struct, frozen=True):
     """The directory with one table's file, address book, store, watermark and recording."""
 
     root: Path
@@ -84,8 +82,7 @@ def load_internet(table_dir: TableDir) -> InternetSettings | None:
     return read_internet(table_dir.internet)
 
 
-@dataclass(frozen=True, slots=True)
-class DataDir:
+class DataDir(msgspec.Struct, frozen=True):
     """The paths of the files in one player's data directory."""
 
     root: Path
@@ -219,8 +216,7 @@ def find_table_dir(path: Path, chain_id: bytes | None = None) -> TableDir:
     return data_dir.current() or TableDir(path)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Config:
+class Config(msgspec.Struct, frozen=True, kw_only=True):
     """The local settings of a node, which the other members do not need to agree on.
 
     `listen` may be a wildcard address and may have port 0. `public` lists the hosts that the node

@@ -7,13 +7,12 @@ protects these secrets in a copy of the data directory.
 
 from collections.abc import Callable, Sequence
 from contextlib import closing
-from dataclasses import replace
 from pathlib import Path
 from typing import TypeAlias, TypeVar
 
-import msgspec
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESSIV
+from msgspec.structs import replace
 
 from consensus.encoding import encode
 from consensus.protocol.effects import (
@@ -111,7 +110,7 @@ def _transform_secrets(record: Secret, transform: Callable[[bytes, list[bytes]],
     """
     names = _SECRET_FIELDS[type(record)]
     public = [getattr(record, name) for name in record.__struct_fields__ if name not in names]
-    return msgspec.structs.replace(
+    return replace(
         record,
         **{
             name: transform(getattr(record, name), [name.encode(), encode(public)])

@@ -115,6 +115,7 @@ def is_accepted_by(member: MemberKeys, descriptor: Descriptor, envelope: bytes) 
     )
 
 
+# Not a Struct, because the constructor must not accept the derived `chain_id`.
 @dataclass(frozen=True, slots=True)
 class Table:
     """A table descriptor with the genesis members' signed acceptances and known addresses.

@@ -15,9 +15,10 @@ import logging
 import os
 import struct
 from collections.abc import Sequence
-from dataclasses import dataclass
 from hashlib import blake2b
 from pathlib import Path
+
+import msgspec
 
 from consensus.protocol.effects import FloorLogged, LogRecord, VoteLogged
 from consensus.simplex.double_sign_guard import NO_SIGNING_FLOOR, SigningFloor
@@ -42,8 +43,7 @@ _SLOT_BYTES = 512
 """Size of each of the file's two slots: one disk sector, so that no write touches both slots."""
 
 
-@dataclass(frozen=True, slots=True)
-class _Slot:
+class _Slot(msgspec.Struct, frozen=True):
     writes: int
     epoch: int
     view: int

@@ -1,6 +1,5 @@
 """Send the prompt's commands to the node, for the terminal, its lobby and `play -c`."""
 
-from dataclasses import dataclass
 from io import StringIO
 
 import msgspec
@@ -33,8 +32,7 @@ from node.views.players import PlayerSession, players_text
 from node.views.table import TableView
 
 
-@dataclass(frozen=True, slots=True)
-class Answer:
+class Answer(msgspec.Struct, frozen=True):
     """What the node replied to a command. It omits what the table's next view shows.
 
     Attributes:

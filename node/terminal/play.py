@@ -6,9 +6,9 @@ the node publishes an event, and does not poll.
 
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from dataclasses import replace
 
 import trio
+from msgspec.structs import replace
 
 from node.control.commands import (
     Command,
@@ -304,7 +304,8 @@ class Terminal:
         final = (
             await self._node.call(GetStandings()) if view.ended and not self._view.ended else None
         )
-        if session != self._shown_session or view.height < self._view.height or view == self._view:
+        is_unchanged = view.is_same_except_clock(self._view)
+        if session != self._shown_session or view.height < self._view.height or is_unchanged:
             return
         before, self._view = self._view, view
         self._changed.set()

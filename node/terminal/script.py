@@ -5,10 +5,9 @@ waits for the change that a command causes, and describes only that.
 """
 
 from collections.abc import Callable
-from dataclasses import replace
 
-import msgspec
 import trio
+from msgspec.structs import replace
 
 from node.control.commands import (
     Help,
@@ -91,9 +90,7 @@ async def run_line(node: NodeAccess, line: str) -> Answer:
         case WatchSession(session):
             return Answer(lines=render_table(await node.view(session), view.pending))
         case NextGame():  # Nobody has seen the rules that another player may have proposed.
-            return await _run_at_table(
-                node, msgspec.structs.replace(command, offer=""), view, rules
-            )
+            return await _run_at_table(node, replace(command, offer=""), view, rules)
         case _:
             return await _run_at_table(node, command, view, rules)
 

@@ -1,7 +1,8 @@
 """Terminal messages about the table as a whole: open games, offline validators, quitting."""
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+
+import msgspec
 
 from node.control.requests import GuestSeatsReply, LeaveReply, RemoveReply
 from node.replica.genesis import MEMBERS_MAX
@@ -14,8 +15,7 @@ from node.views.wording import as_sentence, join_names, plural
 GAME_OVER = "Game over. Type `continue` to play on with the same stacks, or `new game`."
 
 
-@dataclass(frozen=True, slots=True)
-class QuitTexts:
+class QuitTexts(msgspec.Struct, frozen=True):
     """Messages that explain what the terminal's `quit` command does.
 
     Attributes:

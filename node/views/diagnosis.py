@@ -6,7 +6,9 @@ checked in dependency order, where each one blocks the next, and the first that 
 
 import enum
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
+
+import msgspec
+from msgspec.structs import replace
 
 from consensus.evidence import OffenceKind
 from consensus.protocol.effects import VoteLogged
@@ -48,8 +50,7 @@ class Cause(enum.Enum):
 _STALLS = frozenset({Cause.KEPT_OUT, Cause.VOTES, Cause.SHARES, Cause.DEALINGS})
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Diagnosis:
+class Diagnosis(msgspec.Struct, frozen=True, kw_only=True):
     """Explanation of what a table is waiting for.
 
     Attributes:

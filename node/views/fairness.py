@@ -17,7 +17,6 @@ shows that nobody chose it.
 
 import math
 from collections.abc import Iterable, Sequence
-from dataclasses import asdict, dataclass
 from fractions import Fraction
 
 import msgspec
@@ -48,8 +47,7 @@ class MeterState(msgspec.Struct):
     log_peak: float
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class OutcomeCount:
+class OutcomeCount(msgspec.Struct, frozen=True, kw_only=True):
     """Observed and expected number of rolls with one dice outcome."""
 
     name: str
@@ -57,8 +55,7 @@ class OutcomeCount:
     expected: float
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Fairness:
+class Fairness(msgspec.Struct, frozen=True, kw_only=True):
     """Results of the fairness tests on a table's rolls.
 
     Attributes:
@@ -200,7 +197,7 @@ def chi_square_tail(statistic: Fraction, degrees: int) -> float:
 
 def fairness_to_dict(fairness: Fairness) -> dict[str, object]:
     """Return a fairness report as a JSON-serializable dict, with the exact fraction as a string."""
-    return asdict(fairness) | {
+    return msgspec.structs.asdict(fairness) | {
         "chi_square": float(fairness.chi_square),
         "chi_square_exact": str(fairness.chi_square),
         "outcomes": {

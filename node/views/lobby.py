@@ -1,11 +1,11 @@
 """What a player sees of a lobby, and of the requests to join (PROTOCOL 15.3, 15.4)."""
 
-from dataclasses import dataclass
 from typing import Literal
 
+import msgspec
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class JoinRequestView:
+
+class JoinRequestView(msgspec.Struct, frozen=True, kw_only=True):
     """A pending request to join a lobby or a table.
 
     Attributes:
@@ -33,8 +33,7 @@ class JoinRequestView:
     note: str = ""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Agreement:
+class Agreement(msgspec.Struct, frozen=True, kw_only=True):
     """One computer's view of the players' agreement to start a table. Players are given by name.
 
     A player agrees with a click on a button such as Start now or Ready.
@@ -64,8 +63,7 @@ class Agreement:
     without: tuple[str, ...] = ()
 
 
-@dataclass(frozen=True, slots=True)
-class LobbyPlayer:
+class LobbyPlayer(msgspec.Struct, frozen=True):
     """A player in a lobby.
 
     Only the host gets `request`, the id with which it can decline the player's join request, and
@@ -78,8 +76,7 @@ class LobbyPlayer:
     note: str = ""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class LobbyView:
+class LobbyView(msgspec.Struct, frozen=True, kw_only=True):
     """The lobby of a new table.
 
     Attributes:

@@ -4,14 +4,14 @@ The agreement is specified in PROTOCOL 15.4.
 """
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+
+import msgspec
 
 from node.views.lobby import Agreement
 from node.views.wording import join_names
 
 
-@dataclass(frozen=True, slots=True)
-class OfferView:
+class OfferView(msgspec.Struct, frozen=True):
     """Another table at which this player's group is playing, and which the player can ask to join.
 
     `names` are the players whose computers are at that table, and `stack` is the chips with which
@@ -37,8 +37,7 @@ class OfferView:
         )
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class NextGameView(Agreement):
+class NextGameView(Agreement, frozen=True, kw_only=True):
     """The players' progress in agreeing on what to play after their table has stopped.
 
     They can continue the game at a new table, or start a new game. Players are given by name.

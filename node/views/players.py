@@ -6,7 +6,8 @@ node's link to the player's node. The two parts share no fields, and both are re
 """
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+
+import msgspec
 
 from node.game.players import RollHistoryEntry
 from node.game.state import GameState
@@ -16,8 +17,7 @@ KEY_CHARS = 16
 """Number of hex digits of a public key that are displayed for comparison."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ReplicatedPlayer:
+class ReplicatedPlayer(msgspec.Struct, frozen=True, kw_only=True):
     """A player's data in the finalized state, identical on every node. Amounts are in chips.
 
     Attributes:
@@ -48,8 +48,7 @@ class ReplicatedPlayer:
     history: tuple[RollHistoryEntry, ...]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class PlayerLink:
+class PlayerLink(msgspec.Struct, frozen=True, kw_only=True):
     """Statistics of this node's link to a player's node, since this node started."""
 
     is_local: bool
@@ -60,8 +59,7 @@ class PlayerLink:
     bans: int
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class PlayerSession:
+class PlayerSession(msgspec.Struct, frozen=True, kw_only=True):
     """Read-only view of one player: replicated account data and local link statistics."""
 
     agreed: ReplicatedPlayer

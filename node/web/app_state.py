@@ -1,7 +1,6 @@
 """The state that tells the page which screen to show, and its stream of updates."""
 
 from collections.abc import AsyncGenerator
-from dataclasses import dataclass
 from typing import Literal
 
 import msgspec
@@ -13,8 +12,7 @@ from node.web.feed import HEARTBEAT_SECONDS
 from node.web.lobby import LobbyState, NearbyTable
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class EarlierGame:
+class EarlierGame(msgspec.Struct, frozen=True, kw_only=True):
     """A game in which this player has taken part.
 
     A game spans several tables if the players used Continue to move from a stopped one.
@@ -40,8 +38,7 @@ class EarlierGame:
     has_unsettled_roll: bool
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class HomeGroup:
+class HomeGroup(msgspec.Struct, frozen=True, kw_only=True):
     """A group that this player has played with.
 
     Attributes:
@@ -61,8 +58,7 @@ class HomeGroup:
     results_waiting: int
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class AppState:
+class AppState(msgspec.Struct, frozen=True, kw_only=True):
     """What the page shows. The defaults are for a server that shows a table and has no Home.
 
     Attributes:

@@ -16,10 +16,10 @@ lists IP addresses. CSP 3 specifies only host names there, but Chromium, Firefox
 
 from collections.abc import AsyncIterator, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
-from dataclasses import dataclass, replace
 from weakref import WeakValueDictionary
 
 import trio
+from msgspec.structs import replace
 
 from consensus.crypto.signing import key_id
 from node.clock import monotonic_ms
@@ -64,8 +64,7 @@ ANONYMOUS = bytes(KEY_BYTES)
 """The identity key assumed for a guest whose request has no valid one. No member can have it."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Guest(Visitor):
+class Guest(Visitor, frozen=True, kw_only=True):
     """A guest's browser that makes a request, directly from `address` or through a broker."""
 
     server: "GuestServer"

@@ -12,13 +12,13 @@ import re
 from collections import Counter
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
 from contextlib import aclosing, suppress
-from dataclasses import dataclass, field, replace
 from http import HTTPStatus
 from typing import TypeAlias
 
 import h11
 import msgspec
 import trio
+from msgspec.structs import replace
 
 from node.errors import ErrorCode
 from transport.rate_limit import TokenBucket
@@ -76,8 +76,7 @@ styles, and forbid framing and caching.
 Headers: TypeAlias = tuple[tuple[str, str], ...]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class HttpRequest:
+class HttpRequest(msgspec.Struct, frozen=True, kw_only=True):
     """An HTTP request. Header names are lowercase; `query` is the part after the `?`."""
 
     address: str
@@ -91,8 +90,7 @@ class HttpRequest:
     """True if the request came over a guest link (PROTOCOL 14.7)."""
 
 
-@dataclass(frozen=True, slots=True)
-class Response:
+class Response(msgspec.Struct, frozen=True):
     """An HTTP response with a complete body, which must be empty for status 304."""
 
     status: int
@@ -101,11 +99,10 @@ class Response:
     headers: Headers = ()
 
 
-@dataclass(frozen=True, slots=True)
-class EventStream:
+class EventStream(msgspec.Struct, frozen=True):
     """A streaming response of server-sent events (HTML standard 9.2), each a line of JSON."""
 
-    events: AsyncGenerator[bytes, None] = field(repr=False)
+    events: AsyncGenerator[bytes, None]
     headers: Headers = ()
 
 

@@ -1,9 +1,10 @@
 """The lobby as the web UI shows it to the host, to the other computers and to phones."""
 
-from dataclasses import dataclass, field, replace
 from functools import lru_cache
 
+import msgspec
 import segno
+from msgspec.structs import replace
 
 from consensus.protocol.validators import faults_tolerated
 from node.game.params import JoinRule, decode_params
@@ -21,8 +22,7 @@ NO_PHONES = "Phones cannot join, because this table allows no late arrivals."
 NO_GUEST_SERVER = "Phones cannot join, because this computer could not open their page."
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class LobbyState:
+class LobbyState(msgspec.Struct, frozen=True, kw_only=True):
     """Everything that the web UI needs to draw a lobby for one viewer.
 
     Attributes:
@@ -58,11 +58,11 @@ class LobbyState:
     terms: str
     players: tuple[LobbyPlayer, ...]
     tolerated: int
-    agreement: Agreement = field(default_factory=Agreement)
+    agreement: Agreement = msgspec.field(default_factory=Agreement)
     removed_names: tuple[str, ...] = ()
     link: str = ""
     address: str = ""
-    networks: dict[str, str] = field(default_factory=dict)
+    networks: dict[str, str] = msgspec.field(default_factory=dict)
     qr: tuple[str, ...] = ()
     has_network: bool = True
     bluetooth: bool = False
@@ -71,8 +71,7 @@ class LobbyState:
     internet_notice: str = ""
 
 
-@dataclass(frozen=True, slots=True)
-class NearbyTable:
+class NearbyTable(msgspec.Struct, frozen=True):
     """A table that is advertised nearby. Anyone there can forge all of the fields.
 
     Attributes:

@@ -1,8 +1,8 @@
 """The proofs with which a page checks blocks and rolls without trusting the node."""
 
 from contextlib import suppress
-from dataclasses import dataclass
 
+import msgspec
 import trio
 
 from consensus.encoding import encode
@@ -27,8 +27,7 @@ ROLLS_KEPT = 32
 """Number of roll proofs that are cached."""
 
 
-@dataclass(frozen=True, slots=True)
-class BlockReply:
+class BlockReply(msgspec.Struct, frozen=True):
     """Proof of a final block's results that can be verified without trusting the node.
 
     Binary values are in hexadecimal. `docs/bitcraps.cddl` defines their formats.
@@ -49,8 +48,7 @@ class BlockReply:
     rolls: tuple["RollReply", ...]
 
 
-@dataclass(frozen=True, slots=True)
-class RollReply:
+class RollReply(msgspec.Struct, frozen=True):
     """A settled roll with its proof in hexadecimal.
 
     `session` is the serial number of the game session in which the dice were rolled.

@@ -2,7 +2,6 @@
 
 from collections.abc import AsyncGenerator, Iterable
 from contextlib import suppress
-from dataclasses import dataclass
 from fractions import Fraction
 from functools import lru_cache
 from typing import Annotated, Literal
@@ -68,8 +67,7 @@ class GetTable(Request, frozen=True):
         return caller.feed.events(caller.viewer(self.viewer))
 
 
-@dataclass(frozen=True, slots=True)
-class OddsReply:
+class OddsReply(msgspec.Struct, frozen=True):
     """A bet's house edge and its probability of winning, both in percent."""
 
     bet: str
@@ -134,8 +132,7 @@ class GetBlock(Request, frozen=True):
             return await proofs.block(self.height)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ReportReply(GameReport):
+class ReportReply(GameReport, frozen=True, kw_only=True):
     """A game's report, with its standings also as CSV.
 
     The CSV is included so that a page can still save it after the node has stopped.
@@ -172,8 +169,7 @@ class GetStandingsCsv(Request, frozen=True):
         return Response(200, standings_csv(standings).encode())
 
 
-@dataclass(frozen=True, slots=True)
-class OperationResult:
+class OperationResult(msgspec.Struct, frozen=True):
     """The result of an operation: final in block `height`, or refused with a reason.
 
     `refused` is empty on success. If both fields are set, the block included the operation and
@@ -226,8 +222,7 @@ class GetLateResults(Request, frozen=True):
         return _results(((one.height, one.receipt) for one in await results()), table.rules)
 
 
-@dataclass(frozen=True, slots=True)
-class JoinReply:
+class JoinReply(msgspec.Struct, frozen=True):
     """The state of a phone's join request.
 
     Attributes:

@@ -8,7 +8,6 @@ import secrets
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
-from dataclasses import dataclass, replace
 from functools import cache, lru_cache
 from io import BytesIO
 from typing import Any
@@ -16,6 +15,7 @@ from urllib.parse import parse_qsl, unquote
 
 import msgspec
 import segno
+from msgspec.structs import replace
 
 from node.control.api import ALL_FIELDS, Caller, Callers, Route, decoding
 from node.errors import ErrorCode, OperatorError
@@ -39,8 +39,7 @@ API = f"/api/{API_VERSION}"
 EVENT_STREAM = "text/event-stream"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Visitor(Caller):
+class Visitor(Caller, frozen=True, kw_only=True):
     """A browser that makes a request.
 
     The methods here serve this node's own player. `Guest` overrides them for other players' phones.

@@ -1,9 +1,7 @@
 """Tests of consensus and beacon rules that simulations rarely reach (PROTOCOL 7 to 11)."""
 
-from dataclasses import replace as with_fields
-
-import msgspec
 import pytest
+from msgspec.structs import replace
 
 from consensus.crypto.signing import Domain, Envelope, sign_envelope, verify
 from consensus.encoding import Digest, encode
@@ -39,7 +37,7 @@ from tests.consensus.simplex.harness import (
 def test_node_halts_at_startup_if_a_stored_final_block_fails_to_execute() -> None:
     harness = EngineHarness()
     good = harness.make_block(1)
-    bad = BuiltBlock(msgspec.structs.replace(good.header, state_root=bytes(32)), good.body)
+    bad = BuiltBlock(replace(good.header, state_root=bytes(32)), good.body)
     harness.disk = [
         BlockLogged(hash=bad.hash, height=1, view=1, header=bad.header_bytes, body=bad.body_bytes),
         FinalLogged(height=1, view=1, hash=bad.hash, certificate=b""),
@@ -68,7 +66,7 @@ def test_non_final_block_evicted_from_memory_is_reloaded_from_the_journal() -> N
     assert chain.get(blocks[0].hash) is loaded
     assert chain.get(bytes(32)) is None
     for view in range(2, OPEN_BLOCKS_MAX + 2):
-        header = msgspec.structs.replace(blocks[1].header, view=view)
+        header = replace(blocks[1].header, view=view)
         later = BuiltBlock(header, blocks[1].body)
         chain.add(parse_block(later.header_bytes, later.body_bytes))
     reloaded = chain.get(blocks[0].hash)
@@ -95,7 +93,7 @@ def test_engine_ignores_status_and_certificate_requests_of_another_epoch() -> No
 
 
 def with_epoch(status: Status, epoch: int) -> Status:
-    return msgspec.structs.replace(status, epoch=epoch)
+    return replace(status, epoch=epoch)
 
 
 def test_finalization_of_a_snapshots_block_is_verified_before_it_is_stored() -> None:
@@ -105,7 +103,7 @@ def test_finalization_of_a_snapshots_block_is_verified_before_it_is_stored() -> 
     harness.start_engine(base, records=())
     sender = harness.others[0]
     good = harness.make_certificate(FINALIZE, 2, base.hash)
-    forged = msgspec.structs.replace(good, signatures=good.signatures[::-1])
+    forged = replace(good, signatures=good.signatures[::-1])
     harness.receive_certificate(forged, sender=sender)
     harness.advance()
     assert harness.peer_faults() == [(sender, "invalid certificate")]
@@ -167,7 +165,7 @@ def test_secret_sharing_certificate_of_another_epoch_is_ignored_and_malformed_on
     other = make_dealing(4, 1, epoch=1)
     other_epoch = encode(certify(other, 4, (0, 1, 2, 3)))
     good = certify(make_dealing(4, 1), 4, (0, 1, 2, 3))
-    malformed = encode(msgspec.structs.replace(good, deal=b"\x80"))
+    malformed = encode(replace(good, deal=b"\x80"))
     table.deliver(0, 2, frame(FrameType.SYSTEM_ITEMS, SystemItems((other_epoch, encode(good)))))
     assert table.peer_faults(0) == []
     assert table.nodes[0].beacon.items(table.state) == (encode(good),)
@@ -178,7 +176,7 @@ def test_secret_sharing_certificate_of_another_epoch_is_ignored_and_malformed_on
 def test_secret_sharing_with_out_of_range_dealer_index_is_not_stored() -> None:
     table = BeaconTable(4, needs_secrets=False)
     dealing = make_dealing(4, 1)
-    dealing.header = msgspec.structs.replace(dealing.header, dealer=100)
+    dealing.header = replace(dealing.header, dealer=100)
     deal = sign_envelope(table.signers[1], Domain.DEAL, CHAIN, encode(dealing.header))
     table.deliver_dealing(dealing, 0, sender=1, deal=deal)
     assert (table.nodes[0].disk, table.sent) == ([], [])
@@ -191,7 +189,7 @@ def test_same_secret_sharing_with_another_signature_is_acked_and_is_not_evidence
     # One payload can have many valid signatures, so only the payload identifies a dealing.
     beacon = table.nodes[0].beacon
     held = beacon._held[1, 0]
-    beacon._held[1, 0] = with_fields(held, deal=held.deal[:-64] + bytes(64))
+    beacon._held[1, 0] = replace(held, deal=held.deal[:-64] + bytes(64))
     table.deliver_dealing(dealing, 0)
     assert [(recipient, sender) for recipient, sender, _ in table.sent] == [(1, 0)] * 2
     assert beacon.evidence == ()

@@ -1,8 +1,9 @@
 """Target: hostile presences for the desk and the lobby protocol, without any I/O (PROTOCOL 15)."""
 
 from collections.abc import Iterator, Mapping
-from dataclasses import replace
 from typing import Literal, NamedTuple
+
+from msgspec.structs import replace
 
 from consensus.crypto.signing import key_id
 from consensus.encoding import DecodeError

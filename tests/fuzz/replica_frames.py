@@ -2,11 +2,11 @@
 
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from dataclasses import replace
 from functools import lru_cache
 from typing import Annotated, NamedTuple
 
 import msgspec
+from msgspec.structs import replace
 
 from consensus.crypto.signing import Domain, sign_envelope, verify
 from consensus.encoding import DecodeError, decode_as, encode
@@ -122,15 +122,15 @@ def _with_block_hashes(data: bytes, sender: int) -> bytes:
         frame_type, block = parse_frame(data)
         if isinstance(block, Proposal | Draft):
             root = body_hash(decode_as(block.body, Body))
-            header = msgspec.structs.replace(decode_as(block.header, Header), body_hash=root)
-            block = msgspec.structs.replace(block, header=encode(header))
+            header = replace(decode_as(block.header, Header), body_hash=root)
+            block = replace(block, header=encode(header))
             if isinstance(block, Proposal):
                 key, chain_id = played_game().keys_of(sender)[0], played_game().chain_id
                 name = block_hash(block.header)
                 payload = vote_payload(VoteKind.NOTARIZE, header.epoch, header.view, name)
                 if payload not in block.vote:  # A valid vote may be by a key of a later epoch.
                     vote = sign_envelope(key, Domain.VOTE, chain_id, payload)
-                    block = msgspec.structs.replace(block, vote=vote)
+                    block = replace(block, vote=vote)
             return frame(frame_type, block)
     return data
 

@@ -11,12 +11,12 @@ import sys
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from types import ModuleType, SimpleNamespace
 from typing import Any
 from unittest.mock import ANY
 
-from msgspec import structs
+from msgspec.structs import replace
 
 import consensus.beacon.participant
 import consensus.beacon.reconstruction
@@ -224,7 +224,7 @@ def _root_unchecked(patcher: Patcher) -> None:
     execute = Execution.execute
 
     def execute_unchecked(self: Execution, block: Any, header: Any, body: Any) -> Any:
-        return execute(self, block, structs.replace(header, state_root=ANY), body)
+        return execute(self, block, replace(header, state_root=ANY), body)
 
     patcher.patch(Execution, "execute", execute_unchecked)
 
@@ -366,9 +366,7 @@ def _pass_line_bias(patcher: Patcher) -> None:
 def _ignore_rule(patcher: Patcher, module: ModuleType, function: str, **default: int) -> None:
     """Patch `function` to ignore the house rules named in `default`, and use the values given."""
     pay = getattr(module, function)
-    patcher.patch(
-        module, function, lambda rules, *rest: pay(structs.replace(rules, **default), *rest)
-    )
+    patcher.patch(module, function, lambda rules, *rest: pay(replace(rules, **default), *rest))
 
 
 @bug("wrong-sicbo-payout", rule="payout", scenario="guests", seeds=2)

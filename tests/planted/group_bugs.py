@@ -1,10 +1,9 @@
 """Planted bugs in the rules for founding a table and admitting players (PROTOCOL 15)."""
 
 from collections.abc import Callable
-from dataclasses import replace
 from typing import Any
 
-from msgspec import structs
+from msgspec.structs import replace
 
 from netsim.runner.patcher import Patcher
 from node.game.params import decode_params, encode_params
@@ -44,8 +43,8 @@ def _approve_by_key(approve: Any, self: Membership, slot: int, applicant: Any) -
 
 def _any_terms(check: Any, self: Lobby, draft: Any, situation: Any) -> Any:
     rake_bp = decode_params(self.click.consent.terms.params).rake_bp if self.click else 0
-    params = encode_params(structs.replace(decode_params(draft.params), rake_bp=rake_bp))
-    return check(self, structs.replace(draft, params=params), situation)
+    params = encode_params(replace(decode_params(draft.params), rake_bp=rake_bp))
+    return check(self, replace(draft, params=params), situation)
 
 
 def _move_unchecked(step: Any, self: Lobby, situation: Any, now_ms: int) -> Any:
@@ -65,7 +64,7 @@ def _any_stack(approves: Any, self: Desk, venue: Any, request: Any) -> Any:
     return approves(
         self,
         venue,
-        replace(request, applicant=structs.replace(request.applicant, opening_stack=stack)),
+        replace(request, applicant=replace(request.applicant, opening_stack=stack)),
     )
 
 
@@ -74,7 +73,7 @@ GROUP_BUGS = (
          "approve", _approve_by_key),
     _bug("role-ignored", "computer-admission", "A phone on the roster counts as a computer.",
          "knows",
-         lambda knows, self, e: any(knows(self, structs.replace(e, guest=g)) for g in (0, 1))),
+         lambda knows, self, e: any(knows(self, replace(e, guest=g)) for g in (0, 1))),
     _bug("computer-seconded", "computer-admission", "One approval of a computer convinces all.",
          "approves_unasked",
          lambda approves, self, venue, r: approves(self, venue, r) or bool(r.approvers)),

@@ -1,7 +1,8 @@
 """Planted bugs outside the replica: in the places, the result exchange and the guest server."""
 
-from dataclasses import replace
 from typing import Any
+
+from msgspec.structs import replace
 
 from netsim.runner.patcher import Patcher
 from node.errors import ErrorCode, OperatorError

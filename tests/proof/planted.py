@@ -1,6 +1,6 @@
 """Bugs in the specification, each of which must break the proof and a guarantee."""
 
-from dataclasses import replace
+from msgspec.structs import replace
 
 from netsim.checkers import specification as spec
 from netsim.checkers.specification import MEMORY, NOTARIZE, STEPS, Condition, Step

@@ -8,11 +8,11 @@ import time
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
-from dataclasses import asdict
 from itertools import islice
 from pathlib import Path
 
 import click
+import msgspec
 import trio
 
 from netsim.byzantine import twins
@@ -155,7 +155,7 @@ def catch_up(blocks: int, seed: int) -> None:
     for state_sync in (True, False):
         with _exit_on_failure(f"state sync {'on' if state_sync else 'off'}", AssertionError):
             result = CatchUpRun(seed, state_sync=state_sync).run(blocks)
-        click.echo(json.dumps({"state_sync": state_sync, **asdict(result)}))
+        click.echo(json.dumps({"state_sync": state_sync, **msgspec.to_builtins(result)}))
 
 
 @stress.command("stopping")

@@ -1,15 +1,16 @@
 """Encrypted links over in-memory carriers: delivery, handshake failures, timeouts (PROTOCOL 14)."""
 
+import dataclasses
 import logging
 import os
 import re
 from collections.abc import Callable, Sequence
-from dataclasses import replace
 from functools import partial
 
 import pytest
 import trio
 import trio.testing
+from msgspec.structs import replace
 from trio.testing import MockClock
 
 from node.storage.keystore import Keys
@@ -162,7 +163,10 @@ async def test_invalid_handshake_is_rejected_counted_and_logged(
 ) -> None:
     caplog.set_level(logging.INFO)
     left, right, expected = REFUSALS[case]
-    left, right = replace(left, counters=Counters()), replace(right, counters=Counters())
+    left, right = (
+        dataclasses.replace(left, counters=Counters()),
+        dataclasses.replace(right, counters=Counters()),
+    )
     await open_link_pair(left, right)
     for end, expected_fault in zip((left, right), expected, strict=True):
         # The initiator finishes first, and only notices the refusal when it reads.

@@ -85,6 +85,7 @@ class NoBluetoothError(Exception):
     """Bluetooth is unavailable on this computer. The message explains how to fix that."""
 
 
+# Not a Struct, because equality must ignore `device`.
 @dataclass(frozen=True, slots=True)
 class DiscoveredDevice:
     """Bluetooth device found by a scan. Equality compares the address and the advertisement.

@@ -10,9 +10,9 @@ messages. This module does no I/O.
 import hmac
 import struct
 from collections.abc import Sequence
-from dataclasses import dataclass
 from hashlib import sha256
 
+import msgspec
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
 
@@ -50,8 +50,7 @@ def stream_address(identity: bytes, stream_id: bytes) -> bytes:
     return sha256(identity + stream_id).digest()[:STREAM_ID_BYTES]
 
 
-@dataclass(frozen=True, slots=True)
-class Segment:
+class Segment(msgspec.Struct, frozen=True):
     """The part of a publish that belongs to one stream: its next bytes and an acknowledgment."""
 
     flags: int
@@ -69,8 +68,7 @@ class Segment:
     data: bytes = b""
 
 
-@dataclass(frozen=True, slots=True)
-class Publish:
+class Publish(msgspec.Struct, frozen=True):
     """A decrypted MQTT message. `sender` is unverified until `GroupCipher.is_authentic` passes."""
 
     sender: bytes

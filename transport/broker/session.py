@@ -37,6 +37,7 @@ class BrokerError(Exception):
         self.obstacle = obstacle
 
 
+# Not a Struct, because `repr` must omit the password.
 @dataclass(frozen=True, slots=True)
 class BrokerUrl:
     """The address of an MQTT broker's WebSocket endpoint. `str` omits the user and password."""

@@ -1,12 +1,11 @@
 """Tests that the beacon reports or ignores every invalid message from a peer (PROTOCOL 11)."""
 
-import dataclasses
 from collections.abc import Callable
 from typing import Any
 
-import msgspec
 import pytest
 from hypothesis import given, settings, strategies as st
+from msgspec.structs import replace
 
 from consensus.beacon.block_items import SETTLE_KIND, RollProof
 from consensus.beacon.state import SettledRoll
@@ -300,7 +299,7 @@ def test_committed_share_that_is_not_a_field_element_is_rejected() -> None:
         dealing.commit(
             [[share] * len(row) if j == 3 else row for j, row in enumerate(dealing.shares)]
         )
-        secret.dealing = dataclasses.replace(secret.dealing, root=dealing.header.root)
+        secret.dealing = replace(secret.dealing, root=dealing.header.root)
         assert secret.add_proven_share(3, share, dealing.shares_for(3).path(position.index)) is (
             share == valid_share
         )
@@ -369,9 +368,7 @@ def test_share_reveal_is_ignored_if_the_dealer_already_published_those_shares() 
     table.add_block(close=True)
     table.run(100)
     payload = table.last_reveal(1)
-    false_reveal = encode(
-        msgspec.structs.replace(payload, shares=(bytes(32),) * len(payload.shares))
-    )
+    false_reveal = encode(replace(payload, shares=(bytes(32),) * len(payload.shares)))
     envelope = sign_envelope(table.signers[3], Domain.REVEAL, CHAIN, false_reveal)
     table.deliver(0, 3, frame(FrameType.REVEAL, envelope))
     assert not table.nodes[0].beacon._rolls[0].roll.is_blocked

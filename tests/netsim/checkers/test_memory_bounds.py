@@ -41,7 +41,8 @@ def referents(obj: Any) -> Iterator[Any]:
         case list() | tuple() | set() | frozenset() | deque():
             yield from obj
         case msgspec.Struct():
-            yield from (getattr(obj, name) for name in obj.__struct_fields__)
+            fields = {*obj.__struct_fields__, *getattr(obj, "__dict__", ())}
+            yield from (getattr(obj, name) for name in sorted(fields - EXCLUDED_ATTRIBUTES))
         case _ if type(obj).__module__.startswith(("consensus.", "node.")):
             names = [slot for cls in type(obj).__mro__ for slot in getattr(cls, "__slots__", ())]
             for name in (*names, *getattr(obj, "__dict__", ())):

@@ -1,11 +1,10 @@
 """The offence tracker: which received messages let a node prove an offence (PROTOCOL 9.3)."""
 
 from collections.abc import Sequence
-from dataclasses import replace
 from typing import Any
 
-import msgspec
 import pytest
+from msgspec.structs import replace
 
 from consensus.beacon.block_items import DealCertificate, Opening, Settle
 from consensus.crypto.shamir import ELEMENT_BYTES
@@ -184,7 +183,7 @@ def proposal(time_ms: int, view: int = 7, body: Body | None = None, **fields: An
         state_root=A,
         receipts_root=A,
     )
-    data = encode(msgspec.structs.replace(header, **fields))
+    data = encode(replace(header, **fields))
     payload = vote_payload(NOTARIZE, 2, view, block_hash(data))
     envelope = sign_envelope(KEYS[OFFENDER], Domain.VOTE, CHAIN, payload)
     return frame(FrameType.PROPOSAL, Proposal(data, encode(body), envelope))
@@ -243,11 +242,9 @@ def test_certificate_from_any_sender_counts_as_votes_of_its_signers(
         (replace(WINDOW, final_view=7), certificate(NOTARIZE, A)),
         (
             WINDOW,
-            msgspec.structs.replace(
-                certificate(NOTARIZE, A), signatures=certificate(NOTARIZE, B).signatures
-            ),
+            replace(certificate(NOTARIZE, A), signatures=certificate(NOTARIZE, B).signatures),
         ),
-        (WINDOW, msgspec.structs.replace(certificate(NOTARIZE, A), signers=b"\x1e")),
+        (WINDOW, replace(certificate(NOTARIZE, A), signers=b"\x1e")),
     ],
 )
 def test_invalid_or_non_conflicting_certificate_proves_no_offence(

@@ -33,7 +33,8 @@ workload.think = "200ms"
 fault = [{kind = "crash", at = "2s", every = "500ms", for = "200ms"}]
 """
 BUG = """
-from dataclasses import replace
+from msgspec.structs import replace
+from dataclasses import dataclass
 from node.replica.replica import Replica
 
 def patch(patcher):

@@ -2,10 +2,10 @@
 
 import json
 import re
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from consensus.protocol.messages import FrameType
 from consensus.simplex.engine import Engine

@@ -2,11 +2,11 @@
 
 import re
 from collections.abc import Iterator
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
 from hypothesis import given, settings, strategies as st
+from msgspec.structs import replace
 
 from node.bots.strategies import SHOOTER_BETS
 from node.control.commands import Command, Play, Refused, parse_line

@@ -2,10 +2,10 @@
 
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import aclosing, asynccontextmanager, suppress
-from dataclasses import replace
 from typing import Any, TypeAlias
 
 import trio
+from msgspec.structs import replace
 from trio.testing import MockClock
 
 from node.group.presence import (

@@ -1,7 +1,6 @@
 """A real node's lobby and table, and computers that ask or misbehave there (PROTOCOL 15.3)."""
 
 import socket
-from dataclasses import replace as replace_plan
 from pathlib import Path
 
 import pytest
@@ -235,7 +234,7 @@ async def test_locked_or_closed_table_is_not_advertised_and_tells_applicants_why
         assert "this table is locked" in await bob.error()
         assert (await ann.node.place()).advertisement("Friday", "10.0.0.1:1") is None
         params = encode_params(replace(PARAMS, join_rule=JoinRule.CLOSED))
-        link = await bob.host(replace_plan(PLAN, params=params))
+        link = await bob.host(replace(PLAN, params=params))
         await start(bob)
         await ann.go_home()
         ann.join(link)
@@ -262,7 +261,7 @@ async def test_phone_gets_no_member_list_and_a_removed_key_sees_no_table(tmp_pat
 async def test_start_is_withdrawn_if_a_joiner_leaves_and_its_seat_is_free(tmp_path: Path) -> None:
     async with party(tmp_path) as group:
         ann, bob = await group.player("Ann"), await group.player("Bob")
-        invite = parse_invite(link := await ann.host(replace_plan(PLAN, seats=2)))
+        invite = parse_invite(link := await ann.host(replace(PLAN, seats=2)))
         mal = await visit(group.nursery, invite, "Mal")
         assert not await mal.ask(invite)
         await ann.lobby(lambda lobby: lobby.agreement.waiting_for == ("Mal",))
@@ -318,13 +317,13 @@ async def test_host_is_told_of_a_bad_seat_count_a_busy_port_and_a_failed_write(
     async with party(tmp_path) as group:
         ann = await group.player("Ann")
         for seats in (0, MEMBERS_MAX + 1):
-            ann.node.host(ann.config, replace_plan(PLAN, seats=seats))
+            ann.node.host(ann.config, replace(PLAN, seats=seats))
             assert f"1 to {MEMBERS_MAX} seats, not {seats}" in await ann.error()
         with socket.create_server(ann.config.listen):
             ann.node.host(ann.config, PLAN)
             assert str(ann.config.listen.port) in await ann.error()
         await trio.Path(ann.data_dir.table_dir(bytes(32)).root.parent).touch()
-        ann.node.host(ann.config, replace_plan(PLAN, seats=1))
+        ann.node.host(ann.config, replace(PLAN, seats=1))
         assert "cannot" in await ann.error()
 
 

@@ -1,11 +1,10 @@
 """The queue of join requests and its approvals, without any I/O (PROTOCOL 15.3)."""
 
-from dataclasses import replace
 from functools import cache
 from typing import Any
 
 import pytest
-from msgspec import structs
+from msgspec.structs import replace
 
 from consensus.crypto.signing import key_id
 from consensus.encoding import DIGEST_BYTES, digest
@@ -47,11 +46,11 @@ def member_keys(device: str) -> MemberKeys:
 
 
 def entry(device: str, guest: int = 0) -> Entry:
-    return structs.replace(Entry.of(member_keys(device)), guest=guest)
+    return replace(Entry.of(member_keys(device)), guest=guest)
 
 
 def signed(device: str, guest: int = 0, **changes: object) -> bytes:
-    join = Join(structs.replace(member_keys(device), **changes), guest)
+    join = Join(replace(member_keys(device), **changes), guest)
     return sign_join(keys_of(device), CHAIN, join)
 
 
@@ -129,7 +128,7 @@ class Table:
             else verified_applicant(admit.join, CHAIN)
         )
         assert isinstance(applicant, Member)
-        applicant = structs.replace(applicant, opening_stack=admit.stack, replaces=admit.replaces)
+        applicant = replace(applicant, opening_stack=admit.stack, replaces=admit.replaces)
         outcome = self.membership.approve(slot, applicant)
         assert not (isinstance(outcome, Receipt) and outcome.code), outcome
 
@@ -180,7 +179,7 @@ def test_invalid_request_is_refused_and_never_listed() -> None:
         answer = ann.receive(envelope)
         assert answer is not None
         assert reason in answer.refusal
-        forwarded = structs.replace(ann.presence, requests=(SignedRequest(envelope, 1),))
+        forwarded = replace(ann.presence, requests=(SignedRequest(envelope, 1),))
         bob.changes = {"members": {forwarded.sender.identity: forwarded}}
         assert ann.listed == bob.listed == []
 
@@ -194,21 +193,21 @@ def test_table_that_cannot_admit_a_key_refuses_it_even_if_it_waits_already(
     ann.click()
     match obstacle:
         case "closed":
-            ann.changes = {"params": structs.replace(PARAMS, join_rule=JoinRule.CLOSED)}
+            ann.changes = {"params": replace(PARAMS, join_rule=JoinRule.CLOSED)}
         case "locked":
             ann.table.membership.is_locked = True
         case "removed you":
             ann.roster = ann.roster.remove([entry("Cy")])
         case _:
             barred = (key_id(entry("Cy").identity),)
-            ann.changes = {"params": structs.replace(PARAMS, barred=barred)}
+            ann.changes = {"params": replace(PARAMS, barred=barred)}
     assert ann.listed == ann.table.settle() == []
     assert obstacle in ann.ask("Cy", guest)
     assert (ann.desk.waiting, ann.ask("Ann")) == ([], "seated")
 
 
 def test_lobby_of_a_closed_table_takes_computers_up_to_its_seats_and_no_phones(ann: Clerk) -> None:
-    ann.changes = {"seats": 3, "params": structs.replace(PARAMS, join_rule=JoinRule.CLOSED)}
+    ann.changes = {"seats": 3, "params": replace(PARAMS, join_rule=JoinRule.CLOSED)}
     assert ann.ask("Nearby", invited=False) == ann.ask("Bob") == ann.ask("Cy") == ""
     assert ann.ask("Dee") == "the table is full: it has 3 seats"
     assert ann.ask("Cy") == ""
@@ -224,7 +223,7 @@ def test_only_a_phone_asks_for_a_phones_seat_and_only_while_that_is_not_removed(
     ann.table.seat_phone("Gina")
     assert "already uses this name" in ann.ask("Gina#2")
     membership = ann.table.membership
-    membership.members = (membership.members[0], structs.replace(membership.members[1], removed=1))
+    membership.members = (membership.members[0], replace(membership.members[1], removed=1))
     assert (ann.ask("Gina#2", 1), ann.requests[0].applicant.replaces) == ("", ())
 
 
@@ -349,7 +348,7 @@ def test_approval_without_a_click(case: str) -> None:
     ann.roster, changes, approvers, is_approved = UNASKED[case]
     applicant = verified_applicant(signed("Gina", 1), CHAIN)
     assert isinstance(applicant, Member)
-    applicant = structs.replace(applicant, **{"opening_stack": PARAMS.buy_in, **changes})
+    applicant = replace(applicant, **{"opening_stack": PARAMS.buy_in, **changes})
     request = DeskRequest(applicant, is_invited=True, approvers=approvers)
     assert ann.desk.approves_unasked(ann.venue, request) == is_approved
 

@@ -3,8 +3,8 @@
 Nodes are named in the order of their keys, so the first one hosts Play again.
 """
 
+import dataclasses
 from collections.abc import Callable, Sequence
-from dataclasses import replace as with_fields
 from random import Random
 from typing import Any
 
@@ -113,7 +113,7 @@ def situation_of(node: GroupNode, **fields: Any) -> Situation:
     """Return what a node at a stopped table knows, with fields that `GroupNode` never sets."""
     present = Screen(computers=(node.own,))
     situation = Situation(own=node.own, roster=node.roster, peers=node.heard, present=present)
-    return with_fields(situation, **fields)
+    return replace(situation, **fields)
 
 
 def barring(*nodes: GroupNode) -> bytes:
@@ -643,7 +643,7 @@ def test_signed_table_moves_nobody_after_a_change(event: str) -> None:
     old, table = ann.table, signed(draft_for(mal, ann, bob, keeps_stacks=True), mal, ann, bob)
     match event:
         case "signature":
-            table = with_fields(table, accepts=table.accepts[:1] * 3)
+            table = dataclasses.replace(table, accepts=table.accepts[:1] * 3)
         case "cancel":
             ann.lobby.cancel()
         case "restart":

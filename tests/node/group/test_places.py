@@ -4,7 +4,6 @@ Most tests run one real node. The other computers are raw peers.
 """
 
 import math
-from dataclasses import replace as with_fields
 from pathlib import Path
 
 import pytest
@@ -195,11 +194,11 @@ async def test_lobby_needs_a_valid_name_and_does_not_reveal_a_hidden_address(
 ) -> None:
     async with party(tmp_path) as group:
         ann = await group.player("Ann")
-        ann.node.host(ann.config, with_fields(PLAN, name="two\nlines"))
+        ann.node.host(ann.config, replace(PLAN, name="two\nlines"))
         assert "table name" in await ann.error()
         hidden = InternetOptions(relays=(RELAY,), relay_only=True)
-        ann.config = with_fields(ann.config, internet=hidden)
-        await ann.host(with_fields(PLAN, internet=InternetOptions(enabled=False, relay_only=False)))
+        ann.config = replace(ann.config, internet=hidden)
+        await ann.host(replace(PLAN, internet=InternetOptions(enabled=False, relay_only=False)))
         place = await ann.node.place()
         assert isinstance(place, HostedLobby)
         with pytest.raises(OperatorError, match="would show your IP address"):

@@ -1,11 +1,10 @@
 """A notice appears when versions of BitCraps differ, and strangers cannot fake that."""
 
-from dataclasses import replace
 from pathlib import Path
 
-import msgspec
 import pytest
 import trio
+from msgspec.structs import replace
 
 from node.cli.main import run_command
 from node.game.params import GameParams, encode_params
@@ -71,10 +70,7 @@ async def test_other_rules_are_reported_only_for_holders_of_the_invite(
         for name, secret in (("stranger", b"x" * 16), ("nearby", b""), ("ben", invite.secret)):
             assert not (await ann.node.place()).reception.version_text
             peer = await visit(group.nursery, invite, name, version=NEWER_RULES)
-            assert (
-                await peer.ask(msgspec.structs.replace(invite, secret=secret))
-                == OTHER_RULES_REFUSAL
-            )
+            assert await peer.ask(replace(invite, secret=secret)) == OTHER_RULES_REFUSAL
         shown = (await ann.view()).version_text if has_started else (await ann.lobby()).warning
         assert shown == (
             f"different versions of BitCraps cannot play together: Ann ({RELEASE}, rules "

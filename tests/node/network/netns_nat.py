@@ -16,11 +16,12 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator
-from dataclasses import asdict, replace
 from pathlib import Path
 from typing import IO, Any
 
+import msgspec
 import trio
+from msgspec.structs import replace
 
 from bench.homes import SERVER_IPS, Nat, emulated_internet
 from node.cli.status import link_text
@@ -72,7 +73,7 @@ async def run_member(index: int) -> None:
         await peer.until(lambda: bool(attempts))
         peer.send(other, b"hello")
         await peer.until(lambda: (other, b"hello") in peer.frames)
-        print(link_text(asdict(peer.mesh.statistics()[other])), flush=True)
+        print(link_text(msgspec.to_builtins(peer.mesh.statistics()[other])), flush=True)
         await trio.sleep_forever()
 
 

@@ -1,9 +1,10 @@
 """Members without a direct path connect through a forwarder; tested on loopback (PROTOCOL 14.2)."""
 
 import sys
-from dataclasses import asdict, replace
+from dataclasses import replace
 from pathlib import Path
 
+import msgspec
 import pytest
 import trio
 
@@ -314,6 +315,6 @@ async def test_five_nodes_in_a_chain_topology_complete_a_roll(tmp_path: Path) ->
                 "forwarded",
                 "forwarded",
             ]
-            text = link_text(asdict(statuses[2]))
+            text = link_text(msgspec.to_builtins(statuses[2]))
             assert text == "player 2 through player 1 (no direct connection)"
             nursery.cancel_scope.cancel()

@@ -1,15 +1,14 @@
 """The mesh over real sockets: dialing, duplicate links, backpressure and hostile peers."""
 
 import contextlib
-import dataclasses
 import itertools
 from collections.abc import AsyncIterator, Callable, Sequence
-from dataclasses import replace
 from typing import Any
 
 import pytest
 import trio
 import trio.testing
+from msgspec.structs import replace
 from trio.testing import MockClock
 
 from node.errors import OperatorError
@@ -38,7 +37,7 @@ DISCONNECT_FAULTS = (LinkFault.CLOSED, LinkFault.BROKEN)
 def set_delays(monkeypatch: pytest.MonkeyPatch, *paths: str, **seconds: Any) -> None:
     """Change delays in the retry policies with these names."""
     for path in paths:
-        monkeypatch.setattr(backoff, path, dataclasses.replace(getattr(backoff, path), **seconds))
+        monkeypatch.setattr(backoff, path, replace(getattr(backoff, path), **seconds))
 
 
 @pytest.fixture(autouse=True)

@@ -2,9 +2,9 @@
 
 import subprocess
 import sys
-from dataclasses import asdict
 from pathlib import Path
 
+import msgspec
 import pytest
 import trio
 from trio.testing import MockClock
@@ -48,7 +48,7 @@ def nodes_after(seconds: int, root: Path, **values: object) -> list[Observation]
         if now_ms // 1000 == seconds:
             for node in run.computers:
                 assert node.runtime is not None
-                paths = check_paths(map(asdict, node.runtime.mesh.statistics()))
+                paths = check_paths(map(msgspec.to_builtins, node.runtime.mesh.statistics()))
                 observations.append(
                     (node.runtime.progress[1], diagnose_table(node.runtime), [*paths])
                 )

@@ -1,9 +1,9 @@
 """The audit and the prover name the one defect of a stored chain, or of a request for a proof."""
 
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from consensus.crypto.signing import Domain, SigningKey, sign_envelope
 from consensus.encoding import decode_as, encode

@@ -9,12 +9,12 @@ import sqlite3
 import tempfile
 from collections.abc import Callable
 from contextlib import closing
-from dataclasses import replace
 from pathlib import Path
 from typing import Any, TypeAlias, TypeVar
 
 import pytest
 from hypothesis import given, settings, strategies as st
+from msgspec.structs import replace
 
 from consensus.crypto.merkle import MerkleTree, merkle_root
 from consensus.crypto.signing import parse_envelope, verify

@@ -7,12 +7,11 @@ import subprocess
 import sys
 from collections.abc import Callable
 from contextlib import closing, suppress
-from dataclasses import replace
 from pathlib import Path
 from typing import Any, TypeAlias
 
-import msgspec
 import pytest
+from msgspec.structs import replace
 
 from consensus.crypto.signing import verify
 from consensus.encoding import decode_as, encode
@@ -84,7 +83,7 @@ def decode_bundle(data: bytes) -> Bundle:
 
 
 def with_parts(data: bytes, **parts: Any) -> bytes:
-    return MAGIC + encode(msgspec.structs.replace(decode_bundle(data), **parts))
+    return MAGIC + encode(replace(decode_bundle(data), **parts))
 
 
 def assert_refuted(data: bytes, match: str) -> None:
@@ -223,7 +222,7 @@ def test_block_too_far_below_a_finalization_has_no_proof_but_its_descendants_hav
         assert block is not None
         body = decode_as(block.body, Body)
         notarization = Certificate(VoteKind.NOTARIZE, 0, 1, bytes(32), b"\1", (bytes(64),))
-        body = msgspec.structs.replace(body, parent_cert=encode(notarization))
+        body = replace(body, parent_cert=encode(notarization))
         return block._replace(body=encode(body), certificate=b"final" if height == 6 else b"")
 
     monkeypatch.setattr(replay, "PATH_MAX", 4)
@@ -261,7 +260,7 @@ def test_proof_with_thousands_of_epochs_is_valid(bundle: bytes) -> None:
     steps = decode_bundle(bundle).epochs
     last = decode_as(steps[-1], EpochChange)
     heights = range(last.height + 2, last.height + 2 * 4_100, 2)
-    steps += tuple(encode(msgspec.structs.replace(last, height=height)) for height in heights)
+    steps += tuple(encode(replace(last, height=height)) for height in heights)
     proved = check_bundle(with_parts(bundle, epochs=steps), lambda *_signed: True)
     assert proved.epochs == len(steps) + 1
 
@@ -309,7 +308,7 @@ def test_proof_with_missing_or_wrong_epoch_changes_is_refuted(bundle: bytes) -> 
     assert_refuted(with_parts(bundle, epochs=epochs[1:]), unsigned)
     assert_refuted(with_parts(bundle, epochs=(epochs[0], epochs[0])), "is not above the seal at")
     first, second = (decode_as(step, EpochChange) for step in epochs)
-    swapped = encode(msgspec.structs.replace(second, validator_keys=first.validator_keys))
+    swapped = encode(replace(second, validator_keys=first.validator_keys))
     assert_refuted(with_parts(bundle, epochs=(epochs[0], swapped)), unsigned)
 
 
@@ -387,7 +386,7 @@ def test_verification_is_refuted_if_the_expected_table_id_differs(
 def change_record(table: SignedTable, kind: type[LogRecord], nth: int, **parts: Any) -> Change:
     """Return a `Change` that replaces fields of the table's `nth` record of type `kind`."""
     target = [record for record in table.records if isinstance(record, kind)][nth - 1]
-    return lambda record: msgspec.structs.replace(record, **parts) if record is target else record
+    return lambda record: replace(record, **parts) if record is target else record
 
 
 @pytest.mark.slow
@@ -440,7 +439,7 @@ def test_forged_block_header_is_refuted_and_the_error_names_its_height(
         ({"parent_hash": bytes(32)}, "has a different parent hash"),
         ({"view": blocks[9].header.view + 1}, "leader|nullifications"),
     ):
-        header = encode(msgspec.structs.replace(blocks[9].header, **forge))
+        header = encode(replace(blocks[9].header, **forge))
         forged = blocks[9].final._replace(header=header, hash=block_hash(header), certificate=b"")
         forged_chain = with_final(played_table.chain, 9, forged)
         with pytest.raises(RefutedError, match=f"block 9: .*({match})"):
@@ -487,7 +486,7 @@ def test_audit_is_inconclusive_if_the_newest_block_has_no_finalization(
 ) -> None:
     def drop(record: LogRecord) -> LogRecord | None:
         if isinstance(record, FinalLogged) and record.height == played_table.chain.newest:
-            return msgspec.structs.replace(record, certificate=b"")
+            return replace(record, certificate=b"")
         return record
 
     with pytest.raises(MissingError, match=f"block {played_table.chain.newest} is final"):
@@ -504,10 +503,10 @@ def test_audit_takes_no_finalization_from_a_block_that_it_has_not_verified(
     newest = [record for record in records if isinstance(record, FinalLogged)][-1]
     block = next(r for r in records if isinstance(r, BlockLogged) and r.hash == newest.hash)
     further = {"height": newest.height + 1, "hash": bytes(32)}
-    records[records.index(newest)] = msgspec.structs.replace(newest, certificate=b"")
+    records[records.index(newest)] = replace(newest, certificate=b"")
     records += (
-        msgspec.structs.replace(block, **further),
-        msgspec.structs.replace(newest, **further, certificate=b"forged"),
+        replace(block, **further),
+        replace(newest, **further, certificate=b"forged"),
     )
     root = played_table.write(tmp_path / "node", records)
     with closing(sqlite3.connect(DataDir(root).require_current().root / STORE_FILE)) as db:

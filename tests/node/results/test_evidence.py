@@ -3,7 +3,7 @@
 import copy
 import itertools
 from collections.abc import Callable
-from dataclasses import dataclass, replace as replace_field
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
@@ -316,7 +316,7 @@ def test_node_reveals_nothing_on_a_branch_that_its_journal_does_not_have(
         return len(holders(result))
 
     assert revealed_by(journal) == 2
-    assert revealed_by(replace_field(journal, seals=other_seals)) == 1
+    assert revealed_by(replace(journal, seals=other_seals)) == 1
     assert revealed_by(NOTHING_RECOVERED) == 1
 
 

@@ -1,8 +1,7 @@
 """`find_inconsistency` compares summaries of several nodes and describes the first difference."""
 
-from dataclasses import replace
-
 import pytest
+from msgspec.structs import replace
 
 from node.results.inspection import NodeSummary, SettledRoll, common_height, find_inconsistency
 

@@ -1,7 +1,8 @@
 """The status log reports stalls, clock jumps, progress and low disk space, and nothing else."""
 
 import logging
-from dataclasses import replace
+
+from msgspec.structs import replace
 
 from node.recording.run_summary import Stall
 from node.runtime.status_log import (
@@ -22,7 +23,7 @@ def logged_lines(*samples: StatusSample) -> list[str]:
 
 
 def sample_at(ms: int, **changes: object) -> StatusSample:
-    return replace(FIRST_SAMPLE, mono_ms=ms, wall_ms=FIRST_SAMPLE.wall_ms + ms, **changes)  # type: ignore[arg-type]
+    return replace(FIRST_SAMPLE, mono_ms=ms, wall_ms=FIRST_SAMPLE.wall_ms + ms, **changes)
 
 
 def test_stall_logs_its_reason_at_the_start_and_its_recorded_length_at_the_end() -> None:

@@ -9,7 +9,6 @@ import sys
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing
-from dataclasses import fields
 from hashlib import sha256
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -18,6 +17,7 @@ from typing import get_args
 import pytest
 from filelock import lock_descriptor, unlock_descriptor
 from hypothesis import given, settings, strategies as st
+from msgspec.structs import fields
 
 from consensus.protocol.effects import (
     ActionLogged,

@@ -90,9 +90,8 @@ def test_table_view_has_the_earliest_roll_time_and_the_shooter_deadline() -> Non
     view, params = make_view(state, [], clock_ms=1_500), state.params
     assert view.roll_allowed_ms == state.time_ms + params.betting_min_ms
     assert view.due_ms == state.time_ms + params.betting_max_ms
-    assert view == make_view(state, [], clock_ms=1_600), (
-        "views that differ only in the clock must be equal"
-    )
+    assert view.is_same_except_clock(make_view(state, [], clock_ms=1_600))
+    assert not view.is_same_except_clock(make_view(state, [], clock_ms=1_500, me=1))
 
 
 def test_shooter_is_tentative_while_an_earlier_player_could_still_bet() -> None:

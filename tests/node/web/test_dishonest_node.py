@@ -4,13 +4,13 @@ import json
 import re
 from collections.abc import AsyncGenerator, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import replace
 from pathlib import Path
 from queue import Queue
 from typing import Any
 
 import pytest
 import trio
+from msgspec.structs import replace
 from playwright.sync_api import Locator, Page, expect
 
 from bench.servers import Server
