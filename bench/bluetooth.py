@@ -23,6 +23,7 @@ from pathlib import Path
 
 import trio
 import trio.testing
+from typing_extensions import override
 
 from bench.radio import Adapter, Radio
 from bench.runtimes import play
@@ -108,7 +109,8 @@ class MeasuredReplica(Replica):
 
     sizes: dict[int, int]
 
-    def receive(self, batch: Sequence[tuple[PeerId, bytes]], now: Now) -> list[ReplicaEffect]:  # type: ignore[explicit-override]  # typing.override is 3.12
+    @override
+    def receive(self, batch: Sequence[tuple[PeerId, bytes]], now: Now) -> list[ReplicaEffect]:
         """Note the smallest size of each frame type, and process the frames."""
         for _, frame in batch:
             self.sizes[frame[0]] = min(len(frame), self.sizes.get(frame[0], len(frame)))

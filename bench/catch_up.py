@@ -19,6 +19,8 @@ from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import Any
 
+from typing_extensions import override
+
 from bench.agreement import SimulatedTable
 from bench.measures import rounded
 from bench.processes import free_ports, run_workers
@@ -53,9 +55,8 @@ class PreparedChain(SimulatedTable):
         super().__init__(NODES, up=NODES - 1)
         self.finalize_blocks(blocks)
 
-    def setup(  # type: ignore[explicit-override]  # typing.override is 3.12
-        self, keys: Keys
-    ) -> Setup:
+    @override
+    def setup(self, keys: Keys) -> Setup:
         """Return the startup configuration of the node that owns `keys`."""
         if self.table is None:
             self.ports = free_ports(NODES)

@@ -5,6 +5,8 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
+from typing_extensions import override
+
 from bench.phases import run_worker
 from bench.processes import read_line
 from bench.runtimes import wait_for_view
@@ -25,9 +27,8 @@ from transport.base import Address
 class BlockSyncOnlyReplica(Replica):
     """Replica that serves block sync but ignores state sync requests."""
 
-    def receive(  # type: ignore[explicit-override]  # typing.override is 3.12
-        self, batch: Sequence[tuple[PeerId, bytes]], now: Now
-    ) -> list[ReplicaEffect]:
+    @override
+    def receive(self, batch: Sequence[tuple[PeerId, bytes]], now: Now) -> list[ReplicaEffect]:
         """Process all received frames except state sync requests."""
         return super().receive(
             [received for received in batch if received[1][0] != FrameType.GET_ANCHOR], now

@@ -11,9 +11,6 @@ player bets and rolls at a human pace, while the leader changes with every block
 - Tap-to-payout ends when every node has settled the roll.
 """
 
-# mypy: disable-error-code="explicit-override"
-# `typing.override` requires Python 3.12.
-
 import argparse
 import json
 import statistics
@@ -23,6 +20,7 @@ from pathlib import Path
 
 import trio
 import trio.testing
+from typing_extensions import override
 
 from netsim.model.environment import deterministic_environment
 from netsim.scenario.schema import parse_scenario
@@ -64,6 +62,7 @@ class LatencyRun(NodeTierRun):
         self.delays: dict[str, list[float]] = defaultdict(list)
         """The samples of each measure, in one-way delays."""
 
+    @override
     async def _heal_and_check_liveness(self) -> None:
         """Play the rolls. The run ends when this returns."""
         await trio.sleep(CONNECT_SECONDS)

@@ -26,6 +26,7 @@ from aioquic.quic.events import QuicEvent, StreamDataReceived
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
+from typing_extensions import override
 
 from bench.measures import quantile
 from bench.netem import IN_NAMESPACE_OPTION, LOCAL_HOST, REMOTE_HOST, emulated_path, enter_namespace
@@ -190,7 +191,8 @@ class QuicEndpoint(QuicConnectionProtocol):
 
     on_data: Callable[["QuicEndpoint", int, bytes], None]
 
-    def quic_event_received(self, event: QuicEvent) -> None:  # type: ignore[explicit-override]
+    @override
+    def quic_event_received(self, event: QuicEvent) -> None:
         """Pass received stream data to `on_data`, and ignore other events."""
         if isinstance(event, StreamDataReceived):
             self.on_data(self, event.stream_id, event.data)

@@ -23,6 +23,7 @@ from typing import Any
 import click
 import msgspec
 from msgspec.structs import replace
+from typing_extensions import override
 
 from netsim.api import load_scenario
 from netsim.model.distributions import parse_duration
@@ -94,7 +95,8 @@ def _usage_errors(*types: type[Exception]) -> Iterator[None]:
 class _Commands(BrokenPipeGroup):
     """The click command group, which turns an `OperatorError` into a usage error."""
 
-    def invoke(self, ctx: click.Context) -> object:  # type: ignore[explicit-override]  # typing.override is 3.12
+    @override
+    def invoke(self, ctx: click.Context) -> object:
         with _usage_errors(OperatorError):
             return super().invoke(ctx)
 

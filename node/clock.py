@@ -8,6 +8,7 @@ its peers when it resumes.
 import time
 
 import trio
+from typing_extensions import override
 
 READ_INTERVAL_SECONDS = 1.0
 """The longest that trio may sleep, so that a running process reads the clock this often."""
@@ -39,17 +40,20 @@ class RunningClock(trio.abc.Clock):
         self._seconds = 0.0
         self._read_at = time.perf_counter()
 
-    def start_clock(self) -> None:  # type: ignore[explicit-override]  # typing.override is 3.12
+    @override
+    def start_clock(self) -> None:
         """Start counting time from this moment."""
         self._read_at = time.perf_counter()
 
-    def current_time(self) -> float:  # type: ignore[explicit-override]  # typing.override is 3.12
+    @override
+    def current_time(self) -> float:
         """Return the seconds that the process has been running since the clock started."""
         now = time.perf_counter()
         self._seconds += min(now - self._read_at, STEP_SECONDS_MAX)
         self._read_at = now
         return self._seconds
 
-    def deadline_to_sleep_time(self, deadline: float) -> float:  # type: ignore[explicit-override]  # typing.override is 3.12
+    @override
+    def deadline_to_sleep_time(self, deadline: float) -> float:
         """Return how long trio may sleep, capped so that the clock is read regularly."""
         return min(deadline - self.current_time(), READ_INTERVAL_SECONDS)

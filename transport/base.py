@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from typing import NamedTuple, Protocol
 
 import trio
+from typing_extensions import override
 
 RECORD_BYTES_MAX = 65_535
 """Maximum size of a carrier frame, which holds one Noise message (Noise spec, section 3)."""
@@ -221,7 +222,8 @@ class Address(NamedTuple):
         except ValueError:
             return True
 
-    def __str__(self) -> str:  # type: ignore[explicit-override]  # typing.override is 3.12
+    @override
+    def __str__(self) -> str:
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
 
 

@@ -5,9 +5,6 @@ through a strategy, which can drop, replace, redirect or add frames. A strategy 
 the adversary's own keys.
 """
 
-# mypy: disable-error-code="explicit-override"
-# `typing.override` requires Python 3.12.
-
 import random
 from abc import ABC, abstractmethod
 from collections.abc import Iterable, Sequence
@@ -15,6 +12,7 @@ from contextlib import suppress
 from typing import TypeAlias
 
 from msgspec.structs import replace
+from typing_extensions import override
 
 from consensus.crypto.signing import Domain, Envelope, build_envelope, sign_envelope
 from consensus.encoding import DecodeError, decode_as, digest, encode
@@ -227,6 +225,7 @@ class HonestStrategy:
 class LeaderStrategy(HonestStrategy, ABC):
     """A strategy that alters the node's block proposals, and sends all other frames unchanged."""
 
+    @override
     def on_send(self, adversary: Adversary, send: Send[PeerId]) -> Sends:
         """Let the `lead` hook replace an outgoing block proposal; send other frames unchanged."""
         block = read_proposal(send.frame)
@@ -240,6 +239,7 @@ class LeaderStrategy(HonestStrategy, ABC):
 class Silent(HonestStrategy):
     """A Byzantine validator that never sends a frame."""
 
+    @override
     def on_send(self, adversary: Adversary, send: Send[PeerId]) -> Sends:
         """Drop the frame."""
         return ()
@@ -252,6 +252,7 @@ class Equivocator(LeaderStrategy):
         """Create the strategy, with an empty record of the votes that it has replied to."""
         self._echoed: dict[tuple[int, int, bytes, int], None] = {}
 
+    @override
     def on_receive(self, adversary: Adversary, sender: int, data: bytes) -> Sends:
         """Reply to a peer's vote or proposal by sending that peer votes for the same block or view.
 
@@ -270,6 +271,7 @@ class Equivocator(LeaderStrategy):
             frames.append(adversary.vote(VoteKind.FINALIZE, vote.view, vote.digest))
         return send_to_all([PeerId(sender)], *frames)
 
+    @override
     def lead(self, adversary: Adversary, send: Send[PeerId], header: Header, body: Body) -> Sends:
         """Send a proposal to one half of the peers, and a conflicting one to the other half."""
         left, right = adversary.random_halves()
@@ -283,6 +285,7 @@ class DraftEquivocator(LeaderStrategy):
     Drafts are unsigned, so they leave no evidence of equivocation.
     """
 
+    @override
     def on_receive(self, adversary: Adversary, sender: int, data: bytes) -> Sends:
         """Answer a leader's block by broadcasting a conflicting unsigned one for its view."""
         block = read_proposal(data)
@@ -291,6 +294,7 @@ class DraftEquivocator(LeaderStrategy):
             return ()
         return send_to_all(adversary.others, self._draft(*block, later_ms=1))
 
+    @override
     def lead(self, adversary: Adversary, send: Send[PeerId], header: Header, body: Body) -> Sends:
         """Replace a proposal with two conflicting unsigned ones, and withhold the leader's vote."""
         return [
@@ -315,6 +319,7 @@ class ForkingLeader(LeaderStrategy):
         """Start with no recorded blocks."""
         self._blocks: dict[int, tuple[Header, bytes]] = {}
 
+    @override
     def on_receive(self, adversary: Adversary, sender: int, data: bytes) -> Sends:
         """Record the header and parent certificate of each received block."""
         block = read_proposal(data)
@@ -322,6 +327,7 @@ class ForkingLeader(LeaderStrategy):
             self._blocks[block[0].view] = (block[0], block[1].parent_cert)
         return ()
 
+    @override
     def lead(self, adversary: Adversary, send: Send[PeerId], header: Header, body: Body) -> Sends:
         """Replace a proposal with one that builds on the grandparent block."""
         self._blocks[header.view] = (header, body.parent_cert)
@@ -349,6 +355,7 @@ class SelectiveProposer(HonestStrategy):
     q is the quorum size, and f is the number of Byzantine validators that the table tolerates.
     """
 
+    @override
     def on_send(self, adversary: Adversary, send: Send[PeerId]) -> Sends:
         """Redirect each proposal or vote to a new random subset of the peers."""
         if send.frame[0] not in (FrameType.PROPOSAL, FrameType.VOTE):
@@ -361,6 +368,7 @@ class SelectiveProposer(HonestStrategy):
 class VoteWithholder(HonestStrategy):
     """Sends each vote to one peer, which may then be the only one to form a certificate."""
 
+    @override
     def on_send(self, adversary: Adversary, send: Send[PeerId]) -> Sends:
         """Redirect each vote to one random peer, and drop all certificates."""
         match send.frame[0]:
@@ -375,6 +383,7 @@ class VoteWithholder(HonestStrategy):
 class Delayer(HonestStrategy):
     """Delays every frame, so that it arrives at around the time when view timers expire."""
 
+    @override
     def on_send(self, adversary: Adversary, send: Send[PeerId]) -> Sends:
         """Delay the frame for each peer by a random time of up to 6 times the node's `delta_ms`.
 
@@ -394,6 +403,7 @@ class Delayer(HonestStrategy):
 class BlockCorrupter(LeaderStrategy):
     """A leader that makes each of its blocks invalid in a randomly chosen way."""
 
+    @override
     def lead(self, adversary: Adversary, send: Send[PeerId], header: Header, body: Body) -> Sends:
         """Corrupt one part of a proposal, then sign and broadcast it."""
         corrupted = body
@@ -438,6 +448,7 @@ class RandomVoter(HonestStrategy):
         """Start with no frames to replay."""
         self._received: list[bytes] = []
 
+    @override
     def on_receive(self, adversary: Adversary, sender: int, data: bytes) -> Sends:
         """Randomly send an arbitrary vote, a replayed frame or a forged vote to random peers."""
         rng = adversary.rng
@@ -459,6 +470,7 @@ class RandomVoter(HonestStrategy):
             sends += send_to_all(rng.sample(adversary.others, 1), self._forge_vote(adversary))
         return sends
 
+    @override
     def on_send(self, adversary: Adversary, send: Send[PeerId]) -> Sends:
         """Send most frames unchanged, but broadcast 10% of them with a flipped bit instead."""
         if adversary.rng.random() < 0.1:
@@ -479,6 +491,7 @@ class RandomVoter(HonestStrategy):
 class SyncLiar(HonestStrategy):
     """Votes correctly, but sends false certificates, status messages and requested blocks."""
 
+    @override
     def on_receive(self, adversary: Adversary, sender: int, data: bytes) -> Sends:
         """Answer a block request immediately with invalid blocks."""
         if data[0] != FrameType.GET_BLOCKS:
@@ -490,6 +503,7 @@ class SyncLiar(HonestStrategy):
         junk = ((encode(header), b"\x80"),) * rng.randrange(1, 4)
         return [Send(PeerId(sender), frame(FrameType.BLOCKS, Blocks(request.hash, junk, ())))]
 
+    @override
     def on_send(self, adversary: Adversary, send: Send[PeerId]) -> Sends:
         """Corrupt the outgoing BLOCKS, CERTIFICATE and STATUS frames."""
         rng = adversary.rng

@@ -3,10 +3,9 @@
 The attacker never signs two conflicting messages, so it cannot be convicted and removed.
 """
 
-# mypy: disable-error-code="explicit-override"
-# `typing.override` requires Python 3.12.
-
 from collections.abc import Callable, Mapping
+
+from typing_extensions import override
 
 from consensus.crypto.signing import Domain, build_envelope, key_id
 from consensus.encoding import Record, digest, encode
@@ -68,6 +67,7 @@ _SUPPRESSED_TYPES = frozenset(
 class MemoryFlooder(HonestStrategy):
     """Tries to fill its peers' memory: it answers every frame with junk frames of random types."""
 
+    @override
     def on_send(self, adversary: Adversary, send: Send[PeerId]) -> Sends:
         """Drop the wrapped honest node's signed messages, and send its other frames unchanged.
 
@@ -75,6 +75,7 @@ class MemoryFlooder(HonestStrategy):
         """
         return () if send.frame[0] in _SUPPRESSED_TYPES else (send,)
 
+    @override
     def on_receive(self, adversary: Adversary, sender: int, data: bytes) -> Sends:
         """Send junk frames back to the sender."""
         return [

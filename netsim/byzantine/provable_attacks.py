@@ -4,10 +4,8 @@ Most of them commit offences that their own signatures prove. `FalseAccuser` ins
 evidence against other validators, which honest nodes must reject.
 """
 
-# mypy: disable-error-code="explicit-override"
-# `typing.override` requires Python 3.12.
-
 from msgspec.structs import replace
+from typing_extensions import override
 
 from consensus.beacon.block_items import CERTIFICATE_KIND, DealCertificate
 from consensus.crypto.signing import Domain, build_envelope, parse_envelope
@@ -73,6 +71,7 @@ def _replace_deal(
 class DoubleProposer(LeaderStrategy):
     """A leader that sends two blocks for its view to every peer, but supports only the first."""
 
+    @override
     def lead(self, adversary: Adversary, send: Send[PeerId], header: Header, body: Body) -> Sends:
         """After each proposal, send a second one whose block time is 1 ms later."""
         other = adversary.proposal(replace(header, time_ms=header.time_ms + 1), body)
@@ -82,6 +81,7 @@ class DoubleProposer(LeaderStrategy):
 class DoubleVoter(HonestStrategy):
     """Votes honestly toward all peers but one, which receives a vote for a nonexistent block."""
 
+    @override
     def on_send(self, adversary: Adversary, send: Send[PeerId]) -> Sends:
         """Replace the vote that one peer receives with a vote for a nonexistent block.
 
@@ -104,6 +104,7 @@ class DoubleDealer(HonestStrategy):
     A holder can receive both if a DEAL is retransmitted.
     """
 
+    @override
     def on_send(self, adversary: Adversary, send: Send[PeerId]) -> Sends:
         """Replace half of the DEAL frames with shares of a second, conflicting batch of secrets."""
         message = _deal_of(send)
@@ -115,6 +116,7 @@ class DoubleDealer(HonestStrategy):
 class DoubleAcker(HonestStrategy):
     """Acknowledges each real dealing, and also a nonexistent one for the same batch."""
 
+    @override
     def on_send(self, adversary: Adversary, send: Send[PeerId]) -> Sends:
         """Send a conflicting acknowledgement of secret shares before each real one."""
         if send.frame[0] != FrameType.ACK:
@@ -133,6 +135,7 @@ class FalseDealer(HonestStrategy):
         """Create the attacker, which has not dealt any shares yet."""
         self._dealings: dict[bytes, tuple[Dealing, dict[int, bytes]]] = {}
 
+    @override
     def on_receive(self, adversary: Adversary, sender: int, data: bytes) -> Sends:
         """Collect the validators' acknowledgements of the inconsistent shares that were dealt.
 
@@ -168,6 +171,7 @@ class FalseDealer(HonestStrategy):
         items = frame(FrameType.SYSTEM_ITEMS, SystemItems((encode(certificate),)))
         return a.send_to_all(adversary.others, items)
 
+    @override
     def on_send(self, adversary: Adversary, send: Send[PeerId]) -> Sends:
         """Replace the secret shares that the wrapped honest node deals with inconsistent ones.
 
@@ -201,6 +205,7 @@ class FalseAccuser(LeaderStrategy):
         """Start with no collected messages."""
         self._envelopes: dict[Domain, list[bytes]] = {}
 
+    @override
     def on_receive(self, adversary: Adversary, sender: int, data: bytes) -> Sends:
         """Collect signed messages, and occasionally send fabricated evidence to a random peer."""
         frame_type, rng = data[0], adversary.rng
@@ -262,6 +267,7 @@ class FalseAccuser(LeaderStrategy):
         path = dealing.shares_for(holder).path(0)
         return build_false_share(reveal, secret_ids, 0, dealing.leaves[holder][0], path)
 
+    @override
     def lead(self, adversary: Adversary, send: Send[PeerId], header: Header, body: Body) -> Sends:
         """Insert fabricated evidence into half of this validator's proposals."""
         proof = self._fabricate_evidence(adversary)

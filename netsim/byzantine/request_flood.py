@@ -4,8 +4,7 @@ Half of the attacker's frames request old blocks or their headers. The type of t
 changes every `PHASE_MS`: it is each frame type in turn, and then a random mix of types.
 """
 
-# mypy: disable-error-code="explicit-override"
-# `typing.override` requires Python 3.12.
+from typing_extensions import override
 
 from consensus.protocol.effects import Send
 from consensus.protocol.messages import (
@@ -41,6 +40,7 @@ class RequestFlooder(MemoryFlooder):
         """Create the strategy. The flood starts with the node's first outgoing frame."""
         self._is_flooding = False
 
+    @override
     def on_send(self, adversary: Adversary, send: Send[PeerId]) -> Sends:
         """Start the flood on the first call, and drop the attacker's regular signed messages.
 
@@ -52,6 +52,7 @@ class RequestFlooder(MemoryFlooder):
             self._flood(adversary)
         return super().on_send(adversary, send)
 
+    @override
     def on_receive(self, adversary: Adversary, sender: int, data: bytes) -> Sends:
         """Send no additional frames, because a timer drives the flood."""
         return ()

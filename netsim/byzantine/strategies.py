@@ -1,13 +1,11 @@
 """Byzantine strategies for craps tables, and the registry of strategy names for scenarios."""
 
-# mypy: disable-error-code="explicit-override"
-# `typing.override` requires Python 3.12.
-
 import random
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from msgspec.structs import replace
+from typing_extensions import override
 
 from consensus.crypto.signing import Domain, build_envelope, key_id, parse_envelope
 from consensus.encoding import DecodeError, decode_as, digest, encode
@@ -55,6 +53,7 @@ _PASS, _PLACE, _FIELD, _ANY_SEVEN = 1, 9, 16, 18
 class ShareWithholder(HonestStrategy):
     """Never reveals its shares of a roll, even on request."""
 
+    @override
     def on_send(self, adversary: Adversary, send: Send[PeerId]) -> Sends:
         """Drop all REVEAL and REVEAL_PATHS frames."""
         return () if send.frame[0] in _REVEALS else (send,)
@@ -63,6 +62,7 @@ class ShareWithholder(HonestStrategy):
 class FalseSharer(HonestStrategy):
     """Falsifies about half of the dice shares that it reveals, and signs them."""
 
+    @override
     def on_send(self, adversary: Adversary, send: Send[PeerId]) -> Sends:
         """Falsify about half of the dice shares in an outgoing REVEAL frame, and sign it again."""
         if send.frame[0] != FrameType.REVEAL:
@@ -79,6 +79,7 @@ class FalseSharer(HonestStrategy):
 class TimeLiar(HonestStrategy):
     """Reports a false wall-clock time in its status responses and block headers."""
 
+    @override
     def on_send(self, adversary: Adversary, send: Send[PeerId]) -> Sends:
         """Shift the time in a STATUS response or proposal by a random amount."""
         shift_ms = adversary.rng.choice((-HOUR_MS, -5_000, 2_900, 5_000, HOUR_MS))
@@ -104,6 +105,7 @@ class Flooder(HonestStrategy):
         """Start with no frames to replay."""
         self._received: list[bytes] = []
 
+    @override
     def on_receive(self, adversary: Adversary, sender: int, data: bytes) -> Sends:
         """After 20% of the received frames, send a burst of junk to one random peer."""
         rng = adversary.rng
@@ -126,6 +128,7 @@ class Flooder(HonestStrategy):
 class Thief(LeaderStrategy):
     """A leader that tampers with its blocks to steal chips, for example by forging actions."""
 
+    @override
     def lead(self, adversary: Adversary, send: Send[PeerId], header: Header, body: Body) -> Sends:
         """Corrupt 60% of the proposals, in the block's body or in its state root.
 
@@ -160,6 +163,7 @@ class Thief(LeaderStrategy):
 class DoubleBettor(HonestStrategy):
     """Attempts a double spend: it sends two actions with one sequence number to different peers."""
 
+    @override
     def on_receive(self, adversary: Adversary, sender: int, data: bytes) -> Sends:
         """Occasionally send each half of the peers a different large bet."""
         if data[0] not in a.BLOCK_FRAME_TYPES or adversary.rng.random() < 0.7:
@@ -176,6 +180,7 @@ class DoubleBettor(HonestStrategy):
 class Overspender(HonestStrategy):
     """Bets more chips than it has, using both its next sequence number and later ones."""
 
+    @override
     def on_receive(self, adversary: Adversary, sender: int, data: bytes) -> Sends:
         """Occasionally broadcast actions whose bets together exceed the initial stack."""
         if data[0] not in a.BLOCK_FRAME_TYPES or adversary.rng.random() < 0.7:
@@ -197,6 +202,7 @@ class InvalidBetSpammer(HonestStrategy):
         """Start with no signed actions."""
         self._seq = 0
 
+    @override
     def on_receive(self, adversary: Adversary, sender: int, data: bytes) -> Sends:
         """Submit actions full of invalid bets, until a mempool would accept no more of them."""
         first = _next_seq(adversary)
@@ -214,6 +220,7 @@ class FastClockLeader(HonestStrategy):
         """Create the attacker, which has not submitted any action yet."""
         self._seq = 0
 
+    @override
     def on_receive(self, adversary: Adversary, sender: int, data: bytes) -> Sends:
         """Try to end betting early: put future times into blocks, and keep requesting the roll.
 
@@ -260,6 +267,7 @@ class Coalition(HonestStrategy):
         self._members = members
         self._equivocator = a.Equivocator()
 
+    @override
     def on_receive(self, adversary: Adversary, sender: int, data: bytes) -> Sends:
         """Forward honest leaders' proposals to the other colluding validators, and echo votes.
 
@@ -271,6 +279,7 @@ class Coalition(HonestStrategy):
                     yield Send(PeerId(member), data)
         yield from self._equivocator.on_receive(adversary, sender, data)
 
+    @override
     def on_send(self, adversary: Adversary, send: Send[PeerId]) -> Sends:
         """Propose conflicting blocks, and withhold the node's own votes, certificates and shares.
 
@@ -301,6 +310,7 @@ class Twins(NodePair[Replica]):
         self._rng, self._split_seed = rng, rng.random()
         self._sides: dict[int, int] = {}  # view -> bit mask with each peer's twin
 
+    @override
     def _is_connected(self, twin: int, peer: int, data: bytes) -> bool:
         try:
             view = view_of(data)
@@ -314,6 +324,7 @@ class Twins(NodePair[Replica]):
             self._sides[view] = side
         return side >> peer & 1 == twin
 
+    @override
     def _perform(self, twin: int, effect: object, now: Now) -> Sequence[object]:
         if isinstance(effect, RequestEntropy):
             entropy = self._rng.randbytes(effect.size)

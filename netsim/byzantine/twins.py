@@ -10,9 +10,6 @@ The test enumerates every split in every view, for every position of the twins i
 The twins are interchangeable, so scenarios that differ only by swapping them are run once.
 """
 
-# mypy: disable-error-code="explicit-override"
-# `typing.override` requires Python 3.12.
-
 import itertools
 import random
 from abc import ABC, abstractmethod
@@ -20,6 +17,7 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Generic, TypeVar
 
 import msgspec
+from typing_extensions import override
 
 from consensus.crypto.signing import Envelope
 from consensus.encoding import decode_as
@@ -189,9 +187,11 @@ class TwinPair(NodePair[CounterNode]):
         self.nodes[twin].app.add(name)
         return self._route_effects(twin, self.nodes[twin].handle_deadline(now), now)
 
+    @override
     def _is_connected(self, twin: int, peer: int, data: bytes) -> bool:
         return self._partitions.allows(self._machines[twin], self._partitions.machines[peer], data)
 
+    @override
     def _perform(self, twin: int, effect: object, now: Now) -> Sequence[object]:
         return () if isinstance(effect, Persist) else (effect,)
 

@@ -4,12 +4,11 @@ See `netsim.checkers.game_reference`. The model omits the bonus bets, such as th
 three bets named Next, Yes and No. It covers all other bets.
 """
 
-# mypy: disable-error-code="explicit-override"
-# `typing.override` requires Python 3.12.
-
 from collections.abc import Mapping, Sequence
 from itertools import product
 from typing import ClassVar
+
+from typing_extensions import override
 
 from netsim.checkers.game_reference import LOSES, PUSHES, STAYS, GameReference, Resolution
 from node.game.craps.params import CrapsParams
@@ -67,6 +66,7 @@ class CrapsReference(GameReference):
             BIG: rules.big_as_place,
         }  # fmt: skip
 
+    @override
     def resolve_bet(
         self, kind: int, number: int, working: int, point: int, dice: Sequence[int]
     ) -> Resolution:
@@ -119,6 +119,7 @@ class CrapsReference(GameReference):
         }[kind]
         return Resolution("wins", pays) if won else LOSES
 
+    @override
     def vig(self, kind: int, number: int, stake: int) -> int:
         """Return 5% of a buy bet's stake or of a lay bet's win, rounded by the house rules."""
         if kind not in {BUY, LAY}:
@@ -130,12 +131,14 @@ class CrapsReference(GameReference):
         win, per = self._odds(kind, number)
         return stake if kind == BUY else stake * win // per
 
+    @override
     def next_point(self, point: int, total: int) -> tuple[int, bool]:
         """Return the point after a roll, and True if the roll was a seven-out."""
         if point:
             return (0, total == 7) if total in {point, 7} else (point, False)
         return (total if total in self._points else 0), False
 
+    @override
     def limits(self, kind: int) -> StakeLimits:
         """Return the smallest and largest stake for a kind of bet.
 
@@ -149,6 +152,7 @@ class CrapsReference(GameReference):
             return rules.line
         return rules.number if kind < FIELD else rules.field if kind == FIELD else rules.center
 
+    @override
     def is_legal(self, kind: int, number: int, stake: int, point: int, flat: int) -> bool:
         """Return True if the bet is offered now, is within its limits, and pays whole chips.
 
@@ -186,6 +190,7 @@ class CrapsReference(GameReference):
         }  # fmt: skip
         return number in offered.get(kind, self.numbers.get(kind, ()))
 
+    @override
     def is_contract(self, kind: int, number: int, point: int) -> bool:
         """Return True for a put bet, and for a pass or come bet that has a point."""
         return kind == PUT or (kind == PASS and bool(point)) or (kind == COME and bool(number))

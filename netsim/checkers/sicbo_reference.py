@@ -1,11 +1,10 @@
 """The reference model of sic bo. See `netsim.checkers.game_reference`."""
 
-# mypy: disable-error-code="explicit-override"
-# `typing.override` requires Python 3.12.
-
 from collections.abc import Mapping, Sequence
 from itertools import combinations, product
 from typing import ClassVar
+
+from typing_extensions import override
 
 from netsim.checkers.game_reference import LOSES, GameReference, Resolution
 from node.game.options import StakeLimits
@@ -31,6 +30,7 @@ class SicboReference(GameReference):
         """Create the model of a table with these house rules."""
         self._rules = rules
 
+    @override
     def resolve_bet(
         self, kind: int, number: int, working: int, point: int, dice: Sequence[int]
     ) -> Resolution:
@@ -52,6 +52,7 @@ class SicboReference(GameReference):
             }[kind]
         return Resolution("wins", pays) if won else LOSES
 
+    @override
     def limits(self, kind: int) -> StakeLimits:
         """Return the table's smallest and largest stake for a kind of bet.
 
@@ -60,6 +61,7 @@ class SicboReference(GameReference):
         rules = self._rules
         return rules.even_money if kind <= EVEN else rules.number if kind < TRIPLE else rules.triple
 
+    @override
     def is_legal(self, kind: int, number: int, stake: int, point: int, flat: int) -> bool:
         """Return True if the table offers the bet, and the stake is within its limits."""
         if kind in {ODD, EVEN} and not self._rules.odd_even:

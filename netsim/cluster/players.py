@@ -1,10 +1,9 @@
 """Simulated players that randomly sit, bet, roll, leave and return."""
 
-# mypy: disable-error-code="explicit-override"
-# `typing.override` requires Python 3.12.
-
 import random
 from collections.abc import Mapping, Sequence
+
+from typing_extensions import override
 
 from netsim.checkers.accounting import reference_for
 from netsim.scenario.schema import ScriptedOperation, WorkloadSection
@@ -109,6 +108,7 @@ class RandomPlayer(Behavior):
         self._manage_probability = workload.manage_per_min * workload.think.us / 60_000_000
         self._pause_probability = workload.pause_per_min * workload.think.us / 60_000_000
 
+    @override
     def next_operations(self, replica: Replica) -> Sequence[AnyOperation]:
         """Return the player's next operations, based on the finalized state of its node."""
         if replica.pending or replica.player is None:
@@ -211,6 +211,7 @@ class RandomPlayer(Behavior):
 class ImpatientPlayer(RandomPlayer):
     """Plays like `random`, and goes on betting on the field while its operations are pending."""
 
+    @override
     def next_operations(self, replica: Replica) -> Sequence[AnyOperation]:
         """Return the operations of a random player, or one more bet if that player would wait."""
         if 0 < len(replica.pending) < BETS_MAX:
@@ -225,6 +226,7 @@ def _point_of(session: GameSession) -> int:
 class BetsOnlyPlayer(Behavior):
     """Repeatedly places and takes down one bet, and never rolls."""
 
+    @override
     def next_operations(self, replica: Replica) -> Sequence[AnyOperation]:
         """Return the next operation: create a session, sit, or place or take down the bet."""
         if replica.pending or replica.player is None:

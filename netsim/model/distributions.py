@@ -3,12 +3,11 @@
 All values are integer microseconds. The caller always supplies the random generator.
 """
 
-# mypy: disable-error-code="explicit-override"
-# `typing.override` requires Python 3.12.
-
 import random
 import re
 from collections.abc import Callable
+
+from typing_extensions import override
 
 US_PER_MS = 1_000
 US_PER_S = 1_000_000
@@ -50,9 +49,11 @@ class _Time:
 
     __slots__ = ()
 
+    @override
     def __eq__(self, other: object) -> bool:
         return isinstance(other, _Time) and str(other) == str(self)
 
+    @override
     def __hash__(self) -> int:
         return hash(str(self))
 
@@ -71,6 +72,7 @@ class Duration(_Time):
         """The duration in milliseconds, rounded down."""
         return self.us // US_PER_MS
 
+    @override
     def __str__(self) -> str:
         return format_duration(self.us)
 
@@ -135,6 +137,7 @@ class DurationDistribution(_Time):
         self.mean_us = median_us
         self.draw = lambda rng: int(median_us * rng.lognormvariate(0, sigma))
 
+    @override
     def __str__(self) -> str:
         return self.text
 
@@ -168,6 +171,7 @@ class Window(_Time):
         """Return a random time within the window, in microseconds."""
         return self.first_us + int(rng.random() * (self.last_us - self.first_us + 1))
 
+    @override
     def __str__(self) -> str:
         first = format_duration(self.first_us)
         return (

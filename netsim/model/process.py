@@ -4,14 +4,12 @@ All full nodes share one trio event loop. A process is suspended by keeping its 
 run queue, so its timers and sockets wait as they do after SIGSTOP or during a blocking write.
 """
 
-# mypy: disable-error-code="explicit-override"
-# `typing.override` requires Python 3.12.
-
 from collections.abc import Callable
 from contextvars import ContextVar
 
 import trio
 from trio._core._run import GLOBAL_RUN_CONTEXT  # Trio has no public API for its run queue.
+from typing_extensions import override
 
 from netsim.model.distributions import US_PER_S
 from netsim.model.host import HostClock
@@ -86,6 +84,7 @@ def process_time() -> float:
 class Suspender(trio.abc.Instrument):
     """Keeps the tasks of suspended processes from running."""
 
+    @override
     def task_scheduled(self, task: trio.lowlevel.Task) -> None:
         """Take a task back out of the run queue if its process is suspended."""
         process = task.context.get(PROCESS)

@@ -10,8 +10,8 @@ either streams or datagrams, and the nodes must discover which. Phones always us
 not encrypted, so their segments are never corrupted: TCP's checksum would have them sent again.
 """
 
-# mypy: disable-error-code="explicit-override, override"
-# `typing.override` requires Python 3.12, and trio's sockets accept more argument types than these.
+# Trio's sockets accept more argument types than these.
+# mypy: disable-error-code="override"
 # ruff: noqa: SLF001
 # The two ends of a connection access each other's private state.
 
@@ -27,6 +27,7 @@ from hashlib import blake2b
 from unittest.mock import patch
 
 import trio
+from typing_extensions import override
 
 from netsim.model.distributions import US_PER_S
 from netsim.model.nat import NatKind, NatModel
@@ -96,7 +97,8 @@ class VirtualNetwork(trio.abc.SocketFactory):
         """The current virtual time in microseconds."""
         return round(trio.current_time() * US_PER_S)
 
-    def socket(self, family: int = 0, type: int = 0, proto: int = 0) -> "VirtualSocket":  # noqa: A002
+    @override
+    def socket(self, family: int = 0, type: int = 0, proto: int = 0) -> "VirtualSocket":
         """Create a TCP socket on the host of the current task. Hosts have no IPv6."""
         if family == real.AF_INET6:
             raise OSError(errno.EAFNOSUPPORT, "this simulated network does not carry IPv6")
@@ -232,46 +234,56 @@ class VirtualSocket(trio.socket.SocketType):
     # The socket methods that trio's streams and listeners use.
 
     @property
+    @override
     def type(self) -> real.SocketKind:
         """Always `SOCK_STREAM`."""
         return real.SOCK_STREAM
 
     @property
+    @override
     def family(self) -> real.AddressFamily:
         """Always `AF_INET`."""
         return real.AF_INET
 
     @property
-    def did_shutdown_SHUT_WR(self) -> bool:  # noqa: N802  (trio's name)
+    @override
+    def did_shutdown_SHUT_WR(self) -> bool:
         """Always False, because half-closed connections are not simulated."""
         return False
 
+    @override
     def fileno(self) -> int:
         """Return a dummy file descriptor, or -1 after `close`, as trio's streams expect."""
         return -1 if self._closed else DUMMY_FILENO
 
+    @override
     def setsockopt(self, *_args: object) -> None:
         """Accept and ignore any socket option."""
 
+    @override
     def getsockopt(self, *args: object) -> int:
         """Return 1 for any integer option. Options with a buffer, such as TCP_INFO, raise."""
         if len(args) > 2:
             raise OSError(errno.ENOPROTOOPT, "no such option")
         return 1
 
+    @override
     async def bind(self, address: tuple[str, int]) -> None:
         """Bind to the port in `address`, or to the default port. The IP address is ignored."""
         self._port = address[1] or PORT
 
+    @override
     def listen(self, backlog: int = 0) -> None:
         """Accept connections on the bound port. Raises `OSError` if another socket does."""
         if self._network.listeners.setdefault((self.host, self._port), self) is not self:
             raise OSError(errno.EADDRINUSE, "Address already in use")
 
+    @override
     def getsockname(self) -> tuple[str, int]:
         """Return the local address."""
         return address_of(self.host), self._port
 
+    @override
     def getpeername(self) -> tuple[str, int]:
         """Return the remote address."""
         if self._peer is None:
@@ -291,11 +303,13 @@ class VirtualSocket(trio.socket.SocketType):
                 raise self._error
             await self._changed.wait()
 
+    @override
     async def accept(self) -> tuple["VirtualSocket", object]:
         """Wait for an incoming connection, which may have been reset since. It has no address."""
         await self._wait_until(lambda: bool(self._accept_queue))
         return self._accept_queue.popleft(), None
 
+    @override
     async def connect(self, address: tuple[str, int]) -> None:
         """Connect to a listener in one round trip. This blocks while the link is cut."""
         target = host_at(address[0])
@@ -328,6 +342,7 @@ class VirtualSocket(trio.socket.SocketType):
         if responses[0] is None:
             raise ConnectionRefusedError(errno.ECONNREFUSED, "connection refused")
 
+    @override
     async def send(self, data: bytes | memoryview) -> int:
         """Wait for buffer space, send at most one segment, and return the number of bytes sent."""
         await self._wait_until(lambda: self._bytes_in_flight < BUFFER_BYTES)
@@ -347,6 +362,7 @@ class VirtualSocket(trio.socket.SocketType):
         self._network.send_segment(self.host, peer.host, self, segment, arrive)
         return len(segment)
 
+    @override
     async def recv(self, size: int) -> bytes:
         """Wait for data, and return up to `size` bytes. Return b"" at the end of the stream."""
         await self._wait_until(lambda: bool(self._received) or self._eof)
@@ -354,10 +370,12 @@ class VirtualSocket(trio.socket.SocketType):
         del self._received[:size]
         return data
 
+    @override
     async def wait_writable(self) -> None:
         """Wait until the send buffer has space."""
         await self._wait_until(lambda: self._bytes_in_flight < BUFFER_BYTES)
 
+    @override
     def shutdown(self, how: int) -> None:
         """Do nothing, because half-closed connections are not simulated."""
 
@@ -369,6 +387,7 @@ class VirtualSocket(trio.socket.SocketType):
         self._peer = None
         self._notify()
 
+    @override
     def close(self) -> None:
         """Close the socket. The peer sees the end of the stream after all data in flight."""
         if self._closed:

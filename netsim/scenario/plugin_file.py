@@ -1,13 +1,12 @@
 """Plug-in files, which add a tester's own code to a scenario. This module never runs one."""
 
-# mypy: disable-error-code="explicit-override"
-# `typing.override` requires Python 3.12.
-
 import re
 import tokenize
 from hashlib import blake2b
 from os import PathLike
 from pathlib import Path
+
+from typing_extensions import override
 
 from node.errors import OperatorError
 
@@ -44,12 +43,15 @@ class PluginFile:
         """A short hash of the source code."""
         return blake2b((self.source or "").encode(), digest_size=6).hexdigest()
 
+    @override
     def __str__(self) -> str:
         return self.name
 
+    @override
     def __eq__(self, other: object) -> bool:
         return isinstance(other, PluginFile) and self.name == other.name
 
+    @override
     def __hash__(self) -> int:
         return hash(self.name)
 

@@ -1,13 +1,11 @@
 """The event loop of a simulated node: its speed, its clocks, its cheating and its observers."""
 
-# mypy: disable-error-code="explicit-override"
-# `typing.override` requires Python 3.12.
-
 import math
 from collections.abc import Callable, Sequence
 from typing import Any
 
 import trio
+from typing_extensions import override
 
 from consensus.protocol.effects import LogRecord, Now, Send
 from netsim.model.process import Process
@@ -85,6 +83,7 @@ class SimulatedRuntime(ProtocolRuntime):
         self.mesh.nat.forwarding._send_now = self._forward  # noqa: SLF001  (the cheater's own node)
         self._observer = tables.observe(computer.index, self)
 
+    @override
     def now(self) -> Now:
         """Return the times that the node's `RunningClock` and wall clock would show."""
         now = super().now()
@@ -95,6 +94,7 @@ class SimulatedRuntime(ProtocolRuntime):
             return self.mesh.send_now(recipient, frame)
         return attack.forward(self.mesh.send_now, recipient, frame)
 
+    @override
     def _step(self) -> None:
         self._computer.process.suspend(self._computer.process.cpu_us)
         super()._step()
@@ -109,12 +109,14 @@ class SimulatedRuntime(ProtocolRuntime):
             self._wait_is_long_at = trio.current_time() + LONG_WAIT_SECONDS
             self._computer.waits.append(Wait(self._computer.index, trio.current_time()))
 
+    @override
     def _receive(self, frames: Sequence[tuple[PeerId, bytes]], now: Now) -> list[ReplicaEffect]:
         self._observer.on_receive(frames)
         if (attack := self._computer.attack) is not None:
             frames = [(sender, data) for sender, data in frames if attack.accepts(data)]
         return super()._receive(frames, now)
 
+    @override
     def _perform(self, effects: Sequence[ReplicaEffect], now: Now) -> None:
         computer = self._computer
         if not computer.is_running:
@@ -137,6 +139,7 @@ class SimulatedRuntime(ProtocolRuntime):
         self._observer.on_send(effects)
         super()._perform(effects, now)
 
+    @override
     def _restart_replica(self, now: Now) -> list[ReplicaEffect]:
         effects = super()._restart_replica(now)
         self._observer.on_start()

@@ -5,6 +5,7 @@ import sys
 from typing import Any
 
 import click
+from typing_extensions import override
 
 from node.system import is_broken_pipe
 
@@ -18,8 +19,8 @@ class BrokenPipeGroup(click.Group):
     Click would exit with 1, which commands such as `verify` use to report a failed check.
     """
 
-    # `typing.override` requires Python 3.12.
-    def invoke(self, ctx: click.Context) -> Any:  # type: ignore[explicit-override]  # noqa: ANN401
+    @override
+    def invoke(self, ctx: click.Context) -> Any:
         """Run the command and return its result, or `EXIT_BROKEN_PIPE` on a closed pipe."""
         try:
             return super().invoke(ctx)

@@ -11,6 +11,7 @@ from functools import wraps
 from pathlib import Path
 
 import click
+from typing_extensions import override
 
 from consensus.encoding import DecodeError
 from node.analysis.bet_timeline import explain_bet
@@ -77,8 +78,8 @@ def _print_sanitized(text: str) -> None:
 class _LogGroup(BrokenPipeGroup):
     """Click group for `log` that runs `summary` when no subcommand is given."""
 
-    # `typing.override` requires Python 3.12.
-    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:  # type: ignore[explicit-override]
+    @override
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Insert `summary` before the arguments unless they start with a subcommand or `--help`."""
         if not args or (args[0] not in self.commands and args[0] not in {"-h", "--help"}):
             args = ["summary", *args]

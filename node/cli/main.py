@@ -14,6 +14,7 @@ from importlib import import_module
 from pathlib import Path
 
 import click
+from typing_extensions import override
 
 from node.cli.broken_pipe import BrokenPipeGroup
 from node.errors import OperatorError, RemovedError, printable_line
@@ -59,26 +60,27 @@ class _LazyCommands(Mapping[str, click.Command]):
     Most commands need only a small part of the program, so this shortens startup.
     """
 
-    # `typing.override` requires Python 3.12.
-    def __getitem__(self, name: str) -> click.Command:  # type: ignore[explicit-override]
+    @override
+    def __getitem__(self, name: str) -> click.Command:
         module = import_module(f"node.cli.{_MODULES[name]}")
         command = getattr(module, name)
         assert isinstance(command, click.Command)
         return command
 
-    def __iter__(self) -> Iterator[str]:  # type: ignore[explicit-override]
+    @override
+    def __iter__(self) -> Iterator[str]:
         return iter(_MODULES)
 
-    def __len__(self) -> int:  # type: ignore[explicit-override]
+    @override
+    def __len__(self) -> int:
         return len(_MODULES)
 
 
 class _SectionedGroup(BrokenPipeGroup):
     """Click group whose help lists the commands in the sections of `COMMAND_GROUPS`."""
 
-    def format_commands(  # type: ignore[explicit-override]
-        self, ctx: click.Context, formatter: click.HelpFormatter
-    ) -> None:
+    @override
+    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """Write one help section for each group of commands."""
         del ctx
         width = max(map(len, self.commands))

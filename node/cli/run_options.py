@@ -6,6 +6,7 @@ from functools import wraps
 from typing import TypeVar
 
 import click
+from typing_extensions import override
 
 from node.app.run import RunOptions
 from node.app.table_services import BotOptions
@@ -46,7 +47,8 @@ class NodeCommand(click.Command):
         }
         return {"Options": list(rows.values()), **sections}
 
-    def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:  # type: ignore[explicit-override]  # typing.override is 3.12
+    @override
+    def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """Write the options to the `--help` text, grouped under section titles."""
         for title, rows in self.help_sections(ctx).items():
             with formatter.section(title):

@@ -15,6 +15,7 @@ from typing import Annotated, Any
 
 import msgspec
 import trio
+from typing_extensions import override
 
 from node.control.api import Caller, Handled, Route, decoding, reply_type
 from node.control.control import NodeAccess, R
@@ -251,11 +252,13 @@ class ControlClient(NodeAccess, trio.abc.AsyncResource):
         self._connection = connection
         self._reconnect_lock = trio.Lock()
 
-    async def aclose(self) -> None:  # type: ignore[explicit-override]  # typing.override is 3.12
+    @override
+    async def aclose(self) -> None:
         """Close the connection. Operations that were already submitted still take effect."""
         await self._connection.aclose()
 
-    async def call(self, request: Handled[Any, R]) -> R:  # type: ignore[explicit-override]  # typing.override is 3.12
+    @override
+    async def call(self, request: Handled[Any, R]) -> R:
         """Send a request and return its reply.
 
         After a disconnect, only a request whose name starts with `Get` is sent again. Any other may
@@ -281,7 +284,8 @@ class ControlClient(NodeAccess, trio.abc.AsyncResource):
                 self._connection = await _reconnect(self._data_dir)
 
     @asynccontextmanager
-    async def watch(self, *types: type[Event]) -> AsyncIterator[EventSource]:  # type: ignore[explicit-override]  # typing.override is 3.12
+    @override
+    async def watch(self, *types: type[Event]) -> AsyncIterator[EventSource]:
         """Subscribe to events on a separate connection, whose closing ends the subscription."""
         source = _RemoteEvents(self._data_dir, Watch(only=tuple(kind.__name__ for kind in types)))
         try:

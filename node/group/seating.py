@@ -13,6 +13,7 @@ from functools import partial
 import msgspec
 import trio
 from msgspec.structs import replace
+from typing_extensions import override
 
 from consensus.protocol.validators import faults_tolerated
 from node.errors import OperatorError, trying_to
@@ -157,11 +158,13 @@ class HostedLobby(Place):
             self._has_internet.set()
 
     @property
-    def own(self) -> Computer:  # type: ignore[explicit-override]  # typing.override is 3.12
+    @override
+    def own(self) -> Computer:
         """The record that describes this computer, the host, to its peers."""
         return self._own
 
-    def venue(self) -> Venue:  # type: ignore[explicit-override]  # typing.override is 3.12
+    @override
+    def venue(self) -> Venue:
         """Return the data needed to decide on requests to join this lobby.
 
         A lobby has no chain yet, so the result has a stand-in membership that lists only the host.
@@ -260,14 +263,16 @@ class HostedLobby(Place):
             if request.id in requests and request.standing(group.roster) != Standing.UNINVITED
         ]
 
-    def _situation(self) -> Situation:  # type: ignore[explicit-override]  # typing.override is 3.12
+    @override
+    def _situation(self) -> Situation:
         group = self.group
         return hosting_situation(
             self._own, group.roster, self._terms, [r.applicant for r in self._arrivals()],
             group.peers.presences(), closing_stacks=group.results.closing_stacks(group.id),
         )  # fmt: skip
 
-    def _update(self, situation: Situation) -> None:  # type: ignore[explicit-override]  # typing.override is 3.12
+    @override
+    def _update(self, situation: Situation) -> None:
         group, venue, screen = self.group, self.venue(), self._screen()
         # A player who has named no number of seats has not agreed to whoever fills the lobby.
         is_unattended = self._plan.seats < MEMBERS_MAX or group.player.confirms
@@ -293,7 +298,8 @@ class HostedLobby(Place):
         )  # fmt: skip
         self._show(lobby, "")
 
-    def _presence_for(self, peer: Peer, presence: Presence) -> Presence:  # type: ignore[explicit-override]  # typing.override is 3.12
+    @override
+    def _presence_for(self, peer: Peer, presence: Presence) -> Presence:
         room = self._room
         if room is None or all(computer.identity != peer.link.peer for computer in room.computers):
             return replace(presence, consent=())
@@ -318,7 +324,8 @@ class Joiner(Place):
         self._shown_terms: Terms | None = None  # Those of the last lobby.
 
     @property
-    def own(self) -> Computer:  # type: ignore[explicit-override]  # typing.override is 3.12
+    @override
+    def own(self) -> Computer:
         """The record that describes this computer to its peers."""
         return self._own
 
@@ -444,7 +451,8 @@ class Joiner(Place):
                     self.group.notices.warn(f"Warning: {note[0].lower()}{note[1:]}")
                 await self.press(screen.id)
 
-    def _observe(self) -> None:  # type: ignore[explicit-override]  # typing.override is 3.12
+    @override
+    def _observe(self) -> None:
         heard = self.group.peers.heard().get(self._invite.host)
         if heard is not None:
             self._host = heard[1]
@@ -453,14 +461,16 @@ class Joiner(Place):
                 raise OperatorError(f"cannot play with these rules: {problem}")
             self._shown_terms = room.terms
 
-    def _situation(self) -> Situation:  # type: ignore[explicit-override]  # typing.override is 3.12
+    @override
+    def _situation(self) -> Situation:
         group = self.group
         return joining_situation(
             self._own, group.roster, self._invite.host, group.peers.presences(),
             closing_stacks=group.results.closing_stacks(group.id),
         )  # fmt: skip
 
-    def _update(self, situation: Situation) -> None:  # type: ignore[explicit-override]  # typing.override is 3.12
+    @override
+    def _update(self, situation: Situation) -> None:
         heard = self.group.peers.heard().get(self._invite.host)
         if heard is None:
             self._show(None, "Reconnecting to the host…" if self._host else "")
@@ -489,7 +499,8 @@ class Joiner(Place):
         )  # fmt: skip
         self._show(lobby, self._rules_check.progress)
 
-    async def _take_seat(self, presence: Presence, members: Sequence[AddressEntry]) -> None:  # type: ignore[explicit-override]  # typing.override is 3.12
+    @override
+    async def _take_seat(self, presence: Presence, members: Sequence[AddressEntry]) -> None:
         """Move to the table at which the inviter says that this node is a member.
 
         A table that this node has not stored yet is verified and stored, and a stored one is

@@ -12,6 +12,7 @@ from functools import partial
 import msgspec
 import trio
 from msgspec.structs import replace
+from typing_extensions import override
 
 from consensus.crypto.signing import key_id
 from node.errors import NoTableError, OperatorError
@@ -134,7 +135,8 @@ class TablePlace(Place):
     # The table's members.
 
     @property
-    def own(self) -> Computer:  # type: ignore[explicit-override]  # typing.override is 3.12
+    @override
+    def own(self) -> Computer:
         """The record that describes this computer to its peers, under its name at this table."""
         runtime, member = self._runtime, self._member_with(self.group.identity)
         votes = runtime.departure.wants_vote and not (member and member.offence)
@@ -148,7 +150,8 @@ class TablePlace(Place):
         slot = self._membership.slot_of(key_id(identity))
         return None if slot is None else self._membership.members[slot]
 
-    def _known_name(self, identity: bytes) -> str:  # type: ignore[explicit-override]  # typing.override is 3.12
+    @override
+    def _known_name(self, identity: bytes) -> str:
         """Return the nickname of a computer that the local player knows, or "" for an unknown one.
 
         A member of this table is known, unless it is a phone or was removed by the player or the
@@ -163,7 +166,8 @@ class TablePlace(Place):
         return "" if is_barred else super()._known_name(identity)
 
     @property
-    def _has_met_copy(self) -> bool:  # type: ignore[explicit-override]  # typing.override is 3.12
+    @override
+    def _has_met_copy(self) -> bool:
         """True if a link or a vote has shown that another program is using this node's key.
 
         PROTOCOL 9.2 describes how a node finds a vote that it did not cast.
@@ -171,7 +175,8 @@ class TablePlace(Place):
         sign_guard = self._runtime.replica.engine.sign_guard
         return super()._has_met_copy or bool(sign_guard.disabled_reason)
 
-    def open_session(self, identity: bytes) -> Session:  # type: ignore[explicit-override]  # typing.override is 3.12
+    @override
+    def open_session(self, identity: bytes) -> Session:
         """Return a session that exchanges game results with a newly linked peer of the group."""
         return self._exchange.open(identity)
 
@@ -188,7 +193,8 @@ class TablePlace(Place):
             if member.nickname == presence.sender.member.nickname
         }
 
-    def venue(self) -> Venue:  # type: ignore[explicit-override]  # typing.override is 3.12
+    @override
+    def venue(self) -> Venue:
         """Return the data needed to decide join requests, such as the current members and rules."""
         group, runtime = self.group, self._runtime
         return Venue(
@@ -213,7 +219,8 @@ class TablePlace(Place):
             stacks = dict.fromkeys(stacks, decode_params(terms.params).buy_in)
         return stacks | closing_stacks(game=terms.continues) if terms.continues else stacks
 
-    def _introduce(self, newcomer: Computer) -> tuple[AddressEntry, ...]:  # type: ignore[explicit-override]  # typing.override is 3.12
+    @override
+    def _introduce(self, newcomer: Computer) -> tuple[AddressEntry, ...]:
         runtime, member = self._runtime, self._member_with(newcomer.identity)
         if member is None or member.guest:
             return ()
@@ -226,7 +233,8 @@ class TablePlace(Place):
             for entry in runtime.book.entries()
         )
 
-    def _presence(self) -> Presence:  # type: ignore[explicit-override]  # typing.override is 3.12
+    @override
+    def _presence(self) -> Presence:
         presence, desk = super()._presence(), self.group.desk
         if self.next_table is not None:
             return presence
@@ -235,7 +243,8 @@ class TablePlace(Place):
             requests=desk.forwarded(self.group.roster), declined=desk.declined,
         )  # fmt: skip
 
-    def _presence_for(self, peer: Peer, presence: Presence) -> Presence:  # type: ignore[explicit-override]  # typing.override is 3.12
+    @override
+    def _presence_for(self, peer: Peer, presence: Presence) -> Presence:
         if peer.is_member:
             return presence
         runtime, members = self._runtime, self._membership.members
@@ -366,7 +375,8 @@ class TablePlace(Place):
         without = without or self.agreement.waiting_for
         await self.press(shown, click.consent.terms, without=without, is_proposal=True)
 
-    def cancel(self) -> None:  # type: ignore[explicit-override]  # typing.override is 3.12
+    @override
+    def cancel(self) -> None:
         """Withdraw the player's agreement to a next game, and any request to join another table.
 
         If the player had not agreed to a next game, this means "no" to the peers' current
@@ -412,7 +422,8 @@ class TablePlace(Place):
         ):  # The player wanted to play with the others.
             self._lobby.cancel()
 
-    def _observe(self) -> None:  # type: ignore[explicit-override]  # typing.override is 3.12
+    @override
+    def _observe(self) -> None:
         self.removals.enforce()
         self._cancel_moot_click(has_rolled=self._stall.sample())
         inviter = self._seat_request.inviter
@@ -425,7 +436,8 @@ class TablePlace(Place):
     def _hears_member(self) -> bool:
         return any(peer.is_member and peer.presence for peer in self.group.peers)
 
-    def _situation(self) -> Situation:  # type: ignore[explicit-override]  # typing.override is 3.12
+    @override
+    def _situation(self) -> Situation:
         group, own, present = self.group, self.own, self._present()
         elsewhere = {
             identity: presence
@@ -493,7 +505,8 @@ class TablePlace(Place):
             if peer.is_member
         )
 
-    def _update(self, situation: Situation) -> None:  # type: ignore[explicit-override]  # typing.override is 3.12
+    @override
+    def _update(self, situation: Situation) -> None:
         if self._lobby.click is not None:  # The player has pressed Continue in the meantime.
             self._continues_when_suspended = False
         if self._continues_when_suspended and self._runtime.is_suspended and self._has_heard_all:
@@ -533,7 +546,8 @@ class TablePlace(Place):
         text = f"Earlier results to confirm: {waiting}. Open the standings to review them."
         self.group.notices.warn_about("results", text if waiting else "")
 
-    def _move_to(self, table: Table) -> None:  # type: ignore[explicit-override]  # typing.override is 3.12
+    @override
+    def _move_to(self, table: Table) -> None:
         """Record `table` as the one to move to, and show that the player has agreed to play there.
 
         Normally `step` updates the displayed agreement, `next_game`. It is updated here too,

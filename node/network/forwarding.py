@@ -11,6 +11,7 @@ from collections import Counter, deque
 from collections.abc import Callable, Mapping, Sequence
 
 import trio
+from typing_extensions import override
 
 from node.network.frames import ServiceFrame
 from node.network.peer import PeerState
@@ -113,7 +114,8 @@ class ForwardedCarrier(MonitoredPath):
         return f"through {self._name}"
 
     @property
-    def path(self) -> PathInfo:  # type: ignore[explicit-override]  # typing.override is 3.12
+    @override
+    def path(self) -> PathInfo:
         """The transport name, "forwarded", and the round-trip time of the link to the forwarder."""
         via = self.via.path
         return PathInfo(

@@ -23,6 +23,8 @@ from io import TextIOWrapper
 from logging.handlers import RotatingFileHandler
 from pathlib import Path
 
+from typing_extensions import override
+
 from node.errors import OperatorError, trying_to, unwrap_operator_error
 from node.storage.config import APP_LOG_FILE
 from node.storage.files import make_directory, require_regular
@@ -64,7 +66,8 @@ class _TextFormatter(logging.Formatter):
 
     converter = staticmethod(time.gmtime)
 
-    def formatMessage(self, record: logging.LogRecord) -> str:  # type: ignore[explicit-override]  # noqa: N802  (logging's name; typing.override is 3.12)
+    @override
+    def formatMessage(self, record: logging.LogRecord) -> str:
         record.message = record.message.replace("\n", "\\n").replace("\r", "\\r")
         return super().formatMessage(record)
 
@@ -72,7 +75,8 @@ class _TextFormatter(logging.Formatter):
 class _JsonFormatter(logging.Formatter):
     """Formats each record as one JSON object: time, level, logger, event, and named values."""
 
-    def format(self, record: logging.LogRecord) -> str:  # type: ignore[explicit-override]
+    @override
+    def format(self, record: logging.LogRecord) -> str:
         names = [name for name, _ in _PLACEHOLDER.findall(str(record.msg))]
         values = record.args if isinstance(record.args, tuple) else (record.args,)
         fields = dict(zip(names, values, strict=False)) if names and all(names) else {}
@@ -109,7 +113,8 @@ class _LogFile(RotatingFileHandler):
         super().__init__(path, maxBytes=LOG_BYTES_MAX, backupCount=LOG_FILES_KEPT, encoding="utf-8")
         self._groups: dict[tuple[str, str], _MessageGroup] = {}  # least recently written first
 
-    def emit(self, record: logging.LogRecord) -> None:  # type: ignore[explicit-override]
+    @override
+    def emit(self, record: logging.LogRecord) -> None:
         """Write a record, or only count it if a similar one was written recently."""
         now, text = time.monotonic(), record.getMessage()
         self._write_repeats(now, now - REPEAT_SECONDS)
@@ -148,10 +153,12 @@ class _LogFile(RotatingFileHandler):
                 super().emit(summary)
                 self._groups[key] = _MessageGroup(now, last)
 
-    def _open(self) -> TextIOWrapper:  # type: ignore[explicit-override]
+    @override
+    def _open(self) -> TextIOWrapper:
         return Path(self.baseFilename).open("a", encoding="utf-8", newline="\n")
 
-    def rotate(self, source: str, dest: str) -> None:  # type: ignore[explicit-override]
+    @override
+    def rotate(self, source: str, dest: str) -> None:
         """Rename the full log, or copy and empty it if Windows refuses because it is open."""
         try:
             super().rotate(source, dest)
@@ -159,11 +166,13 @@ class _LogFile(RotatingFileHandler):
             shutil.copyfile(source, dest)
             os.truncate(source, 0)
 
-    def handleError(self, record: logging.LogRecord) -> None:  # type: ignore[explicit-override]  # noqa: N802  (logging's name)
+    @override
+    def handleError(self, record: logging.LogRecord) -> None:
         if not isinstance(sys.exc_info()[1], OSError):
             super().handleError(record)
 
-    def close(self) -> None:  # type: ignore[explicit-override]
+    @override
+    def close(self) -> None:
         with suppress(OSError):
             self._write_repeats(math.inf, math.inf)
             super().close()

@@ -1,8 +1,5 @@
 """A replica that records its recovered state, every input and every call result."""
 
-# mypy: disable-error-code="explicit-override"
-# `typing.override` requires Python 3.12.
-
 import logging
 from collections.abc import Callable, Sequence
 from importlib.metadata import version
@@ -10,6 +7,7 @@ from types import TracebackType
 from typing import TypeAlias
 
 import msgspec
+from typing_extensions import override
 
 from consensus.encoding import Value, encode, encode_cached
 from consensus.protocol.effects import NOTHING_RECOVERED, Now, Recovered
@@ -214,31 +212,37 @@ class RecordedReplica(Replica):
             raise
         tape.record_start(start, self)
 
+    @override
     def _step(self, now: Now) -> list[ReplicaEffect]:
         # `super()` would cost as much as another call.
         self.tape.effects = effects = Replica._step(self, now)  # noqa: SLF001
         return effects
 
+    @override
     def start(self, now: Now) -> list[ReplicaEffect]:
         """Record and handle the start of the node, or its restart."""
         with self.tape.begin_input(_START, now):
             return super().start(now)
 
+    @override
     def peer_up(self, peer: PeerId, now: Now, *, is_slow: bool = False) -> list[ReplicaEffect]:
         """Record and handle a new link to a peer."""
         with self.tape.begin_input(_PEER_UP, now, [(peer, SLOW_LINK if is_slow else b"")]):
             return super().peer_up(peer, now, is_slow=is_slow)
 
+    @override
     def peer_down(self, peer: PeerId, now: Now) -> list[ReplicaEffect]:
         """Record and handle the loss of the link to a peer."""
         with self.tape.begin_input(_PEER_DOWN, now, [(peer, b"")]):
             return super().peer_down(peer, now)
 
+    @override
     def receive(self, batch: Sequence[tuple[PeerId, bytes]], now: Now) -> list[ReplicaEffect]:
         """Record and handle frames from authenticated peers."""
         with self.tape.begin_input(_RECEIVE, now, batch):
             return Replica.receive(self, batch, now)
 
+    @override
     def submit(self, batch: Sequence[Submission], now: Now) -> list[ReplicaEffect]:
         """Record and handle operations of the local player."""
         arguments = [
@@ -247,11 +251,13 @@ class RecordedReplica(Replica):
         with self.tape.begin_input(_SUBMIT, now, arguments):
             return super().submit(batch, now)
 
+    @override
     def forward(self, envelopes: Sequence[bytes], now: Now) -> list[ReplicaEffect]:
         """Record and handle actions that were not signed by this node, such as those of guests."""
         with self.tape.begin_input(_FORWARD, now, [(0, envelope) for envelope in envelopes]):
             return super().forward(envelopes, now)
 
+    @override
     def entropy(self, data: bytes, now: Now) -> list[ReplicaEffect]:
         """Handle the random bytes that the replica requested for its new keys.
 
@@ -262,6 +268,7 @@ class RecordedReplica(Replica):
         with self.tape.begin_input(_ENTROPY, now, [(0, public)]):
             return super().entropy(data, now)
 
+    @override
     def handle_deadline(self, now: Now) -> list[ReplicaEffect]:
         """Record and handle an expired deadline."""
         with self.tape.begin_input(_DEADLINE, now):

@@ -8,6 +8,7 @@ from collections.abc import Callable, Sequence
 from typing import Protocol, TypeVar
 
 from msgspec.structs import replace
+from typing_extensions import override
 
 from consensus.crypto.signing import PublicKey, Signer, domain_and_payload
 from consensus.protocol.messages import DealMessage
@@ -119,7 +120,8 @@ class TapedStopwatch(Stopwatch):
         self._expect = tape.expect
         self._measure_us = super().elapsed_us
 
-    def elapsed_us(self, since_ns: int, estimate_us: int) -> int:  # type: ignore[explicit-override]  # typing.override is 3.12
+    @override
+    def elapsed_us(self, since_ns: int, estimate_us: int) -> int:
         """Return the measured duration in microseconds, or the recorded one during replay."""
         return self._expect(estimate_us, self._measure_us(since_ns, estimate_us))
 
@@ -232,7 +234,8 @@ class TapedShares(HeldShares, frozen=True):
         """
         return cls(held.header, held.holder, held.roots, held.shares, held.siblings, tape)
 
-    def reveal_share(self, index: int) -> bytes:  # type: ignore[explicit-override]  # typing.override is 3.12
+    @override
+    def reveal_share(self, index: int) -> bytes:
         """Return share `index` and record it, because it is public from now on."""
         return self.tape.call(bytes, lambda: self.shares[index])
 

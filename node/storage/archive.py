@@ -12,6 +12,8 @@ import zlib
 from collections.abc import Callable
 from pathlib import Path
 
+from typing_extensions import override
+
 from node import system
 from node.storage.files import open_regular
 
@@ -42,7 +44,8 @@ class _LimitedReader(io.BufferedReader):
     the list can take.
     """
 
-    def read(self, size: int | None = -1, /) -> bytes:  # type: ignore[explicit-override]
+    @override
+    def read(self, size: int | None = -1, /) -> bytes:
         if size is not None and size > INDEX_BYTES_MAX:
             raise ArchiveError(
                 f"its list of files has {size:,} bytes, but the limit is {INDEX_BYTES_MAX:,}"

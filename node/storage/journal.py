@@ -5,15 +5,13 @@ therefore waits only for the log. A later checkpoint moves many log entries into
 commit. Every read checkpoints first, so it sees all records.
 """
 
-# mypy: disable-error-code="explicit-override"
-# `typing.override` needs Python 3.12.
-
 from collections.abc import Sequence
 from contextlib import suppress
 from errno import ENOSPC
 from pathlib import Path
 
 from msgspec import Raw, msgpack
+from typing_extensions import override
 
 from consensus.encoding import decode_as
 from consensus.protocol.effects import (
@@ -96,6 +94,7 @@ class NodeJournal(NodeStore):
             super().close()
             raise
 
+    @override
     def append(self, records: Sequence[LogRecord]) -> None:
         """Write the records atomically and durably, through the log if possible.
 
@@ -131,6 +130,7 @@ class NodeJournal(NodeStore):
         self.raise_watermark(records)
         return True
 
+    @override
     def checkpoint(self) -> None:
         """Move all write-ahead log entries into the SQLite store. Raises `OperatorError`."""
         records, self._unapplied = _drop_obsolete(self._unapplied), []
@@ -139,6 +139,7 @@ class NodeJournal(NodeStore):
             self._manifest.position += 1
             super().append(records)
 
+    @override
     def close(self) -> None:
         """Checkpoint and close the journal. If the checkpoint fails, the log keeps the records."""
         with suppress(OperatorError):

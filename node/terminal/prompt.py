@@ -22,6 +22,7 @@ from prompt_toolkit.document import Document
 from prompt_toolkit.filters import Condition
 from prompt_toolkit.key_binding import KeyBindings
 from prompt_toolkit.renderer import CPR_Support
+from typing_extensions import override
 
 from node.system import is_terminal, suspend_job
 from node.terminal.completion import Complete
@@ -87,9 +88,8 @@ class _Completer(Completer):
     def __init__(self, complete: Complete) -> None:
         self._complete = complete
 
-    def get_completions(  # type: ignore[explicit-override]  # typing.override is 3.12
-        self, document: Document, _event: object
-    ) -> Iterator[Completion]:
+    @override
+    def get_completions(self, document: Document, _event: object) -> Iterator[Completion]:
         typed = document.text_before_cursor.lstrip()
         return (Completion(line, -len(typed)) for line in self._complete(typed))
 

@@ -20,6 +20,7 @@ from weakref import WeakValueDictionary
 
 import trio
 from msgspec.structs import replace
+from typing_extensions import override
 
 from consensus.crypto.signing import key_id
 from node.clock import monotonic_ms
@@ -71,7 +72,8 @@ class Guest(Visitor, frozen=True, kw_only=True):
     address: str
     is_remote: bool
 
-    def viewer(self, key: str) -> bytes:  # type: ignore[explicit-override]  # typing.override is 3.12
+    @override
+    def viewer(self, key: str) -> bytes:
         """Decode the hexadecimal identity key that a guest claims, or return `ANONYMOUS`.
 
         The result is never the empty key, which would select the owner's view.
@@ -81,11 +83,13 @@ class Guest(Visitor, frozen=True, kw_only=True):
                 return identity
         return ANONYMOUS
 
-    def slow_request_turn(self) -> AbstractAsyncContextManager[None]:  # type: ignore[explicit-override]  # typing.override is 3.12
+    @override
+    def slow_request_turn(self) -> AbstractAsyncContextManager[None]:
         """Return a context that lets only one guest at a time run an expensive request."""
         return self.server.slow_request_turn(self.address)
 
-    async def game_report(self, _result: str) -> GameReport:  # type: ignore[explicit-override]  # typing.override is 3.12
+    @override
+    async def game_report(self, _result: str) -> GameReport:
         """Return the current game's report, whichever game was asked for: guests see no other."""
         return await self.server.game_report(self.address)
 
@@ -116,7 +120,8 @@ class GuestServer(BaseServer):
         self._address_locks: WeakValueDictionary[str, trio.Lock] = WeakValueDictionary()
 
     @property
-    def feed(self) -> TableFeed:  # type: ignore[explicit-override]  # typing.override is 3.12
+    @override
+    def feed(self) -> TableFeed:
         """The feed of the node's table."""
         return self._feed
 
@@ -320,7 +325,8 @@ class GuestServer(BaseServer):
         member = membership.members[slot]
         return member.identity == key and bool(member.guest) and not member.removed
 
-    def visitor(self, request: HttpRequest) -> Guest:  # type: ignore[explicit-override]  # typing.override is 3.12
+    @override
+    def visitor(self, request: HttpRequest) -> Guest:
         """Return the guest who makes a request.
 
         Before the game starts, this raises `OperatorError` for any request except those that show
@@ -335,7 +341,8 @@ class GuestServer(BaseServer):
             server=self, address=request.address, is_remote=request.is_remote,
         )  # fmt: skip
 
-    def allows_origin(self, origin: str) -> bool:  # type: ignore[explicit-override]  # typing.override is 3.12
+    @override
+    def allows_origin(self, origin: str) -> bool:
         """Accept pages from an IP address on the local network, so that guests can fail over.
 
         Any local address is accepted, because the guest may have loaded the page from a computer

@@ -11,6 +11,7 @@ from prometheus_client import generate_latest
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 from prometheus_client.exposition import CONTENT_TYPE_PLAIN_0_0_4
 from prometheus_client.registry import Collector
+from typing_extensions import override
 
 from node.clock import monotonic_ms
 from node.control.control import NodeAccess
@@ -117,7 +118,8 @@ class _Snapshot(Collector):
     def __init__(self, status: dict[str, Any]) -> None:
         self._status = status
 
-    def collect(self) -> Iterator[Metric]:  # type: ignore[explicit-override]  # typing.override is 3.12
+    @override
+    def collect(self) -> Iterator[Metric]:
         status = self._status
         for name, text in COUNTERS.items():
             yield CounterMetricFamily(f"bitcraps_{name}", text, value=status[name])

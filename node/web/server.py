@@ -10,6 +10,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 
 import trio
+from typing_extensions import override
 
 from node.clock import monotonic_ms, wall_clock_ms
 from node.control.api import Callers, Route
@@ -88,7 +89,8 @@ class OwnerServer(BaseServer):
         self._secret, self._owner = token, owner
 
     @property
-    def feed(self) -> TableFeed:  # type: ignore[explicit-override]  # typing.override is 3.12
+    @override
+    def feed(self) -> TableFeed:
         """The feed of the table that the page shows."""
         return self._owner().feed
 
@@ -103,7 +105,8 @@ class OwnerServer(BaseServer):
         )
         await trio.serve_listeners(server.handle, [listener])
 
-    async def handle_api(self, request: HttpRequest) -> Response | EventStream:  # type: ignore[explicit-override]  # typing.override is 3.12
+    @override
+    async def handle_api(self, request: HttpRequest) -> Response | EventStream:
         """Serve an API route, and answer an unexpected exception with an error response.
 
         Simply closing the connection would mislead the player, because the web page would then
@@ -116,11 +119,13 @@ class OwnerServer(BaseServer):
             text = f"{UNEXPECTED_ERROR}: the details are in {self._owner().app.value.log_file}"
             return error_response(ErrorCode.INTERNAL, text)
 
-    def allows_origin(self, _origin: str) -> bool:  # type: ignore[explicit-override]  # typing.override is 3.12
+    @override
+    def allows_origin(self, _origin: str) -> bool:
         """Reject all cross-origin requests: no other site may use the owner's seat."""
         return False
 
-    def visitor(self, request: HttpRequest) -> Visitor:  # type: ignore[explicit-override]  # typing.override is 3.12
+    @override
+    def visitor(self, request: HttpRequest) -> Visitor:
         """Return the owner. Raises `OperatorError` unless the request has the bearer token."""
         if self._has_token(request):
             return self._owner()

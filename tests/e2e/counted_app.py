@@ -13,6 +13,7 @@ from typing import Any
 import psutil
 import trio
 import zeroconf
+from typing_extensions import override
 
 from node.__main__ import main
 from node.app import demo_table, home, nearby
@@ -27,10 +28,12 @@ class Probe(trio.abc.Instrument):
     def __init__(self) -> None:
         self._tasks = self._mdns_starts = 0
 
-    def task_spawned(self, task: trio.lowlevel.Task) -> None:  # type: ignore[explicit-override]  # typing.override is 3.12
+    @override
+    def task_spawned(self, task: trio.lowlevel.Task) -> None:
         self._tasks += 1
 
-    def task_exited(self, task: trio.lowlevel.Task) -> None:  # type: ignore[explicit-override]  # typing.override is 3.12
+    @override
+    def task_exited(self, task: trio.lowlevel.Task) -> None:
         self._tasks -= 1
 
     def open_zeroconf_on_loopback(self) -> zeroconf.Zeroconf:

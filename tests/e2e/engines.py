@@ -20,6 +20,7 @@ from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 
 import wsproto
+from typing_extensions import override
 from wsproto import events
 
 from bench.servers import LOOPBACK, accepts_tcp
@@ -131,7 +132,6 @@ class Tab(ABC):
         self.perform({"type": "key", "id": "keyboard", "actions": actions})
 
 
-# The `explicit-override` errors below are ignored, because typing.override needs Python 3.12.
 class FirefoxTab(Tab):
     """A tab that is driven by https://www.w3.org/TR/webdriver-bidi/."""
 
@@ -163,14 +163,17 @@ class FirefoxTab(Tab):
         assert reply["type"] == "success", reply
         return reply["result"]
 
-    def goto(self, url: str) -> None:  # type: ignore[explicit-override]
+    @override
+    def goto(self, url: str) -> None:
         self._call("browsingContext.navigate", context=self._context, url=url, wait="interactive")
 
-    def resize(self, width: int, height: int) -> None:  # type: ignore[explicit-override]
+    @override
+    def resize(self, width: int, height: int) -> None:
         size = {"width": width, "height": height}
         self._call("browsingContext.setViewport", context=self._context, viewport=size)
 
-    def run(self, expression: str) -> str:  # type: ignore[explicit-override]
+    @override
+    def run(self, expression: str) -> str:
         target = {"context": self._context}
         reply = self._call(
             "script.evaluate", expression=expression, target=target, awaitPromise=False
@@ -178,7 +181,8 @@ class FirefoxTab(Tab):
         assert reply["type"] == "success", reply
         return str(reply["result"]["value"])
 
-    def perform(self, source: Mapping[str, object]) -> None:  # type: ignore[explicit-override]
+    @override
+    def perform(self, source: Mapping[str, object]) -> None:
         self._call("input.performActions", context=self._context, actions=[source])
 
 
@@ -203,19 +207,23 @@ class WebKitTab(Tab):
             error.add_note(error.read().decode())
             raise
 
-    def goto(self, url: str) -> None:  # type: ignore[explicit-override]
+    @override
+    def goto(self, url: str) -> None:
         # A script fails if its page is unloaded. The blank page tells the new page from the old.
         for target, title in ("about:blank", ""), (url, "BitCraps"):
             self._call("/url", {"url": target})
             wait_until(lambda: self._call("/title") == title)  # noqa: B023
 
-    def resize(self, width: int, height: int) -> None:  # type: ignore[explicit-override]
+    @override
+    def resize(self, width: int, height: int) -> None:
         self._call("/window/rect", {"width": width, "height": height + WEBKIT_TOOLBAR_PIXELS})
 
-    def run(self, expression: str) -> str:  # type: ignore[explicit-override]
+    @override
+    def run(self, expression: str) -> str:
         return str(self._call("/execute/sync", {"script": f"return {expression}", "args": []}))
 
-    def perform(self, source: Mapping[str, object]) -> None:  # type: ignore[explicit-override]
+    @override
+    def perform(self, source: Mapping[str, object]) -> None:
         self._call("/actions", {"actions": [source]})
 
 

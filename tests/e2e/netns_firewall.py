@@ -15,6 +15,7 @@ from pathlib import Path
 
 import msgspec
 from playwright.sync_api import Browser, Page, expect, sync_playwright
+from typing_extensions import override
 
 from bench.browser import CHROMIUM, CHROMIUM_ARGS
 from bench.homes import ip, new_namespace, run_in_namespace
@@ -45,7 +46,8 @@ class Laptop(App):
             config.write(f'relays = ["{relay.url}"]\n')
         super().__init__(data_dir)
 
-    def spawn(self, *options: str) -> subprocess.Popen[str]:  # type: ignore[explicit-override]  # typing.override is 3.12
+    @override
+    def spawn(self, *options: str) -> subprocess.Popen[str]:
         with socket.create_server(("127.0.0.1", 0)) as page:
             script = sys.executable, "-m", "tests.node.web.netns_app", str(page.fileno())
             return subprocess.Popen(

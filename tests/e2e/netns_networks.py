@@ -17,6 +17,7 @@ from urllib.request import ProxyHandler, build_opener, install_opener
 import pytest
 import trio
 from playwright.sync_api import Page, expect, sync_playwright
+from typing_extensions import override
 
 from bench.browser import CHROMIUM, CHROMIUM_ARGS
 from bench.homes import TIMEOUT_SECONDS, ip, run_in_namespace
@@ -51,7 +52,8 @@ PASSWORD = "hunter2"
 class NamedAuthority(Authority):
     """Issues every certificate for `NAME`."""
 
-    def issue(self, host: str) -> tuple[Path, Path]:  # type: ignore[explicit-override]
+    @override
+    def issue(self, host: str) -> tuple[Path, Path]:
         return super().issue(NAME)
 
 

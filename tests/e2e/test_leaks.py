@@ -15,6 +15,7 @@ from urllib.parse import urlsplit
 from urllib.request import Request, urlopen
 
 import pytest
+from typing_extensions import override
 
 from bench.servers import LOOPBACK, Server, running_mosquitto, unused_port
 from tests.node.processes import ROOT
@@ -29,7 +30,8 @@ Rounds = Generator[None, None, None]
 class CountedApp(App):
     """An app that reports its resources. See `counted_app.py`."""
 
-    def spawn(self, *options: str) -> subprocess.Popen[str]:  # type: ignore[explicit-override]  # typing.override is 3.12
+    @override
+    def spawn(self, *options: str) -> subprocess.Popen[str]:
         return subprocess.Popen(
             [sys.executable, "-m", "tests.e2e.counted_app", "app", *options],
             cwd=ROOT,

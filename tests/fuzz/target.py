@@ -18,6 +18,7 @@ import pytest
 import trio
 from msgspec import msgpack
 from trio.testing import MockClock
+from typing_extensions import override
 
 from netsim.model.host import WALL_MS_START
 from node.network import upnp
@@ -70,16 +71,19 @@ class _ErrorLog(logging.Handler):
         super().__init__()
         self.errors: list[BaseException] = []
 
-    def emit(self, record: logging.LogRecord) -> None:  # type: ignore[explicit-override]
+    @override
+    def emit(self, record: logging.LogRecord) -> None:
         if record.exc_info and record.exc_info[1]:
             self.errors.append(record.exc_info[1])
 
 
 class _NoDns(trio.abc.HostnameResolver):
-    async def getaddrinfo(self, host: Any, port: Any, family: int, kind: int, *_: Any) -> Any:  # type: ignore[explicit-override,override]
+    @override
+    async def getaddrinfo(self, host: Any, port: Any, family: int, kind: int, *_: Any) -> Any:  # type: ignore[override]
         return socket.getaddrinfo(host, port, family, kind, flags=socket.AI_NUMERICHOST)
 
-    async def getnameinfo(self, *_: Any) -> Any:  # type: ignore[explicit-override]
+    @override
+    async def getnameinfo(self, *_: Any) -> Any:
         raise socket.gaierror
 
 

@@ -9,14 +9,13 @@ Some functions drop or filter their input without an error, which looks like any
 an `and` that a filter stores in a variable named `is_...`.
 """
 
-# mypy: disable-error-code="explicit-override"
-# `typing.override` needs Python 3.12.
-
 import ast
 from collections.abc import Collection, Sequence
 from copy import deepcopy
 from dataclasses import dataclass, field
 from typing import TypeVar
+
+from typing_extensions import override
 
 Value = TypeVar("Value")
 
@@ -75,12 +74,14 @@ class _Instrumenter(ast.NodeTransformer):
     def _is_in_filter(self) -> bool:
         return bool(self._scope) and self._scope[-1] in self._filters
 
+    @override
     def visit_ClassDef(self, node: ast.ClassDef) -> ast.AST:
         self._scope.append(node.name)
         self.generic_visit(node)
         self._scope.pop()
         return node
 
+    @override
     def visit_FunctionDef(self, node: ast.FunctionDef | ast.AsyncFunctionDef) -> ast.AST:
         self._scope.append(node.name)
         self._returns_bool.append(isinstance(node.returns, ast.Name) and node.returns.id == "bool")
@@ -89,9 +90,11 @@ class _Instrumenter(ast.NodeTransformer):
         self._scope.pop()
         return node
 
+    @override
     def visit_AsyncFunctionDef(self, node: ast.AsyncFunctionDef) -> ast.AST:
         return self.visit_FunctionDef(node)
 
+    @override
     def visit_If(self, node: ast.If) -> ast.AST:
         self.generic_visit(node)
         if not node.orelse and _is_rejecting_branch(node.body, node.test):
@@ -102,6 +105,7 @@ class _Instrumenter(ast.NodeTransformer):
             node.test = self._split(node.test, rejects=rejects)
         return node
 
+    @override
     def visit_IfExp(self, node: ast.IfExp) -> ast.AST:
         self.generic_visit(node)
         if self._is_in_filter:
@@ -109,6 +113,7 @@ class _Instrumenter(ast.NodeTransformer):
             node.test = self._split(node.test, rejects=rejects)
         return node
 
+    @override
     def visit_Assign(self, node: ast.Assign) -> ast.AST:
         self.generic_visit(node)
         match node.targets, node.value:
@@ -119,12 +124,14 @@ class _Instrumenter(ast.NodeTransformer):
                 pass
         return node
 
+    @override
     def visit_comprehension(self, node: ast.comprehension) -> ast.AST:
         self.generic_visit(node)
         if self._is_in_filter:
             node.ifs = [self._split(test, rejects=False) for test in node.ifs]
         return node
 
+    @override
     def visit_match_case(self, node: ast.match_case) -> ast.AST:
         self.generic_visit(node)
         if self._is_in_filter and node.guard is not None:
@@ -132,6 +139,7 @@ class _Instrumenter(ast.NodeTransformer):
             node.guard = self._split(node.guard, rejects=leaves)
         return node
 
+    @override
     def visit_Return(self, node: ast.Return) -> ast.AST:
         self.generic_visit(node)
         match node.value:
@@ -175,6 +183,7 @@ class _Instrumenter(ast.NodeTransformer):
 class _Unwrapper(ast.NodeTransformer):
     """Removes the probe calls from a condition that contains other checks."""
 
+    @override
     def visit_Call(self, node: ast.Call) -> ast.AST:
         self.generic_visit(node)
         return node.args[1] if ast.unparse(node.func).startswith("_probe.") else node

@@ -4,9 +4,6 @@ Only a test in which a check fires can kill its mutant. Each test therefore runs
 code. A forked child then reruns it for each check that fired and whose mutant is still alive.
 """
 
-# mypy: disable-error-code="explicit-override"
-# `typing.override` needs Python 3.12.
-
 import functools
 import hashlib
 import json
@@ -25,6 +22,7 @@ from types import CodeType, ModuleType
 import pytest
 from _pytest.runner import runtestprotocol
 from hypothesis import Phase, settings
+from typing_extensions import override
 
 from tests.mutation.checks import Probe
 from tests.mutation.targets import FILTERS, ROOT, instrument_module
@@ -104,10 +102,12 @@ class _InstrumentingLoader(SourceFileLoader):
         # The type stubs require the method `load_module`, which Python 3.15 has removed.
         return spec_from_file_location(name, ROOT / path, loader=loader)  # type: ignore[arg-type, unused-ignore]
 
+    @override
     def get_code(self, fullname: str) -> CodeType:
         tree, _ = instrument_module(fullname.replace(".", "/") + ".py")
         return compile(tree, self.path, "exec", dont_inherit=True)
 
+    @override
     def exec_module(self, module: ModuleType) -> None:
         vars(module)["_probe"] = _PROBE
         super().exec_module(module)

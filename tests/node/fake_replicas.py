@@ -5,6 +5,8 @@ from collections.abc import Sequence
 from types import SimpleNamespace
 from typing import Any, TypeAlias
 
+from typing_extensions import override
+
 from consensus.encoding import encode
 from consensus.protocol.effects import LogRecord, Now
 from node.game.params import GameParams
@@ -52,7 +54,8 @@ class FailingJournal(ListJournal):
         super().__init__()
         self.error = error
 
-    def append(self, records: Sequence[LogRecord]) -> None:  # type: ignore[explicit-override]  # typing.override is 3.12
+    @override
+    def append(self, records: Sequence[LogRecord]) -> None:
         raise self.error
 
 

@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 import trio
+from typing_extensions import override
 
 from node.control.control_socket import open_control
 from node.control.requests import CloseTable
@@ -24,14 +25,14 @@ from tests.fork_server import QuickPopen, run_module
 class Process(QuickPopen):
     """Subprocess that is killed if its `with` block raises, so a failed test cannot hang."""
 
-    def __exit__(  # type: ignore[explicit-override]  # typing.override is 3.12
-        self, exc_type: type[BaseException] | None, *rest: Any
-    ) -> None:
+    @override
+    def __exit__(self, exc_type: type[BaseException] | None, *rest: Any) -> None:
         if exc_type is not None:
             self.kill()
         super().__exit__(exc_type, *rest)
 
-    def terminate(self) -> None:  # type: ignore[explicit-override]
+    @override
+    def terminate(self) -> None:
         """Ask the process to stop.
 
         Windows has no SIGTERM and would kill it, so a node is stopped through its control socket.

@@ -21,6 +21,7 @@ from hypothesis.stateful import (
     run_state_machine_as_test,
 )
 from msgspec.structs import replace
+from typing_extensions import override
 
 from netsim.model.determinism import determinism_guard
 from netsim.model.distributions import ClockJump, Duration, DurationDistribution, Window
@@ -255,7 +256,8 @@ class TableMachine(RuleBasedStateMachine):
         assert self.scenario.seed is not None, "start() sets the seed"
         raise ViolationFoundError(violation.text, self.scenario, self.scenario.seed)
 
-    def teardown(self) -> None:  # type: ignore[explicit-override]  # typing.override is 3.12
+    @override
+    def teardown(self) -> None:
         """Heal all faults and check that all nodes converge on the same state."""
         if self.run is None or self.has_failed:
             return

@@ -13,6 +13,8 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from random import Random
 
+from typing_extensions import override
+
 from consensus.protocol.effects import Send
 from consensus.protocol.messages import FrameType
 from netsim.byzantine.consensus_attacks import Adversary, HonestStrategy
@@ -49,7 +51,8 @@ class CorruptingPeer(Adversary):
         """Wrap the honest node from the adversary context `seat`."""
         super().__init__(seat, HonestStrategy(), Random(0))
 
-    def _apply_strategy(self, effects: Sequence[object]) -> list[object]:  # type: ignore[explicit-override]  # typing.override is 3.12
+    @override
+    def _apply_strategy(self, effects: Sequence[object]) -> list[object]:
         return [
             Send(effect.to, effect.frame[:-9] + bytes((effect.frame[-9] ^ 1,)) + effect.frame[-8:])
             if isinstance(effect, Send) and effect.frame[0] in SYNC_RESPONSES

@@ -8,15 +8,13 @@ The checks are those of `tests/stress/crash_recovery.py`, which injects the same
 points. `tests/stress/continue_crashes.py` covers the move to the next table.
 """
 
-# mypy: disable-error-code="explicit-override"
-# `typing.override` requires Python 3.12.
-
 from collections import Counter
 from collections.abc import Callable, Mapping
 from itertools import count
 from pathlib import Path
 
 import trio
+from typing_extensions import override
 
 from netsim.checkers.invariants import InvariantViolationError
 from netsim.tiers.process import ManagedNode
@@ -98,10 +96,12 @@ class CrashPointRun(CrashRecoveryRun):
         self._on_sweep = on_sweep
         self._first_sweep, *self._later_sweeps = sweeps
 
+    @override
     async def _boot(self, node: ManagedNode) -> None:
         await self._sweep(node, self._first_sweep)
         await super()._boot(node)
 
+    @override
     async def _inject_planned_faults(self) -> None:
         for calls in self._later_sweeps:
             await self._sweep(self._nodes[0], calls)

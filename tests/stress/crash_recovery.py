@@ -11,9 +11,6 @@ An accepted bet stays in its block (PROTOCOL 9.1). A node that has just crashed 
 that this block is final, so the test restarts the node before it looks for the bet.
 """
 
-# mypy: disable-error-code="explicit-override"
-# `typing.override` requires Python 3.12.
-
 import itertools
 import os
 import re
@@ -28,6 +25,7 @@ from random import Random
 from typing import Literal, NamedTuple, TypeAlias
 
 import trio
+from typing_extensions import override
 
 from bench.data_dirs import create_played_data_dir
 from consensus.crypto.signing import parse_envelope
@@ -173,13 +171,16 @@ class CrashRecoveryRun(ProcessTierRun):
     # Overrides of the process tier. Here each node has a standby process that takes over after a
     # kill.
 
+    @override
     def _build_argv(self, index: int) -> tuple[str, ...]:
         return (*super()._build_argv(index), "--standby")
 
+    @override
     def _check_alive(self, node: ManagedNode) -> None:
         """Do nothing: processes die on purpose here, and `_wait_for_recovery` checks the nodes."""
 
     @asynccontextmanager
+    @override
     async def _stop_nodes_on_exit(self) -> AsyncIterator[None]:
         try:
             async with open_fork_server() as self._fork_server, super()._stop_nodes_on_exit():
@@ -190,6 +191,7 @@ class CrashRecoveryRun(ProcessTierRun):
             for node in self._nodes:
                 _kill_all(node)
 
+    @override
     async def _heal_and_check_liveness(self) -> None:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._place_bets)
@@ -203,6 +205,7 @@ class CrashRecoveryRun(ProcessTierRun):
             await self._inject_planned_fault(fault)
             self.fault_counts[fault.kind] += 1
 
+    @override
     async def _verify_stores(self) -> None:
         await super()._verify_stores()
         for node in self._nodes:

@@ -12,6 +12,7 @@ import trio
 import trio.testing
 from msgspec.structs import replace
 from trio.testing import MockClock
+from typing_extensions import override
 
 from node.storage.keystore import Keys
 from tests.transport.links import (
@@ -526,13 +527,16 @@ class SlowStream(trio.abc.SendStream):
     def __init__(self, stream: trio.abc.SendStream) -> None:
         self._stream = stream
 
-    async def wait_send_all_might_not_block(self) -> None:  # type: ignore[explicit-override]  # typing.override is 3.12
+    @override
+    async def wait_send_all_might_not_block(self) -> None:
         await self._stream.wait_send_all_might_not_block()
 
-    async def aclose(self) -> None:  # type: ignore[explicit-override]  # typing.override is 3.12
+    @override
+    async def aclose(self) -> None:
         await self._stream.aclose()
 
-    async def send_all(self, data: bytes | bytearray | memoryview) -> None:  # type: ignore[explicit-override]  # typing.override is 3.12
+    @override
+    async def send_all(self, data: bytes | bytearray | memoryview) -> None:
         for start in range(0, len(data), 2 * self.bytes_per_second):
             piece = data[start : start + 2 * self.bytes_per_second]
             await trio.sleep(len(piece) / self.bytes_per_second)

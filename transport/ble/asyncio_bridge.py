@@ -11,6 +11,7 @@ from collections.abc import Awaitable, Callable, Hashable
 from contextlib import suppress
 
 import trio
+from typing_extensions import override
 
 from transport.asyncio_thread import AsyncioThread
 from transport.base import MonitoredPath, PathInfo
@@ -231,7 +232,8 @@ class ChunkStream(trio.abc.AsyncResource, MonitoredPath):
         self._transmit()
         return True
 
-    async def aclose(self) -> None:  # type: ignore[explicit-override]  # typing.override is 3.12
+    @override
+    async def aclose(self) -> None:
         """Close without waiting. Buffered data is still sent in the background for up to 2 s."""
         if not self._is_closed:
             self._is_closed = True

@@ -10,6 +10,8 @@ from dataclasses import dataclass, field
 from typing import Protocol
 from urllib.parse import unquote, urlsplit
 
+from typing_extensions import override
+
 from transport.base import Address, parse_address
 
 BROKERS_MAX = 4
@@ -55,7 +57,8 @@ class BrokerUrl:
         address = str(Address(self.host, self.port))
         return address.removesuffix(":443" if self.is_secure else ":80")
 
-    def __str__(self) -> str:  # type: ignore[explicit-override]  # typing.override is 3.12
+    @override
+    def __str__(self) -> str:
         path = "" if self.path == "/" else self.path
         return f"{'wss' if self.is_secure else 'ws'}://{self.authority}{path}"
 

@@ -17,6 +17,7 @@ from dataclasses import dataclass, field
 from functools import partial
 
 import trio
+from typing_extensions import override
 
 from transport import features
 from transport.base import PACKED_ADDRESS_BYTES, Address, PathInfo, pack_address
@@ -183,7 +184,8 @@ class DatagramStream(trio.abc.AsyncResource):
         self._transmit(trio.current_time())
         return True
 
-    async def aclose(self) -> None:  # type: ignore[explicit-override]  # typing.override is 3.12
+    @override
+    async def aclose(self) -> None:
         """Close without waiting. Buffered data is still sent in the background for up to 5 s."""
         if not self._is_closed:
             self._is_closed = True

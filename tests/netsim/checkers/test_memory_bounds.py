@@ -1,8 +1,5 @@
 """Memory bounds: a node's memory use does not grow with the traffic from one peer."""
 
-# mypy: disable-error-code="explicit-override"
-# typing.override requires Python 3.12.
-
 from collections import deque
 from collections.abc import Iterable, Iterator
 from random import Random
@@ -10,6 +7,7 @@ from typing import Any
 
 import msgspec
 import pytest
+from typing_extensions import override
 
 from consensus.protocol.effects import Send
 from netsim.byzantine.consensus_attacks import Adversary
@@ -67,6 +65,7 @@ def count_objects(replica: Replica) -> int:
 class ScriptedFlooder(MemoryFlooder):
     """A memory flooder that sends nothing by itself, so that the test controls its frames."""
 
+    @override
     def on_receive(self, adversary: Adversary, sender: int, data: bytes) -> Iterable[Send[PeerId]]:
         return ()
 

@@ -1,13 +1,11 @@
 """Fake signatures behave like Ed25519 signatures, and Byzantine nodes cannot forge them."""
 
-# mypy: disable-error-code="explicit-override"
-# typing.override requires Python 3.12.
-
 from collections.abc import Iterable
 from itertools import pairwise
 
 import pytest
 from msgspec.structs import replace
+from typing_extensions import override
 
 import netsim.byzantine.strategies
 import netsim.cluster.craps_cluster
@@ -92,6 +90,7 @@ class _DualKey(FakeSigningKey):
         super().__init__(seed)
         self._real, self._scheme = SigningKey(seed), scheme
 
+    @override
     def sign(self, message: bytes) -> bytes:
         tag = super().sign(message)
         self._scheme.real[tag] = self._real.sign(message)
@@ -111,11 +110,13 @@ class CheckedSignatures(FakeSignatureScheme):
         self.verdicts = {True: 0, False: 0}
         CheckedSignatures.latest = self
 
+    @override
     def make(self, seed: bytes) -> FakeSigningKey:
         super().make(seed)
         # the signer gets this key; verification uses the plain fake key
         return _DualKey(seed, self)
 
+    @override
     def verify(self, key: PublicKey, message: bytes, signature: bytes, /) -> bool:
         was_signed = (key, message) in self.signed
         verdict = super().verify(key, message, signature)
@@ -131,6 +132,7 @@ class SignatureForger(HonestStrategy):
     def __init__(self) -> None:
         self._envelopes: list[bytes] = []
 
+    @override
     def on_receive(self, adversary: Adversary, sender: int, data: bytes) -> Iterable[Send[PeerId]]:
         if data[0] not in {FrameType.VOTE, FrameType.ACTION, FrameType.REVEAL}:
             return

@@ -1,6 +1,7 @@
 """If a game's rules fail during a payout, its bets are refunded and play continues."""
 
 import pytest
+from typing_extensions import override
 
 from node.game.operations import PlaceBet, Ready, Roll
 from node.game.receipts import RollResult
@@ -17,10 +18,8 @@ class FaultyGame(TinyGame):
     def __init__(self, fault: str) -> None:
         self.fault = fault
 
-    # The ignores are needed because `typing.override` requires Python 3.12.
-    def settle(  # type: ignore[explicit-override]
-        self, board: Board, bets: Bets, outcome: int
-    ) -> tuple[Settlement, ...]:
+    @override
+    def settle(self, board: Board, bets: Bets, outcome: int) -> tuple[Settlement, ...]:
         rows = super().settle(board, bets, outcome)
         if outcome == 5 and self.fault == "raises" and BetKey(SIDE, 0) in bets:
             raise KeyError("side")
@@ -33,9 +32,8 @@ class FaultyGame(TinyGame):
             )
         return rows
 
-    def advance(  # type: ignore[explicit-override]
-        self, board: Board, outcome: int
-    ) -> tuple[Board, bool]:
+    @override
+    def advance(self, board: Board, outcome: int) -> tuple[Board, bool]:
         assert outcome != 5 or self.fault != "fails to advance", "no such board"
         return super().advance(board, outcome)
 

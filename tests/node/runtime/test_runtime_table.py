@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 import trio
+from typing_extensions import override
 
 from bench import runtimes
 from consensus.crypto.signing import key_id
@@ -96,7 +97,8 @@ class FullMember(MemberNode):
 
     node: Node
 
-    async def run(  # type: ignore[explicit-override]  # typing.override is 3.12
+    @override
+    async def run(
         self, task_status: "trio.TaskStatus[list[Address]]" = trio.TASK_STATUS_IGNORED
     ) -> None:
         config = Config(nickname="player", listen=self.address)

@@ -8,6 +8,8 @@ from functools import partial
 from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
+from typing_extensions import override
+
 from bench.servers import LOOPBACK, Authority
 from node.web.site import write_site
 
@@ -15,7 +17,8 @@ from node.web.site import write_site
 class FileHandler(SimpleHTTPRequestHandler):
     protocol_version = "HTTP/1.1"  # Otherwise each file costs two TLS handshakes.
 
-    def handle(self) -> None:  # type: ignore[explicit-override]  # typing.override is 3.12
+    @override
+    def handle(self) -> None:
         with suppress(OSError):  # Chromium rejects the certificate once before it accepts it.
             super().handle()
 

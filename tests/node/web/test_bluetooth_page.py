@@ -16,6 +16,7 @@ from pathlib import Path
 import pytest
 import trio
 from playwright.sync_api import Browser, Locator, Page, expect
+from typing_extensions import override
 
 pytest.importorskip("dbus_fast", reason="BlueZ exists only on Linux")
 
@@ -44,7 +45,8 @@ class OfflineApp(App):
             create_player(data_dir, data_dir.name)
         super().__init__(data_dir)
 
-    def spawn(self, *options: str) -> subprocess.Popen[str]:  # type: ignore[explicit-override]  # typing.override is 3.12
+    @override
+    def spawn(self, *options: str) -> subprocess.Popen[str]:
         with socket.create_server(("127.0.0.1", 0)) as page:
             script = sys.executable, "-m", "tests.node.web.netns_app", str(page.fileno())
             return subprocess.Popen(

@@ -5,6 +5,7 @@ from fractions import Fraction
 from functools import cache
 
 import pytest
+from typing_extensions import override
 
 from consensus.encoding import encode
 from node.game.craps.bets import KIND_NAMES, CrapsBet
@@ -344,9 +345,8 @@ def test_disabled_bets_are_left_out_of_the_odds_table_and_the_house_edge_check()
 class UnfoldedRules(CrapsRules):
     """Craps rules that do not merge boards that mirror each other, such as 4 and 10."""
 
-    def visible_board(  # type: ignore[explicit-override]  # typing.override is 3.12
-        self, board: Board, keys: Sequence[BetKey]
-    ) -> Board:
+    @override
+    def visible_board(self, board: Board, keys: Sequence[BetKey]) -> Board:
         return project_board(
             board, tuple(map(max, (0,) * SIZE, (0,) * SIZE, *map(board_caps, keys)))
         )
