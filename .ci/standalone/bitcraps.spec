@@ -16,7 +16,7 @@ WINDOWS_LIBRARIES = ("api-ms-win-", "ucrtbase")  # Part of every Windows that Py
 
 work = Path(workpath)
 dependencies = contents.find_dependencies()
-# The cache of replays tells builds apart by their source files, of which the file has only a few.
+# The cache of replays tells builds apart by their source files, which the file does not have.
 build_id = work / "build_id.py"
 build_id.write_text(f"# {contents.hash_sources()}\n")
 
@@ -27,7 +27,6 @@ analysis = Analysis(
     hiddenimports=contents.hidden_imports(dependencies),
     excludes=contents.excluded_modules(dependencies),
     datas=[*contents.data_files(), *copy_metadata("bitcraps"), (str(build_id), "node")],
-    module_collection_mode={"node.cli": "pyz+py"},  # `--help` reads these source files.
     runtime_hooks=sys.argv[1:],
 )
 binaries = [entry for entry in analysis.binaries if not entry[0].lower().startswith(WINDOWS_LIBRARIES)]

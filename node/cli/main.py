@@ -11,7 +11,6 @@ Every error is one line on standard error that names the offending value and the
 from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 from importlib import import_module
-from pathlib import Path
 
 import click
 from typing_extensions import override
@@ -27,31 +26,44 @@ _CHECKING_COMMANDS = frozenset({"log", "prove", "verify"})
 """Commands whose exit code 2 means "inconclusive", so that usage errors need another code."""
 COMMAND_GROUPS: Mapping[str, Mapping[str, str]] = {
     "Playing": {
-        "app": "app", "demo": "demo", "host": "lobby", "join": "lobby", "play": "play",
-        "status": "status", "standings": "standings",
+        "app": "Open the app in your browser. This is what plain `bitcraps` does.",
+        "demo": "Try the game against bots, or watch bots play.",
+        "host": "Open a table and print an invite for the other players.",
+        "join": "Join a table with an INVITE, or find one nearby.",
+        "play": "Play in the terminal, starting your node if necessary.",
+        "status": "Show the table, the chip counts and your node's status.",
+        "standings": "Show who is winning, in this game and in all games.",
     },
-    "Setting up": {"init": "init", "tables": "tables", "site": "site"},
-    "Rules, odds and strategies": {"rules": "rules", "odds": "odds", "simulate": "simulate"},
-    "Verifying results": {"fairness": "fairness", "verify": "proofs", "prove": "proofs"},
-    "Running and debugging a node": {"run": "play", "doctor": "doctor", "log": "log"},
-}  # fmt: skip
-"""The sections of `bitcraps --help`, by title.
+    "Setting up": {
+        "init": "Create your player with a passphrase or other settings.",
+        "tables": "List your groups and tables, or delete an old table.",
+        "site": "Write the page for phones to DIR, to publish over https.",
+    },
+    "Rules, odds and strategies": {
+        "rules": "List the table rules with their defaults and meanings.",
+        "odds": "Show the exact odds and house edge of every bet.",
+        "simulate": "Compare betting strategies over many simulated hands.",
+    },
+    "Verifying results": {
+        "fairness": "Check the table's rolls for signs of biased dice.",
+        "verify": "Verify a proof file, or the whole history in a data directory.",
+        "prove": "Write a proof of a bet, roll or operation that anyone can verify.",
+    },
+    "Running and debugging a node": {
+        "run": "Run the node without the terminal UI, for example as a service.",
+        "doctor": "Look for reasons why other players cannot connect.",
+        "log": "Analyze recordings: what happened, and why play stalled.",
+    },
+}
+"""The sections of `bitcraps --help`, with the commands in the order of their typical use.
 
-Each section maps the name of a command to the module of `node.cli` that defines it. The commands
-are in the order of their typical use.
+Each summary repeats the first line of the command's help, because importing all commands would
+make `bitcraps --help` several times slower (`bench.startup`). A test compares the two.
 """
-_MODULES = {name: module for group in COMMAND_GROUPS.values() for name, module in group.items()}
-
-
-def _summary(command: str) -> str:
-    """Return the first line of a command's docstring, read from its source without importing it.
-
-    Importing all commands would make `bitcraps --help` several times slower, and even parsing them
-    costs too much (`bench.startup`).
-    """
-    source = Path(__file__).with_name(f"{_MODULES[command]}.py").read_text(encoding="utf-8")
-    docstring = source.partition(f"def {command}(")[2].split('"""')[1]
-    return docstring.partition("\n")[0]
+_MODULES = {name: name for group in COMMAND_GROUPS.values() for name in group} | {
+    "host": "lobby", "join": "lobby", "run": "play", "verify": "proofs", "prove": "proofs",
+}  # fmt: skip
+"""The module of `node.cli` that defines each command."""
 
 
 class _LazyCommands(Mapping[str, click.Command]):
@@ -84,9 +96,9 @@ class _SectionedGroup(BrokenPipeGroup):
         """Write one help section for each group of commands."""
         del ctx
         width = max(map(len, self.commands))
-        for title, names in COMMAND_GROUPS.items():
+        for title, summaries in COMMAND_GROUPS.items():
             with formatter.section(title):
-                formatter.write_dl([(name.ljust(width), _summary(name)) for name in names])
+                formatter.write_dl([(name.ljust(width), text) for name, text in summaries.items()])
 
 
 @click.group(

@@ -147,6 +147,14 @@ def test_every_command_is_in_exactly_one_help_group() -> None:
         assert tuple(line.split()[0] for line in section.splitlines()) == tuple(names)
 
 
+def test_each_summary_is_the_first_line_of_its_commands_help() -> None:
+    from node.cli.main import COMMAND_GROUPS, commands
+
+    for summaries in COMMAND_GROUPS.values():
+        for name, summary in summaries.items():
+            assert (commands.commands[name].help or "").partition("\n")[0] == summary
+
+
 def test_there_are_at_most_26_commands_including_those_of_log() -> None:
     """A new way to manage a table belongs in the prompt, where `play -c` reaches it."""
     from node.cli.main import commands
