@@ -5,18 +5,26 @@ Run `python -m bench.footprint --rolls 10000`.
 Four node processes play with bots, as fast as they can, until the bots stop. The nodes then stay
 connected and idle. This is done twice: with one roll, and with `--rolls` rolls. Each figure is the
 median of the four nodes. Memory is the resident set size.
+
+With `--against CHECKOUT`, it instead compares the CPU time of a roll with that in another source
+tree. Both play at the same time, so that other load on the machine affects them alike.
 """
 
 import argparse
 import json
+import os
+import subprocess
+import sys
 import tempfile
 from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from statistics import median
 
 import psutil
 import trio
 
+from bench.processes import ROOT
 from node.app.demo_table import (
     NAMES,
     STALL_TIMEOUT_SECONDS,
@@ -76,12 +84,33 @@ async def measure(root: Path, rolls: int, idle_seconds: float) -> dict[str, floa
         }
 
 
+def measure_roll_ms(checkout: Path, rolls: int) -> float:
+    """Run this benchmark in `checkout`, and return a node's CPU time per roll after the first."""
+    output = subprocess.check_output(
+        [sys.executable, "-P", "-m", "bench.footprint", f"--rolls={rolls}", "--idle=0.1"],
+        env={**os.environ, "PYTHONPATH": str(checkout.resolve()), "PYTHONDONTWRITEBYTECODE": ""},
+    )
+    tables = json.loads(output)
+    return 1_000 * float(tables["played"]["cpu_s"] - tables["new"]["cpu_s"]) / (rolls - 1)
+
+
+def compare_checkouts(other: Path, rolls: int) -> None:
+    with ThreadPoolExecutor() as pool:
+        own_ms, other_ms = pool.map(measure_roll_ms, (ROOT, other), (rolls, rolls))
+    figures = {"roll_cpu_ms": own_ms, "other_roll_cpu_ms": other_ms, "ratio": own_ms / other_ms}
+    print(json.dumps({name: round(value, 2) for name, value in figures.items()}))
+
+
 def main() -> None:
     """Run the benchmark and print one JSON object."""
     parser = argparse.ArgumentParser(prog="python -m bench.footprint", description=__doc__)
     parser.add_argument("--rolls", type=int, default=10_000, help="rolls at the second table")
     parser.add_argument("--idle", type=float, default=30, help="seconds of each idle period")
+    parser.add_argument("--against", type=Path, metavar="CHECKOUT", help="another source tree")
     arguments = parser.parse_args()
+    if arguments.against:
+        compare_checkouts(arguments.against, arguments.rolls)
+        return
     result = {}
     for name, rolls in (("new", 1), ("played", arguments.rolls)):
         with tempfile.TemporaryDirectory(prefix="bitcraps-") as directory:

@@ -6,6 +6,8 @@ Run `python -m bench.startup`. It prints the median for each command line, in se
 
 With `--standalone FILE`, it instead starts the app with that file and with the installed command in
 turn, and prints the median times until the link appears. It fails if the file is too slow.
+
+With `--against CHECKOUT`, it compares the CPU time until the link with that of another source tree.
 """
 
 import argparse
@@ -17,9 +19,14 @@ import sys
 import sysconfig
 import tempfile
 import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from typing import NamedTuple
 
 import psutil
+
+from bench.processes import ROOT
+from node.system import OWN_COMMAND
 
 COMMAND_LINES = ("--help", "host --help", "join --help", "status --help", "run --help")
 STANDALONE_RATIO_MAX = 2
@@ -42,20 +49,25 @@ def measure_cpu_seconds(command_line: str) -> float:
     return float(process.stderr)
 
 
-def measure_seconds_until_link(program: Path) -> float:
-    """Start the app of a new player, and return the wall-clock time until it prints its link."""
+class Seconds(NamedTuple):
+    wall: float
+    cpu: float
+
+
+def measure_until_link(*command: str | Path, **environment: str) -> Seconds:
+    """Start the app of a new player, and return the time until it prints its link."""
     with tempfile.TemporaryDirectory() as directory:
         start = time.perf_counter()
         with subprocess.Popen(
-            [program, "app", "--no-browser", "--data", Path(directory, "data")],
-            env={**os.environ, "PYTHONDONTWRITEBYTECODE": ""},
+            [*command, "app", "--no-browser", "--data", Path(directory, "data")],
+            env={**os.environ, "PYTHONDONTWRITEBYTECODE": "", **environment},
             stdin=subprocess.DEVNULL, stderr=subprocess.PIPE,
         ) as app:  # fmt: skip
             if not any(b"http://" in line for line in app.stderr or ()):
-                sys.exit(f"{program} printed no link")
-            seconds = time.perf_counter() - start
-            # The app may be the child of a launcher, which then cleans up and exits by itself.
+                sys.exit(f"{command[0]} printed no link")
             launcher = psutil.Process(app.pid)
+            seconds = Seconds(time.perf_counter() - start, sum(launcher.cpu_times()[:2]))
+            # The app may be the child of a launcher, which then cleans up and exits by itself.
             [launcher, *launcher.children(recursive=True)][-1].terminate()
             app.communicate()
     return seconds
@@ -64,8 +76,8 @@ def measure_seconds_until_link(program: Path) -> float:
 def compare_standalone(file: Path, runs: range) -> None:
     programs = (Path(sysconfig.get_path("scripts"), "bitcraps"), file.resolve())
     for program in programs:  # Fills the caches of bytecode and of the disk.
-        measure_seconds_until_link(program)
-    samples = [[measure_seconds_until_link(program) for program in programs] for _ in runs]
+        measure_until_link(program)
+    samples = [[measure_until_link(program).wall for program in programs] for _ in runs]
     installed, standalone = map(statistics.median, zip(*samples, strict=True))
     figures = {"installed": installed, "standalone": standalone, "ratio": standalone / installed}
     print(json.dumps({name: round(value, 2) for name, value in figures.items()}))
@@ -73,12 +85,28 @@ def compare_standalone(file: Path, runs: range) -> None:
         sys.exit(f"the ratio must be at most {STANDALONE_RATIO_MAX}")
 
 
+def compare_checkouts(other: Path, runs: range) -> None:
+    def measure(checkout: Path) -> float:
+        return measure_until_link(*OWN_COMMAND, PYTHONPATH=str(checkout.resolve())).cpu
+
+    with ThreadPoolExecutor() as pool:  # Both start at once, so that other load affects them alike.
+        list(pool.map(measure, (ROOT, other)))  # Fills the caches of bytecode and of the disk.
+        samples = [list(pool.map(measure, (ROOT, other))) for _ in runs]
+    own_s, other_s = map(statistics.median, zip(*samples, strict=True))
+    figures = {"cpu_s": own_s, "other_cpu_s": other_s, "ratio": own_s / other_s}
+    print(json.dumps({name: round(value, 2) for name, value in figures.items()}))
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--runs", type=int, default=5, help="runs of each command line")
     parser.add_argument("--standalone", type=Path, metavar="FILE", help="what `make dist` built")
+    parser.add_argument("--against", type=Path, metavar="CHECKOUT", help="another source tree")
     arguments = parser.parse_args()
     runs = range(arguments.runs)
+    if arguments.against:
+        compare_checkouts(arguments.against, runs)
+        return
     if arguments.standalone:
         compare_standalone(arguments.standalone, runs)
         return
