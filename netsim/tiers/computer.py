@@ -4,6 +4,7 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any, TypeVar
 
+import segno  # noqa: F401  (its import reads the environment, which a running simulation forbids)
 import trio
 
 from netsim.byzantine.faulty_forwarder import ForwarderAttack

@@ -13,7 +13,6 @@ from node.control.api import ALL_FIELDS, Request, Routes
 from node.errors import OperatorError, trying_to
 from node.group.seating import HostedLobby
 from node.network.diagnostics import DiagnosticResult, check_local_network
-from node.network.server_checks import check_servers
 from node.network.site_link import internet_notice
 from node.recording.log_setup import log_failure
 from node.settings.new_table import TableForm, TableRequest
@@ -176,6 +175,8 @@ class CheckConnections(Request, frozen=True):
             host, port = parse_address(guests) if guests else ("", 0)
             findings += await check_local_network(addresses, host, port)
         if (internet := lobby.internet) is not None:
+            from node.network.server_checks import check_servers  # Slow to import.
+
             findings += await check_servers(internet.brokers, internet.stun_servers)
         try:
             notice = internet_notice(lobby.internet_offer(), is_host=True)

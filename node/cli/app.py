@@ -6,6 +6,7 @@ from functools import partial
 
 import click
 
+from node.app import requests  # noqa: F401  (the pages load faster while `main` collects no garbage)
 from node.app.run import run_app
 from node.app.signals import run_until_ended
 from node.cli.options import data_option, input_validation, internet_options, unlock

@@ -32,8 +32,8 @@ from node.views.players import replicated_player
 
 RECENT_ROOTS = 32
 """Number of blocks before the latest one whose state roots a `NodeSummary` includes."""
-_PLACEHOLDER_KEYS = Keys(bytes(32))
-"""The keys of a replica that only executes stored blocks, and so never signs or decrypts."""
+_PLACEHOLDER_SECRET = bytes(32)
+"""The master secret of a replica that only executes stored blocks, and never signs or decrypts."""
 
 
 class SettledRoll(msgspec.Struct, frozen=True, kw_only=True):
@@ -80,7 +80,7 @@ def open_store(table_dir: TableDir) -> Iterator[Store]:
 
 
 def _replica_of(table: Table, store: Store) -> Replica:
-    setup = replica_setup(table, _PLACEHOLDER_KEYS)
+    setup = replica_setup(table, Keys(_PLACEHOLDER_SECRET))
     return Replica(setup, without_secrets(store.load()), store.block)
 
 
@@ -154,7 +154,9 @@ def read_diagnosis(table_dir: TableDir) -> Diagnosis:
     with open_store(table_dir) as store:
         recovered = without_secrets(store.load())
         replica = Replica(
-            replica_setup(table, _PLACEHOLDER_KEYS), replace(recovered, votes=()), store.block
+            replica_setup(table, Keys(_PLACEHOLDER_SECRET)),
+            replace(recovered, votes=()),
+            store.block,
         )
         return explain_offline(replica.status(), recovered.votes)
 

@@ -31,7 +31,6 @@ from node.web.http import (
     Handler,
     HttpRequest,
 )
-from transport.broker import mqtt
 from transport.broker.session import BrokerError, BrokerSession, BrokerUrl, ConnectBroker
 from transport.link import Credentials
 from transport.noise import KEY_BYTES, NoiseError
@@ -299,6 +298,8 @@ class Gateway:
         self._credentials = credentials
         self._handler = handler
         self._is_seated = is_seated
+        from transport.broker import mqtt  # Imported here so that the app starts faster.
+
         self._connect = connect or mqtt.connect_broker
         self._links: dict[bytes, GuestLink] = {}
         self._used_ids: dict[bytes, None] = {}  # Oldest first.

@@ -3,7 +3,6 @@
 from functools import lru_cache
 
 import msgspec
-import segno
 from msgspec.structs import replace
 
 from consensus.protocol.validators import faults_tolerated
@@ -141,4 +140,6 @@ def _terms(encoded_params: bytes) -> str:
 
 @lru_cache(maxsize=1)
 def _qr_rows(link: str) -> tuple[str, ...]:
+    import segno  # Imported here so that the app starts faster.
+
     return tuple("".join(map(str, row)) for row in segno.make_qr(link).matrix)

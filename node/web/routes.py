@@ -14,7 +14,6 @@ from typing import Any
 from urllib.parse import parse_qsl, unquote
 
 import msgspec
-import segno
 from msgspec.structs import replace
 
 from node.control.api import ALL_FIELDS, Caller, Callers, Route, decoding
@@ -237,6 +236,8 @@ def query_parameters(request: HttpRequest) -> dict[str, str]:
 
 @lru_cache(maxsize=2)  # One link with the invite and one without.
 def _qr_svg(link: str) -> bytes:
+    import segno  # Imported here so that the app starts faster.
+
     buffer = BytesIO()
     segno.make_qr(link).save(buffer, kind="svg", xmldecl=False, border=2, omitsize=True)
     return buffer.getvalue()

@@ -20,7 +20,6 @@ from typing import NamedTuple, NoReturn
 import trio
 
 from transport.base import LinkFault, LinkRefused
-from transport.broker import mqtt
 from transport.broker.envelope import (
     NONCE_BYTES,
     OPEN,
@@ -233,6 +232,8 @@ class Rendezvous:
         """Set once a broker has been connected, or a connection to each has failed."""
         self._brokers = [_Broker(index, url, broker_label(url)) for index, url in enumerate(urls)]
         self._cipher = GroupCipher(secret, credentials)
+        from transport.broker import mqtt  # Imported here so that the app starts faster.
+
         self._identity, self._connect = credentials.identity, connect or mqtt.connect_broker
         self._streams: dict[bytes, BrokeredStream] = {}  # By address, oldest first.
         self._seen_requests: dict[bytes, bytes] = {}  # Peer and its id -> address, oldest first.
