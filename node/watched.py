@@ -17,7 +17,6 @@ class Watched(Generic[T]):
     """
 
     def __init__(self, value: T) -> None:
-        """Start with `value`."""
         self.value = value
         self.changed = trio.Event()
 

@@ -24,7 +24,6 @@ class InTransit:
     __slots__ = ("_frames", "_sent", "_sent_bytes")
 
     def __init__(self) -> None:
-        """Start with no frames."""
         self._frames: set[bytes] = set()
         # Pairs of a record count and a sent frame. Acknowledging that count delivers the frame.
         self._sent: deque[tuple[int, bytes]] = deque()

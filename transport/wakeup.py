@@ -25,7 +25,6 @@ class Wakeup:
     """Wakeup signal that one task waits on and any task may trigger."""
 
     def __init__(self) -> None:
-        """Create a wakeup with no waiting task and no registered sockets."""
         self._woken: trio.Event | None = None
         self._waiting_fd: int | None = None
         self._epoll: Any = None  # A `select.epoll`, which only Linux has.

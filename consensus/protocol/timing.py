@@ -71,7 +71,6 @@ class Timing:
     """Tracks the round-trip time and clock offset of each validator."""
 
     def __init__(self, validators: Validators, me: ValidatorIndex) -> None:
-        """Start without any measurements."""
         self._q, self._f = validators.q, validators.f
         self._me = me
         # smoothed round-trip times, multiplied by _SMOOTHING

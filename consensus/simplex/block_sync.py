@@ -195,7 +195,6 @@ class Fetcher:
     """
 
     def __init__(self, chain: Chain, peers: Peers) -> None:
-        """Create a block fetcher with no download in progress."""
         self._chain = chain
         self._peers = peers
         self._fetch: Fetch | None = None

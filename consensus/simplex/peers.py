@@ -49,7 +49,6 @@ class Peer:
     )
 
     def __init__(self) -> None:
-        """Start with no known progress."""
         self.is_linked = True  # assumed until `Engine.peer_down` is called
         self.is_present = False  # it is in `Peers.others`
         self.silent_rounds = 0  # calls of `Peers.expire` since its last message

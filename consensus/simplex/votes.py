@@ -85,7 +85,6 @@ class Tally:
     __slots__ = ("_verifier", "_voted", "_voted_twice", "nullify", "statements", "view")
 
     def __init__(self, verifier: VoteVerifier, view: int) -> None:
-        """Start with no votes."""
         self._verifier = verifier
         self.view = view
         self.statements: dict[bytes, Statement] = {}  # keyed by vote payload

@@ -249,7 +249,6 @@ class Equivocator(LeaderStrategy):
     """Proposes different blocks to two halves of its peers, and echoes every vote it receives."""
 
     def __init__(self) -> None:
-        """Create the strategy, with an empty record of the votes that it has replied to."""
         self._echoed: dict[tuple[int, int, bytes, int], None] = {}
 
     @override
@@ -316,7 +315,6 @@ class ForkingLeader(LeaderStrategy):
     """
 
     def __init__(self) -> None:
-        """Start with no recorded blocks."""
         self._blocks: dict[int, tuple[Header, bytes]] = {}
 
     @override
@@ -445,7 +443,6 @@ class RandomVoter(HonestStrategy):
     """Casts random conflicting votes, replays old frames, and forges other validators' votes."""
 
     def __init__(self) -> None:
-        """Start with no frames to replay."""
         self._received: list[bytes] = []
 
     @override

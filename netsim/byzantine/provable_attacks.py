@@ -132,7 +132,6 @@ class FalseDealer(HonestStrategy):
     """Deals inconsistent shares, which do not reconstruct to a single secret."""
 
     def __init__(self) -> None:
-        """Create the attacker, which has not dealt any shares yet."""
         self._dealings: dict[bytes, tuple[Dealing, dict[int, bytes]]] = {}
 
     @override
@@ -202,7 +201,6 @@ class FalseAccuser(LeaderStrategy):
     """Fabricates evidence from other validators' real signed messages that do not conflict."""
 
     def __init__(self) -> None:
-        """Start with no collected messages."""
         self._envelopes: dict[Domain, list[bytes]] = {}
 
     @override

@@ -102,7 +102,6 @@ class Flooder(HonestStrategy):
     """Sends bursts of random bytes, replayed frames and corrupted frames."""
 
     def __init__(self) -> None:
-        """Start with no frames to replay."""
         self._received: list[bytes] = []
 
     @override
@@ -199,7 +198,6 @@ class InvalidBetSpammer(HonestStrategy):
     """Tries to fill blocks with signed bets that will be refused."""
 
     def __init__(self) -> None:
-        """Start with no signed actions."""
         self._seq = 0
 
     @override
@@ -217,7 +215,6 @@ class FastClockLeader(HonestStrategy):
     """Tries to roll before others can bet, by running its clock as far ahead as peers tolerate."""
 
     def __init__(self) -> None:
-        """Create the attacker, which has not submitted any action yet."""
         self._seq = 0
 
     @override

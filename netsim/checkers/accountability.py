@@ -47,7 +47,6 @@ class AccountabilityChecker:
     """Checks that the chain convicts each validator whose offence an honest node can prove."""
 
     def __init__(self) -> None:
-        """Create a checker that requires no convictions yet."""
         # keyed by (witness, offender, epoch)
         self._expected: dict[tuple[int, int, int], ExpectedConviction] = {}
 

@@ -57,7 +57,6 @@ class CrapsReference(GameReference):
     }  # fmt: skip
 
     def __init__(self, rules: CrapsParams) -> None:
-        """Create the model of a table with these house rules."""
         self._rules, self.vig_on_win = rules, bool(rules.vig_on_win)
         self._points = _CRAPLESS_POINTS if rules.crapless else _POINTS
         self._off_on_come_out = {

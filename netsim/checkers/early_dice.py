@@ -13,7 +13,6 @@ class EarlyDiceChecker:
     """
 
     def __init__(self) -> None:
-        """Create the checker for a table at genesis."""
         self._last_close: dict[int, int] = {}  # height, by session slot
         # (session slot, closing height) -> the first report of that roll, early or settled
         self._rolls: dict[tuple[int, int], DiceRevealed | RollResult | None] = {}

@@ -205,7 +205,6 @@ class MutingChecker:
     """
 
     def __init__(self) -> None:
-        """Start with no postponed frames."""
         # (host, peer) -> the oldest postponed frame, and when it was first seen
         self._oldest: dict[tuple[int, int], tuple[bytes, int]] = {}
 

@@ -27,7 +27,6 @@ class SicboReference(GameReference):
     }
 
     def __init__(self, rules: SicboParams) -> None:
-        """Create the model of a table with these house rules."""
         self._rules = rules
 
     @override

@@ -51,7 +51,6 @@ class StoreChecker:
     newest: list[int] = field(init=False)
 
     def __post_init__(self) -> None:
-        """Start with no checked blocks."""
         self.heights = [0] * self.nodes
         self.newest = [0] * self.nodes
 

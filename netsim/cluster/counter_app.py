@@ -31,7 +31,6 @@ class Counter:
     """A consensus `Application` whose state is a set of uniquely named increments."""
 
     def __init__(self, genesis: BlockHash) -> None:
-        """Create an empty counter at the genesis block."""
         self._states: dict[BlockHash, dict[bytes, None]] = {genesis: {}}
         self._parents: dict[BlockHash, BlockHash] = {}
         self._built: tuple[BlockHash, dict[bytes, None]] | None = None

@@ -84,7 +84,6 @@ class Disk:
     """
 
     def __init__(self) -> None:
-        """Create an empty disk without faults."""
         self.records: list[LogRecord] = []
         self.lying = False
         self.tears_writes = False

@@ -61,7 +61,6 @@ class Describer:
     """Describes the frames and blocks of one table, in the order in which they occur."""
 
     def __init__(self) -> None:
-        """Start with no known blocks or members."""
         self.replica: Replica | None = None
         """The replica from which the game's rules and the members' names are read.
 

@@ -89,7 +89,6 @@ class TimelineBuilder:
     """Converts the items of a replay to timeline events."""
 
     def __init__(self) -> None:
-        """Create a builder that has read nothing of the recording, and so knows no members yet."""
         self.name = "?"
         """Name of the recording node's player, or "?" until it is known."""
         self.slot: int | None = None

@@ -50,7 +50,6 @@ class PositionCache:
     """Caches the results of `node.game.stakes` for one set of rules and one rake."""
 
     def __init__(self, rules: GameRules, rake_bp: int) -> None:
-        """Create an empty cache."""
         self.rules = rules
         self._rake_bp = rake_bp
         self._board_key = rules.board_key

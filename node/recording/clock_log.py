@@ -35,7 +35,6 @@ class SteadyClock:
     """
 
     def __init__(self) -> None:
-        """Create a converter that has seen no clock reading yet."""
         self.set_back_ms = 0
         """The total by which the wall clock was set back so far."""
         self.jump_ms = 0

@@ -57,7 +57,6 @@ class BatchWait:
     __slots__ = ("_expected_seqs", "_next_seqs", "_streaks", "_until_ms")
 
     def __init__(self) -> None:
-        """Start with no players whose next action the leader would wait for."""
         # player -> (height of its last action, streak length)
         self._streaks: dict[int, tuple[int, int]] = {}
         self._expected_seqs: dict[int, int] = {}  # player -> expected sequence number

@@ -16,7 +16,6 @@ class EarlyDice:
     """
 
     def __init__(self) -> None:
-        """Start without any dice."""
         self.by_session: dict[int, DiceRevealed] = {}
         """The dice of each roll that is already known but not yet settled, by game session slot."""
 

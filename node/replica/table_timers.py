@@ -39,7 +39,6 @@ class TableTimers:
     """
 
     def __init__(self) -> None:
-        """Start with no timer tracked, and no operation submitted for an expired timer."""
         # the last operation and the final height at that time
         self._submitted: tuple[int, AnyOperation] | None = None
         self._next_request_ms = 0

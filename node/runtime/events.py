@@ -224,7 +224,6 @@ class EventDispatcher:
     """Delivers each published event to all subscribers without blocking."""
 
     def __init__(self) -> None:
-        """Create a dispatcher with no subscribers."""
         self.lost = 0
         """Total number of events dropped from all current and past subscriptions."""
         self._subscriptions: list[Subscription] = []

@@ -38,7 +38,6 @@ class LatencyHistogram:
     __slots__ = ("_counts", "count")
 
     def __init__(self) -> None:
-        """Create an empty histogram."""
         self._counts = [0] * _BUCKETS
         self.count = 0
 

@@ -66,7 +66,6 @@ class EncryptedJournal:
     """
 
     def __init__(self, store: NodeJournal, keys: Keys) -> None:
-        """Wrap `store`."""
         self._store = store
         self._cipher = AESSIV(keys.storage_secret)
 

@@ -22,7 +22,6 @@ class ReassemblyBuffer:
     __slots__ = ("_data", "_ends", "_ready", "_ready_bytes", "_starts", "next_offset")
 
     def __init__(self) -> None:
-        """Create an empty buffer that expects offset 0."""
         self.next_offset = 0
         """Offset of the first missing byte. All earlier bytes have been received."""
         self._ready: list[bytes] = []
