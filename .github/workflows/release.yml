@@ -35,7 +35,7 @@ jobs:
       # No cache, because other workflows could write to it.
       - uses: actions/setup-python@e797f83bcb11b83ae66e0230d6156d7c80228e7c # v6.0.0
         with:
-          python-version: "3.12"
+          python-version: "3.15" # The newest for which all locked packages have wheels.
       # The commands of `make dist`. Windows has no `make`.
       - name: Build
         run: |
