@@ -5,6 +5,7 @@ never change afterwards.
 """
 
 import enum
+from functools import lru_cache
 from typing import Annotated
 
 import msgspec
@@ -177,6 +178,7 @@ def encode_params(params: GameParams) -> bytes:
     return encode(params)
 
 
+@lru_cache(maxsize=2)  # Each view of a table asks for them.
 def decode_params(data: bytes) -> GameParams:
     """Decode the game parameters from a table descriptor; raises `DecodeError`."""
     return decode_as(data, GameParams)
