@@ -1,4 +1,4 @@
-"""Measure the CPU time and memory of a node at a new table, and after many rolls.
+"""Measure the CPU time, wake-ups and memory of a node at a new table, and after many rolls.
 
 Run `python -m bench.footprint --rolls 10000`.
 
@@ -12,6 +12,7 @@ tree. Both play at the same time, so that other load on the machine affects them
 
 import argparse
 import json
+import operator
 import os
 import subprocess
 import sys
@@ -59,6 +60,11 @@ def cpu_seconds(processes: Sequence[psutil.Process]) -> float:
     return median(sum(process.cpu_times()[:2]) for process in processes)
 
 
+def wakeups(processes: Sequence[psutil.Process]) -> list[int]:
+    """Return how often each process has gone to sleep. Linux counts only its main thread."""
+    return [process.num_ctx_switches().voluntary for process in processes]
+
+
 def size_mib(directory: Path) -> float:
     """Return the total size of the files below `directory`."""
     return sum(path.stat().st_size for path in directory.rglob("*") if path.is_file()) / MIB
@@ -73,12 +79,14 @@ async def measure(root: Path, rolls: int, idle_seconds: float) -> dict[str, floa
         for node in nodes:
             await wait_for_rolls(node, rolls)
         await trio.sleep(POLL_SECONDS)  # The last payout's messages are still in flight.
-        played_s = cpu_seconds(processes)
+        played_s, woken = cpu_seconds(processes), wakeups(processes)
         await trio.sleep(idle_seconds)
+        idle_wakeups = median(map(operator.sub, wakeups(processes), woken))
         return {
             "rolls": rolls,
             "cpu_s": round(played_s, 1),
             "idle_cpu_percent": round(100 * (cpu_seconds(processes) - played_s) / idle_seconds, 2),
+            "idle_wakeups_per_s": round(idle_wakeups / idle_seconds, 1),
             "memory_mib": round(median(each.memory_info().rss for each in processes) / MIB, 1),
             "disk_mib": round(median(size_mib(node.data_dir.root) for node in nodes), 1),
         }
