@@ -66,6 +66,7 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "transport.dns",
         "transport.features",
         "transport.rate_limit",
+        "transport.wakeup",
     ),
     "transport/ble": (
         "transport.ble",

@@ -30,7 +30,7 @@ from transport.framing import FrameReader, join_frames
 from transport.in_transit import InTransit
 from transport.noise import CipherState, Handshake, NoiseError
 from transport.stream_carrier import StreamCarrier
-from transport.wakeup import Wakeup
+from transport.wakeup import Wakeup, wait_for_tick
 
 log = logging.getLogger(__name__)
 
@@ -422,8 +422,13 @@ class Link:
         received = _IdleTimer(self._carrier.bytes_received)
         async with trio.open_nursery() as nursery:
             while self._close_reason is None:
-                await trio.sleep(TIMEOUT_POLL_SECONDS)
-                now, since = trio.current_time(), self._writing_since
+                if self._meter:  # The choice of an indirect path is timed from the link's start.
+                    await trio.sleep(TIMEOUT_POLL_SECONDS)
+                    now = trio.current_time()
+                else:
+                    await wait_for_tick(TIMEOUT_POLL_SECONDS)
+                    now = int(trio.current_time())  # A late tick must not postpone the next ping.
+                since = self._writing_since
                 silent = sent.seconds(self._sending.nonce, now)
                 if received.seconds(self._carrier.bytes_received, now) >= self.idle_timeout_seconds:
                     await self._close(LinkClosed(LinkFault.IDLE_TIMEOUT))

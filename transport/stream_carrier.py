@@ -12,24 +12,28 @@ import trio
 from transport.base import RECORD_BYTES_MAX, LinkClosed, LinkFault, MonitoredPath, PathInfo
 from transport.features import HAS_EPOLL, TCP_INFO
 from transport.framing import FrameReader, join_frames
-from transport.wakeup import Wakeup
+from transport.wakeup import Wakeup, wait_for_tick
 
 _TCP_INFO_BYTES = 160
 _TCP_ROUND_TRIP = struct.Struct("=68xI28xI52xI")
 """Fields of Linux `struct tcp_info`: smoothed RTT (µs), segments retransmitted and sent."""
-_TCP_LIVENESS = struct.Struct("=2xB49xII")
-"""Fields of Linux `struct tcp_info`: consecutive retransmits, ms since last data and ACK."""
+_TCP_LIVENESS = struct.Struct("=2xB21xI24xII")
+"""Fields of Linux `struct tcp_info`: consecutive retransmits, unacknowledged segments, and ms since
+the last data and ACK.
+"""
 TCP_RETRANSMITS_MAX = 2
 """Consecutive TCP retransmissions after which the peer counts as unresponsive.
 
 This point is usually reached 0.6 s after the first transmission.
 """
+PING_BYTES = 28
+"""Size of a direct link's ping in the stream: two length prefixes, an acknowledgment and a tag."""
 RECEIVE_BYTES = 1 << 16
 """Maximum size of one direct socket read. It equals trio's default."""
-TCP_POLL_SECONDS = 0.2
+TCP_POLL_SECONDS = 0.22
 """Shortest interval between checks of the kernel's `tcp_info` for an unresponsive peer.
 
-It equals the minimum TCP retransmission timeout, so checking more often gains nothing.
+It is just above the minimum TCP retransmission timeout, so checks closely follow retransmissions.
 """
 
 
@@ -83,6 +87,7 @@ class StreamCarrier:
         self._ready: list[bytes] = []
         self._stop_direct_read: Callable[[], None] = lambda: None
         self._unsent = b""
+        self._written = trio.Event()  # Set by a write of more than a ping.
         self._remote = remote
         self.bytes_received = 0
         """The bytes received so far, including those of an incomplete frame."""
@@ -120,21 +125,28 @@ class StreamCarrier:
         if not isinstance(self._stream, trio.abc.Stream):
             return self._stream.idle_seconds
         info = self._tcp_info()
-        return min(_TCP_LIVENESS.unpack_from(info)[1:]) / 1_000 if info else 0.0
+        return min(_TCP_LIVENESS.unpack_from(info)[2:]) / 1_000 if info else 0.0
 
     async def wait_unresponsive(self) -> None:
         """Wait until the peer stops responding.
 
-        Over TCP this relies on the retransmission count, which only Linux reports.
+        Over TCP this relies on the retransmission count, which only Linux reports. While only pings
+        are sent, the count is read once per tick.
         """
         if not isinstance(self._stream, trio.abc.Stream):
             await self._stream.wait_unresponsive()
             return
-        retransmits = 0
+        retransmits, unacknowledged, written = 0, 1, self._written
         while retransmits < TCP_RETRANSMITS_MAX:
-            await trio.sleep(TCP_POLL_SECONDS * (TCP_RETRANSMITS_MAX - retransmits))
-            if info := self._tcp_info():
-                retransmits = _TCP_LIVENESS.unpack_from(info)[0]
+            if unacknowledged or written.is_set():
+                await trio.sleep(TCP_POLL_SECONDS * (TCP_RETRANSMITS_MAX - retransmits))
+                if self._written.is_set():  # Otherwise another task may be waiting for it.
+                    self._written = trio.Event()
+                written = self._written
+            else:
+                await wait_for_tick(unless=written)
+            info = self._tcp_info() or bytes(_TCP_INFO_BYTES)
+            retransmits, unacknowledged, *_ = _TCP_LIVENESS.unpack_from(info)
 
     def send_probe(self) -> None:
         """Probe the peer immediately. Does nothing over TCP, where any write acts as a probe."""
@@ -147,7 +159,7 @@ class StreamCarrier:
         Raises:
             LinkClosed: The connection is closed or broken.
         """
-        data, self._unsent = self._unsent + join_frames(frames), b""
+        data, self._unsent = self._data_to_write(frames), b""
         try:
             await self._stream.send_all(data)
         except trio.ClosedResourceError:
@@ -157,7 +169,7 @@ class StreamCarrier:
 
     def send_nowait(self, frames: Sequence[bytes]) -> bool:
         """Queue `frames` and write without blocking. Return True if no data remains queued."""
-        self._unsent = data = self._unsent + join_frames(frames)
+        self._unsent = data = self._data_to_write(frames)
         if self._socket is not None:
             try:  # trio has no non-blocking send.
                 self._unsent = data[self._socket.send(data) :]
@@ -166,6 +178,12 @@ class StreamCarrier:
         elif not isinstance(self._stream, trio.abc.Stream) and self._stream.send_nowait(data):
             self._unsent = b""
         return not self._unsent
+
+    def _data_to_write(self, frames: Sequence[bytes]) -> bytes:
+        data = self._unsent + join_frames(frames)
+        if len(data) > PING_BYTES:
+            self._written.set()
+        return data
 
     async def receive_frames(self) -> list[bytes]:
         """Wait for at least one frame, then return all received frames.

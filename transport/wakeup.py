@@ -3,6 +3,9 @@
 The event-loop task sleeps between votes, and waking a task costs as much CPU time as processing a
 vote. To save task switches, links register their sockets here and the event-loop task reads them
 directly. All sleeps share one timer, which is rescheduled only when necessary.
+
+Periodic work waits for a *tick*, a whole second on trio's clock, so that an idle process wakes once
+for all of it.
 """
 
 import math
@@ -19,6 +22,17 @@ All `wait` calls share one timer. A timer that is set further in the future is l
 another `wait` call may still need it.
 """
 _EPOLLIN: int = getattr(select, "EPOLLIN", 0)
+
+
+def next_tick(interval: float = 1) -> float:
+    """Return the next time on trio's clock that is a multiple of `interval` seconds."""
+    return (trio.current_time() // interval + 1) * interval
+
+
+async def wait_for_tick(interval: int = 1, *, unless: trio.Event | None = None) -> None:
+    """Sleep until `next_tick(interval)`, or until the event `unless` is set."""
+    with trio.move_on_at(next_tick(interval)):
+        await (trio.Event() if unless is None else unless).wait()
 
 
 class Wakeup:

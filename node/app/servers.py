@@ -20,6 +20,7 @@ from node.network.channel import PathRank
 from node.network.interfaces import ADDRESS_POLL_SECONDS, is_in_own_subnet, is_on_local_network
 from node.storage.keystore import VERSION
 from transport.base import parse_address
+from transport.wakeup import wait_for_tick
 
 if TYPE_CHECKING:
     from node.app.home import Home
@@ -93,7 +94,7 @@ class Servers:
                         await (await self.page.shown.wait_for_guests()).open_unasked(host)
                     except OperatorError as error:
                         notices.tell_once(f"This computer cannot serve phones: {error}.")
-            await trio.sleep(ADDRESS_POLL_SECONDS)
+            await wait_for_tick(ADDRESS_POLL_SECONDS)
 
 
 def _neighboring_host(table: OpenTable) -> str:

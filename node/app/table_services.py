@@ -19,6 +19,7 @@ from node.lifecycle.open_table import OpenTable
 from node.network.mdns import LAN_POLL_SECONDS, advertise_table
 from node.storage.table_file import params_of
 from node.terminal.console import tell
+from transport.wakeup import wait_for_tick
 
 
 class BotOptions(msgspec.Struct, frozen=True):
@@ -87,4 +88,4 @@ async def _advertise(table: OpenTable) -> None:
         nursery.start_soon(advertise_table, *advertisement)
         while runtime.mesh.local_links is not None:
             runtime.mesh.local_links.advertise(*advertisement)  # The table may have been locked.
-            await trio.sleep(LAN_POLL_SECONDS)
+            await wait_for_tick(LAN_POLL_SECONDS)

@@ -68,15 +68,11 @@ from node.views.lobby import Agreement
 from node.watched import Watched
 from transport.base import Counters, LinkFault
 from transport.link import NO_CHAIN
+from transport.wakeup import wait_for_tick
 
 log = logging.getLogger(__name__)
 
 STEP_SECONDS_MIN = 0.02
-TICK_SECONDS = 1.0
-"""The longest time between two calls of `Place.step`.
-
-It affects only how promptly timers fire, because every change triggers a step without this wait.
-"""
 HANDOVER_SECONDS = 3.0
 """How long a node that has agreed on a new table waits for the other founders to store it.
 
@@ -521,9 +517,10 @@ class Place(ABC):
         woken = self.group.woken = trio.Event()
         started = time.thread_time()
         self.step()
-        await trio.sleep(max(STEP_SECONDS_MIN, PAUSE_FACTOR * (time.thread_time() - started)))
-        with trio.move_on_after(TICK_SECONDS):
-            await woken.wait()
+        pause = max(STEP_SECONDS_MIN, PAUSE_FACTOR * (time.thread_time() - started))
+        resumes_at = trio.current_time() + pause
+        await wait_for_tick(unless=woken)  # Only timers need the tick: each change sets `woken`.
+        await trio.sleep_until(resumes_at)
 
     def step(self) -> None:
         """Answer join requests, advance the lobby protocol, and update the status for each peer."""

@@ -14,8 +14,8 @@ STALL_SECONDS = 30
 
 If a quorum is connected, the `continue` command is also refused until a stall has lasted this long.
 """
-SAMPLE_SECONDS = 1.0
-"""Interval between checks whether the table makes progress."""
+SAMPLE_SECONDS = 0.9
+"""Shortest interval between checks whether the table makes progress. It is just under a tick."""
 
 
 class StallWatch:

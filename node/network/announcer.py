@@ -11,6 +11,7 @@ from node.network.address_book import ANNOUNCEMENT_BURST, ANNOUNCEMENT_INTERVAL_
 from node.network.interfaces import ADDRESS_POLL_SECONDS, current_addresses
 from node.network.mesh import Mesh
 from transport.base import Address
+from transport.wakeup import wait_for_tick
 
 log = logging.getLogger(__name__)
 
@@ -85,5 +86,4 @@ class AddressAnnouncer:
                 self._mesh.send(None, frame)
                 self._mesh.flush()
             self._changed = trio.Event()
-            with trio.move_on_after(ADDRESS_POLL_SECONDS):
-                await self._changed.wait()
+            await wait_for_tick(ADDRESS_POLL_SECONDS, unless=self._changed)

@@ -26,6 +26,7 @@ from transport.broker.rendezvous import Rendezvous, broker_label
 from transport.broker.session import BrokerError, BrokerUrl, Obstacle
 from transport.broker.stream import ANY_BROKER
 from transport.link import Credentials, Link, open_link
+from transport.wakeup import wait_for_tick
 
 HTTPS_PORT = 443
 OUTAGE_CHECK_SECONDS = 2
@@ -77,9 +78,10 @@ async def watch_outage(rendezvous: Rendezvous, show: Callable[[str], None]) -> N
     After each check, `show` is called with a message for the player, or with "" if there is no
     outage.
     """
+    await trio.sleep(OUTAGE_CHECK_SECONDS)  # The first connections need time.
     while True:
-        await trio.sleep(OUTAGE_CHECK_SECONDS)
         show(relay_outage(rendezvous))
+        await wait_for_tick(OUTAGE_CHECK_SECONDS)
 
 
 def relay_advice(failures: Mapping[BrokerUrl, BrokerError]) -> str:

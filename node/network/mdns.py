@@ -25,6 +25,7 @@ from node.network.invite import Invite, format_invite, parse_invite
 from node.replica.names import validate_name
 from transport.base import Address
 from transport.features import share_port
+from transport.wakeup import wait_for_tick
 
 if TYPE_CHECKING:
     from zeroconf import ServiceInfo, Zeroconf
@@ -92,8 +93,8 @@ async def advertise_table(listen: Address, advertise: Advertise) -> None:
         async with trio.open_nursery() as nursery:
             if address is not None and table is not None:
                 nursery.start_soon(register_service, address, table)
-            while current() == (address, table):  # noqa: ASYNC110  (no change notification)
-                await trio.sleep(LAN_POLL_SECONDS)
+            while current() == (address, table):
+                await wait_for_tick(LAN_POLL_SECONDS)
             nursery.cancel_scope.cancel()
 
 

@@ -49,7 +49,7 @@ from transport.base import (
 from transport.broker.rendezvous import Rendezvous
 from transport.endpoint import LinkListener, dial, dial_first
 from transport.link import MESSAGE_BYTES_MAX, TIMEOUT_POLL_SECONDS, Credentials, DirectReader, Link
-from transport.wakeup import Wakeup
+from transport.wakeup import Wakeup, wait_for_tick
 
 log = logging.getLogger(__name__)
 
@@ -704,7 +704,9 @@ class Mesh:
                 self._record_link_change(peer, up=True)
             if channel.via and self._credentials.identity < peer.identity and not peer.discharged:
                 self._compare_paths(peer, channel)
-            await trio.sleep(TIMEOUT_POLL_SECONDS)
+                await trio.sleep(TIMEOUT_POLL_SECONDS)  # Trials are timed from the link's start.
+            else:
+                await wait_for_tick()
 
     def _compare_paths(self, peer: PeerState, channel: Channel) -> None:
         """Start a trial of another path for a link that a third party carries, if one is due."""

@@ -26,6 +26,7 @@ import trio
 from node.errors import printable_line
 from node.network.mdns import LAN_POLL_SECONDS, lan_address
 from transport.base import Address
+from transport.wakeup import wait_for_tick
 
 log = logging.getLogger(__name__)
 
@@ -92,7 +93,7 @@ async def maintain_port_mapping(
                 if trio.current_time() >= renew_at:
                     on_change(address and await add_port_mapping(listen.port, created))
                     renew_at = trio.current_time() + LEASE_SECONDS / 2
-                await trio.sleep(LAN_POLL_SECONDS)
+                await wait_for_tick(LAN_POLL_SECONDS)
         finally:
             with trio.move_on_after(DELETE_SECONDS, shield=True):
                 for protocol, service in created.items():

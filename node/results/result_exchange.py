@@ -32,6 +32,7 @@ from node.results.evidence import merge_result, verify_result
 from node.results.result_store import FILE_BYTES_MAX, ResultStore, Source
 from node.results.summary import Result, Status, summary_id
 from transport.link import Link
+from transport.wakeup import wait_for_tick
 
 log = logging.getLogger(__name__)
 
@@ -356,8 +357,7 @@ class ResultSession:
                 summaries = (result.summary for result in new[start : start + OFFERS_PER_FRAME])
                 offers = (ResultOffer(s.chain_id, s.height, summary_id(s)) for s in summaries)
                 await send(ResultOffers(tuple(offers)))
-            with trio.move_on_after(RESCAN_SECONDS):
-                await changed.wait()
+            await wait_for_tick(RESCAN_SECONDS, unless=changed)
 
     async def _upload(self, send: Callable[[ResultMessage], Awaitable[None]]) -> None:
         data = b""  # kept during a transfer, because the stored result can change

@@ -31,12 +31,11 @@ from node.results.result_store import ResultStore, Source
 from node.results.summary import EVIDENCE_BYTES_MAX, Result, Status, Summary, summarize
 from node.storage.store import Store
 from node.storage.table_file import Table
+from transport.wakeup import wait_for_tick
 
 log = logging.getLogger(__name__)
 
 WRITE_INTERVAL_SECONDS = 60
-POLL_SECONDS = 1
-"""Interval at which the keeper checks whether the table has ended or stalled."""
 
 
 def is_stored(results: ResultStore, chain_id: bytes, height: int) -> bool:
@@ -131,7 +130,7 @@ class ResultKeeper:
         """
         height, due = self._replica().final.height, trio.current_time() + WRITE_INTERVAL_SECONDS
         while True:
-            await trio.sleep(POLL_SECONDS)
+            await wait_for_tick()
             final = self._replica().final
             is_stalled = final.height == height and (bool(final.closed) or is_blocked())
             height = final.height

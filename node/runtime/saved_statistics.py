@@ -27,6 +27,7 @@ from node.storage.files import read_if_present, write_file
 from node.storage.store import Store
 from node.views.fairness import FairnessMeter
 from node.views.history import GameHistory
+from transport.wakeup import next_tick, wait_for_tick
 
 log = logging.getLogger(__name__)
 
@@ -35,8 +36,6 @@ FILE_BYTES_MAX = 16 << 20
 """Size limit of the statistics file; fits 256 rolls at full tables with room to spare."""
 SAVE_INTERVAL_SECONDS = 20
 """Interval between saves, which bounds the counts that are lost if the node is killed."""
-POLL_SECONDS = 1
-"""Interval between checks for a new snapshot of the table's state, which triggers a save."""
 
 
 class RestoredStatistics(msgspec.Struct, frozen=True):
@@ -155,10 +154,9 @@ async def save_statistics_periodically(runtime: ProtocolRuntime, data_dir: Path)
     height = runtime.replica.snapshot_height
     try:
         while not runtime.ended.is_set():
-            with trio.move_on_after(SAVE_INTERVAL_SECONDS):
+            with trio.move_on_at(next_tick(SAVE_INTERVAL_SECONDS)):
                 while not runtime.ended.is_set() and runtime.replica.snapshot_height <= height:
-                    with trio.move_on_after(POLL_SECONDS):
-                        await runtime.ended.wait()
+                    await wait_for_tick(unless=runtime.ended)
             height = runtime.replica.snapshot_height
             encoded = msgspec.json.encode(_snapshot(runtime))
             await trio.to_thread.run_sync(write_statistics, data_dir, encoded)

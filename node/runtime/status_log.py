@@ -11,7 +11,6 @@ from importlib.metadata import version
 from pathlib import Path
 
 import msgspec
-import trio
 
 from node.clock import monotonic_ms, wall_clock_ms
 from node.recording.entries import Input, InputKind
@@ -21,6 +20,7 @@ from node.recording.run_summary import Stall
 from node.runtime.reporting import diagnose_table
 from node.runtime.runtime import ProtocolRuntime
 from node.views.diagnosis import Cause, Diagnosis
+from transport.wakeup import wait_for_tick
 
 log = logging.getLogger(__name__)
 
@@ -117,7 +117,7 @@ async def run_status_log(
     """Sample the node's status every 2 s and log notable changes, until cancelled."""
     status_log = StatusLog(_take_sample(runtime, diagnose(), tape, data_dir))
     while True:
-        await trio.sleep(POLL_SECONDS)
+        await wait_for_tick(POLL_SECONDS)
         for level, text, values in status_log.update(
             _take_sample(runtime, diagnose(), tape, data_dir)
         ):

@@ -4,12 +4,12 @@ from collections.abc import AsyncGenerator
 from typing import Literal
 
 import msgspec
-import trio
 
 from node.results.standings import PlayerStanding
 from node.watched import Watched
 from node.web.feed import HEARTBEAT_SECONDS
 from node.web.lobby import LobbyState, NearbyTable
+from transport.wakeup import wait_for_tick
 
 
 class EarlierGame(msgspec.Struct, frozen=True, kw_only=True):
@@ -115,7 +115,6 @@ async def app_events(app: Watched[AppState], viewers: Watched[int]) -> AsyncGene
             state, changed = app.value, app.changed
             yield b"" if state == sent else msgspec.json.encode(state)
             sent = state
-            with trio.move_on_after(HEARTBEAT_SECONDS):
-                await changed.wait()
+            await wait_for_tick(HEARTBEAT_SECONDS, unless=changed)
     finally:
         viewers.set(viewers.value - 1)

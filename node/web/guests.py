@@ -48,6 +48,7 @@ from node.web.lobby import public_lobby
 from node.web.routes import API, BaseServer, Visitor
 from node.web.static_files import is_static_path
 from transport.base import parse_address
+from transport.wakeup import wait_for_tick
 
 PORTS = range(7777, 7877)
 """Ports to try in order; the first is easy to type. The chosen port is reused after a restart,
@@ -290,7 +291,7 @@ class GuestServer(BaseServer):
                     )
                 if (address, local_networks()) != (self.address.value, self._feed.guest_networks):
                     self._announce(address)
-            await trio.sleep(ADDRESS_POLL_SECONDS)
+            await wait_for_tick(ADDRESS_POLL_SECONDS)
 
     async def _serve_remote_guests(self) -> None:
         """Serve browser players (guests) through the group's internet relays, if it has any.

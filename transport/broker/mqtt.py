@@ -27,6 +27,7 @@ from transport.broker.session import (
     BrokerUrl,
 )
 from transport.rate_limit import TokenBucket
+from transport.wakeup import wait_for_tick
 
 PACKET_BYTES_MAX = PAYLOAD_BYTES_MAX + 256
 """Maximum size of a received packet's body: a payload and its topic."""
@@ -295,8 +296,8 @@ class _MqttSession:
         except OSError:  # This system does not allow the lookup, so only timeouts reveal a change.
             return
         with suppress(OSError):
-            while source_host() == first:  # noqa: ASYNC110  (there is no portable notification)
-                await trio.sleep(ADDRESS_POLL_SECONDS)
+            while source_host() == first:
+                await wait_for_tick(ADDRESS_POLL_SECONDS)
         self._fail("this computer's address changed")
 
 

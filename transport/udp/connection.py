@@ -27,6 +27,7 @@ from transport.udp import sockets, stun
 from transport.udp.path_mtu import DATAGRAM_SIZES
 from transport.udp.reliability import ACK_DELAY_SECONDS, PREFIX_BYTES, ReliableStream
 from transport.udp.sockets import BATCH_DATAGRAMS, BorrowedSocket, SocketAddress, UdpSocket
+from transport.wakeup import next_tick
 
 log = logging.getLogger(__name__)
 
@@ -287,7 +288,7 @@ class DatagramStream(trio.abc.AsyncResource):
         try:
             while not self._is_done(now := trio.current_time()):
                 if now >= poll_at or self._validated_remote is not None:
-                    poll_at = now + ADDRESS_POLL_SECONDS
+                    poll_at = next_tick(ADDRESS_POLL_SECONDS)
                     self._migrate(now)
                     for size in self._reliable.probe_sizes(now):
                         probe = (PATH_CHALLENGE + self._prefix[1:]).ljust(size, b"\0")

@@ -621,7 +621,6 @@ async def test_link_is_closed_when_a_write_makes_no_progress(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(link_module, "WRITE_TIMEOUT_SECONDS", 0.2)
-    monkeypatch.setattr(link_module, "TIMEOUT_POLL_SECONDS", 0.05)
     async with running_meshes(2, start=[0]) as (peers, _nursery):
         peer = peers[0]
         await connect(peers[1].keys, peer)
