@@ -31,6 +31,7 @@ TERMINAL_ONLY = (
     "node/control/control_socket.py:_connect", "node/network/diagnostics.py:_check_bluetooth",
     "node/settings/table_arguments.py:encode", "node/game/one_roll.py:parse_bet",
     "node/game/craps/bet_grammar.py", "node/game/craps/bet_parser.py", "node/control/commands.py",
+    "node/results/standings_text.py:standings_text", "node/results/standings_text.py:results_text",
     # Command lines of child processes, parts of hints, and comments in the configuration file.
     "node/app/demo_table.py", "node/app/servers.py:handle", "node/errors.py:install_hint",
     "node/storage/config.py:write_config",
