@@ -15,6 +15,7 @@ from importlib import import_module
 import click
 from typing_extensions import override
 
+from node import __version__
 from node.cli.broken_pipe import BrokenPipeGroup
 from node.errors import OperatorError, RemovedError, printable_line
 
@@ -106,7 +107,7 @@ class _SectionedGroup(BrokenPipeGroup):
     commands=_LazyCommands(),
     context_settings={"help_option_names": ["-h", "--help"]},
 )
-@click.version_option(package_name="bitcraps", message="BitCraps %(version)s")
+@click.version_option(__version__, message="BitCraps %(version)s")
 def commands() -> None:
     """Play craps with friends, peer to peer, with no central server.
 

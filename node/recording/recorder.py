@@ -2,7 +2,6 @@
 
 import logging
 from collections.abc import Callable, Sequence
-from importlib.metadata import version
 from types import TracebackType
 from typing import TypeAlias
 
@@ -13,6 +12,7 @@ from consensus.encoding import Value, encode, encode_cached
 from consensus.protocol.effects import NOTHING_RECOVERED, Now, Recovered
 from consensus.simplex.chain import LoadBlock
 from consensus.simplex.double_sign_guard import NO_SIGNING_FLOOR, SigningFloor
+from node import __version__
 from node.game.params import encode_params
 from node.recording.entries import (
     BARE_INPUT,
@@ -33,7 +33,6 @@ from node.replica.replica import Replica, Setup
 
 log = logging.getLogger(__name__)
 
-BITCRAPS_VERSION = version("bitcraps")
 SLOW_SYNC_MS = 50
 """The shortest disk write that is recorded as slow.
 
@@ -279,7 +278,7 @@ def build_run_start(setup: Setup, recovered: Recovered, signing_floor: SigningFl
     """Return the start entry for a new run, with all secrets redacted."""
     epoch, view = signing_floor.epoch, signing_floor.view
     return RunStart(
-        version=BITCRAPS_VERSION,
+        version=__version__,
         same_process=0,
         chain_id=setup.chain_id,
         members=tuple(map(encode, setup.members)),

@@ -7,11 +7,11 @@ Stalls are measured by the recorder's `RunObserver`, so that `bitcraps log` give
 import logging
 import shutil
 from collections.abc import Callable, Iterator
-from importlib.metadata import version
 from pathlib import Path
 
 import msgspec
 
+from node import __version__
 from node.clock import monotonic_ms, wall_clock_ms
 from node.recording.entries import Input, InputKind
 from node.recording.recorder import RecordingTape
@@ -162,7 +162,7 @@ def log_start(runtime: ProtocolRuntime, data_dir: Path) -> None:
             last_stop = "killed or lost power"
     log.info(
         "start version=%s table=%s height=%d last_stop=%s",
-        version("bitcraps"),
+        __version__,
         runtime.table.descriptor.name,
         runtime.progress[0],
         last_stop,

@@ -6,7 +6,6 @@ agreement from one protocol cannot be replayed in another.
 
 import os
 import re
-from importlib import metadata
 from pathlib import Path
 from typing import Annotated, Final
 
@@ -27,13 +26,13 @@ from consensus.crypto.signing import (
     verify,
 )
 from consensus.encoding import DecodeError, Record, decode_as, encode
-from node import system
+from node import __version__, system
 from node.errors import OperatorError
 from node.replica.genesis import RULES_VERSION
 from node.storage.files import make_directory, read_checksummed, require_private_disk, write_atomic
 from transport.link import NO_CHAIN, Credentials
 
-VERSION = (RULES_VERSION, *map(int, re.findall(r"\d+", metadata.version("bitcraps"))[:3]))
+VERSION = (RULES_VERSION, *map(int, re.findall(r"\d+", __version__)[:3]))
 """The rules version and the three release numbers, which a node states in each link handshake."""
 SECRET_BYTES = 32
 LINK_SALT_BYTES = 16
