@@ -15,6 +15,8 @@ from node.game.options import RuleHelp
 
 CHIPS_MAX = 2**53 - 1
 """The most chips a table can have in total: the largest safe integer in JavaScript."""
+GUESTS_MAX = 1_000
+"""The most phones that have a seat at one table at the same time."""
 PLAYERS_MAX = 1_024
 OPENING_STACK_MAX = CHIPS_MAX // (2 * PLAYERS_MAX)
 """The most chips that a player who joins late may start with, unless the buy-in is larger.
