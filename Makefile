@@ -123,7 +123,6 @@ bench: $(VENV)/.dev
 	$(BIN)/python -m bench.latency
 	$(BIN)/python -m bench.catch_up --blocks 2500 --processes --json
 	$(BIN)/python -m bench.proofs --json
-	$(BIN)/python -m bench.guest_feed
 	$(BIN)/python -m bench.recorder --json
 	$(BIN)/python -m bench.transports --json
 

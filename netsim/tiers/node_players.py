@@ -422,7 +422,9 @@ class PhoneGuest:
 
     def _check_state(self, state: Json) -> None:
         view, key = state["view"], self._keys.identity.public_key.hex()
-        slot = view["member_keys"].index(key) if key in view["member_keys"] else -1
+        keys = view["member_keys"]
+        listed = keys.items() if isinstance(keys, dict) else enumerate(keys)
+        slot = next((slot for slot, each in listed if each == key), -1)
         if view["me"] != slot:
             self._fail(f"is shown the seat {view['me']}, but has the seat {slot}")
         if state["guest_invite"] or state["warnings"] or view["removed_names"]:

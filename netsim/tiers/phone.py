@@ -18,6 +18,7 @@ from node.replica.genesis import Join
 from node.replica.mempool import AnyOperation, sign_action
 from node.storage.keystore import Keys
 from node.storage.table_file import member_of, sign_join
+from node.web.patches import apply_patch, assemble
 from node.web.routes import API
 from transport.base import parse_address
 
@@ -128,12 +129,13 @@ class Phone:
 
     async def _follow_table(self) -> None:
         path = f"table?as={self._member.identity.hex()}"
+        document: Json = {}
         with trio.move_on_after(FIRST_EVENT_SECONDS) as watchdog:
             async with aclosing(_read_events(self.server, path)) as events:
                 async for event in events:
                     if event:
-                        view = self.state.get("view", {}) | event.get("view", {})
-                        state = self.state | event | {"view": view}
+                        document = apply_patch(document, event)
+                        state = assemble(document)
                         is_foreign = self.has_failed_over and state["group"] != self._group
                         if is_foreign or (state["node_error"] and self.fallbacks):
                             return

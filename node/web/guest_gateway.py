@@ -22,7 +22,6 @@ import trio
 from consensus.encoding import digest
 from node.clock import monotonic_ms
 from node.network.site_link import guest_secret
-from node.web.event_delta import EventEncoder
 from node.web.http import (
     REQUESTS_BURST,
     REQUESTS_PER_SECOND,
@@ -508,10 +507,9 @@ async def _stream_events(link: GuestLink, request_id: int, stream: EventStream) 
     The stream yields the newest table state each time that it is asked. A link that must wait for
     its turn to publish on the relay thus skips the states in between.
     """
-    encoder = EventEncoder()
     await link.send(request_id, EVENT, b"")
     async with aclosing(stream.events) as events:
         async for event in events:
-            await link.send(request_id, EVENT, encoder.encode(event))
+            await link.send(request_id, EVENT, event)
             await link.drain()
     await link.send(request_id, END, b"")

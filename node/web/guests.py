@@ -41,7 +41,7 @@ from node.storage.app_settings import load_app_settings, update_app_settings
 from node.storage.keystore import credentials_of
 from node.watched import Watched
 from node.web.app_state import AppState
-from node.web.feed import TableFeed
+from node.web.feed import ANONYMOUS, KEY_BYTES, TableFeed
 from node.web.guest_gateway import Gateway
 from node.web.http import HttpRequest, HttpServer
 from node.web.lobby import public_lobby
@@ -61,9 +61,6 @@ It expires because the results of the group's other games can change.
 """
 DEFAULT_GUEST_SEATS = 16
 """The number of guest seats, unless the node's owner sets another number."""
-KEY_BYTES = 32
-ANONYMOUS = bytes(KEY_BYTES)
-"""The identity key assumed for a guest whose request has no valid one. No member can have it."""
 
 
 class Guest(Visitor, frozen=True, kw_only=True):

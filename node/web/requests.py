@@ -4,7 +4,7 @@ from collections.abc import AsyncGenerator, Iterable
 from contextlib import suppress
 from fractions import Fraction
 from functools import lru_cache
-from typing import Annotated, Literal
+from typing import Annotated, Literal, cast
 
 import msgspec
 import trio
@@ -22,7 +22,7 @@ from node.results.standings_text import standings_csv
 from node.runtime.guest_actions import FORWARDED_BYTES_MAX, RESULT_UNKNOWN
 from node.runtime.reporting import guest_servers
 from node.web.app_state import AppState, app_events
-from node.web.feed import PageState
+from node.web.feed import PageState, PlayersPage
 from node.web.guests import Guest
 from node.web.http import Response
 from node.web.operations import OperationsRequest, needs_default_session, to_protocol
@@ -61,10 +61,21 @@ class GetTable(Request, frozen=True):
     viewer: str = msgspec.field(default="", name="as")
 
     async def handle(self, caller: Visitor) -> PageState:
-        return await caller.feed.page_state(caller.viewer(self.viewer))
+        return cast("PageState", await caller.feed.page_state(caller.viewer(self.viewer)))
 
     def events(self, caller: Visitor) -> AsyncGenerator[bytes, None]:
         return caller.feed.events(caller.viewer(self.viewer))
+
+
+@ROUTES.add("GET /players", callers=Callers.EVERYONE)
+class FindPlayers(Request, frozen=True):
+    """Get the players whose names contain `search`, by rank: 20 after the first `offset`."""
+
+    search: Annotated[str, Meta(max_length=100)] = ""
+    offset: Number = 0
+
+    async def handle(self, caller: Visitor) -> PlayersPage:
+        return await caller.feed.players(self.search, self.offset)
 
 
 class OddsReply(msgspec.Struct, frozen=True):

@@ -13,9 +13,8 @@ from node.group.seating import Joiner
 from node.group.table_place import TablePlace
 from node.results import report
 from node.results.result_exchange import ResultExchange
-from node.views.table import TableView
 from node.web.app_state import AppState
-from node.web.feed import TableFeed
+from node.web.feed import TableFeed, Viewer
 from node.web.guests import Guest, GuestServer
 from node.web.requests import ForwardAction
 from tests.planted.declaration import bug
@@ -114,17 +113,13 @@ def _fallback_unannounced(patcher: Patcher) -> None:
 @bug("stream-stays-behind", rule="phone", scenario=NIGHT, seeds=5)
 def _stream_stays_behind(patcher: Patcher) -> None:
     """An open event stream keeps showing the table that has ended."""
-    shared_view = TableFeed._shared_view
-    ended: dict[TableFeed, dict[bytes, TableView]] = {}
+    next_event = TableFeed._next_event
 
-    def keep_ended(self: TableFeed, table: Any, member: bytes) -> TableView:
-        views = ended.setdefault(self, {})
-        view = views.get(member) or shared_view(self, table, member)
-        if view.ended and member:
-            views[member] = view
-        return view
+    def keep_ended(self: TableFeed, member: bytes, viewer: Viewer) -> bytes:
+        has_ended = member and viewer.table and viewer.table["view"]["ended"]
+        return b"" if has_ended else next_event(self, member, viewer)
 
-    patcher.patch(TableFeed, "_shared_view", keep_ended)
+    patcher.patch(TableFeed, "_next_event", keep_ended)
 
 
 @bug("stacks-not-carried", rule="standings", scenario=NIGHT, seeds=5)

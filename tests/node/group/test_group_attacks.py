@@ -210,7 +210,7 @@ async def test_applicants_learn_no_addresses_of_others_and_nothing_from_the_rost
         await ann.view(lambda view: len(view.players) == 3)
         await ann.control.call(RemovePlayer("Gina"))
         await ann.ask_as_phone(again := Keys(b"G" * 32), "Gina")
-        (request,) = table_of(ann).view(member=again.identity.public_key).join_requests
+        request = table_of(ann).public_requests()[again.identity.public_key.hex()]
         has_leaked = str(bob.config.listen).encode() in b"".join(mal.frames)
         assert (has_leaked, request.note) == (False, "")
 

@@ -93,7 +93,7 @@ async def test_guest_server_moves_from_a_busy_port_and_says_so(tmp_path: Path) -
         port = load_app_settings(host.node.data_dir).guest_port
         assert port != old
         assert host.feed.guest_address.endswith(f":{port}")
-        (warning,) = (await host.feed.page_state()).warnings
+        (warning,) = (await host.feed.page_state())["warnings"]
         assert warning.startswith(f"Port {old} is in use, so phones now join on port {port}.")
         assert (await get_index(port)).startswith(b"HTTP/1.1 200")
 

@@ -3,6 +3,7 @@
 import { fromHex } from "../verify/proof.js";
 import { parseReceived } from "./dom.js";
 import { GuestLink } from "./link.js";
+import { createStateReader } from "./patches.js";
 import { INVITE_CHARS, isOnSite, linkedTable, linkFields } from "./site.js";
 import { localStorage, sessionStorage } from "./storage.js";
 
@@ -432,7 +433,11 @@ export async function subscribe(identity, onState, onDisconnect, onReplaced) {
       if (!response.ok) throw new Error((await readJson(response)).error);
       // A server whose node is down sends only heartbeats, which must not prevent a failover.
       const onData = () => (hasState || !fallbacks.length) && abortAfter(IDLE_TIMEOUT_MS);
-      await readEvents(response.body, onData, (/** @type {PageState} */ state) => {
+      const readState = createStateReader();
+      await readEvents(response.body, onData, (patches) => {
+        const state = readState(patches);
+        if (patches.some((patch) => patch.view?.clock_ms))
+          clockOffsetMs = state.view.clock_ms - performance.now();
         // A fallback's address may belong to a different group by now.
         if (source !== server || (hasFailedOver() && state.group !== group)) throw new Error("");
         if (state.node_error && fallbacks.length) throw new Error(state.node_error);
@@ -492,7 +497,7 @@ export async function watchApp(onApp) {
       const response = await fetchFrom("", "app", { headers: STREAM_HEADERS, signal });
       // The table screen explains why a request is refused.
       if (response.status === 401 || response.status === 404) onState(BARE_TABLE);
-      else if (response.ok) await readEvents(response.body, onData, onState);
+      else if (response.ok) await readEvents(response.body, onData, (apps) => onState(apps.at(-1)));
     } catch (/** @type {Decoded} */ error) {
       if (!(error.name === "AbortError" || error.name === "TypeError")) reportError(error);
     }
@@ -514,19 +519,13 @@ export async function watchApp(onApp) {
  *
  * @param {Response["body"]} body
  * @param {() => void} onData
- * @param {(state: Decoded) => void} onState
+ * @param {(events: Decoded[]) => void} onEvents Called with the events that arrived together.
  */
-async function readEvents(body, onData, onState) {
+async function readEvents(body, onData, onEvents) {
   const reader = /** @type {ReadableStream<BufferSource>} */ (body)
     .pipeThrough(new TextDecoderStream())
     .getReader();
   let buffer = "";
-  /**
-   * The first event has all fields. Later events have only those that changed.
-   *
-   * @type {Decoded}
-   */
-  let state = {};
   for (;;) {
     const { done, value } = await reader.read();
     if (done) return;
@@ -534,12 +533,6 @@ async function readEvents(body, onData, onState) {
     const events = (buffer + value).split("\n\n");
     buffer = events.pop() ?? "";
     const updates = events.filter((event) => event.startsWith("data: "));
-    for (const event of updates) {
-      /** @type {{view?: Partial<TableView>}} */
-      const { view, ...rest } = parseReceived(event.slice(6));
-      if (view?.clock_ms) clockOffsetMs = view.clock_ms - performance.now();
-      state = { ...state, ...rest, view: { ...state.view, ...view } };
-    }
-    if (updates.length) onState(state);
+    if (updates.length) onEvents(updates.map((event) => parseReceived(event.slice(6))));
   }
 }

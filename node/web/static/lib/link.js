@@ -21,12 +21,10 @@ import { concat, generateKeyPair, initiate } from "./noise.js";
 const SIGNATURE_PREFIX = new TextEncoder().encode("bitcraps/1\x09"); // The domain LINK.
 const [PING, GET, POST, STREAM, CANCEL, SEAT] = [0, 1, 2, 3, 4, 5]; // Frames to the node.
 const [EVENT, END] = [0, 1]; // Frames from the node. Any other kind is an HTTP status.
-const SAME = "\0";
 const LINK_ID_BYTES = 8;
 const FRAME_HEADER_BYTES = 10;
 const HANDSHAKE = 0xffff_ffff; // The sequence number of both handshake messages.
 const RESPONSE_BYTES_MAX = 16 << 20; // Bounds what a hostile node can make the page decompress.
-const VALUE_BYTES = 16; // What a decoded value counts toward that limit, besides its text.
 const BACKLOG_MAX = 256; // Datagrams that wait for decryption. Further ones are dropped.
 const REQUESTS_MAX = 16; // The node closes a link that has more at once.
 
@@ -77,62 +75,9 @@ const viewOf = (bytes) => new DataView(bytes.buffer, bytes.byteOffset, bytes.len
 /** @param {number} ms */
 const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
 
-/**
- * Return `delta` with its references to `old` resolved: see node/web/event_delta.py.
- *
- * @param {Decoded} delta
- * @param {Decoded} old
- * @returns {Decoded}
- */
-function expand(delta, old) {
-  if (delta === SAME) return old;
-  if (Array.isArray(delta))
-    return delta.map((item, index) =>
-      typeof item === "string" && item.startsWith(SAME)
-        ? old[index + Number(item.slice(1))]
-        : expand(item, old?.[index]),
-    );
-  if (delta === null || typeof delta !== "object") return delta;
-  const entries = Object.entries(delta).map(([key, value]) => [key, expand(value, old?.[key])]);
-  return Object.fromEntries(entries);
-}
-
-/**
- * Return `budget` minus the size of `value`, or throw a RangeError as soon as nothing is left.
- * References let a few bytes stand for any number of copies of a value, and each copy counts.
- *
- * @param {Decoded} value
- * @param {number} budget
- * @returns {number}
- */
-function chargeSize(value, budget) {
-  let left = budget - VALUE_BYTES - (typeof value === "string" ? value.length : 0);
-  if (left < 0) throw new RangeError("the table's state is too large");
-  if (value && typeof value === "object")
-    for (const key of Array.isArray(value) ? value.keys() : Object.keys(value))
-      left = chargeSize(value[key], left - (typeof key === "string" ? key.length : 0));
-  return left;
-}
-
-/** @param {unknown} value */
-const isRecord = (value) => Object.getPrototypeOf(value) === Object.prototype;
-
-/**
- * Return a function that turns each frame of one stream into a server-sent event.
- *
- * @returns {(body: Bytes) => Bytes}
- */
-export function createEventDecoder() {
-  let state = { view: {} };
-  return (body) => {
-    if (!body.length) return new TextEncoder().encode(":\n\n");
-    const update = expand(JSON.parse(new TextDecoder().decode(body)), state);
-    if (![update, update.view ?? {}].every(isRecord)) throw new TypeError("the event is invalid");
-    state = { ...state, ...update, view: { ...state.view, ...update.view } };
-    chargeSize(state, RESPONSE_BYTES_MAX);
-    return new TextEncoder().encode(`data: ${JSON.stringify(update)}\n\n`);
-  };
-}
+/** @param {Bytes} body The JSON of an event, or nothing for a heartbeat. */
+const serverSentEvent = (body) =>
+  new TextEncoder().encode(body.length ? `data: ${new TextDecoder().decode(body)}\n\n` : ":\n\n");
 
 /** Sends API requests to one node. It connects on the first request, and again after a failure. */
 export class GuestLink {
@@ -331,7 +276,6 @@ class Session {
         cancel();
         request.fail(signal?.reason);
       };
-      const decodeEvent = createEventDecoder();
       /** @type {OpenRequest} */
       const request = {
         events: null, // The controller of the response's body, once it is an event stream.
@@ -350,7 +294,7 @@ class Session {
           }
           if ((request.events?.desiredSize ?? 0) < 0)
             throw new RangeError("too many events are unread");
-          if (status === EVENT) return request.events?.enqueue(decodeEvent(body));
+          if (status === EVENT) return request.events?.enqueue(serverSentEvent(body));
           if (status === END)
             /** @type {ReadableStreamDefaultController} */ (request.events).close();
           else resolve(new Response(body, { status }));

@@ -14,6 +14,7 @@ import { decode } from "./cbor.js";
 /** @typedef {BettingArea & {chips: number}} Part */
 /** @typedef {BetKind & BetExtras & {name: string, number: number, step: number}} Bet */
 
+const OVER_MAXIMUM = "one of these bets would go over its maximum: bet the others one at a time";
 const CRAPS = 1;
 const PARAMS_FIELD = 6; // In the descriptor.
 const [VIG_EXACT, VIG_UP] = [0, 3];
@@ -117,14 +118,37 @@ function verifiedCombination(combination, areas, stakeOf, point) {
   /** @param {Part} part */
   const room = ({ name, max_bet: max, chips }) => Math.floor((max - stakeOf(name)) / chips);
   const isSpread = parts[0].group === "place";
+  const least = Math.max(...parts.map((part) => Math.ceil(part.min_bet / part.chips)));
+  const most = Math.min(...parts.map(room));
+  const closed = parts.find((part) => part.closed_reason);
   return {
     ...combination,
     title,
     rule: isSpread ? `place ${parts.map((part) => part.number).join(", ")}` : combination.rule,
-    min_units: Math.max(...parts.map((part) => Math.ceil(part.min_bet / part.chips))),
-    max_units: Math.min(...parts.map(room)),
+    closed_reason: closed?.closed_reason ?? (most < least ? OVER_MAXIMUM : ""),
+    min_units: least,
+    max_units: most,
     parts: parts.map(({ name, kind, number, chips }) => ({ name, kind, number, chips })),
   };
+}
+
+/** @param {TableView} view @param {string} name */
+const ownStake = ({ players, me }, name) =>
+  players[me]?.bets.find((bet) => bet.name === name)?.stake ?? 0;
+
+/**
+ * Return `state` with the combinations of the viewer's seat. A node sends those of an empty one.
+ *
+ * @template {PageState} State
+ * @param {State} state
+ * @returns {State}
+ */
+export function withSeatCombinations(state) {
+  const { view, point, betting_areas: areas } = state;
+  const combinations = state.combinations.flatMap(
+    (each) => verifiedCombination(each, areas, (name) => ownStake(view, name), point) ?? [],
+  );
+  return { ...state, combinations };
 }
 
 /**
@@ -136,15 +160,9 @@ function verifiedCombination(combination, areas, stakeOf, point) {
 export function withVerifiedBets(state, descriptor) {
   const [game, options] = rulesOf(descriptor);
   const { view, point } = state;
-  const ownBets = view.players[view.me]?.bets ?? [];
-  /** @param {string} name */
-  const stakeOf = (name) => ownBets.find((bet) => bet.name === name)?.stake ?? 0;
   const bets = /** @type {Map<string, Bet>} */ (BETS.get(game));
   const areas = state.betting_areas.map((area) =>
-    verifiedArea(area, bets, options, stakeOf(area.name), point),
+    verifiedArea(area, bets, options, ownStake(view, area.name), point),
   );
-  const combinations = state.combinations.flatMap(
-    (combination) => verifiedCombination(combination, areas, stakeOf, point) ?? [],
-  );
-  return { ...state, game, betting_areas: areas, combinations };
+  return withSeatCombinations({ ...state, game, betting_areas: areas });
 }

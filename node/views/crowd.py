@@ -1,0 +1,80 @@
+"""What is shown of a table that has too many players to list: leaders, totals and top wins."""
+
+from bisect import bisect_left
+from collections import Counter, defaultdict
+from collections.abc import Mapping, Sequence
+from functools import lru_cache
+
+import msgspec
+
+from node.views.table import ROLLS_MISSED_MAX, PayoutView, PlayerView, RollView, TableView
+
+RAIL_PLAYERS = 16
+"""The most players that fit on a screen. A table with more is a crowd."""
+TOP_WINS = 3
+
+
+class Totals(msgspec.Struct, frozen=True):
+    """How many players are not removed, how many are ready, and the chips on each bet by name."""
+
+    players: int = 0
+    ready: int = 0
+    chips: dict[str, int] = msgspec.field(default_factory=dict)
+
+
+def totals_of(players: Sequence[PlayerView]) -> Totals:
+    """Return the totals of all players of a table."""
+    chips = Counter[str]()
+    for player in players:
+        for bet in player.bets:
+            chips[bet.name] += bet.stake
+    present = [player for player in players if not player.removed]
+    return Totals(len(present), sum(p.ready or p.stays_ready for p in present), dict(chips))
+
+
+class Ranking:
+    """The players of a view by net winnings.
+
+    Attributes:
+        slots: The players who are not removed, the biggest winner first.
+        is_crowd: There are more than `RAIL_PLAYERS` of them.
+        shown: The slots to list, in ascending order. In a crowd, those are the rail (the shooter
+            and the leaders), the computers, the viewer and the subjects of motions.
+    """
+
+    def __init__(self, view: TableView) -> None:
+        """Rank the players of `view`."""
+        self._losses = {slot: -p.net for slot, p in enumerate(view.players) if not p.removed}
+        self.slots = sorted(self._losses, key=self._losses.__getitem__)
+        self.is_crowd = len(self.slots) > RAIL_PLAYERS
+        self.shown: Sequence[int] = range(len(view.players))
+        if self.is_crowd:
+            leaders = [slot for slot in self.slots[:RAIL_PLAYERS] if slot != view.shooter]
+            rail = view.shooter, *leaders[: RAIL_PLAYERS - (view.shooter >= 0)]
+            computers = (slot for slot, player in enumerate(view.players) if not player.guest)
+            named = (motion.removes for motion in view.motions)
+            self.shown = sorted({*rail, *computers, *named, view.me} - {-1})
+
+    def rank(self, slot: int) -> int:
+        """Return a player's place from 1, which equal results share; or 0 if they have none."""
+        if slot not in self._losses:
+            return 0
+        return 1 + bisect_left(self.slots, self._losses[slot], key=self._losses.__getitem__)
+
+
+@lru_cache(maxsize=ROLLS_MISSED_MAX)
+def payouts_by_player(roll: RollView) -> Mapping[int, Sequence[PayoutView]]:
+    """Return a roll's payouts by slot, for the players who have any."""
+    payouts = defaultdict(list)
+    for paid in roll.payouts:
+        payouts[paid.player].append(paid)
+    return dict(payouts)
+
+
+@lru_cache(maxsize=ROLLS_MISSED_MAX)
+def top_wins(roll: RollView) -> Sequence[tuple[int, int]]:
+    """Return the slot and the net chips of up to `TOP_WINS` winners of a roll, largest first."""
+    nets = Counter[int]()
+    for paid in roll.payouts:
+        nets[paid.player] += paid.chips
+    return [(slot, chips) for slot, chips in nets.most_common(TOP_WINS) if chips > 0]
