@@ -147,7 +147,9 @@ async def _outcome(node: NodeAccess, command: RemoteCommand, before: TableView) 
             view = await _wait(node, lambda view: view.rolls > before.rolls or view.ended)
             names = [player.name for player in view.players]
             rolls = new_rolls(before, view)[:1]
-            lines = [line.strip() for roll in rolls for line in render_roll(roll, names)]
+            lines = [
+                line.strip() for roll in rolls for line in render_roll(roll, names, me=before.me)
+            ]
             return " ".join(lines) or turn_text(view)
         case Play(shows=int(session)):
             return turn_text(await node.view(session))

@@ -7,6 +7,7 @@ import msgspec
 from node.control.requests import GuestSeatsReply, LeaveReply, RemoveReply
 from node.replica.genesis import MEMBERS_MAX
 from node.replica.names import name_key, normalize_name
+from node.views.crowd import some_names
 from node.views.lobby import LobbyView
 from node.views.next_game import start_without_text
 from node.views.table import MotionView, SessionView, TableView
@@ -238,7 +239,7 @@ def session_changes(before: TableView, after: TableView) -> list[str]:
 
 
 def _session_text(session: SessionView, view: TableView) -> str:
-    players = join_names([view.players[player].name for player in session.seated]) or "nobody"
+    players = some_names([view.players[player].name for player in session.seated]) or "nobody"
     marker = "*" if session.session == view.session else " "
     state = f"{session.layout:,} chips on the layout" if session.betting else "the dice are out"
     return f"{marker} session {session.session}: {players}; roll {session.rolls}, {state}"

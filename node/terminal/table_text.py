@@ -20,6 +20,7 @@ from node.terminal.status_text import (
     waiting_changes,
     waiting_text,
 )
+from node.views.crowd import RAIL_PLAYERS, Ranking, payouts_by_player, some_names, top_wins
 from node.views.diagnosis import pause_text
 from node.views.table import BetView, PayoutView, PlayerView, RollView, TableView
 from node.views.wording import as_sentence, fault_tolerance_text, join_names, signed
@@ -110,7 +111,7 @@ def member_notices(view: TableView) -> list[str]:
         ([p.name for p in view.players if p.removed], ("was removed", "were removed")),
     ):  # fmt: skip
         if names:
-            texts.append(f"{join_names(names)} {predicates[len(names) > 1]}.")
+            texts.append(f"{some_names(names)} {predicates[len(names) > 1]}.")
     texts += [
         f"{conviction_text(player.name, player.offence, votes=player.votes)}."
         for player in view.players
@@ -167,10 +168,10 @@ def turn_text(view: TableView) -> str:
         if view.shooter == view.me and view.may_shoot:
             return (
                 "You're the shooter, unless a player ahead of you bets too. Type `roll` "
-                f"when betting is done. Not ready: {join_names(not_ready)}."
+                f"when betting is done. Not ready: {some_names(not_ready)}."
             )
         if not view.own.is_awaited:
-            return f"You're ready. Not ready: {join_names(not_ready)}."
+            return f"You're ready. Not ready: {some_names(not_ready)}."
         return (
             f"The next player with {view.shooter_requirement} shoots. "
             "Place your bets, then type `ready`."
@@ -179,7 +180,7 @@ def turn_text(view: TableView) -> str:
         if not_ready:
             return (
                 "You're the shooter. Type `roll` when betting is done. Not ready: "
-                f"{join_names(not_ready)}."
+                f"{some_names(not_ready)}."
             )
         if not view.own.bets:
             return "Place a bet, then type `roll`."
@@ -226,19 +227,24 @@ def _justify(left: str, right: str, width: int) -> list[str]:
 
 
 def _players(view: TableView, columns: int) -> list[str]:
-    longest = max(len(player.name) for player in view.players)
-    chips_title, *chips = _chip_columns(view.players)
+    ranking = Ranking(view)
+    players = [view.players[slot] for slot in ranking.shown]
+    longest = max(len(player.name) for player in players)
+    chips_title, *rows = _chip_columns(players)
     width = max(len("player"), min(longest, columns - PLAYER_ROW_WIDTH - len(chips_title)))
     titles = f"    {'player':<{width}}  {chips_title}            bets"
     lines = [titles if len(titles) <= columns else titles.removesuffix("bets")]
-    for index, player in enumerate(view.players):
+    for index, player, chips in zip(ranking.shown, players, rows, strict=True):
         dice = "*" if index == view.shooter and not view.shooter_tentative else " "
         you = ">" if index == view.me else " "
         state = "" if player.seated else "removed" if player.removed else "watching"
         is_ready = player.ready or player.stays_ready
         state = "sits out" if player.sits_out else "ready" if is_ready else state
-        label = f" {dice}{you} {player.name:<{width}}  {chips[index]}  {state:<8}  "
+        label = f" {dice}{you} {player.name:<{width}}  {chips}  {state:<8}  "
         lines += _wrap_labeled(label, _bets_text(player.bets), columns)
+    if ranking.is_crowd:
+        text = f"{len(ranking.slots):,} players in all: type `standings` to list them."
+        lines += _wrap_labeled("    ", text, columns)
     return [*lines, ""]
 
 
@@ -260,25 +266,33 @@ def _rolls(view: TableView, width: int) -> list[str]:
         return []
     lines = ["  last rolls"]
     for roll in view.recent_rolls:
-        lines += render_roll(roll, [player.name for player in view.players], width)
+        lines += render_roll(roll, [player.name for player in view.players], width, view.me)
     return [*lines, ""]
 
 
-def render_roll(roll: RollView, names: Sequence[str], width: int = WIDTH) -> list[str]:
-    """Render one settled roll: the dice, and the result of every bet that it decided."""
+def render_roll(
+    roll: RollView, names: Sequence[str], width: int = WIDTH, me: int = -1
+) -> list[str]:
+    """Render one settled roll: the dice, and the result of every bet that it decided.
+
+    If those are a crowd's bets, only the biggest winners and the player `me` are listed.
+    """
     dice = " ".join(map(str, roll.dice))
     label = f"  {roll.number:>5}  {dice}  = {sum(roll.dice):<2}  "
     if roll.failure:
         text = "no roll: the game hit an error, and all bets were returned"
         return _wrap_labeled(label, text, width)
-    texts = []
-    for index, name in enumerate(names):
-        payouts = [paid for paid in roll.payouts if paid.player == index]
+    texts, by_player = [], payouts_by_player(roll)
+    slots = {me, *dict(top_wins(roll))} if len(by_player) > RAIL_PLAYERS else {*by_player}
+    for slot, name in enumerate(names):
+        if slot not in slots or not (payouts := by_player.get(slot)):
+            continue
         results = [f"{paid.name} {_payout_text(paid)}".replace(" ", _NBSP) for paid in payouts]
         amounts = [paid.chips for paid in payouts if paid.chips]
         net = f" (net{_NBSP}{signed(sum(amounts))})" if len(amounts) > 1 else ""
-        if results:
-            texts.append(f"{name}: {', '.join(results)}{net}")
+        texts.append(f"{name}: {', '.join(results)}{net}")
+    if unlisted := len(by_player.keys() - slots):
+        texts.append(f"and {unlisted:,} others" if texts else f"{unlisted:,} players, no winner")
     return _wrap_labeled(label, " · ".join(texts) or "no bet decided", width)
 
 
@@ -291,10 +305,10 @@ def describe_changes(
     """
     names = [player.name for player in after.players]
     rolled = new_rolls(before, after)
-    lines = [line for roll in rolled for line in render_roll(roll, names, width)]
+    lines = [line for roll in rolled for line in render_roll(roll, names, width, after.me)]
     if after.board_texts[:1] != before.board_texts[:1]:
         lines += [f"  {text}" for text in after.board_texts[:1]]
-    for index in range(min(len(before.players), len(after.players))):
+    for index in (slot for slot in Ranking(after).shown if slot < len(before.players)):
         changes = player_changes(before, after, index, is_quitting=is_quitting)
         lines += [f"  {text}" for text in changes]
     lines += [f"  {text}" for text in _membership_changes(before, after)]

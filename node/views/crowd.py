@@ -8,10 +8,12 @@ from functools import lru_cache
 import msgspec
 
 from node.views.table import ROLLS_MISSED_MAX, PayoutView, PlayerView, RollView, TableView
+from node.views.wording import join_names
 
 RAIL_PLAYERS = 16
 """The most players that fit on a screen. A table with more is a crowd."""
 TOP_WINS = 3
+NAMES_OF_A_CROWD = 3
 
 
 class Totals(msgspec.Struct, frozen=True):
@@ -78,3 +80,10 @@ def top_wins(roll: RollView) -> Sequence[tuple[int, int]]:
     for paid in roll.payouts:
         nets[paid.player] += paid.chips
     return [(slot, chips) for slot, chips in nets.most_common(TOP_WINS) if chips > 0]
+
+
+def some_names(names: Sequence[str]) -> str:
+    """Join names as an English list, which for a crowd ends like `carla and 997 others`."""
+    if len(names) > RAIL_PLAYERS:
+        names = *names[:NAMES_OF_A_CROWD], f"{len(names) - NAMES_OF_A_CROWD:,} others"
+    return join_names(names)

@@ -4,10 +4,12 @@ from collections.abc import AsyncGenerator
 from typing import Literal
 
 import msgspec
+import trio
 
 from node.results.standings import PlayerStanding
+from node.views.crowd import RAIL_PLAYERS
 from node.watched import Watched
-from node.web.feed import HEARTBEAT_SECONDS
+from node.web.feed import BATCH_SECONDS, HEARTBEAT_SECONDS
 from node.web.lobby import LobbyState, NearbyTable
 from transport.wakeup import wait_for_tick
 
@@ -106,7 +108,8 @@ async def app_events(app: Watched[AppState], viewers: Watched[int]) -> AsyncGene
     """Yield the app's whole state as JSON, now and after each change.
 
     The counter `viewers` is one higher while this generator runs. A slow consumer skips
-    intermediate states. An empty value is a heartbeat.
+    intermediate states. An empty value is a heartbeat. In a crowded lobby, a computer's changes
+    are batched, and a phone's wait for the heartbeat.
     """
     sent = None
     viewers.set(viewers.value + 1)
@@ -114,7 +117,10 @@ async def app_events(app: Watched[AppState], viewers: Watched[int]) -> AsyncGene
         while True:
             state, changed = app.value, app.changed
             yield b"" if state == sent else msgspec.json.encode(state)
-            sent = state
-            await wait_for_tick(HEARTBEAT_SECONDS, unless=changed)
+            sent, lobby = state, state.lobby
+            if lobby and len(lobby.players) > RAIL_PLAYERS:
+                await trio.sleep(BATCH_SECONDS)
+            is_in_crowd = lobby and lobby.unlisted
+            await wait_for_tick(HEARTBEAT_SECONDS, unless=None if is_in_crowd else changed)
     finally:
         viewers.set(viewers.value - 1)

@@ -14,6 +14,7 @@ from node.network.interfaces import local_networks
 from node.network.site_link import guest_link, internet_notice, site_link
 from node.replica.genesis import lobby_id_of
 from node.settings.new_table import table_summary
+from node.views.crowd import RAIL_PLAYERS
 from node.views.lobby import Agreement, JoinRequestView, LobbyPlayer, LobbyView
 from node.views.wording import as_sentence
 
@@ -34,6 +35,7 @@ class LobbyState(msgspec.Struct, frozen=True, kw_only=True):
             `requests`.
         terms: The table's main rules in one line.
         players: The host and then the others, in order of arrival, which gives their colors.
+        unlisted: On a phone, the number of further players, whom `players` leaves out.
         tolerated: How many of the computers may go offline without pausing the game.
         agreement: On a computer, what Start or Ready would agree to, and the missing players.
         removed_names: On a computer, the names on its player's removed list.
@@ -56,6 +58,7 @@ class LobbyState(msgspec.Struct, frozen=True, kw_only=True):
     is_host: bool = False
     terms: str
     players: tuple[LobbyPlayer, ...]
+    unlisted: int = 0
     tolerated: int
     agreement: Agreement = msgspec.field(default_factory=Agreement)
     removed_names: tuple[str, ...] = ()
@@ -88,15 +91,16 @@ class NearbyTable(msgspec.Struct, frozen=True):
     started: bool
 
 
-def public_lobby(lobby: LobbyView, group: OpenGroup) -> LobbyState:
-    """Return the lobby's state as it is shown to guests, who play in a browser."""
+def public_lobby(lobby: LobbyView, group: OpenGroup, listed: int = RAIL_PLAYERS) -> LobbyState:
+    """Return the lobby's state as it is shown to guests, with the first `listed` players."""
     return LobbyState(
         table=lobby.table,
         group=group.id.hex(),
         chain=lobby_id_of(group.id).hex(),
         host=lobby.players[0].name,
         terms=_terms(lobby.params) + (" · Stacks kept" if lobby.keeps_stacks else ""),
-        players=tuple(LobbyPlayer(player.name, player.kind) for player in lobby.players),
+        players=tuple(LobbyPlayer(player.name, player.kind) for player in lobby.players[:listed]),
+        unlisted=max(0, len(lobby.players) - listed),
         tolerated=faults_tolerated(max(1, len(lobby.agreement.computers))),
     )
 
@@ -106,7 +110,8 @@ def owners_lobby(lobby: LobbyView, group: OpenGroup, guest_address: str) -> Lobb
     internet, is_host = group.internet, bool(lobby.invite)
     is_closed = decode_params(lobby.params).join_rule == JoinRule.CLOSED
     state = replace(
-        public_lobby(lobby, group), you=group.player.config.nickname, agreement=lobby.agreement,
+        public_lobby(lobby, group, len(lobby.players)),
+        you=group.player.config.nickname, agreement=lobby.agreement,
         removed_names=lobby.removed_names, notice=lobby.warning and as_sentence(lobby.warning),
         internet_notice=internet_notice(internet, is_host=is_host and not is_closed),
     )  # fmt: skip

@@ -15,6 +15,7 @@ from urllib.request import Request, urlopen
 from node.storage.app_settings import update_app_settings
 from node.storage.config import DataDir, write_config
 from node.storage.keystore import Keys, create_keys
+from node.web.patches import apply_patch, assemble
 from tests.fork_server import QuickPopen
 from tests.node.processes import wait_until
 from tests.node.tables import free_ports
@@ -105,12 +106,13 @@ class App:
     def wait_for_view(self, condition: Callable[[State], object]) -> State:
         """Return the first view of the table that satisfies `condition`."""
         view: State = {}
+        document: State = {}
         deadline = time.monotonic() + TIMEOUT_SECONDS
         with urlopen(self.request("table", Accept="text/event-stream")) as events:
             for line in events:
                 if line.startswith(b"data:"):
-                    view |= json.loads(line[5:]).get("view", {})
-                    if condition(view):
+                    document = apply_patch(document, json.loads(line[5:]))
+                    if condition(view := assemble(document)["view"]):
                         return view
                 if time.monotonic() > deadline:
                     break

@@ -37,7 +37,7 @@ pytestmark = pytest.mark.extended
 
 SECRET = bytes(range(16))
 SET_UP_JS = """async () => {
-  for (const name of ["lib/noise", "lib/link", "verify/proof"])
+  for (const name of ["lib/noise", "lib/link", "lib/patches", "verify/proof"])
     Object.assign(window, await import(`/${name}.js`));
   window.linkTo = (relays, group, node) => {
     const secret = guestSecret(fromHex(group));
@@ -220,17 +220,13 @@ def test_page_gets_exact_events_and_only_from_the_node_with_the_identity_key(
 
 
 def test_page_refuses_hostile_events_before_they_fill_its_memory(phone: Page) -> None:
-    errors = phone.evaluate("""() => {
+    error = phone.evaluate("""() => {
       const text = "x".repeat(400_000);
-      const copies = Array.from({ length: 20_000 }, (_, index) => `\\0${-index}`); // 8 GB.
       const growing = Array.from({ length: 50 }, (_, key) => ({ view: { [key]: text } }));
-      return [[{ list: [text] }, { list: copies }], growing, [{ view: text }]].map((events) => {
-        const decode = createEventDecoder();
-        try {
-          for (const event of events) decode(new TextEncoder().encode(JSON.stringify(event)));
-        } catch (error) {
-          return error.message;
-        }
-      });
+      try {
+        createStateReader()(growing);
+      } catch (error) {
+        return error.message;
+      }
     }""")
-    assert errors == [*["the table's state is too large"] * 2, "the event is invalid"]
+    assert error == "the table's state is too large"

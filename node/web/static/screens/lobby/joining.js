@@ -114,18 +114,21 @@ function renderLobby({ lobby, isOffline = false }) {
   if (!lobby) return guestScreen("", greeting("connecting"));
   guest.usePlace(lobby);
   continueJoining();
+  // The node only counts the rest of a crowd, which may include this phone.
+  const everybody = lobby.players.concat(Array(lobby.unlisted).fill({ name: "", kind: "phone" }));
   /** @type {[string, number][]} */
-  const players = isOffline ? [] : lobby.players.map(({ name }, index) => [name, index]);
+  const players = isOffline ? [] : everybody.map(({ name }, index) => [name, index]);
   /** @param {StatusKey} key @param {Child} [below] */
   const screen = (key, below) => guestScreen(lobby.table, greeting(key, lobby, players), below);
   const you = nameToAsk();
   if (isOffline) return screen("lost");
   if (isDeclined()) return screen("declined");
   if (!you) return screen("form", nameForm({ onName, problem, terms: lobby.terms }));
-  if (status !== "seated" || !lobby.players.some(({ name }) => name === you))
+  if (status !== "seated" || !(lobby.unlisted || lobby.players.some(({ name }) => name === you)))
     return screen(status === "waiting" ? "waiting" : "sending", h("footer.wood", LEAVE_BUTTON));
   const awaiting = h("p.awaiting", fill(TEXT.waitingForStart, lobby));
-  const footer = h("footer.wood", arrivals({ ...lobby, you }), awaiting, LEAVE_BUTTON);
+  const arrived = arrivals({ ...lobby, players: everybody, you });
+  const footer = h("footer.wood", arrived, awaiting, LEAVE_BUTTON);
   return guestScreen(lobby.table, welcome({ ...lobby, you }), footer);
 }
 
