@@ -17,11 +17,15 @@ NAMES_OF_A_CROWD = 3
 
 
 class Totals(msgspec.Struct, frozen=True):
-    """How many players are not removed, how many are ready, and the chips on each bet by name."""
+    """How many players are not removed, how many are ready, and the chips on each bet by name.
+
+    `betting` counts the seated players who have not said that they are done with this roll.
+    """
 
     players: int = 0
     ready: int = 0
     chips: dict[str, int] = msgspec.field(default_factory=dict)
+    betting: int = 0
 
 
 def totals_of(players: Sequence[PlayerView]) -> Totals:
@@ -31,7 +35,9 @@ def totals_of(players: Sequence[PlayerView]) -> Totals:
         for bet in player.bets:
             chips[bet.name] += bet.stake
     present = [player for player in players if not player.removed]
-    return Totals(len(present), sum(p.ready or p.stays_ready for p in present), dict(chips))
+    ready = sum(player.ready or player.stays_ready for player in present)
+    betting = sum(player.seated and not player.ready for player in present)
+    return Totals(len(present), ready, dict(chips), betting)
 
 
 class Ranking:

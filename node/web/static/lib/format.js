@@ -29,3 +29,28 @@ export const capitalize = (text) => text[0].toUpperCase() + text.slice(1);
  * @param {(string | number)[]} items
  */
 export const formatList = (items) => items.join(", ").replace(/, ([^,]*)$/, " and $1");
+
+/** More players than this are a crowd, which the screens summarize. The node has the same limit. */
+export const LISTED_MAX = 16;
+const CROWD_NAMES = 3;
+
+/**
+ * Join the names of players. A crowd is shortened to "a, b, c and 997 others".
+ *
+ * @param {string[]} names
+ * @param {number} count The number of players, if `names` has only some of them.
+ */
+export function formatNames(names, count = names.length) {
+  if (count <= Math.min(LISTED_MAX, names.length)) return formatList(names);
+  return formatList([...names.slice(0, CROWD_NAMES), `${chips(count - CROWD_NAMES)} others`]);
+}
+
+const ORDINALS = new Intl.PluralRules("en", { type: "ordinal" });
+/** @type {Record<string, string>} */
+const SUFFIXES = { one: "st", two: "nd", few: "rd", other: "th" };
+/**
+ * Format a place, such as "1st" or "212th".
+ *
+ * @param {number} n
+ */
+export const ordinal = (n) => chips(n) + SUFFIXES[ORDINALS.select(n)];

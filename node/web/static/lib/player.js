@@ -16,11 +16,13 @@ export const initial = (name) => ([...name][0] ?? "").toUpperCase();
 export const colorOf = (slot) => game.view.players[slot]?.color ?? -1;
 
 /**
- * Return the classes that set `--p` to the color with this number. Repeated colors are striped.
+ * Return the classes that set `--p` to the color with this number. Repeated colors are striped,
+ * except in a crowd, where nearly all would be.
  *
  * @param {number} color
  */
-export const playerClass = (color) => `p${color % COLORS}${color < COLORS ? "" : " striped"}`;
+export const playerClass = (color) =>
+  `p${color % COLORS}${color < COLORS || game?.isCrowd ? "" : " striped"}`;
 
 /**
  * Return a player's initial in their color. The color -1 is for someone who has no seat yet.

@@ -2,7 +2,7 @@
 
 import { primaryButton, singleClick } from "../../lib/controls.js";
 import { h } from "../../lib/dom.js";
-import { fill, formatList } from "../../lib/format.js";
+import { fill, formatList, formatNames } from "../../lib/format.js";
 import { icon } from "../../lib/icons.js";
 import { AGREEMENT as TEXT } from "./texts.js";
 
@@ -25,7 +25,7 @@ function facts({ computers: shown, phones, notes, without }, listed) {
   const isListed = String(names.sort()) === String([...listed].sort());
   /** @param {IconName} symbol @param {string} label @param {string[]} list */
   const devices = (symbol, label, list) =>
-    list.length > 0 && h("span", icon(symbol), h("small", label), " ", formatList(list), " ");
+    list.length > 0 && h("span", icon(symbol), h("small", label), " ", formatNames(list), " ");
   return h(
     "div.agreement",
     { "aria-live": "polite" },

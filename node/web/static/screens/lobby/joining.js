@@ -168,7 +168,8 @@ export function renderJoining() {
   };
   /** @type {[string, number][]} */
   const players = game.members.map(({ name, color }) => [name, color]);
-  return guestScreen(game.view.table, greeting(key, values, players), controls(key, values));
+  const middle = greeting(key, values, players, game.playerCount);
+  return guestScreen(game.view.table, middle, controls(key, values));
 }
 
 function showForm() {

@@ -1,18 +1,21 @@
 /** @file The parts that the lobby's screens share. */
 
-import { isLinkDamaged, isTableScreen } from "../../lib/api.js";
+import { isLinkDamaged, isOwner, isTableScreen } from "../../lib/api.js";
 import { primaryButton, rowText } from "../../lib/controls.js";
 import { h } from "../../lib/dom.js";
-import { capitalize, fill, formatList } from "../../lib/format.js";
+import { capitalize, fill, formatList, LISTED_MAX } from "../../lib/format.js";
 import { icon, TOSSED_DICE } from "../../lib/icons.js";
 import { avatar, initial, playerClass } from "../../lib/player.js";
 import { linkedTable } from "../../lib/site.js";
 import { localStorage } from "../../lib/storage.js";
+import { PAGE_ROWS, searchControls } from "../manage/search.js";
 import { TEXT } from "./texts.js";
 
 /** @typedef {keyof typeof TEXT.status} StatusKey */
 
 const FACES_SHOWN = 6;
+
+const query = { search: "", offset: 0 };
 
 /** @param {number} n */
 const playerCount = (n) => fill(TEXT.here[n === 1 ? 0 : 1], { n });
@@ -35,8 +38,8 @@ export function statusText(key, values = {}) {
  * @param {(player: Pick<Api<"LobbyPlayer">, "name" | "request">) => Child} [decline]
  */
 export function arrivals({ players, you }, decline = (_player) => null) {
-  /** @param {Api<"LobbyPlayer">} player @param {number} index */
-  const row = ({ name, kind, request, note }, index) =>
+  /** @param {[number, Api<"LobbyPlayer">]} entry */
+  const row = ([index, { name, kind, request, note }]) =>
     !(isTableScreen && name === you) &&
     h(
       "li",
@@ -47,7 +50,14 @@ export function arrivals({ players, you }, decline = (_player) => null) {
       decline({ name, request }),
     );
   const count = playerCount(players.length - Number(isTableScreen));
-  return [h("h2", { "aria-live": "polite" }, count), h("ul.list arrivals", players.map(row))];
+  const entries = [...players.entries()];
+  if (players.length <= LISTED_MAX)
+    return [h("h2", { "aria-live": "polite" }, count), h("ul.list arrivals", entries.map(row))];
+  if (!isOwner) return h("h2", count); // A phone gets only the first names.
+  const text = query.search.toLowerCase();
+  const found = entries.filter(([, { name }]) => name.toLowerCase().includes(text));
+  const rows = found.slice(query.offset, query.offset + PAGE_ROWS).map(row);
+  return [h("h2", count), searchControls(query, found.length), h("ul.list arrivals", rows)];
 }
 
 /**
@@ -70,15 +80,16 @@ export function welcome({ players, host, you: name }, key = "joined") {
  * @param {StatusKey} key
  * @param {object} [values]
  * @param {[string, number][]} [players]
+ * @param {number} [count] The number of players, if `players` has only some of them.
  */
-export const greeting = (key, values, players = []) => [
+export const greeting = (key, values, players = [], count = players.length) => [
   TOSSED_DICE,
   statusText(key, values),
   players.length > 0 &&
     h(
       "p.faces",
       players.slice(0, FACES_SHOWN).map(([name, color]) => avatar(name, color)),
-      h("span", playerCount(players.length)),
+      h("span", playerCount(count)),
     ),
 ];
 

@@ -3,7 +3,7 @@
 import { isOwner, request } from "../../lib/api.js";
 import { closeSheet, confirm, toast } from "../../lib/dialog.js";
 import { $, h } from "../../lib/dom.js";
-import { fill, formatList } from "../../lib/format.js";
+import { fill, formatList, formatNames } from "../../lib/format.js";
 import { op, submit } from "../../lib/operations.js";
 import { sessionStorage } from "../../lib/storage.js";
 import { app, game } from "../../lib/store.js";
@@ -92,11 +92,13 @@ export const isNeeded = (player) => player.votes && !game.view.tolerated;
  */
 export async function remove(player) {
   const { name } = player;
-  const others = game.members.filter((other) => ![name, game.myName].includes(other.name));
+  const others = game.members
+    .map((other) => other.name)
+    .filter((other) => ![name, game.myName].includes(other));
   const values = {
     name,
     votes: votesNeeded(),
-    others: formatList(others.map((other) => other.name)) || TEXT.confirm.nobody,
+    others: formatNames(others, game.playerCount - 2) || TEXT.confirm.nobody,
     house: game.validators.length === 2 ? TEXT.stalled.alone : "",
   };
   const box = h("input", { id: "reset-link", type: "checkbox" });
@@ -108,7 +110,7 @@ export async function remove(player) {
 
 /** Return the warning for phones that may play through this computer, or "" if there are none. */
 export const guestsWarning = () =>
-  isOwner && game.guest_address && game.members.some(({ guest }) => guest)
+  isOwner && game.guest_address && (game.isCrowd || game.members.some(({ guest }) => guest))
     ? TEXT.confirm.guests
     : "";
 

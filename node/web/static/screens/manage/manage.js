@@ -39,7 +39,7 @@ export function render({ game }) {
     h(
       "button.table",
       { onclick: openInvite, "aria-label": tableLabel },
-      h("strong", game.view.table, clockLine(game)),
+      h("strong.title", game.view.table, clockLine(game)),
       h("span", invite),
     ),
     // The online count is stale while the page is disconnected, so hide it.

@@ -4,7 +4,7 @@ import { isOwner } from "../../lib/api.js";
 import { primaryButton } from "../../lib/controls.js";
 import { closeSheet, openSheet } from "../../lib/dialog.js";
 import { $, h } from "../../lib/dom.js";
-import { capitalize, fill, formatList } from "../../lib/format.js";
+import { capitalize, fill, formatList, formatNames } from "../../lib/format.js";
 import { avatar, colorOf } from "../../lib/player.js";
 import { game } from "../../lib/store.js";
 import { agreementControls, statusLine } from "../lobby/agreement.js";
@@ -39,7 +39,7 @@ export const isStalled = () =>
  * @param {Api<"OfferView">} offer
  */
 function offerControls({ names, stack, house, is_asking: isAsking }) {
-  const name = formatList(names);
+  const name = formatNames(names);
   const decline = h("button.compact", { onclick: cancel }, NEXT.declineOffer);
   if (isAsking) return [statusLine(fill(NEXT.asking, { name })), decline];
   const moved = fill(NEXT.moved, { name, n: stack });

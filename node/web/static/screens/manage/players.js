@@ -1,29 +1,54 @@
 /** @file The players sheet: everyone's chips, and the controls that run the table. */
 
-import { isOwner, isTableScreen, setTableScreen } from "../../lib/api.js";
+import { isOwner, isTableScreen, request, retryDelay, setTableScreen } from "../../lib/api.js";
 import { netClass, rowText, singleClick } from "../../lib/controls.js";
 import { muteButton } from "../../lib/cues.js";
 import { openSheet } from "../../lib/dialog.js";
 import { h, redraw } from "../../lib/dom.js";
-import { capitalize, chips, fill, signed } from "../../lib/format.js";
+import { capitalize, chips, fill, ordinal, signed } from "../../lib/format.js";
 import { icon } from "../../lib/icons.js";
 import { op, submit } from "../../lib/operations.js";
-import { avatar, colorOf } from "../../lib/player.js";
+import { avatar } from "../../lib/player.js";
 import { game } from "../../lib/store.js";
 import { openStandings } from "../results/results.js";
 import { END_GAME, endGame, isNeeded, leave, mayModerate, post, rebuy, remove } from "./actions.js";
 import { openInvite, openRestore } from "./invite.js";
 import { openProblems, quit } from "./program.js";
-import { BAR, PROGRAM, TEXT } from "./texts.js";
+import { searchControls } from "./search.js";
+import { BAR, PROGRAM, SEARCH, TEXT } from "./texts.js";
 
 /** @import { IconName } from "../../lib/icons.js" */
 
 const WORDS = TEXT.players;
 
 let expanded = -1; // The index of the player whose controls are shown.
+let query = { search: "", offset: 0 };
+/** @type {OrFailure<Reply<"GET", "players">>} The page of a crowd that the node has sent last. */
+let found;
+let foundFor = ""; // The request and the state of the table to which `found` belongs.
+let isSearching = false;
+
+/** Ask for the page of players if it is outdated. Only one request is open at a time. */
+async function search() {
+  const path = /** @type {const} */ (
+    `players?search=${encodeURIComponent(query.search)}&offset=${query.offset}`
+  );
+  const wanted = `${path} ${game.view.rolls} ${game.totals.players}`;
+  if (isSearching || wanted === foundFor) return;
+  isSearching = true;
+  found = await request("GET", path);
+  foundFor = found.players ? wanted : "";
+  if (!found.players) {
+    redraw();
+    await retryDelay();
+  }
+  isSearching = false;
+  redraw();
+}
 
 export function openPlayers() {
-  expanded = -1;
+  [expanded, query] = [-1, { search: "", offset: 0 }];
+  [found, foundFor] = [{ error: SEARCH.loading }, ""];
   openSheet(playersSheet, "drawer");
 }
 
@@ -57,7 +82,7 @@ function playerControls(player, index) {
 }
 
 /** @param {PlayerView} player @param {number} index */
-function playerRow(player, index) {
+function playerRow(player, index, rank = 0) {
   const { view } = game;
   const isMe = index === view.me;
   const { net } = player;
@@ -67,13 +92,13 @@ function playerRow(player, index) {
   const role = index === view.shooter ? WORDS.shooter : !player.seated && WORDS.away;
   const path = view.connections[index];
   const connection = path && (WORDS.connections[path] ?? capitalize(path));
-  const state = problem || [role, connection].filter(Boolean).join(" · ");
+  const state = problem || [rank && ordinal(rank), role, connection].filter(Boolean).join(" · ");
   // Such as the computer that is used as the table, whose owner plays by phone.
   const plays = player.seated || net || player.bets.length || (isMe && !isTableScreen);
   const onlyServes = !player.guest && !plays;
   const label = onlyServes ? WORDS.computerOf : isMe ? WORDS.you : "{name}";
   const summary = [
-    avatar(player.name, colorOf(index)),
+    avatar(player.name, player.color),
     h(
       "span.who",
       h("b", fill(label, player)),
@@ -160,14 +185,17 @@ function tableControls() {
 }
 
 function playersSheet() {
-  const rows = game.view.players.map(
-    (player, index) => !player.removed && playerRow(player, index),
-  );
+  if (game.isCrowd) search();
+  const rows = game.isCrowd
+    ? found.players?.map(({ player, slot, rank }) => playerRow(player, slot, rank))
+    : game.view.players.map((player, slot) => !player.removed && playerRow(player, slot));
+  const notice = found.players ? "" : found.error || TEXT.offline;
   // Rebuys are limited, so one is offered only once half of the buy-in is lost.
   const mayRebuy =
     game.rebuy > 0 && game.rebuy >= game.view.buy_in / 2 && !game.isRemoved && isLive();
   return [
     WORDS.title,
+    game.isCrowd && searchControls(query, found.total ?? 0, notice),
     h("ul.roster", rows),
     removedList(game.view.removed_names),
     h(

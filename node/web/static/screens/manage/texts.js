@@ -30,6 +30,15 @@ export const PROGRAM = {
   saving: "Making the report…",
 };
 
+export const SEARCH = {
+  label: "Search by name",
+  range: "{first}–{last} of {total}",
+  none: "Nobody found.",
+  loading: "Loading…",
+  previous: "Previous page",
+  next: "Next page",
+};
+
 export const TEXT = {
   offline: "No connection to the table. Try again in a moment.",
   count: "{approvals} of {needed}",

@@ -4,7 +4,7 @@ import { request } from "../../lib/api.js";
 import { primaryButton, rowText, singleClick } from "../../lib/controls.js";
 import { closeSheet, openSheet, refreshSheet } from "../../lib/dialog.js";
 import { h } from "../../lib/dom.js";
-import { fill } from "../../lib/format.js";
+import { fill, chips as formatChips } from "../../lib/format.js";
 import { op, submit } from "../../lib/operations.js";
 import { game } from "../../lib/store.js";
 import {
@@ -18,7 +18,7 @@ import {
   totalStake,
 } from "./amounts.js";
 import { callBets, chip, pending, placeBet, selectChip, takeDown } from "./betting.js";
-import { chipTray } from "./chips.js";
+import { bettors, chipTray } from "./chips.js";
 import { combinationProperties, moreBetGroups } from "./felt.js";
 import { blockedReason, closedReason, describeBet } from "./next_step.js";
 import { TEXT } from "./texts.js";
@@ -105,10 +105,9 @@ function betSheet(name, offer) {
   if (!area) return [title, h("p", TEXT.odds.decided)];
   const reason = closedReason(game, name);
   const stake = game.displayedBets[name];
-  const others = game.view.players.flatMap((player, index) => {
-    const bet = index !== game.view.me && player.bets.find((each) => each.name === name);
-    return bet ? `${player.name} ${bet.stake}` : [];
-  });
+  const others = bettors(game)
+    .filter((player) => !player.me && player.stakes[name])
+    .map((player) => `${player.name} ${formatChips(player.stakes[name])}`);
   const n = offer || area.min_bet;
   const add = fill(stake ? TEXT.pressBet : TEXT.placeBet, { n });
   const warning = reason || (n >= roomOn(game, name) && fill(TEXT.maxBet, { n: area.max_bet }));
@@ -123,7 +122,7 @@ function betSheet(name, offer) {
     h("p", { translate: "yes" }, rule), // Its numbers are totals, not amounts.
     h("p.edge", houseEdgeText(name)),
     stake && h("p", fill(TEXT.yourBet, { n: stake })),
-    others.length > 0 && h("p", `${TEXT.otherBets}: ${others.join(", ")}`),
+    others.length > 0 && h("p", !game.isCrowd && `${TEXT.otherBets}: `, others.join(", ")),
     warning && h("p.warning", warning),
     h(
       "div.row",

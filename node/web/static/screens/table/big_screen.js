@@ -6,7 +6,7 @@
  */
 
 import { BIG_SCREEN_QUERY, isTableScreen } from "../../lib/api.js";
-import { $, h, patch } from "../../lib/dom.js";
+import { $, h, keepUntranslated, patch } from "../../lib/dom.js";
 import { fill, signed } from "../../lib/format.js";
 import { icon } from "../../lib/icons.js";
 import { avatar, colorOf } from "../../lib/player.js";
@@ -45,7 +45,12 @@ export function arrangeBigScreen() {
   /** @param {string} tag @param {string} id */
   const create = (tag, id) => Object.assign(document.createElement(tag), { id });
   const aside = create("aside", "standings");
-  aside.append(create("header", "table-name"), $("players"), create("div", "join-code"));
+  aside.append(
+    create("header", "table-name"),
+    $("crowd"),
+    $("players"),
+    create("div", "join-code"),
+  );
   if (isTableScreen) aside.append(create("nav", "screen-controls"));
   $("status").append(create("ul", "winners"));
   $("stage").append(Object.assign(create("div", "countdown"), { role: "timer" }));
@@ -69,7 +74,10 @@ export function drawBigScreen() {
   /** @param {number[]} entry */
   const winner = ([index, net]) => h("li", avatar(game.names[index], colorOf(index)), signed(net));
   const wins = showsRoll ? netsOf(lastRoll).filter(([, net]) => net > 0) : [];
-  patch($("winners"), wins.map(winner));
+  const largest = showsRoll ? lastRoll.top_wins : [];
+  for (const { name } of largest) keepUntranslated(name);
+  const named = largest.map(({ name, chips }) => h("li", h("span", name), signed(chips)));
+  patch($("winners"), game.isCrowd ? named : wins.map(winner));
   const shooter = game.shooter && !game.view.shooter_tentative && game.shooter.name;
   const values = { name: shooter, n: game.view.rolls + 1 };
   const status = game.verificationFailed

@@ -30,13 +30,21 @@ export const shortAmount = (n) => (n < 1000 ? n : COMPACT.format(n));
  * @property {boolean} [offersOdds] The viewer has no odds on this bet, and could add them.
  */
 
+/** In a crowd, this stands for all players together, including the viewer. */
+const EVERYONE = { name: TEXT.crowd.everyone, index: Infinity, me: false };
+
 /**
- * Return a player's stakes by bet name. The viewer's include the pending changes.
+ * Return the players whose chips the felt shows. The viewer's stakes include the pending changes.
  *
  * @param {Game} game
- * @param {Player} player
+ * @returns {(Stake["player"] & {stakes: Stakes})[]}
  */
-export const betsOf = (game, player) => (player.me ? game.displayedBets : player.stakes);
+export function bettors({ players, isCrowd, displayedBets, totals }) {
+  const shown = players
+    .filter(({ me, index }) => !isCrowd || me || index === highlightedIndex)
+    .map((player) => (player.me ? { ...player, stakes: displayedBets } : player));
+  return isCrowd ? [...shown, { ...EVERYONE, stakes: totals.chips }] : shown;
+}
 
 /**
  * Return every player's stake on the bet `name`, with the bet `oddsName` as its odds.
@@ -47,11 +55,12 @@ export const betsOf = (game, player) => (player.me ? game.displayedBets : player
  * @returns {Stake[]}
  */
 export function stakesOn(game, pending, name, oddsName = "") {
-  return game.players
-    .filter((player) => betsOf(game, player)[name])
+  return bettors(game)
+    .filter((player) => player.stakes[name])
     .map((player) => {
-      const { [name]: chips, [oddsName]: odds } = betsOf(game, player);
+      const { [name]: chips, [oddsName]: odds } = player.stakes;
       const mark = name.startsWith("dontcome ") ? TEXT.dontComeMark : "";
+      if (player.index === EVERYONE.index) return { player, chips: chips + (odds ?? 0), mark };
       if (!player.me) return { player, chips, odds, mark };
       return {
         player,
@@ -79,7 +88,8 @@ export function chipRow(stakes, room) {
   if (isBigScreen) {
     // Nobody can tap to see the rest, so a crowded area first switches to the smaller tags.
     const tags = sorted.slice(0, 2 * room).map(tag);
-    const chips = isCrowded ? tags : sorted.map(largeChip);
+    const chips =
+      isCrowded || stakes[0]?.player.index === EVERYONE.index ? tags : sorted.map(largeChip);
     return h("span.chips", chips, stakes.length > 2 * room && DOTS);
   }
   const shown = isCrowded ? sorted.slice(0, Math.max(1, room - 1)) : sorted;
@@ -99,6 +109,7 @@ const DOTS = h("b.folded", "···");
  */
 function colorClass({ index }) {
   const emphasis = index === highlightedIndex ? " highlighted" : " dimmed";
+  if (index === EVERYONE.index) return "everyone";
   return playerClass(colorOf(index)) + (highlightedIndex < 0 ? "" : emphasis);
 }
 
@@ -120,7 +131,7 @@ const tag = ({ player, chips, odds, mark }) =>
   h(
     `b.other-chip ${colorClass(player)}`,
     { title: player.name },
-    h("i", initial(player.name)),
+    player.index !== EVERYONE.index && h("i", initial(player.name)),
     `${mark ? `${mark} ` : ""}${shortAmount(chips)}${odds ? `+${shortAmount(odds)}` : ""}`,
   );
 

@@ -5,7 +5,7 @@ import { $, h, patch } from "../../lib/dom.js";
 import { capitalize, fill, signed } from "../../lib/format.js";
 import { die } from "../../lib/icons.js";
 import { placeCombination } from "./betting.js";
-import { betsOf, chipRow, describeStakes, stakesOn } from "./chips.js";
+import { bettors, chipRow, describeStakes, stakesOn } from "./chips.js";
 import { areaOf, BOX_NUMBERS, lineOddsBet } from "./model.js";
 import { blockedReason, closedReason, describeBet } from "./next_step.js";
 import { TEXT } from "./texts.js";
@@ -219,7 +219,7 @@ function otherBetsInAction(game) {
   const drawn = mainFeltBets(game).add("odds").add("lay");
   /** @type {Map<string, number>} */
   const totals = new Map();
-  for (const player of game.players)
+  for (const player of bettors(game))
     for (const [name, chips] of Object.entries(player.stakes))
       if (!drawn.has(areaOf(name))) totals.set(name, (totals.get(name) ?? 0) + chips);
   return [...totals].sort(([, a], [, b]) => b - a).map(([name]) => name);
@@ -242,10 +242,10 @@ function moreBetsButton(game, pending, onclick) {
   const sum = (amounts) =>
     Object.entries(amounts).reduce((total, [name, n]) => total + (isHidden(name) ? n : 0), 0);
   const isPending = Object.keys(pending).some(isHidden);
-  const stakes = game.players
+  const stakes = bettors(game)
     .map((player) => ({
       player,
-      chips: sum(betsOf(game, player)),
+      chips: sum(player.stakes),
       isPending: player.me && isPending,
     }))
     .filter(({ chips }) => chips);

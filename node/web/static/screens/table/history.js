@@ -75,6 +75,14 @@ export function netsOf({ payouts }) {
 }
 
 /**
+ * Return a crowd's largest wins on a roll, such as "Anna +500". No proof covers them.
+ *
+ * @param {Partial<RollView>} [roll]
+ */
+export const topWins = (roll) =>
+  (roll?.top_wins ?? []).map(({ name, chips }) => `${name} ${signed(chips)}`);
+
+/**
  * @typedef {object} ProofEntry
  * @property {?number[]} dice
  * @property {[number, Bytes][]} secrets
@@ -203,11 +211,14 @@ function payoutSection(game, number) {
     return h("li", h("b", name), ": ", formatList(payouts.map(payoutText)));
   };
   const validity = game.rollValidity.get(rollKey(roll));
+  const { noDecision } = game.isCrowd ? TEXT.crowd : TEXT.rollSheet;
+  const wins = formatList(topWins(roll));
   return [
     fill(TEXT.rollSheet.title, values),
-    players.length ? h("ul.payouts", players.map(playerItem)) : h("p", TEXT.rollSheet.noDecision),
+    players.length ? h("ul.payouts", players.map(playerItem)) : h("p", noDecision),
     validity && h("p", `${validity === true ? `✓ ${TEXT.verified}` : rolledBy(validity.house)}.`),
     validity === null && h("p.warning", fill(TEXT.notVerified, { name: game.host })),
+    wins && [h("h3", TEXT.crowd.topWins), h("p", wins)],
   ];
 }
 

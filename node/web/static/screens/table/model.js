@@ -3,9 +3,13 @@
  *
  * The node lists the open bets and their limits in `betting_areas`. A guest's page replaces those
  * that decide what it signs: see `verify/bets.js`.
+ *
+ * In a crowd, `view.players` has holes, and the lists that are derived from it have only some of the
+ * players. Whatever is said about everybody must then come from `totals`.
  */
 
 import { guestInvite, hasControls, isOwner, isTableScreen } from "../../lib/api.js";
+import { LISTED_MAX } from "../../lib/format.js";
 import { isOnSite } from "../../lib/site.js";
 import { outcomesOf } from "./calls.js";
 
@@ -17,7 +21,8 @@ export const BOX_NUMBERS = [4, 5, 6, 8, 9, 10];
  * @param {TableState} state
  */
 export function buildGame(state) {
-  const { view, game, point, betting_areas: areas } = state;
+  const { view, game, point, betting_areas: areas, totals } = state;
+  const isCrowd = totals.players > LISTED_MAX;
   const me = view.players[view.me];
   const players = view.players
     .map((player, index) => ({
@@ -26,9 +31,11 @@ export function buildGame(state) {
       me: index === view.me,
       stakes: stakesOf(player),
       status: playerStatus(view, index),
-      isReady: player.ready || !player.seated,
     }))
-    .filter((player) => !player.removed && (player.seated || (player.me && !isTableScreen)));
+    // The leaders of a crowd keep their places while they are away.
+    .filter((player) => player.seated || (player.me && !isTableScreen) || (isCrowd && player.guest))
+    .filter((player) => !player.removed);
+  const members = view.players.filter((player) => !player.removed);
   const lastRoll = view.recent_rolls.at(-1);
   const hasPuck = game === "craps";
   const pointNumbers = areas
@@ -59,6 +66,9 @@ export function buildGame(state) {
     winnings: lastRoll ? winningsByArea(lastRoll, view.me) : {},
     shooter: players.find((player) => player.index === view.shooter),
     players,
+    isCrowd,
+    playerCount: isCrowd ? totals.players : members.length,
+    areOthersReady: totals.betting <= Number(Boolean(me?.seated && !me.ready)),
     waitingFor: view.quorum_shortfall > 0 && !view.ended ? view.offline : [],
     areas: new Map(areas.map((area) => [area.name, area])),
     betControls: new Map(state.bet_controls.map((control) => [control.name, control])),
@@ -69,7 +79,7 @@ export function buildGame(state) {
       names: view.validator_slots.map((slot) => view.players[slot].name),
     },
     names: view.players.map((player) => player.name),
-    members: view.players.filter((player) => !player.removed),
+    members,
     resolvedBets: lastResolvedBets(view),
   };
 }
@@ -120,6 +130,7 @@ export function detectShooterChange(game, before) {
   const previousNow = game.players.find((player) => player.name === previous.name);
   const currentBefore = before.players.find((player) => player.name === current.name);
   if (before.view.shooter_tentative) return null; // That player never held the dice.
+  if (game.isCrowd && !previousNow) return null; // The page cannot tell whether they have left.
   if (!previousNow?.seated) return { reason: "left", previous };
   return current.bets.length === (currentBefore?.bets.length ?? 0) && !currentBefore?.sits_out
     ? { reason: "passed", previous }

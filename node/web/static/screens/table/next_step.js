@@ -119,7 +119,6 @@ function bettingStep(game, { chip, hasBetSinceRoll }) {
   if (game.view.paused_by) return ["pausedByPlayer"];
 
   const isShooter = game.shooter?.me && hasBetToRoll(game);
-  const allReady = game.players.every((player) => player.isReady || player.me);
   const isRollAllowed = game.view.roll_allowed_ms > 0 && msUntil(game.view.roll_allowed_ms) <= 0;
   // A player who declines the suggested bet needs a way to continue, or the others have to wait.
   const stayStep = game.staysReady ? "waitForMe" : "stayReady";
@@ -140,7 +139,7 @@ function bettingStep(game, { chip, hasBetSinceRoll }) {
   // With no bets on the layout, the betting timer is stopped and the shooter cannot roll.
   if (game.point && !game.view.roll_allowed_ms && !hasBets && stake("come"))
     return ["come", { n: stake("come") }, skipStep];
-  if (isShooter && allReady) return ["roll"];
+  if (isShooter && game.areOthersReady) return ["roll"];
   const isDone = game.isReady && !game.staysReady;
   if (game.point && myBets.pass && !myBets.odds && !isDone && stake("odds"))
     return ["odds", { n: stake("odds") }, skipStep];

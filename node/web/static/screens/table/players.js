@@ -3,9 +3,11 @@
 import { isBigScreen } from "../../lib/api.js";
 import { netClass } from "../../lib/controls.js";
 import { $, h, patch, redraw } from "../../lib/dom.js";
-import { chips, signed } from "../../lib/format.js";
+import { chips, fill, ordinal, signed } from "../../lib/format.js";
 import { die } from "../../lib/icons.js";
 import { avatar, colorOf, playerClass } from "../../lib/player.js";
+import { openPlayers } from "../manage/players.js";
+import { topWins } from "./history.js";
 import { TEXT } from "./texts.js";
 
 const PLAYERS_WITHOUT_SCROLLING = 8;
@@ -20,18 +22,38 @@ function toggleHighlight(index) {
 }
 
 /**
- * Draw the players in seat order. The big screen lists them by net result.
+ * Draw the players in seat order. The big screen lists them by net result. Of a crowd, draw the
+ * viewer and the leaders.
  *
  * @param {Game} game
  */
 export function drawPlayers(game) {
-  if (!game.players.some((player) => player.index === highlightedIndex)) highlightedIndex = -1;
-  const isCrowded = game.players.length > PLAYERS_WITHOUT_SCROLLING;
   const players = [...game.players];
-  if (isBigScreen) players.sort((a, b) => b.net - a.net);
-  else if (isCrowded) players.sort((a, b) => Number(b.me) - Number(a.me));
-  $("players").className = isCrowded ? "crowded" : "";
+  const isLong = players.length > PLAYERS_WITHOUT_SCROLLING;
+  if (isBigScreen || game.isCrowd) players.sort((a, b) => b.net - a.net);
+  if (isLong && !isBigScreen) players.sort((a, b) => Number(b.me) - Number(a.me));
+  if (game.isCrowd) players.splice(PLAYERS_WITHOUT_SCROLLING);
+  if (!players.some((player) => player.index === highlightedIndex)) highlightedIndex = -1;
+  $("players").className = game.isCrowd ? "leaders" : isLong ? "long" : "";
   patch($("players"), players.map(playerItem));
+  patch($("crowd"), game.isCrowd && crowdSummary(game));
+}
+
+/** @param {Game} game */
+function crowdSummary({ totals, rank, recentRolls }) {
+  const size = rank && !isBigScreen ? TEXT.crowd.rank : TEXT.crowd.players;
+  const counts = [
+    h("b", fill(size, { rank: ordinal(rank), n: totals.players })),
+    h("span", fill(TEXT.crowd.ready, totals)),
+  ];
+  if (isBigScreen) return h("p", counts);
+  const wins = topWins(recentRolls.at(-1)).join(" · ") || TEXT.crowd.noWins;
+  return h(
+    "button",
+    { onclick: openPlayers },
+    counts,
+    h("small", `${TEXT.crowd.topWins}: ${wins}`),
+  );
 }
 
 /** @param {Player} player */

@@ -110,9 +110,8 @@ export function drawStage(game) {
  */
 function turnOf(game) {
   if (!game.shooter?.me || game.view.shooter_tentative || game.view.ended) return "";
-  const others = game.players.filter((player) => !player.me);
   const isTimeUp = game.view.roll_allowed_ms > 0 && msUntil(game.view.roll_allowed_ms) <= 0;
-  const isAwaited = others.length > 0 && (isTimeUp || others.every((player) => player.isReady));
+  const isAwaited = game.players.length > 1 && (isTimeUp || game.areOthersReady);
   return isAwaited && !game.rolling && !game.view.paused ? "awaited" : "shooter";
 }
 

@@ -130,10 +130,10 @@ export function countdownOf(game) {
  */
 export function rollWaitText(game) {
   if (!game.view.roll_allowed_ms) return ""; // The betting timer starts only when a bet is final.
-  const stillBetting = game.players
-    .filter((player) => !(player.isReady || player.stays_ready || player.sits_out))
-    .filter((player) => !player.me && player !== game.shooter);
-  const name = formatList(stillBetting.map((player) => player.name));
+  const stillBetting = game.players.filter(
+    (player) => !(player.me || player.ready || player.stays_ready || player.sits_out),
+  );
+  const name = game.isCrowd ? "" : formatList(stillBetting.map((player) => player.name));
   const s = Math.ceil(msUntil(game.view.roll_allowed_ms) / 1000);
   return fill(TEXT.rollWait[name ? "forPlayers" : "forTimer"], { name, s });
 }

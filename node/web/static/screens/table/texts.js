@@ -115,6 +115,15 @@ export const TEXT = {
   },
   /** @type {Record<string, string>} */
   myStatus: { "sitting-out": "sit out" },
+  crowd: {
+    players: "{n} players",
+    rank: "You are {rank} of {n}",
+    ready: "{ready} ready",
+    everyone: "All players",
+    topWins: "Top wins",
+    noWins: "none",
+    noDecision: "None of your bets won or lost.",
+  },
   you: "You",
   chips: "chips",
   point: "Point",
