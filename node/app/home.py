@@ -417,20 +417,18 @@ def _describe_group(tables: Sequence[StoredGame], results: ResultStore, me: byte
 
     `tables` are the group's tables that the player `me` has attended, newest first.
     """
-    group, aliases = tables[0].group, dict(results.labels.aliases)
+    group = tables[0].group
     summaries = {
-        (group, game[0].summary.game): [held.summary for held in game]
+        (group, game[0].summary.game): [results.people(group).named(held.summary) for held in game]
         for game in results.games(group)
     }
-    people = standings(
-        [summary for game in summaries.values() for summary in game], aliases
-    ).players
+    people = standings([summary for game in summaries.values() for summary in game]).players
     games: dict[tuple[bytes, bytes], EarlierGame] = {}
     for table in sorted(tables, key=lambda table: table.unfinished_table is None):
         stored = [other for other in tables if other.game == table.game and other.has_files]
         if not stored:
             continue
-        rows = standings(summaries.get(table.game, ()), aliases).players
+        rows = standings(summaries.get(table.game, ())).players
         players = () if table.summary is None else table.summary.players
         is_removed = any(player.identity == me and player.removed for player in players)
         games.setdefault(

@@ -152,7 +152,9 @@ class SetAlias(Request, frozen=True):
     name: str
 
     async def handle(self, caller: Caller) -> None:
-        caller.node.results.set_alias(self.device, self.name)
+        table = caller.node.table
+        members = () if table is None else table.runtime.replica.final.membership.members
+        caller.node.results.set_alias(self.device, self.name, [m.identity for m in members])
         caller.node.decisions.set(caller.node.decisions.value + 1)
 
 

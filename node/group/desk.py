@@ -7,7 +7,7 @@ no I/O and reads no clock. Times are monotonic, in milliseconds.
 
 import enum
 from collections import Counter, defaultdict
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass
 from functools import lru_cache
 
@@ -90,6 +90,7 @@ class Venue(msgspec.Struct, frozen=True, kw_only=True):
         keeps_stacks: Whether returning players start with those chips, not the buy-in.
         members: The latest status messages of the table's other computers, by identity key.
         seats: In a lobby, the most computers including the host; 0 at a table.
+        counts_as: `People.name_of` for this table's game.
     """
 
     chain_id: bytes
@@ -101,13 +102,17 @@ class Venue(msgspec.Struct, frozen=True, kw_only=True):
     keeps_stacks: bool = False
     members: Mapping[bytes, Presence] = msgspec.field(default_factory=dict)
     seats: int = 0
+    counts_as: Callable[[bytes, str], str] = lambda _identity, name: name
 
-    def expected_stack(self, name: str) -> int:
-        """Return the chips with which the player `name` should start at this table.
+    def expected_stack(self, applicant: Member) -> int:
+        """Return the chips with which `applicant` should start at this table.
 
         If stacks carry over, that is the player's last stack in the game results that this node has
-        stored. Otherwise, or for a new player, it is the buy-in.
+        stored. Otherwise, or for a new player or a phone that is not recognized, it is the buy-in.
         """
+        name = self.counts_as(applicant.identity, applicant.nickname)
+        if not (applicant.guest or name_key(name) in self.closing_stacks):
+            name = applicant.nickname  # Approving a computer recognizes it.
         kept = self.closing_stacks.get(name_key(name)) if self.keeps_stacks else None
         return self.params.buy_in if kept is None else min(kept, OPENING_STACK_MAX)
 
@@ -409,7 +414,7 @@ class Desk:
         applicant, roster = request.applicant, venue.roster
         if roster.is_removed(applicant.identity) or applicant.replaces:
             return False
-        if applicant.opening_stack != venue.expected_stack(applicant.nickname):
+        if applicant.opening_stack != venue.expected_stack(applicant):
             return False
         if roster.knows(Entry.of(applicant)):
             return True
@@ -527,7 +532,7 @@ def _request_of(signed: SignedRequest, venue: Venue) -> DeskRequest | str:
         if applicant.guest and member.guest and not member.removed
         if name_key(member.nickname) == key
     )
-    stack = 0 if replaces else venue.expected_stack(applicant.nickname)
+    stack = 0 if replaces else venue.expected_stack(applicant)
     applicant = replace(applicant, opening_stack=stack, replaces=replaces)
     return DeskRequest(applicant, signed.envelope, bool(signed.is_invited))
 

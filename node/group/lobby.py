@@ -11,7 +11,7 @@ and reads no clock. Times are monotonic, in milliseconds.
 """
 
 from collections import Counter, defaultdict
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from functools import lru_cache
 
 import msgspec
@@ -21,6 +21,7 @@ from consensus.crypto.signing import key_id
 from consensus.encoding import DecodeError, digest, encode
 from node.game.params import (
     CHIPS_MAX,
+    GUESTS_MAX,
     PEOPLE_MAX,
     GameParams,
     decode_params,
@@ -41,6 +42,7 @@ from node.replica.genesis import (
 )
 from node.replica.membership import Member
 from node.replica.names import name_key, validate_name
+from node.results.people import People
 from node.results.summary import PlayerResult
 from node.storage.keystore import Keys
 from node.storage.table_file import Table, is_accepted_by, sign_accept
@@ -81,6 +83,7 @@ class Screen(msgspec.Struct, frozen=True, kw_only=True):
         minutes_played: The minutes of the game already played, if the host's proposal is shown.
         offered_by: The identity key of a computer that is already at another table, which the
             player can join instead.
+        new: The devices that are marked as new. By agreeing, the player recognizes them.
     """
 
     terms: Terms | None = None
@@ -91,6 +94,7 @@ class Screen(msgspec.Struct, frozen=True, kw_only=True):
     rebuys: tuple[tuple[bytes, int], ...] | None = None
     minutes_played: int | None = None
     offered_by: bytes = b""
+    new: tuple[Entry, ...] = ()
 
     @property
     def shows_draft(self) -> bool:
@@ -109,7 +113,7 @@ class Screen(msgspec.Struct, frozen=True, kw_only=True):
         optional = self.terms, self.rebuys, self.minutes_played
         named = (() if value is None else (value,) for value in optional)
         fields = (self.computers, self.phones, self.barred, self.stacks, self.offered_by, *named)
-        return digest("screen", encode(fields))[:16].hex()
+        return digest("screen", encode((*fields, self.new)))[:16].hex()
 
 
 class Situation(msgspec.Struct, frozen=True, kw_only=True):
@@ -128,6 +132,7 @@ class Situation(msgspec.Struct, frozen=True, kw_only=True):
         people: The players' names, in the order in which colors are assigned to them.
         may_sign: Whether the node may sign a new table. False while the old table can still play,
             and while a node that is alone is still looking for the other members.
+        devices: Those that would play in a new game, and are marked if they are new.
     """
 
     own: Computer
@@ -140,6 +145,7 @@ class Situation(msgspec.Struct, frozen=True, kw_only=True):
     minutes_played: int = 0
     people: Sequence[str] = ()
     may_sign: bool = True
+    devices: Sequence[Entry] = ()
 
     def expected_stack(self, terms: Terms, name: str) -> int:
         """Return the chips that `name` should start with at a new table with these `terms`.
@@ -170,10 +176,10 @@ class Lobby:
             it to the peers.
     """
 
-    def __init__(self, keys: Keys, group: bytes) -> None:
+    def __init__(self, keys: Keys, group: bytes, people: Callable[[], People] = People) -> None:
         """Start in the state in which the player has not agreed to any table."""
         self.click: Click | None = None
-        self._keys, self._group = keys, group
+        self._keys, self._group, self._people = keys, group, people
         self._identity: bytes = keys.identity.public_key
         self._screens: dict[str, Screen] = {}
         self._listed: dict[bytes, Computer] = {}
@@ -234,7 +240,8 @@ class Lobby:
         kept = {computer.identity for computer in computers} | {self._identity}
         left_out = [key for key in dict.fromkeys(left_out) if key not in kept][:LEFT_OUT_MAX]
         consent = Consent(terms, nonce, int(is_proposal), tuple(left_out))
-        self.click = Click(replace(screen, computers=tuple(computers)), consent)
+        new = tuple(entry for entry in screen.new if entry.identity not in left_out)
+        self.click = Click(replace(screen, computers=tuple(computers), new=new), consent)
         self._since_ms = None
 
     def cancel(self) -> None:
@@ -495,6 +502,9 @@ class Lobby:
         """
         is_late = self._since_ms is not None and now_ms >= self._since_ms + GRACE_MS
         screen, differences = self._screen(situation, is_due=is_late or bool(situation.host))
+        # A device that arrives after the click is not marked, unless another click is due.
+        new = self.click.screen.new if self.click and not differences else None
+        screen = replace(screen, new=self._new_devices(screen, situation) if new is None else new)
         self._screens.pop(screen.id, None)
         self._screens[screen.id] = screen
         if len(self._screens) > SCREENS_KEPT:
@@ -557,6 +567,21 @@ class Lobby:
         barred = dict.fromkeys((*present.barred, *_entries_among(roster, removed)))
         return replace(present, computers=_sorted(kept), barred=tuple(barred)), []
 
+    def _new_devices(self, screen: Screen, situation: Situation) -> tuple[Entry, ...]:
+        """Return the computers that are not approved, and the new keys under known names.
+
+        A node that joins a lobby may lack the group's results, so it also marks unknown phones.
+        """
+        people, is_joining = self._people(), situation.host not in {b"", self._identity}
+        computers = (Entry.of(computer.member) for computer in screen.computers)
+        new = [entry for entry in computers if not situation.roster.knows(entry)] + [
+            entry
+            for entry in situation.devices
+            if people.name_of(entry.identity, entry.name) != entry.name
+            or (is_joining and entry.guest and not people.has_name(entry.name))
+        ]
+        return tuple(entry for entry in dict.fromkeys(new) if entry.identity != self._identity)
+
     def _disputes(self, screen: Screen, situation: Situation) -> dict[tuple[bytes, bytes], str]:
         """Return a sentence for each case in which one computer refuses to play with another.
 
@@ -616,6 +641,13 @@ class Lobby:
                 texts.append(f"Is this {entry.name}, {note}?")
             else:
                 strangers.append(entry.name)
+        computers, namesakes = {Entry.of(c.member) for c in screen.computers}, list[str]()
+        for entry in screen.new:
+            if entry not in computers or roster.knows(entry):
+                (namesakes if self._people().has_name(entry.name) else strangers).append(entry.name)
+        if namesakes:
+            names = join_names(sorted(namesakes))
+            texts.append(f"On a new device, which counts under that name in new games: {names}.")
         if strangers:
             # At a table, these may be players of the game that has just ended.
             label = "New to you" if situation.host else "Not yet approved by you"
@@ -658,7 +690,7 @@ def hosting_situation(
     people = (own.member.nickname, *(entry.name for entry in asked))
     return Situation(
         own=own, roster=roster, peers=peers, present=present, host=own.identity,
-        closing_stacks=closing_stacks, people=people[:PEOPLE_MAX],
+        closing_stacks=closing_stacks, people=people[:PEOPLE_MAX], devices=asked,
     )  # fmt: skip
 
 
@@ -672,7 +704,7 @@ def room_of(screen: Screen, situation: Situation, terms: Terms, seats: int) -> R
         terms, seats, screen.computers,
         tuple(situation.expected_stack(terms, name) for name in names),
         tuple(name for name in situation.people if name in people),
-        tuple(sorted(removed.union(situation.roster.removed_ids))),
+        tuple(sorted(removed.union(situation.roster.removed_ids))), screen.phones[:GUESTS_MAX],
     )  # fmt: skip
 
 
@@ -689,8 +721,9 @@ def joining_situation(
     The caller must have validated the game settings that the host proposes.
     """
     peers = {host: heard[host]} if host in heard else {}
-    present = Screen(computers=(own,))
+    present, devices = Screen(computers=(own,)), list[Entry]()
     for room in peers[host].room if peers else ():
+        devices = [*(Entry.of(computer.member) for computer in room.computers), *room.phones]
         identities = (computer.identity for computer in room.computers)
         present = Screen(
             terms=room.terms, computers=room.computers, barred=_entries_among(roster, room.barred),
@@ -698,7 +731,7 @@ def joining_situation(
         )  # fmt: skip
     return Situation(
         own=own, roster=roster, peers=peers, present=present, host=host,
-        closing_stacks=closing_stacks,
+        closing_stacks=closing_stacks, devices=devices,
     )  # fmt: skip
 
 

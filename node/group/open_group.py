@@ -23,7 +23,7 @@ import trio
 from msgspec.structs import replace
 
 from consensus.crypto.signing import key_id
-from node.clock import monotonic_ms
+from node.clock import monotonic_ms, wall_clock_ms
 from node.errors import ErrorCode, OperatorError
 from node.game.params import validate_params
 from node.group.copy_warnings import CopyWarnings
@@ -272,7 +272,7 @@ class Place(ABC):
         )  # fmt: skip
         self.stepped = Watched(0)
         self._chain_id, self._inherited = chain_id, inherited
-        self._lobby = Lobby(group.player.keys, group.id)
+        self._lobby = Lobby(group.player.keys, group.id, lambda: group.results.people(group.id))
         self._seat_request = SeatRequest(
             group.peers,
             self.stepped,
@@ -387,8 +387,14 @@ class Place(ABC):
             raise OperatorError("only a player whose computer votes can let someone in")
         if approves:
             group.set_roster(group.roster.approve([Entry.of(request.applicant)]))
+        if approves and (request.applicant.replaces or not request.applicant.guest):
+            self._recognize([Entry.of(request.applicant)], self._chain_id)
         group.desk.decide(request, approves=approves)
         self.step()
+
+    def _recognize(self, devices: Sequence[Entry], table: bytes = b"") -> None:
+        pairs = [(device.identity, device.name) for device in devices]
+        self.group.results.recognize(self.group.id, pairs, wall_clock_ms(), table)
 
     def _may_watch(self, peer: Peer) -> bool:
         """Return True if a peer may receive this node's status.
@@ -553,6 +559,8 @@ class Place(ABC):
         """Store a table that the lobby has agreed on, and the approval of its founders."""
         group = self.group
         group.set_roster(self._lobby.roster_after(table, group.roster))
+        assert self._lobby.click is not None, "the table is the result of a click"
+        self._recognize(self._lobby.click.screen.new)
         store_new_table(group.player.data_dir, table, internet=self._inherited)
         if table.descriptor.continues:
             marker = group.player.data_dir.table_dir(self._chain_id).superseded

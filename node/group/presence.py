@@ -21,8 +21,8 @@ from consensus.encoding import (
     encode,
 )
 from node.game.options import Bit
-from node.game.params import BARRED_MAX, PEOPLE_MAX, PLAYERS_MAX, BarredId, Chips
-from node.group.roster import REMOVED_MAX
+from node.game.params import BARRED_MAX, GUESTS_MAX, PEOPLE_MAX, PLAYERS_MAX, BarredId, Chips
+from node.group.roster import REMOVED_MAX, Entry
 from node.network.address_book import AddressEntry
 from node.network.frames import ServiceFrame
 from node.replica.genesis import (
@@ -42,7 +42,8 @@ from node.replica.names import validate_name
 from node.storage.table_file import SignedTable, validate_addresses
 from transport.link import NO_CHAIN
 
-PRESENCE_BYTES_MAX = 128 << 10
+_PHONE_BYTES_MAX = 136  # An encoded `Entry` with the longest name.
+PRESENCE_BYTES_MAX = (128 << 10) + GUESTS_MAX * _PHONE_BYTES_MAX
 """Size limit of a peer's status message (`Presence`).
 
 The largest valid message takes about 100 KiB, unless it lists the members of a table. That list may
@@ -129,6 +130,7 @@ class Room(Record, frozen=True):
         people: The names of the computers and of the phones, in order of arrival.
         barred: The ids of the keys that may not join, because the player of one of `computers` has
             removed them from the group.
+        phones: The phones, so that each player can see which of them are new.
     """
 
     terms: Terms
@@ -137,6 +139,7 @@ class Room(Record, frozen=True):
     stacks: Annotated[tuple[Chips, ...], _PER_FOUNDER]
     people: Annotated[tuple[Text, ...], Meta(min_length=1, max_length=PEOPLE_MAX)]
     barred: Annotated[tuple[BarredId, ...], Meta(max_length=BARRED_MAX)] = ()
+    phones: Annotated[tuple[Entry, ...], Meta(max_length=GUESTS_MAX)] = ()
 
 
 class SignedRequest(Record, frozen=True):
@@ -224,7 +227,7 @@ def parse_presence(frame: bytes, sender: bytes) -> Presence:
     computers, names = [presence.sender], [*presence.online, *presence.house]
     for room in presence.room:
         computers += room.computers
-        names += (room.terms.name, *room.people)
+        names += (room.terms.name, *room.people, *(phone.name for phone in room.phones))
         if len(room.stacks) != len(room.computers):
             raise DecodeError(f"{len(room.stacks)} stacks for {len(room.computers)} computers")
     problems = (*map(_validate_computer, computers), *(validate_name("name", n) for n in names))

@@ -201,8 +201,12 @@ class TablePlace(Place):
             chain_id=self._chain_id, membership=self._membership, me=runtime.replica.player,
             params=runtime.replica.setup.params, roster=group.roster, members=self._present(),
             closing_stacks=self._stacks_at(runtime.table.descriptor, self._chain_id),
-            keeps_stacks=True,
+            keeps_stacks=True, counts_as=self._counts_as,
         )  # fmt: skip
+
+    def _counts_as(self, identity: bytes, name: str) -> str:
+        people = self.group.results.people(self.group.id)
+        return people.name_of(identity, name, self._same_terms.continues)
 
     def _stacks_at(self, terms: Terms | Descriptor, chain_id: bytes) -> dict[str, int]:
         """Return the opening stack that each person should get under `terms`, by `name_key`.
@@ -460,9 +464,16 @@ class TablePlace(Place):
             phones=tuple(Entry.of(m) for m in guests if not group.roster.is_removed(m.identity)),
             offered_by=next((identity for identity, _ in self._other_tables.offers()), b""),
         )
+        if self._membership.has_ended:
+            computers = (Entry.of(computer.member) for computer in screen.computers)
+            situation = replace(situation, devices=(*computers, *screen.phones))
         if click is None:
             return replace(situation, present=screen)
         players, descriptor = self._players(), self._runtime.table.descriptor
+        stacks = {
+            name_key(self._counts_as(p.identity, p.name) if p.guest else p.name): p.stack
+            for p in players
+        }
         is_looking = (
             len(click.screen.computers) == 1
             and not self._hears_member
@@ -472,8 +483,7 @@ class TablePlace(Place):
         return replace(
             situation, present=screen, rebuys=rebuys_after(descriptor, players),
             minutes_played=game.clock.minutes_played(game.params),
-            closing_stacks=self._stacks_at(click.consent.terms, self._chain_id)
-            | {name_key(player.name): player.stack for player in players},
+            closing_stacks=self._stacks_at(click.consent.terms, self._chain_id) | stacks,
             people=people_after(descriptor, players),
             may_sign=is_stopped and not (is_looking or member is None or member.removed),
         )  # fmt: skip

@@ -54,6 +54,8 @@ A unit of work is one secret share of the dice, or one bet valued under one dice
 limit, the founder of a fake table could sign a state that takes many minutes to evaluate. The limit
 allows 16 players with 100 bets each on a roll that is not settled yet.
 """
+WORK_PER_MEMBER = 512
+"""The limit for each member, if that is more in all. It allows a dozen craps bets for each."""
 _BUG = "a bug in BitCraps; the log has the details"
 
 
@@ -148,7 +150,7 @@ def verify_result(result: Result, verify: Verify) -> ProvedState | str:
 
     The result must be for this program's rules version. It consists of a summary and of evidence,
     and the summary must equal the one recomputed from the evidence. The work is limited by the size
-    of the evidence and by `WORK_MAX`. No input raises an exception.
+    of the evidence and by `WORK_MAX` or `WORK_PER_MEMBER`. No input raises an exception.
     """
     try:
         proved = read_evidence(result.evidence, verify)
@@ -196,8 +198,9 @@ def read_evidence(data: bytes, verify: Verify, *, is_trusted: bool = False) -> P
         raise RefutedError(f"the snapshot is not the state after block {header.height}")
     if state.height != header.height:
         raise RefutedError(f"the state of block {header.height} has height {state.height}")
-    if (work := _work_of(state)) > WORK_MAX:
-        raise RefutedError(f"the state needs {work} units of work, but the limit is {WORK_MAX}")
+    limit = max(WORK_MAX, WORK_PER_MEMBER * len(state.membership.members))
+    if (work := _work_of(state)) > limit:
+        raise RefutedError(f"the state needs {work} units of work, but the limit is {limit}")
     seals: list[bytes] = [epoch.hash for epoch in epochs[1:]]
     if header.flags == BlockFlag.SEAL:
         seals.append(block_hash(block.header))

@@ -9,7 +9,13 @@ from msgspec.structs import replace
 
 from node.game.dice import SIDES
 from node.results.report import GameTable, StandingsReport
-from node.views.history import CHARTED_PLAYERS_MAX, SAMPLES_MAX, GameHistory, Hand
+from node.results.standings import Omitted, Standings
+from node.views.history import SAMPLES_MAX, GameHistory, Hand
+
+ROWS_MAX = 32
+"""The most people whom a page lists in full. Of more, it gets an `excerpt`."""
+LEADERS = 10
+"""The number of leading rows in an excerpt. They fit on a screen that nobody can scroll."""
 
 
 class DiceTotal(msgspec.Struct, frozen=True, kw_only=True):
@@ -30,7 +36,7 @@ class GameCharts(msgspec.Struct, frozen=True, kw_only=True):
         rolls: The number of rolls.
         duration_ms: The time from the first roll to the block at which the result was taken.
         positions: The position of each bankroll sample, from 0 to `rolls`. There are at most 257.
-        bankrolls: For each of the first 64 rows of the game's standings, the net result in chips
+        bankrolls: For each row of the game's standings, the net result in chips
             at each position. The last value is the net result of the standings.
         rebuys: The row and position of rebuys.
         gaps: The positions at which rolls may be missing, as this node missed blocks or a table.
@@ -89,15 +95,52 @@ def build_game_report(
         rolls=course.rolls,
         duration_ms=max(ended_ms - started_ms, 0) if course.rolls else 0,
         positions=tuple(positions),
-        bankrolls=tuple(zip(*(course.nets[position] for position in positions), strict=True))[
-            :CHARTED_PLAYERS_MAX
-        ],
+        bankrolls=tuple(zip(*(course.nets[position] for position in positions), strict=True)),
         rebuys=tuple(course.rebuys),
         gaps=tuple(dict.fromkeys(course.gaps)),
         dice=_dice_totals(seen) if course.rolls else (),
         longest_hand=max(course.hands, key=lambda hand: hand.rolls, default=None),
     )
     return GameReport(standings=standings, owner=seen[-1].owner, charts=charts)
+
+
+def excerpt(report: GameReport, device: str) -> GameReport:
+    """Reduce the report of a crowd to what the page of one `device` (a key in hexadecimal) shows.
+
+    The rows of the charts then refer to the rows that are left, and the tables list no members.
+    """
+    standings, charts = report.standings, report.charts
+    hand = None if charts is None else charts.longest_hand
+    game, rows = _excerpt_of(standings.game, device, hand.shooter if hand else 0)
+    standings = replace(standings, game=game, history=_excerpt_of(standings.history, device, 0)[0])
+    if game.omitted:
+        tables = tuple(replace(table, rows=(), nets=()) for table in standings.tables)
+        standings = replace(standings, tables=tables)
+    if charts is not None:
+        charts = replace(
+            charts,
+            bankrolls=tuple(charts.bankrolls[row] for row in rows),
+            rebuys=tuple((rows.index(row), at) for row, at in charts.rebuys if row in rows),
+            longest_hand=hand and replace(hand, shooter=rows.index(hand.shooter)),
+        )
+    return replace(report, standings=standings, charts=charts)
+
+
+def _excerpt_of(totals: Standings, device: str, shooter: int) -> tuple[Standings, Sequence[int]]:
+    """Keep the leaders and the rows of `device` and `shooter`. Also return the kept rows' indexes.
+
+    The device's neighbors and the runner-up are kept too, because they show who is tied.
+    """
+    players = totals.players
+    if len(players) <= ROWS_MAX:
+        return totals, range(len(players))
+    own = next((n for n, row in enumerate(players) if device in row.devices), 0)
+    runner_up = next((n for n, row in enumerate(players) if row.place > 1), 0)
+    kept = {*range(LEADERS), own - 1, own, own + 1, runner_up, shooter} - {-1, len(players)}
+    rows, others = sorted(kept), [row for n, row in enumerate(players) if n not in kept]
+    bought_in, net = sum(row.bought_in for row in others), sum(row.net for row in others)
+    omitted = Omitted(count=len(others), bought_in=bought_in, stack=bought_in + net, net=net)
+    return replace(totals, players=tuple(players[n] for n in rows), omitted=omitted), rows
 
 
 class _Course:

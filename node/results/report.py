@@ -1,12 +1,13 @@
 """The standings as the control API, the HTTP API and `bitcraps standings` report them."""
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from typing import Literal, TypeAlias
 
 import msgspec
 
 from node.errors import ErrorCode, OperatorError
 from node.replica.names import name_key
+from node.results.people import NO_LABELS, Labels, People
 from node.results.standings import (
     Decision,
     HeldResult,
@@ -90,6 +91,17 @@ class GroupView(msgspec.Struct, frozen=True, kw_only=True):
     games: int
 
 
+class NewDevice(msgspec.Struct, frozen=True):
+    """A device that has played under a known person's `name`, but counts in a `row` of its own.
+
+    `device` is its identity key, in hexadecimal.
+    """
+
+    device: str
+    name: str
+    row: str
+
+
 class StandingsReport(msgspec.Struct, frozen=True, kw_only=True):
     """The standings of one game, and the overall standings of the group that played it.
 
@@ -106,6 +118,7 @@ class StandingsReport(msgspec.Struct, frozen=True, kw_only=True):
             out of it; oldest first.
         groups: All groups of this player.
         damaged: A message for each damaged file that was skipped.
+        new_devices: The rows of `history` that the player can merge with `SetAlias`.
     """
 
     group: GroupView
@@ -116,6 +129,7 @@ class StandingsReport(msgspec.Struct, frozen=True, kw_only=True):
     results: tuple[ResultView, ...]
     groups: tuple[GroupView, ...]
     damaged: tuple[str, ...]
+    new_devices: tuple[NewDevice, ...]
 
 
 def build_report(
@@ -124,7 +138,7 @@ def build_report(
     *,
     group: str = "",
     result: str = "",
-    aliases: Mapping[bytes, str] | None = None,
+    labels: Labels = NO_LABELS,
     damaged: Sequence[str] = (),
 ) -> StandingsReport:
     """Return the standings of one game and of its group.
@@ -136,7 +150,7 @@ def build_report(
         result: Selects the game to show. It is the id of one of the game's results, or the full
             chain id of one of its tables that counts in the standings. By default, the group's
             current or latest game is shown.
-        aliases: The name under which a device counts instead of its own, by identity key.
+        labels: The player's notes on whose devices are whose.
         damaged: Messages about files that were skipped.
 
     Raises:
@@ -175,16 +189,24 @@ def build_report(
         entry for entry in counts[group_id] if entry.summary.chain_id != shown.summary.chain_id
     )
     game = games_of([*others, shown])[-1]
-    totals = standings([entry.summary for entry in game], aliases)
+    own = (entry for entry in by_group[group_id] if entry.source == Source.OWN)
+    people = People([*own, *counts[group_id]], labels, group_id)
+    named = {entry.id: people.named(entry.summary) for entry in (*counts[group_id], shown)}
+    totals = standings([named[entry.id] for entry in game])
+    aliases = dict(labels.aliases)
+    new_devices = (
+        NewDevice(player.identity.hex(), player.name, row.name)
+        for entry in reversed(counts[group_id])
+        for player, row in zip(entry.summary.players, named[entry.id].players, strict=True)
+        if player.has_played and row.name != player.name and player.identity not in aliases
+    )
     listed = {tables[-1].id for tables in games}
     return StandingsReport(
         group=group_view(shown.summary),
         result=views[game[-1].id],
         game=totals,
-        tables=tuple(
-            _game_table(entry.summary, views[entry.id], totals, aliases or {}) for entry in game
-        ),
-        history=standings([entry.summary for tables in games for entry in tables], aliases),
+        tables=tuple(_game_table(named[entry.id], views[entry.id], totals) for entry in game),
+        history=standings([named[entry.id] for tables in games for entry in tables]),
         results=tuple(
             view
             for key, view in views.items()
@@ -192,17 +214,15 @@ def build_report(
         ),
         groups=tuple(group_view(entry.summary) for entry in latest.values()),
         damaged=tuple(damaged),
+        new_devices=tuple(dict.fromkeys(new_devices)),
     )
 
 
-def _game_table(
-    summary: Summary, result: ResultView, totals: Standings, aliases: Mapping[bytes, str]
-) -> GameTable:
+def _game_table(summary: Summary, result: ResultView, totals: Standings) -> GameTable:
     rows = {name_key(row.name): index for index, row in enumerate(totals.players)}
-    names = (aliases.get(player.identity, player.name) for player in summary.players)
     return GameTable(
         result=result,
-        rows=tuple(rows.get(name_key(name)) for name in names),
+        rows=tuple(rows.get(name_key(player.name)) for player in summary.players),
         nets=tuple(player.net for player in summary.players),
     )
 

@@ -9,17 +9,18 @@ played, there is always room for two results: the one that the node computed its
 result from a later block of that table.
 """
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 from pathlib import Path
 
 from msgspec.structs import replace
 
-from consensus.encoding import INT_MAX, DecodeError, Record, decode_as, encode
+from consensus.encoding import INT_MAX, DecodeError, convert_as, decode, decode_as, encode
 from node import system
 from node.errors import ErrorCode, OperatorError
 from node.replica.genesis import Descriptor
 from node.replica.names import name_key, normalize_name, validate_name
+from node.results.people import Labels, People, Recognition
 from node.results.report import ID_CHARS, find_result
 from node.results.standings import (
     Decision,
@@ -32,7 +33,7 @@ from node.results.standings import (
     standings,
     table_order,
 )
-from node.results.summary import EVIDENCE_BYTES_MAX, Result, summary_id
+from node.results.summary import ENTRIES_MAX, EVIDENCE_BYTES_MAX, Result, summary_id
 from node.storage.files import read_checksummed, write_atomic
 from node.views.table import Carried
 
@@ -55,7 +56,9 @@ PLAYER_BYTES = 512
 
 It is at least the size of the longest encoding of one player's entry.
 """
-FILE_BYTES_MAX = EVIDENCE_BYTES_MAX + (1 << 20)
+FILE_BYTES_MAX = EVIDENCE_BYTES_MAX + 2 * PLAYER_BYTES * ENTRIES_MAX
+LABELS_BYTES_MAX = 64 << 20
+"""Room for a thousand games, in each of which a thousand phones have new keys."""
 STACKS_CACHED = 8
 """The most return values of `ResultStore.closing_stacks` that are cached.
 
@@ -65,21 +68,6 @@ SUFFIX = ".result"
 _TAG = "result-file"
 LABELS_FILE = "labels.bin"
 _LABELS_TAG = "labels-file"
-
-
-class Labels(Record, frozen=True):
-    """A player's local notes on devices, groups and tables. They are sent to no other node.
-
-    Attributes:
-        aliases: Identity keys, each with the name under which that device counts in the standings.
-        hosted: The ids of the groups for which the player has hosted a lobby.
-        empty: The chain ids of the tables of games that ended without a roll. Their results are
-            not kept, and are refused if a peer sends them.
-    """
-
-    aliases: tuple[tuple[bytes, str], ...] = ()
-    hosted: tuple[bytes, ...] = ()
-    empty: tuple[bytes, ...] = ()
 
 
 class ResultStore:
@@ -111,12 +99,15 @@ class ResultStore:
             else:
                 self._tables.setdefault(held.summary.chain_id, []).append(held)
         self._tables = {chain_id: merge(held) for chain_id, held in self._tables.items()}
+        self._people: dict[bytes, People] = {}
         self._carried: dict[bytes, Carried] = {}
         self._stacks: dict[tuple[bytes, bytes, bytes], dict[str, int]] = {}
         self.labels = Labels()
         if (path := directory / LABELS_FILE).exists():
             try:
-                self.labels = decode_as(read_checksummed(path, _LABELS_TAG, FILE_BYTES_MAX), Labels)
+                data = read_checksummed(path, _LABELS_TAG, LABELS_BYTES_MAX)
+                # Unlike `decode_as`, this accepts a file that lacks the last fields.
+                self.labels = convert_as(decode(data, is_trusted=True), Labels)
             except (OperatorError, DecodeError):
                 self.damaged.append(f"{path} is damaged")
 
@@ -141,6 +132,13 @@ class ResultStore:
         A game has several results, one per table, if its players continued it at a new table.
         """
         return games_of(self._counts(group))
+
+    def people(self, group: bytes) -> People:
+        """Return for whom the devices of one of the player's groups count."""
+        if group not in self._people:
+            own = (held for held in self.held(group) if held.source == Source.OWN)
+            self._people[group] = People([*own, *self._counts(group)], self.labels, group)
+        return self._people[group]
 
     def all(self) -> list[HeldResult]:
         """Return all stored game results, even those that are unconfirmed or were rejected."""
@@ -193,8 +191,11 @@ class ResultStore:
             earlier = (
                 s for s in summaries if s.game == descriptor.continues and s.chain_id != chain_id
             )
-            rows = standings(sorted(earlier, key=table_order)).players
-            self._carried[chain_id] = {name_key(row.name): (row.bought_in, row.net) for row in rows}
+            tables = sorted(earlier, key=table_order)
+            rows = standings([*map(self.people(descriptor.group).named, tables)]).players
+            totals = {device: (row.bought_in, row.net) for row in rows for device in row.devices}
+            players = (p for table in tables for p in table.players if p.has_played)
+            self._carried[chain_id] = {name_key(p.name): totals[p.identity.hex()] for p in players}
         return self._carried[chain_id]
 
     def get(self, chain_id: bytes) -> Result | None:
@@ -217,15 +218,20 @@ class ResultStore:
     ) -> dict[str, int]:
         """Return the chips with which each person finished their latest table in a group.
 
-        The keys are normalized player names (`name_key`). The table whose chain id is `before` is
+        The keys are the `name_key` of `People.name_of`. The table whose chain id is `before` is
         ignored. If `game` is given, only the tables of that game are considered.
         """
         if (key := (group, before, game)) not in self._stacks:
             if len(self._stacks) >= STACKS_CACHED:
                 self._stacks.clear()
             summaries = (h.summary for h in self._counts(group) if game in {b"", h.summary.game})
-            players = (p for s in summaries if s.chain_id != before for p in s.players)
-            self._stacks[key] = {name_key(p.name): p.stack for p in players}
+            name_of = self.people(group).name_of
+            self._stacks[key] = {
+                name_key(name_of(player.identity, player.name, summary.game)): player.stack
+                for summary in summaries
+                if summary.chain_id != before
+                for player in summary.players
+            }
         return self._stacks[key]
 
     def add(self, result: Result, source: Source, sender: bytes = b"", *, floor: int = 0) -> bool:
@@ -308,12 +314,13 @@ class ResultStore:
         kept = [entry.id for entry in self._tables[held.summary.chain_id]]
         return result if held.id in kept else kept[0].hex()[:ID_CHARS]
 
-    def set_alias(self, device: str, name: str) -> None:
-        """Credit a device's results to the player `name` in the standings from now on.
+    def set_alias(self, device: str, name: str, seated: Collection[bytes] = ()) -> None:
+        """Credit a device's results to the player `name` in the standings of all games.
 
         Args:
             device: The start of the device's identity key, in hexadecimal.
             name: A nickname, or "" to go back to the name under which the device played.
+            seated: The keys at the running table, which its stored result may still lack.
 
         Raises:
             OperatorError: `device` matches no key or several, `name` is invalid, or writing fails.
@@ -322,7 +329,7 @@ class ResultStore:
         if name and (problem := validate_name("name", name)):
             raise OperatorError(problem, ErrorCode.INVALID)
         keys = {player.identity for held in self.all() for player in held.summary.players}
-        matches = [key for key in keys if key.hex().startswith(device.lower())]
+        matches = [key for key in keys.union(seated) if key.hex().startswith(device.lower())]
         if len(matches) != 1:
             raise OperatorError(
                 f"{device[:70]!r} names {len(matches)} devices",
@@ -333,6 +340,20 @@ class ResultStore:
         self._set_labels(
             replace(self.labels, aliases=tuple(pair for pair in aliases.items() if pair[1]))
         )
+
+    def recognize(
+        self, group: bytes, devices: Collection[tuple[bytes, str]], time_ms: int, table: bytes = b""
+    ) -> None:
+        """Count each identity key in `devices` under its name, in games that start from now on.
+
+        `time_ms` is the Unix time. If the player is letting the devices into a running `table`,
+        its game is covered too. Raises `OperatorError`.
+        """
+        if devices:
+            games = {held.summary.chain_id: held.summary.game for held in self.held(group)}
+            earlier = sorted({game for game in games.values() if game != games.get(table)})
+            click = Recognition(group, tuple(devices), tuple(earlier), time_ms)
+            self._set_labels(replace(self.labels, recognitions=(*self.labels.recognitions, click)))
 
     def mark_hosted(self, group: bytes) -> None:
         """Record that the player has hosted a lobby of a group. Raises `OperatorError`."""
@@ -356,7 +377,8 @@ class ResultStore:
         devices = {player.identity for summary in others for player in summary.players}
         aliases = tuple(pair for pair in self.labels.aliases if pair[0] in devices)
         hosted = tuple(other for other in self.labels.hosted if other != group)
-        self._set_labels(replace(self.labels, aliases=aliases, hosted=hosted))
+        clicks = tuple(click for click in self.labels.recognitions if click.group != group)
+        self._set_labels(replace(self.labels, aliases=aliases, hosted=hosted, recognitions=clicks))
         for held in sorted(self.held(group), key=lambda held: held.source):
             table = self._tables[chain_id := held.summary.chain_id]
             self._replace(chain_id, [other for other in table if other.summary.group != group])
@@ -364,6 +386,11 @@ class ResultStore:
     def _set_labels(self, labels: Labels) -> None:
         write_atomic(self._directory / LABELS_FILE, _LABELS_TAG, encode(labels), replace=True)
         self.labels = labels
+        self._clear_caches()
+
+    def _clear_caches(self) -> None:
+        for cache in (self._counted, self._people, self._carried, self._stacks):
+            cache.clear()
 
     def _decide(self, chain_id: bytes, result_id: bytes | None, decision: Decision) -> None:
         old = self._tables.get(chain_id, [])
@@ -406,9 +433,7 @@ class ResultStore:
             if held not in old:
                 write_atomic(self._path(held), _TAG, encode(held), replace=True)
         self._tables[chain_id] = new
-        self._counted.clear()
-        self._carried.clear()
-        self._stacks.clear()
+        self._clear_caches()
         kept = {held.id for held in new}
         for held in old:
             if held.id not in kept:

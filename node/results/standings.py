@@ -5,7 +5,7 @@ counts depends only on the set of results, not on the order in which they arrive
 """
 
 import enum
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Sequence
 
 import msgspec
 from msgspec.structs import replace
@@ -266,6 +266,7 @@ class PlayerStanding(msgspec.Struct, frozen=True, kw_only=True):
             or device of the same game counts once.
         stack: `bought_in` plus `net`. In one game, that is the closing stack.
         net: The chips that the person has won, or lost if negative.
+        place: 1 plus the number of people with a greater `net`.
     """
 
     name: str
@@ -276,31 +277,36 @@ class PlayerStanding(msgspec.Struct, frozen=True, kw_only=True):
     bought_in: int = 0
     stack: int = 0
     net: int = 0
+    place: int = 0
+
+
+class Omitted(msgspec.Struct, frozen=True, kw_only=True):
+    """The number of people whom an excerpt of the standings leaves out, and their chips in all."""
+
+    count: int
+    bought_in: int
+    stack: int
+    net: int
 
 
 class Standings(msgspec.Struct, frozen=True, kw_only=True):
     """The players' totals over some games, with the biggest winner first.
 
     `on_hold` is the chips that belong to nobody yet, because they depend on an unsettled roll. The
-    players' net winnings, `bank` and `on_hold` add up to 0.
+    players' net winnings (with those `omitted`), `bank` and `on_hold` add up to 0.
     """
 
     players: tuple[PlayerStanding, ...]
     bank: int
     on_hold: int
+    omitted: Omitted | None = None
 
 
-def standings(
-    summaries: Sequence[Summary], aliases: Mapping[bytes, str] | None = None
-) -> Standings:
+def standings(summaries: Sequence[Summary]) -> Standings:
     """Add up the results of several tables for each person, who is identified by name.
 
     Names that `name_key` treats as equal belong to one person. A table does not count for a member
-    who has not played at it.
-
-    Args:
-        summaries: The summaries, in the order of play.
-        aliases: The name under which a device counts instead of its own, by identity key.
+    who has not played at it. `summaries` come from `People.named`, in the order of play.
     """
     rows: dict[str, PlayerStanding] = {}
     previous: dict[tuple[bytes, str], PlayerResult] = {}  # A person's last entry in each game.
@@ -308,7 +314,7 @@ def standings(
         for player in summary.players:
             if not player.has_played:
                 continue
-            name = (aliases or {}).get(player.identity, player.name)
+            name = player.name
             key = name_key(name)
             row = rows.get(key, PlayerStanding(name=name))
             before, previous[summary.game, key] = previous.get((summary.game, key)), player
@@ -323,8 +329,10 @@ def standings(
                 stack=bought_in + row.net + player.net,
                 net=row.net + player.net,
             )
+    ranked = enumerate(sorted(rows.values(), key=lambda row: (-row.net, row.name)), 1)
+    places: dict[int, int] = {}
     return Standings(
-        players=tuple(sorted(rows.values(), key=lambda row: (-row.net, row.name))),
+        players=tuple(replace(row, place=places.setdefault(row.net, n)) for n, row in ranked),
         bank=sum(summary.bank_result for summary in summaries),
         on_hold=sum(summary.on_hold for summary in summaries),
     )

@@ -8,13 +8,12 @@ import io
 from collections.abc import Iterator, Sequence
 
 from node.errors import printable_line
+from node.results.people import KEY_CHARS
 from node.results.report import ID_CHARS, StandingsReport
 from node.results.standings import Standings
 from node.time_format import utc_time
 from node.views.wording import plural, signed
 
-KEY_CHARS = 8
-"""How many leading characters of a device's identity key are displayed to identify the device."""
 _STATUS_TEXTS = {
     "open": "not ended",
     "superseded": "not ended; the group has moved on",
@@ -37,6 +36,13 @@ def standings_text(report: StandingsReport) -> str:
     if report.history != report.game:
         lines += ["", f"All games of this group ({report.group.games})"]
         lines += _standings_rows(report.history, has_games=True)
+    if report.new_devices:
+        first = report.new_devices[0]
+        lines += [
+            "",
+            f"New devices with a row of their own: {len(report.new_devices)}. To merge one, use",
+            f"`bitcraps standings --count-as {first.device[:KEY_CHARS]} NAME`.",
+        ]
     if waiting := sum(other.state == "waiting" for other in report.results):
         lines += [
             "",

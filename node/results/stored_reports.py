@@ -78,10 +78,5 @@ class StoredReports:
         if problems and current is None and not store.groups():
             raise OperatorError(problems[0])
         return build_report(
-            store.all(),
-            current,
-            group=group,
-            result=result,
-            aliases=dict(store.labels.aliases),
-            damaged=problems,
+            store.all(), current, group=group, result=result, labels=store.labels, damaged=problems
         )

@@ -1,7 +1,7 @@
 """The result of one table: each player's buy-ins and closing stack at one block (PROTOCOL 16.2).
 
 The format of `Summary` never changes, so that every version can read the results of every other.
-For that reason its limits are its own, and do not follow those of the current rules.
+For that reason its limits may grow, but never shrink.
 """
 
 import enum
@@ -11,15 +11,16 @@ import msgspec
 
 from consensus.encoding import Bytes32, Digest, Record, Uint, digest, encode
 from node.game.cash_out import cash_out
+from node.game.params import PLAYERS_MAX
 from node.game.session import Phase
 from node.replica.genesis import Descriptor, chain_id_of, colors_of
 from node.replica.state import ChainState
 
-ENTRIES_MAX = 1_024
+ENTRIES_MAX = PLAYERS_MAX
 """The most players or validators in a summary."""
 EVIDENCE_BYTES_MAX = 4 << 20
 """Size limit of a result's evidence, most of which is one snapshot."""
-NO_COLOR = 2 * ENTRIES_MAX - 1
+NO_COLOR = 2_047
 """The value of `PlayerResult.color` that marks a member who is not a player.
 
 Such a member is a computer that only hosts players on phones, for example a shared screen.
@@ -57,7 +58,7 @@ class PlayerResult(Record, frozen=True):
     bought_in: _Chips
     stack: _Chips
     rebuys: Uint = 0
-    color: Annotated[int, msgspec.Meta(ge=0, lt=2 * ENTRIES_MAX)] = 0
+    color: Annotated[int, msgspec.Meta(ge=0, le=NO_COLOR)] = 0
 
     @property
     def net(self) -> int:
@@ -155,7 +156,7 @@ def summarize(descriptor: Descriptor, state: ChainState) -> Summary:
     """Return the result of the table that `descriptor` created, at the final block of `state`."""
     game, membership = state.game, state.membership
     members, closing = membership.members, cash_out(game)
-    colors = colors_of(descriptor, [member.nickname for member in members])
+    colors = [n % NO_COLOR for n in colors_of(descriptor, [member.nickname for member in members])]
     if any(member.guest for member in members):
         seated = {slot for session in game.sessions if session for slot in session.seat_of}
         for slot, (member, account) in enumerate(zip(members, game.accounts, strict=True)):

@@ -16,8 +16,6 @@ SAMPLES_MAX = 256
 
 That is about one sample for every two pixels.
 """
-CHARTED_PLAYERS_MAX = 64
-"""Bankrolls are sampled only for the players whose slot is below this number."""
 MARKS_MAX = 64
 """The most rebuys that a history records, and also the most gaps caused by skipped blocks.
 
@@ -123,9 +121,8 @@ class GameHistory(msgspec.Struct, kw_only=True):
         self.dice = len(roll.dice)
         self.totals[total] = self.totals.get(total, 0) + 1
         for bet in roll.bets:
-            if bet.player < CHARTED_PLAYERS_MAX:
-                won = bet.profit - bet.lost - bet.vig - bet.rake
-                self.nets[bet.player] = self.nets.get(bet.player, 0) + won
+            won = bet.profit - bet.lost - bet.vig - bet.rake
+            self.nets[bet.player] = self.nets.get(bet.player, 0) + won
         serial, hand = self.hands.pop(roll.session, (0, None))
         if not (roll.shooter and roll.board_before):  # A game without a board has no hands.
             return
@@ -140,7 +137,7 @@ class GameHistory(msgspec.Struct, kw_only=True):
 
     def _sample(self, game: SharedState | None) -> None:
         if game is not None:
-            for slot, account in enumerate(game.accounts[:CHARTED_PLAYERS_MAX]):
+            for slot, account in enumerate(game.accounts):
                 self.nets[slot] = game.chips_of(slot) - account.bought_in
                 # At a table that continues a game, a player can arrive with earlier rebuys.
                 before = self.rebuy_counts.get(

@@ -19,7 +19,6 @@ from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppres
 from weakref import WeakValueDictionary
 
 import trio
-from msgspec.structs import replace
 from typing_extensions import override
 
 from consensus.crypto.signing import key_id
@@ -46,6 +45,7 @@ from node.web.guest_gateway import Gateway
 from node.web.http import HttpRequest, HttpServer
 from node.web.lobby import public_lobby
 from node.web.routes import API, BaseServer, Visitor
+from node.web.shared_report import SharedReport
 from node.web.static_files import is_static_path
 from transport.base import parse_address
 from transport.wakeup import wait_for_tick
@@ -53,11 +53,6 @@ from transport.wakeup import wait_for_tick
 PORTS = range(7777, 7877)
 """Ports to try in order; the first is easy to type. The chosen port is reused after a restart,
 because browser storage is tied to the origin and open pages reconnect to that port.
-"""
-REPORT_LIFETIME_SECONDS = 10
-"""How long the game report for guests is cached while there is no new block.
-
-It expires because the results of the group's other games can change.
 """
 DEFAULT_GUEST_SEATS = 16
 """The number of guest seats, unless the node's owner sets another number."""
@@ -89,7 +84,7 @@ class Guest(Visitor, frozen=True, kw_only=True):
     @override
     async def game_report(self, _result: str) -> GameReport:
         """Return the current game's report, whichever game was asked for: guests see no other."""
-        return await self.server.game_report(self.address)
+        return await self.server.report.get(await self.node.at_table())
 
 
 class GuestServer(BaseServer):
@@ -113,7 +108,7 @@ class GuestServer(BaseServer):
         self._network = load_app_settings(self._node.data_dir).guest_network
         self._opening = trio.Lock()
         self._listeners: list[trio.SocketListener] = []
-        self._report: tuple[object, float, GameReport] | None = None  # With its block and expiry.
+        self.report = SharedReport()
         self._slow_request_lock = trio.Lock()
         self._address_locks: WeakValueDictionary[str, trio.Lock] = WeakValueDictionary()
 
@@ -366,27 +361,3 @@ class GuestServer(BaseServer):
             finally:
                 with trio.CancelScope(shield=True):  # Being evicted must not skip the pause.
                     await trio.sleep(trio.current_time() - started)
-
-    async def game_report(self, address: str) -> GameReport:
-        """Return the current game's report, which is cached and shared by all guests."""
-        table = await self._node.at_table()
-        if (report := self._recent_report(table)) is not None:
-            return report
-        async with self.slow_request_turn(address):
-            if (report := self._recent_report(table)) is None:
-                block, report = _newest_block(table), await table.game_report()
-                # The owner's other groups, decisions and files are private.
-                standings = replace(report.standings, results=(), groups=(), damaged=())
-                report = replace(report, standings=standings, owner="")
-                self._report = block, trio.current_time() + REPORT_LIFETIME_SECONDS, report
-        return report
-
-    def _recent_report(self, table: OpenTable) -> GameReport | None:
-        if self._report is None:
-            return None
-        block, expiry, report = self._report
-        return report if block == _newest_block(table) and trio.current_time() < expiry else None
-
-
-def _newest_block(table: OpenTable) -> tuple[bytes, int]:
-    return table.runtime.table.chain_id, table.runtime.replica.final.height

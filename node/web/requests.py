@@ -17,7 +17,7 @@ from node.game.odds import entry_statistics
 from node.game.receipts import Receipt, describe
 from node.game.rules import CatalogEntry, GameRules
 from node.group.desk import Standing
-from node.results.game_report import GameReport
+from node.results.game_report import GameReport, excerpt
 from node.results.standings_text import standings_csv
 from node.runtime.guest_actions import FORWARDED_BYTES_MAX, RESULT_UNKNOWN
 from node.runtime.reporting import guest_servers
@@ -146,7 +146,8 @@ class GetBlock(Request, frozen=True):
 class ReportReply(GameReport, frozen=True, kw_only=True):
     """A game's report, with its standings also as CSV.
 
-    The CSV is included so that a page can still save it after the node has stopped.
+    The CSV is included so that a page can still save it after the node has stopped. A guest in a
+    crowd gets "" instead.
     """
 
     csv: str
@@ -157,14 +158,18 @@ class GetReport(Request, frozen=True):
     """Get a game's standings and charts.
 
     `result` selects the game, by the id of one of its results or tables. The default is the current
-    or latest game. Guests always get the current game.
+    or latest game. Guests always get the current game. Of a crowd, the reply has only the leaders
+    and the rows around the viewer. A guest gives its identity key in `as`.
     """
 
     result: str = ""
+    viewer: str = msgspec.field(default="", name="as")
 
     async def handle(self, caller: Visitor) -> ReportReply:
-        report = await caller.game_report(self.result)
-        standings, csv = report.standings, standings_csv(report.standings)
+        whole, guest = await caller.game_report(self.result), caller.viewer(self.viewer)
+        report = excerpt(whole, guest.hex() or whole.owner)
+        standings = report.standings
+        csv = "" if guest and standings.history.omitted else standings_csv(whole.standings)
         return ReportReply(standings=standings, owner=report.owner, charts=report.charts, csv=csv)
 
 

@@ -360,6 +360,10 @@ def third_night(season: Season, gina: Player) -> None:
     expect(ben.page.locator("#warnings .request")).to_have_count(0)
     season.roll()
     season.end_game(anna, carla)
+    for name in ("Ben", "Gina"):  # Anna missed the night on which their devices were new.
+        anna.press(f"Count as {name}")
+        expect(anna.page.get_by_role("button", name=f"Count as {name}")).to_have_count(0)
+    gina.page.reload()
 
 
 def signed(net: int) -> str:

@@ -60,7 +60,7 @@ def _move_unchecked(step: Any, self: Lobby, situation: Any, now_ms: int) -> Any:
 
 
 def _any_stack(approves: Any, self: Desk, venue: Any, request: Any) -> Any:
-    stack = venue.expected_stack(request.applicant.nickname)
+    stack = venue.expected_stack(request.applicant)
     return approves(
         self,
         venue,

@@ -78,9 +78,7 @@ def _later_result_ignored(patcher: Patcher) -> None:
 def _first_table_uncounted(patcher: Patcher) -> None:
     """Every node's standings omit the first of several tables."""
     standings = vars(report)["standings"]
-    patcher.patch(
-        report, "standings", lambda tables, aliases: standings(tables[1:] or tables, aliases)
-    )
+    patcher.patch(report, "standings", lambda tables: standings(tables[1:] or tables))
 
 
 @bug("guest-sees-owner", rule="phone", scenario=NIGHT, seeds=1)

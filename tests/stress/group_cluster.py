@@ -238,7 +238,7 @@ class GroupNode:
                 applicant = replace(asked, opening_stack=admit.stack, replaces=admit.replaces)
                 if self.is_honest:
                     is_pending = any(r.member == applicant for r in membership.join_requests)
-                    stack = venue.expected_stack(applicant.nickname)
+                    stack = venue.expected_stack(applicant)
                     self.player.check_approval(applicant, stack, is_pending=is_pending)
                 self.cluster.admit(self.table, self.identity, applicant)
 

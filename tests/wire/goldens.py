@@ -396,7 +396,15 @@ def admission() -> list[Golden]:
     host, other = Computer(members[1], ADDRESSES[1]), Computer(members[3], votes=0)
     terms = Terms("Friday", example.params, 1, digest("golden", b"first table"))
     removed = (key_id(members[2].identity),)
-    room = Room(terms, SEATS, (host, other), (8_400, 77), (NAMES[1], "Pia", NAMES[3]), removed)
+    room = Room(
+        terms,
+        SEATS,
+        (host, other),
+        (8_400, 77),
+        (NAMES[1], "Pia", NAMES[3]),
+        removed,
+        (Entry(bytes(range(32)), "Pia", 1),),
+    )
     consent = Consent(terms, bytes(16), 1, (members[0].identity,), (example.descriptor,), accept)
     request, answer = SignedRequest(join, 1), Answer(1, 3, "the table is full", (example.contact,))
     presence = Presence(

@@ -52,7 +52,7 @@ async def test_start_approves_the_lobby_and_its_phones_need_no_further_tap(tmp_p
         bob.join(link)
         await ann.ask_as_phone(GINA, "Gina", parse_invite(link).secret)
         lobby = await bob.lobby(lambda lobby: len(lobby.players) == 3)
-        assert lobby.agreement.notes == ("New to you: Ann.",)
+        assert lobby.agreement.notes == ("New to you: Ann and Gina.",)
         await start(ann, bob)
         await ann.ask_as_phone(GINA, "Gina")
         await bob.view(lambda view: names(view) == ["Ann", "Bob", "Gina"])

@@ -12,7 +12,7 @@ from node.results.result_store import ResultStore, Source
 from node.results.standings_text import standings_csv, standings_text
 from node.results.summary import NO_COLOR
 from node.views.history import GameHistory, Hand
-from tests.node.results.summaries import key_of, result_of
+from tests.node.results.summaries import GROUP, key_of, result_of
 
 ANN, BEN = key_of("Ann"), key_of("Ben")
 FIRST = result_of("first", {"Ann": -1_000, "Ben": 50, "Cy": 20}, buy_ins={"Ann": 2_000})
@@ -28,7 +28,7 @@ def store(tmp_path: Path) -> ResultStore:
 
 
 def report_of(store: ResultStore, result: str = "") -> StandingsReport:
-    return build_report(store.all(), None, result=result, aliases=dict(store.labels.aliases))
+    return build_report(store.all(), None, result=result, labels=store.labels)
 
 
 def nets_of(store: ResultStore) -> dict[str, int]:
@@ -84,6 +84,7 @@ def test_continued_game_has_one_chart(store: ResultStore) -> None:
 
 def test_person_has_one_row_for_all_devices(store: ResultStore) -> None:
     store.add(result_of("week 1", {"Ann": 5, "Gina/phone": -30}), Source.OWN)
+    store.recognize(GROUP, [(key_of("GINA/new phone"), "GINA")], 1_500)
     store.add(result_of("week 2", {"Ann": 5, "GINA/new phone": 10}, height=2), Source.OWN)
     _, gina = report_of(store).history.players
     assert (gina.name, gina.games, gina.net) == ("GINA", 2, -20)
@@ -120,6 +121,7 @@ def test_missed_game_that_charges_the_players_key_or_name_waits(
     assert (nets_of(store)["Ann"], states_of(store)) == (5, ["played", "waiting"])
     assert "it says that you played" in report_of(store).results[1].trust
     store.confirm(key_of("week 2"))
+    store.set_alias(key_of(device).hex(), "Ann")
     assert min(nets_of(store).values()) == -895
 
 

@@ -123,7 +123,7 @@ def answer_from_files(data_dir: DataDir, route: Route) -> None:
     url = urlsplit(route.request.url)
     request = HttpRequest(
         address="", method=route.request.method, path=url.path, query=url.query,
-        headers={"authorization": "Bearer token"}, body=b"",
+        headers={"authorization": "Bearer token"}, body=route.request.post_data_buffer or b"",
     )  # fmt: skip
     response = trio.run(OwnerServer(ROUTES, "token", lambda: owner).handle_api, request)
     assert isinstance(response, Response)
@@ -218,3 +218,31 @@ def test_summary_names_no_leader_or_place_that_chips_on_hold_could_change(
         return parent.textContent;
     }"""
     assert text in static_page.evaluate(script, [ranking, on_hold])
+
+
+def test_crowd_is_shown_as_its_leaders_and_a_new_device_is_merged_by_one_click(
+    visit: Visit, party: Party, tmp_path: Path
+) -> None:
+    data_dir = DataDir(tmp_path)
+    store = ResultStore(data_dir.results, key_of("Anna"))
+    store.add(result_of("Monday", {"Gina": 2_000}), Source.OWN)
+    nets = {f"Guest {n}": n for n in range(998)} | {"Anna": 787, "Gina/new": 1_000}
+    store.add(result_of("Fair", nets, height=2), Source.OWN)
+    saved = SavedStatistics(
+        chain_id=key_of("Fair").hex(), height=2, counts=LifetimeCounts(), latencies={}, rolls=[],
+        history=GameHistory(owner=key_of("Anna").hex(), height=2, rolls=1, dice=2, totals={7: 1}),
+        fairness=None,
+    )  # fmt: skip
+    (table_dir := data_dir.table_dir(key_of("Fair")).root).mkdir(parents=True)
+    write_statistics(table_dir, msgspec.json.encode(saved))
+    page = visit(party.host)
+    for pattern in ("**/api/v1/report?*", "**/api/v1/aliases"):
+        page.route(pattern, partial(answer_from_files, data_dir))
+    page.evaluate(f"{RESULTS}.then((results) => results.openResult('{saved.chain_id}'))")
+    sheet = page.get_by_role("dialog")
+    for text in ("212th of 1,000", "987 others"):
+        expect(sheet).to_contain_text(text)
+    assert_accessible(page)
+    sheet.get_by_role("button", name="Count as Gina").click()
+    expect(sheet.get_by_role("table", name="All games")).to_contain_text("+3,000")
+    assert downloaded_csv(page).count(b"game,player") == 1_000

@@ -14,6 +14,7 @@ import { openForm, renderForm } from "./new_table.js";
 import { HOME } from "./texts.js";
 
 /** The number of a group's games that are listed until the player asks for all. */
+const PEOPLE_SHOWN = 32;
 const GAMES_SHOWN = 2;
 
 /** @type {string | null} The name in the field, or null until the player edits the saved one. */
@@ -164,6 +165,7 @@ function groupCard(group, nickname) {
   };
   /** @param {Api<"PlayerStanding">} person @param {number} index */
   const person = ({ name, color, net }, index) =>
+    (index < PEOPLE_SHOWN || index === group.me) &&
     h("li", avatar(name, color), index === group.me ? HOME.you : name, netChips(net));
   const nextGame = withName(nickname, (host) => openForm(host, group));
   return h(

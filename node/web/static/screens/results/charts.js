@@ -66,11 +66,10 @@ function describeBankrolls(charts, players) {
  * Return the chart of each player's net result by roll.
  *
  * @param {GameCharts} charts With at least one roll.
- * @param {Ranked[]} ranking The best first.
+ * @param {Ranked[]} players The best first.
  * @param {number} width The width in CSS pixels at which the text has its natural size.
  */
-export function bankrollChart(charts, ranking, width) {
-  const players = ranking.filter(({ row }) => row < charts.bankrolls.length);
+export function bankrollChart(charts, players, width) {
   const values = charts.bankrolls.flat();
   const [least, most] = [Math.min(0, ...values), Math.max(0, ...values)];
   const margin = Math.max((most - least) / 10, 1);

@@ -1,7 +1,7 @@
 /** @file The parts of a result: headline, ledger, longest hand, charts and the group's standings. */
 
 import { isOwner } from "../../lib/api.js";
-import { netChips, rowText } from "../../lib/controls.js";
+import { netChips, rowText, singleClick } from "../../lib/controls.js";
 import { h } from "../../lib/dom.js";
 import { chips, fill, formatList } from "../../lib/format.js";
 import { icon } from "../../lib/icons.js";
@@ -11,7 +11,7 @@ import { counted, date, duration, ordinal } from "./format.js";
 import { TEXT } from "./texts.js";
 
 /** @typedef {"final" | "open"} Phase */
-/** @typedef {Omit<Ranked, "devices" | "rebuys" | "games" | "row"> & Partial<Ranked>} Line */
+/** @typedef {Omit<Ranked, "devices" | "rebuys" | "games" | "row" | "place"> & Partial<Ranked>} Line */
 /** @typedef {[heading: string, field: "games" | "bought_in" | "stack"]} Column */
 
 const WINNERS_NAMED_MAX = 3;
@@ -27,13 +27,15 @@ const GAMES_LISTED_MAX = 30;
 export const rankingOf = ({ players }, myIdentity) =>
   players.map((player, row) => ({ ...player, row, isMe: player.devices.includes(myIdentity) }));
 
-/** @param {Line[]} ranking @param {Phase} phase */
-function headline(ranking, phase) {
+/** @param {Line[]} ranking @param {Phase} phase @param {number} omitted */
+function headline(ranking, phase, omitted) {
   const best = ranking[0]?.net ?? 0;
   const names = ranking.filter((player) => player.net === best).map((player) => player.name);
   const texts = TEXT.headline[phase];
   if (!ranking.some((player) => player.net)) return texts.even;
-  if (names.length > WINNERS_NAMED_MAX) return fill(texts.many, { count: names.length });
+  const nextPlace = ranking[names.length]?.place ?? ranking.length + omitted + 1;
+  const count = omitted ? nextPlace - 1 : names.length;
+  if (count > WINNERS_NAMED_MAX) return fill(texts.many, { count });
   return fill(names.length > 1 ? texts.several : texts.one, { names: formatList(names) });
 }
 
@@ -46,30 +48,34 @@ function headline(ranking, phase) {
  * @param {Phase} phase
  * @param {number} onHold The most that an unsettled roll can add to anyone's net. A winner or a
  *   place that it could change is not named.
+ * @param {number} omitted The number of players whom `everyone` lacks, in a crowd.
  */
-export function summary(name, charts, everyone, phase, onHold) {
+export function summary(name, charts, everyone, phase, onHold, omitted = 0) {
   // Someone who only watched must not beat those who played and lost.
   /** @param {Line} line */
   const hasWatched = ({ row = -1, net }) =>
     !net && !charts?.gaps.length && charts?.bankrolls[row]?.every((n) => !n);
-  const ranking = everyone.filter((player) => !hasWatched(player));
+  const ranking = everyone.filter((player) => omitted || !hasWatched(player));
   const me = ranking.find((player) => player.isMe);
   const facts = [name, charts && counted(charts.rolls, "roll"), duration(charts?.duration_ms ?? 0)];
-  const place = me && ordinal(1 + ranking.findIndex((player) => player.net === me.net));
+  const ahead = ranking.findIndex((player) => player.net === me?.net);
+  const place = me && ordinal((omitted && me.place) || ahead + 1);
+  const count = ranking.length + omitted;
   const isTied = ranking.filter((player) => player.net === me?.net).length > 1;
   /** @param {Line} line */
   const mayMove = (line) =>
     everyone.some((other) => other !== line && Math.abs(other.net - line.net) <= onHold);
   const title =
-    onHold && ranking.slice(0, 1).every(mayMove) ? TEXT.undecided : headline(ranking, phase);
+    onHold && ranking.slice(0, 1).every(mayMove)
+      ? TEXT.undecided
+      : headline(ranking, phase, omitted);
   const placeText =
     me && onHold && mayMove(me) ? TEXT.atLeast : TEXT[isTied ? "tied" : "place"][phase];
   return h(
     "div.summary",
     { role: "status" },
     h("div", h("p.rules", facts.filter(Boolean).join(" · ")), h("h1", title)),
-    me &&
-      h("p.mine", h("span", fill(placeText, { place, count: ranking.length })), netChips(me.net)),
+    me && h("p.mine", h("span", fill(placeText, { place, count })), netChips(me.net)),
   );
 }
 
@@ -80,10 +86,12 @@ export function summary(name, charts, everyone, phase, onHold) {
  * @param {Line[]} ranking
  * @param {Column[]} columns
  * @param {number} onHold
+ * @param {?Api<"Omitted">} [omitted]
  */
-function playerTable(label, ranking, columns, onHold) {
-  /** @param {Column[1] | "net"} field */
-  const sum = (field) => ranking.reduce((total, player) => total + (player[field] ?? 0), 0);
+function playerTable(label, ranking, columns, onHold, omitted) {
+  /** @param {"bought_in" | "stack" | "net"} field */
+  const sum = (field) =>
+    ranking.reduce((total, player) => total + player[field], omitted?.[field] ?? 0);
   /** @param {Child} title @param {Child[]} cells */
   const row = (title, cells, isMe = false) => {
     const data = cells.map((cell) => h("td", cell));
@@ -91,10 +99,15 @@ function playerTable(label, ranking, columns, onHold) {
   };
   const players = ranking.map((player) => {
     const { name, color, isMe } = player;
-    const title = h("div", avatar(name, color), h("span", name, isMe && TEXT.youMark));
+    const mark = omitted ? h("small", `${player.place}.`) : avatar(name, color);
+    const title = h("div", mark, h("span", name, isMe && TEXT.youMark));
     const amounts = columns.map(([, field]) => chips(player[field] ?? 0));
     return row(title, [...amounts, netChips(player.net)], isMe);
   });
+  if (omitted) {
+    const amounts = columns.map(([, field]) => field !== "games" && chips(omitted[field]));
+    players.push(row(fill(TEXT.others, omitted), [...amounts, netChips(omitted.net)]));
+  }
   const titles = [TEXT.player, ...columns.map(([title]) => title), TEXT.net];
   const headings = titles.map((title) => h("th", { scope: "col" }, title));
   const totals = columns.map(([, field]) => field !== "games" && chips(sum(field)));
@@ -111,14 +124,19 @@ function playerTable(label, ranking, columns, onHold) {
 /** @param {string} title @param {Child} [hint] */
 const heading = (title, hint) => h("div.heading", h("h2", title), h("small", hint));
 
-/** @param {Line[]} ranking @param {Phase} phase @param {number} onHold */
-export function ledger(ranking, phase, onHold) {
+/**
+ * @param {Line[]} ranking
+ * @param {Phase} phase
+ * @param {number} onHold
+ * @param {?Api<"Omitted">} [omitted]
+ */
+export function ledger(ranking, phase, onHold, omitted) {
   /** @type {Column[]} */
   const columns = [
     [TEXT.buyIns, "bought_in"],
     [TEXT.stack[phase], "stack"],
   ];
-  return h("section.panel ledger", playerTable(TEXT.ledger, ranking, columns, onHold));
+  return h("section.panel ledger", playerTable(TEXT.ledger, ranking, columns, onHold, omitted));
 }
 
 /** @param {?Api<"Hand"> | undefined} hand @param {Ranked[]} ranking */
@@ -148,7 +166,6 @@ export function chartPanels(charts, ranking, width) {
   }
   /** @param {string} className @param {string} label */
   const key = (className, label) => [h("i", { class: `key ${className}` }), label];
-  const count = charts.bankrolls.length;
   const rebuyKey = charts.rebuys.length > 0 && key("rebuy", TEXT.rebuy);
   return [
     h(
@@ -157,7 +174,6 @@ export function chartPanels(charts, ranking, width) {
       bankrollChart(charts, ranking, width),
       charts.gaps.length > 0 &&
         h("p.note", fill(TEXT.gaps, { rolls: counted(charts.rolls, "roll") })),
-      count < ranking.length && h("p.note", fill(TEXT.uncharted, { count })),
     ),
     h(
       "section.panel",
@@ -180,7 +196,8 @@ export function groupStandings({ group, history, result }, myIdentity) {
     [TEXT.games, "games"],
     [TEXT.buyIns, "bought_in"],
   ];
-  const table = playerTable(TEXT.group, rankingOf(history, myIdentity), columns, history.on_hold);
+  const ranking = rankingOf(history, myIdentity);
+  const table = playerTable(TEXT.group, ranking, columns, history.on_hold, history.omitted);
   return h("section.panel all-games", heading(TEXT.group, counted(group.games, "game")), table);
 }
 
@@ -228,6 +245,21 @@ export function decision(result, onDecide) {
     isOwner && ["waiting", "rejected"].includes(result.state) && button("confirm"),
     isOwner && result.state !== "rejected" && button("reject"),
   );
+}
+
+/**
+ * Return the devices that have a row of their own, each with the button that merges it.
+ *
+ * @param {Api<"NewDevice">[]} devices
+ * @param {(device: string, name: string) => void} onAlias
+ */
+export function newDevices(devices, onAlias) {
+  const items = devices.map(({ device, name, row }) => {
+    const onclick = singleClick(() => onAlias(device, name));
+    return h("li", rowText(row), h("button.secondary", { onclick }, fill(TEXT.merge, { name })));
+  });
+  const parts = [heading(TEXT.newDevices), h("p.note", TEXT.newDevicesNote), h("ul.list", items)];
+  return items.length > 0 && h("section.panel new-devices", parts);
 }
 
 /**

@@ -14,6 +14,8 @@ const ATTEMPTS_MAX = 30;
 const LAST_ROLL_MS = 3000; // When time is up, the last roll stays on the screen for this long.
 const WIDE_MIN_WIDTH = 1000; // From here results.css has two columns.
 
+const ownKey = () => game.view.member_keys[game.view.me];
+
 /** A `ReportReply` (docs/openapi.json), which is loaded on demand and kept if the node stops. */
 class Report {
   /** @type {?Api<"ReportReply">} */
@@ -38,7 +40,8 @@ class Report {
     if (version === this.#version) return;
     this.#version = version;
     for (let attempt = 0; attempt < ATTEMPTS_MAX && version === this.#version; attempt++) {
-      const reply = await request("GET", `report?result=${encodeURIComponent(this.id)}`);
+      const viewer = isOwner ? "" : `&as=${ownKey()}`;
+      const reply = await request("GET", `report?result=${encodeURIComponent(this.id)}${viewer}`);
       if (version !== this.#version) return;
       const results = reply.standings?.tables.map((table) => table.result);
       if (
@@ -63,7 +66,7 @@ class Report {
   draw(data) {
     const { standings, owner } = data;
     const isAtTable = standings.tables.some(({ result }) => result.chain === game?.chain);
-    const me = isBigScreen ? "" : isAtTable ? game.view.member_keys[game.view.me] : owner;
+    const me = isBigScreen ? "" : isAtTable ? ownKey() : owner;
     const key = `${me} ${innerWidth}`;
     if (key !== this.#drawn.key) this.#drawn = { key, nodes: drawReport(data, me) };
     return this.#drawn.nodes;
@@ -73,6 +76,7 @@ class Report {
 /** @param {Api<"ReportReply">} report @param {string} me */
 function drawReport({ standings, charts }, me) {
   const { result } = standings;
+  const { on_hold: onHold, omitted } = standings.game;
   const phase = ["ended", "superseded"].includes(result.status) ? "final" : "open";
   const ranking = panels.rankingOf(standings.game, me);
   const allGames = panels.groupStandings(standings, me);
@@ -80,7 +84,7 @@ function drawReport({ standings, charts }, me) {
   const wideWidth = hasThreeColumns ? 440 : 652;
   const chartWidth = innerWidth >= WIDE_MIN_WIDTH ? wideWidth : Math.min(innerWidth, 640) - 48;
   return [
-    panels.summary(result.name, charts, ranking, phase, standings.game.on_hold),
+    panels.summary(result.name, charts, ranking, phase, onHold, omitted?.count),
     TEXT.status[result.status] && h("p.note", TEXT.status[result.status]),
     standings.tables.map((table) => panels.decision(table.result, decide)),
     h(
@@ -88,12 +92,13 @@ function drawReport({ standings, charts }, me) {
       { class: hasThreeColumns ? "columns three" : "columns" },
       h(
         "div",
-        panels.ledger(ranking, phase, standings.game.on_hold),
+        panels.ledger(ranking, phase, onHold, omitted),
         panels.longestHand(charts?.longest_hand, ranking),
         !hasThreeColumns && allGames,
       ),
       h(
         "div",
+        !isBigScreen && panels.newDevices(standings.new_devices, setAlias),
         panels.chartPanels(charts, ranking, chartWidth),
         !isBigScreen && panels.gameList(standings, openResult),
         isOwner && !isBigScreen && panels.deviceList(standings.history, setAlias),
@@ -109,6 +114,9 @@ function drawReport({ standings, charts }, me) {
  * @param {string} error
  */
 function drawLastState(error) {
+  const note = h("p.note", error ? TEXT.noReport : TEXT.loading);
+  // In a crowd, the view has too few of the players to rank them.
+  if (Object.keys(game.view.players).length < game.view.players.length) return note;
   const ranking = game.view.players
     .flatMap(({ name, bought_in, net, color, guest, seated }, slot) => {
       if (!(guest || seated || net)) return []; // Such as a computer that only shows the table.
@@ -119,7 +127,7 @@ function drawLastState(error) {
   const isSettled = game.view.sessions.every((session) => session.betting);
   return [
     panels.summary(game.view.table, null, ranking, "final", isSettled ? 0 : Infinity),
-    h("p.note", error ? TEXT.noReport : TEXT.loading),
+    note,
     game.view.layout > 0 && h("p.note", TEXT.faceValue),
     h("div.columns", h("div", panels.ledger(ranking, "final", 0))),
   ];
@@ -145,7 +153,7 @@ async function setAlias(device, name) {
 
 /** @param {Report} report */
 function downloadButton({ data }) {
-  if (!data) return null;
+  if (!data?.csv) return null;
   const onclick = () => {
     const name = data.standings.result.name.toLowerCase().match(/[\p{L}\p{N}]+/gu) ?? ["standings"];
     // Excel reads the file as UTF-8 only if it starts with a byte order mark.

@@ -61,7 +61,10 @@ export const TEXT = {
   gaps:
     "This computer missed part of the game. The charts and the longest hand cover only the " +
     "{rolls} that it saw. The ledger is complete.",
-  uncharted: "The chart shows the first {count} players.",
+  others: "{count} others",
+  newDevices: "New devices",
+  newDevicesNote: "Anybody can type a name. Merge a row only if you know who played.",
+  merge: "Count as {name}",
   group: "All games",
   gameList: "Games of this group",
   notBegun: "Not begun",
