@@ -62,7 +62,7 @@ def table_options(command: Callable[..., R]) -> Callable[..., R]:
     @click.option(
         "--bank", type=int, metavar="CHIPS",
         help=f"Chips that the table's bank starts with. Default: {BANK_MIN:,}, or "
-        f"{BUY_INS_PER_BANK} buy-ins if that is more.",
+        f"{BUY_INS_PER_BANK:,} buy-ins if that is more.",
     )  # fmt: skip
     @rules_option
     @wraps(command)

@@ -17,7 +17,8 @@ CHIPS_MAX = 2**53 - 1
 """The most chips a table can have in total: the largest safe integer in JavaScript."""
 GUESTS_MAX = 1_000
 """The most phones that have a seat at one table at the same time."""
-PLAYERS_MAX = 1_024
+PLAYERS_MAX = 2_048
+"""The most members that a table can ever have. A removed or restored seat keeps its slot."""
 OPENING_STACK_MAX = CHIPS_MAX // (2 * PLAYERS_MAX)
 """The most chips that a player who joins late may start with, unless the buy-in is larger.
 
@@ -47,7 +48,7 @@ Timer = Annotated[int, msgspec.Meta(ge=0, le=TIMER_MS_MAX)]
 Minutes = Annotated[int, msgspec.Meta(ge=0, le=MINUTES_MAX)]
 
 PEOPLE_MAX = 64
-"""The most players whose display colors and rebuy counts carry over to the next table."""
+"""The most players whose display colors carry over to the next table."""
 NAME_ID_BYTES = 8
 BARRED_MAX = 512
 """The most keys on a table's list of banned players, `GameParams.barred`.
@@ -144,7 +145,7 @@ class GameParams(Record, frozen=True):
     ] = 3
     rebuys_used: Annotated[
         tuple[tuple[_NameId, Annotated[int, msgspec.Meta(ge=1, le=REBUYS_MAX)]], ...],
-        msgspec.Meta(max_length=PEOPLE_MAX),
+        msgspec.Meta(max_length=PLAYERS_MAX),
     ] = ()
     """The rebuys that each player made at earlier tables, if this table continues their game.
 

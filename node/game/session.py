@@ -466,6 +466,8 @@ class GameSession(msgspec.Struct, gc=False):
             if seat is None or seat.riding:
                 continue
             rank = not seat.sitting_out, may_shoot(board, seat.bets)
+            if all(rank):
+                return index
             if shooter == NOBODY or rank > best_rank:
                 shooter, best_rank = index, rank
         return shooter

@@ -23,6 +23,7 @@ from node.game.params import (
     CHIPS_MAX,
     GUESTS_MAX,
     PEOPLE_MAX,
+    PLAYERS_MAX,
     GameParams,
     decode_params,
     encode_params,
@@ -785,7 +786,7 @@ def rebuys_after(
     for player in players:
         counts[name_id(player.name)] = max(player.rebuys, counts.get(name_id(player.name), 0))
     limited = ((key, min(count, params.rebuys_max)) for key, count in counts.items())
-    return tuple((key, count) for key, count in limited if count)[:PEOPLE_MAX]
+    return tuple((key, count) for key, count in limited if count)[:PLAYERS_MAX]
 
 
 def people_after(descriptor: Descriptor, players: Iterable[PlayerResult]) -> list[str]:

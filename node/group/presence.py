@@ -42,11 +42,10 @@ from node.replica.names import validate_name
 from node.storage.table_file import SignedTable, validate_addresses
 from transport.link import NO_CHAIN
 
-_PHONE_BYTES_MAX = 136  # An encoded `Entry` with the longest name.
-PRESENCE_BYTES_MAX = (128 << 10) + GUESTS_MAX * _PHONE_BYTES_MAX
+PRESENCE_BYTES_MAX = 384 << 10
 """Size limit of a peer's status message (`Presence`).
 
-The largest valid message takes about 100 KiB, unless it lists the members of a table. That list may
+The largest valid message takes about 340 KiB, unless it lists the members of a table. That list may
 come from a peer outside this node's table to which this node is sending a join request, so the
 limit does not apply to such a peer.
 """

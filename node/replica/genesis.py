@@ -38,7 +38,7 @@ Indices = Annotated[
 ]
 
 
-ParamsBytes = Annotated[bytes, msgspec.Meta(max_length=8192)]
+ParamsBytes = Annotated[bytes, msgspec.Meta(max_length=34 << 10)]
 """An encoded `GameParams`. The lobby treats it as opaque bytes, and the game decodes it."""
 
 

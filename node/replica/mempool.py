@@ -126,8 +126,7 @@ class Mempool:
         Args:
             envelope: The signed action.
             roster: The members in the state to which the action will be applied.
-            trusted: Skip the signature check, because the action comes from this node's journal. It
-                is still kept, because its block may never become final.
+            trusted: Skip the signature check, because this node has made it before.
 
         Returns:
             The action, or an error message.

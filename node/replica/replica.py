@@ -307,9 +307,10 @@ class Replica:
         return self._step(now)
 
     def forward(self, envelopes: Sequence[bytes], now: Now) -> list[ReplicaEffect]:
-        """Verify actions that were signed elsewhere, such as by guests, and broadcast them."""
+        """Keep and broadcast guests' actions, which `verify_action` must have accepted."""
         for envelope in envelopes:
-            if isinstance(self._mempool.verify_and_add(envelope, self.final.membership), Action):
+            action = self._mempool.verify_and_add(envelope, self.final.membership, trusted=True)
+            if isinstance(action, Action):
                 self._effects.append(Send(None, frame(_ACTION, envelope)))
         return self._step(now)
 

@@ -42,6 +42,15 @@ chips, so a guest could otherwise fill every node's disk.
 """
 FORWARDED_BYTES_BURST = 4 * FORWARDED_BYTES_MAX
 
+PARTY_GUESTS_MAX = 16
+"""A node that has served at most this many guests at a table passes on each action at once."""
+COLLECT_MS = 100
+"""A crowd's actions wait for the next multiple of this time if they arrive more often than that.
+
+A block costs as much as many actions. The time is that of the table clock, so that the actions
+from all nodes share blocks.
+"""
+
 RESULT_UNKNOWN = (
     "this node does not know the result; check the table to see whether your request went through"
 )
@@ -67,9 +76,9 @@ class GuestActions:
     kind, brief or not. Otherwise a guest could keep any number of requests open.
     """
 
-    def __init__(self, wake: Callable[[], None]) -> None:
-        """Create an empty tracker. `wake` is called when `take` has something to return."""
-        self._wake = wake
+    def __init__(self, wake: Callable[[], None], clock: Callable[[], int] = monotonic_ms) -> None:
+        """Call `wake` whenever `due_ms` is set. `clock` returns the table clock in milliseconds."""
+        self._wake, self._clock = wake, clock
         self._pending: dict[tuple[int, int], _PendingAction] = {}
         self._waits: dict[tuple[int, bool], trio.CancelScope] = {}
         self._rates: defaultdict[int, TokenBucket] = defaultdict(
@@ -77,8 +86,10 @@ class GuestActions:
         )
         self._last_results: dict[tuple[int, int], tuple[int, bytes, Outcome]] = {}
         """By member, and sequence number modulo `ACTIONS_AHEAD_MAX`."""
-        self.queued: list[bytes] = []
-        """Signed actions that have not been passed to the replica yet."""
+        self._queued: list[bytes] = []
+        self._busy_until_ms = 0
+        self.due_ms: int | None = None
+        """Monotonic time at which `take` must be called, or None if no action is queued."""
 
     async def forward(self, action: Action, final_seq: int, *, is_brief: bool = False) -> Outcome:
         """Forward a verified action and wait until it is finalized.
@@ -111,8 +122,7 @@ class GuestActions:
                     ErrorCode.RATE_LIMITED,
                 )
             pending = self._pending[key] = _PendingAction(action)
-            self.queued.append(action.envelope)
-            self._wake()
+            self._enqueue(action.envelope, now_ms)
         if pending is None or not pending.action.is_same(action.envelope):
             # This node does not forward the action, but another one may have.
             raise OperatorError(RESULT_UNKNOWN)
@@ -128,9 +138,22 @@ class GuestActions:
             raise OperatorError(RESULT_UNKNOWN)
         raise OperatorError("the action is not final yet; send it again", ErrorCode.UNAVAILABLE)
 
+    def _enqueue(self, envelope: bytes, now_ms: int) -> None:
+        self._queued.append(envelope)
+        if self.due_ms is None:
+            is_busy = len(self._rates) > PARTY_GUESTS_MAX and now_ms < self._busy_until_ms
+            self.due_ms = now_ms + (COLLECT_MS - self._clock() % COLLECT_MS if is_busy else 0)
+            self._wake()
+        self._busy_until_ms = now_ms + COLLECT_MS
+
+    @property
+    def is_due(self) -> bool:
+        """True if the queued actions should be passed to the replica now."""
+        return self.due_ms is not None and self.due_ms <= monotonic_ms()
+
     def take(self) -> list[bytes]:
         """Remove and return the guests' queued signed actions, to be passed to the replica."""
-        envelopes, self.queued = self.queued, []
+        envelopes, self._queued, self.due_ms = self._queued, [], None
         return envelopes
 
     def on_block_executed(self, result: BlockResult, envelopes: Sequence[bytes]) -> None:
@@ -150,7 +173,7 @@ class GuestActions:
     def fail_all(self) -> None:
         """Fail all waiting requests, because their results can no longer arrive."""
         waiting, self._pending = self._pending, {}
-        self.queued.clear()
+        self.take()
         for pending in waiting.values():
             pending.done.set()
 

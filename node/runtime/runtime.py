@@ -27,9 +27,11 @@ from consensus.protocol.effects import (
     RequestEntropy,
     Send,
 )
+from consensus.protocol.timing import earliest
 from consensus.vss.keys import BoxKey
 from node.clock import monotonic_ms, wall_clock_ms
 from node.errors import ErrorCode, OperatorError, RemovedError, TableClosedError
+from node.game.params import GUESTS_MAX
 from node.game.receipts import Receipt, ReceiptCode, RollResult
 from node.network.address_book import AddressBook, genesis_entries
 from node.network.announcer import AddressAnnouncer
@@ -64,7 +66,7 @@ from node.runtime.statistics import RuntimeCounters
 from node.runtime.submissions import Callback, PendingSubmissions
 from node.storage.keystore import Keys
 from node.storage.table_file import Table, params_of
-from node.views.table import Carried, PlayerViews
+from node.views.table import ROLLS_SHOWN, Carried, PlayerViews
 from node.watched import Watched
 from transport.base import Address
 from transport.wakeup import Wakeup
@@ -81,6 +83,8 @@ STEPS_WITHOUT_YIELD_MAX = 4
 ENTROPY_BYTES_MAX = 1024
 ROLLS_KEPT = 256
 """The number of recent rolls kept for table views, for all sessions together."""
+PAID_BETS_KEPT = 32 * GUESTS_MAX
+"""If the kept rolls have decided more bets than this, only the last `ROLLS_SHOWN` need to stay."""
 SHUTDOWN_LINGER_SECONDS = 1
 """How long the node of a removed member keeps its links open once it is no longer needed.
 
@@ -124,6 +128,13 @@ def replica_setup(table: Table, keys: Keys, *, slots: int = 0) -> Setup:
         slot_count=slots,
         stopwatch=Stopwatch(time.perf_counter_ns),
     )
+
+
+def keep_rolls(kept: deque[RollResult], new: Iterable[RollResult]) -> None:
+    """Append `new` to `kept`, and drop the oldest rolls beyond `PAID_BETS_KEPT`."""
+    kept.extend(new)
+    while len(kept) > ROLLS_SHOWN and sum(len(roll.bets) for roll in kept) > PAID_BETS_KEPT:
+        kept.popleft()
 
 
 class ProtocolRuntime:
@@ -205,7 +216,9 @@ class ProtocolRuntime:
         self.announcer = AddressAnnouncer(self.book, self.mesh)
         self._written = trio.Event()
         self.submissions = PendingSubmissions(self._wakeup.wake, self.counters)
-        self._guest_actions = GuestActions(self._wakeup.wake)
+        self._guest_actions = GuestActions(
+            self._wakeup.wake, lambda: self.replica.engine.timing.table_clock(self.now())
+        )
         self.departure = Departure(lambda: self.replica, self.mesh.is_up, self.submit)
         self.rolls: deque[RollResult] = deque(rolls, maxlen=ROLLS_KEPT)
         self.player_views = PlayerViews(table.descriptor, carried)
@@ -368,9 +381,11 @@ class ProtocolRuntime:
             while self.halted is None and not self.replica.is_done:
                 steps += 1
                 self._wakeup.poll()
-                if not (self.mesh.has_input or self._can_submit or self._guest_actions.queued):
+                if not (self.mesh.has_input or self._can_submit or self._guest_actions.is_due):
                     steps = 0
-                    await self._wakeup.wait(self.replica.deadline_ms)
+                    await self._wakeup.wait(
+                        earliest(self.replica.deadline_ms, self._guest_actions.due_ms)
+                    )
                 elif steps % STEPS_WITHOUT_YIELD_MAX == 0:
                     await trio.lowlevel.checkpoint()
                 self._step()
@@ -415,7 +430,7 @@ class ProtocolRuntime:
             effects += self._receive(frames, now)
         if self._can_submit:
             effects += self._submit(self.submissions.take(), now)
-        if self._guest_actions.queued:
+        if self._guest_actions.is_due:
             effects += replica.forward(self._guest_actions.take(), now)
         deadline_ms = replica.deadline_ms
         if deadline_ms is not None and deadline_ms <= now.mono_ms:
@@ -541,7 +556,7 @@ class ProtocolRuntime:
     @property
     def _is_idle(self) -> bool:
         """True if nothing is in progress that a restart of the replica would interrupt."""
-        return self.replica.is_quiet and not (len(self.submissions) or self._guest_actions.queued)
+        return self.replica.is_quiet and not (len(self.submissions) or self._guest_actions.due_ms)
 
     def _on_block_executed(self, executed: BlockExecuted) -> None:
         """Update statistics, recent rolls and membership for an executed block, and publish it."""
@@ -554,7 +569,8 @@ class ProtocolRuntime:
                 "game failed and its bets were refunded height=%d %s", executed.height, failure
             )
         self.counters.scan_sessions(self.replica.final.game.sessions, executed.result.time_ms)
-        self.rolls.extend(executed.result.rolls)
+        if executed.result.rolls:
+            keep_rolls(self.rolls, executed.result.rolls)
         final = self.replica.final
         game = final.game if final.height == executed.height else None
         self.counters.history.add(executed.result, game)

@@ -33,7 +33,7 @@ log = logging.getLogger(__name__)
 
 STATISTICS_FILE = "statistics.json"
 FILE_BYTES_MAX = 16 << 20
-"""Size limit of the statistics file; fits 256 rolls at full tables with room to spare."""
+"""Size limit of the statistics file; fits the kept rolls with room to spare."""
 SAVE_INTERVAL_SECONDS = 20
 """Interval between saves, which bounds the counts that are lost if the node is killed."""
 

@@ -7,13 +7,15 @@ Only the simulator uses those unchanged.
 import msgspec
 
 from node.game.options import StakeLimits
+from node.game.params import CHIPS_MAX, GUESTS_MAX
 from node.game.registry import NUMBERS, OPTIONS
 
 BUY_IN = 1_000
 MIN_BET = 5
 MAX_BET = 500
-BANK_MIN = 1_000_000
-BUY_INS_PER_BANK = 100
+BANK_MIN = 100 * GUESTS_MAX * BUY_IN
+BUY_INS_PER_BANK = BANK_MIN // BUY_IN
+"""Each player may reserve an equal share of the bank (R29), or 100 buy-ins at a full table."""
 
 
 def default_bank(buy_in: int) -> int:
@@ -21,7 +23,7 @@ def default_bank(buy_in: int) -> int:
 
     The number grows with a large buy-in, so that the bank can still cover the bets.
     """
-    return max(BANK_MIN, BUY_INS_PER_BANK * buy_in)
+    return max(BANK_MIN, min(BUY_INS_PER_BANK * buy_in, CHIPS_MAX // 4))
 
 
 def stake_limits(options: msgspec.Struct) -> dict[str, StakeLimits]:

@@ -9,13 +9,22 @@ from consensus.crypto.signing import Domain, key_id, sign_envelope, verify
 from consensus.encoding import DecodeError, decode_as, encode
 from netsim.cluster.genesis import build_signed_table, member_keys
 from node.errors import OperatorError
-from node.game.params import CHIPS_MAX, GameParams, encode_params
+from node.game.params import (
+    BARRED_MAX,
+    CHIPS_MAX,
+    PLAYERS_MAX,
+    REBUYS_MAX,
+    RULES_BYTES_MAX,
+    GameParams,
+    encode_params,
+)
 from node.network.invite import INVITE_PREFIX, Invite, format_invite, parse_invite
 from node.replica.genesis import (
     RULES_VERSION,
     Descriptor,
     Join,
     MemberKeys,
+    ParamsBytes,
     build_descriptor,
     lobby_id_of,
     validate_descriptor,
@@ -337,3 +346,12 @@ def test_founder_cannot_use_the_consensus_key_of_an_absent_player() -> None:
         founder = msgspec.structs.replace(MEMBERS[0], consensus_key=owner.consensus_key)
         descriptor = build_descriptor("friday", bytes(16), [founder], b"")
         assert is_accepted_by(founder, descriptor, sign_accept(KEYS[0], descriptor)) == is_valid
+
+
+def test_descriptor_has_room_for_the_rebuys_of_every_member() -> None:
+    params = GameParams(
+        rules=bytes(RULES_BYTES_MAX),
+        rebuys_used=((bytes(8), REBUYS_MAX),) * PLAYERS_MAX,
+        barred=(bytes(8),) * BARRED_MAX,
+    )
+    assert decode_as(msgspec.convert(encode_params(params), ParamsBytes), GameParams) == params

@@ -11,7 +11,13 @@ from node.errors import ErrorCode, OperatorError
 from node.game.operations import Operation, Sit, TakeDown
 from node.game.receipts import DONE, BlockResult, ReceiptCode
 from node.replica.mempool import ACTIONS_AHEAD_MAX, Action, sign_action
-from node.runtime.guest_actions import FORWARDED_BYTES_BURST, FORWARDED_BYTES_MAX, GuestActions
+from node.runtime.guest_actions import (
+    COLLECT_MS,
+    FORWARDED_BYTES_BURST,
+    FORWARDED_BYTES_MAX,
+    PARTY_GUESTS_MAX,
+    GuestActions,
+)
 from node.runtime.submissions import BRIEF_WAIT_SECONDS
 
 KEY = SigningKey(b"k" * 32)
@@ -119,3 +125,26 @@ def test_action_that_is_too_large_for_a_guest_is_not_cached() -> None:
     guest_actions, result = GuestActions(lambda: None), BlockResult(1, 0, ((GUEST, 1, ()),), (), ())
     guest_actions.on_block_executed(result, [bytes(FORWARDED_BYTES_MAX + 1)])
     assert not guest_actions._last_results
+
+
+async def test_actions_are_collected_only_while_a_crowd_is_busy(
+    mock_clock: trio.testing.MockClock,
+) -> None:
+    guest_actions = GuestActions(lambda: None, clock=lambda: 7 * COLLECT_MS + 30)
+
+    async def is_due_at_once(player: int) -> bool:
+        with trio.move_on_after(0):
+            await guest_actions.forward(sign_action(KEY, bytes(32), player, 1, [Sit(0)]), 0)
+        return guest_actions.is_due
+
+    for player in range(PARTY_GUESTS_MAX):
+        assert await is_due_at_once(player)
+        guest_actions.take()
+    assert not await is_due_at_once(100)
+    mock_clock.jump(0.05)
+    assert not await is_due_at_once(101)
+    assert guest_actions.due_ms == COLLECT_MS - 30
+    mock_clock.jump(0.2)
+    assert guest_actions.is_due
+    assert len(guest_actions.take()) == 2
+    assert await is_due_at_once(102)

@@ -1,0 +1,104 @@
+"""A table with the most guests plays, rolls on the clock, restarts and syncs its state."""
+
+from collections import deque
+from collections.abc import Sequence
+
+import pytest
+from msgspec.structs import replace
+
+from consensus.crypto.signing import Domain, key_id, sign_envelope
+from consensus.encoding import digest, encode
+from netsim.cluster.craps_cluster import CrapsCluster
+from node.game.craps.bets import CrapsBet
+from node.game.operations import Operation, PlaceBet, Ready, Sit
+from node.game.params import GUESTS_MAX, KB_PER_MINUTE_MAX
+from node.replica import replica as replica_module, state_sync
+from node.replica.execution import MEMBER_OPERATIONS_MAX
+from node.replica.genesis import Join
+from node.replica.membership import Admit
+from node.replica.mempool import sign_action
+from node.runtime.runtime import PAID_BETS_KEPT, ROLLS_KEPT, keep_rolls
+from node.settings.table_rules import parse_params
+from node.storage.keystore import Keys
+from node.storage.table_file import member_of
+
+pytestmark = pytest.mark.extended
+
+PARAMS = replace(parse_params("craps", ())[0], kb_per_minute=KB_PER_MINUTE_MAX)
+BETS = PlaceBet(0, CrapsBet.PASS, 0, 25), PlaceBet(0, CrapsBet.HORN, 12, 100)
+
+
+class Crowd(CrapsCluster):
+    """Computers with the app's default rules, and `GUESTS_MAX` seated guests."""
+
+    def __init__(self, computers: int) -> None:
+        super().__init__(computers, seed=1, params=PARAMS)
+        seeds = [digest("guest", number.to_bytes(2)) for number in range(GUESTS_MAX)]
+        self.guests, self.seq = [*map(self._make_signer, seeds)], 0
+        admissions = []
+        for number, (seed, key) in enumerate(zip(seeds, self.guests, strict=True)):
+            member = replace(member_of(Keys(seed), f"guest {number}"), identity=key.public_key)
+            join = sign_envelope(key, Domain.JOIN, self.chain_id, encode(Join(member, guest=1)))
+            admissions.append(Admit(join, PARAMS.buy_in, ()))
+        for first in range(0, GUESTS_MAX, MEMBER_OPERATIONS_MAX):
+            self.submit(0, *admissions[first : first + MEMBER_OPERATIONS_MAX])
+            self.run_until(lambda: not self.replicas[0].pending)
+        self.tap([Sit(0)], hosts=1)
+
+    def tap(self, operations: Sequence[Operation], hosts: int) -> None:
+        """Send each operation for every guest at the same moment, and expect no refusal."""
+        height, membership = len(self.results), self.replicas[0].final.membership
+        assert all(membership.slot_of(key_id(key.public_key)) for key in self.guests)
+        for operation in operations:
+            self.seq += 1
+            for host in range(hosts):
+                envelopes = [
+                    sign_action(key, self.chain_id, 0, self.seq, [operation]).envelope
+                    for key in self.guests[host::hosts]
+                ]
+                effects = self.replicas[host].forward(envelopes, self.network.clock(host))
+                self.network.perform(host, effects)
+        self.run_until(lambda: min(self.replicas[0].final.game.seqs()[-GUESTS_MAX:]) == self.seq)
+        actions = [action for result in self.results[height:] for action in result.actions]
+        assert not any(receipt.code for *_, receipts in actions for receipt in receipts)
+
+    def agrees(self) -> bool:
+        return len({replica.final.root for replica in self.replicas}) == 1
+
+
+@pytest.mark.parametrize(("computers", "hosts"), [(1, 1), (4, 1), (4, 4)])
+def test_crowd_that_bets_all_at_once_is_paid_on_the_clock(computers: int, hosts: int) -> None:
+    table = Crowd(computers)
+    start_ms = table.network.now_ms
+    table.tap([*BETS, Ready(0)], hosts)
+    assert table.network.now_ms - start_ms < 5_000
+    table.submit(0, Sit(0))  # This player is never ready, and the shooter never rolls.
+    table.network.run(start_ms + PARAMS.betting_max_ms + 5_000)
+    (roll,) = table.rolls
+    assert len({bet.player for bet in roll.bets}) == GUESTS_MAX
+    assert not roll.returned
+    assert table.agrees()
+    assert not table.network.counts.faults
+    kept = deque([roll])
+    keep_rolls(kept, [roll] * ROLLS_KEPT)
+    assert len(kept) == PAID_BETS_KEPT // len(roll.bets)
+
+
+def test_crowd_survives_a_state_sync_and_a_restart(monkeypatch: pytest.MonkeyPatch) -> None:
+    table = Crowd(4)
+    table.run_until(table.agrees)
+    monkeypatch.setattr(state_sync, "SYNC_LAG_BLOCKS", 10)
+    monkeypatch.setattr(replica_module, "SNAPSHOT_BLOCKS", 5)
+    table.network.crash(3)
+    table.tap(BETS, hosts=3)
+    for operation in (Sit(0), *[Ready(0)] * 15):
+        table.submit_and_wait(0, operation)
+    table.network.boot(3)
+    table.run_until(table.agrees)
+    assert table.state_synced == [3]
+    for host in range(4):
+        table.network.crash(host)
+    table.network.recover(4)
+    table.tap([Ready(0)], hosts=4)
+    table.run_until(lambda: bool(table.rolls) and table.agrees())
+    assert len({bet.player for bet in table.rolls[0].bets}) == GUESTS_MAX
