@@ -1,26 +1,22 @@
 """A phone: a client of the guest server's HTTP API that behaves like the page (PROTOCOL 11.8).
 
 It follows `node/web/static/lib/api.js` and `guest.js`, with the same timeouts. It loads no files,
-checks no proofs, and opens one connection for each request.
+and checks no proofs.
 """
 
-from collections.abc import AsyncGenerator, Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import aclosing, contextmanager, suppress
 from dataclasses import dataclass, field
-from http import HTTPStatus
-from typing import Any, TypeAlias
+from typing import Any
 
-import h11
-import msgspec
 import trio
 
+from netsim.tiers.browser import Browser, Json, RefusedError
 from node.replica.genesis import Join
 from node.replica.mempool import AnyOperation, sign_action
 from node.storage.keystore import Keys
 from node.storage.table_file import member_of, sign_join
 from node.web.patches import apply_patch, assemble
-from node.web.routes import API
-from transport.base import parse_address
 
 RETRY_SECONDS = 1.0
 FIRST_EVENT_SECONDS = 5.0
@@ -30,18 +26,6 @@ ACTION_SECONDS = 25.0
 """An action is sent again if it has no response for this long."""
 SERVER_CHECK_SECONDS = 3.0
 """After a failover, the interval between two searches for a better server."""
-_NETWORK_ERRORS = (OSError, trio.BrokenResourceError, h11.RemoteProtocolError)
-
-Json: TypeAlias = dict[str, Any]
-
-
-class RefusedError(Exception):
-    """A request has no result. `status` is that of the response, or 0 if there was none."""
-
-    def __init__(self, status: int = 0) -> None:
-        """Create the error."""
-        super().__init__(status)
-        self.status = status
 
 
 @dataclass(slots=True, eq=False)
@@ -59,6 +43,7 @@ class Phone:
     Attributes:
         state: The latest `PageState` as JSON, or {} while the phone has no event stream.
         fallbacks: The addresses of the other members' guest servers.
+        browser: Makes the requests. It may be replaced before `run`.
     """
 
     def __init__(
@@ -70,6 +55,7 @@ class Phone:
         """
         self.state: Json = {}
         self.fallbacks: list[str] = []
+        self.browser = Browser()
         self._keys, self._member, self._invite = keys, member_of(keys, name), invite
         self._origin, self._server, self._on_state = address, _Server(address), on_state
         self._chain = self._group = self._lobby = ""
@@ -131,7 +117,7 @@ class Phone:
         path = f"table?as={self._member.identity.hex()}"
         document: Json = {}
         with trio.move_on_after(FIRST_EVENT_SECONDS) as watchdog:
-            async with aclosing(_read_events(self.server, path)) as events:
+            async with aclosing(self.browser.read_events(self.server, path)) as events:
                 async for event in events:
                     if event:
                         document = apply_patch(document, event)
@@ -157,7 +143,7 @@ class Phone:
         while True:
             if not self.state:
                 with suppress(RefusedError), trio.move_on_after(IDLE_SECONDS) as watchdog:
-                    async with aclosing(_read_events(self._origin, "app")) as events:
+                    async with aclosing(self.browser.read_events(self._origin, "app")) as events:
                         async for app in events:
                             watchdog.relative_deadline = IDLE_SECONDS
                             if app and app["stage"] == "table":
@@ -216,7 +202,7 @@ class Phone:
 
     async def _has_live_table(self, address: str) -> bool:
         with suppress(RefusedError), trio.move_on_after(SERVER_CHECK_SECONDS):
-            state = await _fetch(address, "GET", "table")
+            state = await self.browser.fetch(address, "GET", "table")
             is_running = state["group"] == self._group and not state["view"]["ended"]
             is_current = state["chain"] == self._chain or is_running
             return bool(is_current and not state["view"]["quorum_shortfall"])
@@ -224,7 +210,7 @@ class Phone:
 
     async def _request(self, method: str, path: str, body: bytes) -> Any:  # noqa: ANN401  (JSON)
         with self._using(self._server):
-            return await _fetch(self.server, method, path, body)
+            return await self.browser.fetch(self.server, method, path, body)
         raise RefusedError
 
     @contextmanager
@@ -236,39 +222,3 @@ class Phone:
                 yield
             finally:
                 server.requests.remove(scope)
-
-
-async def _fetch(address: str, method: str, path: str, body: bytes = b"") -> Any:  # noqa: ANN401
-    async with aclosing(_read_body(address, method, path, body, "application/json")) as pieces:
-        return msgspec.json.decode(b"".join([piece async for piece in pieces]))
-
-
-async def _read_events(address: str, path: str) -> AsyncGenerator[Json, None]:
-    """Yield each server-sent event, and {} for a heartbeat."""
-    rest = b""
-    async with aclosing(_read_body(address, "GET", path, b"", "text/event-stream")) as pieces:
-        async for piece in pieces:
-            *events, rest = (rest + piece).split(b"\n\n")
-            for event in events:
-                yield msgspec.json.decode(event[6:]) if event.startswith(b"data: ") else {}
-
-
-async def _read_body(
-    address: str, method: str, path: str, body: bytes, accept: str
-) -> AsyncGenerator[bytes, None]:
-    """Make a request, and yield the response's body in pieces. Raises `RefusedError` unless 200."""
-    client = h11.Connection(h11.CLIENT)
-    headers = [("Host", address), ("Accept", accept), ("Content-Length", str(len(body)))]
-    request = h11.Request(method=method, target=f"{API}/{path}", headers=headers)
-    try:
-        async with await trio.open_tcp_stream(*parse_address(address)) as stream:
-            await stream.send_all(client.send(request) + client.send(h11.Data(body)))
-            while not isinstance(event := client.next_event(), h11.EndOfMessage):
-                if isinstance(event, h11.Data):
-                    yield bytes(event.data)
-                elif not isinstance(event, h11.Response):
-                    client.receive_data(await stream.receive_some())
-                elif event.status_code != HTTPStatus.OK:
-                    raise RefusedError(event.status_code)
-    except _NETWORK_ERRORS:
-        raise RefusedError from None

@@ -1,0 +1,147 @@
+"""The phones of `bench.crowd`: guests who play as the page does, and hostile ones."""
+
+import itertools
+import random
+from collections import Counter
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from typing import TypeAlias
+
+import trio
+
+from consensus.encoding import digest
+from netsim.tiers.browser import Browser, Json, RefusedError
+from netsim.tiers.phone import Phone
+from node.game.craps.bets import CrapsBet
+from node.game.operations import Operation, PlaceBet, Ready, Roll, Sit
+from node.storage.keystore import Keys
+from node.web.routes import API, EVENT_STREAM
+from transport.base import parse_address
+
+STAKE = 5
+HOSTILE_PAUSE_SECONDS = 0.01
+"""A hostile phone's round trip. Without one, it would starve the other phones of this process."""
+
+Code: TypeAlias = tuple[str, str]
+"""The address of a guest server, and its secret."""
+
+
+class Guest:
+    """A person with a phone.
+
+    Attributes:
+        problems: Counts `taps_lost`, `proofs_missing` and `bets_lost_or_doubled`.
+        taps: When each successful tap was made, and when it was answered.
+    """
+
+    def __init__(self, number: int, code: Code, source: str) -> None:
+        """Create a guest who scans `code`, and whose phone has the IP address `source`."""
+        keys = Keys(digest("crowd", number.to_bytes(2)))
+        self.key = keys.identity.public_key.hex()
+        self.phone = Phone(keys, f"Guest {number}", *code, lambda _state: self._changed.set())
+        self.phone.browser = Browser(source, keeps_alive=True)
+        self.problems = Counter[str]()
+        self.taps: list[tuple[float, float]] = []
+        self._changed, self._rng = trio.Event(), random.Random(number)
+        self._height = 0  # That of the block with the last tap.
+
+    async def see(self, condition: Callable[[Json], object] = bool) -> Json:
+        """Wait until the phone shows a table view that satisfies `condition`, and return it."""
+        while not (self.phone.state and condition(self.phone.state["view"])):
+            self._changed = trio.Event()
+            await self._changed.wait()
+        view: Json = self.phone.state["view"]
+        return view
+
+    async def sit(self) -> None:
+        """Wait to be admitted to a running table, and sit down."""
+        await self.see(lambda view: view["me"] >= 0 and not view["ended"])
+        await self._tap(Sit(0))
+
+    async def bet(self, seconds: float) -> None:
+        """Make two bets and press Ready, at random moments within `seconds`."""
+        start, before = trio.current_time(), await self.see()
+        roll, expected = before["rolls"] + 1, _stakes(before)
+        line = CrapsBet.COME if self.phone.state["point"] else CrapsBet.PASS
+        bets = [PlaceBet(0, kind, 0, STAKE, roll) for kind in (line, CrapsBet.FIELD)]
+        taps: list[Operation] = [*bets, Ready(0, 0, roll)]
+        moments = sorted(self._rng.uniform(0, seconds) for _ in taps)
+        for moment, operation in zip(moments, taps, strict=True):
+            await trio.sleep_until(start + moment)
+            if await self._tap(operation):
+                expected += STAKE * (operation in bets)
+                await self._fetch_proof(f"blocks/{self._height}?as={self.key}")
+        after = await self.see(lambda view: view["height"] >= self._height)
+        self.problems["bets_lost_or_doubled"] += _stakes(after) != expected
+
+    async def watch_roll(self, roll: int) -> None:
+        """Wait for the payout of roll number `roll` and its proof. The shooter rolls."""
+        view = await self.see()
+        if view["shooter"] == view["me"] and view["rolls"] < roll:
+            await self._tap(Roll(0, roll))
+        await self.see(lambda view: view["rolls"] >= roll)
+        state = self.phone.state
+        is_proved = state.get("proof") and state["proof"]["height"] >= self._height
+        self.problems["proofs_missing"] += not (is_proved and state.get("account_proof"))
+
+    async def _tap(self, operation: Operation) -> bool:
+        start = trio.current_time()
+        await self.see()
+        try:
+            _, (result,) = await self.phone.submit([operation])
+        except RefusedError as error:
+            result = {"refused": f"status {error.status}"}
+        if result["refused"]:
+            self.problems.update(("taps_lost", f"tap: {result['refused']}"))
+            return False
+        self._height = result["height"]
+        self.taps.append((start, trio.current_time()))
+        return True
+
+    async def _fetch_proof(self, path: str) -> None:
+        try:
+            await self.phone.browser.download(self.phone.server, "GET", path)
+        except RefusedError as error:
+            self.problems.update(("proofs_missing", f"proof: status {error.status}"))
+
+
+def _stakes(view: Json) -> int:
+    return sum(bet["stake"] for bet in view["players"][view["me"]]["bets"])
+
+
+async def never_read(address: str, source: str, key: str) -> None:
+    """Open another event stream every second as the guest with `key`, and read none of them."""
+    request = f"GET {API}/table?as={key} HTTP/1.1\r\nHost: {address}\r\nAccept: {EVENT_STREAM}"
+
+    async def hold() -> None:
+        with suppress(OSError, trio.BrokenResourceError):
+            stream = await trio.open_tcp_stream(*parse_address(address), local_address=source)
+            async with stream:
+                await stream.send_all(f"{request}\r\n\r\n".encode())
+                await trio.sleep(60)
+
+    async with trio.open_nursery() as nursery:
+        while True:
+            nursery.start_soon(hold)
+            await trio.sleep(1)
+
+
+async def ask_without_end(address: str, source: str, key: str) -> None:
+    """Repeat the costliest requests as the guest with `key`, whatever the answers are."""
+    browser = Browser(source, keeps_alive=True)
+    for path in itertools.cycle(("table", "players", "report", "odds", "rolls/1", "blocks/1")):
+        with suppress(RefusedError):
+            await browser.download(address, "GET", f"{path}?as={key}")
+        await trio.sleep(HOSTILE_PAUSE_SECONDS)
+
+
+def take_counts(guests: Sequence[Guest]) -> Counter[str]:
+    """Return the guests' problems, `streams_cut` and `bytes` since the last call."""
+    counts = Counter(streams_cut=0, taps_lost=0, proofs_missing=0, bets_lost_or_doubled=0)
+    for guest in guests:
+        browser = guest.phone.browser
+        counts.update(guest.problems, streams_cut=browser.streams_ended.pop("table", 0))
+        counts["bytes"] += browser.received
+        browser.received = 0
+        guest.problems.clear()
+    return counts
