@@ -55,7 +55,8 @@ class Guest:
 
     async def sit(self) -> None:
         """Wait to be admitted to a running table, and sit down."""
-        await self.see(lambda view: view["me"] >= 0 and not view["ended"])
+        view = await self.see(lambda view: view["me"] >= 0 and not view["ended"])
+        await self._fetch_proof(f"proofs/seat?chain={view['chain']}&slot={view['me']}")
         await self._tap(Sit(0))
 
     async def bet(self, seconds: float) -> None:
@@ -70,7 +71,6 @@ class Guest:
             await trio.sleep_until(start + moment)
             if await self._tap(operation):
                 expected += STAKE * (operation in bets)
-                await self._fetch_proof(f"blocks/{self._height}?as={self.key}")
         after = await self.see(lambda view: view["height"] >= self._height)
         self.problems["bets_lost_or_doubled"] += _stakes(after) != expected
 
@@ -95,6 +95,7 @@ class Guest:
             self.problems.update(("taps_lost", f"tap: {result['refused']}"))
             return False
         self._height = result["height"]
+        self.problems["proofs_missing"] += not result.get("proof")
         self.taps.append((start, trio.current_time()))
         return True
 
@@ -129,7 +130,7 @@ async def never_read(address: str, source: str, key: str) -> None:
 async def ask_without_end(address: str, source: str, key: str) -> None:
     """Repeat the costliest requests as the guest with `key`, whatever the answers are."""
     browser = Browser(source, keeps_alive=True)
-    for path in itertools.cycle(("table", "players", "report", "odds", "rolls/1", "blocks/1")):
+    for path in itertools.cycle(("table", "players", "report", "odds", "rolls/1")):
         with suppress(RefusedError):
             await browser.download(address, "GET", f"{path}?as={key}")
         await trio.sleep(HOSTILE_PAUSE_SECONDS)
