@@ -29,6 +29,7 @@ from bench.data_dirs import create_data_dirs
 from bench.homes import ip
 from bench.measures import cpu_seconds, quantile, rounded
 from bench.processes import ROOT, free_ports
+from consensus.protocol.validators import quorum
 from netsim.tiers.browser import Browser, Json
 from node.app.demo_table import NodeProcess
 from node.app.servers import GetLinks
@@ -39,7 +40,8 @@ from node.errors import OperatorError
 from node.game.params import GUESTS_MAX
 from node.replica.membership import EndGame
 from node.settings.table_rules import parse_params
-from node.storage.config import DataDir
+from node.storage.config import DataDir, write_config
+from node.storage.keystore import create_keys
 from node.views.table import TableView
 
 COLYSEUS = (
@@ -200,12 +202,13 @@ class Evening:
     async def add_computer(self) -> None:
         """Let a late computer join and catch up."""
         data_dir, voters = DataDir(self._root / "late"), list(self.computers)
-        data_dir.root.mkdir(mode=0o700)
-        arguments = "--data", str(data_dir.root), "--nickname", "Late", "--listen", "127.0.0.1:0"
-        self.computers.append(late := Computer("Late", data_dir, ("join", "-", *arguments)))
+        write_config(data_dir, "Late", "127.0.0.1:0")
+        create_keys(data_dir.identity)
+        arguments = "join", "-", "--data", str(data_dir.root)
+        self.computers.append(late := Computer("Late", data_dir, arguments))
         start = trio.current_time()
         await late.start(f"{(await self._host.call(control.GetInvite())).invite}\n")
-        for voter in voters[: len(voters) // 2 + 1]:
+        for voter in voters[: quorum(len(voters))]:
             view = await voter.see(lambda view: view.join_requests)
             await voter.call(control.DecideRequest(view.join_requests[0].id, "approve"))
         height = (await late.see(lambda view: view.me >= 0)).height

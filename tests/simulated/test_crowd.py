@@ -66,7 +66,10 @@ class Crowd(CrapsCluster):
         return len({replica.final.root for replica in self.replicas}) == 1
 
 
-@pytest.mark.parametrize(("computers", "hosts"), [(1, 1), (4, 1), (4, 4)])
+@pytest.mark.parametrize(
+    ("computers", "hosts"),
+    [(1, 1), *(pytest.param(4, hosts, marks=pytest.mark.long) for hosts in (1, 4))],
+)
 def test_crowd_that_bets_all_at_once_is_paid_on_the_clock(computers: int, hosts: int) -> None:
     table = Crowd(computers)
     start_ms = table.network.now_ms
@@ -84,6 +87,7 @@ def test_crowd_that_bets_all_at_once_is_paid_on_the_clock(computers: int, hosts:
     assert len(kept) == PAID_BETS_KEPT // len(roll.bets)
 
 
+@pytest.mark.long
 def test_crowd_survives_a_state_sync_and_a_restart(monkeypatch: pytest.MonkeyPatch) -> None:
     table = Crowd(4)
     table.run_until(table.agrees)
