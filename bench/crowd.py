@@ -7,6 +7,7 @@ prints one JSON object. CPU time and memory are those of the node that uses the 
 
 import argparse
 import json
+import os
 import platform
 import shutil
 import statistics
@@ -349,8 +350,12 @@ def main() -> None:
         peer = measure_colyseus(Path(directory), options) if options.peer else {}
     namespace = "unshare", "-rnpf", "--kill-child", "--mount-proc"
     most_files = "sh", "-c", 'ulimit -n "$(ulimit -Hn)" && exec "$@"', "sh"
-    command = sys.executable, "-m", "bench.crowd", *sys.argv[1:], "--inside", json.dumps(peer)
-    sys.exit(subprocess.call([*namespace, *most_files, *command], cwd=ROOT))
+    command = sys.executable, "-P", "-m", "bench.crowd", *sys.argv[1:], "--inside", json.dumps(peer)
+    sys.exit(
+        subprocess.call(
+            [*namespace, *most_files, *command], env=os.environ | {"PYTHONPATH": str(ROOT)}
+        )
+    )
 
 
 if __name__ == "__main__":
