@@ -289,6 +289,20 @@ def limit_memory(extra_bytes: int) -> Iterator[None]:
         yield
 
 
+def raise_open_files_limit(wanted: int) -> int:
+    """Try to let this process open `wanted` files, and return how many of them it may open."""
+    if sys.platform != "win32":  # Windows does not limit sockets.
+        soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+        if hard != resource.RLIM_INFINITY:
+            wanted = min(wanted, hard)
+        if soft != resource.RLIM_INFINITY and soft < wanted:
+            try:
+                resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
+            except (OSError, ValueError):  # macOS has a further limit.
+                return soft
+    return wanted
+
+
 def is_terminal(stream: IO[Any]) -> bool:
     """Return True if a standard stream is a terminal.
 

@@ -7,6 +7,8 @@ and checks no proofs.
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import aclosing, contextmanager, suppress
 from dataclasses import dataclass, field
+from functools import cache
+from random import Random
 from typing import Any
 
 import trio
@@ -16,14 +18,17 @@ from node.replica.genesis import Join
 from node.replica.mempool import AnyOperation, sign_action
 from node.storage.keystore import Keys
 from node.storage.table_file import member_of, sign_join
+from node.web.guests import pass_digest
 from node.web.patches import apply_patch, assemble
 
 RETRY_SECONDS = 1.0
+BACKOFF_MAX = 4
+HISTORY_ROLLS = 7
 FIRST_EVENT_SECONDS = 5.0
 IDLE_SECONDS = 4.5
 """An event stream is dead if not even a heartbeat arrives for this long."""
 ACTION_SECONDS = 25.0
-"""An action is sent again if it has no response for this long."""
+"""A request is sent again if it has no response for this long."""
 SERVER_CHECK_SECONDS = 3.0
 """After a failover, the interval between two searches for a better server."""
 
@@ -37,6 +42,10 @@ class _Server:
     answered: tuple[str, int] = ("", 0)  # The table, and the sequence number.
 
 
+def _backoff(failures: int) -> int:
+    return min(1 << failures, BACKOFF_MAX)
+
+
 class Phone:
     """A guest's browser. It asks for a seat at each table that it is shown, and fails over.
 
@@ -44,6 +53,7 @@ class Phone:
         state: The latest `PageState` as JSON, or {} while the phone has no event stream.
         fallbacks: The addresses of the other members' guest servers.
         browser: Makes the requests. It may be replaced before `run`.
+        proofs_missing: The number of results and rolls for which it could not get a proof.
     """
 
     def __init__(
@@ -60,6 +70,13 @@ class Phone:
         self._origin, self._server, self._on_state = address, _Server(address), on_state
         self._chain = self._group = self._lobby = ""
         self._is_stalled = False
+        self.proofs_missing = self._failures = 0
+        self._proven_seat: object = None
+        self._proven_rolls: set[tuple[str, int, int]] = set()
+        self._random = Random(self._member.identity)
+        self._pass = cache(
+            lambda at: (self._member.identity + keys.sign_link(pass_digest(at))).hex()
+        )
 
     @property
     def server(self) -> str:
@@ -83,7 +100,32 @@ class Phone:
                     await self._follow_table()
                 had_state, self.state = bool(self.state), {}
                 if server is self._server and (had_state or not self._try_next_server()):
-                    await trio.sleep(RETRY_SECONDS)
+                    self._failures = 0 if had_state else self._failures + 1
+                    await self._retry_delay(self._failures)
+
+    async def _retry_delay(self, failures: int) -> None:
+        await trio.sleep(RETRY_SECONDS * _backoff(failures) * self._random.uniform(0.5, 1))
+
+    async def _fetch_proofs(self) -> None:
+        """Request what the page needs beside the proofs in its state and its results."""
+        state, view = self.state, self.state["view"]
+        query = f"chain={state['chain']}&slot={view['me']}"
+        pushed = (state.get("proof") or {}).get("rolls", ()) if state.get("account_proof") else ()
+        if (query, view["epoch"]) != self._proven_seat:
+            self._proven_seat = query, view["epoch"]
+            await self._fetch_proof(f"seat?{query}", "member")
+        for roll in view["recent_rolls"][-HISTORY_ROLLS:]:
+            serial, number = roll["serial"], roll["number"]
+            is_pushed = any((one["session"], one["number"]) == (serial, number) for one in pushed)
+            if not (is_pushed or (query, serial, number) in self._proven_rolls):
+                await self._fetch_proof(f"payout?{query}&session={serial}&roll={number}", "proof")
+            self._proven_rolls.add((query, serial, number))
+
+    async def _fetch_proof(self, path: str, needed: str) -> None:
+        reply: Json = {}
+        with suppress(RefusedError):
+            reply = await self._request("GET", f"proofs/{path}", b"")
+        self.proofs_missing += not reply.get(needed)
 
     async def submit(self, operations: Sequence[AnyOperation]) -> tuple[bytes, list[Json]]:
         """Sign operations for the table in `state`, where the phone has a seat, and send them.
@@ -98,25 +140,28 @@ class Phone:
         seq = max(view["seq"], source.answered[1] if source.answered[0] == chain else 0) + 1
         action = sign_action(self._keys.identity, bytes.fromhex(chain), view["me"], seq, operations)
         # What a fallback has shown may be forged, so an action based on it goes nowhere else.
+        failures = 0
         while source.address == self._origin or source is self._server:
             try:
-                with trio.fail_after(ACTION_SECONDS):
-                    results = await self._request("POST", "actions", action.envelope)
-            except trio.TooSlowError:
-                await trio.sleep(RETRY_SECONDS)
+                results = await self._request("POST", "actions", action.envelope)
             except RefusedError as error:
                 if error.status not in {0, 429, 503}:
                     raise
-                await trio.sleep(RETRY_SECONDS)
+                await self._retry_delay(failures)
+                failures += 1
             else:
                 source.answered = chain, seq
+                self.proofs_missing += any(
+                    one["height"] and "proof" not in one for one in results[:1]
+                )
                 return action.envelope, results
         raise RefusedError
 
     async def _follow_table(self) -> None:
-        path = f"table?as={self._member.identity.hex()}"
+        path = f"table?as={self._member.identity.hex()}&pass={self._pass(self.server)}"
         document: Json = {}
-        with trio.move_on_after(FIRST_EVENT_SECONDS) as watchdog:
+        patience = 1 if self.fallbacks else _backoff(self._failures)
+        with trio.move_on_after(FIRST_EVENT_SECONDS * patience) as watchdog:
             async with aclosing(self.browser.read_events(self.server, path)) as events:
                 async for event in events:
                     if event:
@@ -155,7 +200,7 @@ class Phone:
             await trio.sleep(RETRY_SECONDS)
 
     async def _keep_joining(self) -> None:
-        """Ask for a seat every second while the phone is shown a lobby or table without one."""
+        """Every second, ask for a seat if the phone lacks one, or else for missing proofs."""
         while True:
             view = self.state.get("view")
             may_ask = view and view["me"] < 0 and not (view["ended"] or view["locked"])
@@ -164,6 +209,8 @@ class Phone:
                 invite = "" if self.has_failed_over else self._invite
                 with suppress(RefusedError):
                     await self._request("POST", f"join?chain={chain}&invite={invite}", envelope)
+            elif view and view["me"] >= 0 and view["seq"]:
+                await self._fetch_proofs()
             await trio.sleep(RETRY_SECONDS)
 
     # Failover.
@@ -209,7 +256,8 @@ class Phone:
         return False
 
     async def _request(self, method: str, path: str, body: bytes) -> Any:  # noqa: ANN401  (JSON)
-        with self._using(self._server):
+        path += f"{'&' if '?' in path else '?'}pass={self._pass(self.server)}"
+        with self._using(self._server), trio.move_on_after(ACTION_SECONDS):
             return await self.browser.fetch(self.server, method, path, body)
         raise RefusedError
 

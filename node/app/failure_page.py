@@ -11,7 +11,6 @@ import click
 import trio
 
 from node.app.run import open_browser
-from node.clock import monotonic_ms
 from node.errors import OperatorError, describe_error, printable_line
 from node.views.wording import as_sentence
 from node.web.http import HttpRequest, HttpServer, Response
@@ -47,7 +46,7 @@ async def show_failure(error: Exception) -> None:
         listener = await listen_on_loopback(0, "")
         async with trio.open_nursery() as nursery:
             nursery.cancel_scope.relative_deadline = BROWSER_TIMEOUT_SECONDS
-            server = HttpServer(respond, now_ms=monotonic_ms)
+            server = HttpServer(respond)
             nursery.start_soon(trio.serve_listeners, server.handle, [listener])
             port = listener.socket.getsockname()[1]
             if not await open_browser(f"http://127.0.0.1:{port}{secret_path}"):

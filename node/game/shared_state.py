@@ -327,8 +327,12 @@ class SharedState(msgspec.Struct, eq=False):
 
     def accounts_root(self) -> Digest:
         """Return the Merkle root of the accounts, with one leaf per player."""
+        return self.accounts_tree().root()
+
+    def accounts_tree(self) -> MerkleTree:
+        """Return the tree under `accounts_root`."""
         self._update_trees()
-        return self._account_tree.root()
+        return self._account_tree
 
     def sessions_root(self) -> Digest:
         """Return the Merkle root of the session slots; a free slot has an empty leaf."""

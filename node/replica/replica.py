@@ -24,7 +24,7 @@ import msgspec
 from consensus.beacon.reconstruction import KnownShares
 from consensus.crypto.signing import Envelope, Signer, Verify, key_id
 from consensus.encoding import Digest, encode
-from consensus.light_client import TrustedEpoch
+from consensus.light_client import FinalHeader, TrustedEpoch
 from consensus.protocol.effects import (
     NOTHING_RECOVERED,
     ActionLogged,
@@ -219,6 +219,8 @@ class Replica:
         self._effects: list[ReplicaEffect] = []
         self.deadline_ms: int | None = None
         """Monotonic time at which `handle_deadline` must be called, or None."""
+        self.on_final: Callable[[Committed, ChainState, FinalHeader | None], None] | None = None
+        """Observes each final block, its state, and its finality proof if it ends an epoch."""
 
     def _load_base(self, newest: SnapshotLogged | None) -> tuple[BlockHash, ChainState]:
         """Return the hash and state of the block to start from: the newest snapshot or genesis."""
@@ -353,6 +355,11 @@ class Replica:
     def validators(self) -> Validators:
         """The validator set of the current epoch."""
         return self._epoch.execution.validators
+
+    @property
+    def epoch_changes(self) -> list[bytes]:
+        """The encoded `EpochChange` of each completed epoch, oldest first."""
+        return [step for _, step in sorted(self._transfer.server.epoch_changes.items())]
 
     @property
     def is_validator(self) -> bool:
@@ -665,6 +672,9 @@ class Replica:
                 self._transfer.server.add_snapshot(snapshot)
         if self._transfer.server.needs_finalization:
             self._transfer.server.on_committed(encode(block.header), block.certificate)
+        if self.on_final is not None:
+            seal = self._epoch.seal_proof(BlockHash(block.hash)) if sealed else None
+            self.on_final(block, state, seal)
         self._effects.append(BlockExecuted(block.height, result))
         self._timers.schedule_check(now)
         self._absence.on_finalized(now.mono_ms)

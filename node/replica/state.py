@@ -331,7 +331,8 @@ def receipt_leaves(result: BlockResult) -> list[bytes]:
     """Return the leaves of a block's receipts tree.
 
     The leaves are the operation receipts in groups of up to 64 (`ActionReceipts`), then the result
-    of each roll. The last block of an epoch has one more leaf, with the next validators' keys.
+    of each roll, then a summary of each roll, whose size does not grow with the number of players.
+    The last block of an epoch has one more leaf, with the next validators' keys.
     """
     leaves, index = [], 0
     for player, seq, receipts in result.actions:
@@ -343,6 +344,7 @@ def receipt_leaves(result: BlockResult) -> list[bytes]:
             leaves.append(encode_array((*action_id, *offsets, group)))
         index += len(receipts)
     leaves += map(encode, result.rolls)
+    leaves += (encode((roll.serial, roll.number, roll.dice, roll.seed)) for roll in result.rolls)
     if result.voters:
         leaves.append(encode(result.voters))
     return leaves

@@ -185,7 +185,7 @@ class StateServer:
 
     def __init__(self, recovered: Recovered = NOTHING_RECOVERED) -> None:
         """Load the epoch change proofs and the newest snapshot from the journal."""
-        self._epoch_changes = {seal.epoch: seal.step for seal in recovered.seals}
+        self.epoch_changes = {seal.epoch: seal.step for seal in recovered.seals}
         self._served: dict[bytes, ServedState] = {}
         # A snapshot that has no finality proof yet, and the headers from its block onward.
         self._unproven: tuple[bytes, list[bytes]] | None = None
@@ -210,7 +210,7 @@ class StateServer:
 
     def on_sealed(self, epoch: int, epoch_change: bytes, block: bytes, state: bytes) -> None:
         """Store the proof that `epoch` ended, and serve the state after its last block."""
-        self._epoch_changes[epoch] = epoch_change
+        self.epoch_changes[epoch] = epoch_change
         self._unproven = None
         self._publish(ServedState(block, b"", state))
 
@@ -252,7 +252,7 @@ class StateServer:
         epoch_changes: list[bytes] = []
         size = 0
         for number in range(request.epoch, epoch):
-            epoch_change = self._epoch_changes.get(number)
+            epoch_change = self.epoch_changes.get(number)
             if epoch_change is None or len(epoch_changes) == STEPS_PER_ANCHOR_MAX:
                 break
             size += len(epoch_change)

@@ -62,6 +62,7 @@ from node.runtime.events import (
 from node.runtime.guest_actions import GuestActions, Outcome
 from node.runtime.health import HealthMonitor
 from node.runtime.peer_limits import PeerLimits
+from node.runtime.recent_blocks import RecentBlocks
 from node.runtime.statistics import RuntimeCounters
 from node.runtime.submissions import Callback, PendingSubmissions
 from node.storage.keystore import Keys
@@ -204,6 +205,8 @@ class ProtocolRuntime:
         self.newest_block: Committed | None = None
         """The block finalized last. The journal may not have its certificate yet."""
         self.replica = replica
+        self.recent_blocks = RecentBlocks()
+        replica.on_final = self.recent_blocks.add
         self._resume = resume
         self._is_restart_due = is_restart_due
         self._on_sync = on_sync
@@ -546,6 +549,7 @@ class ProtocolRuntime:
         assert self._resume is not None, "restarting the replica requires a resume function"
         self.flush()
         self.replica = self._resume()
+        self.replica.on_final = self.recent_blocks.add
         self.sync_members()
         effects = self.replica.start(now)
         for slot, peer in enumerate(self.mesh.statistics()):

@@ -51,12 +51,7 @@ All guests without a seat share the limit `NEWCOMER_LINKS_MAX`. Beyond either li
 closes the least recently used link that counts toward the same limit.
 """
 STREAMS_MAX = 2
-"""The most event streams on one link: one for the app's state, and one for the table's.
-
-The resulting totals match those of the guest server on the local network. All guests without a seat
-share `NEWCOMER_LINKS_MAX` links, and so `CONNECTIONS_PER_ADDRESS` streams. Each seated guest gets
-`SEAT_LINKS_MAX` links, and so `CONNECTIONS_PER_BROWSER` streams.
-"""
+"""The most event streams on one link: one for the app's state, and one for the table's."""
 REQUESTS_MAX = 16
 """The most open requests on one guest's link, including event streams.
 

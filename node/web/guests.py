@@ -14,17 +14,20 @@ lists IP addresses. CSP 3 specifies only host names there, but Chromium, Firefox
 2.48 accept IPv4 addresses.
 """
 
+import logging
 from collections.abc import AsyncIterator, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
+from functools import lru_cache
 from weakref import WeakValueDictionary
 
 import trio
 from typing_extensions import override
 
-from consensus.crypto.signing import key_id
-from node.clock import monotonic_ms
+from consensus.crypto.signing import SIGNATURE_BYTES, key_id
+from consensus.encoding import digest
 from node.control.api import Callers, Route, operation_rate
 from node.errors import ErrorCode, OperatorError
+from node.game.params import GUESTS_MAX
 from node.group.open_group import OpenGroup
 from node.lifecycle.node import AtTable, Hosting, Joining
 from node.lifecycle.open_table import OpenTable
@@ -37,19 +40,24 @@ from node.network.interfaces import (
 from node.results.game_report import GameReport
 from node.runtime.events import BlockFinalized, GroupChanged
 from node.storage.app_settings import load_app_settings, update_app_settings
-from node.storage.keystore import credentials_of
+from node.storage.keystore import credentials_of, verify_link_signature
+from node.system import raise_open_files_limit
 from node.watched import Watched
 from node.web.app_state import AppState
 from node.web.feed import ANONYMOUS, KEY_BYTES, TableFeed
 from node.web.guest_gateway import Gateway
-from node.web.http import HttpRequest, HttpServer
+from node.web.http import BROWSERS_DEFAULT, FILES_PER_BROWSER, HttpRequest, HttpServer
 from node.web.lobby import public_lobby
-from node.web.routes import API, BaseServer, Visitor
+from node.web.routes import API, BaseServer, Visitor, query_parameters
 from node.web.shared_report import SharedReport
 from node.web.static_files import is_static_path
 from transport.base import parse_address
 from transport.wakeup import wait_for_tick
 
+log = logging.getLogger(__name__)
+
+OTHER_FILES = 768
+"""The open files that phones must leave to the journal, the links and the other servers."""
 PORTS = range(7777, 7877)
 """Ports to try in order; the first is easy to type. The chosen port is reused after a restart,
 because browser storage is tied to the origin and open pages reconnect to that port.
@@ -104,6 +112,7 @@ class GuestServer(BaseServer):
         has_lobby = isinstance(self._node.stage.value, Joining | Hosting)
         self._app = Watched(AppState(stage="lobby" if has_lobby else "table"))
         self._rate = operation_rate()
+        self._verify = lru_cache(2 * GUESTS_MAX)(verify_link_signature)
         self._port = 0
         self._network = load_app_settings(self._node.data_dir).guest_network
         self._opening = trio.Lock()
@@ -263,11 +272,15 @@ class GuestServer(BaseServer):
             await self._node.stage.changed.wait()
 
     async def _serve_local_guests(self) -> None:
+        files = raise_open_files_limit(GUESTS_MAX * FILES_PER_BROWSER + OTHER_FILES)
+        browsers = max((files - OTHER_FILES) // FILES_PER_BROWSER, BROWSERS_DEFAULT)
+        if browsers < GUESTS_MAX:
+            log.warning("the limit of %d open files leaves room for %d phones", files, browsers)
         server = HttpServer(
             self.handle_request,
-            now_ms=monotonic_ms,
-            # A page loads dozens of files from memory, and eight people may share an address.
-            is_rate_limited=lambda request: not is_static_path(request.path),
+            browsers=browsers,
+            seat_of=self._seat_of,
+            is_file=is_static_path,
             allows_address=is_on_local_network,
         )
         await trio.serve_listeners(server.handle, self._listeners)
@@ -308,6 +321,16 @@ class GuestServer(BaseServer):
             internet.brokers, internet.secret, credentials_of(node.keys), self.handle_api,
             is_seated=self._is_seated,
         ).run()  # fmt: skip
+
+    def _seat_of(self, request: HttpRequest) -> str:
+        """Return the key, in hexadecimal, of the seated guest whose pass a request has, or ""."""
+        with suppress(ValueError):
+            proof = bytes.fromhex(query_parameters(request).get("pass", ""))
+            key, signature = proof[:KEY_BYTES], proof[KEY_BYTES:]
+            is_claimed = len(signature) == SIGNATURE_BYTES and self._is_seated(key)
+            if is_claimed and self._verify(key, pass_digest(request.server_address), signature):
+                return key.hex()
+        return ""
 
     def _is_seated(self, key: bytes) -> bool:
         if (table := self._node.table) is None:
@@ -361,3 +384,8 @@ class GuestServer(BaseServer):
             finally:
                 with trio.CancelScope(shield=True):  # Being evicted must not skip the pause.
                     await trio.sleep(trio.current_time() - started)
+
+
+def pass_digest(server_address: str) -> bytes:
+    """Return what a guest signs to prove its seat at `host:port`, and at no other server."""
+    return digest("seat-pass", server_address.encode())

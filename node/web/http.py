@@ -4,16 +4,24 @@ Each connection handles one request at a time. The reply is a complete response 
 server-sent events. This module limits the size, duration and rate of requests and the number of
 connections, so handlers need no such limits. At a connection limit, a new connection evicts an old
 one, so a handler may be cancelled at any time.
+
+A request that proves a seat counts toward that seat's limits. All other clients are strangers, who
+share separate limits, so they can take nothing from a seat. A request beyond a rate is delayed:
+refusing it would cost about as much as answering it, and the client could ask again at once.
 """
 
 import ipaddress
 import logging
+import math
 import re
-from collections import Counter
+import socket
+from collections import defaultdict
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
 from contextlib import aclosing, suppress
+from functools import lru_cache
 from http import HTTPStatus
 from typing import TypeAlias
+from weakref import WeakValueDictionary
 
 import h11
 import msgspec
@@ -21,6 +29,7 @@ import trio
 from msgspec.structs import replace
 
 from node.errors import ErrorCode
+from transport.base import Address
 from transport.rate_limit import TokenBucket
 
 log = logging.getLogger(__name__)
@@ -28,21 +37,34 @@ log = logging.getLogger(__name__)
 HEAD_BYTES_MAX = 16 << 10
 """Maximum size of the request line and headers."""
 BODY_BYTES_MAX = 64 << 10
-CONNECTIONS_MAX = 128
+BROWSERS_DEFAULT = 32
+"""The number of browsers for which a server on loopback has room."""
 CONNECTIONS_PER_BROWSER = 6
 """The number of connections that a browser opens to one server."""
-CONNECTIONS_PER_ADDRESS = 8 * CONNECTIONS_PER_BROWSER
-"""The most connections from one IP address. Eight people may share an address."""
-REQUEST_TIMEOUT_SECONDS = 10
-"""Time allowed from a request's first byte to its last, so slow clients cannot hold connections."""
+CONNECTIONS_PER_SEAT = 8 * CONNECTIONS_PER_BROWSER
+STREAMS_PER_SEAT = 2 * CONNECTIONS_PER_BROWSER
+WATCHERS_MAX = 32
+"""Event streams of strangers beyond one for each browser. Each costs time at every update."""
+POOL_SHARE = 2
+"""The most connections for each browser in each of a server's four pools."""
+FILES_PER_BROWSER = 4 * POOL_SHARE
+"""The most sockets that a server keeps open, for each browser for which it has room."""
+REQUEST_TIMEOUT_SECONDS = 30
+"""Time allowed from a request's first byte to its last. It outlasts a brief stall of the node."""
 IDLE_TIMEOUT_SECONDS = 60
-WRITE_TIMEOUT_SECONDS = 10
+WRITE_TIMEOUT_SECONDS = 30
 """A client that does not accept a write within this time is disconnected."""
+SEND_BUFFER_BYTES = 64 << 10
+"""Without this limit, the system buffers megabytes for each client that does not read."""
 REQUESTS_PER_SECOND = 50
-"""Sustained rate per IP address: enough for four people tapping as fast as they can."""
+"""Sustained rate per seat: more than anybody can tap."""
 REQUESTS_BURST = 200
-ADDRESSES_MAX = 1_024
-"""Number of IP addresses with a rate limiter. The least recently used one is evicted."""
+STRANGER_REQUESTS_PER_SECOND = 400
+"""Rate and burst for all strangers together. A phone needs about five requests to get a seat."""
+STRANGER_FILES_PER_SECOND = 2_000
+"""The same for static files. A page has about 80, so 1,000 phones can load it within a minute."""
+TURNS_PER_CLIENT = 16
+"""How many requests of one seat or address wait for a rate at a time. So addresses take turns."""
 SMALL_REQUEST_BYTES = 2 << 10
 """Size up to which a request, with its headers, is read without throttling.
 
@@ -80,7 +102,9 @@ class HttpRequest(msgspec.Struct, frozen=True, kw_only=True):
     """An HTTP request. Header names are lowercase; `query` is the part after the `?`."""
 
     address: str
-    """The client's IP address."""
+    """The client's IP address, or the name of its seat once that is known."""
+    server_address: str = ""
+    """The `host:port` at which the connection arrived. Unlike `Host`, it cannot be forged."""
     method: str
     path: str
     query: str
@@ -161,6 +185,37 @@ def is_local_host(host: str) -> bool:
     return True
 
 
+class _Pool:
+    """Connections that share a limit, by client and least recently used first."""
+
+    def __init__(self, limit: int, client_limit: float = math.inf) -> None:
+        self._limit, self._client_limit = limit, client_limit
+        self._clients: dict[_Connection, str] = {}
+        self._connections: dict[str, dict[_Connection, None]] = {}
+
+    def add(self, connection: "_Connection", client: str) -> None:
+        self._clients[connection] = client
+        self._connections.setdefault(client, {})[connection] = None
+
+    def discard(self, connection: "_Connection") -> None:
+        if (client := self._clients.pop(connection, None)) is not None:
+            del self._connections[client][connection]
+            if not self._connections[client]:
+                del self._connections[client]
+
+    def surplus(self, client: str) -> "_Connection | None":
+        """Return the connection that must go after `client` has added one, if any.
+
+        In a full pool, it belongs to the client with the most, if that is more than a browser has.
+        """
+        if len(self._connections[client]) > self._client_limit:
+            return next(iter(self._connections[client]))
+        if len(self._clients) <= self._limit:
+            return None
+        most = max(self._connections.values(), key=len)
+        return next(iter(most if len(most) > CONNECTIONS_PER_BROWSER else self._clients))
+
+
 class HttpServer:
     """Serves HTTP connections concurrently. A failure ends only the affected connection."""
 
@@ -168,42 +223,50 @@ class HttpServer:
         self,
         handler: Handler,
         *,
-        now_ms: Callable[[], int],
-        is_rate_limited: Callable[[HttpRequest], bool] = lambda _request: True,
+        browsers: int = BROWSERS_DEFAULT,
+        seat_of: Callable[[HttpRequest], str] = lambda _request: "",
+        is_file: Callable[[str], bool] = lambda _path: False,
         allows_address: Callable[[str], bool] = lambda _address: True,
     ) -> None:
         """Create the server.
 
         Args:
             handler: Returns the response to a request. If it raises, the connection is closed.
-            now_ms: A monotonic clock.
-            is_rate_limited: Whether a request counts toward its address's rate limit. Exempt only
-                requests that are about as cheap to handle as to refuse.
+            browsers: The number of seats, and of strangers, for which the server has room.
+            seat_of: Returns the name of the seat that a request proves, or "". The server keeps a
+                rate for each name, so strangers must not be able to invent names.
+            is_file: Whether a path names a file that is served from memory.
             allows_address: Whether to serve an IP address. Other connections are closed unread.
         """
-        self._allows_address = allows_address
-        self._is_rate_limited = is_rate_limited
-        self._handler = handler
-        self._now_ms = now_ms
-        self._connections: list[_Connection] = []  # Oldest first.
-        self._rates: dict[str, TokenBucket] = {}
+        self._handler, self._seat_of = handler, seat_of
+        self._is_file, self._allows_address = is_file, allows_address
+        limit = POOL_SHARE * browsers
+        # Event streams have their own pools, or they would always be the least recently used.
+        self._seats = _Pool(limit, CONNECTIONS_PER_SEAT)
+        self._seat_streams = _Pool(limit, STREAMS_PER_SEAT)
+        self._strangers = _Pool(limit)
+        self._stranger_streams = _Pool(browsers + WATCHERS_MAX)
+        self._seat_rates = defaultdict[str, TokenBucket](
+            lambda: TokenBucket(REQUESTS_PER_SECOND, REQUESTS_BURST)
+        )
+        self._stranger_rate = TokenBucket(
+            STRANGER_REQUESTS_PER_SECOND, STRANGER_REQUESTS_PER_SECOND
+        )
+        self._file_rate = TokenBucket(STRANGER_FILES_PER_SECOND, STRANGER_FILES_PER_SECOND)
+        self._turns = WeakValueDictionary[tuple[str, TokenBucket], trio.Semaphore]()
         self._large_request_lock = trio.Lock()
 
     async def handle(self, stream: trio.SocketStream) -> None:
         """Serve one connection until it closes or a newer one evicts it."""
         async with stream:
             try:
-                address = str(stream.socket.getpeername()[0])
+                connection = _Connection(stream, self._respond, self._large_request_lock)
             except OSError:
                 return  # The client has already disconnected.
-            if not self._allows_address(address):
+            if not self._allows_address(connection.address):
                 return
-            self._make_room_for(address)
-            connection = _Connection(
-                stream, address, self._respond, large_request_lock=self._large_request_lock
-            )
-            self._connections.append(connection)
             try:
+                self._move(connection, self._strangers, connection.address)
                 with connection.scope:
                     await connection.run()
             except* (trio.BrokenResourceError, trio.ClosedResourceError):
@@ -212,48 +275,43 @@ class HttpServer:
                 # A failed request must not crash the node.
                 log.exception("web request failed")
             finally:
-                if not connection.scope.cancel_called:
-                    self._connections.remove(connection)
+                self._forget(connection)
 
-    async def _respond(self, request: HttpRequest) -> Response | EventStream:
-        """Return the handler's response, or status 429 if the request is over the rate limit."""
-        if self._is_rate_limited(request) and (
-            wait_ms := self._bucket(request.address).take(1, self._now_ms())
-        ):
-            retry_after = ("Retry-After", str(-(-wait_ms // 1000)))
-            return replace(TOO_MANY_REQUESTS, headers=(retry_after,))
-        return await self._handler(request)
+    async def _respond(
+        self, connection: "_Connection", request: HttpRequest
+    ) -> Response | EventStream:
+        """Wait until the client's rate allows the request, and return the handler's response."""
+        if seat := self._seat_of(request):
+            request, rate = replace(request, address=seat), self._seat_rates[seat]
+        else:
+            rate = self._file_rate if self._is_file(request.path) else self._stranger_rate
+        client = request.address
+        self._move(connection, self._seats if seat else self._strangers, client)
+        async with self._turns.setdefault((client, rate), trio.Semaphore(TURNS_PER_CLIENT)):
+            with trio.CancelScope(shield=True):  # Evicted requests must not run up a debt.
+                await rate.pace()
+        response = await self._handler(request)
+        if isinstance(response, EventStream):
+            connection.unseated_stream = None if seat else request
+            self._move(connection, self._seat_streams if seat else self._stranger_streams, client)
+        return response
 
-    def _make_room_for(self, address: str) -> None:
-        """Evict one connection if a new one from `address` would exceed a limit.
+    def _move(self, connection: "_Connection", pool: _Pool, client: str) -> None:
+        """Make `connection` the newest of `pool`, and evict another if that exceeds a limit."""
+        self._forget(connection)
+        pool.add(connection, client)
+        if (surplus := pool.surplus(client)) is None:
+            return
+        request, surplus.unseated_stream = surplus.unseated_stream, None
+        if request and (seat := self._seat_of(request)):
+            self._move(surplus, self._seat_streams, seat)
+        else:
+            self._forget(surplus)
+            surplus.scope.cancel()
 
-        If `address` is at its own limit, the candidates are its connections. If instead the server
-        is full, they are those of the address that has the most connections. But if no address has
-        more than `CONNECTIONS_PER_BROWSER`, all connections are candidates.
-
-        The oldest idle candidate is evicted, or the oldest busy one if most are busy. If busy ones
-        were exempt, event streams and slow requests could fill the server.
-        """
-        counts = Counter(connection.address for connection in self._connections)
-        candidates = self._connections
-        if counts[address] < CONNECTIONS_PER_ADDRESS:
-            if len(candidates) < CONNECTIONS_MAX:
-                return
-            ((address, _),) = counts.most_common(1)
-        if counts[address] > CONNECTIONS_PER_BROWSER:
-            candidates = [connection for connection in candidates if connection.address == address]
-        idle = [connection for connection in candidates if connection.is_idle]
-        busy = [connection for connection in candidates if not connection.is_idle]
-        victim = max(idle, busy, key=len)[0]
-        self._connections.remove(victim)
-        victim.scope.cancel()
-
-    def _bucket(self, address: str) -> TokenBucket:
-        bucket = self._rates.pop(address, None) or TokenBucket(REQUESTS_PER_SECOND, REQUESTS_BURST)
-        self._rates[address] = bucket
-        if len(self._rates) > ADDRESSES_MAX:
-            del self._rates[next(iter(self._rates))]
-        return bucket
+    def _forget(self, connection: "_Connection") -> None:
+        for pool in self._seats, self._seat_streams, self._strangers, self._stranger_streams:
+            pool.discard(connection)
 
 
 class _Connection:
@@ -262,15 +320,15 @@ class _Connection:
     def __init__(
         self,
         stream: trio.SocketStream,
-        address: str,
-        handler: Handler,
-        *,
+        handler: Callable[["_Connection", HttpRequest], Awaitable[Response | EventStream]],
         large_request_lock: trio.Lock,
     ) -> None:
-        self.address = address
+        stream.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, SEND_BUFFER_BYTES)
+        self.address = str(stream.socket.getpeername()[0])
         self.scope = trio.CancelScope()
-        self.is_idle = True
-        """True unless the handler has a request. A partly received request counts as idle."""
+        self.unseated_stream: HttpRequest | None = None
+        """The request of an event stream whose client had no seat then, but may have one now."""
+        self._server_address = str(Address(*stream.socket.getsockname()[:2]))
         self._stream = stream
         self._handler = handler
         self._large_request_lock = large_request_lock
@@ -293,12 +351,10 @@ class _Connection:
             if isinstance(request, Response):
                 response: Response | EventStream = request
             else:
-                self.is_idle = False
-                response = await self._handler(request)
+                response = await self._handler(self, request)
             if isinstance(response, EventStream):
                 await self._stream_events(response)
                 return
-            self.is_idle = True
             await self._send_response(response)
             if self._http.our_state is not h11.DONE or self._http.their_state is not h11.DONE:
                 return
@@ -326,7 +382,7 @@ class _Connection:
             }
             return HttpRequest(
                 method=head.method.decode("ascii"), path=path, query=query, headers=headers,
-                body=bytes(body), address=self.address,
+                body=bytes(body), address=self.address, server_address=self._server_address,
             )  # fmt: skip
         return None
 
@@ -346,14 +402,7 @@ class _Connection:
         return event
 
     async def _send_response(self, response: Response) -> None:
-        headers = list(_with_default_headers(response.headers))
-        # In a 304, these headers would describe the body that the client has stored.
-        if response.status != HTTPStatus.NOT_MODIFIED:
-            headers += [
-                ("Content-Type", response.content_type),
-                ("Content-Length", str(len(response.body))),
-            ]
-        head = h11.Response(status_code=response.status, headers=headers)
+        head = _head(response.status, response.headers, response.content_type, len(response.body))
         parts = [self._http.send(head)]
         if response.body and not self._omits_body:
             parts.append(self._http.send(h11.Data(data=response.body)))
@@ -383,12 +432,18 @@ class _Connection:
         scope.cancel()
 
     async def _send(self, data: bytes | None) -> None:
-        with trio.move_on_after(WRITE_TIMEOUT_SECONDS) as timeout:
-            await self._stream.send_all(data or b"")
-        if timeout.cancelled_caught:
-            raise trio.BrokenResourceError(
-                f"write to the client timed out after {WRITE_TIMEOUT_SECONDS} s"
-            )
+        self.scope.relative_deadline = WRITE_TIMEOUT_SECONDS
+        await self._stream.send_all(data or b"")
+        self.scope.deadline = math.inf
+
+
+@lru_cache(maxsize=256)
+def _head(status: int, headers: Headers, content_type: str, size: int) -> h11.Response:
+    """Return the head of a response. It is cached, because h11 validates each header slowly."""
+    # In a 304, these headers would describe the body that the client has stored.
+    if status != HTTPStatus.NOT_MODIFIED:
+        headers += (("Content-Type", content_type), ("Content-Length", str(size)))
+    return h11.Response(status_code=status, headers=list(_with_default_headers(headers)))
 
 
 def _with_default_headers(headers: Headers) -> Headers:

@@ -13,7 +13,6 @@ from prometheus_client.exposition import CONTENT_TYPE_PLAIN_0_0_4
 from prometheus_client.registry import Collector
 from typing_extensions import override
 
-from node.clock import monotonic_ms
 from node.control.control import NodeAccess
 from node.control.requests import GetDiagnosis, GetStatus
 from node.errors import OperatorError, trying_to
@@ -82,7 +81,7 @@ async def serve_metrics(
 
     with trying_to(f"serve metrics on port {port}"):
         (listener,) = await trio.open_tcp_listeners(port, host="127.0.0.1")
-    server = HttpServer(handle, now_ms=monotonic_ms)
+    server = HttpServer(handle)
     task_status.started(listener.socket.getsockname()[1])
     await trio.serve_listeners(server.handle, [listener])
 

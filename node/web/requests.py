@@ -9,6 +9,7 @@ from typing import Annotated, Literal, cast
 import msgspec
 import trio
 from msgspec import Meta
+from msgspec.structs import replace
 
 from node.control.api import Caller, Callers, Request, Routes
 from node.control.requests import Submit
@@ -18,6 +19,7 @@ from node.game.receipts import Receipt, describe
 from node.game.rules import CatalogEntry, GameRules
 from node.group.desk import Standing
 from node.results.game_report import GameReport, excerpt
+from node.results.inspection import find_roll
 from node.results.standings_text import standings_csv
 from node.runtime.guest_actions import FORWARDED_BYTES_MAX, RESULT_UNKNOWN
 from node.runtime.reporting import guest_servers
@@ -26,7 +28,7 @@ from node.web.feed import PageState, PlayersPage
 from node.web.guests import Guest
 from node.web.http import Response
 from node.web.operations import OperationsRequest, needs_default_session, to_protocol
-from node.web.proofs import BlockReply, RollReply
+from node.web.proofs import PayoutProof, RollReply, SeatProof
 from node.web.routes import Visitor
 
 ROUTES = Routes()
@@ -34,6 +36,7 @@ ODDS_KEPT = 1_024
 """Number of bets whose odds are cached. That is enough for the catalogs of several tables."""
 
 Number = Annotated[int, Meta(ge=0, le=2**53 - 1)]
+Slot = Annotated[int, Meta(ge=-1, le=2**53 - 1)]
 
 
 @ROUTES.add("GET /app", callers=Callers.EVERYONE)
@@ -124,23 +127,52 @@ class GetRoll(Request, frozen=True):
     session: Number | msgspec.UnsetType = msgspec.UNSET
 
     async def handle(self, caller: Visitor) -> RollReply:
-        proofs = caller.feed.proofs(await caller.node.at_table())
+        table = await caller.node.at_table()
+        table_dir = table.player.data_dir.table_dir(table.runtime.table.chain_id)
+        serial = None if self.session is msgspec.UNSET else self.session
+        latest = caller.feed.proofs(table).latest
+        for reply in latest.rolls if latest else ():  # The store may not have these yet.
+            if (reply.session, reply.number) == (serial, self.number):
+                return reply
         async with caller.slow_request_turn():
-            serial = None if self.session is msgspec.UNSET else self.session
-            return await proofs.roll(self.number, serial)
+            roll = await trio.to_thread.run_sync(find_roll, table_dir, self.number, serial)
+        return RollReply(roll.session, roll.number, roll.height, roll.dice, roll.proof.hex())
 
 
-@ROUTES.add("GET /blocks/{height}", callers=Callers.EVERYONE)
-class GetBlock(Request, frozen=True):
-    """Get the proof of a recent final block's results."""
+@ROUTES.add("GET /proofs/payout", callers=Callers.EVERYONE)
+class GetPayoutProof(Request, frozen=True):
+    """Get the proof of a recent roll, and of its result for the player in `slot`.
 
-    height: Number
+    `session` is a serial number. The reply is empty unless `chain` is the id of the node's table.
+    """
 
-    async def handle(self, caller: Visitor) -> BlockReply:
-        proofs = caller.feed.proofs(await caller.node.at_table())
-        await proofs.wait_for_block(self.height)  # Waiting must not take up a turn.
-        async with caller.slow_request_turn():
-            return await proofs.block(self.height)
+    chain: str
+    session: Number
+    roll: Number
+    slot: Slot = -1
+
+    async def handle(self, caller: Visitor) -> PayoutProof:
+        table = await caller.node.at_table()
+        if table.runtime.table.chain_id.hex() != self.chain:
+            return PayoutProof()
+        return caller.feed.proofs(table).payout(self.session, self.roll, self.slot)
+
+
+@ROUTES.add("GET /proofs/seat", callers=Callers.EVERYONE)
+class GetSeatProof(Request, frozen=True):
+    """Get the proofs of the table's validators, and of the identity key in `slot`.
+
+    The reply is empty unless `chain` is the id of the node's table.
+    """
+
+    chain: str
+    slot: Slot = -1
+
+    async def handle(self, caller: Visitor) -> SeatProof:
+        table = await caller.node.at_table()
+        if table.runtime.table.chain_id.hex() != self.chain:
+            return SeatProof()
+        return caller.feed.proofs(table).seat(self.slot)
 
 
 class ReportReply(GameReport, frozen=True, kw_only=True):
@@ -185,15 +217,18 @@ class GetStandingsCsv(Request, frozen=True):
         return Response(200, standings_csv(standings).encode())
 
 
-class OperationResult(msgspec.Struct, frozen=True):
+class OperationResult(msgspec.Struct, frozen=True, omit_defaults=True):
     """The result of an operation: final in block `height`, or refused with a reason.
 
     `refused` is empty on success. If both fields are set, the block included the operation and
     refused it. An operation that is refused at height 0 is in no block and never will be.
+
+    The first result of a guest's recent action has its `page-action-proof`, in hexadecimal.
     """
 
     height: int
     refused: str
+    proof: str = ""
 
 
 def _results(
@@ -306,9 +341,10 @@ class ForwardAction(Request, frozen=True):
                 ErrorCode.INVALID,
             )
         table = await caller.node.at_table()
-        caller.charge(1)
         height, receipts = await table.runtime.forward(self.envelope, is_brief=self.brief)
-        return _results(((height, receipt) for receipt in receipts), table.rules)
+        results = _results(((height, receipt) for receipt in receipts), table.rules)
+        proof = table.runtime.recent_blocks.action_proof(height, self.envelope)
+        return (replace(results[0], proof=proof.hex()), *results[1:]) if results else ()
 
 
 @ROUTES.add("GET /failover-frame", callers=Callers.GUESTS, media_type="text/html")

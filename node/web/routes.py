@@ -58,7 +58,7 @@ class Visitor(Caller, frozen=True, kw_only=True):
         return b""
 
     def slow_request_turn(self) -> AbstractAsyncContextManager[None]:
-        """Return a context manager to hold during a slow request, such as for a proof or odds.
+        """Return a context manager to hold during a slow request, such as for a bet's odds.
 
         By default it does nothing. A subclass can use it to make such requests take turns.
         """

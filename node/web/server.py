@@ -12,7 +12,7 @@ from contextlib import suppress
 import trio
 from typing_extensions import override
 
-from node.clock import monotonic_ms, wall_clock_ms
+from node.clock import wall_clock_ms
 from node.control.api import Callers, Route
 from node.errors import UNEXPECTED_ERROR, ErrorCode, OperatorError
 from node.recording.log_setup import log_failure
@@ -21,6 +21,7 @@ from node.storage.config import DataDir
 from node.web.feed import TableFeed
 from node.web.http import EventStream, HttpRequest, HttpServer, Response, error_response
 from node.web.routes import BaseServer, Visitor
+from node.web.static_files import is_static_path
 
 TOKEN_IDLE_MS_MAX = 24 * 3_600_000
 """The longest time since the last start of the app or a game for which the token is reused.
@@ -100,8 +101,8 @@ class OwnerServer(BaseServer):
         # use up its rate limit. Without the token, they get only a file from memory or a refusal.
         server = HttpServer(
             self.handle_request,
-            now_ms=monotonic_ms,
-            is_rate_limited=self._has_token,
+            seat_of=lambda request: "owner" if self._has_token(request) else "",
+            is_file=is_static_path,
         )
         await trio.serve_listeners(server.handle, [listener])
 

@@ -83,7 +83,10 @@ def _requests() -> Iterator[list[GuestRequest]]:
     ]
     targets = ("app", f"table?{viewer}", "odds?bet=field", "report", "standings.csv")
     yield [
-        *(request(FrameKind.GET, target) for target in (*targets, "rolls/1?session=0", "blocks/1")),
+        *(
+            request(FrameKind.GET, target)
+            for target in (*targets, "rolls/1?session=0", "proofs/seat?chain=00&slot=1")
+        ),
         request(FrameKind.GET, "failover-frame"),
     ]
 
@@ -133,7 +136,7 @@ def _feed_http(requests: list[GuestRequest], sandbox: Sandbox) -> bool:
 
     async def main() -> None:
         async with _guest_server(sandbox) as (server, nursery):
-            http = HttpServer(server.handle_request, now_ms=lambda: 0)
+            http = HttpServer(server.handle_request)
             address = await sandbox.serve(http.handle, nursery)
             async with await trio.open_tcp_stream(*address) as stream:
                 nursery.start_soon(read, stream)

@@ -261,7 +261,6 @@ AREAS = {
         {
             "node/proofs/audit.py": (),
             "node/proofs/bet_outcome.py": ("find",),
-            "node/proofs/block_proof.py": (),
             "node/proofs/prover.py": (),
             "node/proofs/receipt.py": (),
             "node/proofs/replay.py": (),
@@ -445,9 +444,6 @@ REASONS: Mapping[str, str] = {
     ),
     "node/group/seating.py HostedLobby._presence_for: room is None": (
         "each step updates the room first"
-    ),
-    "node/proofs/block_proof.py prove_block: stored is None": (
-        "a block that is not stored has no proof of finality either"
     ),
     "node/proofs/replay.py _next_epoch: isinstance(next_epoch, str)": (
         "executing the blocks has already validated every key"

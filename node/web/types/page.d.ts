@@ -3,7 +3,6 @@ import type { VNode as VirtualNode } from "../static/lib/dom.js";
 import type { linkedTable } from "../static/lib/site.js";
 import type { Outcome } from "../static/screens/table/calls.js";
 import type { buildGame } from "../static/screens/table/model.js";
-import type { readBlock } from "../static/verify/finality.js";
 
 type Handler<E> = ((event: E) => unknown) | false;
 
@@ -98,14 +97,26 @@ declare global {
     serial: number;
     number: number;
     dice: number[];
-    chips: Record<string, number>;
+    /** The viewer's net win, or null if the account does not show it. */
+    chips: number | null;
     seed: string;
   };
-  type VerifiedBlock = ReturnType<typeof readBlock> & {
-    house: string | null;
-    newestSet: ValidatorSet;
+  type ProvedState = Pick<PageState, "chain" | "descriptor" | "view" | "proof" | "account_proof">;
+  /** `identity` is "" unless the viewer is a guest. */
+  type Viewer = { chain: string; descriptor: string; slot: number; identity: string };
+  /** What a node says about the validators, an action or a roll. */
+  type Claim =
+    | { epoch: number }
+    | { proof: string; height: number; envelope: Bytes }
+    | { proof: string; account: string };
+  type Verdict = {
+    invalid?: string;
+    needsSeatProof?: boolean;
+    newestSet?: ValidatorSet;
+    codes?: number[];
+    rolls?: SettledRoll[];
+    house?: string | null;
   };
-  type BlockResult = Partial<VerifiedBlock & Failure & { invalid: string }>;
 
   /** A batch of operations that a node has replied to. */
   interface Submitted {

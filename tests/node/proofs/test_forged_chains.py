@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from consensus.crypto.signing import Domain, SigningKey, sign_envelope
 from consensus.encoding import decode_as, encode
-from consensus.protocol.effects import EpochKeysLogged, FinalLogged, RollLogged, VoteLogged
+from consensus.protocol.effects import EpochKeysLogged, VoteLogged
 from consensus.protocol.messages import (
     BODY_BYTES_MAX,
     NO_DIGEST,
@@ -25,7 +25,6 @@ from node.game.craps.bets import CrapsBet
 from node.game.operations import PlaceBet, PlaceBets
 from node.proofs.audit import audit_data_dir
 from node.proofs.bet_outcome import BetId
-from node.proofs.block_proof import prove_block
 from node.proofs.prover import prove_roll
 from node.proofs.replay import MissingError, RefutedError, StoredChain, replay
 from node.proofs.verifier import MAGIC, Bundle, prove_epochs
@@ -33,7 +32,6 @@ from node.replica.epoch_change import EpochChange
 from node.replica.membership import EPOCH_MS_MIN, SetVote, genesis_members
 from node.replica.outbox import PREVIEWED_MAX
 from node.storage.store import FinalBlock
-from tests.node.processes import table_root
 from tests.node.proof_fixtures import with_fields
 from tests.node.signed_table import SignedTable
 
@@ -136,18 +134,6 @@ def test_audit_refutes_own_votes_that_are_forged_or_in_conflict(
     ):
         with pytest.raises(RefutedError, match=match):
             audit_data_dir(table.write(tmp_path / name, [*table.records, *votes]), None)
-
-
-def test_block_proof_needs_the_block_and_its_rolls(table: SignedTable, tmp_path: Path) -> None:
-    result = next(result for result in table.results if result.rolls)
-    records = [record for record in table.records if not isinstance(record, RollLogged)]
-    with pytest.raises(OperatorError, match=f"a roll of block {result.height} is missing"):
-        prove_block(table_root(table.write(tmp_path / "rolls", records)), result)
-    finals = [record for record in records if isinstance(record, FinalLogged)]
-    records[records.index(finals[-1])] = with_fields(finals[-1], certificate=b"")
-    newest = with_fields(result, height=finals[-1].height, rolls=())
-    with pytest.raises(OperatorError, match=f"shows that block {newest.height} is final"):
-        prove_block(table_root(table.write(tmp_path / "certificate", records)), newest)
 
 
 def test_prover_says_why_an_id_names_no_single_accepted_bet(table: SignedTable) -> None:

@@ -220,13 +220,13 @@ def test_tap_signs_once_what_the_screen_showed(liar: Liar) -> None:
     assert_nothing_to_repeat()
 
     # One tap on a false stake does not make all of it Ben's own.
-    liar.replies |= {"actions": [{"height": 1, "refused": ""}], "blocks": {"error": ""}}
+    liar.replies |= {"actions": [{"height": 1, "refused": ""}]}
     liar.tell(with_bets({"field": 495}))
     assert liar.signed_by(field) == on_field(5)
     for stake in (500, 1):
         liar.tell(with_bets({}, {"field": stake}))
         assert_nothing_to_repeat()
-    assert all("blocks" in request.path for request in liar.requests.queue)
+    assert liar.requests.empty()
 
 
 def test_page_shows_only_the_rolls_and_validators_that_it_has_verified(liar: Liar) -> None:
@@ -240,7 +240,7 @@ def test_page_shows_only_the_rolls_and_validators_that_it_has_verified(liar: Lia
     page.locator("#primary", has_text="Roll the dice").click()
     expect(page.locator("#history li")).to_have_attribute("title", re.compile(r"^Rolled by"))
 
-    liar.replies["blocks"] = {"error": "", "newestSet": {"epoch": 1, "names": ["Carl", "Dora"]}}
+    liar.replies["proofs"] = {"error": "", "newestSet": {"epoch": 1, "names": ["Carl", "Dora"]}}
     liar.tell(lambda state: state["view"].update(epoch=1))
     liar.requests.get(timeout=TIMEOUT_SECONDS)
     liar.tell(lambda _state: None)  # It arrives after that reply.

@@ -3,22 +3,30 @@
 import random
 from collections.abc import Iterator
 from itertools import pairwise
+from typing import Any, NamedTuple
 
+import cbor2
 import msgspec
 import pytest
 from playwright.sync_api import Page
 
 from consensus.beacon.block_items import recompute_seed
-from consensus.crypto.merkle import MerkleTree, leaf_digest
 from consensus.encoding import decode_as, encode
 from consensus.light_client import FinalHeader
-from consensus.protocol.messages import BlockFlag, Certificate, Header, VoteKind, body_leaves
+from consensus.protocol.effects import Committed
+from consensus.protocol.messages import (
+    BlockFlag,
+    Certificate,
+    Header,
+    VoteKind,
+    block_hash,
+)
 from netsim.byzantine.consensus_attacks import read_vote
 from netsim.cluster.craps_cluster import CrapsCluster
 from node.proofs.replay import ReplayedBlock, StoredChain, chain_of_records, finality_of, replay
-from node.replica.epoch_change import Leaf, build_epoch_change
+from node.replica.epoch_change import build_epoch_change
 from node.replica.membership import EPOCH_MS_MIN, SetVote, genesis_members
-from node.replica.state import receipt_leaves
+from node.runtime.recent_blocks import KeptBlock, KeptState
 
 pytestmark = pytest.mark.extended
 
@@ -26,7 +34,8 @@ MUTATIONS = 60
 """Number of single-bit mutations tried on each proof."""
 VERIFY_JS = """async ([descriptor, steps, blocks, forgedSteps]) => {
   const { decode } = await import("/verify/cbor.js");
-  const { genesisValidators, nextValidators, readBlock } = await import("/verify/finality.js");
+  const finality = await import("/verify/finality.js");
+  const { genesisValidators, nextValidators } = finality;
   const { fromHex } = await import("/verify/proof.js");
   const epochs = [genesisValidators(fromHex(descriptor))];
   for (const step of steps) epochs.push(nextValidators(epochs.at(-1), fromHex(step)));
@@ -38,10 +47,11 @@ VERIFY_JS = """async ([descriptor, steps, blocks, forgedSteps]) => {
     }
   };
   return [
-    blocks.map(([epoch, data, requested]) =>
+    blocks.map(([reader, epoch, data, claim]) =>
       orNull(() => {
-        const block = decode(fromHex(data));
-        return readBlock(epochs[epoch], block, requested ?? decode(block[0][0])[4]);
+        const [envelope, account] = [fromHex(claim.envelope ?? ""), fromHex(claim.account ?? "")];
+        const decoded = { ...claim, envelope, account };
+        return finality[reader](epochs[epoch], decode(fromHex(data)), decoded) ?? true;
       }),
     ),
     forgedSteps.map((data) => orNull(() => nextValidators(epochs[0], fromHex(data)))),
@@ -82,43 +92,63 @@ def cluster(request: pytest.FixtureRequest) -> CrapsCluster:
     return table
 
 
-def block_proof(
-    chain: StoredChain, block: ReplayedBlock
-) -> tuple[FinalHeader, list[Leaf], list[bytes]]:
-    final = finality_of(chain, block.header.height)
+class Case(NamedTuple):
+    """The arguments for one of the page's functions that read a proof."""
+
+    reader: str
+    epoch: int
+    proof: str
+    claim: dict[str, object]
+
+    def claiming(self, **changes: object) -> "Case":
+        return self._replace(claim=self.claim | changes)
+
+    @property
+    def parts(self) -> list[Any]:
+        return [*cbor2.loads(bytes.fromhex(self.proof))]
+
+    def with_part(self, index: int, part: Any) -> "Case":
+        parts = self.parts
+        parts[index] = part
+        return self._replace(proof=encode(parts).hex())
+
+
+def keep(chain: StoredChain, block: ReplayedBlock) -> KeptState:
+    header = block.header
+    committed = Committed(header.height, block_hash(encode(header)), header, block.body, b"")
+    kept, final = KeptBlock(committed, block.state.result), finality_of(chain, header.height)
     assert final is not None
-    leaves = receipt_leaves(block.state.result)
-    tree = MerkleTree(leaves)
-    proved = [
-        Leaf(len(leaves), index, leaf, tree.proof(index)) for index, leaf in enumerate(leaves)
-    ]
-    return final, proved, [*map(leaf_digest, body_leaves(block.body))]
+    kept.finality = encode(final)
+    return KeptState(kept, block.state)
 
 
-def expected_result(block: ReplayedBlock) -> dict[str, object]:
-    """Return the result that `readBlock` should produce for a block."""
-    actions = {
-        leaf_digest(b"a" + envelope).hex(): [receipt.code for receipt in receipts]
-        for envelope, (_, _, receipts) in zip(
-            block.body.actions, block.state.result.actions, strict=True
-        )
+def roll_case(chain: StoredChain, block: ReplayedBlock, slot: int) -> tuple[Case, object]:
+    """Return a player's proof of a block's roll, and what the page should read from it."""
+    kept, (roll,) = keep(chain, block), block.state.result.rolls
+    claim = {"slot": slot, "account": kept.account_proof(slot).hex()}
+    own = [row for row in roll.bets if row.player == slot]
+    expected = {
+        "serial": roll.serial,
+        "number": roll.number,
+        "dice": [*roll.dice],
+        "chips": sum(row.profit - row.rake - row.lost - row.vig for row in own),
+        "seed": recompute_seed(block.state.rolls[0].proof).hex(),
     }
-    rolls = []
-    for roll, proved in zip(block.state.result.rolls, block.state.rolls, strict=True):
-        chips: dict[str, int] = {}
-        for row in roll.bets:
-            won = row.profit - row.rake - row.lost - row.vig
-            chips[str(row.player)] = chips.get(str(row.player), 0) + won
-        rolls.append(
-            {
-                "serial": roll.serial,
-                "number": roll.number,
-                "dice": [*roll.dice],
-                "chips": chips,
-                "seed": recompute_seed(proved.proof).hex(),
-            }
-        )
-    return {"height": block.header.height, "rolls": rolls, "actions": actions}
+    return Case("readRolls", block.header.epoch, kept.rolls_proof.hex(), claim), [expected]
+
+
+def action_case(chain: StoredChain, block: ReplayedBlock, index: int) -> tuple[Case, object]:
+    """Return the proof of one of a block's actions, and its receipt codes."""
+    envelope, (slot, _, receipts) = block.body.actions[index], block.state.result.actions[index]
+    claim = {"slot": slot, "height": block.header.height, "envelope": envelope.hex()}
+    proof = keep(chain, block).block.action_proof(envelope).hex()
+    return Case("readAction", block.header.epoch, proof, claim), [one.code for one in receipts]
+
+
+def member_case(chain: StoredChain, block: ReplayedBlock, slot: int) -> Case:
+    claim = {"slot": slot, "identity": block.state.membership.identity_of(slot).hex()}
+    proof = keep(chain, block).member_proof(slot).hex()
+    return Case("verifyMember", block.header.epoch, proof, claim)
 
 
 def mutations(data: bytes) -> list[str]:
@@ -149,13 +179,13 @@ def with_bad_certificates(final: FinalHeader) -> Iterator[FinalHeader]:
         yield msgspec.structs.replace(final, certificate=encode(other))
 
 
-def notarized_block(blocks: list[ReplayedBlock]) -> list[object]:
+def notarized_block(chain: StoredChain, blocks: list[ReplayedBlock]) -> Case:
     """Return a block proof with a valid notarization in place of a finalization certificate."""
     for block, child in pairwise(blocks):
         certificate = child.body.parent_cert
         if certificate and decode_as(certificate, Certificate).kind == VoteKind.NOTARIZE:
-            digests = [*map(leaf_digest, body_leaves(block.body))]
-            return [FinalHeader(block.final.header, (), certificate), [], digests]
+            final = FinalHeader(block.final.header, (), certificate)
+            return member_case(chain, block, 0).with_part(0, encode(final))
     raise AssertionError("no block carries a notarization of its parent")
 
 
@@ -176,44 +206,50 @@ def test_browser_accepts_valid_finality_proofs_and_rejects_tampered_ones(
     step = encode(build_epoch_change(seal.state.result, final))
 
     with_rolls = [block for block in blocks if block.state.result.rolls]
-    with_actions = [block for block in blocks if block.state.result.actions]
-    honest = [with_rolls[0], with_rolls[-1], with_actions[0], seal]
-    assert {block.header.epoch for block in honest} == {0, 1}
-    forged: list[tuple[object, ...]] = [
-        (block.header.epoch, data)
-        for block in (with_rolls[-1], with_actions[0])
-        for data in mutations(encode([*block_proof(chain, block)]))
+    busy = next(
+        block for block in blocks if len({one[0] for one in block.state.result.actions}) > 1
+    )
+    member = member_case(chain, seal, 1)
+    # Nobody is in slot 4 yet, so it has won nothing.
+    honest = [roll_case(chain, block, slot) for block in with_rolls for slot in range(5)]
+    honest += [action_case(chain, busy, 0), action_case(chain, busy, -1), (member, True)]
+    cases = [case for case, _ in honest]
+    assert {case.epoch for case in cases} == {0, 1}
+    roll, action, other_action = cases[0], cases[-3], cases[-2]
+    forged = [
+        case._replace(proof=data)
+        for case in (roll, action, member)
+        for data in mutations(bytes.fromhex(case.proof))
     ]
-    proof, leaves, body = block_proof(chain, with_rolls[0])
-    forged += [(0, encode([other, leaves, body]).hex()) for other in with_bad_certificates(proof)]
-    # Checked against the wrong epoch's validators.
-    forged.append((1, encode([proof, leaves, body]).hex()))
-    forged.append((0, encode(notarized_block(blocks)).hex()))
-    forged.append((0, encode([proof, leaves, body]).hex(), with_rolls[0].header.height + 1))
-    forged.append((0, encode([proof, [*leaves, leaves[0]], body]).hex()))
-    forged += [(0, encode([proof, leaves, other]).hex()) for other in (body[1:], body[::-1], [])]
-    bad_index = msgspec.structs.replace(leaves[0], index=len(leaves))
-    long_path = msgspec.structs.replace(leaves[0], path=(*leaves[0].path, bytes(32)))
-    array_index = [len(leaves), [], *msgspec.structs.astuple(leaves[0])[2:]]
-    forged += [
-        (0, encode([proof, [leaf, *leaves[1:]], body]).hex())
-        for leaf in (bad_index, long_path, array_index)
-    ]
-    # In an array that stands for bytes, the hash takes 281 for 25, but a decoder would not.
-    signed, *rest = block_proof(chain, with_rolls[-1])
-    height = encode(with_rolls[-1].header.height)
-    header = [*signed.header]
-    header[signed.header.index(height + encode(with_rolls[-1].header.time_ms)) + 1] += 256
-    assert len(height) == 2, "the height must be in a byte of its own"
-    forged.append((1, encode([[header, signed.path, signed.certificate], *rest]).hex()))
-    child = msgspec.structs.replace(proof, header=blocks[0].final.header, path=(proof.header,))
+    account = bytes.fromhex(str(roll.claim["account"]))
+    forged += [roll.claiming(account=data) for data in mutations(account)]
+    proof = decode_as(roll.parts[0], FinalHeader)
+    forged += [roll.with_part(0, encode(other)) for other in with_bad_certificates(proof)]
     assert blocks[1] is not with_rolls[0], "the first block must not be the roll's parent"
-    forged.append((0, encode([child, [], block_proof(chain, blocks[0])[2]]).hex()))
-
-    cases = [(block.header.epoch, encode([*block_proof(chain, block)]).hex()) for block in honest]
+    child = msgspec.structs.replace(proof, header=blocks[0].final.header, path=(proof.header,))
+    count, index, content, path = roll.parts[2][0]
+    forged += [
+        roll._replace(epoch=1),
+        roll.claiming(slot=1),
+        roll.claiming(account=cases[5].claim["account"]),
+        roll.with_part(2, [[count, count, content, path]]),
+        roll.with_part(2, [[count, [index], content, path]]),
+        roll.with_part(2, [[count, index, content, [*path, bytes(32)]]]),
+        roll.with_part(2, [keep(chain, with_rolls[0]).block.receipts.prove(index - 1)]),
+        # In an array that stands for bytes, the hash takes 281 for 25, but a decoder would not.
+        roll.with_part(0, encode([[*proof.header], proof.path, proof.certificate])),
+        action.claiming(height=busy.header.height + 1),
+        action.claiming(envelope=other_action.claim["envelope"]),
+        action.with_part(4, other_action.parts[4]),
+        action.with_part(4, action.parts[4] * 2),
+        member.claiming(slot=2),
+        member_case(chain, seal, 2).claiming(identity=member.claim["identity"]),
+        member_case(chain, blocks[0], 0).with_part(0, encode(child)),
+        notarized_block(chain, blocks),
+    ]
     results, steps = static_page.evaluate(
         VERIFY_JS, [encode(descriptor).hex(), [step.hex()], [*cases, *forged], mutations(step)]
     )
-    assert results[: len(honest)] == [expected_result(block) for block in honest]
+    assert results[: len(honest)] == [expected for _, expected in honest]
     assert results[len(honest) :] == [None] * len(forged)
     assert steps == [None] * MUTATIONS

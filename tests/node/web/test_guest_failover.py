@@ -13,12 +13,8 @@ import trio
 from playwright.sync_api import Page, expect
 
 from consensus.crypto.signing import SigningKey
-from node.errors import OperatorError
 from node.game.operations import Leave
-from node.game.receipts import BlockResult
 from node.replica.mempool import sign_action
-from node.replica.replica import DEFER_MS_MAX
-from node.runtime.runtime import CHECKPOINT_WAITS_SECONDS
 from node.storage.app_settings import load_app_settings, update_app_settings
 from node.storage.config import DataDir
 from node.web.guests import PORTS
@@ -43,30 +39,6 @@ FRAME_IS_LOADED_JS = """() => {
   const frames = document.querySelectorAll("iframe");
   return frames.length === 1 && frames[0].contentDocument?.URL.endsWith("failover-frame");
 }"""
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize(
-    "late_ms", [2 * DEFER_MS_MAX, DEFER_MS_MAX + 1_000 * sum(CHECKPOINT_WAITS_SECONDS)]
-)
-async def test_block_proof_is_retried_until_finality_is_stored(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, late_ms: float
-) -> None:
-    requested: list[int] = []
-    tries = 1 + round(late_ms / DEFER_MS_MAX)
-
-    def prove(_directory: Path, result: BlockResult) -> object:
-        requested.append(result.height)
-        if len(requested) < tries:
-            raise OperatorError("the finalization certificate is not stored yet")
-        return (), b"block", ()
-
-    monkeypatch.setattr("node.web.proofs.prove_block", prove)
-    async with hosting_table(tmp_path) as host:
-        proofs = host.feed.proofs(host.table)
-        proofs.add(BlockResult(7, 1, (), (), (), (), ()))
-        assert (await proofs.block(7)).block == b"block".hex()
-    assert requested == [7] * tries
 
 
 async def get_index(port: int) -> bytes:
@@ -231,15 +203,15 @@ def test_guest_catches_up_on_rolls_after_a_minute_offline(visit: Visit, own_part
     for _ in range(2):
         play_one_roll(party.host, host)
     phone.clock.install()
-    phone.route("**/api/v1/rolls/*", lambda route: route.abort())
-    with phone.expect_request("**/api/v1/rolls/*"):
+    phone.route("**/api/v1/proofs/payout*", lambda route: route.abort())
+    with phone.expect_request("**/api/v1/proofs/payout*"):
         phone.reload()  # After a reload the page must request all proofs except the latest.
     phone.locator("#history button").click()
     phone.get_by_role("button", name="Earlier").click()
     expect(phone.locator("#sheet")).to_contain_text("Not verified")
     phone.locator("#sheet .close").click()
     phone.context.set_offline(offline=True)
-    phone.unroute("**/api/v1/rolls/*")
+    phone.unroute("**/api/v1/proofs/payout*")
     phone.clock.run_for(11_000)
     expect(phone.locator("#headline")).to_have_text("Reconnecting…")
     phone.clock.run_for(49_000)

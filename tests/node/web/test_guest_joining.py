@@ -168,7 +168,7 @@ def test_join_survives_a_restart_and_another_group_gets_another_key(
         assert phone.evaluate(identity) != first_key
 
 
-def test_page_requests_no_proof_of_a_block_from_before_a_restart(
+def test_page_says_that_it_cannot_check_a_roll_from_before_a_restart(
     visit: Visit, tmp_path: Path
 ) -> None:
     data_dir = new_table(tmp_path / "friday", *free_ports(1))
@@ -178,13 +178,11 @@ def test_page_requests_no_proof_of_a_block_from_before_a_restart(
         expect(phone.locator("#history li").last).to_have_attribute("title", ROLLED_BY_ANNA)
         phone.goto("about:blank")
     with node_with_guests(data_dir):
-        requested: list[str] = []
-        phone.on("request", lambda request: requested.append(request.url))
         phone.goto(guest_url)
         phone.locator("#history button").click()
         phone.get_by_role("button", name="Verify this roll").click()
         expect(phone.locator(".verify-result")).to_contain_text("signatures")
-        assert not [url for url in requested if "/blocks/" in url]
+        expect(phone.locator("#history .unchecked")).to_have_count(1)
         phone.locator("#sheet .close").click()
         play_one_roll(guest_url, phone)
         expect(phone.locator("#history li").last).to_have_attribute("title", ROLLED_BY_ANNA)

@@ -234,7 +234,7 @@ def test_four_browsers_on_one_node_play_and_verify_a_full_hand(
         play_one_roll(party.host, *everybody.values())
         dice = fetch(f"{party.guest_url}api/v1/table")[1]["view"]["recent_rolls"][-1]["dice"]
         total = sum(dice) if point else 0
-    # Each browser has verified the dice and payouts against the signatures.
+    # Each browser has verified the dice and its payout against the signatures.
     for page in everybody.values():
         expect(page.locator("#history li").last).to_have_attribute("title", ROLLED_BY_ANNA)
     guests["Ben"].locator(".trust").click()

@@ -115,14 +115,14 @@ def test_next_tap_fills_the_gap_of_a_lost_action(visit: Visit, own_party: Party)
     phone = sit_down(visit, own_party.guest_url, "Ben")
     place_first_bet(phone)
     held: list[Route] = []
-    phone.route("**/actions?brief=1", lambda route: route.fulfill(json=[]), times=1)
-    phone.route("**/actions", lambda route: held.append(route))  # noqa: PLW0108  # Playwright sets an attribute on it.
+    phone.route("**/actions?brief=1*", lambda route: route.fulfill(json=[]), times=1)
+    phone.route("**/actions?pass=*", lambda route: held.append(route))  # noqa: PLW0108  # Playwright sets an attribute on it.
     tap(phone, 10)
     tap(phone, 20)
-    with phone.expect_request("**/actions"):
+    with phone.expect_request("**/actions?pass=*"):
         held[0].fulfill(json={"error": "lost"})
     tap(phone, 7)
     expect(phone.locator("#bet-field .my-chip")).to_have_text("32")
     held[1].continue_()
-    phone.unroute("**/actions")
+    phone.unroute("**/actions?pass=*")
     assert_results(phone, [False, True, True], 32)

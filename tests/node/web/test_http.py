@@ -1,7 +1,7 @@
 """Tests of the HTTP server's limits: a bad client must not affect other clients."""
 
 import socket
-from collections.abc import AsyncGenerator, Awaitable, Callable
+from collections.abc import AsyncGenerator, Awaitable, Callable, Container
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 
@@ -9,12 +9,19 @@ import pytest
 import trio
 import trio.testing
 
+from node.game.params import GUESTS_MAX
+from node.system import raise_open_files_limit
 from node.web import http
 from node.web.http import EventStream, HttpRequest, HttpServer, Response
 
 GET = b"GET /x?y=1 HTTP/1.1\r\nHost: a\r\n\r\n"
 EVENTS = GET.replace(b"/x?y=1", b"/events")
 LAST_GET = GET.replace(b"Host", b"Connection: close\r\nHost")
+POOL = http.POOL_SHARE * http.BROWSERS_DEFAULT
+
+
+def by(seat: str, request: bytes) -> bytes:
+    return request.replace(b"Host", f"Seat: {seat}\r\nHost".encode())
 
 
 async def echo(request: HttpRequest) -> Response | EventStream:
@@ -22,6 +29,8 @@ async def echo(request: HttpRequest) -> Response | EventStream:
         return EventStream(ticks())
     if request.path == "/stored":
         return Response(304, headers=(("Cache-Control", "no-cache"),))
+    if request.path == "/where":
+        return Response(200, request.server_address.encode())
     if request.path == "/hang":
         await trio.sleep_forever()
     return Response(
@@ -39,9 +48,15 @@ Connect = Callable[..., Awaitable[trio.SocketStream]]
 
 
 @asynccontextmanager
-async def running_server() -> AsyncGenerator[Connect, None]:
-    """Run an echo server. Its clock is frozen, so rate limits never refill."""
-    server = HttpServer(echo, now_ms=lambda: 0)
+async def running_server(
+    seats: Container[str] = ("Ann", "Ben"), browsers: int = http.BROWSERS_DEFAULT
+) -> AsyncGenerator[Connect, None]:
+    """Run an echo server. A request proves one of the `seats` by naming it in a header."""
+
+    def seat_of(request: HttpRequest) -> str:
+        return seat if (seat := request.headers.get("seat", "")) in seats else ""
+
+    server = HttpServer(echo, browsers=browsers, seat_of=seat_of)
     (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
     port = listener.socket.getsockname()[1]
     async with trio.open_nursery() as nursery:
@@ -159,7 +174,7 @@ def is_open(stream: trio.SocketStream) -> bool:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("addresses", [1, 4, http.CONNECTIONS_MAX])
+@pytest.mark.parametrize("addresses", [1, 4, POOL])
 @pytest.mark.parametrize(
     "data",
     [b"", GET[:9], GET.replace(b"/x", b"/hang"), EVENTS],
@@ -171,13 +186,13 @@ async def test_browser_is_served_while_strangers_hold_every_connection(
     async with running_server() as connect, AsyncExitStack() as stack:
         strangers = [
             await hold(stack, connect, f"127.0.1.{1 + number % addresses}", data)
-            for number in range(http.CONNECTIONS_MAX)
+            for number in range(POOL)
         ]
         browser = [
             await hold(stack, connect, "127.0.1.1" if addresses == 1 else "127.0.0.1")
             for _ in range(http.CONNECTIONS_PER_BROWSER)
         ]
-        limit = min(http.CONNECTIONS_MAX, addresses * http.CONNECTIONS_PER_ADDRESS)
+        limit = POOL + (len(browser) if data == EVENTS else 0)
         assert sum(map(is_open, strangers + browser)) == limit
         assert all(map(is_open, browser))
         for stream in browser:
@@ -194,7 +209,7 @@ async def test_flood_of_connections_does_not_evict_a_players_event_stream(
         player = await hold(stack, connect, "127.0.1.1" if addresses == 1 else "127.0.0.1", EVENTS)
         strangers = [
             await hold(stack, connect, f"127.0.1.{1 + number % addresses}", data)
-            for number in range(http.CONNECTIONS_MAX + 10)
+            for number in range(POOL + 10)
         ]
         assert [is_open(stream) for stream in (player, strangers[0], strangers[-1])] == [
             True, False, True,
@@ -222,12 +237,64 @@ async def test_head_request_gets_headers_without_a_body() -> None:
     assert response.endswith(b"\r\n\r\n")
 
 
-async def test_requests_over_rate_limit_get_429_with_retry_after() -> None:
+@pytest.mark.slow
+@pytest.mark.parametrize("flooder", ["nobody", "Ben"])
+@pytest.mark.parametrize("data", [GET, GET.replace(b"/x", b"/hang"), EVENTS])
+async def test_flood_from_the_same_address_evicts_nothing_of_a_seat(
+    flooder: str, data: bytes
+) -> None:
+    seats = {"Ben"}
+    async with running_server(seats) as connect, AsyncExitStack() as stack:
+        own = [await hold(stack, connect, "127.0.0.1", by("Ann", EVENTS))]
+        seats.add("Ann")  # A phone keeps the stream that it opened before it had a seat.
+        own += [await hold(stack, connect, "127.0.0.1", by("Ann", one)) for one in (GET, EVENTS)]
+        flood = [
+            await hold(stack, connect, "127.0.0.1", by(flooder, data)) for _ in range(2 * POOL)
+        ]
+        assert all(map(is_open, own))
+        assert sum(map(is_open, flood)) <= POOL
+
+
+@pytest.mark.slow
+async def test_full_table_behind_one_address_keeps_its_streams() -> None:
+    raise_open_files_limit(3 * GUESTS_MAX)
+    async with running_server(browsers=GUESTS_MAX) as connect, AsyncExitStack() as stack:
+        phones = [await hold(stack, connect, "127.0.0.1", EVENTS) for _ in range(GUESTS_MAX)]
+        assert all(map(is_open, phones))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("flooder", "burst"),
+    [("Ben", http.REQUESTS_BURST), ("nobody", http.STRANGER_REQUESTS_PER_SECOND)],
+)
+async def test_requests_beyond_a_rate_wait_and_delay_no_other_seat(
+    mock_clock: trio.testing.MockClock, flooder: str, burst: int
+) -> None:
+    async with running_server() as connect, AsyncExitStack() as stack:
+        responses = await exchange(connect, by(flooder, GET * (burst - 1) + LAST_GET))
+        assert responses.count(b"HTTP/1.1 200") == burst
+        delayed = await hold(stack, connect, "127.0.0.1", by(flooder, LAST_GET))
+        assert b"200" in await exchange(connect, by("Ann", LAST_GET))
+        assert is_open(delayed)
+        mock_clock.jump(1)
+        assert b"200" in await read_all(delayed)
+
+
+async def test_stall_of_ten_seconds_cuts_no_request(mock_clock: trio.testing.MockClock) -> None:
+    async with running_server() as connect, AsyncExitStack() as stack:
+        stream = await hold(stack, connect, "127.0.0.1", LAST_GET[:9])
+        mock_clock.jump(11)
+        await stream.send_all(LAST_GET[9:])
+        assert b"200" in await read_all(stream)
+
+
+async def test_request_names_the_address_at_which_it_arrived() -> None:
     async with running_server() as connect:
-        responses = await exchange(connect, GET * (http.REQUESTS_BURST * 2) + b"\r\nx\r\n\r\n")
-    assert responses.count(b"HTTP/1.1 200") >= http.REQUESTS_BURST
-    assert b"HTTP/1.1 429" in responses
-    assert b"Retry-After: 1" in responses
+        stream = await connect()
+        port = stream.socket.getpeername()[1]
+        await stream.send_all(LAST_GET.replace(b"/x", b"/where"))
+        assert (await read_all(stream)).endswith(f"\n127.0.0.1:{port}".encode())
 
 
 async def test_client_that_stops_reading_events_is_dropped_without_a_traceback(
@@ -243,7 +310,7 @@ async def test_client_that_stops_reading_events_is_dropped_without_a_traceback(
     (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
     async with listener, await trio.testing.open_stream_to_socket_listener(listener) as client:
         await client.send_all(EVENTS)
-        await HttpServer(stream_events, now_ms=lambda: 0).handle(await listener.accept())
+        await HttpServer(stream_events).handle(await listener.accept())
     assert not caplog.records
 
 

@@ -2,10 +2,13 @@
 
 from collections.abc import Callable
 from pathlib import Path
+from urllib.parse import parse_qs, urlsplit
 
 import pytest
 from playwright.sync_api import Page, Route, expect
 
+from node.storage.keystore import verify_link_signature
+from node.web.guests import pass_digest
 from tests.node.processes import run_checked
 from tests.node.web.apps import App
 from tests.node.web.conftest import ROLLED_BY_ANNA, Party, Visit, play_one_roll
@@ -60,11 +63,12 @@ def test_tampered_block_proof_fails_verification_also_after_a_reload(
     def tamper(route: Route) -> None:
         response = route.fetch()
         reply = response.json()
-        last = int(reply["block"][-1], 16) ^ 1
-        route.fulfill(response=response, json={**reply, "block": f"{reply['block'][:-1]}{last:x}"})
+        for result in reply[:1]:
+            result["proof"] = f"{result['proof'][:-1]}{int(result['proof'][-1], 16) ^ 1:x}"
+        route.fulfill(response=response, json=reply)
 
     phone = seated(visit, party, "Cleo")
-    phone.route("**/api/v1/blocks/*", tamper)
+    phone.route("**/actions*", tamper)
     phone.locator("#bet-field").click()
     expect(phone.locator(".trust")).to_contain_text("Verification failed")
     phone.unroute_all()
@@ -78,15 +82,34 @@ def test_receipt_supported_by_the_block_of_an_earlier_bet_fails_verification(
     visit: Visit, party: Party, blocks_later: int
 ) -> None:
     phone = seated(visit, party, f"Dan {blocks_later}")
-    with phone.expect_response("**/api/v1/blocks/*") as earlier:
+    with phone.expect_response(
+        lambda reply: "/actions" in reply.url and reply.headers["content-length"] != "2"
+    ) as earlier:
         phone.locator("#bet-field").click()
-    proof = earlier.value.json()
-    claimed = proof["height"] + blocks_later
-    phone.route(f"**/api/v1/blocks/{claimed}", lambda route: route.fulfill(json=proof))
-    results = [{"height": claimed, "refused": ""}]
+    results = earlier.value.json()
+    results[0]["height"] += blocks_later
     phone.route("**/actions*", lambda route: route.fulfill(json=results))
     phone.locator("#bet-field").click()
     expect(phone.locator(".trust")).to_contain_text("Verification failed")
+
+
+def test_page_says_that_it_could_not_check_a_bet(visit: Visit, party: Party) -> None:
+    phone = seated(visit, party, "Finn")
+    phone.route("**/actions*", lambda route: route.fulfill(json=[{"height": 1, "refused": ""}]))
+    phone.locator("#bet-field").click()
+    expect(phone.locator("body > .toast")).to_contain_text("Not verified")
+    phone.locator(".trust").click()
+    expect(phone.locator("#sheet")).to_contain_text("did not send the signatures for your move")
+    expect(phone.locator("#sheet")).not_to_contain_text(VERIFIED)
+
+
+def test_page_proves_its_seat_to_the_server(visit: Visit, party: Party) -> None:
+    phone = seated(visit, party, "Gus")
+    with phone.expect_request("**/actions*") as sent:
+        phone.locator("#bet-field").click()
+    url = urlsplit(sent.value.url)
+    proof = bytes.fromhex(parse_qs(url.query)["pass"][0])
+    assert verify_link_signature(proof[:32], pass_digest(url.netloc), proof[32:])
 
 
 def test_roll_of_a_sole_validator_gets_no_check_mark_and_verify_says_why(

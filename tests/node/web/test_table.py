@@ -64,10 +64,10 @@ def test_player_bets_rolls_and_verifies_the_roll(page: Page) -> None:
     expect(page.locator(".stack strong")).to_have_text(f"{before - 10:,}")
     expect(primary).to_contain_text("Roll the dice")
     # The proof of a new roll must arrive with the event stream.
-    page.route("**/api/v1/rolls/*", Route.abort)
+    page.route("**/api/v1/proofs/payout*", Route.abort)
     primary.click()
     expect(dice).to_have_count(rolls + 1)
-    # The page itself has verified the dice and payouts against the signatures.
+    # The page itself has verified the dice and its payout against the signatures.
     expect(dice.last).to_have_attribute("title", ROLLED_BY_ANNA)
     expect(page.locator("#history .verified")).to_have_count(0)  # Anna could have chosen them.
 
@@ -95,13 +95,14 @@ def test_roll_reported_without_its_payouts_fails_verification(page: Page, addres
     script = """async () => {
       const { request } = await import("/lib/api.js");
       const { verifyRoll } = await import("/verify/verify.js");
-      const { chain, view, game, oldest_provable } = await request("GET", "table");
+      const state = await request("GET", "table");
+      const { view, game } = state;
       const roll = view.recent_rolls.findLast(
         ({ payouts }) => payouts.reduce((net, { chips }) => net + chips, 0),
       );
       if (!roll) return null;
       const check = async (payouts) =>
-        (await verifyRoll(chain, { ...roll, game, payouts }, oldest_provable)).isValid;
+        (await verifyRoll(state, { ...roll, game, payouts })).isValid;
       return [await check(roll.payouts), await check([])];
     }"""
     while (verdicts := page.evaluate(script)) is None:
@@ -115,7 +116,8 @@ def test_forged_roll_proof_with_same_dice_fails_verification(page: Page, address
 
     def tamper(route: Route) -> None:
         response = route.fetch()
-        reply = response.json()
+        whole = response.json()
+        (reply,) = whole["proof"]["rolls"]
         dice, proof = tuple(reply["dice"]), bytes.fromhex(reply["proof"])
         last = len(proof) - 1
         candidates = (
@@ -129,12 +131,13 @@ def test_forged_roll_proof_with_same_dice_fails_verification(page: Page, address
             if derive_roll(rules, recompute_seed(candidate), reply["session"], reply["number"])[1]
             == dice
         )
-        route.fulfill(response=response, json={**reply, "proof": forged.hex()})
+        reply["proof"] = forged.hex()
+        route.fulfill(response=response, json=whole)
 
     sit(page)
     play_one_roll(address, page)
     play_one_roll(address, page)
-    page.route("**/api/v1/rolls/*", tamper)
+    page.route("**/api/v1/proofs/payout*", tamper)
     page.reload()  # After a reload the page requests all roll proofs except the latest.
     expect(page.locator(".trust")).to_contain_text("Verification failed")
 

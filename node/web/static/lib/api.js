@@ -2,7 +2,7 @@
 
 import { fromHex } from "../verify/proof.js";
 import { parseReceived } from "./dom.js";
-import { GuestLink } from "./link.js";
+import { GuestLink, seatPass } from "./link.js";
 import { createStateReader } from "./patches.js";
 import { INVITE_CHARS, isOnSite, linkedTable, linkFields } from "./site.js";
 import { localStorage, sessionStorage } from "./storage.js";
@@ -10,12 +10,20 @@ import { localStorage, sessionStorage } from "./storage.js";
 const API = "/api/v1/";
 const IDLE_TIMEOUT_MS = 4_500; // The node sends a heartbeat every 2 s.
 const FIRST_EVENT_TIMEOUT_MS = 5_000;
-const ACTION_TIMEOUT_MS = 25_000; // The node answers within 20 s, with or without a result.
+const GUEST_TIMEOUT_MS = 25_000; // The node answers an action within 20 s, with or without a result.
+const OWNER_TIMEOUT_MS = 90_000; // Some of the owner's requests wait for other computers.
 const RETRY_MS = 1_000;
+const BACKOFF_MAX = 4; // A larger factor would delay a failover beyond 15 s.
 const HOST_CHECK_MS = 3_000; // After a failover, the interval between looks for a better server.
 
-/** Wait before a request is repeated. */
-export const retryDelay = () => new Promise((resolve) => setTimeout(resolve, RETRY_MS));
+/** @param {number} failures */
+const backoff = (failures) => Math.min(2 ** failures, BACKOFF_MAX);
+
+/** Wait before a request is repeated. The delay is random, so that a crowd does not return at once. */
+export const retryDelay = (failures = 0) =>
+  new Promise((resolve) =>
+    setTimeout(resolve, (RETRY_MS * backoff(failures) * (1 + Math.random())) / 2),
+  );
 
 /** @param {Response} response */
 const readJson = async (response) => parseReceived(await response.text());
@@ -90,7 +98,11 @@ const links = new Map();
  */
 function fetchFrom(url, path, options) {
   const sender = /** @type {Window} */ (url ? failoverFrame?.contentWindow : window);
-  if (!isOnSite) return sender.fetch(url + API + path, options);
+  if (!isOnSite) {
+    const pass = seatPass(new URL(url || location.href).host);
+    const query = pass && `${path.includes("?") ? "&" : "?"}pass=${pass}`;
+    return sender.fetch(url + API + path + query, options);
+  }
   const table = /** @type {LinkedTable} */ (linkedTable);
   if (!links.has(url))
     links.set(url, new GuestLink({ ...table, node: fromHex(url || table.node) }));
@@ -133,20 +145,23 @@ const otherNodes = ({ players, member_keys: keys, offline }) =>
 /** Replace the failover frame. The old one stays until the new one has loaded. */
 async function loadFailoverFrame() {
   const listed = fallbacks;
-  while (listed === fallbacks) {
+  for (let failures = 0; listed === fallbacks; failures++) {
     const frame = document.createElement("iframe");
     frame.hidden = true;
     frame.src = `${API}failover-frame`;
     document.body.append(frame);
-    await new Promise((resolve) => (frame.onload = resolve));
+    const hasLoaded = await new Promise((resolve) => {
+      frame.onload = resolve;
+      setTimeout(resolve, GUEST_TIMEOUT_MS);
+    });
     // An error page also fires the event, but its document is not accessible.
-    if (frame.contentDocument && listed === fallbacks) {
+    if (hasLoaded && frame.contentDocument && listed === fallbacks) {
       failoverFrame?.remove();
       failoverFrame = frame;
       return;
     }
     frame.remove();
-    await retryDelay();
+    await retryDelay(failures);
   }
 }
 
@@ -222,8 +237,21 @@ function withKnownServers(state) {
  */
 function apiFetch(path, options) {
   /** @type {RequestInit} */
-  const defaults = { headers: AUTH_HEADERS, signal: server.requests.signal, redirect: "error" };
-  return fetchFrom(server.url, path, { ...defaults, ...options });
+  const defaults = { headers: AUTH_HEADERS, redirect: "error" };
+  return fetchFrom(server.url, path, {
+    ...defaults,
+    ...options,
+    signal: options?.signal ?? timeoutSignal(),
+  });
+}
+
+/** Return a signal that aborts a request when it takes too long, or the page switches servers. */
+function timeoutSignal() {
+  const attempt = new AbortController();
+  const { signal } = attempt;
+  server.requests.signal.addEventListener("abort", () => attempt.abort(), { signal });
+  watchdog(attempt)(isOwner ? OWNER_TIMEOUT_MS : GUEST_TIMEOUT_MS);
+  return signal;
 }
 
 /**
@@ -233,20 +261,6 @@ function apiFetch(path, options) {
  */
 const AUTH_HEADERS = isOwner ? { Authorization: `Bearer ${secret}` } : {};
 const STREAM_HEADERS = { ...AUTH_HEADERS, Accept: "text/event-stream" };
-
-/**
- * Proofs of the latest roll and its block from the event stream, by path.
- *
- * @type {Record<string, Decoded>}
- */
-let pushedReplies = {};
-
-/** @param {Api<"BlockReply">} proof */
-function storePushedProof(proof) {
-  pushedReplies = { [`blocks/${proof.height}`]: proof };
-  for (const roll of proof.rolls ?? [])
-    pushedReplies[`rolls/${roll.number}?session=${roll.session}`] = roll;
-}
 
 /**
  * Send an API request. Resolves to the JSON reply or to {error}; a network error gives "".
@@ -259,7 +273,6 @@ function storePushedProof(proof) {
  * @returns {Promise<OrFailure<Reply<M, Path>>>}
  */
 export async function request(method, path, body) {
-  if (path in pushedReplies) return pushedReplies[path];
   try {
     const data = body instanceof Uint8Array ? /** @type {Bytes} */ (body) : JSON.stringify(body);
     return await readJson(await apiFetch(path, { method, body: data }));
@@ -310,20 +323,15 @@ export const isAbandoned = (source) => source.url !== "" && source !== server;
  *   [reply or null if abandoned, whether the first attempt produced it].
  */
 export async function postSigned(path, body, source) {
-  for (let isFirstAttempt = true; ; isFirstAttempt = false) {
+  for (let failures = 0; ; failures++) {
     if (isAbandoned(source)) return [null, false];
-    // A connection can die unnoticed, and every later tap would wait behind this one.
-    const attempt = new AbortController();
-    const { signal } = attempt;
-    server.requests.signal.addEventListener("abort", () => attempt.abort(), { signal });
-    watchdog(attempt)(ACTION_TIMEOUT_MS);
     try {
-      const response = await apiFetch(path, { method: "POST", body, signal });
-      if (![429, 503].includes(response.status)) return [await readJson(response), isFirstAttempt];
+      const response = await apiFetch(path, { method: "POST", body });
+      if (![429, 503].includes(response.status)) return [await readJson(response), !failures];
     } catch {
       // Retry below, possibly at another server.
     }
-    await retryDelay();
+    await retryDelay(failures);
   }
 }
 
@@ -391,6 +399,7 @@ export async function subscribe(identity, onState, onDisconnect, onReplaced) {
   let chain = "";
   let isReplaced = false;
   let isStalled = false;
+  let failures = 0; // How often all servers have failed since the last state.
   // Every tab gets one state. The owner's tab shows join requests in its title while it is hidden.
   const isInactive = () => chain && (isReplaced || (document.hidden && !(isOwner && hasClaim)));
   const disconnectIfInactive = () => isInactive() && controller.abort();
@@ -427,7 +436,8 @@ export async function subscribe(identity, onState, onDisconnect, onReplaced) {
     const abortAfter = watchdog(controller);
     wake = () => abortAfter(RETRY_MS);
     try {
-      abortAfter(FIRST_EVENT_TIMEOUT_MS);
+      // Giving up on the only server would just add to its load.
+      abortAfter(FIRST_EVENT_TIMEOUT_MS * (fallbacks.length ? 1 : backoff(failures)));
       const options = { headers: STREAM_HEADERS, signal: controller.signal };
       const response = await apiFetch(`table?as=${identity}`, options);
       if (!response.ok) throw new Error((await readJson(response)).error);
@@ -441,12 +451,10 @@ export async function subscribe(identity, onState, onDisconnect, onReplaced) {
         // A fallback's address may belong to a different group by now.
         if (source !== server || (hasFailedOver() && state.group !== group)) throw new Error("");
         if (state.node_error && fallbacks.length) throw new Error(state.node_error);
-        if (state.chain !== chain) pushedReplies = {};
         ({ chain, group } = state);
         [hasState, isStalled] = [true, state.view.quorum_shortfall > 0];
         onData();
         updateFallbacks(state);
-        if (state.proof) storePushedProof(state.proof);
         onState({ ...(hasFailedOver() ? withKnownServers(state) : state), server });
         disconnectIfInactive();
       });
@@ -456,9 +464,10 @@ export async function subscribe(identity, onState, onDisconnect, onReplaced) {
     }
     controller.abort();
     if (isInactive() || source !== server || (!hasState && !tryNextServer())) continue;
+    failures = hasState ? 0 : failures + 1;
     await new Promise((resolve) => {
       wake = resolve;
-      setTimeout(resolve, RETRY_MS);
+      retryDelay(failures).then(resolve);
     });
   }
 }
@@ -478,14 +487,14 @@ let lastApp = null;
  *   the owner has failed, that is the last one with `isOffline`.
  */
 export async function watchApp(onApp) {
-  for (;;) {
+  for (let failures = 0; ; failures++) {
     const stream = new AbortController();
     let isDone = false;
     const abortAfter = watchdog(stream);
     const onData = () => abortAfter(IDLE_TIMEOUT_MS);
     /** @param {App} app */
     const onState = (app) => {
-      lastApp = app;
+      [lastApp, failures] = [app, 0];
       isDone = app.stage === "table" && !app.has_home;
       if (isDone || document.hidden) stream.abort();
       onApp(app);
@@ -493,7 +502,7 @@ export async function watchApp(onApp) {
     const { signal } = stream;
     document.addEventListener("visibilitychange", () => stream.abort(), { signal });
     try {
-      onData();
+      abortAfter(IDLE_TIMEOUT_MS * backoff(failures));
       const response = await fetchFrom("", "app", { headers: STREAM_HEADERS, signal });
       // The table screen explains why a request is refused.
       if (response.status === 401 || response.status === 404) onState(BARE_TABLE);
@@ -509,7 +518,7 @@ export async function watchApp(onApp) {
     if (isDone) return;
     if (lastApp && (isOwner || lastApp.lobby) && !document.hidden)
       onApp({ ...lastApp, isOffline: true });
-    do await retryDelay();
+    do await retryDelay(failures);
     while (document.hidden);
   }
 }

@@ -87,11 +87,11 @@ export function usePlace(place) {
  * @param {(message: string) => void} onError Called with the node's message, or "", before each retry.
  */
 export async function loadSeat(onError) {
-  for (;;) {
+  for (let failures = 0; ; failures++) {
     const reply = await requestTable();
     if (reply.group) return usePlace(reply);
     onError(reply.error ?? "");
-    await retryDelay();
+    await retryDelay(failures);
   }
 }
 

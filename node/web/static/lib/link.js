@@ -60,6 +60,24 @@ let seatSeed = null;
  */
 export function useSeatKey(seed) {
   seatSeed = seed;
+  seatPasses.clear();
+}
+
+/** @type {Map<string, string>} By server. Signing is slow on a phone. */
+const seatPasses = new Map();
+
+/**
+ * Return the guest's pass for the server at `host:port` (docs/api.md), or "" without a key.
+ *
+ * @param {string} address
+ */
+export function seatPass(address) {
+  if (!seatPasses.has(address))
+    seatPasses.set(
+      address,
+      toHex(proveSeat(digest("seat-pass", new TextEncoder().encode(address)))),
+    );
+  return seatPasses.get(address);
 }
 
 /** @param {Bytes} hash */

@@ -3,7 +3,7 @@
 import { verifyResults } from "../screens/table/checks.js";
 import { TEXT } from "../screens/table/texts.js";
 import { betKey } from "../verify/bets.js";
-import { isOwner, request } from "./api.js";
+import { isOwner, request, retryDelay } from "./api.js";
 import { toast } from "./dialog.js";
 import * as guest from "./guest.js";
 import { game } from "./store.js";
@@ -144,7 +144,14 @@ async function flushOutbox() {
 async function submitAsOwner(operations) {
   const key = crypto.getRandomValues(new BigUint64Array(1))[0];
   const reply = await request("POST", `operations?key=${key}`, operations);
-  return { reply, askAgain: () => request("GET", `operations/${key}`) };
+  const askAgain = async () => {
+    // A table without a quorum can take longer than a request may.
+    for (; ; await retryDelay()) {
+      const results = await request("GET", `operations/${key}`);
+      if (results.error !== "" || game.connectionError) return results;
+    }
+  };
+  return { reply, askAgain };
 }
 
 /**
@@ -166,7 +173,7 @@ async function answer(batch, chain, { reply: first, askAgain, envelope }) {
     resolve(refusal ? 0 : Math.max(0, ...results.map((result) => result.height)));
   }
   const operations = batch.flatMap((entry) => entry.operations);
-  // One at a time, or slow proofs would use up the browser's connections and block the next bet.
+  // One at a time, so that the proof of the seat is requested only once.
   if (envelope && Array.isArray(reply))
     resultChecks = resultChecks.finally(() => verifyResults(chain, envelope, operations, reply));
 }

@@ -12,6 +12,7 @@ const VOTE = 1;
 const FINALIZE = 3;
 const [SEAL, TAIL] = [1, 2];
 const ACTION_TAG = 0x61; // "a"
+const ENVELOPE_PAYLOAD = [16, -66]; // Between the headers and the signature (PROTOCOL 3).
 const PROTOCOL = new TextEncoder().encode("bitcraps/1");
 
 /** @param {Bytes} a @param {Bytes} b */
@@ -47,20 +48,6 @@ function merkleRoot([count, index, content, path]) {
   }
   ensure(!siblings.length, "Merkle path is too long");
   return digest("merkle/root", [...uint64Bytes(count), ...node]);
-}
-
-/**
- * Return the Merkle root of a tree whose leaves have these digests. There must be at least one.
- *
- * @param {Bytes[]} digests
- */
-function rootOfDigests(digests) {
-  let layer = digests;
-  while (layer.length > 1)
-    layer = layer.flatMap((left, i, all) =>
-      i % 2 ? [] : [all[i + 1] ? digest("merkle/node", [...left, ...all[i + 1]]) : left],
-    );
-  return digest("merkle/root", [...uint64Bytes(digests.length), ...layer[0]]);
 }
 
 /**
@@ -160,14 +147,15 @@ function verifyCertificate(validators, certificate, view, hash) {
 }
 
 /**
- * Verify a `final-header` against its epoch's validators, and return its height and two roots.
+ * Verify a `final-header` against its epoch's validators, and return its height and roots.
  *
  * The other header fields need no validation, because a quorum has signed the header.
  *
  * @param {Validators} validators
- * @param {[Bytes, Bytes[], Bytes]} proof
+ * @param {Bytes} finality
  */
-function verifyFinality(validators, [first, path, certificate]) {
+function verifyFinality(validators, finality) {
+  const [first, path, certificate] = decode(finality);
   let hash = digest("block", first);
   for (const data of path) {
     // A tail block has the hash of its seal in place of a receipts root.
@@ -184,57 +172,108 @@ function verifyFinality(validators, [first, path, certificate]) {
     hash,
   );
   const header = decode(first);
-  return { height: header[4], body: header[10], receipts: header[12] };
+  return { height: header[4], body: header[10], state: header[11], receipts: header[12] };
 }
 
-const [RECEIPT_FIELDS, ROLL_FIELDS] = [5, 15];
+const [RECEIPT_FIELDS, SUMMARY_FIELDS] = [5, 4];
+const [MEMBERS, ACCOUNTS] = [1, 2]; // Among the inputs of the state root.
+const [HISTORY_FIELD, HISTORY_ENTRIES, ENTRY_BYTES] = [7, 16, 32]; // Of an account.
+const DIGEST_BYTES = 32;
 
 /**
- * Verify a final block and return its results.
+ * Verify that a leaf is under a root, and return its decoded content.
  *
- * @param {Validators} validators The validator set of the block's epoch.
- * @param {Decoded[]} block [finality proof, proofs of all leaves under the block's receipts root, the
- *   digests of all leaves of its body].
- * @param {number} expectedHeight The height of the block that was requested.
- * @returns The object {height, rolls, actions}. Each roll has its dice, its seed and each player's
- *   net win in `chips`. `actions` has the receipt codes of each action, by its `actionId`.
+ * @param {Decoded} leaf
+ * @param {Bytes} root
  */
-export function readBlock(validators, [proof, leaves, digests], expectedHeight) {
-  const { height, body, receipts } = verifyFinality(validators, proof);
-  ensure(height === expectedHeight, `proof is for block ${height}, not ${expectedHeight}`);
-  /** @param {number[]} leaf @param {number} i */
-  const isInPlace = ([count, index], i) => count === leaves.length && index === i;
-  ensure(leaves.every(isInPlace), "a leaf is missing or out of order");
-  /** @param {unknown} item */
-  const isDigest = (item) => item instanceof Uint8Array && item.length === body.length;
-  ensure(digests.every(isDigest) && bytesEqual(rootOfDigests(digests), body), "wrong body");
-  /** @type {[SettledRoll[], number[][]]} */
-  const [rolls, codes] = [[], []];
+function readLeaf(leaf, root) {
+  ensure(bytesEqual(merkleRoot(leaf), root), "leaf is not under its root");
+  return decode(leaf[2]);
+}
+
+/** @param {Bytes[]} roots @param {Bytes} state */
+function verifyStateRoots(roots, state) {
+  const areDigests = roots.every(
+    (root) => root instanceof Uint8Array && root.length === DIGEST_BYTES,
+  );
+  const joined = roots.flatMap((root) => [...root]);
+  ensure(areDigests && bytesEqual(digest("state", joined), state), "wrong state roots");
+}
+
+/**
+ * Verify that a `page-member-proof` shows this identity key, in hexadecimal, in this slot.
+ *
+ * @param {Validators} validators Those of the proof's epoch, as for the functions below.
+ * @param {Decoded[]} proof
+ * @param {{slot: number, identity: string}} seat
+ */
+export function verifyMember(validators, [finality, roots, leaf], { slot, identity }) {
+  verifyStateRoots(roots, verifyFinality(validators, finality).state);
+  const [key] = readLeaf(leaf, roots[MEMBERS]);
+  ensure(leaf[1] === slot && toHex(key) === identity, "the seat belongs to another key");
+}
+
+/**
+ * Verify a `page-action-proof`, and return the receipt code of each of the action's operations.
+ *
+ * @param {Validators} validators
+ * @param {Decoded[]} proof
+ * @param {{slot: number, height: number, envelope: Bytes}} action `slot` must be the signer's.
+ */
+export function readAction(validators, [finality, count, index, path, leaves], action) {
+  const { height, body, receipts } = verifyFinality(validators, finality);
+  ensure(height === action.height, `proof is for block ${height}, not ${action.height}`);
+  const content = Uint8Array.of(ACTION_TAG, ...action.envelope);
+  ensure(bytesEqual(merkleRoot([count, index, content, path]), body), "action is not in the block");
+  const [seq] = decode(decode(action.envelope.slice(...ENVELOPE_PAYLOAD)));
+  /** @type {number[]} */
+  const codes = [];
   for (const leaf of leaves) {
-    ensure(bytesEqual(merkleRoot(leaf), receipts), "leaf is not under the receipts root");
-    const values = decode(leaf[2]);
-    if (typeof values[0] !== "number") continue; // This leaf lists the next validators.
-    if (values.length === RECEIPT_FIELDS) {
-      if (values[3] === 0) codes.push([]); // Otherwise the leaf continues a long action.
-      codes[codes.length - 1].push(...values[4].map((/** @type {number[]} */ [code]) => code));
-    } else if (values.length === ROLL_FIELDS) {
-      /** @type {SettledRoll["chips"]} */
-      const chips = {};
-      for (const [player, , , lost, profit, vig, rake] of values[10])
-        chips[player] = (chips[player] ?? 0) + profit - rake - lost - vig;
-      const seed = toHex(values[13]);
-      rolls.push({ serial: values[1], number: values[2], dice: values[4], chips, seed });
-    }
+    const values = readLeaf(leaf, receipts);
+    const isOwn =
+      values.length === RECEIPT_FIELDS && values[0] === action.slot && values[1] === seq;
+    ensure(isOwn && values[3] === codes.length, "receipt belongs to another operation");
+    codes.push(...values[4].map((/** @type {number[]} */ [code]) => code));
   }
-  // The actions are the body's last leaves, and the receipts are in their order.
-  /** @type {string[]} */
-  const ids = digests.slice(digests.length - codes.length).map(toHex);
-  return { height, rolls, actions: Object.fromEntries(ids.map((id, i) => [id, codes[i]])) };
+  return codes;
 }
 
 /**
- * Return the digest, in hexadecimal, of the leaf that a signed action has in a block's body.
+ * Verify the leaf of an account, and return [serial, number, won, lost] of its recent rolls.
  *
- * @param {Bytes} envelope
+ * @param {Decoded} leaf
+ * @param {Bytes} root
+ * @param {number} slot
  */
-export const actionId = (envelope) => toHex(digest("merkle/leaf", [ACTION_TAG, ...envelope]));
+function readHistory(leaf, root, slot) {
+  const history = new DataView(readLeaf(leaf, root)[HISTORY_FIELD].buffer);
+  if (slot >= leaf[0]) return []; // The player joined later.
+  ensure(leaf[1] === slot, "account belongs to another player");
+  return Array.from({ length: history.byteLength / ENTRY_BYTES }, (_, entry) =>
+    [0, 8, 16, 24].map((offset) => Number(history.getBigUint64(entry * ENTRY_BYTES + offset))),
+  );
+}
+
+/**
+ * Verify a `page-rolls-proof`, and return its rolls with one player's net win on each.
+ *
+ * @param {Validators} validators
+ * @param {Decoded[]} proof
+ * @param {{slot: number, account: Bytes}} player A negative slot needs no account, and wins 0.
+ * @returns {SettledRoll[]}
+ */
+export function readRolls(validators, [finality, roots, leaves], { slot, account }) {
+  const { state, receipts } = verifyFinality(validators, finality);
+  verifyStateRoots(roots, state);
+  const history = slot < 0 ? [] : readHistory(decode(account), roots[ACCOUNTS], slot);
+  // Only rolls of other sessions in the same block can have pushed a roll out of the history.
+  const isComplete = new Set(history.map(([serial]) => serial)).size < HISTORY_ENTRIES;
+  return leaves.map((/** @type {Decoded} */ leaf) => {
+    const values = readLeaf(leaf, receipts);
+    const [serial, number, dice, seed] = values;
+    ensure(values.length === SUMMARY_FIELDS && Array.isArray(dice), "leaf is not a roll summary");
+    const entry = history.find((played) => played[0] === serial && played[1] === number);
+    const chips = entry ? entry[2] - entry[3] : isComplete ? 0 : null;
+    return { serial, number, dice, seed: toHex(seed), chips };
+  });
+}

@@ -1,38 +1,67 @@
 /** @file Worker that verifies final blocks. Signature checks are too slow for the UI thread. */
 
 import { decode } from "./cbor.js";
-import { genesisValidators, nextValidators, readBlock } from "./finality.js";
+import {
+  genesisValidators,
+  nextValidators,
+  readAction,
+  readRolls,
+  verifyMember,
+} from "./finality.js";
 import { fromHex, toHex } from "./proof.js";
 
 /** @type {Validators[]} The verified validator set of each epoch of one table. */
 let epochs = [];
+let provenSeat = ""; // The slot and key that a proof has shown to belong together at that table.
 
 /**
- * Verify a `BlockReply`. The root of trust is `chain`, the table id: the descriptor's hash.
+ * Return [the validators of its epoch if they are known, its fields] for a proof in hexadecimal.
  *
- * @param {string} chain
- * @param {number} height
- * @param {Api<"BlockReply">} reply
- * @returns {VerifiedBlock}
+ * @param {string} text
+ * @returns {[Validators | undefined, Decoded[]]}
  */
-function verifyBlock(chain, height, { descriptor, epoch_steps: steps, block }) {
+function open(text) {
+  const proof = decode(fromHex(text));
+  return [epochs[decode(decode(proof[0])[0])[2]], proof];
+}
+
+/**
+ * Verify a claim. The root of trust is `chain`, the table id: the descriptor's hash.
+ *
+ * @param {Viewer} viewer
+ * @param {Claim} claim
+ * @param {Partial<Api<"SeatProof">>} seatProof
+ * @returns {Verdict}
+ */
+function check({ chain, descriptor, slot, identity }, claim, { epoch_steps: steps = [], member }) {
   if (!epochs.length || toHex(epochs[0].table) !== chain) {
     const genesis = genesisValidators(fromHex(descriptor));
     if (toHex(genesis.table) !== chain) throw new Error("the descriptor belongs to another table");
-    epochs = [genesis];
+    [epochs, provenSeat] = [[genesis], ""];
   }
   while (epochs.length <= steps.length)
     epochs.push(nextValidators(epochs[epochs.length - 1], fromHex(steps[epochs.length - 1])));
-  const proof = decode(fromHex(block));
-  const validators = epochs[decode(proof[0][0])[2]];
-  const { epoch, names } = epochs[epochs.length - 1];
+  if ("epoch" in claim) {
+    const { epoch, names } = epochs[epochs.length - 1];
+    return { newestSet: { epoch, names }, needsSeatProof: epoch < claim.epoch };
+  }
+  if (!Number.isInteger(slot)) throw new Error("the slot is not an integer");
+  if (identity && slot >= 0 && provenSeat !== `${slot} ${identity}`) {
+    const [signers, proof] = member ? open(member) : [];
+    if (!signers || !proof) return { needsSeatProof: true };
+    verifyMember(signers, proof, { slot, identity });
+    provenSeat = `${slot} ${identity}`;
+  }
+  const [validators, proof] = open(claim.proof);
+  if (!validators) return { needsSeatProof: true };
+  if ("envelope" in claim) return { codes: readAction(validators, proof, { ...claim, slot }) };
   const house = validators.keys.length === 1 ? validators.names[0] : null;
-  return { ...readBlock(validators, proof, height), house, newestSet: { epoch, names } };
+  return { rolls: readRolls(validators, proof, { slot, account: fromHex(claim.account) }), house };
 }
 
-self.onmessage = ({ data: [id, chain, height, reply] }) => {
+self.onmessage = ({ data: [id, viewer, claim, seatProof] }) => {
   try {
-    postMessage([id, verifyBlock(chain, height, reply)]);
+    postMessage([id, check(viewer, claim, seatProof)]);
   } catch (/** @type {Decoded} */ error) {
     postMessage([id, { invalid: error.message }]);
   }

@@ -10,7 +10,7 @@ import { isOnSite } from "../../lib/site.js";
 import { game } from "../../lib/store.js";
 import { receipt } from "../table/betting.js";
 import { bigScreenButton, clockLine } from "../table/big_screen.js";
-import { verifiedOperations } from "../table/checks.js";
+import { operationValidity } from "../table/checks.js";
 import { wideScreen } from "../table/felt.js";
 import { fairnessSection } from "../table/history.js";
 import { describeBet } from "../table/next_step.js";
@@ -97,7 +97,9 @@ function trustSheet() {
     receipt && [
       h("h3", TEXT.trust.receiptTitle),
       h("p", fill(TEXT.trust.receipt, { ...receipt, bet: describeBet(game, receipt.name)[0] })),
-      verifiedOperations.has(receipt.operation) && h("p", TEXT.trust.receiptVerified),
+      operationValidity.get(receipt.operation) && h("p", TEXT.trust.receiptVerified),
+      operationValidity.get(receipt.operation) === null &&
+        h("p.warning", fill(TEXT.trust.receiptUnchecked, origin)),
     ],
   ];
 }

@@ -3,12 +3,13 @@
 import { isOwner } from "../../lib/api.js";
 import { refreshSheet, toast } from "../../lib/dialog.js";
 import { redraw } from "../../lib/dom.js";
+import { fill } from "../../lib/format.js";
 import { localStorage } from "../../lib/storage.js";
 import { game } from "../../lib/store.js";
 import { withVerifiedBets } from "../../verify/bets.js";
 import { genesisValidators } from "../../verify/finality.js";
 import { fromHex, toHex } from "../../verify/proof.js";
-import { verifyAccepted, verifyBlock, verifyRoll } from "../../verify/verify.js";
+import { verifyAccepted, verifyClaim, verifyRoll } from "../../verify/verify.js";
 import { outcomeOf } from "./calls.js";
 import { HISTORY_ROLLS, rollKey } from "./history.js";
 import { buildGame } from "./model.js";
@@ -22,6 +23,7 @@ let isVerifying = false;
 /** @type {Timer} Draws a new check mark if no state update does so first. */
 let verifiedRedrawTimer;
 const VERIFIED_REDRAW_MS = 150;
+const UNCHECKED = { isValid: null, house: null };
 
 /**
  * The guest's table, verified from the table id.
@@ -29,7 +31,7 @@ const VERIFIED_REDRAW_MS = 150;
  * @type {?GuestTable}
  */
 let table = null;
-let requestedHeight = 0; // The last block that was requested to prove the validators.
+let requestedHeight = 0; // The table's height when the validators' proof was last requested.
 
 /**
  * Return the game model for a node's state. The owner's node has verified everything itself. For a
@@ -56,15 +58,15 @@ export function checkedGame(state) {
 }
 
 /**
- * Follow the changes of validators, which come with the proof of any block.
+ * Follow the changes of validators.
  *
  * @param {GuestTable} verified
  * @param {PageState} state
  */
-async function verifyValidators(verified, { view: { height }, oldest_provable: oldest }) {
-  if (height < oldest || height === requestedHeight) return;
-  requestedHeight = height;
-  const { newestSet } = await verifyBlock(verified.chain, height);
+async function verifyValidators(verified, state) {
+  if (state.view.height === requestedHeight) return;
+  requestedHeight = state.view.height;
+  const { newestSet } = await verifyClaim(state, { epoch: state.view.epoch });
   if (!newestSet || verified !== table) return;
   game.validatorSet = verified.validatorSet = newestSet;
   redraw();
@@ -122,9 +124,11 @@ export async function verifyRecentRolls() {
   for (let roll = nextUnverified(); roll; roll = nextUnverified()) {
     const results = rollValidity; // The map may be replaced during the await.
     const { chain } = game;
-    const { isValid, house } = await verifyRoll(chain, roll, game.oldest_provable);
+    const key = rollKey(roll);
+    // A malformed proof must not stop the checks of later rolls.
+    const { isValid, house } = await verifyRoll(game, roll).catch(() => UNCHECKED);
     if (chain !== game.chain) continue; // The proof may be from the next game.
-    results.set(rollKey(roll), isValid && (typeof house === "string" ? { house } : true));
+    results.set(key, isValid && (typeof house === "string" ? { house } : true));
     if (isValid === false) reportVerificationFailure();
     clearTimeout(verifiedRedrawTimer);
     verifiedRedrawTimer = setTimeout(redraw, VERIFIED_REDRAW_MS);
@@ -140,11 +144,11 @@ function reportVerificationFailure() {
 }
 
 /**
- * The guest's named operations that a verified block has accepted.
+ * For the guest's named operations, whether a verified block has accepted them; null without proof.
  *
- * @type {WeakSet<Operation>}
+ * @type {WeakMap<Operation, ?boolean>}
  */
-export const verifiedOperations = new WeakSet();
+export const operationValidity = new WeakMap();
 
 /**
  * Verify that a block has accepted the operations of a guest's action that the node says it has.
@@ -156,11 +160,12 @@ export const verifiedOperations = new WeakSet();
  */
 export async function verifyResults(chain, envelope, operations, results) {
   const positions = [...operations.keys()].filter((position) => !results[position]?.refused);
-  if (!positions.length) return;
-  const isAccepted = await verifyAccepted(chain, results[0]?.height, envelope, positions);
+  if (!positions.length || chain !== game.chain) return;
+  const isAccepted = await verifyAccepted(game, results[0] ?? {}, envelope, positions);
   if (chain !== game.chain) return;
   if (isAccepted === false) reportVerificationFailure();
-  if (isAccepted) for (const position of positions) verifiedOperations.add(operations[position]);
+  if (isAccepted === null) toast(fill(TEXT.trust.receiptUnchecked, { name: game.host }));
+  for (const position of positions) operationValidity.set(operations[position], isAccepted);
   refreshSheet();
 }
 

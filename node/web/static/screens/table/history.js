@@ -33,7 +33,19 @@ const rolledBy = (name) => fill(name ? TEXT.rolledBy : TEXT.rolledByOne, { name 
  * @param {Partial<Roll>} [roll]
  */
 export const rollKey = ({ serial, number, dice, payouts } = {}) =>
-  JSON.stringify([serial, number, dice, payouts]);
+  JSON.stringify([serial, number, dice, payouts, game?.view.me]);
+
+/**
+ * Return what the page has checked about a roll, or that it could not check.
+ *
+ * @param {Game} game
+ * @param {Validity} [validity]
+ */
+function checkText(game, validity) {
+  if (validity === null) return fill(TEXT.notVerified, { name: game.host });
+  if (validity === true) return game.view.me < 0 ? TEXT.verifiedDice : TEXT.verified;
+  return validity && rolledBy(validity.house);
+}
 
 /**
  * Draw the strip of recent rolls.
@@ -45,9 +57,10 @@ export function drawHistory(game) {
   const rollItem = (roll) => {
     const { number, dice, outcome } = roll;
     const validity = game.rollValidity.get(rollKey(roll));
+    const mark = validity === true ? " verified" : validity === null ? " unchecked" : "";
     const attributes = {
-      class: validity === true ? `${outcome} verified` : outcome,
-      title: validity && (validity === true ? TEXT.verified : rolledBy(validity.house)),
+      class: outcome + mark,
+      title: checkText(game, validity),
       onclick: !isBigScreen && (() => selectRoll(number)),
     };
     if (isBigScreen) return h("li", attributes, smallDice(dice), total(dice));
@@ -158,13 +171,12 @@ export function fairnessSection(game, number, refresh) {
     entry.message = TEXT.fairness.verifying;
     refresh();
     /** @type {Partial<Awaited<ReturnType<typeof verifyRoll>>>} */
-    const { error, proof, isValid, house } = roll
-      ? await verifyRoll(game.chain, roll, game.oldest_provable)
-      : entry;
-    if (error !== undefined) entry.message = error || TEXT.blocked.disconnected;
-    else if (proof && dice) {
+    const { isValid, house, secrets } = roll ? await verifyRoll(game, roll) : {};
+    const { proof } = entry;
+    if (proof && dice) {
       const recomputed = diceFromProof(proof, { serial, number, dice, game: gameName });
-      const matches = isValid !== false && String(recomputed) === String(dice);
+      const isListed = String(secrets ?? proof) === String(proof);
+      const matches = isValid !== false && isListed && String(recomputed) === String(dice);
       const valid = typeof house === "string" ? "validAlone" : "valid";
       const result = matches ? (isValid ? valid : "unsigned") : "invalid";
       entry.message = fill(TEXT.fairness[result], { dice: formatList(dice) });
@@ -216,8 +228,8 @@ function payoutSection(game, number) {
   return [
     fill(TEXT.rollSheet.title, values),
     players.length ? h("ul.payouts", players.map(playerItem)) : h("p", noDecision),
-    validity && h("p", `${validity === true ? `✓ ${TEXT.verified}` : rolledBy(validity.house)}.`),
-    validity === null && h("p.warning", fill(TEXT.notVerified, { name: game.host })),
+    validity && h("p", `${validity === true ? "✓ " : ""}${checkText(game, validity)}.`),
+    validity === null && h("p.warning", checkText(game, validity)),
     wins && [h("h3", TEXT.crowd.topWins), h("p", wins)],
   ];
 }

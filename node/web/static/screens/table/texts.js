@@ -132,7 +132,8 @@ export const TEXT = {
   noPoint: "Come-out",
   history: "Recent rolls",
   notVerified: "Not verified: {name}’s computer did not send the signatures for this roll.",
-  verified: "Verified on this device: the table signed these dice and payouts",
+  verified: "Verified on this device: the table signed these dice and your result",
+  verifiedDice: "Verified on this device: the table signed these dice",
   rolledBy: "Rolled by {name}’s computer",
   rolledByOne: "Rolled by one computer",
   moreBets: ["More bets", "Hardways", "Buy, lay, hops, Fire Bet"],
@@ -309,6 +310,7 @@ export const TEXT = {
     wrongRules: "That computer sent rules that are not this table’s. Tell the other players.",
     receiptTitle: "Receipt for your last bet",
     receipt: "{n} on {bet}, placed before roll {roll}.",
+    receiptUnchecked: "Not verified: {name}’s computer did not send the signatures for your move.",
     receiptVerified: "✓ Verified on this device: the table signed it.",
   },
   fairness: {
