@@ -257,7 +257,9 @@ class CheatDriver:
                 if not replica.is_validator:
                     operations.append(SetVote(1))
                 elif newcomer < scenario.player_count:
-                    operations.append(cluster.approval_of(newcomer, host))
+                    admit = cluster.approval_of(newcomer, host)
+                    # One validator must not be able to give a phone more than the buy-in.
+                    operations += (replace(admit, stack=admit.stack + 1 + host), admit)
             self._use(cheat, host)
             cluster.submit(host, *operations, shared)
 

@@ -761,7 +761,9 @@ class AccountingChecker:
         identity, nickname, is_guest = self._applicants[request_id]
         if hashlib.sha256(identity).digest()[:8] in self._params.barred:
             raise InvariantViolationError(f"validity: player {player} approved a barred key")
-        if not self.lifecycle.admits(player, request_id, stack, is_guest=bool(is_guest)):
+        is_agreed = self.lifecycle.admits(player, request_id, stack, is_guest=bool(is_guest))
+        needs_one = is_guest and stack == self._params.buy_in and self._params.join_rule == 2
+        if not (is_agreed or needs_one):
             return
         if is_guest:
             self.guests.append(len(self.identities))

@@ -1198,7 +1198,7 @@ def _validate_table(scenario: Scenario) -> Iterator[tuple[str, str]]:
     if max(guests, default=0) >= scenario.table_size:
         yield "$.table.guests", _describe_missing_node(max(guests), scenario.table_size)
     if guests and (newcomers or scenario.workload.kind != "play" or not params.join_rule):
-        yield "$.table.guests", "guests need workload play, join_rule=1, and no newcomers"
+        yield "$.table.guests", "guests need workload play, late arrivals, and no newcomers"
     if guests and scenario.relays.only:
         yield "$.table.guests", "a relay-only node opens no port for phones"
     if scenario.table.lobby and not scenario.relays.count and {*scenario.link.nat[:1]} - {"none"}:
@@ -1210,7 +1210,7 @@ def _validate_table(scenario: Scenario) -> Iterator[tuple[str, str]]:
         if scenario.tier != "node":
             yield path, "a lobby and buttons need tier node"
         if scenario.workload.sessions > 1 or not params.join_rule:
-            yield path, "a lobby and buttons need one session, and join_rule=1"
+            yield path, "a lobby and buttons need one session, and late arrivals"
 
 
 def _validate_players(scenario: Scenario) -> Iterator[tuple[str, str]]:

@@ -72,13 +72,13 @@ class NodePages:
         await self.guests.wait_for(bool)
         return self.require_guests()
 
-    async def invite_guests(self, seats: int) -> str:
-        """Admit up to `seats` browser-only guests, and return the URL at which they join.
+    async def invite_guests(self) -> str:
+        """Admit browser-only guests, and return the URL at which they join.
 
         Raises `OperatorError` if the node is not at a table, or the guest server cannot start.
         """
         await self.feed.node.at_table()
-        await (await self.wait_for_guests()).open(seats)
+        await (await self.wait_for_guests()).open()
         return self.guest_link
 
     @property

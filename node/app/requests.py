@@ -260,18 +260,15 @@ class GuestsReply(msgspec.Struct, frozen=True):
 
 @ROUTES.add("POST /guests")
 class HostGuests(Request, frozen=True):
-    """Start the guest server if necessary, and set its number of seats if one is given.
+    """Start the guest server, or close it and keep it from opening by itself for this group."""
 
-    0 seats close the server, and keep it from opening by itself for this group.
-    """
-
-    seats: control.GuestSeats | msgspec.UnsetType = msgspec.UNSET
+    serves: bool = True
 
     async def handle(self, caller: Owner) -> GuestsReply:
-        if self.seats == 0:
-            await control.SetGuestSeats(0).handle(caller)
+        if self.serves:
+            await caller.page.shown.require_guests().open()
         else:
-            await caller.page.shown.require_guests().open(self.seats or None)
+            await control.ServePhones(serves=False).handle(caller)
         return GuestsReply(caller.feed.guest_address, caller.feed.guest_invite)
 
 

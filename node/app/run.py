@@ -30,7 +30,7 @@ from node.errors import (
 )
 from node.lifecycle.node import AtTable, Node, NodeOptions, Starting, Stopped
 from node.recording.log_setup import app_log
-from node.runtime.events import Event, EventsDropped, Notice, StageChanged
+from node.runtime.events import Event, EventsDropped, GroupChanged, Notice, StageChanged
 from node.storage.app_settings import load_app_settings
 from node.storage.config import DataDir
 from node.storage.files import is_locked
@@ -60,7 +60,7 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
         bot: The bot that plays, if any.
         exit_on_eof: Stop the node when standard input closes.
         page_port: Serve the page on this loopback port, or on any if it is 0.
-        guests: The number of seats for players who have only a browser.
+        guests: Whether to serve players who have only a browser.
         metrics: The loopback port for `/metrics` and `/health`.
         qr: Print a lobby's invite as a QR code too.
         how_to_start: The words shown to a host before "to begin when everyone is here".
@@ -70,7 +70,7 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
     bot: BotOptions | None = None
     exit_on_eof: bool = False
     page_port: int | None = None
-    guests: int | None = None
+    guests: bool = False
     metrics: int | None = None
     qr: bool = False
     how_to_start: str = "Type `start`"
@@ -165,7 +165,7 @@ async def _start_servers(
 ) -> None:
     """Start the metrics server, the player's web page and the guest server, as `options` ask.
 
-    A guest is a player who has only a browser. If `options` ask for no guest seats but the table
+    A guest is a player who has only a browser. If `options` ask for no guests but the table
     uses internet play, this waits until the node has created its guest server.
     """
     if options.metrics is not None:
@@ -181,22 +181,23 @@ async def _start_servers(
         link = await servers.page.link(options.page_port or 0, "--page-port")
         await _show_link(link, opens_browser=is_terminal(sys.stdout))
     if options.guests:
-        await nursery.start(_invite_guests, servers.page.shown, options.guests)
+        await nursery.start(_invite_guests, servers.page.shown)
     elif (await node.at_table()).runtime.mesh.internet is not None:
         await servers.page.shown.wait_for_guests()
 
 
 async def _invite_guests(
-    pages: "NodePages", seats: int, task_status: "trio.TaskStatus[None]" = trio.TASK_STATUS_IGNORED
+    pages: "NodePages", task_status: "trio.TaskStatus[None]" = trio.TASK_STATUS_IGNORED
 ) -> None:
-    """Admit up to `seats` guests, and print their link now and whenever it changes."""
-    print_guest_link(link := await pages.invite_guests(seats), seats)
+    """Admit guests, and print their link now and whenever it changes."""
+    print_guest_link(link := await pages.invite_guests())
     address = pages.require_guests().address
-    task_status.started()
-    while True:
-        await address.changed.wait()
-        if address.value and pages.guest_link != link:
-            print_guest_link(link := pages.guest_link, seats)
+    with pages.feed.node.events.subscribe(GroupChanged) as changes:
+        task_status.started()
+        while True:
+            await changes.receive()
+            if address.value and pages.feed.guest_invite and pages.guest_link != link:
+                print_guest_link(link := pages.guest_link)
 
 
 async def _show_link(link: str, *, opens_browser: bool) -> None:
@@ -222,7 +223,7 @@ async def run_app(
     *,
     port: int = 0,
     opens_browser: bool = True,
-    demo: "tuple[DemoPlan, int | None] | None" = None,
+    demo: "tuple[DemoPlan, bool] | None" = None,
 ) -> None:
     """Run the app until it is quit or stopped, or show the page of the node that already runs.
 
@@ -232,7 +233,7 @@ async def run_app(
         internet: Overrides the configuration file's settings for internet play.
         port: The page's loopback port, or 0 for the previous one if that is free.
         opens_browser: Whether to open the link as well as print it.
-        demo: Start at this practice table, with this number of guest seats. The terminal plays the
+        demo: Start at this practice table, with or without guests. The terminal plays the
             same seat, and quitting there stops the app.
 
     Raises:
@@ -282,11 +283,11 @@ async def _ask_for_link(data_dir: DataDir) -> str:
     raise OperatorError(f"another command is using {data_dir.root}: wait until it has ended")
 
 
-async def _play_demo(pages: "NodePages", *, guests: int | None, has_quit: trio.Event) -> None:
+async def _play_demo(pages: "NodePages", *, guests: bool, has_quit: trio.Event) -> None:
     async with keyboard() as read, trio.open_nursery() as nursery:
         with suppress(NoTableError):  # The player has left the table on the page.
             if guests:
-                await nursery.start(_invite_guests, pages, guests)
+                await nursery.start(_invite_guests, pages)
             await run_terminal(Control(pages.feed.node), read, QUIT_ENDS_DEMO, first="sit")
             has_quit.set()
         nursery.cancel_scope.cancel()
@@ -303,10 +304,10 @@ async def attach_terminal(
         NoTableError: The node is at no table, or it has stopped and nothing has replaced it.
     """
     if options.page_port is not None or options.guests:
-        links = await client.call(GetLinks(options.page_port or 0, options.guests or 0))
+        links = await client.call(GetLinks(options.page_port or 0, options.guests))
         await _show_link(links.owner, opens_browser=is_terminal(sys.stdout))
         if options.guests:
-            print_guest_link(links.guests, options.guests)
+            print_guest_link(links.guests)
     async with keyboard() as read:
         while not await _play_remotely(client, read, quit_texts):
             tell("\n  The node has stopped. Reconnecting...")

@@ -13,7 +13,6 @@ from node.control import requests as control
 from node.control.api import Caller, Request, Routes
 from node.control.control_socket import serve_control
 from node.errors import OperatorError
-from node.group.desk import GUEST_SEATS_MAX
 from node.lifecycle.node import Node
 from node.lifecycle.open_table import OpenTable
 from node.network.channel import PathRank
@@ -89,7 +88,7 @@ class Servers:
         while True:
             if group.may_open_guest_port and not table.runtime.book.guest_address:
                 host = _neighboring_host(table)
-                if host or (group.desk.guest_seats and not has_site):
+                if host or (group.serves_phones and not has_site):
                     try:
                         await (await self.page.shown.wait_for_guests()).open_unasked(host)
                     except OperatorError as error:
@@ -135,13 +134,13 @@ class GetLinks(Request, frozen=True):
     Attributes:
         port: The port on which to start the server. 0 selects the port of the previous run if that
             is free, and otherwise any free port.
-        guests: If not 0, also admit this many guests at the table.
+        guests: Whether to start the guest server too.
         version: The version of the requesting program. If the node's version differs, the page
             shows a warning, because a player who double-clicked the program sees only the page.
     """
 
     port: Annotated[int, Meta(ge=0, le=65_535)] = 0
-    guests: Annotated[int, Meta(ge=0, le=GUEST_SEATS_MAX)] = 0
+    guests: bool = False
     version: tuple[int, ...] = VERSION
 
     async def handle(self, caller: LocalCaller) -> Links:
@@ -150,4 +149,4 @@ class GetLinks(Request, frozen=True):
             caller.node.notices.warn(OTHER_VERSION)
         page = caller.servers.page
         link = await page.link(self.port, "--page-port")
-        return Links(link, await page.shown.invite_guests(self.guests) if self.guests else "")
+        return Links(link, await page.shown.invite_guests() if self.guests else "")

@@ -73,7 +73,7 @@ def demo(  # noqa: PLR0917  # click passes every option by keyword
     rolls: int | None,
     keep: Path | None,
     joining: int,
-    guests: int | None,
+    guests: bool,
     as_json: bool,
 ) -> int | None:
     """Try the game against bots, or watch bots play.

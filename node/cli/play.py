@@ -79,7 +79,7 @@ def play(
     *,
     lines: tuple[str, ...],
     page_port: int | None,
-    guests: int | None,
+    guests: bool,
     bluetooth: bool,
     no_vote: bool,
 ) -> None:
@@ -92,7 +92,7 @@ def play(
     refusal. `-c help` lists the commands.
     """
     if lines:
-        if page_port is not None or guests is not None or bluetooth or no_vote:
+        if page_port is not None or guests or bluetooth or no_vote:
             raise click.UsageError("-c starts nothing, so it takes no other option than --data")
         run_until_ended(partial(_run_lines, data_dir, lines))
         return

@@ -13,7 +13,7 @@ from node.app.table_services import BotOptions
 from node.bots.strategies import STRATEGIES, is_strategy_file
 from node.bots.strategies.user_file import check_strategy_file
 from node.cli.options import input_validation, internet_options
-from node.group.desk import GUEST_SEATS_MAX, Approves
+from node.group.desk import Approves
 from node.lifecycle.node import NodeOptions
 from node.storage.internet import InternetOptions
 
@@ -75,8 +75,8 @@ def page_options(command: Callable[..., R]) -> Callable[..., R]:
 
 
 guests_option = click.option(
-    "--guests", type=click.IntRange(1, GUEST_SEATS_MAX), metavar="N",
-    help="Let people on your network play from just a browser, up to N at the table.",
+    "--guests", is_flag=True,
+    help="Let people on your network play from just a browser.",
 )  # fmt: skip
 """Adds the `--guests` option to a command."""
 
@@ -187,7 +187,7 @@ def run_options(command: Callable[..., R]) -> Callable[..., R]:
         admit_all: bool,
         no_vote: bool,
         page_port: int | None,
-        guests: int | None,
+        guests: bool,
         bluetooth: bool,
         internet: InternetOptions,
         log_format: str,

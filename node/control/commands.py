@@ -20,7 +20,7 @@ from node.control.requests import (
     NextGame,
     RemovePlayer,
     ResetInvite,
-    SetGuestSeats,
+    ServePhones,
     StartGame,
 )
 from node.game.operations import (
@@ -133,7 +133,7 @@ RequestCommand: TypeAlias = (
 )  # fmt: skip
 """A command that is one request to the node, and whose answer needs no view of a table."""
 RemoteCommand: TypeAlias = (
-    RequestCommand | Play | SetGuestSeats | RemovePlayer | LeaveTable | ListPlayers | ShowStandings
+    RequestCommand | Play | ServePhones | RemovePlayer | LeaveTable | ListPlayers | ShowStandings
 )
 """A command that waits for a reply from the node."""
 Command: TypeAlias = RemoteCommand | Refused | Redraw | WatchSession | ListSessions | Help | Quit
@@ -276,10 +276,10 @@ def _parse_next_game(words: Sequence[str], view: TableView) -> NextGame | Refuse
 def _parse_group_command(words: Sequence[str], view: TableView) -> RemoteCommand | Refused | None:
     """Parse a command that changes who plays at the table. Return None for any other."""
     match words:
-        case ["guests", number] if number.isascii() and number.isdigit():
-            return SetGuestSeats(seats=int(number[:9]))
+        case ["guests", "on" | "off" as choice]:
+            return ServePhones(choice == "on")
         case ["guests", *_]:
-            return Refused("type `guests N` to let up to N guests play at the table")
+            return Refused("type `guests off` to stop serving phones, or `guests on` to undo that")
         case ["admit" | "restore" as word, *name]:
             return _parse_approval(" ".join(name), view, restores=word == "restore")
         case ["remove"]:

@@ -13,7 +13,6 @@ from msgspec import Meta
 from node.control.api import ALL_FIELDS, Caller, Request, Routes
 from node.errors import OperatorError
 from node.game.receipts import Receipt
-from node.group.desk import GUEST_SEATS_MAX
 from node.lifecycle.node import Hosting, Joining
 from node.replica.genesis import MEMBERS_MAX
 from node.replica.mempool import AnyOperation
@@ -38,7 +37,6 @@ RULES_MAX = 128
 Name = Annotated[str, Meta(max_length=96)]
 Names = Annotated[tuple[Name, ...], Meta(max_length=MEMBERS_MAX)]
 Shown = Annotated[str, Meta(max_length=64)]
-GuestSeats = Annotated[int, Meta(ge=0, le=GUEST_SEATS_MAX)]
 
 
 @ROUTES.add()
@@ -231,34 +229,21 @@ class LetBack(Request, frozen=True):
         (await caller.node.place()).group.let_back(self.name)
 
 
-class GuestSeatsReply(msgspec.Struct, frozen=True):
-    """The number of guest seats, and the number of guests."""
-
-    seats: int
-    guests: int
-
-
 @ROUTES.add()
-class SetGuestSeats(Request, frozen=True):
-    """Set the number of guest seats. This node admits no more guests once they are all taken.
+class ServePhones(Request, frozen=True):
+    """Close the guest server and keep it from opening by itself for this group, or undo that."""
 
-    Setting 0 closes the guest server. The node then no longer opens that server automatically for
-    this group.
-    """
+    serves: bool
 
-    seats: int
-
-    async def handle(self, caller: Caller) -> GuestSeatsReply:
-        table = await caller.node.at_table()
-        group = table.place.group
-        if self.seats and not (group.desk.guest_seats or group.roster.declines_phones):
+    async def handle(self, caller: Caller) -> None:
+        group = (await caller.node.at_table()).place.group
+        if self.serves and not (group.serves_phones or group.roster.declines_phones):
             raise OperatorError(
                 "this computer does not host guests: press Invite and then Let phones join on "
                 "your page",
-                hint="or start it with --guests N",
+                hint="or start it with --guests",
             )
-        group.set_guest_seats(self.seats)
-        return GuestSeatsReply(self.seats, table.runtime.replica.final.membership.guest_count)
+        group.serve_phones(serves=self.serves)
 
 
 class InviteReply(msgspec.Struct, frozen=True):
@@ -371,7 +356,7 @@ class LeaveTable(Request, frozen=True):
         log.info("the local player has left handed_over=%s", handed_over)
         ended = runtime.replica.final.membership.has_ended
         try:
-            if ended and table.place.group.desk.guest_seats:
+            if ended and table.place.group.serves_phones:
                 await trio.sleep(GAME_OVER_NOTICE_SECONDS)
         finally:
             runtime.stop()

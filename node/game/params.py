@@ -64,6 +64,8 @@ class JoinRule(enum.IntEnum):
 
     CLOSED = 0
     OPEN = 1
+    CODE = 2
+    """Like `OPEN`, but a phone with an invite needs no player's approval."""
 
 
 class GameParams(Record, frozen=True):
@@ -128,14 +130,14 @@ class GameParams(Record, frozen=True):
     ] = 180_000
     join_rule: Annotated[
         int,
-        msgspec.Meta(ge=0, le=1),
+        msgspec.Meta(ge=0, le=2),
         RuleHelp(
             "Late arrivals",
             "choice",
             "Whether a player may join after the start.",
-            {0: "No late arrivals", 1: "With approval"},
+            {0: "No late arrivals", 1: "With approval", 2: "Any phone with the code"},
         ),
-    ] = JoinRule.OPEN
+    ] = JoinRule.CODE
     rules: Annotated[bytes, msgspec.Meta(max_length=RULES_BYTES_MAX)] = b""
     """The encoded choice of game and house options. Empty means the defaults."""
     rebuys_max: Annotated[

@@ -103,7 +103,7 @@ class ReceiptCode(RefusalCode):
     )
     KEYS_IN_USE = 63, "these keys are invalid or already in use at this table: generate new ones"
     NOT_A_VALIDATOR = 64, "only voting players can decide that: ask one of them"
-    TABLE_FULL = 65, "the table has reached its lifetime limit of {} members: start a new table"
+    TABLE_FULL = 65, "the table is full, with {} seats used: ask the host for another table"
     DUPLICATE_MEMBER = (
         66,
         "a member of this table already uses this name or a similar one, or you have already "

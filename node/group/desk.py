@@ -6,43 +6,35 @@ no I/O and reads no clock. Times are monotonic, in milliseconds.
 """
 
 import enum
-from collections import Counter, defaultdict
-from collections.abc import Callable, Collection, Iterable, Mapping
+import itertools
+from collections import Counter
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
-from functools import lru_cache
+from functools import cached_property, lru_cache
 
 import msgspec
 from msgspec.structs import replace
 
 from consensus.crypto.signing import key_id, parse_envelope, verify
 from consensus.encoding import DecodeError, decode_as, digest, encode
-from node.game.params import OPENING_STACK_MAX, GameParams, JoinRule
+from node.game.params import GUESTS_MAX, OPENING_STACK_MAX, GameParams, JoinRule
 from node.game.receipts import Receipt, ReceiptCode, describe
 from node.group.presence import DECLINED_MAX, FORWARDED_MAX, Answer, Presence, SignedRequest
 from node.group.roster import Entry, Roster
+from node.replica.execution import MEMBER_OPERATIONS_MAX
 from node.replica.genesis import MEMBERS_MAX, Join
 from node.replica.membership import (
     REQUESTS_PER_VALIDATOR,
     Admit,
     Member,
     Membership,
+    needs_one_approval,
     request_id,
     verify_join_request,
 )
-from node.replica.names import name_key, validate_name
+from node.replica.names import NAME_CHARS_MAX, name_key, normalize_name, validate_name
 from node.views.lobby import JoinRequestView
 
-GUEST_SEATS_MAX = 64
-"""The most seats that a player can offer to guests, who play in a browser without a node.
-
-A guest who has gone home keeps their seat, so the limit is well above the size of one party.
-"""
-SECONDED_MAX = 16
-"""The most guests that this node approves only because another validator has proposed them.
-
-A guest plays on a phone, without a node. The limit applies to each proposing validator at each
-table.
-"""
 DECLINES_PER_SOURCE = 3
 """After this many declined join requests, an IP address needs an invite to ask again.
 
@@ -65,8 +57,11 @@ class Standing(enum.IntEnum):
 WAITING_MAX = {Standing.KNOWN: 24, Standing.INVITED: MEMBERS_MAX, Standing.UNINVITED: 8}
 """The most join requests that may be queued from known, invited and uninvited applicants.
 
-Each limit applies separately to computers and to phones.
+Each limit applies separately to computers and to phones. Known and invited phones instead share
+`GUESTS_MAX` places in a lobby, and `ARRIVALS_MAX` at a table.
 """
+ARRIVALS_MAX = 64
+"""About as many phones as a table seats in the second after which the others ask again."""
 
 
 class Approves(enum.IntEnum):
@@ -116,8 +111,18 @@ class Venue(msgspec.Struct, frozen=True, kw_only=True):
         kept = self.closing_stacks.get(name_key(name)) if self.keeps_stacks else None
         return self.params.buy_in if kept is None else min(kept, OPENING_STACK_MAX)
 
+    def approvals_needed(self, applicant: Member) -> int:
+        """Return how many validators must approve `applicant`."""
+        is_one = needs_one_approval(applicant, self.params)
+        return 1 if is_one else self.membership.approvals_needed(applicant)
 
-class DeskRequest(msgspec.Struct, frozen=True):
+    @property
+    def may_approve(self) -> bool:
+        """True if this node's approvals count."""
+        return self.me is not None and self.membership.may_approve(self.me)
+
+
+class DeskRequest(msgspec.Struct, frozen=True, dict=True):
     """A pending request to join a table.
 
     `applicant` is the proposed member record, with its opening stack or the member that it
@@ -130,7 +135,7 @@ class DeskRequest(msgspec.Struct, frozen=True):
     is_invited: bool = False
     approvers: tuple[int, ...] = ()
 
-    @property
+    @cached_property
     def id(self) -> str:
         """The id by which a client approves or declines this request: a hash of the applicant.
 
@@ -160,9 +165,6 @@ class Desk:
 
     Attributes:
         approves: Whose requests are approved without asking the player.
-        guest_seats: The limit on guests (phones) at a running table. Removed guests do not count,
-            but known or invited phones that wait to join do. A phone that is on the roster or
-            takes over an existing seat is exempt from the limit.
     """
 
     def __init__(self, approves: Approves = Approves.NOBODY) -> None:
@@ -171,17 +173,21 @@ class Desk:
         `approves` selects the applicants that the node approves without asking its player.
         """
         self.approves = approves
-        self.guest_seats = 0
         self._waiting: dict[bytes, _Waiting] = {}
         self._clicked: set[str] = set()
         self._declined: set[bytes] = set()
         self._declines_by_source = Counter[str]()
-        self._seconded = defaultdict[int, set[bytes]](set)
 
     def clear(self) -> None:
         """Drop all requests, because they were signed for the previous lobby or table."""
-        for collection in (self._waiting, self._clicked, self._declined, self._seconded):
+        for collection in (self._waiting, self._clicked, self._declined):
             collection.clear()
+
+    def end_invites(self) -> None:
+        """Treat the waiting phones as uninvited, until they ask with the node's new invite."""
+        for waiting in self._waiting.values():
+            if waiting.request.applicant.guest:
+                waiting.request = replace(waiting.request, is_invited=False)
 
     # Applicants.
 
@@ -192,31 +198,68 @@ class Desk:
 
         Returns None if the applicant is already a member. The request expires after `lifetime_ms`
         unless it is renewed. In a lobby, an invited phone may sleep until the game starts, so its
-        expired request is dropped only to make room in a full queue.
+        expired request is dropped only to make room in a full queue. A phone for which the queue
+        has no room is answered as if it waited, and gets its place by asking again.
         """
-        request = _request_of(signed, venue)
+        request = request_of(signed, venue)
         if isinstance(request, str):
             return Answer(refusal=request)
         identity, membership = request.applicant.identity, venue.membership
         slot = membership.slot_of(key_id(identity))
         if slot is not None and not membership.is_removed(slot):
             return None
-        self.expire(venue, now_ms)
         waiting = _Waiting(request, source, now_ms + lifetime_ms)
-        if refusal := self._refusal(venue, waiting) or self._make_room(venue, waiting, now_ms):
+        refusal = _table_refusal(venue, request.applicant)
+        if refusal := refusal or self._enqueue(venue, waiting, now_ms):
             self.withdraw(identity)
             return Answer(refusal=refusal)
-        self._waiting[identity] = waiting
         approvals = (
             sum(map(membership.may_approve, proposal.approvers))
             for proposal in membership.join_requests
             if proposal.member.identity == identity
         )
-        return Answer(max(approvals, default=0), membership.approvals_needed(request.applicant))
+        return Answer(max(approvals, default=0), venue.approvals_needed(request.applicant))
+
+    def _enqueue(self, venue: Venue, new: _Waiting, now_ms: int) -> str:
+        """Give a request its place in the queue, if there is one. Return a refusal, or ""."""
+        request, applicant = new.request, new.request.applicant
+        is_arrival = _is_arrival(venue, request)
+        if is_arrival and self.request_by(applicant.identity) == request:
+            self._waiting[applicant.identity].expires_ms = new.expires_ms
+            return self._declined_text(venue, applicant)
+        self._drop_ended(venue, now_ms)
+        if refusal := self._refusal(venue, new):
+            return refusal
+        if self._make_room(venue, new, now_ms):
+            self._waiting[applicant.identity] = new
+            return ""
+        self.withdraw(applicant.identity)
+        if applicant.guest:
+            is_full = is_arrival and venue.seats
+            return describe(Receipt(ReceiptCode.TABLE_FULL, (GUESTS_MAX,))) if is_full else ""
+        standing = request.standing(venue.roster)
+        advice = ", or ask for the link" if standing == Standing.UNINVITED else ""
+        return f"{WAITING_MAX[standing]} others are already waiting to join: try again soon{advice}"
+
+    def request_by(self, identity: bytes) -> DeskRequest | None:
+        """Return the queued request of the applicant with this identity key, or None."""
+        return self._waiting[identity].request if identity in self._waiting else None
+
+    def free_name(self, venue: Venue, name: str) -> str:
+        """Return `name`, with a number after it if a member or a waiting applicant has it."""
+        held = {name_key(request.applicant.nickname) for request in self.waiting}
+        stem = name[: NAME_CHARS_MAX - len(f" {GUESTS_MAX}")]
+        numbered = (normalize_name(f"{stem} {number}") for number in itertools.count(2))
+        return next(
+            free
+            for free in itertools.chain([name], numbered)
+            if name_key(free) not in held and venue.membership.slot_named(free) is None
+        )
 
     def withdraw(self, identity: bytes) -> None:
         """Drop the request of an applicant. They may ask again, even if they were declined."""
         if (waiting := self._waiting.pop(identity, None)) is not None:
+            self._clicked.discard(waiting.request.id)
             self._declined.discard(request_id(waiting.request.applicant))
 
     def expire(self, venue: Venue, now_ms: int) -> None:
@@ -225,50 +268,50 @@ class Desk:
         In a lobby, the request of an invited phone does not expire, because the phone may be
         asleep.
         """
-        for identity, waiting in list(self._waiting.items()):
-            request = waiting.request
-            is_arrival = venue.seats and request.standing(venue.roster) != Standing.UNINVITED
-            may_sleep = is_arrival and request.applicant.guest
-            is_member = venue.membership.slot_of(key_id(identity)) is not None
-            if is_member or (now_ms >= waiting.expires_ms and not may_sleep):
-                self.withdraw(identity)
+        self._drop_ended(venue, now_ms)
         if self._declined or self._clicked:
             pending = self._all_requests(venue)
             self._declined &= {request_id(request.applicant) for request in pending}
             self._clicked &= {request.id for request in pending}
 
+    def _drop_ended(self, venue: Venue, now_ms: int) -> None:
+        for identity, waiting in list(self._waiting.items()):
+            is_over = now_ms >= waiting.expires_ms
+            if venue.seats:
+                is_over = is_over and not _is_arrival(venue, waiting.request)
+            elif venue.membership.slot_of(key_id(identity)) is not None:
+                is_over = True
+            if is_over:
+                self.withdraw(identity)
+
     def _refusal(self, venue: Venue, waiting: _Waiting) -> str:
         """Return why a join request is refused instead of awaiting a decision, or ""."""
         request, roster = waiting.request, venue.roster
         applicant, standing = request.applicant, request.standing(roster)
-        if refusal := _table_refusal(venue, applicant) or self._declined_text(venue, applicant):
+        if refusal := self._declined_text(venue, applicant):
             return refusal
         host = _own_name(venue)
         is_uninvited = standing == Standing.UNINVITED
         if is_uninvited and self._declines_by_source[waiting.source] >= DECLINES_PER_SOURCE:
             return f"{host} declined your request: ask for the table's link"
         # An uninvited request holds no name and no seat against one that is invited.
+        name, key = applicant.nickname, name_key(applicant.nickname)
         rivals = [
             other.request
             for identity, other in self._waiting.items()
             if identity != applicant.identity
+            if not other.request.applicant.guest
+            or name_key(other.request.applicant.nickname) == key
             if request_id(other.request.applicant) not in self._declined
             if is_uninvited or other.request.standing(roster) != Standing.UNINVITED
         ]
-        name = applicant.nickname
         if any(Entry.of(other.applicant).has_name(name) for other in rivals):
             if applicant.replaces:
                 return f"someone else is asking for {name}'s seat: tell the table that it isn't you"
             return f"another player is named {name}: choose another name"
-        seated = [r.applicant for r in rivals if r.standing(roster) != Standing.UNINVITED]
-        alike = sum(other.guest == applicant.guest for other in seated)
-        if not applicant.guest:
-            is_full = 0 < venue.seats <= alike + 1
-            return f"the table is full: it has {venue.seats} seats" if is_full else ""
-        needs_seat = not (applicant.replaces or standing == Standing.KNOWN or venue.seats)
-        if needs_seat and venue.membership.guest_count + alike >= self.guest_seats:
-            return f"the table is full: ask {host} to add a seat"
-        return ""
+        computers = 1 + sum(rival.standing(roster) != Standing.UNINVITED for rival in rivals)
+        is_full = not applicant.guest and 0 < venue.seats <= computers
+        return f"the table is full: it has {venue.seats} seats" if is_full else ""
 
     def _declined_text(self, venue: Venue, applicant: Member) -> str:
         """Return the message for an applicant whose request has been declined, otherwise "".
@@ -276,6 +319,8 @@ class Desk:
         A join request counts as declined if the local player has declined it, or if so many
         validators have declined it that the remaining ones are too few to admit the applicant.
         """
+        if not (self._declined or any(peer.declined for peer in venue.members.values())):
+            return ""
         declined, membership = request_id(applicant), venue.membership
         validators = [membership.members[slot] for slot in membership.validator_slots]
         names = [
@@ -286,46 +331,49 @@ class Desk:
         ]
         if declined in self._declined:
             names = [_own_name(venue)]
-        elif len(validators) - len(names) >= membership.approvals_needed(applicant):
+        elif len(validators) - len(names) >= venue.approvals_needed(applicant):
             return ""
         return f"{names[0]} declined your request: ask them before you try again"
 
-    def _make_room(self, venue: Venue, new: _Waiting, now_ms: int) -> str:
-        """Make room in the queue of join requests for `new`. Return "", or why it is refused.
+    def _make_room(self, venue: Venue, new: _Waiting, now_ms: int) -> bool:
+        """Make room in the queue of join requests for `new`. Return False if there is none.
 
         `WAITING_MAX` sets separate limits for known, invited and uninvited applicants. At the
         limit, an expired request is dropped, such as that of a phone that has gone to sleep. If
         none has expired, the IP address with the most requests loses its newest one. That address
-        must have at least two more queued requests than the sender of `new`, or `new` is refused
-        instead.
+        must have at least two more queued requests than the sender of `new`.
         """
-        applicant, standing = new.request.applicant, new.request.standing(venue.roster)
+        kind, limit = _places_for(venue, new.request)
+        if len(self._waiting) < limit:
+            return True
         others = [
             other
             for identity, other in self._waiting.items()
-            if identity != applicant.identity and other.request.applicant.guest == applicant.guest
-            if other.request.standing(venue.roster) == standing
+            if identity != new.request.applicant.identity
+            if _places_for(venue, other.request)[0] == kind
         ]
-        if len(others) < WAITING_MAX[standing]:
-            return ""
+        if len(others) < limit:
+            return True
         places = Counter(other.source for other in others)
         victim = min(others, key=lambda other: other.expires_ms)
         if now_ms < victim.expires_ms:
             victim = max(reversed(others), key=lambda other: places[other.source])
             if places[victim.source] <= places[new.source] + 1:
-                advice = ", or ask for the link" if standing == Standing.UNINVITED else ""
-                return f"{len(others)} others are already waiting to join: try again soon{advice}"
+                return False
         self.withdraw(victim.request.applicant.identity)
-        return ""
+        return True
 
     # The other members.
 
-    def forwarded(self, roster: Roster) -> tuple[SignedRequest, ...]:
+    def forwarded(self, venue: Venue) -> tuple[SignedRequest, ...]:
         """Return the queued join requests that this node forwards to the table's other members.
 
-        At most `FORWARDED_MAX` are returned, with those of known and invited applicants first.
+        At most `FORWARDED_MAX` are returned, with those of known and invited applicants first. A
+        phone that this node approves by itself needs no forwarding.
         """
-        requests = sorted(self.waiting, key=lambda request: request.standing(roster))
+        roster = venue.roster
+        undecided = (r for r in self.waiting if not (venue.may_approve and self.walks_in(venue, r)))
+        requests = sorted(undecided, key=lambda request: request.standing(roster))
         return tuple(
             SignedRequest(request.envelope, int(request.standing(roster) != Standing.UNINVITED))
             for request in requests[:FORWARDED_MAX]
@@ -356,8 +404,12 @@ class Desk:
         ]
 
     def _all_requests(self, venue: Venue) -> list[DeskRequest]:
+        # A member that has missed a removal still honors an invite that has ended.
+        removals = len(venue.membership.removed_guests())
         forwarded = (
-            _request_of(signed, venue)
+            request_of(
+                signed if peer.removals == removals else SignedRequest(signed.envelope), venue
+            )
             for peer in venue.members.values()
             for signed in peer.requests
         )
@@ -400,16 +452,17 @@ class Desk:
             Entry.of(r.applicant) for r in requests if r.standing(venue.roster) == Standing.KNOWN
         ]
         allowed = (r for r in requests if self.approves == Approves.EVERYONE or r.is_invited)
-        entries = (Entry.of(request.applicant) for request in allowed)
+        entries = (
+            Entry.of(request.applicant) for request in allowed if not self.walks_in(venue, request)
+        )
         return [entry for entry in entries if not any(map(entry.replaces, known))]
 
     def approves_unasked(self, venue: Venue, request: DeskRequest) -> bool:
         """Return True if this node approves a join request without asking its player.
 
-        It does so if the player has approved the same key, name and role before. It also approves a
-        guest (a player with only a browser) whom another validator has already approved, up to a
-        limit for each validator. That does not apply if the local player has removed that
-        validator, or if the guest uses the name of a known computer or of a removed device.
+        The stack must be the one that this node expects. The player must have approved the same
+        key, name and role before, unless the applicant is a phone that has the table's code or
+        another validator's approval (PROTOCOL 15.3).
         """
         applicant, roster = request.applicant, venue.roster
         if roster.is_removed(applicant.identity) or applicant.replaces:
@@ -418,23 +471,27 @@ class Desk:
             return False
         if roster.knows(Entry.of(applicant)):
             return True
-        if not (applicant.guest and request.approvers):
+        if not applicant.guest or name_key(applicant.nickname) in roster.protected_names:
             return False
-        if roster.is_removed(venue.membership.identity_of(request.approvers[0])):
-            return False
-        protected = (*roster.removed, *(entry for entry in roster.entries if not entry.guest))
-        seconded = self._seconded.get(request.approvers[0], set()) - {applicant.identity}
-        return len(seconded) < SECONDED_MAX and not _has_name(protected, applicant.nickname)
+        if request.approvers:
+            return not roster.is_removed(venue.membership.identity_of(request.approvers[0]))
+        return request.is_invited and venue.params.join_rule == JoinRule.CODE
+
+    def walks_in(self, venue: Venue, request: DeskRequest) -> bool:
+        """Return True for a phone that this node approves without showing it to its player."""
+        is_open = venue.params.join_rule == JoinRule.CODE
+        return is_open and bool(request.applicant.guest) and self.approves_unasked(venue, request)
 
     def _is_approved(self, venue: Venue, request: DeskRequest) -> bool:
         return request.id in self._clicked or self.approves_unasked(venue, request)
 
     def due_approvals(self, venue: Venue) -> list[Admit]:
-        """Return the `Admit` operations for approved requests that this node has yet to submit."""
+        """Return the `Admit` operations that this node owes, as many as fit into one block."""
         membership, me = venue.membership, venue.me
-        if me is None or membership.has_ended or not membership.may_approve(me):
+        if membership.has_ended or not venue.may_approve:
             return []
         requests, approvals = self.requests(venue), []
+        removals = (len(membership.removed_guests()),)
         # A proposal beyond the limit pushes this node's oldest off the chain. If that applicant
         # still waits, it is proposed again, so only those who have gone lose their places.
         room = REQUESTS_PER_VALIDATOR - sum(
@@ -444,16 +501,17 @@ class Desk:
             applicant, approvers = request.applicant, request.approvers
             # After validators have left, it can take a repeated approval to admit.
             count = sum(map(membership.may_approve, approvers))
-            has_approved = me in approvers and count < membership.approvals_needed(applicant)
-            if has_approved or not (approvers or room) or not self._is_approved(venue, request):
+            needed = venue.approvals_needed(applicant)
+            has_approved, is_proposal = (
+                me in approvers and count < needed,
+                not approvers and needed > 1,
+            )
+            if has_approved or (is_proposal and not room) or not self._is_approved(venue, request):
                 continue
-            if not approvers:
-                room -= 1
-            elif request.standing(venue.roster) != Standing.KNOWN:
-                self._seconded[approvers[0]].add(applicant.identity)
+            room -= is_proposal
             join = request_id(applicant) if approvers else request.envelope
-            approvals.append(Admit(join, applicant.opening_stack, applicant.replaces))
-        return approvals
+            approvals.append(Admit(join, applicant.opening_stack, applicant.replaces, removals))
+        return approvals[:MEMBER_OPERATIONS_MAX]
 
     def view(self, venue: Venue, request: DeskRequest) -> JoinRequestView:
         """Return the details of a join request, for display to this node's player."""
@@ -466,7 +524,7 @@ class Desk:
             guest=bool(applicant.guest),
             stack=applicant.opening_stack,
             approvals=sum(map(membership.may_approve, request.approvers)),
-            needed=membership.approvals_needed(applicant),
+            needed=venue.approvals_needed(applicant),
             approved=venue.me in request.approvers or self._is_approved(venue, request),
             uninvited=standing == Standing.UNINVITED and not request.approvers,
             replaces=applicant.replaces,
@@ -482,14 +540,24 @@ def stranger_note(entry: Entry, roster: Roster, names: Collection[str]) -> str:
     """
     if roster.knows(entry):
         return ""
-    if _has_name(roster.removed, entry.name):
+    if any(removed.has_name(entry.name) for removed in roster.removed):
         return "removed earlier"
-    is_taken = name_key(entry.name) in names or _has_name(roster.entries, entry.name)
+    is_taken = name_key(entry.name) in names or name_key(entry.name) in roster.names
     return "on a new device" if is_taken else ""
 
 
-def _has_name(entries: Iterable[Entry], name: str) -> bool:
-    return any(entry.has_name(name) for entry in entries)
+def _is_arrival(venue: Venue, request: DeskRequest) -> bool:
+    """Return True for a known or invited phone."""
+    is_welcome = request.is_invited or request.standing(venue.roster) == Standing.KNOWN
+    return bool(request.applicant.guest) and is_welcome
+
+
+def _places_for(venue: Venue, request: DeskRequest) -> tuple[tuple[Standing, int], int]:
+    """Return the class of places in the queue for which a request competes, and their number."""
+    if _is_arrival(venue, request):
+        return (Standing.INVITED, 1), GUESTS_MAX if venue.seats else ARRIVALS_MAX
+    standing = request.standing(venue.roster)
+    return (standing, request.applicant.guest), WAITING_MAX[standing]
 
 
 def _own_name(venue: Venue) -> str:
@@ -516,7 +584,7 @@ def _table_refusal(venue: Venue, applicant: Member) -> str:
     return "" if receipt is None else describe(receipt)
 
 
-def _request_of(signed: SignedRequest, venue: Venue) -> DeskRequest | str:
+def request_of(signed: SignedRequest, venue: Venue) -> DeskRequest | str:
     """Verify a join request. Return it as a `DeskRequest`, or return why it is invalid.
 
     This node fills in the applicant's opening stack from its own records. A phone that uses the
@@ -525,19 +593,14 @@ def _request_of(signed: SignedRequest, venue: Venue) -> DeskRequest | str:
     applicant = verified_applicant(signed.envelope, venue.chain_id)
     if isinstance(applicant, str):
         return applicant
-    key, members = name_key(applicant.nickname), venue.membership.members
-    replaces = tuple(
-        slot
-        for slot, member in enumerate(members)
-        if applicant.guest and member.guest and not member.removed
-        if name_key(member.nickname) == key
-    )
+    slot = venue.membership.slot_named(applicant.nickname) if applicant.guest else None
+    replaces = (slot,) if slot is not None and venue.membership.members[slot].guest else ()
     stack = 0 if replaces else venue.expected_stack(applicant)
     applicant = replace(applicant, opening_stack=stack, replaces=replaces)
     return DeskRequest(applicant, signed.envelope, bool(signed.is_invited))
 
 
-@lru_cache(maxsize=1_024)
+@lru_cache(maxsize=2 * GUESTS_MAX)
 def verified_applicant(envelope: bytes, chain_id: bytes) -> Member | str:
     """Return the applicant of a request that is signed for `chain_id`, or why it is invalid."""
     invalid = describe(Receipt(ReceiptCode.JOIN_INVALID))

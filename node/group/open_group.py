@@ -15,7 +15,7 @@ import math
 import os
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from itertools import chain
 
 import msgspec
@@ -27,12 +27,7 @@ from node.clock import monotonic_ms, wall_clock_ms
 from node.errors import ErrorCode, OperatorError
 from node.game.params import validate_params
 from node.group.copy_warnings import CopyWarnings
-from node.group.desk import (
-    GUEST_SEATS_MAX,
-    Approves,
-    Desk,
-    Venue,
-)
+from node.group.desk import Approves, Desk, Venue
 from node.group.lobby import Lobby, Screen, Situation
 from node.group.notices import Notices
 from node.group.peers import STRANGER_SECONDS, Peer, Peers, Session
@@ -44,7 +39,7 @@ from node.group.presence import (
     Terms,
 )
 from node.group.reception import Reception
-from node.group.roster import Entry, Roster, load_roster, save_roster
+from node.group.roster import NOTED_MAX, Entry, Roster, load_roster, save_roster
 from node.group.rules_check import RulesCheck
 from node.group.seat_request import SeatRequest
 from node.group.stored_tables import store_admitted, store_new_table
@@ -121,6 +116,7 @@ class OpenGroup:
         id: The group id.
         roster: The devices that the player has approved or removed. Change it with `set_roster`.
         desk: The queue of join requests.
+        serves_phones: Whether phones can join through this node. See `serve_phones`.
         peers: The links to the other computers.
         place: The lobby or table that the node is at or is joining, or None at first.
         woken: Set to make `place` process the peers' messages and the join requests again.
@@ -144,6 +140,7 @@ class OpenGroup:
         self.identity: bytes = player.keys.identity.public_key
         self.roster = load_roster(player.data_dir.roster(group_id))
         self.desk = Desk(player.approves)
+        self.serves_phones = False
         self.peers = Peers(self._may_stay_linked, self._open_session, self.wake)
         self.place: Place | None = None
         self.woken = trio.Event()
@@ -181,7 +178,7 @@ class OpenGroup:
 
     @property
     def secret(self) -> bytes:
-        """The secret in this node's invite. Its holder may ask to join, but needs approval."""
+        """The secret in this node's invite (PROTOCOL 15.2)."""
         return self.player.keys.invite_secret(self.id, self.roster.invite_salt)
 
     def is_secret(self, secret: bytes) -> bool:
@@ -196,22 +193,23 @@ class OpenGroup:
         self.set_roster(replace(self.roster, invite_salt=os.urandom(NONCE_BYTES)))
         self.events.publish(GroupChanged())
 
-    def set_guest_seats(self, seats: int) -> None:
-        """Set the number of seats that this node offers to guests, who play on their phones.
+    def note_removals(self, removals: Mapping[bytes, bool]) -> None:
+        """Reset the invite if a phone's removal is new to this node. Raises `OperatorError`.
 
-        With 0, the node declines to serve any. Guests who are already at the table keep their
-        seats.
-
-        Raises:
-            OperatorError: `seats` is out of range, or the roster cannot be saved.
+        `removals` maps the 8-byte id of each removal to whether it may be that of a phone.
         """
-        if not 0 <= seats <= GUEST_SEATS_MAX:
-            raise OperatorError(
-                f"can't offer {seats} guest seats: choose a number from 0 to {GUEST_SEATS_MAX}",
-                ErrorCode.INVALID,
-            )
-        self.set_roster(replace(self.roster, declines_phones=int(not seats)))
-        self.desk.guest_seats = seats
+        if new := removals.keys() - self.roster.noted_removals:
+            if any(removals[removal] for removal in new):
+                self.reset_invite()
+                self.desk.end_invites()
+            earlier = (old for old in self.roster.noted_removals if old not in removals)
+            noted = (*earlier, *sorted(removals))[-NOTED_MAX:]
+            self.set_roster(replace(self.roster, noted_removals=noted))
+
+    def serve_phones(self, *, serves: bool) -> None:
+        """Offer or decline to serve this group's phones. Raises `OperatorError`."""
+        self.set_roster(replace(self.roster, declines_phones=int(not serves)))
+        self.serves_phones = serves
         self.wake()
 
     def let_back(self, name: str) -> None:
@@ -268,7 +266,7 @@ class Place(ABC):
         self.agreement = Agreement()
         self.reception = Reception(
             group.desk, own_name, venue=self.venue, is_invited=self._may_watch,
-            is_secret=group.is_secret, introduce=self._introduce, wake=group.wake,
+            invites_phone=self._invites_phone, introduce=self._introduce, wake=group.wake,
         )  # fmt: skip
         self.stepped = Watched(0)
         self._chain_id, self._inherited = chain_id, inherited
@@ -282,7 +280,8 @@ class Place(ABC):
         )
         self._rules_check = RulesCheck(checked_params, self.step)
         self._counters = Counters()  # Those of the place's link handshakes.
-        self._earlier_members = _last_computers(group.results, group.id, before=chain_id)
+        self._earlier_members = _last_members(group.results, group.id, before=chain_id)
+        self._earlier_phones = {entry.identity for entry in self._earlier_members if entry.guest}
         group.enter(self)
 
     # What differs between places.
@@ -292,7 +291,8 @@ class Place(ABC):
     def own(self) -> Computer:
         """The record that describes this computer to its peers."""
 
-    def _observe(self) -> None:  # noqa: B027  (a hosted lobby has nothing to do)
+    @abstractmethod
+    def _observe(self) -> None:
         """React to what has changed since the last `step`, before `_situation` is read."""
 
     @abstractmethod
@@ -383,7 +383,7 @@ class Place(ABC):
                 "that player is no longer waiting to join: check the list of players",
                 ErrorCode.NOT_FOUND,
             )
-        if approves and (venue.me is None or not venue.membership.may_approve(venue.me)):
+        if approves and not venue.may_approve:
             raise OperatorError("only a player whose computer votes can let someone in")
         if approves:
             group.set_roster(group.roster.approve([Entry.of(request.applicant)]))
@@ -395,6 +395,10 @@ class Place(ABC):
     def _recognize(self, devices: Sequence[Entry], table: bytes = b"") -> None:
         pairs = [(device.identity, device.name) for device in devices]
         self.group.results.recognize(self.group.id, pairs, wall_clock_ms(), table)
+
+    def _invites_phone(self, identity: bytes, secret: bytes) -> bool:
+        """Return True if a phone has the current invite, or a seat at the player's last table."""
+        return identity in self._earlier_phones or self.group.is_secret(secret)
 
     def _may_watch(self, peer: Peer) -> bool:
         """Return True if a peer may receive this node's status.
@@ -609,9 +613,9 @@ class Place(ABC):
         return presence if answer is None else replace(presence, answer=(answer,))
 
 
-def _last_computers(results: ResultStore, group: bytes, *, before: bytes) -> list[Entry]:
-    """Return the computers at the player's last table of a group, other than the table `before`."""
+def _last_members(results: ResultStore, group: bytes, *, before: bytes) -> list[Entry]:
+    """Return the members of the player's last table of a group, other than the table `before`."""
     tables = (result.summary.chain_id for result in reversed(results.results(group)))
     last = next(filter(None, (results.own(table) for table in tables if table != before)), None)
     players = () if last is None else last.summary.players
-    return [Entry(p.identity, p.name) for p in players if not (p.guest or p.removed)]
+    return [Entry(p.identity, p.name, int(p.guest)) for p in players if not p.removed]

@@ -188,6 +188,7 @@ class Presence(Record, frozen=True):
         serial: Grows with each such message on a link, so that the recipient can tell the newest.
             They can arrive out of order, because a slow link sends small frames first.
         sees_copy: 1 if two programs use the recipient's identity key on their links to the node.
+        removals: How many guests its table has removed, as far as the node knows.
     """
 
     sender: Computer
@@ -205,6 +206,7 @@ class Presence(Record, frozen=True):
     answer: Annotated[tuple[Answer, ...], _OPTIONAL] = ()
     serial: Uint = 0
     sees_copy: Bit = 0
+    removals: Uint = 0
 
 
 def presence_frame(presence: Presence) -> bytes:

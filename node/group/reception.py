@@ -4,12 +4,15 @@ import logging
 from collections.abc import Callable
 from weakref import WeakKeyDictionary
 
+import msgspec
+
 from node.clock import monotonic_ms
 from node.group.desk import (
     Desk,
     DeskRequest,
     Standing,
     Venue,
+    request_of,
     verified_applicant,
 )
 from node.group.peers import Peer
@@ -42,6 +45,17 @@ A page repeats its request every second, so this leaves room for a short loss of
 """
 
 
+class NameTaken(msgspec.Struct, frozen=True):
+    """Somebody else has the name `name`, and nobody has `free_name`.
+
+    `may_restore` is True if that is a guest at the table, for whose seat a phone can ask.
+    """
+
+    name: str
+    free_name: str
+    may_restore: bool
+
+
 class Reception:
     """Checks the join requests that reach one lobby or table, and passes them to the `Desk`.
 
@@ -56,14 +70,14 @@ class Reception:
         *,
         venue: Callable[[], Venue | None],
         is_invited: Callable[[Peer], bool],
-        is_secret: Callable[[bytes], bool],
+        invites_phone: Callable[[bytes, bytes], bool],
         introduce: Callable[[Computer], tuple[AddressEntry, ...]],
         wake: Callable[[], None],
     ) -> None:
         """`introduce` is called for an admitted computer, and returns the members' addresses."""
         self.version_text = ""
         self._desk, self._own_name, self._venue = desk, own_name, venue
-        self._is_invited, self._is_secret = is_invited, is_secret
+        self._is_invited, self._invites_phone = is_invited, invites_phone
         self._introduce, self._wake = introduce, wake
         self._is_open_to_nearby = False
         self._refusals = WeakKeyDictionary[Peer, str]()  # Each stands until its peer stops asking.
@@ -77,15 +91,23 @@ class Reception:
         desk, venue = self._desk, self._venue()
         if venue is None or venue.membership.has_ended:
             return ()
-        return tuple(desk.view(venue, request) for request in desk.requests(venue))
+        return tuple(
+            desk.view(venue, r) for r in desk.requests(venue) if not desk.walks_in(venue, r)
+        )
 
     def receive_phone(
-        self, envelope: bytes, source: str, secret: bytes, *, withdraws: bool
-    ) -> DeskRequest | str | None:
+        self,
+        envelope: bytes,
+        source: str,
+        secret: bytes,
+        *,
+        withdraws: bool,
+        new_seat: bool = False,
+    ) -> DeskRequest | NameTaken | str | None:
         """Handle a phone's new or repeated join request, from the IP address `source`.
 
-        The phone counts as invited if `secret` matches this node's current invite. If `withdraws`
-        is True, the phone cancels its request instead.
+        `secret` is that of the phone's invite. With `withdraws`, the phone cancels its request.
+        With `new_seat`, it does not want a namesake's seat, and is offered a free name instead.
 
         Returns:
             The request if it awaits approval, the reason if it is refused, and otherwise None.
@@ -99,15 +121,27 @@ class Reception:
             return applicant
         if not applicant.guest:
             return "only a phone can ask here: a computer joins with the table's link"
-        self._wake()
-        if withdraws:
-            self._desk.withdraw(applicant.identity)
+        desk, identity, name = self._desk, applicant.identity, applicant.nickname
+        before = desk.request_by(identity)
+        signed = SignedRequest(envelope, int(self._invites_phone(identity, secret)))
+        answer = (
+            None
+            if withdraws
+            else desk.receive(venue, signed, source, monotonic_ms(), PHONE_REQUEST_MS)
+        )
+        slot = venue.membership.slot_named(name)
+        if answer is None or (new_seat and slot is not None):
+            desk.withdraw(identity)
+        if desk.request_by(identity) != before:
+            self._wake()
+        if answer is None:
             return None
-        signed = SignedRequest(envelope, int(self._is_secret(secret)))
-        answer = self._desk.receive(venue, signed, source, monotonic_ms(), PHONE_REQUEST_MS)
-        if answer is None or answer.refusal:
-            return None if answer is None else answer.refusal
-        return next(request for request in self._desk.waiting if request.envelope == envelope)
+        if new_seat and slot is not None:
+            holder = venue.membership.members[slot]
+            return NameTaken(holder.nickname, desk.free_name(venue, name), bool(holder.guest))
+        if new_seat and answer.refusal and (free_name := desk.free_name(venue, name)) != name:
+            return NameTaken(name, free_name, may_restore=False)
+        return answer.refusal or request_of(signed, venue)
 
     def answer(self, peer: Peer, venue: Venue | None) -> Answer | None:
         """Handle a peer's join request, and return the answer, or None if none is needed.

@@ -5,12 +5,14 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 
 import trio
 
-from consensus.crypto.signing import key_id
+from consensus.crypto.signing import KeyId, key_id
 from consensus.protocol.validators import faults_tolerated
 from node.errors import ErrorCode, OperatorError
+from node.game.params import BARRED_MAX
 from node.game.receipts import describe
 from node.group.notices import Notices
 from node.group.peers import Peers
+from node.group.presence import Presence
 from node.group.roster import Entry, Roster
 from node.replica.membership import Membership, Remove
 from node.replica.names import normalize_name
@@ -39,6 +41,7 @@ class Removals:
         self._roster, self._set_roster = roster, set_roster
         self._suspends_at = math.inf
         self._known_unwelcome: set[bytes] = set()  # Removed keys that need no further warning.
+        self._reported: set[bytes] = set()  # The key ids that other players have removed.
 
     @property
     def _membership(self) -> Membership:
@@ -75,6 +78,29 @@ class Removals:
             (result,) = await self._runtime.submit((Remove(slots[0]),))
             if result.receipt.code:
                 raise OperatorError(describe(result.receipt))
+
+    def known(self, members: Iterable[Presence], earlier: Iterable[Entry]) -> dict[bytes, bool]:
+        """Return the removals that this node knows of, as `OpenGroup.note_removals` takes them.
+
+        `members` are the presences of the other members, and `earlier` the last table's members.
+        """
+        membership, roster = self._membership, self._roster()
+        for presence in members:
+            if len(self._reported) < BARRED_MAX:  # A member can invent removals without end.
+                self._reported.update(presence.removed)
+        removed = {key_id(guest.identity) for guest in membership.removed_guests()}.union(
+            self._reported, roster.removed_ids, self._runtime.replica.setup.params.barred
+        )
+        seated = (Entry.of(membership.members[slot]) for slot in membership.computer_slots)
+        no_phones = {
+            key_id(e.identity) for e in (*seated, *earlier, *roster.removed) if not e.guest
+        }
+        known: dict[bytes, bool] = {}
+        for kid in removed:
+            known[kid] = kid not in no_phones
+            if membership.slot_of(KeyId(kid)) is not None:  # It may have been let back in.
+                known[key_id(self._runtime.table.chain_id + kid)] = known[kid]
+        return known
 
     def unwelcome(self) -> list[int]:
         """Return the slots of people still at the table although this player removed them."""

@@ -7,6 +7,7 @@ because a missing entry only means that the player is asked to approve that devi
 
 import os
 from collections.abc import Collection, Iterable
+from functools import cached_property
 from pathlib import Path
 from typing import Annotated, Self
 
@@ -17,12 +18,13 @@ from consensus.crypto.signing import key_id
 from consensus.encoding import Bytes32, DecodeError, Record, decode_as, encode
 from node.errors import OperatorError
 from node.game.options import Bit
+from node.game.params import PLAYERS_MAX, BarredId
 from node.replica.genesis import SECRET_BYTES, MemberKeys, Text
 from node.replica.membership import Member
 from node.replica.names import name_key
 from node.storage.files import make_directory, read_checksummed, write_atomic
 
-ENTRIES_MAX = 256
+ENTRIES_MAX = PLAYERS_MAX
 """The most approved devices on a roster.
 
 Beyond it, the phone that was approved least recently is dropped, or the oldest computer if there is
@@ -30,7 +32,9 @@ no phone.
 """
 REMOVED_MAX = 32
 """The number of removed keys that are remembered. The oldest is dropped first."""
-_FILE_BYTES_MAX = 64 << 10
+NOTED_MAX = 3 * PLAYERS_MAX
+"""The most entries of `Roster.noted_removals`. It is more than one table can cause."""
+_FILE_BYTES_MAX = 512 << 10
 _TAG = "roster"
 
 
@@ -60,30 +64,44 @@ class Entry(Record, frozen=True):
         return self.identity == old.identity or (are_computers and old.has_name(self.name))
 
 
-class Roster(Record, frozen=True):
+class Roster(Record, frozen=True, dict=True, gc=True):
     """The devices that a player has approved for a group or removed from it, oldest first.
 
     The secret in the player's invites is derived from `invite_salt`, so a new salt invalidates all
     earlier invites. `declines_phones` is 1 if the player has declined to let the group's phones
-    connect to this computer.
+    connect to this computer. `noted_removals` identifies the removals, by any player, that the
+    node has learned of, so that each replaces the salt only once.
     """
 
     entries: Annotated[tuple[Entry, ...], msgspec.Meta(max_length=ENTRIES_MAX)] = ()
     removed: Annotated[tuple[Entry, ...], msgspec.Meta(max_length=REMOVED_MAX)] = ()
     invite_salt: bytes = b""
     declines_phones: Bit = 0
+    noted_removals: Annotated[tuple[BarredId, ...], msgspec.Meta(max_length=NOTED_MAX)] = ()
+
+    @cached_property
+    def _by_key(self) -> dict[bytes, Entry]:
+        return {entry.identity: entry for entry in self.entries}
+
+    @cached_property
+    def names(self) -> frozenset[str]:
+        """The `name_key` of each approved device."""
+        return frozenset(name_key(entry.name) for entry in self.entries)
+
+    @cached_property
+    def protected_names(self) -> frozenset[str]:
+        """The `name_key` of each computer and removed device. A new phone needs a click for one."""
+        computers = (entry for entry in self.entries if not entry.guest)
+        return frozenset(name_key(entry.name) for entry in (*self.removed, *computers))
 
     def knows(self, entry: Entry) -> bool:
         """Return True if the player has approved this key under this name and in this role."""
-        return any(
-            (known.identity, known.guest) == (entry.identity, entry.guest)
-            and known.has_name(entry.name)
-            for known in self.entries
-        )
+        known = self._by_key.get(entry.identity)
+        return known is not None and known.guest == entry.guest and known.has_name(entry.name)
 
     def has_computer(self, identity: bytes) -> bool:
         """Return True if the player has approved this key as a computer."""
-        return any(entry.identity == identity and not entry.guest for entry in self.entries)
+        return identity in self._by_key and not self._by_key[identity].guest
 
     def is_removed(self, identity: bytes) -> bool:
         """Return True if the player has removed this key, and has not let it back in."""
@@ -104,13 +122,17 @@ class Roster(Record, frozen=True):
 
         A new computer replaces any listed computer of the same name.
         """
-        entries = list(self.entries)
-        for new in approved:
-            if not self.is_removed(new.identity):
-                entries = [old for old in entries if not new.replaces(old)] + [new]
+        entries = dict(self._by_key)
+        for new in (entry for entry in approved if not self.is_removed(entry.identity)):
+            if not new.guest:
+                entries = {key: old for key, old in entries.items() if not new.replaces(old)}
+            entries.pop(new.identity, None)
+            entries[new.identity] = new
         while len(entries) > ENTRIES_MAX:
-            entries.remove(next((entry for entry in entries if entry.guest), entries[0]))
-        return replace(self, entries=tuple(entries))
+            del entries[
+                next((k for k, entry in entries.items() if entry.guest), next(iter(entries)))
+            ]
+        return replace(self, entries=tuple(entries.values()))
 
     def forget(self, key_ids: Collection[bytes]) -> Self:
         """Return a roster in which the devices with these key ids are no longer approved."""

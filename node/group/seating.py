@@ -152,6 +152,8 @@ class HostedLobby(Place):
         host = new_member(own.identity, own.member.nickname, *keys, votes=True)
         self._membership = Membership.genesis([host], [0])
         self._room: Room | None = None
+        self._arrivals: list[DeskRequest] = []
+        self._uninvited: list[DeskRequest] = []
         self._relay_warning = ""
         self._has_internet = trio.Event()
         if internet is not None:
@@ -250,24 +252,22 @@ class HostedLobby(Place):
             nursery.start_soon(rendezvous.run, listener.accept_brokered)
             await watch_outage(rendezvous, partial(setattr, self, "_relay_warning"))
 
-    def _arrivals(self) -> list[DeskRequest]:
-        """Return the join requests of applicants who are known or invited, in order of arrival.
-
-        The player approves all of these requests by starting the game.
-        """
+    @override
+    def _observe(self) -> None:
+        """Sort the requests, in order of arrival. Start approves all but the uninvited ones."""
         group = self.group
-        requests = {request.id for request in group.desk.requests(self.venue())}
-        return [
-            request
-            for request in group.desk.waiting
-            if request.id in requests and request.standing(group.roster) != Standing.UNINVITED
-        ]
+        listed = {request.applicant.identity for request in group.desk.requests(self.venue())}
+        self._arrivals, self._uninvited = [], []
+        for request in group.desk.waiting:
+            if request.applicant.identity in listed:
+                is_uninvited = request.standing(group.roster) == Standing.UNINVITED
+                (self._uninvited if is_uninvited else self._arrivals).append(request)
 
     @override
     def _situation(self) -> Situation:
         group = self.group
         return hosting_situation(
-            self._own, group.roster, self._terms, [r.applicant for r in self._arrivals()],
+            self._own, group.roster, self._terms, [r.applicant for r in self._arrivals],
             group.peers.presences(), closing_stacks=group.results.closing_stacks(group.id),
         )  # fmt: skip
 
@@ -282,7 +282,7 @@ class HostedLobby(Place):
             without = [c.identity for c in computers if c.member.nickname in self.agreement.without]
             self._press(screen, self._terms, without, is_proposal=True)
         self._room = room_of(screen, situation, self._terms, self._plan.seats)
-        arrivals = [group.desk.view(venue, request) for request in self._arrivals()]
+        arrivals = [group.desk.view(venue, request) for request in self._arrivals]
         players = (
             LobbyPlayer(view.name, "phone" if view.guest else "computer", view.id, view.note)
             for view in arrivals
@@ -293,7 +293,7 @@ class HostedLobby(Place):
             keeps_stacks=self._plan.keeps_stacks,
             players=(LobbyPlayer(self._own.member.nickname, "computer"), *players),
             agreement=self.agreement, invite=self.link, removed_names=group.roster.removed_names,
-            requests=tuple(view for view in self.reception.join_requests() if view.uninvited),
+            requests=tuple(group.desk.view(venue, request) for request in self._uninvited),
             warning=self._relay_warning or self.reception.version_text or bluetooth_warning,
         )  # fmt: skip
         self._show(lobby, "")

@@ -60,6 +60,8 @@ that long before it dials (`backoff.DIRECT`).
 """
 RETRY_SECONDS = 1.0
 """Pause before this node resubmits its approval of a join request that the table has refused."""
+BATCH_SECONDS = 0.000_25
+"""Pause between two batches of approvals, for each guest. A batch costs more at a larger table."""
 GAME_IS_LIVE = "this game is still running: end the game for everyone first"
 
 
@@ -244,7 +246,8 @@ class TablePlace(Place):
             return presence
         return replace(
             presence, is_suspended=int(self._runtime.is_suspended),
-            requests=desk.forwarded(self.group.roster), declined=desk.declined,
+            requests=desk.forwarded(self.venue()), declined=desk.declined,
+            removals=len(self._membership.removed_guests()),
         )  # fmt: skip
 
     @override
@@ -273,25 +276,32 @@ class TablePlace(Place):
         while True:
             changed, group = self._runtime.members_changed.changed, self.group
             removed = {key_id(m.identity) for m in self._membership.members if m.removed}
-            group.set_roster(group.roster.forget(removed))
+            if removed:
+                group.set_roster(group.roster.forget(removed))
             group.wake()
             await changed.wait()
+
+    def _note_removals(self) -> None:
+        self.group.note_removals(
+            self.removals.known(self._present().values(), self._earlier_members)
+        )
 
     async def _submit_approvals(self) -> None:
         with suppress(NoTableError):
             while True:
                 await self.stepped.changed.wait()
+                self._note_removals()  # A block may have become final since the step.
                 if self._runtime.halted or not (due := self.group.desk.due_approvals(self.venue())):
                     continue
+                before = self._membership.root()
                 try:
-                    is_refused = any(
-                        result.receipt.code for result in await self._runtime.submit(due)
-                    )
+                    await self._runtime.submit(due)
                 except NoTableError:
                     raise
-                except OperatorError:  # State sync lost the results. The next step looks again.
-                    is_refused = True
-                await trio.sleep(RETRY_SECONDS if is_refused else 0)
+                except OperatorError:
+                    pass  # State sync lost the results. The next step looks again.
+                pause = BATCH_SECONDS * self._membership.guest_count
+                await trio.sleep(RETRY_SECONDS if self._membership.root() == before else pause)
                 self.group.wake()
 
     # Removal.
@@ -428,6 +438,7 @@ class TablePlace(Place):
 
     @override
     def _observe(self) -> None:
+        self._note_removals()
         self.removals.enforce()
         self._cancel_moot_click(has_rolled=self._stall.sample())
         inviter = self._seat_request.inviter
@@ -545,7 +556,7 @@ class TablePlace(Place):
         """
         return (
             self.next_game, self.offer, self.offer_text, self.reception.version_text,
-            self.reception.join_requests(), self.group.roster.removed, self.group.desk.guest_seats,
+            self.reception.join_requests(), self.group.roster.removed, self.group.serves_phones,
         )  # fmt: skip
 
     def _warn_of_results(self, waiting: int) -> None:

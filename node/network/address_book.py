@@ -223,8 +223,10 @@ class AddressBook:
         confirmed = dict(members)
         hints = (hint for hint in self.members[len(members) :] if hint[0] not in confirmed)
         updated = (*members, *hints)
-        if updated != self.members:
-            self.members = updated
+        before, self.members = self.members, updated
+        # New guests alone are not worth a write: the table's state names them again at a restart.
+        adds_computer = any(identity not in self._guests for identity, _ in updated[len(before) :])
+        if adds_computer or updated[: len(before)] != before:
             self.save()
 
     def add_unsigned(self, identity: bytes, addresses: Sequence[str]) -> None:

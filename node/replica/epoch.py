@@ -169,7 +169,7 @@ class Epoch:
         self._member_count = len(membership.members)
         self.slot = own_slot = membership.slot_of(self._kid)
         """This node's member slot, or None if it has not been admitted yet."""
-        for slot in range(max(self._slot_count, len(membership.members))):
+        for slot in (*membership.computer_slots, *range(self._member_count, self._slot_count)):
             if slot == own_slot:
                 self._index[slot] = self._me
                 self._peers[self._me] = slot

@@ -40,6 +40,7 @@ from node.replica.membership import (
     SetLocked,
     SetVote,
     is_key_proven,
+    needs_one_approval,
     verify_join_request,
 )
 from node.replica.mempool import (
@@ -584,7 +585,8 @@ class _Transition:
             applicant = verify_join_request(
                 join, self._chain_context.chain_id, self._chain_context.verify
             )
-        if applicant is None:
+        is_outdated = any(n != len(self.membership.removed_guests()) for n in operation.removals)
+        if applicant is None or is_outdated:
             return Receipt(ReceiptCode.JOIN_INVALID)
         if key_id(applicant.identity) in params.barred:
             return Receipt(ReceiptCode.REMOVED)
@@ -595,7 +597,9 @@ class _Transition:
             return Receipt(ReceiptCode.STACK_TOO_LARGE, (stack, stack_max))
         if not self.game.has_room(stack):
             return Receipt(ReceiptCode.TABLE_FULL, (len(self.game.accounts),))
-        slot = self.membership.approve(player, replace(applicant, opening_stack=stack))
+        applicant = replace(applicant, opening_stack=stack)
+        is_enough = needs_one_approval(applicant, params)
+        slot = self.membership.approve(player, applicant, is_enough=is_enough)
         if isinstance(slot, Receipt):
             return slot
         admitted = self.game.admit(stack)

@@ -7,11 +7,12 @@ follow it. All records are immutable, so a fork shares them with the original un
 """
 
 from collections.abc import Sequence
+from itertools import zip_longest
 from typing import Annotated, NamedTuple, TypeAlias
 
 import msgspec
 
-from consensus.crypto.merkle import merkle_root
+from consensus.crypto.merkle import MerkleTree
 from consensus.crypto.signing import (
     SIGNATURE_BYTES,
     Domain,
@@ -28,7 +29,7 @@ from consensus.crypto.signing import (
 from consensus.encoding import Bytes32, DecodeError, Digest, Record, Uint, decode_as, digest, encode
 from consensus.evidence import OffenceKind
 from consensus.protocol.validators import Validators, faults_tolerated, quorum
-from node.game.params import PLAYERS_MAX, Chips
+from node.game.params import GUESTS_MAX, PLAYERS_MAX, Chips, GameParams, JoinRule
 from node.game.receipts import DONE, Receipt, ReceiptCode
 from node.replica.genesis import Descriptor, Join
 from node.replica.names import name_key, validate_name
@@ -40,6 +41,8 @@ Settling a roll may require proof against each of f validators that dealt invali
 where f is the number of faults tolerated. With 80 validators, those proofs would not fit into one
 block.
 """
+GUEST_SLOTS_MAX = PLAYERS_MAX - TABLE_VALIDATORS_MAX
+"""The slots from this one on are kept for computers, so that phones cannot shut them out."""
 EPOCH_MS_MIN = 20_000
 """Minimum duration, in block time, of an epoch with bets. It is long enough to deal secrets and
 roll several times. Without it, a member that kept switching its vote on and off could end every
@@ -115,11 +118,15 @@ class Admit(Record, frozen=True, tag=20):
     `replaces` names a guest whose seat a new guest key takes over. That works even at a locked
     table. The old key is removed as by `Remove`. `stack` is then ignored: the new key buys in for
     as many chips as the old key has. Nothing is transferred, so the old key's result is unchanged.
+
+    With `removals`, the approval counts only if the table has removed exactly that many guests. A
+    node that is behind could otherwise honor an invite that a removal has ended.
     """
 
     join: Annotated[bytes, msgspec.Meta(max_length=JOIN_BYTES_MAX)]
     stack: Chips
     replaces: OptionalSlot
+    removals: Annotated[tuple[Uint, ...], msgspec.Meta(max_length=1)] = ()
 
 
 class NextKeys(Record, frozen=True, tag=21):
@@ -282,6 +289,13 @@ def request_id(applicant: Member) -> Digest:
     return digest("join-request", encode((*person, *keys, applicant.guest)))
 
 
+def needs_one_approval(applicant: Member, params: GameParams) -> bool:
+    """Return True if one validator alone may admit `applicant` (PROTOCOL 13.3)."""
+    is_new_phone = bool(applicant.guest) and not applicant.replaces
+    has_buy_in = applicant.opening_stack == params.buy_in
+    return params.join_rule == JoinRule.CODE and is_new_phone and has_buy_in
+
+
 def genesis_members(descriptor: Descriptor) -> tuple[Member, ...]:
     """Return the records of a table's genesis members, in slot order."""
     return tuple(
@@ -345,6 +359,10 @@ class Membership(msgspec.Struct, eq=False):
 
     members: tuple[Member, ...]
     _slots_by_key_id: dict[KeyId, int]
+    _slots_by_name: dict[str, int]
+    """The members that have not been removed, by `name_key`."""
+    computer_slots: tuple[int, ...]
+    """The slots of all members that are not guests."""
     validator_slots: tuple[int, ...]
     """The slots of this epoch's validators, sorted by consensus key."""
     _validators_min: int
@@ -366,6 +384,8 @@ class Membership(msgspec.Struct, eq=False):
     """
     _must_renew: bool = False
     _root: Digest | None = None
+    _hashed: tuple[tuple[Member, ...], MerkleTree] = ((), MerkleTree())
+    """The member records and the members tree when the root was last computed."""
     _next_cache: tuple[tuple[Member, ...], tuple[int, ...], bool] | None = None
     """Cache for `next_validators`.
 
@@ -378,7 +398,10 @@ class Membership(msgspec.Struct, eq=False):
         """Return the membership of epoch 0, with the given slots as validators."""
         ordered = sorted(validator_slots, key=lambda slot: members[slot].consensus_key)
         slots = {key_id(member.identity): slot for slot, member in enumerate(members)}
-        return cls(tuple(members), slots, tuple(ordered), min(VALIDATORS_MIN, len(ordered)))
+        names = {name_key(m.nickname): slot for slot, m in enumerate(members) if not m.removed}
+        computers = tuple(slot for slot, member in enumerate(members) if not member.guest)
+        validators_min = min(VALIDATORS_MIN, len(ordered))
+        return cls(tuple(members), slots, names, computers, tuple(ordered), validators_min)
 
     @classmethod
     def from_leaves(cls, leaves: Sequence[bytes]) -> "Membership":
@@ -409,22 +432,33 @@ class Membership(msgspec.Struct, eq=False):
 
     def leaves(self) -> tuple[bytes, ...]:
         """Return the leaves of the members tree: one per member, then the epoch leaf."""
-        epoch_leaf = _EpochLeaf(
+        return (*map(encode, self.members), encode(self._epoch_leaf()))
+
+    def _epoch_leaf(self) -> _EpochLeaf:
+        return _EpochLeaf(
             self.epoch, self.start_ms, self.validator_slots, self.join_requests, self._vote_owed_ms,
             self._validators_min, self.approvals, int(self.is_locked), int(self._must_end),
             int(self.has_ended), int(self._must_renew),
         )  # fmt: skip
-        return (*map(encode, self.members), encode(epoch_leaf))
 
     def root(self) -> Digest:
         """Return the Merkle root of the members tree."""
         if self._root is None:
-            self._root = merkle_root(self.leaves())
+            hashed, tree = self._hashed
+            pairs = enumerate(zip_longest((*self.members, self._epoch_leaf()), hashed))
+            tree = tree.updated(
+                {index: encode(new) for index, (new, old) in pairs if new is not old}
+            )
+            self._hashed, self._root = (self.members, tree), tree.root()
         return self._root
 
     def slot_of(self, kid: KeyId) -> int | None:
         """Return the slot of the member whose identity key has this key id, or None."""
         return self._slots_by_key_id.get(kid)
+
+    def slot_named(self, name: str) -> int | None:
+        """Return the slot of the member, not removed, whose name looks like `name`, or None."""
+        return self._slots_by_name.get(name_key(name))
 
     def names(self) -> dict[int, str]:
         """Return the nickname of each member, by slot."""
@@ -561,20 +595,20 @@ class Membership(msgspec.Struct, eq=False):
 
     def _is_key_unused(self, consensus_key: bytes) -> bool:
         kid = key_id(consensus_key)
-        for member in self.members:
-            voting_keys = member.consensus_key, member.next_consensus_key, member.previous_key
-            # A guest has not proven its consensus key, which may be a copy of someone else's.
-            member_keys = (member.identity,) if member.guest else (member.identity, *voting_keys)
-            if any(key_id(key) == kid for key in member_keys if key):
-                return False
-        return True
+        # A guest has not proven its consensus key, which may be a copy of someone else's.
+        computers = (self.members[slot] for slot in self.computer_slots)
+        keys = (
+            k for m in computers for k in (m.consensus_key, m.next_consensus_key, m.previous_key)
+        )
+        return self.slot_of(kid) is None and all(key_id(key) != kid for key in keys if key)
 
-    def approve(self, slot: int, applicant: Member) -> int | Receipt:
+    def approve(self, slot: int, applicant: Member, *, is_enough: bool = False) -> int | Receipt:
         """Record a validator's approval of a verified join request (see `approvals_needed`).
 
         Args:
             slot: The slot of the approving validator.
             applicant: The member record that the request would create.
+            is_enough: The result of `needs_one_approval`.
 
         Returns:
             The new member's slot if this approval admits it. Otherwise a receipt: `DONE` if more
@@ -590,7 +624,7 @@ class Membership(msgspec.Struct, eq=False):
         approvers = tuple(dict.fromkeys((*request.approvers, slot)))
         self._root = None
         # Even a repeated approval can suffice, if validators have left since the first one.
-        if sum(map(self.may_approve, approvers)) >= self.approvals_needed(applicant):
+        if is_enough or sum(map(self.may_approve, approvers)) >= self.approvals_needed(applicant):
             # Requests with the same name or key can no longer be approved.
             self.join_requests = tuple(
                 other
@@ -600,12 +634,7 @@ class Membership(msgspec.Struct, eq=False):
             )
             for replaced in applicant.replaces:
                 self._remove(replaced)
-            self._slots_by_key_id = {
-                **self._slots_by_key_id,
-                key_id(applicant.identity): len(self.members),
-            }
-            self.members = (*self.members, applicant)
-            return len(self.members) - 1
+            return self._add(applicant)
         if slot in request.approvers:
             return Receipt(ReceiptCode.APPROVED_ALREADY)
         if not request.approvers:
@@ -617,10 +646,27 @@ class Membership(msgspec.Struct, eq=False):
         self.join_requests = (*pending.values(), JoinRequest(applicant, approvers))
         return DONE
 
+    def _add(self, member: Member) -> int:
+        slot = len(self.members)
+        self.members = (*self.members, member)
+        self._slots_by_key_id = {**self._slots_by_key_id, key_id(member.identity): slot}
+        self._slots_by_name = {**self._slots_by_name, name_key(member.nickname): slot}
+        if not member.guest:
+            self.computer_slots = (*self.computer_slots, slot)
+        return slot
+
+    def removed_guests(self) -> list[Member]:
+        """Return the guests that were removed, except by the restoring of their seats."""
+        members = self.members
+        restored = {slot: None for member in members for slot in member.replaces}
+        return [
+            m for slot, m in enumerate(members) if m.removed and m.guest and slot not in restored
+        ]
+
     @property
     def guest_count(self) -> int:
         """The number of guests who have not been removed."""
-        return sum(member.guest and not member.removed for member in self.members)
+        return len(self._slots_by_name) - sum(not self.is_removed(s) for s in self.computer_slots)
 
     def may_approve(self, slot: int) -> bool:
         """Return True if the member is a validator that is neither convicted nor removed."""
@@ -637,7 +683,7 @@ class Membership(msgspec.Struct, eq=False):
 
         The name of a removed member is free, and so is that of the guest that `applicant` replaces.
         """
-        if len(self.members) >= PLAYERS_MAX:
+        if len(self.members) >= (GUEST_SLOTS_MAX if applicant.guest else PLAYERS_MAX):
             return Receipt(ReceiptCode.TABLE_FULL, (len(self.members),))
         slot = self.slot_of(key_id(applicant.identity))
         if slot is not None and self.is_removed(slot):
@@ -647,13 +693,10 @@ class Membership(msgspec.Struct, eq=False):
                 return Receipt(ReceiptCode.NO_SUCH_PLAYER, (old,))
             if not (applicant.guest and self.members[old].guest):
                 return Receipt(ReceiptCode.NOT_A_GUEST)
-        names = {
-            name_key(member.nickname)
-            for other, member in enumerate(self.members)
-            if not (member.removed or other in applicant.replaces)
-        }
+        if applicant.guest and not applicant.replaces and self.guest_count >= GUESTS_MAX:
+            return Receipt(ReceiptCode.TABLE_FULL, (GUESTS_MAX,))
         if (
-            name_key(applicant.nickname) in names
+            self.slot_named(applicant.nickname) not in (None, *applicant.replaces)
             or slot is not None
             or not self._is_key_unused(applicant.consensus_key)
         ):
@@ -733,6 +776,7 @@ class Membership(msgspec.Struct, eq=False):
 
     def _remove(self, slot: int) -> None:
         self._replace(slot, msgspec.structs.replace(self.members[slot], wants_vote=0, removed=1))
+        self._slots_by_name = {name: s for name, s in self._slots_by_name.items() if s != slot}
         self._drop_approvals(Remove(slot))
         requests = self.join_requests
         self.join_requests = tuple(other for other in requests if slot not in other.member.replaces)
@@ -808,7 +852,7 @@ class Membership(msgspec.Struct, eq=False):
 
     def _choose_validators(self) -> tuple[int, ...]:
         remaining = self._remaining_validators()
-        candidates = [*filter(self._is_candidate, range(len(self.members)))]
+        candidates = [*filter(self._is_candidate, self.computer_slots)]
         candidates.sort(key=lambda slot: (slot - self.epoch) % len(self.members))
         openings = min(
             max(1, faults_tolerated(len(remaining))), max(TABLE_VALIDATORS_MAX - len(remaining), 0)

@@ -145,11 +145,10 @@ def print_answer(answer: Answer) -> None:
     tell(answer.note)
 
 
-def print_guest_link(link: str, seats: int) -> None:
+def print_guest_link(link: str) -> None:
     """Print the URL at which guests join from a phone, and its QR code.
 
-    `seats` is the number of guests who can join. The QR code has fixed colors, so that it can be
-    scanned on both light and dark terminals.
+    The QR code has fixed colors, so that it can be scanned on both light and dark terminals.
     """
     import segno
 
@@ -158,9 +157,8 @@ def print_guest_link(link: str, seats: int) -> None:
     lines = [
         click.style(line, fg="bright_white", bg="black") for line in qr_text.getvalue().splitlines()
     ]
-    subject = "One guest" if seats == 1 else f"{seats} guests"
     place = "anywhere" if "#node=" in link else "on your Wi-Fi"
-    tell("\n".join((f"{subject} {place} can join from a phone: {link}", *lines)))
+    tell("\n".join((f"Guests {place} can join from a phone: {link}", *lines)))
 
 
 def _columns() -> int:

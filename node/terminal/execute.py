@@ -21,13 +21,13 @@ from node.control.requests import (
     LetBack,
     RemovePlayer,
     ResetInvite,
-    SetGuestSeats,
+    ServePhones,
 )
 from node.errors import ErrorCode, OperatorError
 from node.game.receipts import Receipt, ReceiptCode, describe
 from node.game.rules import GameRules
 from node.results.standings_text import standings_text
-from node.terminal.status_text import guest_seats_text, leave_text, removal_text
+from node.terminal.status_text import leave_text, removal_text
 from node.views.players import PlayerSession, players_text
 from node.views.table import TableView
 
@@ -75,8 +75,10 @@ async def execute(
                 raise OperatorError(
                     f"{error}: `players` lists the names, and `down` takes down a bet"
                 ) from None
-        case SetGuestSeats():
-            return Answer(guest_seats_text(await node.call(command)))
+        case ServePhones():
+            await node.call(command)
+            serves = "serves" if command.serves else "no longer serves"
+            return Answer(f"This computer {serves} this group's phones.")
         case LeaveTable():
             reply = await node.call(command)
             text = leave_text(reply, override="Type `leave table anyway` to leave now.")

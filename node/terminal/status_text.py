@@ -4,7 +4,7 @@ from collections.abc import Iterator, Sequence
 
 import msgspec
 
-from node.control.requests import GuestSeatsReply, LeaveReply, RemoveReply
+from node.control.requests import LeaveReply, RemoveReply
 from node.replica.genesis import MEMBERS_MAX
 from node.replica.names import name_key, normalize_name
 from node.views.crowd import some_names
@@ -61,13 +61,6 @@ def quit_messages(view: TableView, pending: Sequence[str], quit_texts: QuitTexts
         if pending:
             yield f"Still pending, and will go through when play resumes: {', '.join(pending)}."
     yield quit_texts.farewell
-
-
-def guest_seats_text(reply: GuestSeatsReply) -> str:
-    """Return the reply to the command `guests N`, which sets the number of seats for phones."""
-    if not reply.seats:
-        return "This computer no longer serves this group's phones. `guests N` undoes that."
-    return f"Guest seats: {reply.seats}, of which {min(reply.guests, reply.seats)} taken."
 
 
 def _slots_named(name: str, view: TableView) -> list[int]:

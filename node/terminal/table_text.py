@@ -51,7 +51,7 @@ COMMAND_HELP = (
     ("sit N, game N", "take a seat in session N, or just watch it"),
     ("invite, admit NAME", "print the invite, or let in a player who asked to join"),
     ("remove NAME", "remove a player from this game and from later ones"),
-    ("guests N", "let up to N guests play"),
+    ("guests on|off", "serve phones, or stop"),
     ("lock, unlock", "stop letting new players in, or start again"),
     ("end game", "vote to end the game for everyone"),
     ("continue, new game", "play on after a game has stopped, or start afresh"),

@@ -109,7 +109,7 @@ async def app_events(app: Watched[AppState], viewers: Watched[int]) -> AsyncGene
 
     The counter `viewers` is one higher while this generator runs. A slow consumer skips
     intermediate states. An empty value is a heartbeat. In a crowded lobby, a computer's changes
-    are batched, and a phone's wait for the heartbeat.
+    are batched.
     """
     sent = None
     viewers.set(viewers.value + 1)
@@ -120,7 +120,6 @@ async def app_events(app: Watched[AppState], viewers: Watched[int]) -> AsyncGene
             sent, lobby = state, state.lobby
             if lobby and len(lobby.players) > RAIL_PLAYERS:
                 await trio.sleep(BATCH_SECONDS)
-            is_in_crowd = lobby and lobby.unlisted
-            await wait_for_tick(HEARTBEAT_SECONDS, unless=None if is_in_crowd else changed)
+            await wait_for_tick(HEARTBEAT_SECONDS, unless=changed)
     finally:
         viewers.set(viewers.value - 1)

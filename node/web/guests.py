@@ -62,8 +62,8 @@ PORTS = range(7777, 7877)
 """Ports to try in order; the first is easy to type. The chosen port is reused after a restart,
 because browser storage is tied to the origin and open pages reconnect to that port.
 """
-DEFAULT_GUEST_SEATS = 16
-"""The number of guest seats, unless the node's owner sets another number."""
+LOBBY_PAUSE_SECONDS = 0.002
+"""The pause between two updates of a lobby, for each player to whom they are sent."""
 
 
 class Guest(Visitor, frozen=True, kw_only=True):
@@ -151,15 +151,11 @@ class GuestServer(BaseServer):
         self._feed.show_guest_server("", {}, "")
         self._announce("")
 
-    async def open(self, seats: int | None = None) -> None:
+    async def open(self) -> None:
         """Listen for guests on the local network, unless the server already does.
 
         Guests are players who use only a phone's browser. If this computer hides its IP address, it
         opens no port, and guests can join only through the group's website and a relay.
-
-        Args:
-            seats: The limit on the number of guests at the table. The default is the current
-                limit, or `DEFAULT_GUEST_SEATS` if none is set.
 
         Raises:
             OperatorError: This computer has no network address or hides it without a site, no port
@@ -178,7 +174,7 @@ class GuestServer(BaseServer):
                 "while your IP address is hidden, phones can join only through a site",
                 hint="name one with --site, or leave out --relay-only",
             )
-        group.set_guest_seats(seats or group.desk.guest_seats or DEFAULT_GUEST_SEATS)
+        group.serve_phones(serves=True)
 
     async def open_unasked(self, host: str) -> None:
         """Start the server for browser-only guests automatically, and notify the local player.
@@ -193,7 +189,7 @@ class GuestServer(BaseServer):
         reason = f", so that they can play on without {host}'s computer" if host else ""
         self._node.notices.tell(
             f"This computer now serves phones at {self.address.value}{reason}. To decline, type "
-            "`guests 0`."
+            "`guests off`."
         )
 
     def choose_network(self, interface: str) -> None:
@@ -267,9 +263,11 @@ class GuestServer(BaseServer):
     async def _show_lobby(self) -> None:
         """Show phones the lobby that the node hosts, until its first table starts."""
         while self._app.value.stage == "lobby":
+            changed = self._node.stage.changed
             if isinstance(stage := self._node.stage.value, Hosting):
                 self._app.set(AppState(stage="lobby", lobby=public_lobby(stage.lobby, self._group)))
-            await self._node.stage.changed.wait()
+                await trio.sleep(len(stage.lobby.players) * LOBBY_PAUSE_SECONDS)
+            await changed.wait()
 
     async def _serve_local_guests(self) -> None:
         files = raise_open_files_limit(GUESTS_MAX * FILES_PER_BROWSER + OTHER_FILES)
@@ -312,7 +310,7 @@ class GuestServer(BaseServer):
         internet = group.internet
         assert internet is not None, "it was awaited"
         if internet.site and not group.roster.declines_phones:  # Phones can open the invite.
-            group.set_guest_seats(group.desk.guest_seats or DEFAULT_GUEST_SEATS)
+            group.serve_phones(serves=True)
         else:
             with node.events.subscribe(BlockFinalized) as blocks:
                 while not (node.table and node.table.runtime.replica.final.membership.guest_count):

@@ -34,8 +34,9 @@ class LobbyState(msgspec.Struct, frozen=True, kw_only=True):
         is_host: Whether the viewer is the host. Only the host gets `link`, `address`, `qr` and
             `requests`.
         terms: The table's main rules in one line.
-        players: The host and then the others, in order of arrival, which gives their colors.
-        unlisted: On a phone, the number of further players, whom `players` leaves out.
+        players: The host and then the others, in order of arrival, which gives their colors. A
+            phone gets only the first `RAIL_PLAYERS`.
+        count: The number of players.
         tolerated: How many of the computers may go offline without pausing the game.
         agreement: On a computer, what Start or Ready would agree to, and the missing players.
         removed_names: On a computer, the names on its player's removed list.
@@ -58,7 +59,7 @@ class LobbyState(msgspec.Struct, frozen=True, kw_only=True):
     is_host: bool = False
     terms: str
     players: tuple[LobbyPlayer, ...]
-    unlisted: int = 0
+    count: int
     tolerated: int
     agreement: Agreement = msgspec.field(default_factory=Agreement)
     removed_names: tuple[str, ...] = ()
@@ -91,16 +92,18 @@ class NearbyTable(msgspec.Struct, frozen=True):
     started: bool
 
 
-def public_lobby(lobby: LobbyView, group: OpenGroup, listed: int = RAIL_PLAYERS) -> LobbyState:
-    """Return the lobby's state as it is shown to guests, with the first `listed` players."""
+def public_lobby(lobby: LobbyView, group: OpenGroup) -> LobbyState:
+    """Return the lobby's state as it is shown to guests, who play in a browser."""
     return LobbyState(
         table=lobby.table,
         group=group.id.hex(),
         chain=lobby_id_of(group.id).hex(),
         host=lobby.players[0].name,
         terms=_terms(lobby.params) + (" · Stacks kept" if lobby.keeps_stacks else ""),
-        players=tuple(LobbyPlayer(player.name, player.kind) for player in lobby.players[:listed]),
-        unlisted=max(0, len(lobby.players) - listed),
+        players=tuple(
+            LobbyPlayer(player.name, player.kind) for player in lobby.players[:RAIL_PLAYERS]
+        ),
+        count=len(lobby.players),
         tolerated=faults_tolerated(max(1, len(lobby.agreement.computers))),
     )
 
@@ -110,15 +113,16 @@ def owners_lobby(lobby: LobbyView, group: OpenGroup, guest_address: str) -> Lobb
     internet, is_host = group.internet, bool(lobby.invite)
     is_closed = decode_params(lobby.params).join_rule == JoinRule.CLOSED
     state = replace(
-        public_lobby(lobby, group, len(lobby.players)),
+        public_lobby(lobby, group),
         you=group.player.config.nickname, agreement=lobby.agreement,
         removed_names=lobby.removed_names, notice=lobby.warning and as_sentence(lobby.warning),
         internet_notice=internet_notice(internet, is_host=is_host and not is_closed),
+        players=lobby.players,
     )  # fmt: skip
     if not is_host:
         return state
     state = replace(
-        state, is_host=True, players=lobby.players, requests=lobby.requests, link=lobby.invite,
+        state, is_host=True, requests=lobby.requests, link=lobby.invite,
         bluetooth=group.player.bluetooth is not None and not hosting_warning(),
     )  # fmt: skip
     if not (guest_address or local_networks()):

@@ -18,6 +18,7 @@ from node.game.odds import entry_statistics
 from node.game.receipts import Receipt, describe
 from node.game.rules import CatalogEntry, GameRules
 from node.group.desk import Standing
+from node.group.reception import NameTaken
 from node.results.game_report import GameReport, excerpt
 from node.results.inspection import find_roll
 from node.results.standings_text import standings_csv
@@ -281,10 +282,12 @@ class JoinReply(msgspec.Struct, frozen=True):
             is a member or has withdrawn. `moved` means that the node has gone to another lobby or
             table, so the page must sign a new request for that one.
         refused: The reason for a refusal, or "".
+        taken: Present if a request with `new_seat` is refused because of its name.
     """
 
     status: Literal["seated", "waiting", "refused", "done", "moved"]
     refused: str = ""
+    taken: NameTaken | msgspec.UnsetType = msgspec.UNSET
 
 
 @ROUTES.add("POST /join", callers=Callers.GUESTS, body="envelope")
@@ -299,12 +302,14 @@ class JoinAsGuest(Request, frozen=True):
         chain: The id for which it is signed: the `chain` of the lobby or of the table.
         invite: The secret from the QR code, in hexadecimal, or "".
         withdraw: Withdraw the request instead.
+        new_seat: Never ask for another guest's seat.
     """
 
     envelope: bytes
     chain: str
     invite: str = ""
     withdraw: bool = False
+    new_seat: bool = False
 
     async def handle(self, caller: Guest) -> JoinReply:
         place, secret = await caller.node.place(), b""
@@ -314,8 +319,11 @@ class JoinAsGuest(Request, frozen=True):
         with suppress(ValueError):
             secret = bytes.fromhex(self.invite)
         outcome = place.reception.receive_phone(
-            self.envelope, caller.address, secret, withdraws=self.withdraw
+            self.envelope, caller.address, secret, withdraws=self.withdraw, new_seat=self.new_seat
         )
+        if isinstance(outcome, NameTaken):
+            text = f"The name {outcome.name} is taken. Pick another name."
+            return JoinReply("refused", text, outcome)
         if outcome is None or isinstance(outcome, str):
             return JoinReply("refused", outcome) if outcome else JoinReply("done")
         is_seated = venue.seats and outcome.standing(venue.roster) != Standing.UNINVITED

@@ -41,7 +41,7 @@ from bench.internet import TABLE_NAME, Servers, host_lobby, open_table, start_se
 from bench.servers import Server
 from consensus.encoding import encode
 from node.control.control_socket import ControlClient
-from node.control.requests import DecideRequest, GetStatus
+from node.control.requests import GetStatus
 from node.network.invite import parse_invite
 from tests.node.processes import run_checked
 from transport.broker.mqtt import connect_broker
@@ -236,16 +236,13 @@ def play_with_a_phone(internet: Internet, servers: Servers) -> None:
             expect(phone.locator("#history li").last).to_have_text(str(sum(settled.dice)))
             assert any(payout.player == 1 for payout in settled.payouts), settled
 
-        step("the phone opens the https link and is approved")
+        step("the phone opens the https link and gets a seat")
         invite = host_lobby(annabel, 2, *servers.options, "--site", site)
         annabel.run("play", "-c", "start")
         phone.goto(annabel.wait_for_output(rf"{site}\S+(?=\s)"))
         annabel.wait_for_output("at the table")
         phone.locator("#name").fill("philippa")
         phone.get_by_role("button", name="Take a seat").click()
-        annabel.wait_for_view(lambda view: bool(view.join_requests))
-        (request,) = annabel.call(ControlClient.view).join_requests
-        annabel.call(lambda node: node.call(DecideRequest(request.id, "approve")))
         expect(phone.locator("#players .me")).to_contain_text("You")
         step("it bets, and verifies the roll")
         bet_and_verify_roll()

@@ -79,7 +79,7 @@ class Players:
         ben.join_lobby("Ben", anna.open_lobby()["lobby"]["link"])
         anna.start_game()
         ben.wait_for_stage("table")
-        ben.call("guests?seats=0", {})  # Otherwise his guest server may open after a count.
+        ben.call("guests?serves=false", {})  # Otherwise his guest server may open after a count.
         return anna, ben
 
 

@@ -79,7 +79,7 @@ def test_two_computers_continue_and_roll_after_the_third_is_killed_with_bets_up(
     for name in ("anna", "ben"):
         nodes.processes[name].terminate()
         nodes.processes[name].communicate()
-    guests = ("--guests", "1") if local_addresses() else ()
+    guests = ("--guests",) if local_addresses() else ()
     standby = () if IS_WINDOWS else ("--standby",)
     anna = nodes.start("anna", "run", *standby, "--page", "--metrics", "0", *guests)
     nodes.start("ben", "run", "--bot", "pass", "--rolls", "0")

@@ -45,7 +45,7 @@ def test_script_opens_a_lobby_plays_a_roll_and_leaves(nodes: NodeProcesses) -> N
     assert re.fullmatch(
         r"1  \d \d  = \d+ +(anna: pass .*|no bet decided)", nodes.type("anna", "roll")
     )
-    for line in ("dance 5", "help dance", "quit", "invite rest", "guests 2", "sit"):
+    for line in ("dance 5", "help dance", "quit", "invite rest", "guests on", "sit"):
         assert nodes.type("anna", line, code=1).count("\n") == 0
     assert "session 0: anna" in nodes.type("anna", "games")
     assert nodes.type("anna", "leave table").startswith("The game is over")

@@ -104,7 +104,7 @@ async def _guest_server(sandbox: Sandbox) -> AsyncIterator[tuple[GuestServer, tr
         nursery.start_soon(pages.run)
         server = await pages.wait_for_guests()
         pages.feed.guest_address = f"{sandbox.host}:7777"
-        (await node.at_table()).place.group.set_guest_seats(4)
+        (await node.at_table()).place.group.serve_phones(serves=True)
         yield server, nursery
         await pages.feed.page_state(STRANGER.identity.public_key)  # The node still responds.
         nursery.cancel_scope.cancel()

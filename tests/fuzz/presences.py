@@ -114,7 +114,6 @@ class _Node:
     def __init__(self, role: Role) -> None:
         self.role, self.heard = role, dict[bytes, Presence]()
         self.desk, self.lobby = Desk(), Lobby(MEMBERS[1], GROUP)
-        self.desk.guest_seats = 2
         self.roster = Roster().approve(Entry.of(computer.member) for computer in FRIENDS)
         members = genesis_members(TABLE.descriptor)[slice(1, 2) if role == "host" else slice(3)]
         self._membership = Membership.genesis(members, range(len(members)))
@@ -175,7 +174,7 @@ class _Node:
         own = Presence(
             OWN, removed=self.roster.removed_ids, consent=(click.consent,) if click else (),
             room=(room_of(screen, situation, TERMS, MEMBERS_MAX),) if self.role == "host" else (),
-            requests=self.desk.forwarded(self.roster), declined=self.desk.declined,
+            requests=self.desk.forwarded(self.venue), declined=self.desk.declined,
         )  # fmt: skip
         assert parse_presence(presence_frame(own), OWN.identity) == own
         return None

@@ -145,7 +145,9 @@ AREAS = {
         {
             "node/group/desk.py": (
                 "receive",
+                "_enqueue",
                 "expire",
+                "_drop_ended",
                 "_refusal",
                 "_declined_text",
                 "_make_room",
@@ -390,9 +392,6 @@ REASONS: Mapping[str, str] = {
     "consensus/simplex/views.py Views.certify_quorums: not self._with_quorum": (
         "an optimization: it skips an empty list"
     ),
-    (
-        "node/replica/membership.py Membership.validate_applicant: len(self.members) >= PLAYERS_MAX"
-    ): ("the ledger has the same limit and is checked first"),
     "node/game/session.py GameSession.has_shooter: self.dice < len(self.seats)": (
         "if any player has a bet, some seat holds the dice"
     ),
@@ -424,7 +423,6 @@ REASONS: Mapping[str, str] = {
         "node/web/guests.py GuestServer.game_report: "
         "(report := self._recent_report(table)) is not None"
     ): "an optimization: the check is repeated once it is the guest's turn",
-    "node/group/desk.py Desk.due_approvals: me is None": "None is no validator's slot either",
     "node/group/lobby.py _params_for: bank < 0": (
         "parameters with a negative bank cannot be decoded, so their descriptor is invalid"
     ),

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from consensus.crypto.signing import key_id
 from netsim.cluster.genesis import build_signed_table
-from node.game.params import GameParams, encode_params
+from node.game.params import GameParams, JoinRule, encode_params
 from node.group.desk import Desk, DeskRequest, Venue, verified_applicant
 from node.group.lobby import (
     GRACE_MS,
@@ -51,7 +51,8 @@ from node.views.lobby import Agreement
 from tests.stress.group_checks import PlayerRecord, require
 
 GROUP = bytes(NONCE_BYTES)
-FRESH_TERMS = Terms("friday", encode_params(GameParams()))
+PARAMS = GameParams(join_rule=JoinRule.OPEN)
+FRESH_TERMS = Terms("friday", encode_params(PARAMS))
 STEP_MS = 20
 TURNS_MAX = 30
 REQUEST_MS = 30_000
@@ -91,7 +92,6 @@ class GroupNode:
         """
         self.table, self.host, self.asked = table, host, host
         self.lobby, self.desk, self.agreement = Lobby(self.keys, GROUP), Desk(), Agreement()
-        self.desk.guest_seats = 4
         if table is not None:
             self.attended.append(table.chain_id)
 
@@ -153,7 +153,7 @@ class GroupNode:
                 [new_member(self.identity, self.name, *keys, votes=True)], [0]
             )
             return Venue(
-                chain_id=lobby_id_of(GROUP), membership=alone, me=0, params=GameParams(),
+                chain_id=lobby_id_of(GROUP), membership=alone, me=0, params=PARAMS,
                 roster=self.roster, seats=MEMBERS_MAX,
             )  # fmt: skip
         if self.host or (table := self.table) is None:
@@ -210,13 +210,14 @@ class GroupNode:
         )
         if self.host == self.identity and screen is not None:
             return replace(presence, room=(room_of(screen, situation, FRESH_TERMS, MEMBERS_MAX),))
-        if self.host or self.table is None:
+        if self.host or self.table is None or venue is None:
             return presence
         return replace(
             presence,
             chain_id=self.table.chain_id,
             table=(self.table.record,),
-            requests=self.desk.forwarded(roster),
+            requests=self.desk.forwarded(venue),
+            removals=len(venue.membership.removed_guests()),
         )
 
     def _serve_requests(self, venue: Venue) -> None:
@@ -289,7 +290,7 @@ class GroupCluster:
     def seat(self, nodes: Sequence[GroupNode]) -> None:
         """Put nodes at a new table of the group, as if their players had founded it."""
         nodes = sorted(nodes, key=lambda node: node.own.member.consensus_key)
-        params = encode_params(GameParams(bank=10**6 + self.now_ms))  # Makes the table unique.
+        params = encode_params(replace(PARAMS, bank=10**6 + self.now_ms))  # Makes the table unique.
         table = build_signed_table(
             [n.keys for n in nodes], params, nicknames=[n.name for n in nodes]
         )

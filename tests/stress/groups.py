@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from consensus.crypto.signing import key_id
 from netsim.model.determinism import determinism_guard
-from node.game.params import GameParams, decode_params, encode_params
+from node.game.params import GameParams, JoinRule, decode_params, encode_params
 from node.group.desk import verified_applicant
 from node.group.lobby import continuing_terms
 from node.group.presence import Computer, Consent, Presence, Room, Terms
@@ -38,7 +38,7 @@ from tests.stress.group_cluster import (
 
 T = TypeVar("T")
 HONEST, HOSTILE = ("Ann", "Bob", "Cy", "Dan"), ("Mal", "Max", "Moe")
-OTHER_TERMS = Terms("friday", encode_params(GameParams(rake_bp=100)))
+OTHER_TERMS = Terms("friday", encode_params(GameParams(rake_bp=100, join_rule=JoinRule.OPEN)))
 EVENTS = 500
 """The number of random events in a run's first phase, after which the faults end.
 

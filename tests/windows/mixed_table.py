@@ -150,7 +150,7 @@ def test_windows_host_plays_with_linux_nodes_and_a_guest_and_recovers_from_a_kil
     transport: str,
 ) -> None:
     host, linux, *_ = computers
-    host.launch("host", "--seats", len(computers), "--guests", 1, *RULES)
+    host.launch("host", "--seats", len(computers), "--guests", *RULES)
     invite = host.read(r"^bitcraps\d+:\S+$")
     for computer in computers[1:]:
         computer.launch("join", invite)
@@ -169,7 +169,7 @@ def test_windows_host_plays_with_linux_nodes_and_a_guest_and_recovers_from_a_kil
 
     host.stop(kill=True)
     linux.wait_for_roll(linux.status()["rolls"] + 1)
-    host.launch("run", "--guests", 1)
+    host.launch("run", "--guests")
     host.wait_for_roll(linux.status()["rolls"] + ROLLS_PER_STAGE)
     wait_until(lambda: host.transports() == [transport] * 3)
     play_as_guest(phone, host)

@@ -409,7 +409,7 @@ def admission() -> list[Golden]:
     request, answer = SignedRequest(join, 1), Answer(1, 3, "the table is full", (example.contact,))
     presence = Presence(
         host, example.chain_id, (example.table.record,), NAMES[:2], NAMES[3:], 1, removed, (room,),
-        (consent,), (request,), SECRET, (digest("golden", b"request"),), (answer,), 9, 1,
+        (consent,), (request,), SECRET, (digest("golden", b"request"),), (answer,), 9, 1, 2,
     )  # fmt: skip
     entries = Entry.of(members[0]), Entry(members[3].identity, "Pia", guest=1)
     records: dict[str, msgspec.Struct] = {
@@ -421,7 +421,7 @@ def admission() -> list[Golden]:
         "consent": consent,
         "signed-request": request,
         "answer": answer,
-        "roster": Roster(entries, (Entry.of(members[2]),), bytes(range(16)), 1),
+        "roster": Roster(entries, (Entry.of(members[2]),), bytes(range(16)), 1, removed),
     }
     return [
         _message(ServiceFrame.PRESENCE, presence),

@@ -108,7 +108,7 @@ class Player:
     async def ask_as_phone(self, phone: Keys, name: str, secret: bytes = b"") -> object:
         """Pass a phone's request to this node, as its guest server does. Return the outcome."""
         place = await self.node.place()
-        place.group.set_guest_seats(16)
+        place.group.serve_phones(serves=True)
         venue = place.venue()
         assert venue is not None
         envelope = sign_join(phone, venue.chain_id, Join(member_of(phone, name), guest=1))

@@ -8,12 +8,11 @@ from msgspec.structs import replace
 
 from consensus.crypto.signing import key_id
 from consensus.encoding import DIGEST_BYTES, digest
-from node.game.params import OPENING_STACK_MAX, GameParams, JoinRule
+from node.game.params import GUESTS_MAX, OPENING_STACK_MAX, GameParams, JoinRule
 from node.game.receipts import Receipt, ReceiptCode, describe
 from node.group.desk import (
+    ARRIVALS_MAX,
     DECLINES_PER_SOURCE,
-    GUEST_SEATS_MAX,
-    SECONDED_MAX,
     WAITING_MAX,
     Approves,
     Desk,
@@ -25,13 +24,23 @@ from node.group.desk import (
 from node.group.presence import FORWARDED_MAX, Answer, Computer, Presence, SignedRequest
 from node.group.roster import Entry, Roster
 from node.replica.genesis import Join, MemberKeys
-from node.replica.membership import REQUESTS_PER_VALIDATOR, Admit, Member, Membership, new_member
+from node.replica.membership import (
+    GUEST_SLOTS_MAX,
+    REQUESTS_PER_VALIDATOR,
+    Admit,
+    Member,
+    Membership,
+    Remove,
+    needs_one_approval,
+    new_member,
+)
 from node.replica.names import name_key
 from node.storage.keystore import Keys
 from node.storage.table_file import member_of, sign_join
 
 CHAIN = b"c" * 32
-PARAMS = GameParams(buy_in=1_000)
+PARAMS = GameParams(buy_in=1_000, join_rule=JoinRule.OPEN)
+CODE = replace(PARAMS, join_rule=JoinRule.CODE)
 LIFETIME_MS = 30_000
 
 
@@ -60,22 +69,26 @@ class Clerk:
     def __init__(self, table: "Table", slot: int) -> None:
         self.table, self.slot = table, slot
         self.desk, self.roster = Desk(), Roster()
-        self.desk.guest_seats = GUEST_SEATS_MAX
         self.changes: dict[str, Any] = {}
 
     @property
     def venue(self) -> Venue:
         others = (clerk.presence for clerk in self.table.clerks if clerk is not self)
+        return self._venue({other.sender.identity: other for other in others})
+
+    def _venue(self, members: dict[bytes, Presence]) -> Venue:
         venue = Venue(
-            chain_id=CHAIN, membership=self.table.membership, me=self.slot, params=PARAMS,
-            roster=self.roster, members={other.sender.identity: other for other in others},
+            chain_id=CHAIN, membership=self.table.membership, me=self.slot,
+            params=self.table.params, roster=self.roster, members=members,
         )  # fmt: skip
         return replace(venue, **self.changes)
 
     @property
     def presence(self) -> Presence:
         own = Computer(member_keys(self.table.membership.members[self.slot].nickname))
-        return Presence(own, requests=self.desk.forwarded(self.roster), declined=self.desk.declined)
+        return Presence(
+            own, requests=self.desk.forwarded(self._venue({})), declined=self.desk.declined
+        )
 
     def receive(self, envelope: bytes, *, invited: bool = True, source: str = "") -> Answer | None:
         request = SignedRequest(envelope, int(invited))
@@ -110,7 +123,8 @@ class Clerk:
 class Table:
     """Validators who hear each other at once, and their replicated membership."""
 
-    def __init__(self, *names: str) -> None:
+    def __init__(self, *names: str, params: GameParams = PARAMS) -> None:
+        self.params = params
         members = [
             new_member(
                 keys.identity, keys.nickname, keys.consensus_key, keys.dealing_key, votes=True
@@ -129,7 +143,9 @@ class Table:
         )
         assert isinstance(applicant, Member)
         applicant = replace(applicant, opening_stack=admit.stack, replaces=admit.replaces)
-        outcome = self.membership.approve(slot, applicant)
+        outcome = self.membership.approve(
+            slot, applicant, is_enough=needs_one_approval(applicant, self.params)
+        )
         assert not (isinstance(outcome, Receipt) and outcome.code), outcome
 
     def settle(self) -> list[str]:
@@ -222,8 +238,7 @@ def test_uninvited_computers_do_not_take_each_others_seats_in_a_lobby(ann: Clerk
 def test_only_a_phone_asks_for_a_phones_seat_and_only_while_that_is_not_removed(ann: Clerk) -> None:
     ann.table.seat_phone("Gina")
     assert "already uses this name" in ann.ask("Gina#2")
-    membership = ann.table.membership
-    membership.members = (membership.members[0], replace(membership.members[1], removed=1))
+    ann.table.membership.approve_motion(0, Remove(1), 0)
     assert (ann.ask("Gina#2", 1), ann.requests[0].applicant.replaces) == ("", ())
 
 
@@ -235,20 +250,19 @@ def test_request_waits_at_an_ended_table_and_is_dropped_at_the_next(ann: Clerk) 
     assert ann.listed == []
 
 
-@pytest.mark.parametrize("guest", [0, 1])
 @pytest.mark.parametrize("full", Standing)
-def test_each_standing_and_role_has_its_own_places(ann: Clerk, full: Standing, guest: int) -> None:
+def test_each_standing_and_role_has_its_own_places(ann: Clerk, full: Standing) -> None:
     def ask(device: str, standing: Standing, role: int) -> str:
         if standing == Standing.KNOWN:
             ann.know(entry(device, role))
         return ann.ask(device, role, invited=standing == Standing.INVITED)
 
     limit = WAITING_MAX[full]
-    assert [ask(f"p{number}", full, guest) for number in range(limit)] == [""] * limit
-    assert f"{limit} others are already waiting" in ask("late", full, guest)
-    assert ask("p0", full, guest) == ask("other role", full, 1 - guest) == ""
+    assert [ask(f"p{number}", full, 0) for number in range(limit)] == [""] * limit
+    assert f"{limit} others are already waiting" in ask("late", full, 0)
+    assert ask("p0", full, 0) == ask("other role", full, 1) == ""
     for standing in set(Standing) - {full}:
-        assert ask(standing.name, standing, guest) == ""
+        assert ask(standing.name, standing, 0) == ""
 
 
 def test_source_that_fills_the_places_loses_all_but_one_to_others(ann: Clerk) -> None:
@@ -284,27 +298,79 @@ def test_copy_of_a_consensus_key_keeps_nobody_out(ann: Clerk, is_seated: bool) -
     assert ann.table.settle() == ["Pat", "Cy"]
 
 
-def test_new_phones_need_a_free_seat_and_those_who_stop_asking_give_it_up(ann: Clerk) -> None:
-    ann.desk.guest_seats = 2
-    ann.table.seat_phone("Gina")
-    assert ann.ask("Nearby", 1, invited=False) == ann.ask("Hal", 1) == ann.ask("Hal", 1) == ""
-    ann.table.now_ms = LIFETIME_MS - 1
-    assert "ask Ann to add a seat" in ann.ask("Ivy", 1)
+@pytest.mark.parametrize(("invited", "limit"), [(True, ARRIVALS_MAX), (False, 8)])
+def test_phone_waits_outside_a_full_queue(ann: Clerk, invited: bool, limit: int) -> None:
+    assert {ann.ask(f"p{number}", 1, invited=invited) for number in range(limit + 1)} == {""}
+    assert len(ann.listed) == limit
     ann.table.now_ms = LIFETIME_MS
-    assert (ann.ask("Ivy", 1), ann.listed) == ("", ["Ivy"])
-    ann.know(entry("Joe", 1))
-    assert ann.ask("Joe", 1) == ann.ask("Gina#2", 1) == ann.ask("Bob") == ""
+    assert (ann.ask("late", 1, invited=invited), ann.listed) == ("", ["late"])
+
+
+def test_removal_frees_a_seat_of_a_full_table_and_the_last_slots_are_for_computers(
+    ann: Clerk,
+) -> None:
+    membership = ann.table.membership
+    for slot in range(1, GUEST_SLOTS_MAX):
+        if slot == GUESTS_MAX + 1:
+            assert "the table is full" in ann.ask("late", 1)
+            assert ann.ask("p1", 1) == ""  # It asks to restore that seat.
+        if slot > GUESTS_MAX:
+            membership.approve_motion(0, Remove(slot - 1), 0)
+        key = slot.to_bytes(32, "big")
+        phone = replace(new_member(key, f"p{slot}", key, key, votes=False), guest=1)
+        assert membership.approve(0, phone) == slot
+    membership.approve_motion(0, Remove(1), 0)
+    assert "the table is full" in ann.ask("late", 1)
+    assert ann.ask("Bob") == ""
+
+
+def test_code_seats_only_new_phones_and_they_are_neither_forwarded_nor_put_on_a_roster() -> None:
+    table = Table("Ann", "Bob", params=CODE)
+    ann, bob = table.clerks
+    ann.desk.approves = Approves.INVITED
+    assert ann.receive(signed("Gina", 1)) == Answer(0, 1)
+    assert (bob.listed, ann.desk.unattended(ann.venue), table.settle()) == ([], [], ["Gina"])
+    assert ann.ask("Gina#2", 1) == ann.ask("Cy") == ann.ask("Hal", 1, invited=False) == ""
+    assert ann.ask("Ivy", 1) == ""
+    ann.desk.end_invites()
+    assert ann.desk.due_approvals(ann.venue) == bob.desk.due_approvals(bob.venue) == []
+
+
+def test_carried_stack_of_a_phone_with_the_code_is_checked_by_the_others() -> None:
+    table = Table("Ann", "Bob", params=CODE)
+    ann, bob = table.clerks
+    ann.expect_stack("Gina", 5_000)
+    assert (ann.ask("Gina", 1), table.settle()) == ("", [])
+    bob.expect_stack("Gina", 5_000)
+    assert (table.settle(), table.newcomers[0].opening_stack) == (["Gina"], 5_000)
+
+
+def test_code_of_a_member_without_a_vote_counts_until_it_misses_a_removal() -> None:
+    table = Table("Ann", "Bob", params=CODE)
+    _, bob = table.clerks
+    bob.changes = {"me": None}
+    assert (bob.ask("Gina", 1), table.settle()) == ("", ["Gina"])
+    for slot in (0, 1):
+        table.membership.approve_motion(slot, Remove(2), 0)
+    assert (bob.ask("Hal", 1), table.settle()) == ("", [])
+
+
+def test_free_name_is_that_of_no_member_and_no_applicant(ann: Clerk) -> None:
+    assert ann.ask("Ann 2", 1) == ann.ask("x" * 24, 1) == ""
+    names = [ann.desk.free_name(ann.venue, name) for name in ("Bob", "ANN", "x" * 24)]
+    assert names == ["Bob", "ANN 3", "x" * 19 + " 2"]
 
 
 def test_invited_phone_may_sleep_in_a_lobby_until_its_place_is_needed(ann: Clerk) -> None:
     ann.changes = {"seats": 4}
-    phones = [f"p{number}" for number in range(WAITING_MAX[Standing.INVITED])]
+    phones = [f"p{number}" for number in range(GUESTS_MAX)]
     assert ann.ask("Bob") == ann.ask("Nearby", 1, invited=False) == ""
     for name in phones:
         ann.table.now_ms += 1
         assert ann.ask(name, 1) == ""
-    assert "already waiting" in ann.ask("late", 1)
+    assert "the table is full" in ann.ask("late", 1)
     ann.table.now_ms += LIFETIME_MS
+    ann.desk.expire(ann.venue, ann.table.now_ms)
     assert (ann.ask("p0", 1), ann.listed) == ("", phones)
     assert (ann.ask("late", 1), ann.listed) == ("", ["p0", *phones[2:], "late"])
 
@@ -405,21 +471,10 @@ def test_node_without_a_vote_approves_nothing(ann: Clerk, changes: dict[str, Any
 @pytest.mark.parametrize("size", [1, 2, 3, 5])
 def test_all_phones_of_a_full_lobby_get_seats_although_only_its_host_knows_them(size: int) -> None:
     table = Table(*("Ann", "Bob", "Cy", "Dee", "Eve")[:size])
-    ann, phones = table.clerks[0], [f"p{n}" for n in range(WAITING_MAX[Standing.INVITED])]
+    ann, phones = table.clerks[0], [f"p{n}" for n in range(ARRIVALS_MAX)]
     ann.know(*(entry(name, 1) for name in phones))
     assert {ann.ask(name, 1, invited=False) for name in phones} == {""}
     assert sorted(table.settle()) == sorted(phones)
-
-
-def test_one_validator_brings_only_so_many_phones_without_a_second_click() -> None:
-    table = Table("Mal", "Bob")
-    mal, bob = table.clerks
-    for number in range(SECONDED_MAX + 1):
-        mal.ask(f"p{number}", 1)
-        mal.click()
-        assert len(table.settle()) == min(number + 1, SECONDED_MAX)
-    bob.click()
-    assert len(table.settle()) == SECONDED_MAX + 1
 
 
 def test_phone_of_a_removed_validator_needs_a_click() -> None:

@@ -216,7 +216,6 @@ async def test_removed_phone_with_a_new_key_needs_a_click_despite_the_old_link(
         (ann,) = await group.table("Ann")
         secret = parse_invite(await ann.link()).secret
         await ann.ask_as_phone(GINA, "Gina", secret)
-        await ann.approve("Gina")
         await ann.view(lambda view: "Gina" in names(view))
         await ann.control.call(RemovePlayer("gina"))
         assert "has removed you" in str(await ann.ask_as_phone(GINA, "Gina", secret))

@@ -3,23 +3,24 @@
 from pathlib import Path
 
 import pytest
+import trio
 
 from node.control.commands import Play, parse_line
 from node.control.control import Control
-from node.control.requests import DecideRequest, RemovePlayer, SetGuestSeats
+from node.control.requests import NextGame, RemovePlayer, ServePhones
 from node.errors import OperatorError
 from node.game.operations import CreateSession, Sit
 from node.game.params import GameParams, encode_params
 from node.game.receipts import ReceiptCode
-from node.group.desk import DeskRequest
+from node.group.desk import ARRIVALS_MAX, DeskRequest
 from node.replica.genesis import Join
-from node.replica.membership import JOIN_BYTES_MAX, REQUESTS_PER_VALIDATOR, Admit
+from node.replica.membership import JOIN_BYTES_MAX, Admit, EndGame
 from node.replica.mempool import sign_action
 from node.runtime.reporting import table_view
 from node.storage.keystore import Keys
 from node.storage.table_file import member_of, rules_of, sign_join
 from node.views.table import TableView
-from tests.node.group.groups import party
+from tests.node.group.groups import Player, end_game, party, together
 from tests.node.runtime.test_runtime_table import FullMember, running_full_members, started
 from tests.node.tables import make_table
 
@@ -35,13 +36,9 @@ def request_of(host: FullMember, number: int, guest: int = 1) -> bytes:
     return sign_join(phone(number), host.table.chain_id, join)
 
 
-async def ask(
-    host: FullMember, envelope: bytes, *, withdraws: bool = False
-) -> DeskRequest | str | None:
+async def ask(host: FullMember, envelope: bytes, *, withdraws: bool = False) -> object:
     place = await host.node.place()
-    return place.reception.receive_phone(
-        envelope, "10.0.0.1", place.group.secret, withdraws=withdraws
-    )
+    return place.reception.receive_phone(envelope, "10.0.0.1", b"", withdraws=withdraws)
 
 
 async def seat(host: FullMember, number: int) -> None:
@@ -49,25 +46,85 @@ async def seat(host: FullMember, number: int) -> None:
     assert not result.receipt.code
 
 
-async def test_more_phones_than_the_chain_holds_requests_for_need_one_tap_each(
+async def code_of(player: Player) -> bytes:
+    return (await player.node.place()).group.secret
+
+
+async def scan(host: Player, number: int, code: bytes) -> None:
+    """Repeat a phone's request, as its page does, until it has a seat."""
+    while outcome := await host.ask_as_phone(phone(number), f"guest {number}", code):
+        assert isinstance(outcome, DeskRequest), outcome
+        await trio.sleep(0.5)
+
+
+async def test_party_sits_down_at_four_computers_and_carries_its_stacks_without_a_click(
     tmp_path: Path,
 ) -> None:
-    count = 2 * REQUESTS_PER_VALIDATOR + 1
     async with party(tmp_path) as group:
-        ann, bob, cy = await group.table("Ann", "Bob", "Cy")
-        for number in range(count):
-            secret = (await ann.node.place()).group.secret
-            await ann.ask_as_phone(phone(number), f"guest {number}", secret)
-        view = await bob.view(lambda view: len(view.join_requests) == count)
-        for request in view.join_requests:
-            await bob.control.call(DecideRequest(request.id, "approve"))
-        await cy.view(lambda view: len(view.players) == 3 + count)
+        players = await group.table("Ann", "Bob", "Cy", "Dee")
+        ann, count = players[0], ARRIVALS_MAX + 6
+
+        async def sit_down() -> None:
+            async with trio.open_nursery() as nursery:
+                for number in range(count):
+                    nursery.start_soon(scan, ann, number, await code_of(ann))
+            for player in players:
+                await player.view(lambda view: len(view.players) == 4 + count)
+
+        await sit_down()
+        for player in players:
+            assert not any(e.guest for e in (await player.node.place()).group.roster.entries)
+        ended = await end_game(*players)
+        await ann.control.call(NextGame("new", keep_stacks=True, rules=("buy_in=500",)))
+        for player in players[1:]:
+            await player.agree()
+        await together(*players, after=ended)
+        await sit_down()
+        venue = (await ann.node.place()).venue()
+        assert venue is not None
+        assert {member.opening_stack for member in venue.membership.members} == {1_000}
+
+
+@pytest.mark.parametrize("moves_on", [False, True])
+async def test_removal_of_a_phone_ends_the_code_of_every_computer(
+    tmp_path: Path, moves_on: bool
+) -> None:
+    async with party(tmp_path) as group:
+        players = await group.table("Ann", "Bob", "Cy", "Dee")
+        *others, dee = players
+        ann, codes = players[0], [await code_of(player) for player in players]
+        await scan(dee, 0, codes[3])
+        await scan(dee, 1, codes[3])
+        await dee.go_home()
+        for player in others:
+            await player.view(lambda view: len(view.players) == 6)
+            await player.control.call(RemovePlayer("guest 0"))
+        if moves_on:
+            await others[2].control.submit((EndGame(),))
+            ended = await end_game(*others)
+            await ann.control.call(NextGame("new"))
+            for player in others[1:]:
+                await player.agree()
+            await together(*others, after=ended)
+        dee.join(await ann.link())
+        await together(*players)
+        await scan(dee, 1, codes[3])  # It had a seat before.
+        await scan(ann, 2, await code_of(ann))
+        for number, (player, code) in enumerate(zip(players, codes, strict=True), 10):
+            await player.view(lambda view: view.players[-1].name == "guest 2")
+            await player.ask_as_phone(phone(number), f"guest {number}", code)
+        await ann.view(lambda view: [r.uninvited for r in view.join_requests] == [True] * 4)
+        new_code = await code_of(dee)
+        await dee.go_home()
+        dee.join(await ann.link())
+        await together(*players)
+        await scan(dee, 3, new_code)
 
 
 async def test_only_a_phones_valid_request_waits_and_it_can_be_withdrawn(tmp_path: Path) -> None:
     async with running_full_members(tmp_path, 1) as ((anna,), _):
         place = await anna.node.place()
-        place.group.set_guest_seats(1)
+        place.group.serve_phones(serves=True)
         for envelope, reason in (
             (b"junk", "not valid"),
             (bytes(JOIN_BYTES_MAX + 1), f"the limit is {JOIN_BYTES_MAX}"),
@@ -92,25 +149,14 @@ async def test_guest_can_open_the_first_session_by_sitting_down_but_no_other(
         assert len(table_view(anna.runtime).sessions) == 1
 
 
-async def test_removed_guest_frees_a_seat_and_the_number_of_seats_is_checked(
-    tmp_path: Path,
-) -> None:
+async def test_player_can_decline_to_serve_phones_and_undo_that(tmp_path: Path) -> None:
     async with running_full_members(tmp_path, 1) as ((anna,), _):
+        node, group = Control(anna.node), (await anna.node.place()).group
         with pytest.raises(OperatorError, match="does not host guests"):
-            await Control(anna.node).call(SetGuestSeats(2))
-        (await anna.node.place()).group.set_guest_seats(1)
-        await seat(anna, 0)
-        assert "is full" in str(await ask(anna, request_of(anna, 1)))
-        await Control(anna.node).call(RemovePlayer("guest 0"))
-        assert isinstance(await ask(anna, request_of(anna, 1)), DeskRequest)
-        await seat(anna, 1)
-        node = Control(anna.node)
-        for seats in (-1, 65):
-            with pytest.raises(OperatorError, match=f"{seats} guest seats: .* from 0 to 64"):
-                await node.call(SetGuestSeats(seats))
-        assert (await node.view()).guest_seats == 1
-        assert (await node.call(SetGuestSeats(2))).guests == 1
-        assert (await node.view()).guest_seats == 2
+            await node.call(ServePhones(serves=True))
+        for serves in (False, True):
+            await node.call(ServePhones(serves))
+            assert group.serves_phones == group.may_open_guest_port == serves
 
 
 async def test_guests_bet_ends_the_automatic_pause(tmp_path: Path) -> None:

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from consensus.crypto.signing import key_id
 from consensus.encoding import DecodeError
-from node.game.params import CHIPS_MAX, GameParams, encode_params
+from node.game.params import CHIPS_MAX, encode_params
 from node.group.lobby import (
     GRACE_MS,
     SCREENS_KEPT,
@@ -39,7 +39,14 @@ from node.replica.genesis import MEMBERS_MAX, Descriptor, build_descriptor, lobb
 from node.replica.names import name_key
 from node.results.summary import PlayerResult
 from node.storage.table_file import Table, params_of, sign_accept
-from tests.stress.group_cluster import FRESH_TERMS, GROUP, GroupCluster, GroupNode, signed_request
+from tests.stress.group_cluster import (
+    FRESH_TERMS,
+    GROUP,
+    PARAMS,
+    GroupCluster,
+    GroupNode,
+    signed_request,
+)
 
 pytestmark = pytest.mark.simulation
 
@@ -117,7 +124,7 @@ def situation_of(node: GroupNode, **fields: Any) -> Situation:
 
 
 def barring(*nodes: GroupNode) -> bytes:
-    return encode_params(GameParams(barred=tuple(key_id(node.identity) for node in nodes)))
+    return encode_params(replace(PARAMS, barred=tuple(key_id(node.identity) for node in nodes)))
 
 
 # Honest players.
@@ -163,7 +170,7 @@ def test_new_game_starts_without_the_rebuys_and_minutes_of_the_last() -> None:
     ann.press(FRESH_TERMS)
     table = ann.lobby.step(situation_of(ann, rebuys=((name_id("Ann"), 1),), minutes_played=5), 0)
     assert table is not None
-    assert params_of(table) == GameParams()
+    assert params_of(table) == PARAMS
 
 
 def test_click_at_a_stopped_table_stands_when_other_terms_are_offered() -> None:
@@ -179,7 +186,7 @@ def test_no_table_is_drafted_whose_stacks_or_buy_ins_exceed_the_limit(
 ) -> None:
     ann, bob = seated("Ann", "Bob")
     ann.stacks = {name_key("Ann"): stack, name_key("Bob"): stack}
-    terms = Terms("friday", encode_params(GameParams(buy_in=buy_in, bank=0)), 1)
+    terms = Terms("friday", encode_params(replace(PARAMS, buy_in=buy_in, bank=0)), 1)
     assert validate_terms(terms) is None
     press(ann, bob, terms=terms)
     assert consent_of(ann).draft == ()
@@ -312,7 +319,7 @@ def test_forged_names_and_rebuys_in_a_result_do_not_spoil_the_next_descriptor() 
         PlayerResult(bytes([1] * 32), "two\nlines", 1, 0, 10, 10),
     ]
     assert people_after(draft_for(ann), players) == ["Ann"]
-    assert rebuys_after(draft_for(ann), players) == ((name_id("Ann"), GameParams().rebuys_max),)
+    assert rebuys_after(draft_for(ann), players) == ((name_id("Ann"), PARAMS.rebuys_max),)
 
 
 # Offers and screens.
@@ -363,12 +370,12 @@ def test_terms_that_only_bots_still_agree_to_are_not_offered() -> None:
     "terms",
     [
         Terms("friday", b"\x00"),
-        Terms("friday", encode_params(GameParams(buy_in=0))),
-        Terms("friday", encode_params(GameParams(buy_in=CHIPS_MAX))),
-        Terms("friday", encode_params(GameParams(rules=b"\xff"))),
-        Terms("friday", encode_params(GameParams(barred=(bytes(8),)))),
-        Terms("friday", encode_params(GameParams(rebuys_used=((name_id("Ann"), 1),)))),
-        Terms("friday", encode_params(GameParams(minutes=5, minutes_played=1))),
+        Terms("friday", encode_params(replace(PARAMS, buy_in=0))),
+        Terms("friday", encode_params(replace(PARAMS, buy_in=CHIPS_MAX))),
+        Terms("friday", encode_params(replace(PARAMS, rules=b"\xff"))),
+        Terms("friday", encode_params(replace(PARAMS, barred=(bytes(8),)))),
+        Terms("friday", encode_params(replace(PARAMS, rebuys_used=((name_id("Ann"), 1),)))),
+        Terms("friday", encode_params(replace(PARAMS, minutes=5, minutes_played=1))),
         replace(KEPT_TERMS, continues=bytes(32)),
     ],
     ids=["undecodable", "no buy-in", "chips", "rules", "barred", "rebuys", "minutes", "continued"],
@@ -419,7 +426,7 @@ DIFFERENCES: dict[str, Forge] = {
     "Bob is barred.": lambda mal, ann, bob, _: draft_for(mal, ann, params=barring(bob)),
 }
 REFUSED: dict[str, Forge] = {
-    "rule": lambda *n: draft_for(*n[:3], params=encode_params(GameParams(rake_bp=1))),
+    "rule": lambda *n: draft_for(*n[:3], params=encode_params(replace(PARAMS, rake_bp=1))),
     "undecodable": lambda *n: draft_for(*n[:3], params=b"\x00"),
     "kept stacks": lambda *n: draft_for(*n[:3], keeps_stacks=True),
     "other group": lambda *n: draft_for(*n[:3], group=b"g" * 16),
@@ -466,7 +473,7 @@ def test_other_count_of_rebuys_takes_a_click() -> None:
 def timed_draft(host: GroupNode, node: GroupNode, played: int, *, continues: bool = True) -> None:
     """Let `node` click for an hour's game, and `host` draft it with this many minutes played."""
     assert node.table is not None
-    params = GameParams(minutes=60)
+    params = replace(PARAMS, minutes=60)
     game = node.table.chain_id if continues else b""
     press(node, terms=(terms := Terms("friday", encode_params(params), 0, game)))
     drafted = encode_params(replace(params, minutes_played=played))
@@ -477,7 +484,7 @@ def timed_draft(host: GroupNode, node: GroupNode, played: int, *, continues: boo
 def at_timed_table() -> list[GroupNode]:
     """Return two nodes at a stopped table of an hour's game, of which nothing has been played."""
     nodes = seated("Mal", "Ann")
-    press(*nodes, terms=Terms("friday", encode_params(GameParams(minutes=60))))
+    press(*nodes, terms=Terms("friday", encode_params(replace(PARAMS, minutes=60))))
     founded(*nodes)
     settle(*nodes)
     return nodes

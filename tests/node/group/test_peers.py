@@ -37,7 +37,7 @@ from tests.transport.links import STRANGER, A, B, LinkEnd, credentials, open_lin
 pytestmark = pytest.mark.trio(run=run_in_virtual_time)
 
 ANN, BOB = Computer(member_of(A, "Ann")), Computer(member_of(B, "Bob"))
-MEMBERS = (AddressEntry(ANN.identity, "Ann", ("x" * 80,) * 8),) * 400
+MEMBERS = (AddressEntry(ANN.identity, "Ann", ("x" * 80,) * 8),) * 600
 LARGE = Presence(ANN, answer=(Answer(members=MEMBERS),))
 
 

@@ -169,7 +169,8 @@ async def test_lobby_shows_only_invited_players_who_wait_and_only_to_them(tmp_pa
         place, watcher = await ann.node.place(), await visit(group.nursery, invite, "Bob")
         await ann.ask_as_phone(CY, "Nearby")
         await ann.ask_as_phone(GINA, "Gina", invite.secret)
-        place.decide(place.reception.join_requests()[0].id, approves=False)
+        lobby = await ann.lobby(lambda lobby: len(lobby.players) == 2)
+        place.decide(lobby.players[1].request, approves=False)
         assert [player.name for player in (await ann.lobby()).players] == ["Ann"]
         assert (await tell(place, watcher, secret=invite.secret))[1].room == ()
 

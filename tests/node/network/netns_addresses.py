@@ -178,7 +178,7 @@ def check_play(friend: int, root: Path) -> None:
     for name in ("anna", "ben"):
         write_config(DataDir(root / name), name)
         create_keys(DataDir(root / name).identity)
-    options = ("--guests", "2", "--exit-on-eof", "--data")
+    options = ("--guests", "--exit-on-eof", "--data")
 
     def get(address: str, path: str, **headers: str) -> Any:
         request = urllib.request.Request(f"http://{address}/api/v1/{path}", headers=headers)
@@ -241,7 +241,7 @@ def check_guest_reach(friend: int, root: Path) -> None:
             return bool(connection.recv(1))
         return False
 
-    options = ("--seats", "1", "--guests", "2", "--exit-on-eof", "--data", root)
+    options = ("--seats", "1", "--guests", "--exit-on-eof", "--data", root)
     with start("host", "--name", "friday", *options) as anna:
         read_until(anna.stderr, r"phone: (\S+)")
         answered = tuple(filter(is_answered, nearby + remote))

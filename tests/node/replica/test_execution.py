@@ -5,6 +5,7 @@ from collections.abc import Callable
 import pytest
 from msgspec.structs import replace
 
+from consensus.crypto.merkle import merkle_root
 from consensus.crypto.signing import Domain, SigningKey, key_id, sign_envelope, verify
 from consensus.encoding import digest, encode
 from consensus.evidence import ITEM_EVIDENCE, build_evidence
@@ -485,6 +486,29 @@ def test_restoring_a_guests_seat_takes_a_majority_and_transfers_no_chips() -> No
     assert (
         validator.apply(0, Admit(signed_join(b"third")[1], 0, (3,))) == ReceiptCode.NO_SUCH_PLAYER
     )
+
+
+@pytest.mark.parametrize("rule", [JoinRule.OPEN, JoinRule.CODE])
+@pytest.mark.parametrize("guest", [0, 1])
+@pytest.mark.parametrize("stack", [776, 777, 778])
+def test_one_validator_alone_admits_only_a_phone_with_the_buy_in(
+    rule: JoinRule, guest: int, stack: int
+) -> None:
+    validator = ExecutionHarness(3, params=GameParams(buy_in=777, join_rule=rule))
+    assert validator.apply(0, Admit(signed_join(b"new", guest)[1], stack, ())) == ReceiptCode.DONE
+    membership = validator.execution.final.membership
+    assert len(membership.members) == 3 + ((rule, guest, stack) == (JoinRule.CODE, 1, 777))
+    assert membership.root() == merkle_root(membership.leaves())
+
+
+def test_approval_from_before_a_guests_removal_is_refused() -> None:
+    validator = ExecutionHarness(1)
+    old, restored, other, new = (signed_join(bytes(seed))[1] for seed in range(4))
+    restorations = Admit(restored, 0, (1,), (0,)), Admit(other, 0, (2,), (0,))
+    for operation in (Admit(old, 777, (), (0,)), *restorations, Remove(3)):
+        assert validator.apply(0, operation) == ReceiptCode.DONE
+    assert validator.apply(0, Admit(new, 777, (), (0,))) == ReceiptCode.JOIN_INVALID
+    assert validator.apply(0, Admit(new, 777, (), (1,))) == ReceiptCode.DONE
 
 
 def test_barred_key_is_refused_as_a_computer_as_a_phone_and_as_a_replacement() -> None:

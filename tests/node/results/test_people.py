@@ -129,7 +129,6 @@ async def test_false_phone_gets_neither_row_nor_stack_and_play_again_does_not_me
         ann, bob, secret = await second_lobby(group)
         await start(ann, bob)
         await ann.ask_as_phone(PHONE, "Gina", secret)
-        await ann.approve("Gina")
         assert await games_of_ginas(bob) == [1, 1]
         assert (await bob.view()).players[2].stack == PARAMS.buy_in
         old = await end_game(ann, bob)

@@ -212,7 +212,7 @@ def four_nodes(tmp_path: Path) -> Iterator[FourNodeTable]:
     store_table(data_dirs)
     nodes = {}
     for name, path in data_dirs.items():
-        options = ("--guests", "1") if name == "Anna" else ()
+        options = ("--guests",) if name == "Anna" else ()
         nodes[name] = start_node("run", "--data", path, "--exit-on-eof", "--admit-all", *options)
     try:
         urls = {name: read_guest_url(node) for name, node in nodes.items()}

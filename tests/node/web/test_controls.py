@@ -12,7 +12,6 @@ from playwright.sync_api import Locator, Page, expect
 from tests.node.web.accessibility import assert_accessible
 from tests.node.web.apps import App
 from tests.node.web.conftest import (
-    GUEST_INVITES,
     TIMEOUT_SECONDS,
     Visit,
     read_page_url,
@@ -80,8 +79,8 @@ def test_table_is_run_by_clicks_alone(visit: Visit, computers: Computers) -> Non
     open_players(ben)
     expect(ben.locator(".roster li", has_text="Direct")).to_have_count(2)
     press(ben, "End game")  # The request has to be reachable above two dialogs.
-    phone = ask_to_join(visit, f"{guest_url}#invite={GUEST_INVITES[guest_url]}", "Dev")
-    shows(anna, "Dev wants to join from a phone")
+    phone = ask_to_join(visit, guest_url, "Dev")
+    shows(anna, "Dev wants to join")
     confirm(ben, "Approve")
     confirm(ben, "Cancel")
     open_players(phone)

@@ -103,10 +103,6 @@ def test_guest_fails_over_when_serving_node_is_killed(
     visit: Visit, four_nodes: FourNodeTable
 ) -> None:
     phone = sit_down(visit, four_nodes.guest_urls["Anna"], "Ben")
-    late = visit(four_nodes.guest_urls["Anna"])
-    expect(late.get_by_role("heading", level=1)).to_have_text("The table is full.")
-    expect(late.locator("#name")).to_have_count(0)
-    late.close()
     bet_on_field(phone, 5)
     play_one_roll(four_nodes.guest_urls["Carl"], phone)
     listed = run_checked("prove", "--data", four_nodes.data_dirs["Dora"], "--list")[0]
@@ -168,7 +164,7 @@ def test_computer_says_that_it_serves_phones_and_remembers_a_refusal(
         for _ in range(3):
             assert any(line.startswith(b":") for line in events)
     assert port not in listening_ports(ben.process.pid)
-    run_checked("play", "--data", ben.data_dir, "-c", "guests 4")
+    run_checked("play", "--data", ben.data_dir, "-c", "guests on")
     wait_until(lambda: served() == ["Anna", "Ben"])
 
 

@@ -68,12 +68,10 @@ def test_waiting_phone_does_not_ask_for_the_seat_of_a_namesake_who_got_in_first(
     shows(typed, "Waiting for Anna to let you in.")
     typed.goto("about:blank")
     scanned = ask_for_seat(visit(f"{guest_url}#invite={GUEST_INVITES[guest_url]}"), "Bob")
-    visit(private_party.host).get_by_role("group", name=re.compile("^Bob.*phone$")).get_by_role(
-        "button", name="Approve"
-    ).click()
     expect(scanned.locator("#players .me")).to_contain_text("You")
     typed.goto(guest_url)
-    shows(typed, "Join Anna’s table.")
+    typed.get_by_role("button", name="Join as Bob 2").click()
+    expect(visit(private_party.host).locator("#overlay")).to_contain_text("Bob 2 wants to join")
 
 
 def test_removed_phone_does_not_come_back_through_the_qr_code(
@@ -82,8 +80,6 @@ def test_removed_phone_does_not_come_back_through_the_qr_code(
     data, guest_url = ("--data", tmp_path / "anna"), private_party.guest_url
     link = f"{guest_url}#invite={GUEST_INVITES[guest_url]}"
     phone = ask_for_seat(visit(link), "Gina")
-    shows(phone, "Waiting for Anna to let you in.")
-    run_checked("play", *data, "-c", "admit Gina")
     expect(phone.locator("#players .me")).to_contain_text("You")
     run_checked("play", *data, "-c", "remove Gina")
     shows(phone, "The other players have removed you.")
@@ -129,7 +125,7 @@ def test_phone_sleeps_through_the_start_and_a_new_link_and_needs_no_tap(
 @contextmanager
 def node_with_guests(data_dir: DataDir) -> Iterator[str]:
     """Run a node, yield the URL of its guest server, and then kill the node."""
-    options = ("--guests", 2, "--admit-all", "--exit-on-eof")
+    options = ("--guests", "--admit-all", "--exit-on-eof")
     with start_node("run", "--data", data_dir.root, *options) as node:
         try:
             yield read_guest_url(node)

@@ -2,7 +2,6 @@
 
 from collections.abc import Callable
 from pathlib import Path
-from urllib.request import Request, urlopen
 
 import psutil
 import pytest
@@ -127,18 +126,11 @@ def test_phone_leaves_a_fallback_that_the_others_have_left_behind(
 
 
 @pytest.mark.long
-def test_host_adds_seats_restores_a_guest_locks_the_table_and_leaves(
-    visit: Visit, tmp_path: Path
-) -> None:
+def test_host_restores_a_guest_locks_the_table_and_leaves(visit: Visit, tmp_path: Path) -> None:
     data = ("--data", tmp_path / "anna")
     with table_with_guests(tmp_path / "anna") as (address, guest_url):
         lost = sit_down(visit, guest_url, "Bob")
-        run_checked("play", *data, "-c", "guests 1")
         phone = visit(f"{guest_url}#invite={GUEST_INVITES[guest_url]}")
-        shows(phone, "#lobby", "The table is full.")
-        base, _, secret = address.partition("#")
-        headers = {"Authorization": f"Bearer {secret}"}
-        urlopen(Request(f"{base}api/v1/guests?seats=2", b"", headers)).close()
         phone.locator("#name").fill("bob")
         phone.get_by_role("button", name="Take a seat").click()
         shows(phone, "#lobby", "Is this you, Bob? Ask the table to restore your seat.")

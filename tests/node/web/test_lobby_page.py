@@ -36,7 +36,8 @@ def test_phones_in_the_lobby_are_seated_at_the_start_without_another_tap(
     shows(joiner, "Welcome, Ben.")
 
     scanned = ask_for_seat(visit(link), "ben")
-    expect(scanned.get_by_role("alert")).to_contain_text("Another player is named ben")
+    expect(scanned.get_by_role("alert")).to_contain_text("The name ben is taken")
+    expect(scanned.get_by_role("button", name="Join as ben 2")).to_be_visible()
     assert_accessible(scanned)
     shows(ask_for_seat(scanned, "Elena"), "You’re in, Elena.")
     typed, stranger = ask_for_seat(visit(address), "Gus"), ask_for_seat(visit(address), "Eve")

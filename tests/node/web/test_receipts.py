@@ -144,7 +144,6 @@ def test_guest_counts_a_second_validator_once_the_change_is_proved(
     link = start_together(anna)
     anna.wait_for_stage("table")
     phone = ask_for_seat(visit(link), "Ben")
-    approve()
     expect(phone.locator(".trust")).to_contain_text("Anna is the house here")
     carl.call("app/join", {"nickname": "Carl", "link": link})
     approve()

@@ -49,7 +49,7 @@ def test_table_screen_runs_the_game_and_is_in_no_result(
     expect(phone.locator(".roster .amount")).to_have_count(1)
     phone.keyboard.press("Escape")
 
-    late = ask_for_seat(visit(link), "Gus")
+    late = ask_for_seat(visit(link.partition("#")[0]), "Gus")
     screen.get_by_role("button", name="Approve").click()
     late.locator("#players .me:not(.watching)").wait_for()
     screen.get_by_role("button", name="Pause").click()

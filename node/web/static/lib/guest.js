@@ -156,6 +156,7 @@ export function join(name, withdraw = false) {
   }
   const invite = hasFailedOver() ? "" : guestInvite; // A fallback never gets the invite.
   const query = new URLSearchParams({ chain, withdraw: `${withdraw}`, invite });
+  query.set("new_seat", `${recall("restoring") !== chain}`);
   return request("POST", `join?${query}`, lastJoin.envelope);
 }
 

@@ -12,7 +12,7 @@ import { fill } from "../../lib/format.js";
 import * as guest from "../../lib/guest.js";
 import { app, game } from "../../lib/store.js";
 import { outageOf } from "../table/model.js";
-import { arrivals, greeting, guestScreen, nameForm, welcome } from "./parts.js";
+import { arrivals, greeting, guestScreen, nameForm, playerCount, welcome } from "./parts.js";
 import { TEXT } from "./texts.js";
 
 /** @import { StatusKey } from "./parts.js" */
@@ -22,7 +22,7 @@ const TERMS_SHOWN = 6; // Another game changes dozens of rules, and its name com
 let chain = ""; // The id of the lobby or table to which the next four variables belong.
 let status = ""; // That of the latest `JoinReply`.
 let problem = ""; // Why the last request was refused, or not sent.
-/** @type {PlayerView | undefined} The member whose name was entered in the form, if any. */
+/** @type {Api<"NameTaken"> | undefined} Who has the name that was entered, if anybody. */
 let namesake;
 let isRestoring = false; // The guest wants the form although the table takes nobody new.
 let isAsking = false;
@@ -39,9 +39,7 @@ const returningName = () =>
 function nameToAsk() {
   if (problem || !(game ? game.isJoining && !game.isInOtherTab : app.lobby)) return "";
   const needsTap = game && (game.view.locked || game.view.ended || guest.changedTerms(game).length);
-  const name = guest.recall("asking") || (needsTap ? "" : returningName());
-  // Someone else may have taken the name since the tap. The request would then be for their seat.
-  return memberNamed(name) && guest.recall("restoring") !== chain ? "" : name;
+  return guest.recall("asking") || (needsTap ? "" : returningName());
 }
 
 /**
@@ -57,7 +55,8 @@ export async function continueJoining() {
     const [signedFor, reply] = [chain, await guest.join(name)];
     if (signedFor === chain && name === nameToAsk()) {
       if (reply.status !== "moved") status = reply.status ?? status;
-      problem = reply.refused ?? "";
+      namesake = reply.taken;
+      problem = namesake?.may_restore ? fill(TEXT.isThisYou, namesake) : (reply.refused ?? "");
       if (problem) guest.remember("asking", "");
       redraw();
     }
@@ -70,25 +69,18 @@ export async function continueJoining() {
 }
 
 /** @param {string} name */
-function ask(name) {
-  guest.remember("restoring", memberNamed(name) ? chain : "");
+function ask(name, restores = false) {
+  guest.remember("restoring", restores ? chain : "");
   [status, problem, namesake] = ["", "", undefined];
   guest.remember("asking", name);
   continueJoining();
   redraw();
 }
 
-/**
- * Handle the form. The name of a guest at the table asks for that seat, so it takes a second tap.
- *
- * @param {string} name
- */
+/** @param {string} name */
 function onName(name) {
-  namesake = memberNamed(name);
-  if (name && !namesake) return ask(name);
-  problem = namesake
-    ? fill(namesake.guest ? TEXT.isThisYou : TEXT.nameTaken, namesake)
-    : TEXT.nameMissing;
+  if (name) return ask(name);
+  [problem, namesake] = [TEXT.nameMissing, undefined];
   redraw();
 }
 
@@ -103,6 +95,16 @@ const button = (className, label, onclick) =>
 
 const LEAVE_BUTTON = button("compact plain", TEXT.leave, leave);
 
+/** Return the form for a name, with the ways out if that name is taken. @param {string} terms */
+function form(terms) {
+  const taken = namesake;
+  const remedy = taken && [
+    button("secondary", fill(TEXT.joinAs, taken), () => ask(taken.free_name)),
+    taken.may_restore && button("secondary", TEXT.askRestore, () => ask(taken.name, true)),
+  ];
+  return nameForm({ onName, problem, remedy, terms });
+}
+
 const isDeclined = () => problem.includes(" declined your request");
 
 /**
@@ -114,21 +116,20 @@ function renderLobby({ lobby, isOffline = false }) {
   if (!lobby) return guestScreen("", greeting("connecting"));
   guest.usePlace(lobby);
   continueJoining();
-  // The node only counts the rest of a crowd, which may include this phone.
-  const everybody = lobby.players.concat(Array(lobby.unlisted).fill({ name: "", kind: "phone" }));
+  const isCrowd = lobby.count > lobby.players.length;
   /** @type {[string, number][]} */
-  const players = isOffline ? [] : everybody.map(({ name }, index) => [name, index]);
+  const players = isOffline || isCrowd ? [] : lobby.players.map(({ name }, index) => [name, index]);
   /** @param {StatusKey} key @param {Child} [below] */
   const screen = (key, below) => guestScreen(lobby.table, greeting(key, lobby, players), below);
   const you = nameToAsk();
   if (isOffline) return screen("lost");
   if (isDeclined()) return screen("declined");
-  if (!you) return screen("form", nameForm({ onName, problem, terms: lobby.terms }));
-  if (status !== "seated" || !(lobby.unlisted || lobby.players.some(({ name }) => name === you)))
+  if (!you) return screen("form", form(lobby.terms));
+  if (status !== "seated" || !(isCrowd || lobby.players.some(({ name }) => name === you)))
     return screen(status === "waiting" ? "waiting" : "sending", h("footer.wood", LEAVE_BUTTON));
   const awaiting = h("p.awaiting", fill(TEXT.waitingForStart, lobby));
-  const arrived = arrivals({ ...lobby, players: everybody, you });
-  const footer = h("footer.wood", arrived, awaiting, LEAVE_BUTTON);
+  const others = isCrowd ? h("h2", playerCount(lobby.count)) : arrivals({ ...lobby, you });
+  const footer = h("footer.wood", others, awaiting, LEAVE_BUTTON);
   return guestScreen(lobby.table, welcome({ ...lobby, you }), footer);
 }
 
@@ -179,11 +180,7 @@ function showForm() {
 
 /** @param {StatusKey} key @param {{name: string}} values */
 function controls(key, values) {
-  if (key === "form") {
-    const askRestore = () => ask(namesake?.name ?? "");
-    const remedy = namesake?.guest && button("secondary", TEXT.askRestore, askRestore);
-    return nameForm({ onName, problem, remedy, terms: game.view.dice_text });
-  }
+  if (key === "form") return form(game.view.dice_text);
   if (key === "newRules") {
     const labels = TEXT.follow.map((text) => fill(text, values));
     return h("footer.wood", primaryButton(labels, { onclick: () => ask(values.name) }));

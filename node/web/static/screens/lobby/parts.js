@@ -1,6 +1,6 @@
 /** @file The parts that the lobby's screens share. */
 
-import { isLinkDamaged, isOwner, isTableScreen } from "../../lib/api.js";
+import { isLinkDamaged, isTableScreen } from "../../lib/api.js";
 import { primaryButton, rowText } from "../../lib/controls.js";
 import { h } from "../../lib/dom.js";
 import { capitalize, fill, formatList, LISTED_MAX } from "../../lib/format.js";
@@ -18,7 +18,7 @@ const FACES_SHOWN = 6;
 const query = { search: "", offset: 0 };
 
 /** @param {number} n */
-const playerCount = (n) => fill(TEXT.here[n === 1 ? 0 : 1], { n });
+export const playerCount = (n) => fill(TEXT.here[n === 1 ? 0 : 1], { n });
 
 /**
  * Return the headline and hint of a key in `TEXT.status`, as a live region.
@@ -53,7 +53,6 @@ export function arrivals({ players, you }, decline = (_player) => null) {
   const entries = [...players.entries()];
   if (players.length <= LISTED_MAX)
     return [h("h2", { "aria-live": "polite" }, count), h("ul.list arrivals", entries.map(row))];
-  if (!isOwner) return h("h2", count); // A phone gets only the first names.
   const text = query.search.toLowerCase();
   const found = entries.filter(([, { name }]) => name.toLowerCase().includes(text));
   const rows = found.slice(query.offset, query.offset + PAGE_ROWS).map(row);
@@ -67,7 +66,8 @@ export function arrivals({ players, you }, decline = (_player) => null) {
  * @param {StatusKey} [key]
  */
 export function welcome({ players, host, you: name }, key = "joined") {
-  const index = players.findIndex((player) => player.name === name);
+  const found = players.findIndex((player) => player.name === name);
+  const index = found < 0 ? players.length : found; // A phone gets only the start of a long list.
   return [
     h(`b.hero ${playerClass(index)}`, { "aria-hidden": "true" }, initial(name)),
     statusText(key, { name, host }),

@@ -45,7 +45,7 @@ export const TEXT = {
     voting: ["Waiting for approval.", "{approvals} of {needed} approvals so far."],
     restoring: ["Waiting for the table to restore your seat.", "Tell the players it’s you."],
     declined: ["{host} declined your request.", "If that was a mistake, tell {host} and reload."],
-    full: ["The table is full.", "Ask {host} to add a seat."],
+    full: ["The table is full.", "Ask {host} for another table."],
     locked: ["This table is locked.", "Ask {host} to unlock it."],
     ended: ["This game is over.", "You can join when the next one starts."],
     newRules: ["The next game has different rules.", "Changed: {terms}."],
@@ -99,7 +99,7 @@ export const TEXT = {
   takeSeat: ["Take a seat", "You start with free chips"],
   follow: ["Join the next game", "Play on as {name}"],
   nameMissing: "Enter your name first. The other players will see it.",
-  nameTaken: "The name {name} is taken. Pick another name.",
+  joinAs: "Join as {free_name}",
   isThisYou: "Is this you, {name}? Ask the table to restore your seat. If not, pick another name.",
   askRestore: "It’s me: ask the table",
   notSaved:

@@ -39,7 +39,7 @@ export async function post(path, body = undefined) {
 }
 
 /**
- * @param {Exclude<keyof typeof TEXT.confirm, "nobody" | "alsoReset" | "votes" | "guests">} question
+ * @param {Exclude<keyof typeof TEXT.confirm, "nobody" | "alsoReset" | "newCode" | "votes" | "guests">} question
  * @param {object} [values]
  * @param {Child} [option]
  */
@@ -48,7 +48,7 @@ export function ask(question, values, option = undefined) {
   return confirm({ title, text, option, action });
 }
 
-export const stopServing = () => post("guests?seats=0");
+export const stopServing = () => post("guests?serves=false");
 
 export async function rebuy() {
   if (await ask("rebuy", { n: game.rebuy })) submit([op.rebuy()]);
@@ -102,9 +102,11 @@ export async function remove(player) {
     house: game.validators.length === 2 ? TEXT.stalled.alone : "",
   };
   const box = h("input", { id: "reset-link", type: "checkbox" });
-  const option = h("label.option", box, fill(TEXT.confirm.alsoReset, { name }));
+  const option = player.guest
+    ? h("p", TEXT.confirm.newCode)
+    : h("label.option", box, fill(TEXT.confirm.alsoReset, { name }));
   if (!(await ask(isNeeded(player) ? "removeAndContinue" : "remove", values, option))) return;
-  if ($("reset-link").checked) await post("invite/reset");
+  if (!player.guest && $("reset-link").checked) await post("invite/reset");
   await post("remove", { name });
 }
 

@@ -109,13 +109,11 @@ function inviteSheet() {
     return [WORDS.title, h("p", WORDS.locked), mayModerate() && unlock];
   }
   if (!isOwner) return [WORDS.title, h("p", isOnSite ? WORDS.share : WORDS.scan), qrCode()];
-  const addSeat = () =>
-    post(`guests?seats=${game.members.filter(({ guest }) => guest).length + 1}`);
   const localAdvice =
     game.guest_address && !game.site_link ? [WORDS.sameNetwork, failoverAdvice()] : [];
   return [
     WORDS.title,
-    game.full && [h("p.warning", WORDS.full), goldButton(WORDS.addSeat, addSeat)],
+    game.full && h("p.warning", WORDS.full),
     game.site_link ? h("p", WORDS.scanAnywhere) : game.guest_address && h("p", WORDS.scan),
     qrCode(),
     app.bluetooth && !app.practice && h("p", WORDS.bluetooth),

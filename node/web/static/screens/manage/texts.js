@@ -128,6 +128,7 @@ export const TEXT = {
       "Remove",
     ],
     nobody: "nobody else",
+    newCode: "Every computer gets a new QR code and link.",
     alsoReset: "Also reset my link, so that {name} can’t ask again with it",
     reset: [
       "Reset your link?",
@@ -221,7 +222,6 @@ export const TEXT = {
     locked: "The table is locked. No new players can join until it is unlocked.",
     ended: "The game is over. You can invite players to the next one.",
     full: "All seats for phones are taken.",
-    addSeat: "Add a seat",
     bluetooth: "Friends who turn on Bluetooth in BitCraps can pick this table under Found nearby.",
     network: "The phones’ network",
     sameNetwork: "Can’t connect? Join the same Wi-Fi as this computer, not a guest network.",

@@ -116,7 +116,7 @@ function drawReport({ standings, charts }, me) {
 function drawLastState(error) {
   const note = h("p.note", error ? TEXT.noReport : TEXT.loading);
   // In a crowd, the view has too few of the players to rank them.
-  if (Object.keys(game.view.players).length < game.view.players.length) return note;
+  if (game.isCrowd) return note;
   const ranking = game.view.players
     .flatMap(({ name, bought_in, net, color, guest, seated }, slot) => {
       if (!(guest || seated || net)) return []; // Such as a computer that only shows the table.
