@@ -150,7 +150,7 @@ class Phone:
                 await self._retry_delay(failures)
                 failures += 1
             else:
-                source.answered = chain, seq
+                source.answered = self._server.answered = chain, seq
                 self.proofs_missing += any(
                     one["height"] and "proof" not in one for one in results[:1]
                 )

@@ -319,15 +319,16 @@ export const isAbandoned = (source) => source.url !== "" && source !== server;
  * @param {Server} source The `server` of the state from which the envelope was built. If that is
  *   a fallback, no other server gets the envelope: a forged state can make it one that never
  *   executes, which would block all later ones.
- * @returns {Promise<[?OrFailure<Reply<"POST", "actions">>, boolean]>}
- *   [reply or null if abandoned, whether the first attempt produced it].
+ * @returns {Promise<[?OrFailure<Reply<"POST", "actions">>, boolean, Server]>}
+ *   [reply or null if abandoned, whether the first attempt produced it, who replied].
  */
 export async function postSigned(path, body, source) {
   for (let failures = 0; ; failures++) {
-    if (isAbandoned(source)) return [null, false];
+    if (isAbandoned(source)) return [null, false, source];
     try {
       const response = await apiFetch(path, { method: "POST", body });
-      if (![429, 503].includes(response.status)) return [await readJson(response), !failures];
+      if (![429, 503].includes(response.status))
+        return [await readJson(response), !failures, server];
     } catch {
       // Retry below, possibly at another server.
     }

@@ -163,7 +163,7 @@ export function join(name, withdraw = false) {
 /**
  * The actions that may have used up their sequence numbers, which a state does not show yet.
  *
- * @type {Set<{table: string, server: Server, seq: number, hasResult: boolean}>}
+ * @type {Set<{table: string, server: Server, seq: number, answeredBy?: Server}>}
  */
 const actions = new Set();
 
@@ -175,7 +175,8 @@ const actions = new Set();
 function nextSeq({ server, view }) {
   for (const action of actions) {
     // A fallback's result may be forged.
-    const isOver = action.hasResult && (action.seq <= view.seq || action.server !== server);
+    const isForeign = action.server !== server && action.answeredBy !== server;
+    const isOver = action.answeredBy && (action.seq <= view.seq || isForeign);
     if (isOver || action.table !== chain || isAbandoned(action.server)) actions.delete(action);
   }
   const used = new Set([...actions].map((action) => action.seq));
@@ -194,14 +195,14 @@ function nextSeq({ server, view }) {
  */
 export async function submit(game, operations) {
   if (chain !== game.chain) return { reply: { error: TEXT.status.ended[0] } };
-  const action = { table: chain, server: game.server, seq: nextSeq(game), hasResult: false };
+  const action = { table: chain, server: game.server, seq: nextSeq(game) };
   const envelope = signEnvelope(ACTION, encode([action.seq, operations]));
   actions.add(action);
   /** @param {Parameters<typeof postSigned>[0]} path */
   const post = async (path) => {
-    const [results, isFirstAttempt] = await postSigned(path, envelope, action.server);
+    const [results, isFirstAttempt, answeredBy] = await postSigned(path, envelope, action.server);
     if (path !== "actions" && Array.isArray(results) && !results.length) return results;
-    action.hasResult = true;
+    Object.assign(action, { answeredBy });
     if (!results || results.error) actions.delete(action);
     // After a lost response, a refusal at height 0 may be for an action that was delivered.
     const isKnown = results && (isFirstAttempt || results[0]?.height);
