@@ -6,6 +6,7 @@ prints one JSON object. CPU time and memory are those of the node that uses the 
 """
 
 import argparse
+import gc
 import json
 import os
 import platform
@@ -343,6 +344,7 @@ def main() -> None:
         if options.inside is not None:
             ip("link set lo up", "link add lan type veth peer name wall", "link set wall up")
             ip("addr add 10.77.0.1/24 dev lan", "link set lan up")
+            gc.set_threshold(1_000_000)  # A collection would stop all phones at once.
             trio.run(measure, options.dir or Path(directory), options)
             return
         python = f"{platform.python_implementation()} {platform.python_version()}"

@@ -102,6 +102,7 @@ async function play() {
     last_payout_s: payoutSeconds.sort((a, b) => a - b)[Math.floor(rolls / 2)],
     memory_mb: after.memory / 1e6,
   };
+  server.removeAllListeners("exit").kill("SIGKILL"); // Otherwise it reports each closed socket.
   process.stdout.write(`${JSON.stringify(result)}\n`, () => process.exit());
 }
 

@@ -7,6 +7,11 @@ import sys
 
 from node.system import use_utf8_streams
 
+GC_THRESHOLDS = 20_000, 3, 3
+"""An update to 1,000 phones briefly holds thousands of objects. With Python's default thresholds,
+that starts collections which find nothing (`bench.crowd`).
+"""
+
 
 def main() -> None:
     """Run the command line and exit with its status code.
@@ -28,6 +33,7 @@ def main() -> None:
 
     commands.commands.get(sys.argv[1] if sys.argv[1:] else "app")  # Imports the command's module.
     gc.freeze()
+    gc.set_threshold(*GC_THRESHOLDS)
     gc.enable()
     sys.exit(run_command(sys.argv[1:]))
 

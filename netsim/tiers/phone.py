@@ -18,6 +18,7 @@ from node.replica.genesis import Join
 from node.replica.mempool import AnyOperation, sign_action
 from node.storage.keystore import Keys
 from node.storage.table_file import member_of, sign_join
+from node.watched import Watched
 from node.web.guests import pass_digest
 from node.web.patches import apply_patch, assemble
 
@@ -71,6 +72,8 @@ class Phone:
         self._chain = self._group = self._lobby = ""
         self._is_stalled = False
         self.proofs_missing = self._failures = 0
+        self._has_table = Watched(value=False)
+        self._unproven = trio.Event()  # Set by a state that may call for a request.
         self._proven_seat: object = None
         self._proven_rolls: set[tuple[str, int, int]] = set()
         self._random = Random(self._member.identity)
@@ -99,6 +102,8 @@ class Phone:
                 with suppress(RefusedError), self._using(server):
                     await self._follow_table()
                 had_state, self.state = bool(self.state), {}
+                self._has_table.set(value=False)
+                self._unproven.set()
                 if server is self._server and (had_state or not self._try_next_server()):
                     self._failures = 0 if had_state else self._failures + 1
                     await self._retry_delay(self._failures)
@@ -176,6 +181,10 @@ class Phone:
                         watchdog.relative_deadline = IDLE_SECONDS
 
     def _show(self, state: Json) -> None:
+        before, view = self.state.get("view", {}), state["view"]
+        if any(view[key] != before.get(key) for key in ("chain", "me", "epoch", "rolls")):
+            self._unproven.set()
+        self._has_table.set(value=True)
         self.state, self._chain, self._group = state, state["chain"], state["group"]
         self._is_stalled = state["view"]["quorum_shortfall"] > 0
         if not self.has_failed_over:
@@ -197,10 +206,11 @@ class Phone:
                                 self._lobby, self.fallbacks = app["lobby"]["chain"], []
                                 self._use_server(self._origin)
                 self._lobby = ""
+            await self._has_table.wait_for(lambda has_table: not has_table)
             await trio.sleep(RETRY_SECONDS)
 
     async def _keep_joining(self) -> None:
-        """Every second, ask for a seat if the phone lacks one, or else for missing proofs."""
+        """Every second, ask for a seat if the phone lacks one, and after a roll for proofs."""
         while True:
             view = self.state.get("view")
             may_ask = view and view["me"] < 0 and not (view["ended"] or view["locked"])
@@ -210,7 +220,9 @@ class Phone:
                 with suppress(RefusedError):
                     await self._request("POST", f"join?chain={chain}&invite={invite}", envelope)
             elif view and view["me"] >= 0 and view["seq"]:
+                self._unproven = trio.Event()
                 await self._fetch_proofs()
+                await self._unproven.wait()
             await trio.sleep(RETRY_SECONDS)
 
     # Failover.
