@@ -18,7 +18,7 @@ from consensus.encoding import digest
 from consensus.protocol.effects import BlockLogged
 from netsim.byzantine.consensus_attacks import Adversary, HonestStrategy
 from netsim.byzantine.request_flood import FLOOD_TYPES, expensive_frame
-from netsim.cluster.counter_cluster import AdversaryContext
+from netsim.cluster.adversary import AdversaryContext
 from netsim.cluster.craps_cluster import CrapsCluster
 from node.replica.effects import PeerId
 from node.storage.journal import NodeJournal

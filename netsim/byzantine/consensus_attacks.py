@@ -36,8 +36,8 @@ from consensus.protocol.messages import (
     parse_frame,
     vote_payload,
 )
-from netsim.cluster.counter_app import CHAIN_ID, root_of
-from netsim.cluster.counter_cluster import AdversaryContext
+from netsim.cluster.adversary import AdversaryContext
+from netsim.cluster.counter_chain import CHAIN_ID, root_of
 from node.replica.effects import PeerId, StateSyncCompleted
 from node.replica.replica import Replica
 

@@ -16,6 +16,7 @@ from consensus.vss.reveal import RevealPayload
 from netsim.byzantine import consensus_attacks as a
 from netsim.byzantine.consensus_attacks import Adversary, HonestStrategy, LeaderStrategy, Sends
 from netsim.byzantine.memory_flood import MemoryFlooder
+from netsim.byzantine.node_pair import NodePair, view_of
 from netsim.byzantine.provable_attacks import (
     DoubleAcker,
     DoubleDealer,
@@ -26,8 +27,7 @@ from netsim.byzantine.provable_attacks import (
 )
 from netsim.byzantine.request_flood import RequestFlooder
 from netsim.byzantine.scripted import Scripted
-from netsim.byzantine.twins import NodePair, view_of
-from netsim.cluster.counter_cluster import AdversaryContext
+from netsim.cluster.adversary import AdversaryContext
 from netsim.model.host import SimulatedNode
 from netsim.scenario.schema import SCRIPTED
 from node.game.operations import PlaceBet, Roll, Sit, TakeDown

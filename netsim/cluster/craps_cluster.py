@@ -27,8 +27,9 @@ from consensus.vss.keys import BoxKey
 from netsim.checkers.early_dice import EarlyDiceChecker
 from netsim.checkers.invariants import Invariants, InvariantViolationError
 from netsim.checkers.liveness import have_converged
-from netsim.cluster.counter_cluster import LIVENESS_MS, AdversaryContext, FakeSignatureScheme
-from netsim.cluster.event_loop import Network
+from netsim.cluster.adversary import AdversaryContext
+from netsim.cluster.event_loop import LIVENESS_MS, Network
+from netsim.cluster.fake_signatures import FakeSignatureScheme
 from netsim.model.host import Disk, SimulatedNode
 from netsim.model.network_model import Links
 from node.game.craps.bets import CrapsBet

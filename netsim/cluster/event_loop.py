@@ -32,6 +32,11 @@ from node.network.mesh import OUTBOX_BYTES_MAX
 from node.replica.effects import PeerId
 from transport.link import IDLE_TIMEOUT_SECONDS, WRITE_TIMEOUT_SECONDS
 
+LIVENESS_MS = 400_000
+"""Time within which a cluster must make progress once all injected faults have ended.
+
+It is several times the longest timeout, which exponential backoff may have reached.
+"""
 EVENTS_PER_MS_MAX = 20_000
 """Limit on the events in one virtual millisecond. Only a livelock exceeds it."""
 BATCH_FRAMES_MAX = 100

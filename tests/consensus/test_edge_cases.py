@@ -19,8 +19,8 @@ from consensus.protocol.messages import (
     frame,
 )
 from consensus.simplex.chain import OPEN_BLOCKS_MAX, Chain, Tip, genesis, parse_block
-from netsim.cluster.counter_app import Counter
 from tests.consensus.beacon.harness import CHAIN, BeaconTable, certify, make_dealing
+from tests.consensus.counter_app import Counter
 from tests.consensus.simplex.harness import (
     CHAIN_ID,
     FINALIZE,

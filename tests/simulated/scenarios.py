@@ -18,11 +18,12 @@ from netsim.byzantine.consensus_attacks import (
     read_vote,
 )
 from netsim.checkers.invariants import InvariantViolationError
-from netsim.cluster.counter_cluster import AdversaryContext, CounterCluster
+from netsim.cluster.adversary import AdversaryContext
 from netsim.cluster.event_loop import Network
 from netsim.model.distributions import DurationDistribution
 from netsim.model.host import SimulatedNode
 from netsim.model.network_model import Links
+from tests.consensus.counter_cluster import CounterCluster
 
 
 def schedule_increments(

@@ -2,7 +2,7 @@
 
 import pytest
 
-from netsim.cluster.counter_cluster import CounterCluster
+from tests.consensus.counter_cluster import CounterCluster
 from tests.simulated.scenarios import schedule_increments
 
 

@@ -20,8 +20,7 @@ from consensus.protocol.effects import (
 )
 from consensus.protocol.messages import NO_DIGEST, FrameType, VoteKind, frame, vote_payload
 from consensus.simplex.double_sign_guard import ABSTAIN_VIEWS, NO_SIGNING_FLOOR, SigningFloor
-from netsim.byzantine.twins import PartitionSchedule, TwinPair
-from netsim.cluster.counter_cluster import AdversaryContext, CounterCluster
+from netsim.cluster.adversary import AdversaryContext
 from netsim.cluster.craps_cluster import CrapsCluster
 from netsim.model.host import Disk
 from netsim.model.network_model import Links
@@ -31,6 +30,8 @@ from node.replica.effects import PeerId
 from node.replica.membership import SetVote
 from node.views.diagnosis import Cause, explain
 from tests.cases import long_cases
+from tests.consensus.counter_cluster import CounterCluster
+from tests.consensus.twins import PartitionSchedule, TwinPair
 
 UNKNOWN_FLOOR = SigningFloor(view=None)
 

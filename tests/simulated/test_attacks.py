@@ -24,9 +24,10 @@ from netsim.byzantine.consensus_attacks import (
     SyncLiar,
     VoteWithholder,
 )
-from netsim.cluster.counter_app import CHAIN_ID
-from netsim.cluster.counter_cluster import AdversaryContext, CounterCluster
+from netsim.cluster.adversary import AdversaryContext
+from netsim.cluster.counter_chain import CHAIN_ID
 from tests.cases import long_cases
+from tests.consensus.counter_cluster import CounterCluster
 from tests.simulated.scenarios import schedule_increments, schedule_random_faults
 
 SEEDS = [0, *long_cases(1, 2, 3)]

@@ -6,8 +6,8 @@ import pytest
 
 from consensus.protocol.validators import ValidatorIndex
 from netsim.byzantine.consensus_attacks import Equivocator
-from netsim.cluster.counter_cluster import CounterCluster
 from tests.cases import long_cases
+from tests.consensus.counter_cluster import CounterCluster
 from tests.simulated import scenarios
 from tests.simulated.scenarios import schedule_increments, schedule_random_faults
 

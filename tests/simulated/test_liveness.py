@@ -4,10 +4,10 @@ import pytest
 
 from consensus.protocol.effects import CertificateLogged
 from consensus.protocol.messages import FrameType, VoteKind
-from netsim.cluster.counter_cluster import CounterCluster
 from netsim.model.distributions import DurationDistribution
 from netsim.model.network_model import Links
 from tests.cases import long_cases
+from tests.consensus.counter_cluster import CounterCluster
 from tests.simulated import scenarios
 from tests.simulated.scenarios import crash_soon, schedule_increments
 

@@ -9,9 +9,9 @@ from click.testing import CliRunner
 import consensus.protocol.validators
 import netsim.checkers.invariants
 from consensus.simplex.engine import Engine
-from netsim.byzantine.twins import run_scenario, sample, scenarios
 from netsim.checkers.invariants import InvariantViolationError
 from tests.cases import long_cases
+from tests.consensus.twins import run_scenario, sample, scenarios
 from tests.stress.__main__ import stress
 
 

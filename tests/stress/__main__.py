@@ -15,9 +15,9 @@ import click
 import msgspec
 import trio
 
-from netsim.byzantine import twins
 from netsim.checkers.invariants import InvariantViolationError
 from node.system import IS_LINUX, use_utf8_streams
+from tests.consensus import twins
 from tests.stress.catch_up import BLOCKS, CatchUpRun
 from tests.stress.continue_crashes import run_continue_sweeps
 from tests.stress.crash_points import run_play_sweeps

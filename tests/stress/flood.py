@@ -24,7 +24,7 @@ from consensus.crypto.signing import verify
 from consensus.protocol.messages import FrameType, GetBlocks, frame
 from netsim.byzantine.consensus_attacks import Adversary, HonestStrategy
 from netsim.byzantine.request_flood import FLOOD_TYPES, expensive_frame
-from netsim.cluster.counter_cluster import AdversaryContext, ConsensusNode
+from netsim.cluster.adversary import AdversaryContext, ConsensusNode
 from netsim.cluster.event_loop import Network
 from netsim.tiers.process import GAME_PARAMS
 from node.app.demo_table import NodeProcess

@@ -34,7 +34,8 @@ from consensus.protocol.messages import (
 from consensus.protocol.validators import ValidatorIndex, Validators, bitmap
 from consensus.simplex.chain import Tip, genesis
 from consensus.simplex.engine import Engine
-from netsim.cluster.counter_app import Counter, root_of
+from netsim.cluster.counter_chain import root_of
+from tests.consensus.counter_app import Counter
 
 CHAIN_ID = digest("test", b"engine")
 NOTARIZE, NULLIFY, FINALIZE = VoteKind.NOTARIZE, VoteKind.NULLIFY, VoteKind.FINALIZE

@@ -23,7 +23,7 @@ from consensus.simplex.chain import (
     parse_block,
 )
 from consensus.simplex.peers import Peers
-from netsim.cluster.counter_app import Counter
+from tests.consensus.counter_app import Counter
 from tests.consensus.simplex.harness import CHAIN_ID, FINALIZE, NOTARIZE, BuiltBlock, EngineHarness
 
 DELTA_MS = 50

@@ -13,7 +13,7 @@ from consensus.crypto.signing import PublicKey, SigningKey, build_envelope, pars
 from consensus.protocol.effects import Send
 from consensus.protocol.messages import FrameType, frame
 from netsim.byzantine.consensus_attacks import Adversary, HonestStrategy, flip_bit, send_to_all
-from netsim.cluster.counter_cluster import FakeSignatureScheme, FakeSigningKey
+from netsim.cluster.fake_signatures import FakeSignatureScheme, FakeSigningKey
 from netsim.runner.simulate import simulate
 from netsim.scenario.schema import parse_scenario
 from node.analysis.event_log import TraceEvent

@@ -1,98 +1,18 @@
-"""A simulated cluster of counter nodes with invariant checking, and fast fake signatures."""
+"""A simulated cluster of counter nodes with invariant checking."""
 
 from collections.abc import Callable, Mapping, Sequence
-from hashlib import blake2b
-from typing import Protocol
 
-import msgspec
-
-from consensus.crypto.signing import PublicKey, Signer, SigningKey, Verify
 from consensus.encoding import digest
 from consensus.protocol.validators import Validators
-from consensus.simplex.engine import Engine, Tip
+from consensus.simplex.engine import Tip
 from netsim.checkers.invariants import Invariants, InvariantViolationError
-from netsim.cluster.counter_app import CHAIN_ID, CounterNode, root_of
-from netsim.cluster.event_loop import Network
+from netsim.cluster.adversary import AdversaryContext
+from netsim.cluster.counter_chain import CHAIN_ID, root_of
+from netsim.cluster.event_loop import LIVENESS_MS, Network
+from netsim.cluster.fake_signatures import FakeSignatureScheme, FakeSigningKey
 from netsim.model.host import Disk, SimulatedNode
 from netsim.model.network_model import Links
-
-SIGNATURE_CACHE_MAX = 4_096
-"""Size of the cache of valid signatures. All nodes verify a signature at about the same time."""
-LIVENESS_MS = 400_000
-"""Time within which a cluster must make progress once all injected faults have ended.
-
-It is several times the longest timeout, which exponential backoff may have reached.
-"""
-
-
-class FakeSigningKey:
-    """A signing key whose signature is a keyed hash. Only a holder of the object can sign."""
-
-    __slots__ = ("_secret", "public_key")
-
-    def __init__(self, seed: bytes) -> None:
-        """Derive the key from `seed`."""
-        self._secret = seed
-        # A real public key passes the validity checks on keys.
-        self.public_key = SigningKey(seed).public_key
-
-    def sign(self, message: bytes) -> bytes:
-        """Return a 64-byte keyed hash of `message`."""
-        return blake2b(message, key=self._secret).digest()
-
-
-class FakeSignatureScheme:
-    """Verifies fake signatures, which have Ed25519's size but are about 100 times faster."""
-
-    def __init__(self, keys: Sequence[FakeSigningKey]) -> None:
-        """Create a scheme that can verify the signatures of `keys`."""
-        self._keys = {key.public_key: key for key in keys}
-        self._valid_signatures: dict[bytes, tuple[PublicKey, bytes]] = {}
-
-    def make(self, seed: bytes) -> FakeSigningKey:
-        """Create a key from `seed`, and register it for verification."""
-        key = FakeSigningKey(seed)
-        self._keys[key.public_key] = key
-        return key
-
-    def verify(self, key: PublicKey, message: bytes, signature: bytes, /) -> bool:
-        """Return True if `signature` is the signature of `message` by `key`."""
-        if self._valid_signatures.get(signature) == (key, message):
-            return True
-        signing_key = self._keys.get(key)
-        is_valid = signing_key is not None and signing_key.sign(message) == signature
-        if is_valid:
-            if len(self._valid_signatures) >= SIGNATURE_CACHE_MAX:
-                self._valid_signatures.clear()
-            self._valid_signatures[signature] = key, message
-        return is_valid
-
-
-class ConsensusNode(SimulatedNode, Protocol):
-    """A simulated node that exposes its consensus engine."""
-
-    @property
-    def engine(self) -> Engine:
-        """The node's consensus engine."""
-        ...
-
-
-class AdversaryContext(msgspec.Struct, frozen=True, kw_only=True):
-    """The resources of a Byzantine host: its own keys, an honest node to wrap, and the network."""
-
-    index: int
-    key: Signer
-    player_key: Signer
-    validators: Validators
-    verify: Verify
-    node: ConsensusNode
-    network: Network
-    chain_id: bytes
-    epoch: Callable[[], int] = lambda: 0
-
-    def note_attack(self) -> None:
-        """Record in the trace that this Byzantine host has just deviated from the protocol."""
-        self.network.trace.note_attack(self.network.now_ms, self.index)
+from tests.consensus.counter_app import CounterNode
 
 
 class CounterCluster:

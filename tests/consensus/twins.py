@@ -12,28 +12,20 @@ The twins are interchangeable, so scenarios that differ only by swapping them ar
 
 import itertools
 import random
-from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterator, Sequence
-from typing import Generic, TypeVar
+from collections.abc import Iterator, Sequence
 
 import msgspec
 from typing_extensions import override
 
-from consensus.crypto.signing import Envelope
-from consensus.encoding import decode_as
-from consensus.protocol.effects import Now, Persist, Send
+from consensus.protocol.effects import Now, Persist
 from consensus.protocol.messages import (
-    Certificate,
     FrameType,
-    Header,
-    Proposal,
-    VotePayload,
-    parse_frame,
 )
-from netsim.cluster.counter_app import CounterNode
-from netsim.cluster.counter_cluster import AdversaryContext, CounterCluster
-from netsim.model.host import Disk, SimulatedNode
-from node.replica.effects import PeerId
+from netsim.byzantine.node_pair import NodePair, view_of
+from netsim.cluster.adversary import AdversaryContext
+from netsim.model.host import Disk
+from tests.consensus.counter_app import CounterNode
+from tests.consensus.counter_cluster import CounterCluster
 
 HEAL_MS = 4_000
 """The virtual time at which the partitions end.
@@ -85,87 +77,6 @@ def sample(n: int, count: int, seed: int, views: int = VIEWS) -> Iterator[TwinsS
     for _ in range(count):
         sides = tuple(rng.randrange(1 << n) << 1 for _ in range(views))
         yield TwinsScenario(n, rng.randrange(n), sides)
-
-
-_Twin = TypeVar("_Twin", bound=SimulatedNode)
-
-
-class NodePair(ABC, Generic[_Twin]):
-    """Two nodes with one identity. A subclass decides which frames each of them exchanges."""
-
-    def __init__(self, context: AdversaryContext, first: _Twin, second: _Twin) -> None:
-        """Run both nodes on the host of `context`."""
-        self.nodes, self._context = (first, second), context
-
-    @property
-    def deadline_ms(self) -> int | None:
-        """The earlier of the two twins' deadlines, or None."""
-        deadlines = [node.deadline_ms for node in self.nodes if node.deadline_ms is not None]
-        return min(deadlines, default=None)
-
-    def start(self, now: Now) -> list[object]:
-        """Start both twins."""
-        return self._run_both(now, lambda node: node.start(now))
-
-    def peer_up(self, peer: PeerId, now: Now, *, is_slow: bool = False) -> list[object]:
-        """Notify both twins of a new link to `peer`."""
-        return self._run_both(now, lambda node: node.peer_up(peer, now, is_slow=is_slow))
-
-    def peer_down(self, peer: PeerId, now: Now) -> list[object]:
-        """Notify both twins that the link to `peer` is lost."""
-        return self._run_both(now, lambda node: node.peer_down(peer, now))
-
-    def handle_deadline(self, now: Now) -> list[object]:
-        """Fire the expired timers of both twins."""
-        return self._run_both(now, lambda node: node.handle_deadline(now))
-
-    def receive(self, batch: Sequence[tuple[PeerId, bytes]], now: Now) -> list[object]:
-        """Deliver each frame to each of the two nodes that may receive it from its sender."""
-        effects: list[object] = []
-        for twin, node in enumerate(self.nodes):
-            frames = [(peer, data) for peer, data in batch if self._is_connected(twin, peer, data)]
-            if frames:
-                effects += self._route_effects(twin, node.receive(frames, now), now)
-        return effects
-
-    def entropy(self, data: bytes, now: Now) -> list[object]:
-        """Raise `NotImplementedError`, because twins never ask the simulator for random bytes."""
-        raise NotImplementedError
-
-    def _run_both(
-        self, now: Now, call: Callable[[SimulatedNode], Sequence[object]]
-    ) -> list[object]:
-        first, second = self.nodes
-        return self._route_effects(0, call(first), now) + self._route_effects(1, call(second), now)
-
-    def _route_effects(self, twin: int, effects: Sequence[object], now: Now) -> list[object]:
-        """Return the effects of node `twin` (0 or 1), with its frames restricted by the partition.
-
-        Each frame is addressed only to the peers that this node may reach with it.
-        """
-        context, routed = self._context, list[object]()
-        others = [peer for peer in range(context.validators.n) if peer != context.index]
-        for effect in effects:
-            if not isinstance(effect, Send):
-                routed += self._perform(twin, effect, now)
-                continue
-            for peer in others if effect.to is None else [effect.to]:
-                if self._is_connected(twin, peer, effect.frame):
-                    routed.append(Send(PeerId(peer), effect.frame))
-                    if twin:
-                        context.note_attack()
-        return routed
-
-    @abstractmethod
-    def _is_connected(self, twin: int, peer: int, data: bytes) -> bool:
-        """Return True if the frame `data` may pass between a twin and a peer."""
-
-    @abstractmethod
-    def _perform(self, twin: int, effect: object, now: Now) -> Sequence[object]:
-        """Return the effects to perform instead of `effect`, which node `twin` (0 or 1) emitted.
-
-        This is called for every effect except `Send`.
-        """
 
 
 class TwinPair(NodePair[CounterNode]):
@@ -222,20 +133,6 @@ class PartitionSchedule:
             return True
         side = self._sides[view - 1]
         return side >> sender & 1 == side >> receiver & 1
-
-
-def view_of(data: bytes) -> int | None:
-    """Return the view of a vote, proposal or certificate frame, or None for other frames."""
-    _, message = parse_frame(data)
-    match message:
-        case Envelope() if data[0] == FrameType.VOTE:
-            return decode_as(message.payload, VotePayload).view
-        case Proposal():
-            return decode_as(message.header, Header).view
-        case Certificate():
-            return message.view
-        case _:
-            return None
 
 
 def run_scenario(scenario: TwinsScenario) -> CounterCluster:

@@ -7,7 +7,7 @@ accepts, and retransmits all pending increments until they are final.
 from collections.abc import Sequence
 
 from consensus.crypto.signing import Envelope, Signer, Verify, build_envelope, parse_envelope
-from consensus.encoding import DecodeError, Digest, digest, encode
+from consensus.encoding import DecodeError, Digest, digest
 from consensus.protocol.effects import (
     ActionLogged,
     Effect,
@@ -19,10 +19,10 @@ from consensus.protocol.effects import (
 from consensus.protocol.messages import BlockHash, Body, FrameType, Header, frame, parse_frame
 from consensus.protocol.validators import ValidatorIndex, Validators
 from consensus.simplex.engine import BuiltBlock, Engine, genesis
+from netsim.cluster.counter_chain import CHAIN_ID, root_of
 from netsim.model.host import Disk
 from node.replica.effects import PeerId
 
-CHAIN_ID = digest("simulated", b"counter")
 RESEND_DELTAS = 8
 RESEND_DOUBLINGS_MAX = 5
 
@@ -101,11 +101,6 @@ class Counter:
         """Return True if a pending increment is not yet in the chain ending at `tip`."""
         state = self._states[tip]
         return any(name not in state for name in self.pool)
-
-
-def root_of(state: dict[bytes, None]) -> Digest:
-    """Return the state root of a set of increments."""
-    return digest("counter", encode(sorted(state)))
 
 
 class CounterNode:
