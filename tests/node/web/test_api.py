@@ -17,7 +17,6 @@ from msgspec.structs import replace
 
 from node.app.requests import ROUTES
 from node.web.http import REQUESTS_BURST
-from node.web.openapi import openapi
 from tests.node.processes import is_node_running, wait_until
 from tests.node.web.conftest import (
     BITCRAPS,
@@ -28,6 +27,7 @@ from tests.node.web.conftest import (
     start_node,
     store_table,
 )
+from tests.node.web.openapi import openapi
 
 DOCS = Path(__file__).parents[3] / "docs"
 
