@@ -130,11 +130,6 @@ class Table(msgspec.Struct, frozen=True, dict=True):
         return {report.me: report for report in by_length if report.me is not None}
 
     @cached_property
-    def start_ms(self) -> int:
-        """The time of the first recorded input."""
-        return min(report.runs[0].since_ms for report in self.reports)
-
-    @cached_property
     def end_ms(self) -> int:
         """The time of the last recorded input."""
         return max(report.runs[-1].until_ms for report in self.reports)

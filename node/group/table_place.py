@@ -4,7 +4,6 @@ The commands Play again and Continue open a lobby for the next table. They work 
 table, which is one that has ended or cannot make progress.
 """
 
-import logging
 from collections.abc import Collection, Sequence
 from contextlib import suppress
 from functools import partial
@@ -48,8 +47,6 @@ from node.settings.table_rules import change_params, changed_settings
 from node.storage.internet import InternetSettings
 from node.storage.table_file import Table, member_of
 from node.views.next_game import NextGameView, OfferView, next_game_text
-
-log = logging.getLogger(__name__)
 
 ALONE_SECONDS = 7.0
 """How long a node must have had no link to a member before it may start a new table alone.

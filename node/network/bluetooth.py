@@ -1,6 +1,5 @@
 """Bluetooth LE links between members in range: device names and dialing (PROTOCOL 14.4)."""
 
-import logging
 import math
 import operator
 from collections.abc import Collection, Iterator, Mapping
@@ -24,8 +23,6 @@ from transport.ble.gatt import CONNECTIONS_MAX, SERVICE_UUID_PREFIX
 from transport.endpoint import LinkListener
 from transport.link import Credentials, Link, open_link
 from transport.stream_carrier import StreamCarrier
-
-log = logging.getLogger(__name__)
 
 DIAL_ATTEMPTS = 3
 """Number of attempts to find and dial the node that issued an invite. Radio connections often fail

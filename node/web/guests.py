@@ -71,7 +71,6 @@ class Guest(Visitor, frozen=True, kw_only=True):
 
     server: "GuestServer"
     address: str
-    is_remote: bool
 
     @override
     def viewer(self, key: str) -> bytes:
@@ -352,7 +351,7 @@ class GuestServer(BaseServer):
             )
         return Guest(
             self._node, self._rate, feed=self._feed, app=self._app, app_viewers=Watched(0),
-            server=self, address=request.address, is_remote=request.is_remote,
+            server=self, address=request.address,
         )  # fmt: skip
 
     @override
