@@ -119,7 +119,6 @@ class OpenGroup:
         serves_phones: Whether phones can join through this node. See `serve_phones`.
         peers: The links to the other computers.
         place: The lobby or table that the node is at or is joining, or None at first.
-        woken: Set to make `place` process the peers' messages and the join requests again.
         copy_warnings: The warnings that two computers have the same keys.
     """
 
@@ -143,7 +142,7 @@ class OpenGroup:
         self.serves_phones = False
         self.peers = Peers(self._may_stay_linked, self._open_session, self.wake)
         self.place: Place | None = None
-        self.woken = trio.Event()
+        self._woken = trio.Event()
         self.copy_warnings = CopyWarnings(self.peers, self.desk, notices)
 
     def enter(self, place: "Place") -> None:
@@ -167,7 +166,12 @@ class OpenGroup:
 
     def wake(self) -> None:
         """Schedule the next `Place.step`, which handles join requests and the lobby protocol."""
-        self.woken.set()
+        self._woken.set()
+
+    def next_wake(self) -> trio.Event:
+        """Return an event that the next `wake` sets, in place of the one returned before."""
+        self._woken = trio.Event()
+        return self._woken
 
     def set_roster(self, roster: Roster) -> None:
         """Save and apply a new list of approved and removed devices. Raises `OperatorError`."""
@@ -524,7 +528,7 @@ class Place(ABC):
         )
 
     async def _step_and_wait(self) -> None:
-        woken = self.group.woken = trio.Event()
+        woken = self.group.next_wake()
         started = time.thread_time()
         self.step()
         pause = max(STEP_SECONDS_MIN, PAUSE_FACTOR * (time.thread_time() - started))

@@ -197,6 +197,10 @@ class AddressBook:
         if match := next((address for address in addresses if address.host == source.host), None):
             self.mark_verified(identity, str(match))
 
+    def set_guest_address(self, address: str) -> None:
+        """Set the address of this node's guest server for the next announcement."""
+        self.guest_address = address
+
     def guest_address_of(self, identity: bytes) -> str:
         """Return the address of a member's guest server, or "" if it has announced none."""
         entry = self._entries.get(identity)

@@ -245,7 +245,8 @@ class EventDispatcher:
                 ErrorCode.UNAVAILABLE,
             )
         subscription = Subscription(types)
-        subscription.is_closed = self._is_closed
+        if self._is_closed:
+            subscription.close()
         self._subscriptions.append(subscription)
         try:
             yield subscription
