@@ -223,7 +223,7 @@ class Evening:
         for computer in self.computers:
             await computer.call(control.Submit((EndGame(),)))
         await self._everyone(lambda guest: guest.see(lambda view: view["ended"]))
-        times = {"ended_s": trio.current_time() - start}
+        times, body = {"ended_s": trio.current_time() - start}, b""
         for path in "report", "standings", "standings.csv":
             start = trio.current_time()
             body = await self._host.ask_page("GET", path)

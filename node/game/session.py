@@ -466,10 +466,10 @@ class GameSession(msgspec.Struct, gc=False):
             if seat is None or seat.riding:
                 continue
             rank = not seat.sitting_out, may_shoot(board, seat.bets)
-            if all(rank):
-                return index
             if shooter == NOBODY or rank > best_rank:
                 shooter, best_rank = index, rank
+            if all(rank):
+                break
         return shooter
 
     def has_shooter(self) -> bool:

@@ -492,7 +492,7 @@ def _parse_request(kind: int, content: bytes, address: str) -> HttpRequest:
     accepts = "text/event-stream" if kind == FrameKind.STREAM else "application/json"
     return HttpRequest(
         method="POST" if kind == FrameKind.POST else "GET", path=path, query=query,
-        headers={"accept": accepts}, body=body, address=address, is_remote=True,
+        headers={"accept": accepts}, body=body, address=address,
     )  # fmt: skip
 
 

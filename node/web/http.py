@@ -110,8 +110,6 @@ class HttpRequest(msgspec.Struct, frozen=True, kw_only=True):
     query: str
     headers: Mapping[str, str]
     body: bytes
-    is_remote: bool = False
-    """True if the request came over a guest link (PROTOCOL 14.7)."""
 
 
 class Response(msgspec.Struct, frozen=True):

@@ -72,7 +72,7 @@ class GetTable(Request, frozen=True):
 
 
 @ROUTES.add("GET /players", callers=Callers.EVERYONE)
-class FindPlayers(Request, frozen=True):
+class GetPlayers(Request, frozen=True):
     """Get the players whose names contain `search`, by rank: 20 after the first `offset`."""
 
     search: Annotated[str, Meta(max_length=100)] = ""

@@ -23,7 +23,7 @@ def test_http_reference_links_only_to_its_own_types_and_keeps_field_descriptions
     types = json.loads(OPENAPI.read_text("utf-8"))["components"]["schemas"]
     assert set(re.findall(r"### (\w+)\n", text)) == set(types)
     assert set(re.findall(r"\[(\w+)\]\(#", text)) <= set(types)
-    assert "| `height` | integer | The height of the block. |" in text
+    assert "| `rolls` | integer | The number of rolls. |" in text
 
 
 @pytest.mark.slow

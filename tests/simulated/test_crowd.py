@@ -95,8 +95,9 @@ def test_crowd_survives_a_state_sync_and_a_restart(monkeypatch: pytest.MonkeyPat
     monkeypatch.setattr(replica_module, "SNAPSHOT_BLOCKS", 5)
     table.network.crash(3)
     table.tap(BETS, hosts=3)
-    for operation in (Sit(0), *[Ready(0)] * 15):
-        table.submit_and_wait(0, operation)
+    table.submit_and_wait(0, Sit(0))
+    for _ in range(15):
+        table.submit_and_wait(0, Ready(0))
     table.network.boot(3)
     table.run_until(table.agrees)
     assert table.state_synced == [3]

@@ -257,7 +257,7 @@ def test_tiny_runs_do_not_fill_the_cache(cache_dir: Path, log: LogCommand, tmp_p
 
 
 def test_bundle_refuses_to_replace_thousands_of_names(log: LogCommand, tmp_path: Path) -> None:
-    members = b"".join(b"\x58\x20%032d\x63ann" % number for number in range(5_000))
+    members = b"".join(b"\x58\x20%032d\x63ann" % number for number in range(9_000))
     segment = start_segment("0.0", (BARE_INPUT, 2, 1, 1_000, ((0, members),)))
     code, text = log("bundle", tmp_path / "new.zip", bundle_of([segment], tmp_path))
     assert (code, "use --names" in text) == (2, True)

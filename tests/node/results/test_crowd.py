@@ -25,7 +25,7 @@ from tests.node.results.test_score import report_of
 
 
 def test_phone_gets_the_leaders_and_its_own_row_and_chart(tmp_path: Path) -> None:
-    store, nets = ResultStore(tmp_path, b""), {f"P{n}": n - 500 for n in range(PLAYERS_MAX)}
+    store, nets = ResultStore(tmp_path, b""), {f"P{n}": n - 1_000 for n in range(PLAYERS_MAX)}
     assert store.add(result_of("fair", nets), Source.OWN)
     history = GameHistory(
         height=1, rolls=SAMPLES_MAX, dice=2, samples=[(*nets.values(),)] * (SAMPLES_MAX - 1),
@@ -40,7 +40,7 @@ def test_phone_gets_the_leaders_and_its_own_row_and_chart(tmp_path: Path) -> Non
     assert game.omitted
     assert [row.name for row in game.players[LEADERS:]] == ["P701", "P700", "P699", "P99"]
     own = LEADERS + 1
-    assert (game.players[own].place, charts.bankrolls[own][1]) == (PLAYERS_MAX - 700, 200)
+    assert (game.players[own].place, charts.bankrolls[own][1]) == (PLAYERS_MAX - 700, -300)
     assert (charts.rebuys, game.players[charts.longest_hand.shooter].name) == (((own, 2),), "P99")
     assert sum(row.net for row in game.players) + game.omitted.net + game.bank == 0
     assert len(msgspec.json.encode(report)) < 30_000

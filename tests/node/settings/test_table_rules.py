@@ -75,7 +75,7 @@ def test_default_minimum_bet_is_at_most_the_buy_in(
     [n for n, v in asdict(GameParams()).items() if isinstance(v, int) and n != "minutes_played"],
 )
 def test_no_parameter_changes_unseen(name: str) -> None:
-    old, rules = parse_params("craps", ["absent_ms=1000000"])
+    old, rules = parse_params("craps", ["absent_ms=1000000", "join_rule=1"])
     new = replace(old, **{name: getattr(old, name) ^ 1})
     assert len(changed_settings(old, new)) == len(changed_settings(new, old)) == 1
     assert describe_params(new, rules) != describe_params(old, rules)

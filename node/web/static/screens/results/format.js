@@ -1,9 +1,6 @@
-/** @file Formats the counts, places and times of a result. */
+/** @file Formats the counts and times of a result. */
 
 import { chips } from "../../lib/format.js";
-
-/** @type {Record<string, string>} */
-const ORDINAL_SUFFIXES = { one: "st", two: "nd", few: "rd", other: "th" };
 
 /**
  * Return "1 roll" or "1,000 rolls".
@@ -12,10 +9,6 @@ const ORDINAL_SUFFIXES = { one: "st", two: "nd", few: "rd", other: "th" };
  * @param {string} noun
  */
 export const counted = (count, noun) => `${chips(count)} ${noun}${count === 1 ? "" : "s"}`;
-
-/** @param {number} n */
-export const ordinal = (n) =>
-  n + ORDINAL_SUFFIXES[new Intl.PluralRules("en", { type: "ordinal" }).select(n)];
 
 /**
  * Return "1 hr 12 min", or "" for less than half a minute.

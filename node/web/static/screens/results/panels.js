@@ -3,11 +3,11 @@
 import { isOwner } from "../../lib/api.js";
 import { netChips, rowText, singleClick } from "../../lib/controls.js";
 import { h } from "../../lib/dom.js";
-import { chips, fill, formatList } from "../../lib/format.js";
+import { chips, fill, formatList, ordinal } from "../../lib/format.js";
 import { icon } from "../../lib/icons.js";
 import { avatar } from "../../lib/player.js";
 import { bankrollChart, diceHistogram } from "./charts.js";
-import { counted, date, duration, ordinal } from "./format.js";
+import { counted, date, duration } from "./format.js";
 import { TEXT } from "./texts.js";
 
 /** @typedef {"final" | "open"} Phase */

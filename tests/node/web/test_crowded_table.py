@@ -1,0 +1,90 @@
+"""A real page checks its own bets and payouts beside 100 simulated phones (PROTOCOL 9.4)."""
+
+import math
+from collections.abc import Awaitable, Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from functools import partial
+from queue import Queue
+from urllib.parse import urlsplit
+
+import pytest
+import trio
+from playwright.sync_api import expect
+
+from bench.crowd_phones import Guest, take_counts
+from netsim.tiers.browser import Browser
+from tests.node.web.apps import TIMEOUT_SECONDS
+from tests.node.web.conftest import GUEST_INVITES, ROLLED_BY_ANNA, Party, Visit
+from tests.node.web.test_guest_failover import bet_on_field
+from tests.node.web.test_receipts import seated
+
+pytestmark = pytest.mark.extended
+
+Act = Callable[[Guest], Awaitable[object]]
+ALTER_EVENTS = """([pattern, replacement]) => {
+    window.parse ??= JSON.parse;
+    JSON.parse = (text) => window.parse(text.replaceAll(new RegExp(pattern, "g"), replacement));
+}"""
+"""Changes the text that the page receives. Playwright cannot intercept an event stream."""
+
+
+@contextmanager
+def running(guests: list[Guest]) -> Iterator[Callable[[Act], None]]:
+    """Run the phones in a thread, and yield a function that lets all of them do something."""
+    tokens, done = Queue[trio.lowlevel.TrioToken](), trio.CancelScope()
+
+    async def everyone(act: Act, seconds: float = TIMEOUT_SECONDS) -> None:
+        with trio.fail_after(seconds):
+            async with trio.open_nursery() as nursery:
+                for guest in guests:
+                    nursery.start_soon(act, guest)
+
+    async def run() -> None:
+        tokens.put(trio.lowlevel.current_trio_token())
+        with done:
+            await everyone(lambda guest: guest.phone.run(), math.inf)
+
+    with ThreadPoolExecutor(1) as thread:  # Playwright's event loop occupies this thread.
+        phones, token = thread.submit(trio.run, run), tokens.get(timeout=TIMEOUT_SECONDS)
+        try:
+            yield lambda act: trio.from_thread.run(everyone, act, trio_token=token)
+        finally:
+            token.run_sync_soon(done.cancel)
+        phones.result()
+
+
+def test_page_in_a_crowd_verifies_its_payout_or_says_why_not(
+    visit: Visit, private_party: Party
+) -> None:
+    url = private_party.guest_url
+    guests = [Guest(n, (urlsplit(url).netloc, GUEST_INVITES[url]), "127.0.0.1") for n in range(100)]
+    for guest in guests:
+        guest.phone.browser = Browser()  # It leaves no idle connections open.
+    with running(guests) as everyone:
+        everyone(Guest.sit)
+        page = seated(visit, private_party, "Ben")
+        expect(page.locator("#crowd")).to_contain_text("of 102")
+        rolls = page.locator("#history > *")
+
+        def roll(number: int) -> None:
+            everyone(partial(Guest.bet, seconds=0.5))
+            everyone(partial(Guest.watch_roll, roll=number))
+            expect(rolls).to_have_count(number)
+
+        roll(1)
+        expect(rolls).to_have_attribute("title", ROLLED_BY_ANNA)
+
+        bet_on_field(page, 5)
+        page.evaluate(ALTER_EVENTS, ['"account_proof"', '"withheld"'])
+        page.route("**/proofs/payout*", lambda route: route.fulfill(json={}))
+        roll(2)
+        expect(page.locator("#history .unchecked")).to_have_count(1)
+        expect(page.locator(".trust")).not_to_contain_text("Verification failed")
+
+        page.unroute_all()
+        bet_on_field(page, 5)
+        page.evaluate(ALTER_EVENTS, [r'"name":"field","chips":-?\d+', '"name":"field","chips":77'])
+        roll(3)
+        expect(page.locator(".trust")).to_contain_text("Verification failed")
+        assert list(+take_counts(guests)) == ["bytes"]
