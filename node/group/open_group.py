@@ -285,7 +285,8 @@ class Place(ABC):
         self._rules_check = RulesCheck(checked_params, self.step)
         self._counters = Counters()  # Those of the place's link handshakes.
         self._earlier_members = _last_members(group.results, group.id, before=chain_id)
-        self._earlier_phones = {entry.identity for entry in self._earlier_members if entry.guest}
+        # The devices that count as invited, whichever secret they have.
+        self._invited = {(entry.identity, 1) for entry in self._earlier_members if entry.guest}
         group.enter(self)
 
     # What differs between places.
@@ -393,6 +394,13 @@ class Place(ABC):
             group.set_roster(group.roster.approve([Entry.of(request.applicant)]))
         if approves and (request.applicant.replaces or not request.applicant.guest):
             self._recognize([Entry.of(request.applicant)], self._chain_id)
+        if venue.seats and not approves and request.applicant.guest and request.is_invited:
+            # This removes a phone from the lobby. The others stay, although their invite ends.
+            staying = (other.applicant for other in requests if other.is_invited)
+            self._invited.update((member.identity, member.guest) for member in staying)
+            group.reset_invite()
+        if not approves:
+            self._invited.discard((request.applicant.identity, request.applicant.guest))
         group.desk.decide(request, approves=approves)
         self.step()
 
@@ -401,15 +409,15 @@ class Place(ABC):
         self.group.results.recognize(self.group.id, pairs, wall_clock_ms(), table)
 
     def _invites_phone(self, identity: bytes, secret: bytes) -> bool:
-        """Return True if a phone has the current invite, or a seat at the player's last table."""
-        return identity in self._earlier_phones or self.group.is_secret(secret)
+        """Return True if a phone has the current invite, or needs none."""
+        return (identity, 1) in self._invited or self.group.is_secret(secret)
 
     def _may_watch(self, peer: Peer) -> bool:
         """Return True if a peer may receive this node's status.
 
         The peer must be a member of the table, be known to the player, or hold a valid invite.
         """
-        if peer.is_member or self.knows(peer.link.peer):
+        if peer.is_member or self.knows(peer.link.peer) or (peer.link.peer, 0) in self._invited:
             return True
         has_invite = peer.presence is not None and self.group.is_secret(peer.presence.secret)
         return has_invite and not self.group.roster.is_removed(peer.link.peer)

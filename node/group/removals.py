@@ -2,18 +2,18 @@
 
 import math
 from collections.abc import Callable, Collection, Iterable, Sequence
+from itertools import islice
 
 import trio
 
 from consensus.crypto.signing import KeyId, key_id
 from consensus.protocol.validators import faults_tolerated
 from node.errors import ErrorCode, OperatorError
-from node.game.params import BARRED_MAX
 from node.game.receipts import describe
 from node.group.notices import Notices
 from node.group.peers import Peers
 from node.group.presence import Presence
-from node.group.roster import Entry, Roster
+from node.group.roster import NOTED_MAX, REMOVED_MAX, Entry, Roster
 from node.replica.membership import Membership, Remove
 from node.replica.names import normalize_name
 from node.runtime.runtime import ProtocolRuntime
@@ -24,6 +24,8 @@ PENDING_ROLL_SECONDS = 10.0
 A node stops voting if its player has removed another validator from the group, and the table is too
 small to vote that validator out.
 """
+REPORTS_PER_MEMBER = 2 * REMOVED_MAX
+"""A member that has reported this many removals at a table is ignored: it can invent them."""
 
 
 class Removals:
@@ -41,7 +43,7 @@ class Removals:
         self._roster, self._set_roster = roster, set_roster
         self._suspends_at = math.inf
         self._known_unwelcome: set[bytes] = set()  # Removed keys that need no further warning.
-        self._reported: set[bytes] = set()  # The key ids that other players have removed.
+        self._reported: dict[bytes, set[bytes]] = {}  # The key ids that each member has removed.
 
     @property
     def _membership(self) -> Membership:
@@ -83,24 +85,31 @@ class Removals:
         """Return the removals that this node knows of, as `OpenGroup.note_removals` takes them.
 
         `members` are the presences of the other members, and `earlier` the last table's members.
+        A removal counts once for each source, so that a false report cannot hide a later true one.
         """
-        membership, roster = self._membership, self._roster()
+        membership, roster, chain = self._membership, self._roster(), self._runtime.table.chain_id
         for presence in members:
-            if len(self._reported) < BARRED_MAX:  # A member can invent removals without end.
-                self._reported.update(presence.removed)
-        removed = {key_id(guest.identity) for guest in membership.removed_guests()}.union(
-            self._reported, roster.removed_ids, self._runtime.replica.setup.params.barred
-        )
+            reported = self._reported.setdefault(presence.sender.identity, set())
+            if len(reported) < REPORTS_PER_MEMBER:
+                reported.update(presence.removed)
+        sources: dict[bytes, Iterable[bytes]] = {
+            b"": self._runtime.replica.setup.params.barred,
+            b"player": roster.removed_ids,
+            b"table": (key_id(guest.identity) for guest in membership.removed_guests()),
+            **self._reported,
+        }
         seated = (Entry.of(membership.members[slot]) for slot in membership.computer_slots)
         no_phones = {
             key_id(e.identity) for e in (*seated, *earlier, *roster.removed) if not e.guest
         }
         known: dict[bytes, bool] = {}
-        for kid in removed:
-            known[kid] = kid not in no_phones
-            if membership.slot_of(KeyId(kid)) is not None:  # It may have been let back in.
-                known[key_id(self._runtime.table.chain_id + kid)] = known[kid]
-        return known
+        for source, removed in sources.items():
+            for kid in removed:
+                # The next table bars the key, and at a later one it may have been let back in.
+                has_seat = membership.slot_of(KeyId(kid)) is not None
+                for prefix in b"", source, source + chain if has_seat else b"":
+                    known[key_id(prefix + kid)] = kid not in no_phones
+        return dict(islice(known.items(), NOTED_MAX))
 
     def unwelcome(self) -> list[int]:
         """Return the slots of people still at the table although this player removed them."""

@@ -33,7 +33,7 @@ no phone.
 REMOVED_MAX = 32
 """The number of removed keys that are remembered. The oldest is dropped first."""
 NOTED_MAX = 3 * PLAYERS_MAX
-"""The most entries of `Roster.noted_removals`. It is more than one table can cause."""
+"""The most entries of `Roster.noted_removals`. A removal takes up to three for each source."""
 _FILE_BYTES_MAX = 512 << 10
 _TAG = "roster"
 

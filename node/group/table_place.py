@@ -320,6 +320,7 @@ class TablePlace(Place):
         if self.removals.must_suspend or self._membership.has_ended:
             return self.removals.must_suspend
         await self.removals.vote_out(slots)
+        self._note_removals()  # The caller may ask for the new invite at once.
         return False
 
     # Play again and Continue.

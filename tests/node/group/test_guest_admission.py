@@ -5,22 +5,25 @@ from pathlib import Path
 import pytest
 import trio
 
+from consensus.crypto.signing import key_id
 from node.control.commands import Play, parse_line
 from node.control.control import Control
-from node.control.requests import NextGame, RemovePlayer, ServePhones
+from node.control.requests import DecideRequest, NextGame, RemovePlayer, ServePhones
 from node.errors import OperatorError
 from node.game.operations import CreateSession, Sit
-from node.game.params import GameParams, encode_params
+from node.game.params import BARRED_MAX, GameParams, encode_params
 from node.game.receipts import ReceiptCode
 from node.group.desk import ARRIVALS_MAX, DeskRequest
+from node.group.presence import Computer, Presence
+from node.group.removals import REPORTS_PER_MEMBER
 from node.replica.genesis import Join
-from node.replica.membership import JOIN_BYTES_MAX, Admit, EndGame
+from node.replica.membership import JOIN_BYTES_MAX, Admit, EndGame, Remove
 from node.replica.mempool import sign_action
 from node.runtime.reporting import table_view
 from node.storage.keystore import Keys
 from node.storage.table_file import member_of, rules_of, sign_join
 from node.views.table import TableView
-from tests.node.group.groups import Player, end_game, party, together
+from tests.node.group.groups import Player, end_game, party, start, together
 from tests.node.runtime.test_runtime_table import FullMember, running_full_members, started
 from tests.node.tables import make_table
 
@@ -119,6 +122,66 @@ async def test_removal_of_a_phone_ends_the_code_of_every_computer(
         dee.join(await ann.link())
         await together(*players)
         await scan(dee, 3, new_code)
+
+
+async def report(player: Player, sender: int, removed: bytes) -> bool:
+    """Let a member say that it has removed a key id. Return True if that ends the player's code."""
+    place, code = (await player.node.at_table()).place, await code_of(player)
+    presence = Presence(Computer(member_of(phone(sender), "Member")), removed=(removed,))
+    place.group.note_removals(place.removals.known([presence], ()))
+    return place.group.secret != code
+
+
+async def test_invented_removals_are_limited_and_silence_no_other_member(tmp_path: Path) -> None:
+    async with party(tmp_path) as group:
+        (ann,) = await group.table("Ann")
+        resets = [await report(ann, 1, number.to_bytes(8)) for number in range(BARRED_MAX)]
+        assert await report(ann, 2, b"real one")
+        assert sum(resets) == REPORTS_PER_MEMBER
+
+
+@pytest.mark.parametrize("remover", ["table", "player", "member"])
+async def test_removal_ends_the_code_although_a_member_has_claimed_it_before(
+    tmp_path: Path, remover: str
+) -> None:
+    async with party(tmp_path) as group:
+        (ann,), kid = await group.table("Ann"), key_id(phone(0).identity.public_key)
+        place = await ann.node.place()
+        await scan(ann, 0, await code_of(ann))
+        for claim in kid, key_id(bytes.fromhex((await ann.view()).chain) + kid):
+            await report(ann, 1, claim)
+        code = await code_of(ann)
+        if remover == "table":
+            await ann.control.submit((Remove(1),))
+        elif remover == "player":
+            await end_game(ann)
+            await ann.control.call(RemovePlayer("guest 0"))
+        else:
+            await report(ann, 2, kid)
+        place.step()
+        assert await code_of(ann) != code
+
+
+async def test_phone_that_is_sent_out_of_a_lobby_needs_a_click_and_the_others_stay(
+    tmp_path: Path,
+) -> None:
+    async with party(tmp_path) as group:
+        ann, bob = await group.player("Ann"), await group.player("Bob")
+        bob.join(await ann.host())
+        code = await code_of(ann)
+        await bob.lobby()
+        for number in (0, 1):
+            await ann.ask_as_phone(phone(number), f"guest {number}", code)
+        lobby = await ann.lobby(lambda lobby: len(lobby.players) == 4)
+        await ann.control.call(DecideRequest(lobby.players[-1].request, "decline"))
+        for number in (0, 2):
+            await ann.ask_as_phone(phone(number), f"guest {number}", code)
+        (await ann.node.place()).step()
+        assert [player.name for player in (await ann.lobby()).players] == ["Ann", "Bob", "guest 0"]
+        await start(ann, bob)
+        await ann.ask_as_phone(phone(1), "guest 1", code)
+        await scan(ann, 0, code)
+        assert [request.name for request in (await ann.view()).join_requests] == ["guest 1"]
 
 
 async def test_only_a_phones_valid_request_waits_and_it_can_be_withdrawn(tmp_path: Path) -> None:

@@ -172,7 +172,7 @@ async def test_lobby_shows_only_invited_players_who_wait_and_only_to_them(tmp_pa
         lobby = await ann.lobby(lambda lobby: len(lobby.players) == 2)
         place.decide(lobby.players[1].request, approves=False)
         assert [player.name for player in (await ann.lobby()).players] == ["Ann"]
-        assert (await tell(place, watcher, secret=invite.secret))[1].room == ()
+        assert (await tell(place, watcher, secret=place.group.secret))[1].room == ()
 
 
 async def test_lobby_that_has_founded_its_table_changes_no_more(tmp_path: Path) -> None:
