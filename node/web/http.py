@@ -186,8 +186,10 @@ def is_local_host(host: str) -> bool:
 class _Pool:
     """Connections that share a limit, by client and least recently used first."""
 
-    def __init__(self, limit: int, client_limit: float = math.inf) -> None:
-        self._limit, self._client_limit = limit, client_limit
+    def __init__(
+        self, limit: int, client_limit: float = math.inf, share: int = CONNECTIONS_PER_BROWSER
+    ) -> None:
+        self._limit, self._client_limit, self._share = limit, client_limit, share
         self._clients: dict[_Connection, str] = {}
         self._connections: dict[str, dict[_Connection, None]] = {}
 
@@ -204,14 +206,14 @@ class _Pool:
     def surplus(self, client: str) -> "_Connection | None":
         """Return the connection that must go after `client` has added one, if any.
 
-        In a full pool, it belongs to the client with the most, if that is more than a browser has.
+        In a full pool, it belongs to the client with the most, if that is more than its share.
         """
         if len(self._connections[client]) > self._client_limit:
             return next(iter(self._connections[client]))
         if len(self._clients) <= self._limit:
             return None
         most = max(self._connections.values(), key=len)
-        return next(iter(most if len(most) > CONNECTIONS_PER_BROWSER else self._clients))
+        return next(iter(most if len(most) > self._share else self._clients))
 
 
 class HttpServer:
@@ -241,7 +243,7 @@ class HttpServer:
         limit = POOL_SHARE * browsers
         # Event streams have their own pools, or they would always be the least recently used.
         self._seats = _Pool(limit, CONNECTIONS_PER_SEAT)
-        self._seat_streams = _Pool(limit, STREAMS_PER_SEAT)
+        self._seat_streams = _Pool(limit, STREAMS_PER_SEAT, POOL_SHARE)
         self._strangers = _Pool(limit)
         self._stranger_streams = _Pool(browsers + WATCHERS_MAX)
         self._seat_rates = defaultdict[str, TokenBucket](

@@ -256,6 +256,16 @@ async def test_flood_from_the_same_address_evicts_nothing_of_a_seat(
 
 
 @pytest.mark.slow
+async def test_many_hostile_seats_cannot_evict_the_stream_of_another() -> None:
+    names = [str(number // 3) for number in range(POOL + 3)]
+    async with running_server({"Ann", *names}) as connect, AsyncExitStack() as stack:
+        own = await hold(stack, connect, "127.0.0.1", by("Ann", EVENTS))
+        flood = [await hold(stack, connect, "127.0.0.1", by(name, EVENTS)) for name in names]
+        assert is_open(own)
+        assert sum(map(is_open, flood)) == POOL - 1
+
+
+@pytest.mark.slow
 async def test_full_table_behind_one_address_keeps_its_streams() -> None:
     raise_open_files_limit(3 * GUESTS_MAX)
     async with running_server(browsers=GUESTS_MAX) as connect, AsyncExitStack() as stack:
