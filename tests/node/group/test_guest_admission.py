@@ -162,6 +162,15 @@ async def test_removal_ends_the_code_although_a_member_has_claimed_it_before(
         assert await code_of(ann) != code
 
 
+async def test_phone_that_waits_during_a_removal_loses_its_invite(tmp_path: Path) -> None:
+    async with party(tmp_path) as group:
+        (ann,) = await group.table("Ann")
+        place = await ann.node.place()
+        await ann.ask_as_phone(phone(0), "guest 0", await code_of(ann))
+        place.group.note_removals({b"a phone.": True})
+        assert [request.uninvited for request in place.reception.join_requests()] == [True]
+
+
 async def test_phone_that_is_sent_out_of_a_lobby_needs_a_click_and_the_others_stay(
     tmp_path: Path,
 ) -> None:
