@@ -136,8 +136,9 @@ class Evening:
         arrivals = (len(self._guests) - 1) * 60 / GUESTS_MAX
         self._report("seating", arrivals_s=arrivals, seated_after_last_arrival_s=seconds - arrivals)
         for number, guest in enumerate(self._guests[options.guests :], options.guests):
+            query = guest.query if number % 2 else ""  # Half of them pose as strangers.
             for attack in never_read, ask_without_end:
-                nursery.start_soon(attack, guest.phone.server, self._source(number), guest.key)
+                nursery.start_soon(attack, guest.phone.server, self._source(number), query)
         del self._guests[options.guests :]
 
     async def play(self, peer: Json) -> None:

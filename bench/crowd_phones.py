@@ -15,6 +15,7 @@ from netsim.tiers.phone import Phone
 from node.game.craps.bets import CrapsBet
 from node.game.operations import Operation, PlaceBet, Ready, Roll, Sit
 from node.storage.keystore import Keys
+from node.web.guests import pass_digest
 from node.web.routes import API, EVENT_STREAM
 from transport.base import parse_address
 
@@ -31,13 +32,15 @@ class Guest:
 
     Attributes:
         problems: Counts `taps_lost`, `proofs_missing` and `bets_lost_or_doubled`.
+        query: Names and proves the seat in a request.
         taps: When each successful tap was made, and when it was answered.
     """
 
     def __init__(self, number: int, code: Code, source: str) -> None:
         """Create a guest who scans `code`, and whose phone has the IP address `source`."""
         keys = Keys(digest("crowd", number.to_bytes(2)))
-        self.key = keys.identity.public_key.hex()
+        key = keys.identity.public_key.hex()
+        self.query = f"as={key}&pass={key}{keys.sign_link(pass_digest(code[0])).hex()}"
         self.phone = Phone(keys, f"Guest {number}", *code, lambda _state: self._changed.set())
         self.phone.browser = Browser(source, keeps_alive=True)
         self.problems = Counter[str]()
@@ -55,8 +58,7 @@ class Guest:
 
     async def sit(self) -> None:
         """Wait to be admitted to a running table, and sit down."""
-        view = await self.see(lambda view: view["me"] >= 0 and not view["ended"])
-        await self._fetch_proof(f"proofs/seat?chain={view['chain']}&slot={view['me']}")
+        await self.see(lambda view: view["me"] >= 0 and not view["ended"])
         await self._tap(Sit(0))
 
     async def bet(self, seconds: float) -> None:
@@ -95,24 +97,17 @@ class Guest:
             self.problems.update(("taps_lost", f"tap: {result['refused']}"))
             return False
         self._height = result["height"]
-        self.problems["proofs_missing"] += not result.get("proof")
         self.taps.append((start, trio.current_time()))
         return True
-
-    async def _fetch_proof(self, path: str) -> None:
-        try:
-            await self.phone.browser.download(self.phone.server, "GET", path)
-        except RefusedError as error:
-            self.problems.update(("proofs_missing", f"proof: status {error.status}"))
 
 
 def _stakes(view: Json) -> int:
     return sum(bet["stake"] for bet in view["players"][view["me"]]["bets"])
 
 
-async def never_read(address: str, source: str, key: str) -> None:
-    """Open another event stream every second as the guest with `key`, and read none of them."""
-    request = f"GET {API}/table?as={key} HTTP/1.1\r\nHost: {address}\r\nAccept: {EVENT_STREAM}"
+async def never_read(address: str, source: str, query: str) -> None:
+    """Open another event stream every second with `query`, and read none of them."""
+    request = f"GET {API}/table?{query} HTTP/1.1\r\nHost: {address}\r\nAccept: {EVENT_STREAM}"
 
     async def hold() -> None:
         with suppress(OSError, trio.BrokenResourceError):
@@ -127,12 +122,12 @@ async def never_read(address: str, source: str, key: str) -> None:
             await trio.sleep(1)
 
 
-async def ask_without_end(address: str, source: str, key: str) -> None:
-    """Repeat the costliest requests as the guest with `key`, whatever the answers are."""
+async def ask_without_end(address: str, source: str, query: str) -> None:
+    """Repeat the costliest requests with `query`, whatever the answers are."""
     browser = Browser(source, keeps_alive=True)
     for path in itertools.cycle(("table", "players", "report", "odds", "rolls/1")):
         with suppress(RefusedError):
-            await browser.download(address, "GET", f"{path}?as={key}")
+            await browser.download(address, "GET", f"{path}?{query}")
         await trio.sleep(HOSTILE_PAUSE_SECONDS)
 
 
@@ -143,6 +138,7 @@ def take_counts(guests: Sequence[Guest]) -> Counter[str]:
         browser = guest.phone.browser
         counts.update(guest.problems, streams_cut=browser.streams_ended.pop("table", 0))
         counts["bytes"] += browser.received
-        browser.received = 0
+        counts["proofs_missing"] += guest.phone.proofs_missing
+        browser.received = guest.phone.proofs_missing = 0
         guest.problems.clear()
     return counts

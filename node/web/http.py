@@ -28,6 +28,7 @@ import msgspec
 import trio
 from msgspec.structs import replace
 
+from node.clock import monotonic_ms
 from node.errors import ErrorCode
 from transport.base import Address
 from transport.rate_limit import TokenBucket
@@ -57,8 +58,10 @@ WRITE_TIMEOUT_SECONDS = 30
 SEND_BUFFER_BYTES = 64 << 10
 """Without this limit, the system buffers megabytes for each client that does not read."""
 REQUESTS_PER_SECOND = 50
-"""Sustained rate per seat: more than anybody can tap."""
+"""Sustained rate that all seats share: more than anybody can tap."""
 REQUESTS_BURST = 200
+SEAT_REQUESTS_PER_SECOND, SEAT_REQUESTS_BURST = 3, 30
+"""What each seat keeps when the shared rate is used up. A page sends several taps as one."""
 STRANGER_REQUESTS_PER_SECOND = 400
 """Rate and burst for all strangers together. A phone needs about five requests to get a seat."""
 STRANGER_FILES_PER_SECOND = 2_000
@@ -247,8 +250,9 @@ class HttpServer:
         self._strangers = _Pool(limit)
         self._stranger_streams = _Pool(browsers + WATCHERS_MAX)
         self._seat_rates = defaultdict[str, TokenBucket](
-            lambda: TokenBucket(REQUESTS_PER_SECOND, REQUESTS_BURST)
+            lambda: TokenBucket(SEAT_REQUESTS_PER_SECOND, SEAT_REQUESTS_BURST)
         )
+        self._shared_rate = TokenBucket(REQUESTS_PER_SECOND, REQUESTS_BURST)
         self._stranger_rate = TokenBucket(
             STRANGER_REQUESTS_PER_SECOND, STRANGER_REQUESTS_PER_SECOND
         )
@@ -288,8 +292,9 @@ class HttpServer:
         client = request.address
         self._move(connection, self._seats if seat else self._strangers, client)
         async with self._turns.setdefault((client, rate), trio.Semaphore(TURNS_PER_CLIENT)):
-            with trio.CancelScope(shield=True):  # Evicted requests must not run up a debt.
-                await rate.pace()
+            if not seat or self._shared_rate.take(1, monotonic_ms()):
+                with trio.CancelScope(shield=True):  # Evicted requests must not run up a debt.
+                    await rate.pace()
         response = await self._handler(request)
         if isinstance(response, EventStream):
             connection.unseated_stream = None if seat else request

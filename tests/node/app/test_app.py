@@ -62,7 +62,7 @@ def test_two_apps_meet_in_a_lobby_and_one_leaves_the_game(start_app: StartApp) -
 @pytest.mark.process
 def test_name_from_the_lobby_is_not_approved_in_the_next_game(start_app: StartApp) -> None:
     apps = anna, ben = start_app("Anna"), start_app("Ben")
-    lobby = anna.open_lobby()["lobby"]
+    lobby = anna.open_lobby(rules={"join_rule": "1"})["lobby"]
     link = urlsplit(lobby["link"])
 
     def ask_as_gus(keys: Keys, chain: str) -> None:

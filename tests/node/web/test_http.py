@@ -276,7 +276,10 @@ async def test_full_table_behind_one_address_keeps_its_streams() -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("flooder", "burst"),
-    [("Ben", http.REQUESTS_BURST), ("nobody", http.STRANGER_REQUESTS_PER_SECOND)],
+    [
+        ("Ben", http.REQUESTS_BURST + http.SEAT_REQUESTS_BURST),
+        ("nobody", http.STRANGER_REQUESTS_PER_SECOND),
+    ],
 )
 async def test_requests_beyond_a_rate_wait_and_delay_no_other_seat(
     mock_clock: trio.testing.MockClock, flooder: str, burst: int
@@ -289,6 +292,19 @@ async def test_requests_beyond_a_rate_wait_and_delay_no_other_seat(
         assert is_open(delayed)
         mock_clock.jump(1)
         assert b"200" in await read_all(delayed)
+
+
+@pytest.mark.slow
+async def test_second_flooding_seat_adds_only_its_own_small_rate(
+    mock_clock: trio.testing.MockClock,
+) -> None:
+    async with running_server({"Ann", "Ben", "Cy"}) as connect, AsyncExitStack() as stack:
+        for name, burst in ("Ben", http.REQUESTS_BURST), ("Cy", http.SEAT_REQUESTS_BURST):
+            await exchange(connect, by(name, GET * (burst - 1) + LAST_GET))
+        delayed = await hold(stack, connect, "127.0.0.1", by("Cy", LAST_GET))
+        assert b"200" in await exchange(connect, by("Ann", LAST_GET))
+        assert is_open(delayed)
+        mock_clock.jump(1)
 
 
 async def test_stall_of_ten_seconds_cuts_no_request(mock_clock: trio.testing.MockClock) -> None:
