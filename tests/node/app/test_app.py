@@ -168,13 +168,11 @@ def test_plain_bitcraps_shows_the_app_that_is_already_running(idle_app: App) -> 
 
 
 @pytest.mark.process
-def test_page_says_that_another_version_was_started(start_app: StartApp, tmp_path: Path) -> None:
-    app, installation = start_app("Anna"), tmp_path / "other" / "bitcraps-99.0.0.dist-info"
-    installation.mkdir(parents=True)
-    (installation / "METADATA").write_text("Name: bitcraps\nVersion: 99.0.0\n")
+def test_page_says_that_another_version_was_started(start_app: StartApp) -> None:
+    app = start_app("Anna")
+    program = "import node.__main__; node.__version__ = '99.0.0'; node.__main__.main()"
     subprocess.run(
-        [sys.executable, "-P", "-m", "node", "app", "--no-browser", "--data", app.data_dir],
-        env={**os.environ, "PYTHONPATH": str(installation.parent)},
+        [sys.executable, "-P", "-c", program, "app", "--no-browser", "--data", app.data_dir],
         check=True, timeout=TIMEOUT_SECONDS,
     )  # fmt: skip
     app.wait_for(lambda state: OTHER_VERSION in state["warnings"])

@@ -77,8 +77,6 @@ def test_phone_is_back_when_the_others_continue_without_its_host(
 ) -> None:
     anna, *others = map(start_app, ("Anna", "Carl", "Dora"))
     phone = ask_for_seat(visit(start_together(anna, *others)), "Bob")
-    (request,) = anna.wait_for_view(lambda view: view["join_requests"])["join_requests"]
-    anna.call(f"requests/{request['id']}/approve", {})  # The others need no click for a phone.
     expect(phone.locator("#players .me:not(.watching)")).to_be_visible()
     bet_on_field(phone, 5)
     wait_for_fallbacks(phone, 2)
