@@ -43,7 +43,7 @@ def table_with_faulty_leaders(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The data directories of a table whose four nodes misbehave one after the other."""
     behaviors = ("silent", "slow", "invalid", "equivocating")
     faults = (faulty_leader(node, 1 + 5 * node, name) for node, name in enumerate(behaviors))
-    return record_full_nodes(tmp_path_factory.mktemp("leaders"), *faults, seconds=18, think="700ms")
+    return record_full_nodes(tmp_path_factory.mktemp("leaders"), *faults, seconds=18, think="500ms")
 
 
 @pytest.mark.parametrize(
