@@ -55,7 +55,7 @@ limit, the founder of a fake table could sign a state that takes many minutes to
 allows 16 players with 100 bets each on a roll that is not settled yet.
 """
 WORK_PER_MEMBER = 512
-"""The limit for each member, if that is more in all. It allows a dozen craps bets for each."""
+"""The limit for each member, if that is more in all. It allows a dozen bets for each."""
 _BUG = "a bug in BitCraps; the log has the details"
 
 

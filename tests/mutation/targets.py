@@ -156,7 +156,7 @@ AREAS = {
                 "approves_unasked",
                 "due_approvals",
                 "_table_refusal",
-                "_request_of",
+                "request_of",
             ),
             "node/group/peers.py": ("add", "_add", "serve", "_read", "_receive"),
             "node/group/roster.py": (
@@ -220,7 +220,7 @@ AREAS = {
                 "_params_for",
             ),
             "node/group/presence.py": (),
-            "node/group/seating.py": ("_arrivals", "_presence_for", "_adopt_relays"),
+            "node/group/seating.py": ("_observe", "_presence_for", "_adopt_relays"),
             "node/group/stored_tables.py": (),
             "node/replica/genesis.py": (),
             "node/storage/table_file.py": (),
@@ -419,10 +419,6 @@ REASONS: Mapping[str, str] = {
     "node/replica/execution.py Execution.has_work: bool(items)": (
         "an optimization: the next operand is also false for no items"
     ),
-    (
-        "node/web/guests.py GuestServer.game_report: "
-        "(report := self._recent_report(table)) is not None"
-    ): "an optimization: the check is repeated once it is the guest's turn",
     "node/group/lobby.py _params_for: bank < 0": (
         "parameters with a negative bank cannot be decoded, so their descriptor is invalid"
     ),

@@ -75,7 +75,8 @@ TRANSCRIPT_JS = """async ({ psk, prologue, init_ephemeral: secret, messages }) =
 WAIT_FOR_EVENT_JS = """async (text) => {
   const headers = { Accept: "text/event-stream" };
   const { body } = await link.fetch("/api/v1/table", { headers });
-  for await (const chunk of body.pipeThrough(new TextDecoderStream()))
+  const signal = AbortSignal.timeout(45_000);
+  for await (const chunk of body.pipeThrough(new TextDecoderStream(), { signal }))
     if (chunk.includes(text)) return true;
 }"""
 
@@ -154,7 +155,7 @@ def test_guest_is_approved_and_then_switches_relay_and_node(
         (request,) = call(own_view)["view"]["join_requests"]
         assert not request["approved"]
         approval = pool.submit(trio.run, approve, tmp_path / "Anna")
-        assert phone.evaluate(WAIT_FOR_EVENT_JS, guest.identity.public_key.hex() + '"]')
+        assert phone.evaluate(WAIT_FOR_EVENT_JS, f'"2":"{guest.identity.public_key.hex()}"')
         approval.result()
 
         link_to([first.url, second.url], nodes["Anna"])
