@@ -22,9 +22,10 @@ from netsim.cluster.players import Behavior, PacedPlayer
 from netsim.model.distributions import US_PER_S
 from netsim.model.virtual_sockets import HOST, host_at
 from netsim.scenario import schema as s
+from netsim.tiers.browser import Json, RefusedError
 from netsim.tiers.computer import Computer
 from netsim.tiers.node_tables import ObservedTable, ObservedTables
-from netsim.tiers.phone import Json, Phone, RefusedError
+from netsim.tiers.phone import Phone
 from node.app import requests as app
 from node.control import requests as control
 from node.control.api import Handled
@@ -422,7 +423,9 @@ class PhoneGuest:
 
     def _check_state(self, state: Json) -> None:
         view, key = state["view"], self._keys.identity.public_key.hex()
-        slot = view["member_keys"].index(key) if key in view["member_keys"] else -1
+        keys = view["member_keys"]
+        listed = keys.items() if isinstance(keys, dict) else enumerate(keys)
+        slot = next((slot for slot, each in listed if each == key), -1)
         if view["me"] != slot:
             self._fail(f"is shown the seat {view['me']}, but has the seat {slot}")
         if state["guest_invite"] or state["warnings"] or view["removed_names"]:

@@ -1,46 +1,37 @@
 """A phone: a client of the guest server's HTTP API that behaves like the page (PROTOCOL 11.8).
 
 It follows `node/web/static/lib/api.js` and `guest.js`, with the same timeouts. It loads no files,
-checks no proofs, and opens one connection for each request.
+and checks no proofs.
 """
 
-from collections.abc import AsyncGenerator, Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import aclosing, contextmanager, suppress
 from dataclasses import dataclass, field
-from http import HTTPStatus
-from typing import Any, TypeAlias
+from functools import cache
+from random import Random
+from typing import Any
 
-import h11
-import msgspec
 import trio
 
+from netsim.tiers.browser import Browser, Json, RefusedError
 from node.replica.genesis import Join
 from node.replica.mempool import AnyOperation, sign_action
 from node.storage.keystore import Keys
 from node.storage.table_file import member_of, sign_join
-from node.web.routes import API
-from transport.base import parse_address
+from node.watched import Watched
+from node.web.guests import pass_digest
+from node.web.patches import apply_patch, assemble
 
 RETRY_SECONDS = 1.0
+BACKOFF_MAX = 4
+HISTORY_ROLLS = 7
 FIRST_EVENT_SECONDS = 5.0
 IDLE_SECONDS = 4.5
 """An event stream is dead if not even a heartbeat arrives for this long."""
 ACTION_SECONDS = 25.0
-"""An action is sent again if it has no response for this long."""
+"""A request is sent again if it has no response for this long."""
 SERVER_CHECK_SECONDS = 3.0
 """After a failover, the interval between two searches for a better server."""
-_NETWORK_ERRORS = (OSError, trio.BrokenResourceError, h11.RemoteProtocolError)
-
-Json: TypeAlias = dict[str, Any]
-
-
-class RefusedError(Exception):
-    """A request has no result. `status` is that of the response, or 0 if there was none."""
-
-    def __init__(self, status: int = 0) -> None:
-        """Create the error."""
-        super().__init__(status)
-        self.status = status
 
 
 @dataclass(slots=True, eq=False)
@@ -52,12 +43,18 @@ class _Server:
     answered: tuple[str, int] = ("", 0)  # The table, and the sequence number.
 
 
+def _backoff(failures: int) -> int:
+    return min(1 << failures, BACKOFF_MAX)
+
+
 class Phone:
     """A guest's browser. It asks for a seat at each table that it is shown, and fails over.
 
     Attributes:
         state: The latest `PageState` as JSON, or {} while the phone has no event stream.
         fallbacks: The addresses of the other members' guest servers.
+        browser: Makes the requests. It may be replaced before `run`.
+        proofs_missing: The number of results and rolls for which it could not get a proof.
     """
 
     def __init__(
@@ -69,10 +66,20 @@ class Phone:
         """
         self.state: Json = {}
         self.fallbacks: list[str] = []
+        self.browser = Browser()
         self._keys, self._member, self._invite = keys, member_of(keys, name), invite
         self._origin, self._server, self._on_state = address, _Server(address), on_state
         self._chain = self._group = self._lobby = ""
         self._is_stalled = False
+        self.proofs_missing = self._failures = 0
+        self._has_table = Watched(value=False)
+        self._unproven = trio.Event()  # Set by a state that may call for a request.
+        self._proven_seat: object = None
+        self._proven_rolls: set[tuple[str, int, int]] = set()
+        self._random = Random(self._member.identity)
+        self._pass = cache(
+            lambda at: (self._member.identity + keys.sign_link(pass_digest(at))).hex()
+        )
 
     @property
     def server(self) -> str:
@@ -95,8 +102,35 @@ class Phone:
                 with suppress(RefusedError), self._using(server):
                     await self._follow_table()
                 had_state, self.state = bool(self.state), {}
+                self._has_table.set(value=False)
+                self._unproven.set()
                 if server is self._server and (had_state or not self._try_next_server()):
-                    await trio.sleep(RETRY_SECONDS)
+                    self._failures = 0 if had_state else self._failures + 1
+                    await self._retry_delay(self._failures)
+
+    async def _retry_delay(self, failures: int) -> None:
+        await trio.sleep(RETRY_SECONDS * _backoff(failures) * self._random.uniform(0.5, 1))
+
+    async def _fetch_proofs(self) -> None:
+        """Request what the page needs beside the proofs in its state and its results."""
+        state, view = self.state, self.state["view"]
+        query = f"chain={state['chain']}&slot={view['me']}"
+        pushed = (state.get("proof") or {}).get("rolls", ()) if state.get("account_proof") else ()
+        if (query, view["epoch"]) != self._proven_seat:
+            self._proven_seat = query, view["epoch"]
+            await self._fetch_proof(f"seat?{query}", "member")
+        for roll in view["recent_rolls"][-HISTORY_ROLLS:]:
+            serial, number = roll["serial"], roll["number"]
+            is_pushed = any((one["session"], one["number"]) == (serial, number) for one in pushed)
+            if not (is_pushed or (query, serial, number) in self._proven_rolls):
+                await self._fetch_proof(f"payout?{query}&session={serial}&roll={number}", "proof")
+            self._proven_rolls.add((query, serial, number))
+
+    async def _fetch_proof(self, path: str, needed: str) -> None:
+        reply: Json = {}
+        with suppress(RefusedError):
+            reply = await self._request("GET", f"proofs/{path}", b"")
+        self.proofs_missing += not reply.get(needed)
 
     async def submit(self, operations: Sequence[AnyOperation]) -> tuple[bytes, list[Json]]:
         """Sign operations for the table in `state`, where the phone has a seat, and send them.
@@ -111,29 +145,33 @@ class Phone:
         seq = max(view["seq"], source.answered[1] if source.answered[0] == chain else 0) + 1
         action = sign_action(self._keys.identity, bytes.fromhex(chain), view["me"], seq, operations)
         # What a fallback has shown may be forged, so an action based on it goes nowhere else.
+        failures = 0
         while source.address == self._origin or source is self._server:
             try:
-                with trio.fail_after(ACTION_SECONDS):
-                    results = await self._request("POST", "actions", action.envelope)
-            except trio.TooSlowError:
-                await trio.sleep(RETRY_SECONDS)
+                results = await self._request("POST", "actions", action.envelope)
             except RefusedError as error:
                 if error.status not in {0, 429, 503}:
                     raise
-                await trio.sleep(RETRY_SECONDS)
+                await self._retry_delay(failures)
+                failures += 1
             else:
-                source.answered = chain, seq
+                source.answered = self._server.answered = chain, seq
+                self.proofs_missing += any(
+                    one["height"] and "proof" not in one for one in results[:1]
+                )
                 return action.envelope, results
         raise RefusedError
 
     async def _follow_table(self) -> None:
-        path = f"table?as={self._member.identity.hex()}"
-        with trio.move_on_after(FIRST_EVENT_SECONDS) as watchdog:
-            async with aclosing(_read_events(self.server, path)) as events:
+        path = f"table?as={self._member.identity.hex()}&pass={self._pass(self.server)}"
+        document: Json = {}
+        patience = 1 if self.fallbacks else _backoff(self._failures)
+        with trio.move_on_after(FIRST_EVENT_SECONDS * patience) as watchdog:
+            async with aclosing(self.browser.read_events(self.server, path)) as events:
                 async for event in events:
                     if event:
-                        view = self.state.get("view", {}) | event.get("view", {})
-                        state = self.state | event | {"view": view}
+                        document = apply_patch(document, event)
+                        state = assemble(document)
                         is_foreign = self.has_failed_over and state["group"] != self._group
                         if is_foreign or (state["node_error"] and self.fallbacks):
                             return
@@ -143,6 +181,10 @@ class Phone:
                         watchdog.relative_deadline = IDLE_SECONDS
 
     def _show(self, state: Json) -> None:
+        before, view = self.state.get("view", {}), state["view"]
+        if any(view[key] != before.get(key) for key in ("chain", "me", "epoch", "rolls")):
+            self._unproven.set()
+        self._has_table.set(value=True)
         self.state, self._chain, self._group = state, state["chain"], state["group"]
         self._is_stalled = state["view"]["quorum_shortfall"] > 0
         if not self.has_failed_over:
@@ -155,7 +197,7 @@ class Phone:
         while True:
             if not self.state:
                 with suppress(RefusedError), trio.move_on_after(IDLE_SECONDS) as watchdog:
-                    async with aclosing(_read_events(self._origin, "app")) as events:
+                    async with aclosing(self.browser.read_events(self._origin, "app")) as events:
                         async for app in events:
                             watchdog.relative_deadline = IDLE_SECONDS
                             if app and app["stage"] == "table":
@@ -164,10 +206,11 @@ class Phone:
                                 self._lobby, self.fallbacks = app["lobby"]["chain"], []
                                 self._use_server(self._origin)
                 self._lobby = ""
+            await self._has_table.wait_for(lambda has_table: not has_table)
             await trio.sleep(RETRY_SECONDS)
 
     async def _keep_joining(self) -> None:
-        """Ask for a seat every second while the phone is shown a lobby or table without one."""
+        """Every second, ask for a seat if the phone lacks one, and after a roll for proofs."""
         while True:
             view = self.state.get("view")
             may_ask = view and view["me"] < 0 and not (view["ended"] or view["locked"])
@@ -176,6 +219,10 @@ class Phone:
                 invite = "" if self.has_failed_over else self._invite
                 with suppress(RefusedError):
                     await self._request("POST", f"join?chain={chain}&invite={invite}", envelope)
+            elif view and view["me"] >= 0 and view["seq"]:
+                self._unproven = trio.Event()
+                await self._fetch_proofs()
+                await self._unproven.wait()
             await trio.sleep(RETRY_SECONDS)
 
     # Failover.
@@ -214,15 +261,16 @@ class Phone:
 
     async def _has_live_table(self, address: str) -> bool:
         with suppress(RefusedError), trio.move_on_after(SERVER_CHECK_SECONDS):
-            state = await _fetch(address, "GET", "table")
+            state = await self.browser.fetch(address, "GET", "table")
             is_running = state["group"] == self._group and not state["view"]["ended"]
             is_current = state["chain"] == self._chain or is_running
             return bool(is_current and not state["view"]["quorum_shortfall"])
         return False
 
     async def _request(self, method: str, path: str, body: bytes) -> Any:  # noqa: ANN401  (JSON)
-        with self._using(self._server):
-            return await _fetch(self.server, method, path, body)
+        path += f"{'&' if '?' in path else '?'}pass={self._pass(self.server)}"
+        with self._using(self._server), trio.move_on_after(ACTION_SECONDS):
+            return await self.browser.fetch(self.server, method, path, body)
         raise RefusedError
 
     @contextmanager
@@ -234,39 +282,3 @@ class Phone:
                 yield
             finally:
                 server.requests.remove(scope)
-
-
-async def _fetch(address: str, method: str, path: str, body: bytes = b"") -> Any:  # noqa: ANN401
-    async with aclosing(_read_body(address, method, path, body, "application/json")) as pieces:
-        return msgspec.json.decode(b"".join([piece async for piece in pieces]))
-
-
-async def _read_events(address: str, path: str) -> AsyncGenerator[Json, None]:
-    """Yield each server-sent event, and {} for a heartbeat."""
-    rest = b""
-    async with aclosing(_read_body(address, "GET", path, b"", "text/event-stream")) as pieces:
-        async for piece in pieces:
-            *events, rest = (rest + piece).split(b"\n\n")
-            for event in events:
-                yield msgspec.json.decode(event[6:]) if event.startswith(b"data: ") else {}
-
-
-async def _read_body(
-    address: str, method: str, path: str, body: bytes, accept: str
-) -> AsyncGenerator[bytes, None]:
-    """Make a request, and yield the response's body in pieces. Raises `RefusedError` unless 200."""
-    client = h11.Connection(h11.CLIENT)
-    headers = [("Host", address), ("Accept", accept), ("Content-Length", str(len(body)))]
-    request = h11.Request(method=method, target=f"{API}/{path}", headers=headers)
-    try:
-        async with await trio.open_tcp_stream(*parse_address(address)) as stream:
-            await stream.send_all(client.send(request) + client.send(h11.Data(body)))
-            while not isinstance(event := client.next_event(), h11.EndOfMessage):
-                if isinstance(event, h11.Data):
-                    yield bytes(event.data)
-                elif not isinstance(event, h11.Response):
-                    client.receive_data(await stream.receive_some())
-                elif event.status_code != HTTPStatus.OK:
-                    raise RefusedError(event.status_code)
-    except _NETWORK_ERRORS:
-        raise RefusedError from None

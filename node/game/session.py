@@ -468,6 +468,8 @@ class GameSession(msgspec.Struct, gc=False):
             rank = not seat.sitting_out, may_shoot(board, seat.bets)
             if shooter == NOBODY or rank > best_rank:
                 shooter, best_rank = index, rank
+            if all(rank):
+                break
         return shooter
 
     def has_shooter(self) -> bool:

@@ -4,7 +4,6 @@ The commands Play again and Continue open a lobby for the next table. They work 
 table, which is one that has ended or cannot make progress.
 """
 
-import logging
 from collections.abc import Collection, Sequence
 from contextlib import suppress
 from functools import partial
@@ -49,8 +48,6 @@ from node.storage.internet import InternetSettings
 from node.storage.table_file import Table, member_of
 from node.views.next_game import NextGameView, OfferView, next_game_text
 
-log = logging.getLogger(__name__)
-
 ALONE_SECONDS = 7.0
 """How long a node must have had no link to a member before it may start a new table alone.
 
@@ -60,6 +57,8 @@ that long before it dials (`backoff.DIRECT`).
 """
 RETRY_SECONDS = 1.0
 """Pause before this node resubmits its approval of a join request that the table has refused."""
+BATCH_SECONDS = 0.000_25
+"""Pause between two batches of approvals, for each guest. A batch costs more at a larger table."""
 GAME_IS_LIVE = "this game is still running: end the game for everyone first"
 
 
@@ -201,8 +200,12 @@ class TablePlace(Place):
             chain_id=self._chain_id, membership=self._membership, me=runtime.replica.player,
             params=runtime.replica.setup.params, roster=group.roster, members=self._present(),
             closing_stacks=self._stacks_at(runtime.table.descriptor, self._chain_id),
-            keeps_stacks=True,
+            keeps_stacks=True, counts_as=self._counts_as,
         )  # fmt: skip
+
+    def _counts_as(self, identity: bytes, name: str) -> str:
+        people = self.group.results.people(self.group.id)
+        return people.name_of(identity, name, self._same_terms.continues)
 
     def _stacks_at(self, terms: Terms | Descriptor, chain_id: bytes) -> dict[str, int]:
         """Return the opening stack that each person should get under `terms`, by `name_key`.
@@ -240,7 +243,8 @@ class TablePlace(Place):
             return presence
         return replace(
             presence, is_suspended=int(self._runtime.is_suspended),
-            requests=desk.forwarded(self.group.roster), declined=desk.declined,
+            requests=desk.forwarded(self.venue()), declined=desk.declined,
+            removals=len(self._membership.removed_guests()),
         )  # fmt: skip
 
     @override
@@ -269,25 +273,32 @@ class TablePlace(Place):
         while True:
             changed, group = self._runtime.members_changed.changed, self.group
             removed = {key_id(m.identity) for m in self._membership.members if m.removed}
-            group.set_roster(group.roster.forget(removed))
+            if removed:
+                group.set_roster(group.roster.forget(removed))
             group.wake()
             await changed.wait()
+
+    def _note_removals(self) -> None:
+        self.group.note_removals(
+            self.removals.known(self._present().values(), self._earlier_members)
+        )
 
     async def _submit_approvals(self) -> None:
         with suppress(NoTableError):
             while True:
                 await self.stepped.changed.wait()
+                self._note_removals()  # A block may have become final since the step.
                 if self._runtime.halted or not (due := self.group.desk.due_approvals(self.venue())):
                     continue
+                before = self._membership.root()
                 try:
-                    is_refused = any(
-                        result.receipt.code for result in await self._runtime.submit(due)
-                    )
+                    await self._runtime.submit(due)
                 except NoTableError:
                     raise
-                except OperatorError:  # State sync lost the results. The next step looks again.
-                    is_refused = True
-                await trio.sleep(RETRY_SECONDS if is_refused else 0)
+                except OperatorError:
+                    pass  # State sync lost the results. The next step looks again.
+                pause = BATCH_SECONDS * self._membership.guest_count
+                await trio.sleep(RETRY_SECONDS if self._membership.root() == before else pause)
                 self.group.wake()
 
     # Removal.
@@ -309,6 +320,7 @@ class TablePlace(Place):
         if self.removals.must_suspend or self._membership.has_ended:
             return self.removals.must_suspend
         await self.removals.vote_out(slots)
+        self._note_removals()  # The caller may ask for the new invite at once.
         return False
 
     # Play again and Continue.
@@ -424,6 +436,7 @@ class TablePlace(Place):
 
     @override
     def _observe(self) -> None:
+        self._note_removals()
         self.removals.enforce()
         self._cancel_moot_click(has_rolled=self._stall.sample())
         inviter = self._seat_request.inviter
@@ -460,9 +473,16 @@ class TablePlace(Place):
             phones=tuple(Entry.of(m) for m in guests if not group.roster.is_removed(m.identity)),
             offered_by=next((identity for identity, _ in self._other_tables.offers()), b""),
         )
+        if self._membership.has_ended:
+            computers = (Entry.of(computer.member) for computer in screen.computers)
+            situation = replace(situation, devices=(*computers, *screen.phones))
         if click is None:
             return replace(situation, present=screen)
         players, descriptor = self._players(), self._runtime.table.descriptor
+        stacks = {
+            name_key(self._counts_as(p.identity, p.name) if p.guest else p.name): p.stack
+            for p in players
+        }
         is_looking = (
             len(click.screen.computers) == 1
             and not self._hears_member
@@ -472,8 +492,7 @@ class TablePlace(Place):
         return replace(
             situation, present=screen, rebuys=rebuys_after(descriptor, players),
             minutes_played=game.clock.minutes_played(game.params),
-            closing_stacks=self._stacks_at(click.consent.terms, self._chain_id)
-            | {name_key(player.name): player.stack for player in players},
+            closing_stacks=self._stacks_at(click.consent.terms, self._chain_id) | stacks,
             people=people_after(descriptor, players),
             may_sign=is_stopped and not (is_looking or member is None or member.removed),
         )  # fmt: skip
@@ -535,7 +554,7 @@ class TablePlace(Place):
         """
         return (
             self.next_game, self.offer, self.offer_text, self.reception.version_text,
-            self.reception.join_requests(), self.group.roster.removed, self.group.desk.guest_seats,
+            self.reception.join_requests(), self.group.roster.removed, self.group.serves_phones,
         )  # fmt: skip
 
     def _warn_of_results(self, waiting: int) -> None:

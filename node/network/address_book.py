@@ -197,6 +197,10 @@ class AddressBook:
         if match := next((address for address in addresses if address.host == source.host), None):
             self.mark_verified(identity, str(match))
 
+    def set_guest_address(self, address: str) -> None:
+        """Set the address of this node's guest server for the next announcement."""
+        self.guest_address = address
+
     def guest_address_of(self, identity: bytes) -> str:
         """Return the address of a member's guest server, or "" if it has announced none."""
         entry = self._entries.get(identity)
@@ -223,8 +227,10 @@ class AddressBook:
         confirmed = dict(members)
         hints = (hint for hint in self.members[len(members) :] if hint[0] not in confirmed)
         updated = (*members, *hints)
-        if updated != self.members:
-            self.members = updated
+        before, self.members = self.members, updated
+        # New guests alone are not worth a write: the table's state names them again at a restart.
+        adds_computer = any(identity not in self._guests for identity, _ in updated[len(before) :])
+        if adds_computer or updated[: len(before)] != before:
             self.save()
 
     def add_unsigned(self, identity: bytes, addresses: Sequence[str]) -> None:

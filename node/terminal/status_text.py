@@ -4,9 +4,10 @@ from collections.abc import Iterator, Sequence
 
 import msgspec
 
-from node.control.requests import GuestSeatsReply, LeaveReply, RemoveReply
+from node.control.requests import LeaveReply, RemoveReply
 from node.replica.genesis import MEMBERS_MAX
 from node.replica.names import name_key, normalize_name
+from node.views.crowd import some_names
 from node.views.lobby import LobbyView
 from node.views.next_game import start_without_text
 from node.views.table import MotionView, SessionView, TableView
@@ -60,13 +61,6 @@ def quit_messages(view: TableView, pending: Sequence[str], quit_texts: QuitTexts
         if pending:
             yield f"Still pending, and will go through when play resumes: {', '.join(pending)}."
     yield quit_texts.farewell
-
-
-def guest_seats_text(reply: GuestSeatsReply) -> str:
-    """Return the reply to the command `guests N`, which sets the number of seats for phones."""
-    if not reply.seats:
-        return "This computer no longer serves this group's phones. `guests N` undoes that."
-    return f"Guest seats: {reply.seats}, of which {min(reply.guests, reply.seats)} taken."
 
 
 def _slots_named(name: str, view: TableView) -> list[int]:
@@ -238,7 +232,7 @@ def session_changes(before: TableView, after: TableView) -> list[str]:
 
 
 def _session_text(session: SessionView, view: TableView) -> str:
-    players = join_names([view.players[player].name for player in session.seated]) or "nobody"
+    players = some_names([view.players[player].name for player in session.seated]) or "nobody"
     marker = "*" if session.session == view.session else " "
     state = f"{session.layout:,} chips on the layout" if session.betting else "the dice are out"
     return f"{marker} session {session.session}: {players}; roll {session.rolls}, {state}"

@@ -22,7 +22,6 @@ import trio
 from consensus.encoding import digest
 from node.clock import monotonic_ms
 from node.network.site_link import guest_secret
-from node.web.event_delta import EventEncoder
 from node.web.http import (
     REQUESTS_BURST,
     REQUESTS_PER_SECOND,
@@ -52,12 +51,7 @@ All guests without a seat share the limit `NEWCOMER_LINKS_MAX`. Beyond either li
 closes the least recently used link that counts toward the same limit.
 """
 STREAMS_MAX = 2
-"""The most event streams on one link: one for the app's state, and one for the table's.
-
-The resulting totals match those of the guest server on the local network. All guests without a seat
-share `NEWCOMER_LINKS_MAX` links, and so `CONNECTIONS_PER_ADDRESS` streams. Each seated guest gets
-`SEAT_LINKS_MAX` links, and so `CONNECTIONS_PER_BROWSER` streams.
-"""
+"""The most event streams on one link: one for the app's state, and one for the table's."""
 REQUESTS_MAX = 16
 """The most open requests on one guest's link, including event streams.
 
@@ -498,7 +492,7 @@ def _parse_request(kind: int, content: bytes, address: str) -> HttpRequest:
     accepts = "text/event-stream" if kind == FrameKind.STREAM else "application/json"
     return HttpRequest(
         method="POST" if kind == FrameKind.POST else "GET", path=path, query=query,
-        headers={"accept": accepts}, body=body, address=address, is_remote=True,
+        headers={"accept": accepts}, body=body, address=address,
     )  # fmt: skip
 
 
@@ -508,10 +502,9 @@ async def _stream_events(link: GuestLink, request_id: int, stream: EventStream) 
     The stream yields the newest table state each time that it is asked. A link that must wait for
     its turn to publish on the relay thus skips the states in between.
     """
-    encoder = EventEncoder()
     await link.send(request_id, EVENT, b"")
     async with aclosing(stream.events) as events:
         async for event in events:
-            await link.send(request_id, EVENT, encoder.encode(event))
+            await link.send(request_id, EVENT, event)
             await link.drain()
     await link.send(request_id, END, b"")

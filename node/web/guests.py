@@ -14,18 +14,20 @@ lists IP addresses. CSP 3 specifies only host names there, but Chromium, Firefox
 2.48 accept IPv4 addresses.
 """
 
+import logging
 from collections.abc import AsyncIterator, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
+from functools import lru_cache
 from weakref import WeakValueDictionary
 
 import trio
-from msgspec.structs import replace
 from typing_extensions import override
 
-from consensus.crypto.signing import key_id
-from node.clock import monotonic_ms
+from consensus.crypto.signing import SIGNATURE_BYTES, key_id
+from consensus.encoding import digest
 from node.control.api import Callers, Route, operation_rate
 from node.errors import ErrorCode, OperatorError
+from node.game.params import GUESTS_MAX
 from node.group.open_group import OpenGroup
 from node.lifecycle.node import AtTable, Hosting, Joining
 from node.lifecycle.open_table import OpenTable
@@ -38,32 +40,30 @@ from node.network.interfaces import (
 from node.results.game_report import GameReport
 from node.runtime.events import BlockFinalized, GroupChanged
 from node.storage.app_settings import load_app_settings, update_app_settings
-from node.storage.keystore import credentials_of
+from node.storage.keystore import credentials_of, verify_link_signature
+from node.system import raise_open_files_limit
 from node.watched import Watched
 from node.web.app_state import AppState
-from node.web.feed import TableFeed
+from node.web.feed import ANONYMOUS, KEY_BYTES, TableFeed
 from node.web.guest_gateway import Gateway
-from node.web.http import HttpRequest, HttpServer
+from node.web.http import BROWSERS_DEFAULT, FILES_PER_BROWSER, HttpRequest, HttpServer
 from node.web.lobby import public_lobby
-from node.web.routes import API, BaseServer, Visitor
+from node.web.routes import API, BaseServer, Visitor, query_parameters
+from node.web.shared_report import SharedReport
 from node.web.static_files import is_static_path
 from transport.base import parse_address
 from transport.wakeup import wait_for_tick
 
+log = logging.getLogger(__name__)
+
+OTHER_FILES = 768
+"""The open files that phones must leave to the journal, the links and the other servers."""
 PORTS = range(7777, 7877)
 """Ports to try in order; the first is easy to type. The chosen port is reused after a restart,
 because browser storage is tied to the origin and open pages reconnect to that port.
 """
-REPORT_LIFETIME_SECONDS = 10
-"""How long the game report for guests is cached while there is no new block.
-
-It expires because the results of the group's other games can change.
-"""
-DEFAULT_GUEST_SEATS = 16
-"""The number of guest seats, unless the node's owner sets another number."""
-KEY_BYTES = 32
-ANONYMOUS = bytes(KEY_BYTES)
-"""The identity key assumed for a guest whose request has no valid one. No member can have it."""
+LOBBY_PAUSE_SECONDS = 0.002
+"""The pause between two updates of a lobby, for each player to whom they are sent."""
 
 
 class Guest(Visitor, frozen=True, kw_only=True):
@@ -71,7 +71,6 @@ class Guest(Visitor, frozen=True, kw_only=True):
 
     server: "GuestServer"
     address: str
-    is_remote: bool
 
     @override
     def viewer(self, key: str) -> bytes:
@@ -92,7 +91,7 @@ class Guest(Visitor, frozen=True, kw_only=True):
     @override
     async def game_report(self, _result: str) -> GameReport:
         """Return the current game's report, whichever game was asked for: guests see no other."""
-        return await self.server.game_report(self.address)
+        return await self.server.report.get(await self.node.at_table())
 
 
 class GuestServer(BaseServer):
@@ -112,11 +111,12 @@ class GuestServer(BaseServer):
         has_lobby = isinstance(self._node.stage.value, Joining | Hosting)
         self._app = Watched(AppState(stage="lobby" if has_lobby else "table"))
         self._rate = operation_rate()
+        self._verify = lru_cache(2 * GUESTS_MAX)(verify_link_signature)
         self._port = 0
         self._network = load_app_settings(self._node.data_dir).guest_network
         self._opening = trio.Lock()
         self._listeners: list[trio.SocketListener] = []
-        self._report: tuple[object, float, GameReport] | None = None  # With its block and expiry.
+        self.report = SharedReport()
         self._slow_request_lock = trio.Lock()
         self._address_locks: WeakValueDictionary[str, trio.Lock] = WeakValueDictionary()
 
@@ -150,15 +150,11 @@ class GuestServer(BaseServer):
         self._feed.show_guest_server("", {}, "")
         self._announce("")
 
-    async def open(self, seats: int | None = None) -> None:
+    async def open(self) -> None:
         """Listen for guests on the local network, unless the server already does.
 
         Guests are players who use only a phone's browser. If this computer hides its IP address, it
         opens no port, and guests can join only through the group's website and a relay.
-
-        Args:
-            seats: The limit on the number of guests at the table. The default is the current
-                limit, or `DEFAULT_GUEST_SEATS` if none is set.
 
         Raises:
             OperatorError: This computer has no network address or hides it without a site, no port
@@ -177,7 +173,7 @@ class GuestServer(BaseServer):
                 "while your IP address is hidden, phones can join only through a site",
                 hint="name one with --site, or leave out --relay-only",
             )
-        group.set_guest_seats(seats or group.desk.guest_seats or DEFAULT_GUEST_SEATS)
+        group.serve_phones(serves=True)
 
     async def open_unasked(self, host: str) -> None:
         """Start the server for browser-only guests automatically, and notify the local player.
@@ -192,7 +188,7 @@ class GuestServer(BaseServer):
         reason = f", so that they can play on without {host}'s computer" if host else ""
         self._node.notices.tell(
             f"This computer now serves phones at {self.address.value}{reason}. To decline, type "
-            "`guests 0`."
+            "`guests off`."
         )
 
     def choose_network(self, interface: str) -> None:
@@ -266,16 +262,22 @@ class GuestServer(BaseServer):
     async def _show_lobby(self) -> None:
         """Show phones the lobby that the node hosts, until its first table starts."""
         while self._app.value.stage == "lobby":
+            changed = self._node.stage.changed
             if isinstance(stage := self._node.stage.value, Hosting):
                 self._app.set(AppState(stage="lobby", lobby=public_lobby(stage.lobby, self._group)))
-            await self._node.stage.changed.wait()
+                await trio.sleep(len(stage.lobby.players) * LOBBY_PAUSE_SECONDS)
+            await changed.wait()
 
     async def _serve_local_guests(self) -> None:
+        files = raise_open_files_limit(GUESTS_MAX * FILES_PER_BROWSER + OTHER_FILES)
+        browsers = max((files - OTHER_FILES) // FILES_PER_BROWSER, BROWSERS_DEFAULT)
+        if browsers < GUESTS_MAX:
+            log.warning("the limit of %d open files leaves room for %d phones", files, browsers)
         server = HttpServer(
             self.handle_request,
-            now_ms=monotonic_ms,
-            # A page loads dozens of files from memory, and eight people may share an address.
-            is_rate_limited=lambda request: not is_static_path(request.path),
+            browsers=browsers,
+            seat_of=self._seat_of,
+            is_file=is_static_path,
             allows_address=is_on_local_network,
         )
         await trio.serve_listeners(server.handle, self._listeners)
@@ -307,7 +309,7 @@ class GuestServer(BaseServer):
         internet = group.internet
         assert internet is not None, "it was awaited"
         if internet.site and not group.roster.declines_phones:  # Phones can open the invite.
-            group.set_guest_seats(group.desk.guest_seats or DEFAULT_GUEST_SEATS)
+            group.serve_phones(serves=True)
         else:
             with node.events.subscribe(BlockFinalized) as blocks:
                 while not (node.table and node.table.runtime.replica.final.membership.guest_count):
@@ -316,6 +318,16 @@ class GuestServer(BaseServer):
             internet.brokers, internet.secret, credentials_of(node.keys), self.handle_api,
             is_seated=self._is_seated,
         ).run()  # fmt: skip
+
+    def _seat_of(self, request: HttpRequest) -> str:
+        """Return the key, in hexadecimal, of the seated guest whose pass a request has, or ""."""
+        with suppress(ValueError):
+            proof = bytes.fromhex(query_parameters(request).get("pass", ""))
+            key, signature = proof[:KEY_BYTES], proof[KEY_BYTES:]
+            is_claimed = len(signature) == SIGNATURE_BYTES and self._is_seated(key)
+            if is_claimed and self._verify(key, pass_digest(request.server_address), signature):
+                return key.hex()
+        return ""
 
     def _is_seated(self, key: bytes) -> bool:
         if (table := self._node.table) is None:
@@ -339,7 +351,7 @@ class GuestServer(BaseServer):
             )
         return Guest(
             self._node, self._rate, feed=self._feed, app=self._app, app_viewers=Watched(0),
-            server=self, address=request.address, is_remote=request.is_remote,
+            server=self, address=request.address,
         )  # fmt: skip
 
     @override
@@ -370,26 +382,7 @@ class GuestServer(BaseServer):
                 with trio.CancelScope(shield=True):  # Being evicted must not skip the pause.
                     await trio.sleep(trio.current_time() - started)
 
-    async def game_report(self, address: str) -> GameReport:
-        """Return the current game's report, which is cached and shared by all guests."""
-        table = await self._node.at_table()
-        if (report := self._recent_report(table)) is not None:
-            return report
-        async with self.slow_request_turn(address):
-            if (report := self._recent_report(table)) is None:
-                block, report = _newest_block(table), await table.game_report()
-                # The owner's other groups, decisions and files are private.
-                standings = replace(report.standings, results=(), groups=(), damaged=())
-                report = replace(report, standings=standings, owner="")
-                self._report = block, trio.current_time() + REPORT_LIFETIME_SECONDS, report
-        return report
 
-    def _recent_report(self, table: OpenTable) -> GameReport | None:
-        if self._report is None:
-            return None
-        block, expiry, report = self._report
-        return report if block == _newest_block(table) and trio.current_time() < expiry else None
-
-
-def _newest_block(table: OpenTable) -> tuple[bytes, int]:
-    return table.runtime.table.chain_id, table.runtime.replica.final.height
+def pass_digest(server_address: str) -> bytes:
+    """Return what a guest signs to prove its seat at `host:port`, and at no other server."""
+    return digest("seat-pass", server_address.encode())

@@ -14,6 +14,7 @@ from node.network.interfaces import local_networks
 from node.network.site_link import guest_link, internet_notice, site_link
 from node.replica.genesis import lobby_id_of
 from node.settings.new_table import table_summary
+from node.views.crowd import RAIL_PLAYERS
 from node.views.lobby import Agreement, JoinRequestView, LobbyPlayer, LobbyView
 from node.views.wording import as_sentence
 
@@ -33,7 +34,9 @@ class LobbyState(msgspec.Struct, frozen=True, kw_only=True):
         is_host: Whether the viewer is the host. Only the host gets `link`, `address`, `qr` and
             `requests`.
         terms: The table's main rules in one line.
-        players: The host and then the others, in order of arrival, which gives their colors.
+        players: The host and then the others, in order of arrival, which gives their colors. A
+            phone gets only the first `RAIL_PLAYERS`.
+        count: The number of players.
         tolerated: How many of the computers may go offline without pausing the game.
         agreement: On a computer, what Start or Ready would agree to, and the missing players.
         removed_names: On a computer, the names on its player's removed list.
@@ -56,6 +59,7 @@ class LobbyState(msgspec.Struct, frozen=True, kw_only=True):
     is_host: bool = False
     terms: str
     players: tuple[LobbyPlayer, ...]
+    count: int
     tolerated: int
     agreement: Agreement = msgspec.field(default_factory=Agreement)
     removed_names: tuple[str, ...] = ()
@@ -96,7 +100,10 @@ def public_lobby(lobby: LobbyView, group: OpenGroup) -> LobbyState:
         chain=lobby_id_of(group.id).hex(),
         host=lobby.players[0].name,
         terms=_terms(lobby.params) + (" · Stacks kept" if lobby.keeps_stacks else ""),
-        players=tuple(LobbyPlayer(player.name, player.kind) for player in lobby.players),
+        players=tuple(
+            LobbyPlayer(player.name, player.kind) for player in lobby.players[:RAIL_PLAYERS]
+        ),
+        count=len(lobby.players),
         tolerated=faults_tolerated(max(1, len(lobby.agreement.computers))),
     )
 
@@ -106,14 +113,16 @@ def owners_lobby(lobby: LobbyView, group: OpenGroup, guest_address: str) -> Lobb
     internet, is_host = group.internet, bool(lobby.invite)
     is_closed = decode_params(lobby.params).join_rule == JoinRule.CLOSED
     state = replace(
-        public_lobby(lobby, group), you=group.player.config.nickname, agreement=lobby.agreement,
+        public_lobby(lobby, group),
+        you=group.player.config.nickname, agreement=lobby.agreement,
         removed_names=lobby.removed_names, notice=lobby.warning and as_sentence(lobby.warning),
         internet_notice=internet_notice(internet, is_host=is_host and not is_closed),
+        players=lobby.players,
     )  # fmt: skip
     if not is_host:
         return state
     state = replace(
-        state, is_host=True, players=lobby.players, requests=lobby.requests, link=lobby.invite,
+        state, is_host=True, requests=lobby.requests, link=lobby.invite,
         bluetooth=group.player.bluetooth is not None and not hosting_warning(),
     )  # fmt: skip
     if not (guest_address or local_networks()):

@@ -4,11 +4,12 @@ from collections.abc import AsyncGenerator, Iterable
 from contextlib import suppress
 from fractions import Fraction
 from functools import lru_cache
-from typing import Annotated, Literal
+from typing import Annotated, Literal, cast
 
 import msgspec
 import trio
 from msgspec import Meta
+from msgspec.structs import replace
 
 from node.control.api import Caller, Callers, Request, Routes
 from node.control.requests import Submit
@@ -17,16 +18,18 @@ from node.game.odds import entry_statistics
 from node.game.receipts import Receipt, describe
 from node.game.rules import CatalogEntry, GameRules
 from node.group.desk import Standing
-from node.results.game_report import GameReport
+from node.group.reception import NameTaken
+from node.results.game_report import GameReport, excerpt
+from node.results.inspection import find_roll
 from node.results.standings_text import standings_csv
 from node.runtime.guest_actions import FORWARDED_BYTES_MAX, RESULT_UNKNOWN
 from node.runtime.reporting import guest_servers
 from node.web.app_state import AppState, app_events
-from node.web.feed import PageState
+from node.web.feed import PageState, PlayersPage
 from node.web.guests import Guest
 from node.web.http import Response
 from node.web.operations import OperationsRequest, needs_default_session, to_protocol
-from node.web.proofs import BlockReply, RollReply
+from node.web.proofs import PayoutProof, RollReply, SeatProof
 from node.web.routes import Visitor
 
 ROUTES = Routes()
@@ -34,6 +37,7 @@ ODDS_KEPT = 1_024
 """Number of bets whose odds are cached. That is enough for the catalogs of several tables."""
 
 Number = Annotated[int, Meta(ge=0, le=2**53 - 1)]
+Slot = Annotated[int, Meta(ge=-1, le=2**53 - 1)]
 
 
 @ROUTES.add("GET /app", callers=Callers.EVERYONE)
@@ -61,10 +65,21 @@ class GetTable(Request, frozen=True):
     viewer: str = msgspec.field(default="", name="as")
 
     async def handle(self, caller: Visitor) -> PageState:
-        return await caller.feed.page_state(caller.viewer(self.viewer))
+        return cast("PageState", await caller.feed.page_state(caller.viewer(self.viewer)))
 
     def events(self, caller: Visitor) -> AsyncGenerator[bytes, None]:
         return caller.feed.events(caller.viewer(self.viewer))
+
+
+@ROUTES.add("GET /players", callers=Callers.EVERYONE)
+class GetPlayers(Request, frozen=True):
+    """Get the players whose names contain `search`, by rank: 20 after the first `offset`."""
+
+    search: Annotated[str, Meta(max_length=100)] = ""
+    offset: Number = 0
+
+    async def handle(self, caller: Visitor) -> PlayersPage:
+        return await caller.feed.players(self.search, self.offset)
 
 
 class OddsReply(msgspec.Struct, frozen=True):
@@ -113,29 +128,59 @@ class GetRoll(Request, frozen=True):
     session: Number | msgspec.UnsetType = msgspec.UNSET
 
     async def handle(self, caller: Visitor) -> RollReply:
-        proofs = caller.feed.proofs(await caller.node.at_table())
+        table = await caller.node.at_table()
+        table_dir = table.player.data_dir.table_dir(table.runtime.table.chain_id)
+        serial = None if self.session is msgspec.UNSET else self.session
+        latest = caller.feed.proofs(table).latest
+        for reply in latest.rolls if latest else ():  # The store may not have these yet.
+            if (reply.session, reply.number) == (serial, self.number):
+                return reply
         async with caller.slow_request_turn():
-            serial = None if self.session is msgspec.UNSET else self.session
-            return await proofs.roll(self.number, serial)
+            roll = await trio.to_thread.run_sync(find_roll, table_dir, self.number, serial)
+        return RollReply(roll.session, roll.number, roll.height, roll.dice, roll.proof.hex())
 
 
-@ROUTES.add("GET /blocks/{height}", callers=Callers.EVERYONE)
-class GetBlock(Request, frozen=True):
-    """Get the proof of a recent final block's results."""
+@ROUTES.add("GET /proofs/payout", callers=Callers.EVERYONE)
+class GetPayoutProof(Request, frozen=True):
+    """Get the proof of a recent roll, and of its result for the player in `slot`.
 
-    height: Number
+    `session` is a serial number. The reply is empty unless `chain` is the id of the node's table.
+    """
 
-    async def handle(self, caller: Visitor) -> BlockReply:
-        proofs = caller.feed.proofs(await caller.node.at_table())
-        await proofs.wait_for_block(self.height)  # Waiting must not take up a turn.
-        async with caller.slow_request_turn():
-            return await proofs.block(self.height)
+    chain: str
+    session: Number
+    roll: Number
+    slot: Slot = -1
+
+    async def handle(self, caller: Visitor) -> PayoutProof:
+        table = await caller.node.at_table()
+        if table.runtime.table.chain_id.hex() != self.chain:
+            return PayoutProof()
+        return caller.feed.proofs(table).payout(self.session, self.roll, self.slot)
+
+
+@ROUTES.add("GET /proofs/seat", callers=Callers.EVERYONE)
+class GetSeatProof(Request, frozen=True):
+    """Get the proofs of the table's validators, and of the identity key in `slot`.
+
+    The reply is empty unless `chain` is the id of the node's table.
+    """
+
+    chain: str
+    slot: Slot = -1
+
+    async def handle(self, caller: Visitor) -> SeatProof:
+        table = await caller.node.at_table()
+        if table.runtime.table.chain_id.hex() != self.chain:
+            return SeatProof()
+        return caller.feed.proofs(table).seat(self.slot)
 
 
 class ReportReply(GameReport, frozen=True, kw_only=True):
     """A game's report, with its standings also as CSV.
 
-    The CSV is included so that a page can still save it after the node has stopped.
+    The CSV is included so that a page can still save it after the node has stopped. A guest in a
+    crowd gets "" instead.
     """
 
     csv: str
@@ -146,14 +191,18 @@ class GetReport(Request, frozen=True):
     """Get a game's standings and charts.
 
     `result` selects the game, by the id of one of its results or tables. The default is the current
-    or latest game. Guests always get the current game.
+    or latest game. Guests always get the current game. Of a crowd, the reply has only the leaders
+    and the rows around the viewer. A guest gives its identity key in `as`.
     """
 
     result: str = ""
+    viewer: str = msgspec.field(default="", name="as")
 
     async def handle(self, caller: Visitor) -> ReportReply:
-        report = await caller.game_report(self.result)
-        standings, csv = report.standings, standings_csv(report.standings)
+        whole, guest = await caller.game_report(self.result), caller.viewer(self.viewer)
+        report = excerpt(whole, guest.hex() or whole.owner)
+        standings = report.standings
+        csv = "" if guest and standings.history.omitted else standings_csv(whole.standings)
         return ReportReply(standings=standings, owner=report.owner, charts=report.charts, csv=csv)
 
 
@@ -169,15 +218,18 @@ class GetStandingsCsv(Request, frozen=True):
         return Response(200, standings_csv(standings).encode())
 
 
-class OperationResult(msgspec.Struct, frozen=True):
+class OperationResult(msgspec.Struct, frozen=True, omit_defaults=True):
     """The result of an operation: final in block `height`, or refused with a reason.
 
     `refused` is empty on success. If both fields are set, the block included the operation and
     refused it. An operation that is refused at height 0 is in no block and never will be.
+
+    The first result of a guest's recent action has its `page-action-proof`, in hexadecimal.
     """
 
     height: int
     refused: str
+    proof: str = ""
 
 
 def _results(
@@ -230,10 +282,12 @@ class JoinReply(msgspec.Struct, frozen=True):
             is a member or has withdrawn. `moved` means that the node has gone to another lobby or
             table, so the page must sign a new request for that one.
         refused: The reason for a refusal, or "".
+        taken: Present if a request with `new_seat` is refused because of its name.
     """
 
     status: Literal["seated", "waiting", "refused", "done", "moved"]
     refused: str = ""
+    taken: NameTaken | msgspec.UnsetType = msgspec.UNSET
 
 
 @ROUTES.add("POST /join", callers=Callers.GUESTS, body="envelope")
@@ -248,12 +302,14 @@ class JoinAsGuest(Request, frozen=True):
         chain: The id for which it is signed: the `chain` of the lobby or of the table.
         invite: The secret from the QR code, in hexadecimal, or "".
         withdraw: Withdraw the request instead.
+        new_seat: Never ask for another guest's seat.
     """
 
     envelope: bytes
     chain: str
     invite: str = ""
     withdraw: bool = False
+    new_seat: bool = False
 
     async def handle(self, caller: Guest) -> JoinReply:
         place, secret = await caller.node.place(), b""
@@ -263,8 +319,11 @@ class JoinAsGuest(Request, frozen=True):
         with suppress(ValueError):
             secret = bytes.fromhex(self.invite)
         outcome = place.reception.receive_phone(
-            self.envelope, caller.address, secret, withdraws=self.withdraw
+            self.envelope, caller.address, secret, withdraws=self.withdraw, new_seat=self.new_seat
         )
+        if isinstance(outcome, NameTaken):
+            text = f"The name {outcome.name} is taken. Pick another name."
+            return JoinReply("refused", text, outcome)
         if outcome is None or isinstance(outcome, str):
             return JoinReply("refused", outcome) if outcome else JoinReply("done")
         is_seated = venue.seats and outcome.standing(venue.roster) != Standing.UNINVITED
@@ -290,9 +349,10 @@ class ForwardAction(Request, frozen=True):
                 ErrorCode.INVALID,
             )
         table = await caller.node.at_table()
-        caller.charge(1)
         height, receipts = await table.runtime.forward(self.envelope, is_brief=self.brief)
-        return _results(((height, receipt) for receipt in receipts), table.rules)
+        results = _results(((height, receipt) for receipt in receipts), table.rules)
+        proof = table.runtime.recent_blocks.action_proof(height, self.envelope)
+        return (replace(results[0], proof=proof.hex()), *results[1:]) if results else ()
 
 
 @ROUTES.add("GET /failover-frame", callers=Callers.GUESTS, media_type="text/html")

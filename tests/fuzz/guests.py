@@ -83,7 +83,10 @@ def _requests() -> Iterator[list[GuestRequest]]:
     ]
     targets = ("app", f"table?{viewer}", "odds?bet=field", "report", "standings.csv")
     yield [
-        *(request(FrameKind.GET, target) for target in (*targets, "rolls/1?session=0", "blocks/1")),
+        *(
+            request(FrameKind.GET, target)
+            for target in (*targets, "rolls/1?session=0", "proofs/seat?chain=00&slot=1")
+        ),
         request(FrameKind.GET, "failover-frame"),
     ]
 
@@ -101,7 +104,7 @@ async def _guest_server(sandbox: Sandbox) -> AsyncIterator[tuple[GuestServer, tr
         nursery.start_soon(pages.run)
         server = await pages.wait_for_guests()
         pages.feed.guest_address = f"{sandbox.host}:7777"
-        (await node.at_table()).place.group.set_guest_seats(4)
+        (await node.at_table()).place.group.serve_phones(serves=True)
         yield server, nursery
         await pages.feed.page_state(STRANGER.identity.public_key)  # The node still responds.
         nursery.cancel_scope.cancel()
@@ -133,7 +136,7 @@ def _feed_http(requests: list[GuestRequest], sandbox: Sandbox) -> bool:
 
     async def main() -> None:
         async with _guest_server(sandbox) as (server, nursery):
-            http = HttpServer(server.handle_request, now_ms=lambda: 0)
+            http = HttpServer(server.handle_request)
             address = await sandbox.serve(http.handle, nursery)
             async with await trio.open_tcp_stream(*address) as stream:
                 nursery.start_soon(read, stream)

@@ -145,7 +145,9 @@ AREAS = {
         {
             "node/group/desk.py": (
                 "receive",
+                "_enqueue",
                 "expire",
+                "_drop_ended",
                 "_refusal",
                 "_declined_text",
                 "_make_room",
@@ -154,7 +156,7 @@ AREAS = {
                 "approves_unasked",
                 "due_approvals",
                 "_table_refusal",
-                "_request_of",
+                "request_of",
             ),
             "node/group/peers.py": ("add", "_add", "serve", "_read", "_receive"),
             "node/group/roster.py": (
@@ -218,7 +220,7 @@ AREAS = {
                 "_params_for",
             ),
             "node/group/presence.py": (),
-            "node/group/seating.py": ("_arrivals", "_presence_for", "_adopt_relays"),
+            "node/group/seating.py": ("_observe", "_presence_for", "_adopt_relays"),
             "node/group/stored_tables.py": (),
             "node/replica/genesis.py": (),
             "node/storage/table_file.py": (),
@@ -261,7 +263,6 @@ AREAS = {
         {
             "node/proofs/audit.py": (),
             "node/proofs/bet_outcome.py": ("find",),
-            "node/proofs/block_proof.py": (),
             "node/proofs/prover.py": (),
             "node/proofs/receipt.py": (),
             "node/proofs/replay.py": (),
@@ -391,9 +392,6 @@ REASONS: Mapping[str, str] = {
     "consensus/simplex/views.py Views.certify_quorums: not self._with_quorum": (
         "an optimization: it skips an empty list"
     ),
-    (
-        "node/replica/membership.py Membership.validate_applicant: len(self.members) >= PLAYERS_MAX"
-    ): ("the ledger has the same limit and is checked first"),
     "node/game/session.py GameSession.has_shooter: self.dice < len(self.seats)": (
         "if any player has a bet, some seat holds the dice"
     ),
@@ -421,11 +419,6 @@ REASONS: Mapping[str, str] = {
     "node/replica/execution.py Execution.has_work: bool(items)": (
         "an optimization: the next operand is also false for no items"
     ),
-    (
-        "node/web/guests.py GuestServer.game_report: "
-        "(report := self._recent_report(table)) is not None"
-    ): "an optimization: the check is repeated once it is the guest's turn",
-    "node/group/desk.py Desk.due_approvals: me is None": "None is no validator's slot either",
     "node/group/lobby.py _params_for: bank < 0": (
         "parameters with a negative bank cannot be decoded, so their descriptor is invalid"
     ),
@@ -445,9 +438,6 @@ REASONS: Mapping[str, str] = {
     ),
     "node/group/seating.py HostedLobby._presence_for: room is None": (
         "each step updates the room first"
-    ),
-    "node/proofs/block_proof.py prove_block: stored is None": (
-        "a block that is not stored has no proof of finality either"
     ),
     "node/proofs/replay.py _next_epoch: isinstance(next_epoch, str)": (
         "executing the blocks has already validated every key"

@@ -396,12 +396,20 @@ def admission() -> list[Golden]:
     host, other = Computer(members[1], ADDRESSES[1]), Computer(members[3], votes=0)
     terms = Terms("Friday", example.params, 1, digest("golden", b"first table"))
     removed = (key_id(members[2].identity),)
-    room = Room(terms, SEATS, (host, other), (8_400, 77), (NAMES[1], "Pia", NAMES[3]), removed)
+    room = Room(
+        terms,
+        SEATS,
+        (host, other),
+        (8_400, 77),
+        (NAMES[1], "Pia", NAMES[3]),
+        removed,
+        (Entry(bytes(range(32)), "Pia", 1),),
+    )
     consent = Consent(terms, bytes(16), 1, (members[0].identity,), (example.descriptor,), accept)
     request, answer = SignedRequest(join, 1), Answer(1, 3, "the table is full", (example.contact,))
     presence = Presence(
         host, example.chain_id, (example.table.record,), NAMES[:2], NAMES[3:], 1, removed, (room,),
-        (consent,), (request,), SECRET, (digest("golden", b"request"),), (answer,), 9, 1,
+        (consent,), (request,), SECRET, (digest("golden", b"request"),), (answer,), 9, 1, 2,
     )  # fmt: skip
     entries = Entry.of(members[0]), Entry(members[3].identity, "Pia", guest=1)
     records: dict[str, msgspec.Struct] = {
@@ -413,7 +421,7 @@ def admission() -> list[Golden]:
         "consent": consent,
         "signed-request": request,
         "answer": answer,
-        "roster": Roster(entries, (Entry.of(members[2]),), bytes(range(16)), 1),
+        "roster": Roster(entries, (Entry.of(members[2]),), bytes(range(16)), 1, removed),
     }
     return [
         _message(ServiceFrame.PRESENCE, presence),

@@ -62,7 +62,7 @@ def test_two_apps_meet_in_a_lobby_and_one_leaves_the_game(start_app: StartApp) -
 @pytest.mark.process
 def test_name_from_the_lobby_is_not_approved_in_the_next_game(start_app: StartApp) -> None:
     apps = anna, ben = start_app("Anna"), start_app("Ben")
-    lobby = anna.open_lobby()["lobby"]
+    lobby = anna.open_lobby(rules={"join_rule": "1"})["lobby"]
     link = urlsplit(lobby["link"])
 
     def ask_as_gus(keys: Keys, chain: str) -> None:
@@ -168,13 +168,11 @@ def test_plain_bitcraps_shows_the_app_that_is_already_running(idle_app: App) -> 
 
 
 @pytest.mark.process
-def test_page_says_that_another_version_was_started(start_app: StartApp, tmp_path: Path) -> None:
-    app, installation = start_app("Anna"), tmp_path / "other" / "bitcraps-99.0.0.dist-info"
-    installation.mkdir(parents=True)
-    (installation / "METADATA").write_text("Name: bitcraps\nVersion: 99.0.0\n")
+def test_page_says_that_another_version_was_started(start_app: StartApp) -> None:
+    app = start_app("Anna")
+    program = "import node.__main__; node.__version__ = '99.0.0'; node.__main__.main()"
     subprocess.run(
-        [sys.executable, "-P", "-m", "node", "app", "--no-browser", "--data", app.data_dir],
-        env={**os.environ, "PYTHONPATH": str(installation.parent)},
+        [sys.executable, "-P", "-c", program, "app", "--no-browser", "--data", app.data_dir],
         check=True, timeout=TIMEOUT_SECONDS,
     )  # fmt: skip
     app.wait_for(lambda state: OTHER_VERSION in state["warnings"])

@@ -41,9 +41,9 @@ def test_changed_rules_keep_the_others_and_another_game_drops_the_house_rules() 
 
     first = parse_params("craps", ["rake_bp=5", "crapless=1"])[0]
     second = change_params(first, ["buy_in=500"])
-    assert described(second) == "craps, bank 1,000,000, buy-in 500, rake_bp=5, crapless=1"
+    assert described(second) == "craps, bank 100,000,000, buy-in 500, rake_bp=5, crapless=1"
     third = change_params(second, ["game=sicbo", "rake_bp=7"])
-    assert described(third) == "sicbo, bank 1,000,000, buy-in 500, rake_bp=7"
+    assert described(third) == "sicbo, bank 100,000,000, buy-in 500, rake_bp=7"
     with pytest.raises(OperatorError, match="unknown game 'poker'"):
         change_params(GameParams(), ["game=poker"])
 
@@ -75,7 +75,7 @@ def test_default_minimum_bet_is_at_most_the_buy_in(
     [n for n, v in asdict(GameParams()).items() if isinstance(v, int) and n != "minutes_played"],
 )
 def test_no_parameter_changes_unseen(name: str) -> None:
-    old, rules = parse_params("craps", ["absent_ms=1000000"])
+    old, rules = parse_params("craps", ["absent_ms=1000000", "join_rule=1"])
     new = replace(old, **{name: getattr(old, name) ^ 1})
     assert len(changed_settings(old, new)) == len(changed_settings(new, old)) == 1
     assert describe_params(new, rules) != describe_params(old, rules)

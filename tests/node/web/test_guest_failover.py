@@ -13,12 +13,8 @@ import trio
 from playwright.sync_api import Page, expect
 
 from consensus.crypto.signing import SigningKey
-from node.errors import OperatorError
 from node.game.operations import Leave
-from node.game.receipts import BlockResult
 from node.replica.mempool import sign_action
-from node.replica.replica import DEFER_MS_MAX
-from node.runtime.runtime import CHECKPOINT_WAITS_SECONDS
 from node.storage.app_settings import load_app_settings, update_app_settings
 from node.storage.config import DataDir
 from node.web.guests import PORTS
@@ -45,30 +41,6 @@ FRAME_IS_LOADED_JS = """() => {
 }"""
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize(
-    "late_ms", [2 * DEFER_MS_MAX, DEFER_MS_MAX + 1_000 * sum(CHECKPOINT_WAITS_SECONDS)]
-)
-async def test_block_proof_is_retried_until_finality_is_stored(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, late_ms: float
-) -> None:
-    requested: list[int] = []
-    tries = 1 + round(late_ms / DEFER_MS_MAX)
-
-    def prove(_directory: Path, result: BlockResult) -> object:
-        requested.append(result.height)
-        if len(requested) < tries:
-            raise OperatorError("the finalization certificate is not stored yet")
-        return (), b"block", ()
-
-    monkeypatch.setattr("node.web.proofs.prove_block", prove)
-    async with hosting_table(tmp_path) as host:
-        proofs = host.feed.proofs(host.table)
-        proofs.add(BlockResult(7, 1, (), (), (), (), ()))
-        assert (await proofs.block(7)).block == b"block".hex()
-    assert requested == [7] * tries
-
-
 async def get_index(port: int) -> bytes:
     async with await trio.open_tcp_stream("127.0.0.1", port) as stream:
         await stream.send_all(f"GET / HTTP/1.1\r\nHost: 127.0.0.1:{port}\r\n\r\n".encode())
@@ -93,7 +65,7 @@ async def test_guest_server_moves_from_a_busy_port_and_says_so(tmp_path: Path) -
         port = load_app_settings(host.node.data_dir).guest_port
         assert port != old
         assert host.feed.guest_address.endswith(f":{port}")
-        (warning,) = (await host.feed.page_state()).warnings
+        (warning,) = (await host.feed.page_state())["warnings"]
         assert warning.startswith(f"Port {old} is in use, so phones now join on port {port}.")
         assert (await get_index(port)).startswith(b"HTTP/1.1 200")
 
@@ -131,10 +103,6 @@ def test_guest_fails_over_when_serving_node_is_killed(
     visit: Visit, four_nodes: FourNodeTable
 ) -> None:
     phone = sit_down(visit, four_nodes.guest_urls["Anna"], "Ben")
-    late = visit(four_nodes.guest_urls["Anna"])
-    expect(late.get_by_role("heading", level=1)).to_have_text("The table is full.")
-    expect(late.locator("#name")).to_have_count(0)
-    late.close()
     bet_on_field(phone, 5)
     play_one_roll(four_nodes.guest_urls["Carl"], phone)
     listed = run_checked("prove", "--data", four_nodes.data_dirs["Dora"], "--list")[0]
@@ -196,7 +164,7 @@ def test_computer_says_that_it_serves_phones_and_remembers_a_refusal(
         for _ in range(3):
             assert any(line.startswith(b":") for line in events)
     assert port not in listening_ports(ben.process.pid)
-    run_checked("play", "--data", ben.data_dir, "-c", "guests 4")
+    run_checked("play", "--data", ben.data_dir, "-c", "guests on")
     wait_until(lambda: served() == ["Anna", "Ben"])
 
 
@@ -231,15 +199,15 @@ def test_guest_catches_up_on_rolls_after_a_minute_offline(visit: Visit, own_part
     for _ in range(2):
         play_one_roll(party.host, host)
     phone.clock.install()
-    phone.route("**/api/v1/rolls/*", lambda route: route.abort())
-    with phone.expect_request("**/api/v1/rolls/*"):
+    phone.route("**/api/v1/proofs/payout*", lambda route: route.abort())
+    with phone.expect_request("**/api/v1/proofs/payout*"):
         phone.reload()  # After a reload the page must request all proofs except the latest.
     phone.locator("#history button").click()
     phone.get_by_role("button", name="Earlier").click()
     expect(phone.locator("#sheet")).to_contain_text("Not verified")
     phone.locator("#sheet .close").click()
     phone.context.set_offline(offline=True)
-    phone.unroute("**/api/v1/rolls/*")
+    phone.unroute("**/api/v1/proofs/payout*")
     phone.clock.run_for(11_000)
     expect(phone.locator("#headline")).to_have_text("Reconnecting…")
     phone.clock.run_for(49_000)

@@ -68,12 +68,10 @@ def test_waiting_phone_does_not_ask_for_the_seat_of_a_namesake_who_got_in_first(
     shows(typed, "Waiting for Anna to let you in.")
     typed.goto("about:blank")
     scanned = ask_for_seat(visit(f"{guest_url}#invite={GUEST_INVITES[guest_url]}"), "Bob")
-    visit(private_party.host).get_by_role("group", name=re.compile("^Bob.*phone$")).get_by_role(
-        "button", name="Approve"
-    ).click()
     expect(scanned.locator("#players .me")).to_contain_text("You")
     typed.goto(guest_url)
-    shows(typed, "Join Anna’s table.")
+    typed.get_by_role("button", name="Join as Bob 2").click()
+    expect(visit(private_party.host).locator("#overlay")).to_contain_text("Bob 2 wants to join")
 
 
 def test_removed_phone_does_not_come_back_through_the_qr_code(
@@ -82,8 +80,6 @@ def test_removed_phone_does_not_come_back_through_the_qr_code(
     data, guest_url = ("--data", tmp_path / "anna"), private_party.guest_url
     link = f"{guest_url}#invite={GUEST_INVITES[guest_url]}"
     phone = ask_for_seat(visit(link), "Gina")
-    shows(phone, "Waiting for Anna to let you in.")
-    run_checked("play", *data, "-c", "admit Gina")
     expect(phone.locator("#players .me")).to_contain_text("You")
     run_checked("play", *data, "-c", "remove Gina")
     shows(phone, "The other players have removed you.")
@@ -129,7 +125,7 @@ def test_phone_sleeps_through_the_start_and_a_new_link_and_needs_no_tap(
 @contextmanager
 def node_with_guests(data_dir: DataDir) -> Iterator[str]:
     """Run a node, yield the URL of its guest server, and then kill the node."""
-    options = ("--guests", 2, "--admit-all", "--exit-on-eof")
+    options = ("--guests", "--admit-all", "--exit-on-eof")
     with start_node("run", "--data", data_dir.root, *options) as node:
         try:
             yield read_guest_url(node)
@@ -168,7 +164,7 @@ def test_join_survives_a_restart_and_another_group_gets_another_key(
         assert phone.evaluate(identity) != first_key
 
 
-def test_page_requests_no_proof_of_a_block_from_before_a_restart(
+def test_page_says_that_it_cannot_check_a_roll_from_before_a_restart(
     visit: Visit, tmp_path: Path
 ) -> None:
     data_dir = new_table(tmp_path / "friday", *free_ports(1))
@@ -178,13 +174,11 @@ def test_page_requests_no_proof_of_a_block_from_before_a_restart(
         expect(phone.locator("#history li").last).to_have_attribute("title", ROLLED_BY_ANNA)
         phone.goto("about:blank")
     with node_with_guests(data_dir):
-        requested: list[str] = []
-        phone.on("request", lambda request: requested.append(request.url))
         phone.goto(guest_url)
         phone.locator("#history button").click()
         phone.get_by_role("button", name="Verify this roll").click()
         expect(phone.locator(".verify-result")).to_contain_text("signatures")
-        assert not [url for url in requested if "/blocks/" in url]
+        expect(phone.locator("#history .unchecked")).to_have_count(1)
         phone.locator("#sheet .close").click()
         play_one_roll(guest_url, phone)
         expect(phone.locator("#history li").last).to_have_attribute("title", ROLLED_BY_ANNA)

@@ -3,7 +3,7 @@
 import { isOwner, request } from "../../lib/api.js";
 import { closeSheet, confirm, toast } from "../../lib/dialog.js";
 import { $, h } from "../../lib/dom.js";
-import { fill, formatList } from "../../lib/format.js";
+import { fill, formatList, formatNames } from "../../lib/format.js";
 import { op, submit } from "../../lib/operations.js";
 import { sessionStorage } from "../../lib/storage.js";
 import { app, game } from "../../lib/store.js";
@@ -39,7 +39,7 @@ export async function post(path, body = undefined) {
 }
 
 /**
- * @param {Exclude<keyof typeof TEXT.confirm, "nobody" | "alsoReset" | "votes" | "guests">} question
+ * @param {Exclude<keyof typeof TEXT.confirm, "nobody" | "alsoReset" | "newCode" | "votes" | "guests">} question
  * @param {object} [values]
  * @param {Child} [option]
  */
@@ -48,7 +48,7 @@ export function ask(question, values, option = undefined) {
   return confirm({ title, text, option, action });
 }
 
-export const stopServing = () => post("guests?seats=0");
+export const stopServing = () => post("guests?serves=false");
 
 export async function rebuy() {
   if (await ask("rebuy", { n: game.rebuy })) submit([op.rebuy()]);
@@ -92,23 +92,27 @@ export const isNeeded = (player) => player.votes && !game.view.tolerated;
  */
 export async function remove(player) {
   const { name } = player;
-  const others = game.members.filter((other) => ![name, game.myName].includes(other.name));
+  const others = game.members
+    .map((other) => other.name)
+    .filter((other) => ![name, game.myName].includes(other));
   const values = {
     name,
     votes: votesNeeded(),
-    others: formatList(others.map((other) => other.name)) || TEXT.confirm.nobody,
+    others: formatNames(others, game.playerCount - 2) || TEXT.confirm.nobody,
     house: game.validators.length === 2 ? TEXT.stalled.alone : "",
   };
   const box = h("input", { id: "reset-link", type: "checkbox" });
-  const option = h("label.option", box, fill(TEXT.confirm.alsoReset, { name }));
+  const option = player.guest
+    ? h("p", TEXT.confirm.newCode)
+    : h("label.option", box, fill(TEXT.confirm.alsoReset, { name }));
   if (!(await ask(isNeeded(player) ? "removeAndContinue" : "remove", values, option))) return;
-  if ($("reset-link").checked) await post("invite/reset");
+  if (!player.guest && $("reset-link").checked) await post("invite/reset");
   await post("remove", { name });
 }
 
 /** Return the warning for phones that may play through this computer, or "" if there are none. */
 export const guestsWarning = () =>
-  isOwner && game.guest_address && game.members.some(({ guest }) => guest)
+  isOwner && game.guest_address && (game.isCrowd || game.members.some(({ guest }) => guest))
     ? TEXT.confirm.guests
     : "";
 

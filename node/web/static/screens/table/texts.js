@@ -115,6 +115,15 @@ export const TEXT = {
   },
   /** @type {Record<string, string>} */
   myStatus: { "sitting-out": "sit out" },
+  crowd: {
+    players: "{n} players",
+    rank: "You are {rank} of {n}",
+    ready: "{ready} ready",
+    everyone: "All players",
+    topWins: "Top wins",
+    noWins: "none",
+    noDecision: "None of your bets won or lost.",
+  },
   you: "You",
   chips: "chips",
   point: "Point",
@@ -123,7 +132,8 @@ export const TEXT = {
   noPoint: "Come-out",
   history: "Recent rolls",
   notVerified: "Not verified: {name}’s computer did not send the signatures for this roll.",
-  verified: "Verified on this device: the table signed these dice and payouts",
+  verified: "Verified on this device: the table signed these dice and your result",
+  verifiedDice: "Verified on this device: the table signed these dice",
   rolledBy: "Rolled by {name}’s computer",
   rolledByOne: "Rolled by one computer",
   moreBets: ["More bets", "Hardways", "Buy, lay, hops, Fire Bet"],
@@ -300,6 +310,7 @@ export const TEXT = {
     wrongRules: "That computer sent rules that are not this table’s. Tell the other players.",
     receiptTitle: "Receipt for your last bet",
     receipt: "{n} on {bet}, placed before roll {roll}.",
+    receiptUnchecked: "Not verified: {name}’s computer did not send the signatures for your move.",
     receiptVerified: "✓ Verified on this device: the table signed it.",
   },
   fairness: {
