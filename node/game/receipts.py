@@ -192,7 +192,7 @@ class Posting(Record, frozen=True):
     amount: int
 
 
-class RollResult(Record, frozen=True, cache_hash=True):
+class RollResult(Record, frozen=True, cache_hash=True, weakref=True, gc=True):
     """The result of one settled roll.
 
     Attributes:

@@ -20,7 +20,7 @@ from node.terminal.status_text import (
     waiting_changes,
     waiting_text,
 )
-from node.views.crowd import RAIL_PLAYERS, Ranking, payouts_by_player, some_names, top_wins
+from node.views.crowd import RAIL_PLAYERS, Ranking, some_names
 from node.views.diagnosis import pause_text
 from node.views.table import BetView, PayoutView, PlayerView, RollView, TableView
 from node.views.wording import as_sentence, fault_tolerance_text, join_names, signed
@@ -282,8 +282,8 @@ def render_roll(
     if roll.failure:
         text = "no roll: the game hit an error, and all bets were returned"
         return _wrap_labeled(label, text, width)
-    texts, by_player = [], payouts_by_player(roll)
-    slots = {me, *dict(top_wins(roll))} if len(by_player) > RAIL_PLAYERS else {*by_player}
+    texts, by_player = [], roll.payouts_by_player
+    slots = {me, *dict(roll.winners)} if len(by_player) > RAIL_PLAYERS else {*by_player}
     for slot, name in enumerate(names):
         if slot not in slots or not (payouts := by_player.get(slot)):
             continue

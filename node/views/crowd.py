@@ -1,18 +1,16 @@
 """What is shown of a table that has too many players to list: leaders, totals and top wins."""
 
 from bisect import bisect_left
-from collections import Counter, defaultdict
-from collections.abc import Mapping, Sequence
-from functools import lru_cache
+from collections import Counter
+from collections.abc import Sequence
 
 import msgspec
 
-from node.views.table import ROLLS_MISSED_MAX, PayoutView, PlayerView, RollView, TableView
+from node.views.table import PlayerView, TableView
 from node.views.wording import join_names
 
 RAIL_PLAYERS = 16
 """The most players that fit on a screen. A table with more is a crowd."""
-TOP_WINS = 3
 NAMES_OF_A_CROWD = 3
 
 
@@ -68,24 +66,6 @@ class Ranking:
         if slot not in self._losses:
             return 0
         return 1 + bisect_left(self.slots, self._losses[slot], key=self._losses.__getitem__)
-
-
-@lru_cache(maxsize=ROLLS_MISSED_MAX)
-def payouts_by_player(roll: RollView) -> Mapping[int, Sequence[PayoutView]]:
-    """Return a roll's payouts by slot, for the players who have any."""
-    payouts = defaultdict(list)
-    for paid in roll.payouts:
-        payouts[paid.player].append(paid)
-    return dict(payouts)
-
-
-@lru_cache(maxsize=ROLLS_MISSED_MAX)
-def top_wins(roll: RollView) -> Sequence[tuple[int, int]]:
-    """Return the slot and the net chips of up to `TOP_WINS` winners of a roll, largest first."""
-    nets = Counter[int]()
-    for paid in roll.payouts:
-        nets[paid.player] += paid.chips
-    return [(slot, chips) for slot, chips in nets.most_common(TOP_WINS) if chips > 0]
 
 
 def some_names(names: Sequence[str]) -> str:
