@@ -83,7 +83,7 @@ export const NEW_TABLE = {
     [true, "Over the internet", "from anywhere"],
   ],
   advanced: "Advanced rules",
-  advancedHint: "Odds, payouts, limits, rebuys",
+  advancedHint: "Odds, limits, rebuys, approvals",
   followsLimits: "Table limits",
   create: "Create table",
   creating: "Creating the table…",

@@ -88,7 +88,7 @@ export const TEXT = {
     remove: "Remove",
     restore: "Restore seat",
     removed: "Removed",
-    removedHint: "After Let back in, a player can ask to join your next table.",
+    removedHint: "If you let them back in, they can ask to join your next table.",
     letBack: "Let back in",
     rebuy: "Rebuy {n}",
     standings: "Standings",
@@ -179,12 +179,12 @@ export const TEXT = {
     title: ["{name} is offline", "{name} are offline"],
     why: "This table needs {needed} of its {count} computers to roll. Your chips are safe, and play resumes as soon as enough are back.",
     whyAll:
-      "This table needs all {count} computers to roll. Your chips are safe, and play resumes as soon as everyone is back.",
+      "This table needs each of its {count} computers to roll. Your chips are safe, and play resumes as soon as everyone is back.",
     stuckTitle: "The game is stuck",
     stuckWhy: "The computers can’t finish this roll or bet. Your chips are safe.",
     removalTitle: "A player has been removed",
     removalWhy:
-      "This table needs all {count} computers to roll, so it has stopped. Your chips are safe.",
+      "This table needs each of its {count} computers to roll, so it has stopped. Your chips are safe.",
     wait: "Wait",
     /** @type {[string, string]} */
     continue: ["Continue", "at a new table"],

@@ -11,8 +11,8 @@ export const TEXT = {
   headline: {
     final: {
       one: "{names} wins this game.",
-      several: "{names} share the win.",
-      many: "{count} players share the win.",
+      several: "{names} share first place.",
+      many: "{count} players share first place.",
       even: "Everyone breaks even.",
     },
     open: {
