@@ -60,6 +60,8 @@ class Guest:
         """Wait to be admitted to a running table, and sit down."""
         await self.see(lambda view: view["me"] >= 0 and not view["ended"])
         await self._tap(Sit(0))
+        await self.see()
+        await self.phone.fetch_proofs()
 
     async def bet(self, seconds: float) -> None:
         """Make two bets and press Ready, at random moments within `seconds`."""

@@ -111,20 +111,18 @@ class Phone:
     async def _retry_delay(self, failures: int) -> None:
         await trio.sleep(RETRY_SECONDS * _backoff(failures) * self._random.uniform(0.5, 1))
 
-    async def _fetch_proofs(self) -> None:
+    async def fetch_proofs(self) -> None:
         """Request what the page needs beside the proofs in its state and its results."""
         state, view = self.state, self.state["view"]
         query = f"chain={state['chain']}&slot={view['me']}"
-        pushed = (state.get("proof") or {}).get("rolls", ()) if state.get("account_proof") else ()
         if (query, view["epoch"]) != self._proven_seat:
             self._proven_seat = query, view["epoch"]
             await self._fetch_proof(f"seat?{query}", "member")
         for roll in view["recent_rolls"][-HISTORY_ROLLS:]:
             serial, number = roll["serial"], roll["number"]
-            is_pushed = any((one["session"], one["number"]) == (serial, number) for one in pushed)
-            if not (is_pushed or (query, serial, number) in self._proven_rolls):
+            if (state["chain"], serial, number) not in self._proven_rolls:
                 await self._fetch_proof(f"payout?{query}&session={serial}&roll={number}", "proof")
-            self._proven_rolls.add((query, serial, number))
+            self._proven_rolls.add((state["chain"], serial, number))
 
     async def _fetch_proof(self, path: str, needed: str) -> None:
         reply: Json = {}
@@ -184,6 +182,8 @@ class Phone:
         before, view = self.state.get("view", {}), state["view"]
         if any(view[key] != before.get(key) for key in ("chain", "me", "epoch", "rolls")):
             self._unproven.set()
+        for roll in state.get("proof", {}).get("rolls", ()) if state.get("account_proof") else ():
+            self._proven_rolls.add((state["chain"], roll["session"], roll["number"]))
         self._has_table.set(value=True)
         self.state, self._chain, self._group = state, state["chain"], state["group"]
         self._is_stalled = state["view"]["quorum_shortfall"] > 0
@@ -219,9 +219,9 @@ class Phone:
                 invite = "" if self.has_failed_over else self._invite
                 with suppress(RefusedError):
                     await self._request("POST", f"join?chain={chain}&invite={invite}", envelope)
-            elif view and view["me"] >= 0 and view["seq"]:
+            elif view and view["me"] >= 0 and view["seq"] and not view["ended"]:
                 self._unproven = trio.Event()
-                await self._fetch_proofs()
+                await self.fetch_proofs()
                 await self._unproven.wait()
             await trio.sleep(RETRY_SECONDS)
 
