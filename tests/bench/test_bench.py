@@ -11,7 +11,6 @@ import pytest
 from bench.clients import merge_results
 from bench.commit import PYSYNCOBJ_VARIANTS, distribute_clients, main, measure_pysyncobj
 from bench.measures import medians, probe_fsync_ms, quantile
-from bench.release import is_within_tolerance
 
 ROOT = Path(__file__).parent.parent.parent
 COMMIT_FIELDS = {
@@ -92,23 +91,6 @@ def test_runtime_benchmark_measures_bets_at_the_largest_table() -> None:
     assert result["sessions"] == 1_000
     assert result["players"] == 1_000
     assert result["block_operations"] == 1_000
-
-
-@pytest.mark.parametrize(
-    ("change", "expected"),
-    [
-        ({"ops_per_s": 96, "p50_ms": 10.4}, True),
-        ({"ops_per_s": 200, "p50_ms": 5}, True),
-        ({"ops_per_s": 94}, False),
-        ({"p50_ms": 10.6}, False),
-        ({"refused": 1}, False),
-    ],
-)
-def test_release_benchmark_fails_if_a_figure_is_over_five_percent_worse(
-    change: dict[str, float], expected: bool
-) -> None:
-    reference = {"ops_per_s": 100, "p50_ms": 10, "refused": 0}
-    assert is_within_tolerance({**reference, **change, "against": reference}) is expected
 
 
 def test_clients_are_distributed_evenly_over_nodes() -> None:

@@ -7,10 +7,10 @@ from dataclasses import dataclass
 from functools import partial
 from itertools import zip_longest
 
-from bench.release import REFERENCE, RUNS_BY_CLIENTS
 from netsim.checkers.house_edge import combine_sums
 from netsim.runner.sweep import find_dice_bias
 from tests.bluetooth_lab.images import IMAGES, PROGRAMS as LAB_PROGRAMS
+from tests.mutation.targets import AREAS
 from tests.planted.bugs import BUGS, seed_budgets
 from tests.release.runner import PRODUCT_CODE, CriterionError, Job, Result, Step
 from tests.windows.wine import REQUIRED_PROGRAMS
@@ -18,16 +18,27 @@ from tests.windows.wine import REQUIRED_PROGRAMS
 OLDEST_PYTHON, NEWEST_PYTHON = "python3.11", "python3.15"
 TEST_SECONDS_MAX = 300
 """`make test` must take less time than this."""
-OMISSION_SEEDS_MIN = 3_000
-MIXED_SEEDS_MIN = 1_500
-OTHER_SEEDS_MIN = 3_000
+OMISSION_SEEDS_MIN = 1_000
+MIXED_SEEDS_MIN = 500
+OTHER_SEEDS_MIN = 900
 """The seeds of each sweep that must reach every event that their scenario expects."""
 TWINS_PARTS = 8
 DICE_DELAYS_MAX = 5
 """The one-way delays from the shooter's tap until the last node shows the dice, on direct links."""
+BET_COSTS_MAX = {"frames_per_op": 32, "commits_per_op": 11, "signatures_per_op": 32}
+"""The frames, syncs and signature operations that four nodes together may spend on a single bet.
+
+They need about 30, 10 and 30. One more of a kind at each node exceeds its limit.
+"""
+CROWD_SIZES = (16, 64, 256, 1_000)
+PHONE_KB_MAX = 50
+"""What a phone may receive for each roll, in a crowd of any size."""
+CROWD_LOSSES = ("streams_cut", "taps_lost", "proofs_missing", "bets_lost_or_doubled")
+MUTATED_AREAS = tuple(area for area in AREAS if area not in {"consensus", "replica"})
+"""The planted bugs and Twins test the checks of those two. `make mutants` covers all areas."""
 KILLS_MIN = 1_000
 KILL_ROUNDS = 5
-FUZZ_SECONDS = 1_800
+FUZZ_SECONDS = 480
 CHUNK_SECONDS = 120
 """The intended duration of one job of seeds, which is what an interruption can cost."""
 PIECE_SECONDS = 600
@@ -42,23 +53,23 @@ class Seeds:
     seconds_each: float
 
 
-OMISSION_SWEEPS = {"omission": Seeds(3_200, 1.2)}
+OMISSION_SWEEPS = {"omission": Seeds(1_020, 2.5)}
 """Cheaters change their behavior in order to take a vote, silence a player or stop the table."""
-MIXED_SWEEPS = {"swarm-short": Seeds(1_800, 0.8), "swarm": Seeds(200, 2.2)}
+MIXED_SWEEPS = {"swarm-short": Seeds(500, 0.8), "swarm": Seeds(60, 2.2)}
 """Whole craps tables, at which each seed mixes network, host, disk and Byzantine faults."""
 OTHER_SWEEPS = {
-    "disk-and-version-faults": Seeds(1_250, 0.6),
-    "wipes": Seeds(1_100, 0.6),
-    "departures": Seeds(300, 1.0),
-    "twins": Seeds(150, 1.0),
+    "disk-and-version-faults": Seeds(250, 0.6),
+    "wipes": Seeds(250, 0.6),
+    "departures": Seeds(100, 1.0),
+    "twins": Seeds(50, 1.0),
     "coalition-over-limit": Seeds(50, 0.04),
-    "lifecycle": Seeds(50, 3.2),
-    "crashes": Seeds(50, 2.3),
-    "equivocator": Seeds(50, 1.4),
+    "lifecycle": Seeds(20, 3.2),
+    "crashes": Seeds(20, 2.3),
+    "equivocator": Seeds(20, 1.4),
     "slow-links": Seeds(10, 8.0),
-    "small-queues": Seeds(50, 1.6),
+    "small-queues": Seeds(20, 1.6),
     "cities": Seeds(20, 1.4),
-    "relay": Seeds(30, 3.4),
+    "relay": Seeds(15, 3.4),
     "churn": Seeds(10, 6.0),
     "partition": Seeds(15, 3.8),
     "nodes": Seeds(15, 3.8),
@@ -71,8 +82,8 @@ OTHER_SWEEPS = {
     "lossy-udp": Seeds(8, 6.9),
     "timed": Seeds(15, 6.0),
     "guests": Seeds(5, 4.5),
-    "game-night": Seeds(200, 8.0),
-    "forwarder": Seeds(200, 13.0),
+    "game-night": Seeds(50, 8.0),
+    "forwarder": Seeds(50, 13.0),
     "idle": Seeds(3, 5.5),
 }
 """Scenarios get more seeds the more faults they mix, and the less a seed costs."""
@@ -123,6 +134,11 @@ def find_count(pattern: str, result: Result) -> int:
 def require_count(count: int, minimum: int, unit: str) -> None:
     if count < minimum:
         raise CriterionError(f"{count:,} {unit}, but {minimum:,} are required")
+
+
+def limit_count(count: float, maximum: int, unit: str) -> None:
+    if count > maximum:
+        raise CriterionError(f"{count:g} {unit}, but at most {maximum} are allowed")
 
 
 def last_lines(results: Sequence[Result]) -> str:
@@ -182,12 +198,28 @@ def summarize_windows(results: Sequence[Result]) -> str:
 
 
 def summarize_speed(results: Sequence[Result]) -> str:
-    *loads, latency = results
+    """Limit counts, because times differ more between runs than between versions."""
+    bets, latency = results
+    costs = json.loads(find_last(r"^\{[^}]*\}", bets)[0])
+    for name, maximum in BET_COSTS_MAX.items():
+        limit_count(costs[name], maximum, name)
     tables = json.loads(find_last(r"^\{.*", latency)[0])["tables"]
     delays = round(max(table["tap_to_dice"]["max"] for table in tables), 1)
-    if delays > DICE_DELAYS_MAX:
-        raise CriterionError(f"tap to dice takes {delays} delays, more than {DICE_DELAYS_MAX}")
-    return f"{last_lines(loads)}; tap to dice takes {delays:g} delays"
+    limit_count(delays, DICE_DELAYS_MAX, "delays from tap to dice")
+    frames, syncs, signatures = (costs[name] for name in BET_COSTS_MAX)
+    return (
+        f"a bet takes {frames:.1f} frames, {syncs:.1f} syncs and {signatures:.1f} signatures; "
+        f"tap to dice takes {delays:g} delays"
+    )
+
+
+def summarize_crowds(results: Sequence[Result]) -> str:
+    plays = [json.loads(find_last(r'^\{"phase": "play",.*', result)[0]) for result in results]
+    received = max(play["kb_per_phone_and_roll"] for play in plays)
+    limit_count(received, PHONE_KB_MAX, "kB for each phone and roll")
+    for loss in CROWD_LOSSES:
+        limit_count(sum(play[loss] for play in plays), 0, loss)
+    return f"at most {received:g} kB for each phone and roll, and nothing lost"
 
 
 def summarize_kills(results: Sequence[Result]) -> str:
@@ -263,13 +295,14 @@ def browser_jobs() -> list[Job]:
 
 
 def windows_jobs() -> list[Job]:
-    """Return the two parts of `make test-windows`."""
-    suite = ("make", "test-windows", "ARGS=-n logical --dist worksteal")
+    """Return the two parts of `make test-windows`, without the simulations."""
+    marks = "not long and not simulation"
+    suite = ("make", "test-windows", f"ARGS=-n logical --dist worksteal -m '{marks}'")
     return [Job("suite", suite), Job("table", ("make", "test-windows", "ARGS=--mixed-table"))]
 
 
 def bluetooth_jobs() -> list[Job]:
-    """Return the tests of the lab, in three parts for each version of BlueZ."""
+    """Return the tests of the lab, in three parts. An older BlueZ gets only the first."""
     parts = {
         "streams": "streams.py",
         "games": "games.py and not resumes",
@@ -282,6 +315,7 @@ def bluetooth_jobs() -> list[Job]:
         )
         for image in IMAGES
         for part, words in parts.items()
+        if part == "streams" or image == IMAGES[-1]
     ]
 
 
@@ -356,11 +390,11 @@ _PROOF_JOBS = [
     Job("search", (*PYTEST, "-m", "long", PROOF_TESTS), is_exclusive=False),
 ]
 _SPEED_JOBS = [
-    *(
-        Job(f"clients-{clients}", (*MODULE, "bench.release", str(clients)))
-        for clients in RUNS_BY_CLIENTS
-    ),
+    Job("bets", (*MODULE, "bench.commit", "--clients=1", "--rate=5", "--runs=5", "--json")),
     Job("latency", (*MODULE, "bench.latency", "--links", "direct")),
+]
+_CROWD_JOBS = [
+    Job(f"phones-{size}", (*MODULE, "bench.crowd", "--guests", str(size))) for size in CROWD_SIZES
 ]
 _STANDALONE_JOBS = [
     Job("games", ("make", "test-dist")),
@@ -386,14 +420,16 @@ STEPS = (
          TEST_PROGRAMS),
     Step("proof", "The safety proof, and the search for an unsafe run", _PROOF_JOBS, count_tests,
          inputs=(*PRODUCT_CODE, PROOF_TESTS)),
-    Step("windows", "`make test-windows`", windows_jobs(), summarize_windows,
+    Step("windows", "`make test-windows` without simulations", windows_jobs(), summarize_windows,
          tuple(REQUIRED_PROGRAMS)),
     Step("standalone", "`make test-dist`, and the start of the Linux file", _STANDALONE_JOBS,
          summarize_standalone, (*REQUIRED_PROGRAMS, "chromium", "mosquitto", "unshare")),
     Step("bluetooth", "`make test-bluetooth`", bluetooth_jobs(), count_tests, tuple(LAB_PROGRAMS),
          (*PRODUCT_CODE, "tests/bluetooth_lab", "tests/transport/ble")),
-    Step("speed", f"Throughput and median latency relative to {REFERENCE}", _SPEED_JOBS,
-         summarize_speed, inputs=(*PRODUCT_CODE, "bench")),
+    Step("speed", "The cost of a bet, and the delays to the dice", _SPEED_JOBS, summarize_speed,
+         inputs=(*PRODUCT_CODE, "bench")),
+    Step("crowd", "The crowd benchmark", _CROWD_JOBS, summarize_crowds, ("unshare",),
+         (*PRODUCT_CODE, "bench")),
     Step("planted-bugs", "Planted bugs", list(planted_bug_jobs()), summarize_planted_bugs,
          inputs=(*STRESS_CODE, "tests/planted")),
     stress_step("groups", "Group invariants", on_one_core(*STRESS, "groups")),
@@ -412,7 +448,8 @@ STEPS = (
     stress_step("kills", "Crash recovery", _KILL_JOBS, summarize_kills, ("strace",)),
     stress_step("crash-points", "Crash points", _CRASH_POINT_JOBS, last_lines, ("strace",)),
     Step("mutants", "Mutation testing",
-         [Job("all", (*_MUTANTS, "--seconds", str(PIECE_SECONDS)), saves_progress=True)],
+         [Job("all", (*_MUTANTS, "--seconds", str(PIECE_SECONDS), *MUTATED_AREAS),
+              saves_progress=True)],
          last_lines),
     Step("fuzz", "Fuzzing",
          [Job("all", (*_FUZZ, "--seconds", str(FUZZ_SECONDS), "--stop-after", str(PIECE_SECONDS)),

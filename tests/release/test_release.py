@@ -257,6 +257,16 @@ def sweep_result(
     return result_of(json.dumps({"name": name, **counts, "dice_sums": {"all": {"rolls": rolls}}}))
 
 
+def speed_results(delays: float, **costs: float) -> list[Result]:
+    bets = json.dumps({**plan.BET_COSTS_MAX, **costs}, indent=2)
+    return [result_of(bets), result_of(json.dumps({"tables": [{"tap_to_dice": {"max": delays}}]}))]
+
+
+def crowd_result(kb: float, **losses: int) -> Result:
+    counts = dict.fromkeys(plan.CROWD_LOSSES, 0) | losses
+    return result_of(json.dumps({"phase": "play", "kb_per_phone_and_roll": kb, **counts}))
+
+
 SLIGHTLY_BIASED = (150, *[100] * 35)
 """Counts of the 36 outcomes whose bias is significant only in several sweeps together."""
 
@@ -270,9 +280,11 @@ SLIGHTLY_BIASED = (150, *[100] * 35)
          "swarm: unfair"),
         (plan.summarize_make_test, [result_of("9 passed", 300)], "took 5:00, not under 5 minutes"),
         (plan.summarize_planted_bugs, [result_of("2 of 2 planted bugs found")], "2 planted bugs"),
-        (plan.summarize_speed, [result_of('{"tables": [{"tap_to_dice": {"max": 5.1}}]}')],
-         "5.1 delays"),
-        (plan.summarize_fuzzing, [result_of("fuzzed 9 targets for 1799 of 1800 s")], "1,799 sec"),
+        (plan.summarize_speed, speed_results(5.1), "5.1 delays"),
+        (plan.summarize_speed, speed_results(5, commits_per_op=11.1), "11.1 commits_per_op"),
+        (plan.summarize_crowds, [crowd_result(50), crowd_result(50.1)], "50.1 kB"),
+        (plan.summarize_crowds, [crowd_result(50), crowd_result(9, taps_lost=1)], "1 taps_lost"),
+        (plan.summarize_fuzzing, [result_of("fuzzed 9 targets for 479 of 480 s")], "479 sec"),
         (plan.summarize_kills, [result_of("done")], "did not print its counts"),
     ],
 )  # fmt: skip
