@@ -20,6 +20,7 @@ import time
 from collections.abc import Callable, Sequence
 from typing import Any
 
+from bench import print_interpreter
 from bench.measures import rounded
 from bench.table import PARAMS, make_keys
 from consensus.crypto.signing import SigningKey, verify
@@ -329,4 +330,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
+    print_interpreter()
     main()

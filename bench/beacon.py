@@ -21,6 +21,7 @@ from typing import TypeVar
 
 from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 
+from bench import print_interpreter
 from consensus.beacon.block_items import CERTIFICATE_KIND, BeaconContext, DealCertificate
 from consensus.beacon.reconstruction import RollReconstruction
 from consensus.beacon.state import BeaconState, SettledRoll
@@ -278,4 +279,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
+    print_interpreter()
     main()

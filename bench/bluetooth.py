@@ -25,6 +25,7 @@ import trio
 import trio.testing
 from typing_extensions import override
 
+from bench import print_interpreter
 from bench.radio import Adapter, Radio
 from bench.runtimes import play
 from consensus.crypto.shamir import ELEMENT_BYTES
@@ -246,4 +247,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
+    print_interpreter()
     main()

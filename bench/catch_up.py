@@ -21,6 +21,7 @@ from typing import Any
 
 from typing_extensions import override
 
+from bench import print_interpreter
 from bench.agreement import SimulatedTable
 from bench.measures import rounded
 from bench.processes import free_ports, run_workers
@@ -197,4 +198,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
+    print_interpreter()
     main()

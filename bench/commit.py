@@ -26,6 +26,7 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
 
+from bench import print_interpreter
 from bench.clients import merge_results
 from bench.measures import medians, probe_fsync_ms, probe_verify_per_s, rounded
 from bench.processes import ROOT, Processes, free_ports, run_workers
@@ -294,4 +295,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
+    print_interpreter()
     main()

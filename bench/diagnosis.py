@@ -34,6 +34,7 @@ from pathlib import Path
 
 import msgspec
 
+from bench import print_interpreter
 from bench.diagnosis_cases import FAULT_KINDS, FIRST_FAULT_MS_MIN, NOISES, Fault, draw_case
 from netsim.model.host import WALL_MS_START
 from netsim.runner.simulate import simulate
@@ -350,4 +351,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
+    print_interpreter()
     main()

@@ -25,6 +25,7 @@ from statistics import median
 import psutil
 import trio
 
+from bench import print_interpreter
 from bench.processes import ROOT
 from node.app.demo_table import (
     NAMES,
@@ -127,4 +128,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
+    print_interpreter()
     main()

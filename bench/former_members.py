@@ -20,6 +20,7 @@ from pathlib import Path
 
 import trio
 
+from bench import print_interpreter
 from bench.measures import rounded
 from bench.runtimes import play
 from bench.table import PARAMS, make_keys, make_table
@@ -127,4 +128,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
+    print_interpreter()
     main()

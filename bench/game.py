@@ -27,6 +27,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from bench import print_interpreter
 from bench.measures import medians, quantile, rounded
 from consensus.encoding import digest
 from node.game.craps.bets import CrapsBet, bet_key
@@ -470,4 +471,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
+    print_interpreter()
     main()

@@ -22,6 +22,7 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
+from bench import print_interpreter
 from bench.homes import (
     SERVER_IPS,
     Internet,
@@ -146,4 +147,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
+    print_interpreter()
     main()

@@ -22,6 +22,7 @@ import trio
 import trio.testing
 from typing_extensions import override
 
+from bench import print_interpreter
 from netsim.model.environment import deterministic_environment
 from netsim.scenario.schema import parse_scenario
 from netsim.tiers.node import NodeTierRun
@@ -138,4 +139,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
+    print_interpreter()
     main()

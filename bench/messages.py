@@ -13,6 +13,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from random import Random
 
+from bench import print_interpreter
 from bench.measures import probe_verify_per_s, rounded
 from consensus.encoding import digest
 from consensus.protocol.effects import BlockLogged
@@ -105,4 +106,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
+    print_interpreter()
     main()

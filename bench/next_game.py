@@ -16,6 +16,7 @@ from pathlib import Path
 
 import trio
 
+from bench import print_interpreter
 from node.app.demo_table import NAMES, DemoPlan, NodeProcess, open_table, prepare
 from node.control.control_socket import open_control
 from node.control.requests import NextGame
@@ -74,4 +75,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
+    print_interpreter()
     main()

@@ -18,6 +18,7 @@ from random import Random
 
 import trio
 
+from bench import print_interpreter
 from bench.data_dirs import create_played_data_dir
 from bench.measures import cpu_seconds
 from consensus.protocol.effects import BlockLogged, FinalLogged, LogRecord, RollLogged
@@ -121,4 +122,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
+    print_interpreter()
     main()

@@ -16,6 +16,7 @@ from contextlib import closing
 from pathlib import Path
 from typing import TypeVar
 
+from bench import print_interpreter
 from bench.measures import rounded
 from consensus.crypto.signing import key_id, verify
 from consensus.encoding import decode_as, encode
@@ -118,4 +119,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
+    print_interpreter()
     main()

@@ -21,7 +21,7 @@ from pathlib import Path
 
 import trio
 
-from bench import runtimes
+from bench import print_interpreter, runtimes
 from bench.measures import rounded
 from bench.table import BANK, BUY_IN, make_keys, make_table
 from consensus.crypto.signing import key_id
@@ -164,4 +164,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
+    print_interpreter()
     main()

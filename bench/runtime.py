@@ -12,6 +12,7 @@ import time
 from collections.abc import Callable, Sequence
 from typing import Any
 
+from bench import print_interpreter
 from bench.commit_node import STAKE
 from bench.measures import quantile, rounded
 from bench.table import PARAMS, SESSIONS_MAX, make_keys
@@ -200,4 +201,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
+    print_interpreter()
     main()

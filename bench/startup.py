@@ -25,6 +25,7 @@ from typing import NamedTuple
 
 import psutil
 
+from bench import print_interpreter
 from bench.processes import ROOT
 from node.system import OWN_COMMAND
 
@@ -118,4 +119,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
+    print_interpreter()
     main()

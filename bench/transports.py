@@ -28,6 +28,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from typing_extensions import override
 
+from bench import print_interpreter
 from bench.measures import quantile
 from bench.netem import IN_NAMESPACE_OPTION, LOCAL_HOST, REMOTE_HOST, emulated_path, enter_namespace
 from node.storage.keystore import Keys, credentials_of
@@ -376,4 +377,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
+    print_interpreter()
     main()

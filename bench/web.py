@@ -25,6 +25,7 @@ from urllib.request import Request, urlopen
 import trio
 from playwright.sync_api import Page, ViewportSize, sync_playwright
 
+from bench import print_interpreter
 from bench.browser import CHROMIUM, CHROMIUM_ARGS
 from bench.measures import cpu_seconds, rounded
 from consensus.encoding import digest
@@ -286,4 +287,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
+    print_interpreter()
     main()
