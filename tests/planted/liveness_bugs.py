@@ -12,6 +12,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from consensus.beacon.participant import Beacon
+from consensus.protocol.timing import Timing
 from consensus.simplex import engine
 from consensus.simplex.backoff import ViewBackoff
 from consensus.simplex.block_sync import Fetch
@@ -91,7 +92,8 @@ def _long_fetch_abandoned(patcher: Patcher) -> None:
 def _backoff_ends_early(patcher: Patcher) -> None:
     """One final block ends the backoff of the view timeouts.
 
-    A correct node waits until blocks of f + 1 different leaders are final.
+    A correct node waits until blocks of f + 1 different leaders are final. It also times the votes
+    on its own proposals, which alone defeats this attack, so the bug turns that off too.
     """
     on_final = ViewBackoff.on_final
 
@@ -100,6 +102,7 @@ def _backoff_ends_early(patcher: Patcher) -> None:
         self._failed_below_final = 0
 
     patcher.patch(ViewBackoff, "on_final", forget_failures)
+    patcher.patch(Timing, "on_proposed", lambda *_args: None)
 
 
 @bug("old-snapshot-blamed", rule="blame", scenario="false-heights", seeds=3)
