@@ -22,6 +22,7 @@ from typing import Any
 
 from bench import print_interpreter
 from bench.measures import rounded
+from bench.scripted_network import ScriptedNetwork
 from bench.table import PARAMS, make_keys
 from consensus.crypto.signing import SigningKey, verify
 from consensus.encoding import digest
@@ -29,7 +30,6 @@ from consensus.protocol.effects import Now
 from consensus.protocol.messages import FrameType
 from consensus.protocol.validators import quorum
 from consensus.vss.keys import BoxKey
-from netsim.cluster.event_loop import Network
 from netsim.model.distributions import DurationDistribution
 from netsim.model.host import Disk
 from netsim.model.network_model import Links
@@ -124,7 +124,7 @@ class SimulatedTable:
         self.keys = make_keys(n)
         self.serves_states = True
         self.nodes: dict[int, TimedReplica] = {}
-        self.network = Network(1, n, self._boot, links=LINKS)
+        self.network = ScriptedNetwork(1, n, self._boot, links=LINKS)
         for index in range(up):
             self.network.boot(index)
         self.submit_and_wait(0, CreateSession(CRAPS))

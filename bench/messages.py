@@ -14,13 +14,13 @@ from pathlib import Path
 from random import Random
 
 from bench import print_interpreter
+from bench.craps_cluster import CrapsCluster
 from bench.measures import probe_verify_per_s, rounded
 from consensus.encoding import digest
 from consensus.protocol.effects import BlockLogged
 from netsim.byzantine.consensus_attacks import Adversary, HonestStrategy
 from netsim.byzantine.request_flood import FLOOD_TYPES, expensive_frame
 from netsim.cluster.adversary import AdversaryContext
-from netsim.cluster.craps_cluster import CrapsCluster
 from node.replica.effects import PeerId
 from node.storage.journal import NodeJournal
 

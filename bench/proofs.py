@@ -17,10 +17,10 @@ from pathlib import Path
 from typing import TypeVar
 
 from bench import print_interpreter
+from bench.craps_cluster import CrapsCluster
 from bench.measures import rounded
 from consensus.crypto.signing import key_id, verify
 from consensus.encoding import decode_as, encode
-from netsim.cluster.craps_cluster import CrapsCluster
 from node.game.receipts import ReceiptCode
 from node.proofs.audit import audit_data_dir
 from node.proofs.prover import list_bets, prove_bet

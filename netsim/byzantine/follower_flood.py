@@ -6,7 +6,7 @@ table must tolerate any number of them (PROTOCOL 8).
 """
 
 from consensus.protocol.messages import HEADERS_PER_REQUEST_MAX, FrameType, GetBlocks, frame
-from netsim.cluster.craps_cluster import CrapsCluster
+from netsim.cluster.replica_cluster import ReplicaCluster
 
 INTERVAL_MS = 10
 """Time between two block requests that one flooder sends to one host.
@@ -15,7 +15,7 @@ At this rate, a single flooder exceeds its work budget, the CPU time that the ho
 """
 
 
-def start_follower_flood(cluster: CrapsCluster, end_ms: int) -> None:
+def start_follower_flood(cluster: ReplicaCluster, end_ms: int) -> None:
     """Start an attack in which non-validators flood every node with block requests until `end_ms`.
 
     The attackers are the cluster's newcomers. The validators first admit them as members.

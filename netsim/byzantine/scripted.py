@@ -29,8 +29,8 @@ from consensus.protocol.messages import (
 )
 from netsim.byzantine.consensus_attacks import HonestStrategy
 from netsim.checkers.invariants import quorum_of
-from netsim.cluster.craps_cluster import CrapsCluster
 from netsim.cluster.players import RandomPlayer, create_session
+from netsim.cluster.replica_cluster import ReplicaCluster
 from netsim.model.distributions import US_PER_MS, Window
 from netsim.scenario import schema as s
 from node.game.operations import Leave, Rebuy, SetPaused
@@ -72,7 +72,11 @@ class CheatDriver:
     """
 
     def __init__(
-        self, scenario: s.Scenario, cluster: CrapsCluster, hosts: Sequence[int], rng: random.Random
+        self,
+        scenario: s.Scenario,
+        cluster: ReplicaCluster,
+        hosts: Sequence[int],
+        rng: random.Random,
     ) -> None:
         """Intercept all frames to and from `hosts`. They act honestly until a cheat starts."""
         self.hosts = hosts

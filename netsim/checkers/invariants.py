@@ -11,7 +11,7 @@ actions. It also checks G1, G2 and G4 directly, to detect a fork by more than f 
 
 import functools
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from typing import TypeAlias
 
 from consensus.crypto.signing import (
@@ -96,7 +96,6 @@ class Invariants:
         parse: Parse = parse_frame,
         hosts: Sequence[int] = (),
         byzantine: Sequence[int] = (),
-        root_of: Callable[[Sequence[bytes]], bytes] | None = None,
     ) -> None:
         """Create the checker for a table at genesis.
 
@@ -107,7 +106,6 @@ class Invariants:
             parse: The frame parser.
             hosts: The host of each validator of epoch 0. By default, validator i runs on host i.
             byzantine: The hosts that are exempt from the checks. The caller may add new hosts.
-            root_of: If given, computes the expected state root from all finalized actions.
         """
         self._validator_sets = {0: validators}
         self._hosts = {0: tuple(hosts or range(validators.n))}  # the validators' hosts, by epoch
@@ -125,7 +123,6 @@ class Invariants:
         self._seen_actions: dict[bytes, None] = {}  # actions that any host has stored or sent
         # by host: its own action that it has sent but not yet stored
         self._unstored_action: dict[int, bytes] = {}
-        self._root_of = root_of
         self._conformance = Conformance(self.byzantine)
         self._conformance.enter_epoch(0, self._hosts[0], quorum_of(validators.n))
         self._sent_votes: dict[tuple[int, EpochView, int], Envelope] = {}
@@ -557,10 +554,6 @@ class Invariants:
         self._child_parent_views.append(
             (header.epoch + 1, 0) if is_seal else (header.epoch, header.view)
         )
-        if self._root_of is not None and self._root_of(self.actions) != header.state_root:
-            raise InvariantViolationError(
-                f"G6 the state root at height {height} differs from the reference model's"
-            )
 
     def _check_promotions(self, header: Header) -> None:
         """Check the rate limit on how often a member may become a validator (PROTOCOL 13.2).
@@ -575,8 +568,3 @@ class Invariants:
                 raise InvariantViolationError(
                     f"G6 host {host} became a validator more than {allowed} times (PROTOCOL 13.2)"
                 )
-
-    @property
-    def actions(self) -> tuple[bytes, ...]:
-        """All finalized actions, in chain order."""
-        return tuple(self._actions)

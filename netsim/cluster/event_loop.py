@@ -13,30 +13,22 @@ from dataclasses import dataclass, field
 from functools import partial
 
 from consensus.protocol.effects import (
-    Committed,
     Halt,
     Now,
-    PeerFault,
     Persist,
     RequestEntropy,
     Send,
 )
-from consensus.protocol.messages import FrameType
 from netsim.cluster.version_skew import VersionSkew
 from netsim.model.distributions import US_PER_MS
 from netsim.model.host import Disk, DiskError, Host, SimulatedNode
-from netsim.model.network_model import Integrity, Links, NetworkModel, pairs_between
+from netsim.model.network_model import Integrity, NetworkModel
 from netsim.model.topology import Room
 from netsim.model.trace import Trace
 from node.network.mesh import OUTBOX_BYTES_MAX
 from node.replica.effects import PeerId
 from transport.link import IDLE_TIMEOUT_SECONDS, WRITE_TIMEOUT_SECONDS
 
-LIVENESS_MS = 400_000
-"""Time within which a cluster must make progress once all injected faults have ended.
-
-It is several times the longest timeout, which exponential backoff may have reached.
-"""
 EVENTS_PER_MS_MAX = 20_000
 """Limit on the events in one virtual millisecond. Only a livelock exceeds it."""
 BATCH_FRAMES_MAX = 100
@@ -46,20 +38,6 @@ _PRIORITY_OFFSET = 1 << 40
 _CALL, _DELIVERY, _TIMER = 0, 1, 2
 _FRAME, _DEADLINE, _ENTROPY, _PEER_UP, _START, _PEER_DOWN = range(6)
 _INTACT = Integrity.INTACT  # used for every frame, and Enum attribute access is slow
-_VOTE, _CERTIFICATE = int(FrameType.VOTE), int(FrameType.CERTIFICATE)
-
-
-@dataclass(slots=True)
-class RunCounts:
-    """Totals of the traffic, blocks, crashes and peer faults in a run."""
-
-    frames: int = 0
-    bytes: int = 0
-    votes: int = 0
-    certificates: int = 0
-    blocks: int = 0  # the greatest height that any host has finalized
-    crashes: int = 0
-    faults: dict[str, int] = field(default_factory=dict)
 
 
 @dataclass(slots=True)
@@ -77,33 +55,27 @@ class Network:
 
     def __init__(
         self,
-        seed: int | str,
-        hosts: int,
+        rng: random.Random,
         boot: Callable[[int, Disk], SimulatedNode],
         *,
-        links: Links | None = None,
-        model: NetworkModel | None = None,
-        observe: Callable[[int, object], None] = lambda _host, _effect: None,
-        trace: Trace | None = None,
+        model: NetworkModel,
+        observe: Callable[[int, object], None],
+        trace: Trace,
     ) -> None:
         """Create the hosts without booting them.
 
         Args:
-            seed: The seed of the run's random generator.
-            hosts: The number of hosts.
+            rng: Draws the nodes' entropy, and the writes that a power cut loses.
             boot: Creates a host's node from its index and disk.
-            links: The link behavior of the default network model.
-            model: A network model to use instead of the default one.
+            model: The network between the hosts, which also gives their number.
             observe: Called with the host index and each effect. It sees a `Persist` after the
                 write.
             trace: The trace in which events are recorded.
         """
-        self.rng = random.Random(seed)
-        self.model = model or NetworkModel(hosts, self.rng, links=links)
-        self.trace = trace or Trace()
+        self.rng, self.model, self.trace = rng, model, trace
         self.now_ms = 0
-        self.hosts = [Host() for _ in range(hosts)]
-        self.counts = RunCounts()
+        self.hosts = [Host() for _ in range(model.nodes)]
+        self.crashes = 0
         # If set, a frame is dropped when this returns True for (sender, receiver, frame).
         self.should_drop: Callable[[int, int, bytes], bool] | None = None
         self.on_receive: Callable[[int, Sequence[tuple[PeerId, bytes]]], None] | None = None
@@ -200,20 +172,6 @@ class Network:
             if other != index:
                 self.reconnect(other, index)
 
-    def recover(self, hosts: int, offline: Sequence[int] = ()) -> None:
-        """Repair all links, and boot each stopped host with an index below `hosts`.
-
-        The hosts in `offline` are stopped instead, or stay stopped.
-        """
-        self.links = Links()
-        self.heal()
-        for index, host in enumerate(self.hosts[:hosts]):
-            host.crash_after = None
-            if index in offline:
-                host.node = None
-            elif host.node is None:
-                self.boot(index)
-
     def is_up(self, index: int) -> bool:
         """Return True if a node is running on the host. A paused node counts as running."""
         return self.hosts[index].node is not None
@@ -277,39 +235,17 @@ class Network:
             del self._outboxes[pair]
         self._open_links = {link: ms for link, ms in self._open_links.items() if link[0] != index}
         self._start_idle_timeouts((peer, index) for peer in range(len(self.hosts)))
-        self.counts.crashes += 1
+        self.crashes += 1
         self.trace.note(
             self.now_ms, index, "crash", f"{reason}, {lost} records lost" if lost else reason
         )
 
     # Links.
 
-    @property
-    def links(self) -> Links:
-        """The current behavior of all links."""
-        return self.model.links
-
-    @links.setter
-    def links(self, links: Links) -> None:
-        self.model.set_links(links)
-
-    def partition(self, *groups: Sequence[int], one_way: bool = False) -> None:
-        """Undo all earlier cuts, then cut the links between `groups`.
-
-        If `one_way` is True, only the links from earlier groups to later ones are cut.
-        """
-        earlier_cuts = self.model.cuts()
-        self.cut_links(pairs_between(groups, one_way=one_way))
-        self.heal_links(earlier_cuts)
-
     def cut_links(self, pairs: Sequence[tuple[int, int]]) -> None:
         """Cut the given directed links. Both ends notice that after the idle timeout."""
         self.model.block(pairs)
         self._start_idle_timeouts([*pairs, *((b, a) for a, b in pairs)])
-
-    def heal(self) -> None:
-        """Undo every cut of every link, and notify the nodes that are reconnected."""
-        self.heal_links(self.model.cuts())
 
     def heal_links(self, pairs: Iterable[tuple[int, int]]) -> None:
         """Undo one cut of each given link, and notify both ends of each link that reopens.
@@ -358,12 +294,8 @@ class Network:
                     self._send(index, effect.to, data, delay_us)
                 continue
             match effect:
-                case Committed(height):
-                    self.counts.blocks = max(self.counts.blocks, height)
                 case RequestEntropy(size):
                     entropy_sizes.append(size)
-                case PeerFault(_, fault):
-                    self.counts.faults[fault] = self.counts.faults.get(fault, 0) + 1
                 case Halt(reason):
                     self.crash(index, f"halted: {reason}")
                     return
@@ -425,19 +357,11 @@ class Network:
 
     def _send(self, index: int, to: PeerId | None, data: bytes, delay_us: int) -> None:
         self.trace.sent(self.now_ms, index, data)
-        frames = 0
-        for peer in range(len(self.hosts)) if to is None else (to,):
-            if peer == index or not 0 <= peer < len(self.hosts):  # A member may have no host.
-                continue
-            frames += 1
+        for peer in self._receivers(index, to):
             self.transmit(index, peer, data, delay_us)
-        counts, frame_type = self.counts, data[0]
-        counts.frames += frames
-        counts.bytes += frames * len(data)
-        if frame_type == _VOTE:
-            counts.votes += frames
-        elif frame_type == _CERTIFICATE:
-            counts.certificates += frames
+
+    def _receivers(self, index: int, to: PeerId | None) -> list[int]:
+        return [peer for peer in range(len(self.hosts)) if peer != index and to in {None, peer}]
 
     def transmit(
         self, index: int, peer: int, data: bytes, delay_us: int = 0, *, may_drop: bool = True
@@ -485,7 +409,7 @@ class Network:
         now_us = self.now_ms * US_PER_MS + delay_us
         deliveries = self.model.submit(now_us, index, peer, len(data))
         if not deliveries:
-            if deliveries is None and self.links.stream:
+            if deliveries is None and self.model.links.stream:
                 return False
             self.trace.message(self.now_ms, index, peer, -1, data)
             return True

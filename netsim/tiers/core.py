@@ -22,8 +22,8 @@ from netsim.checkers.accounting import AccountingChecker
 from netsim.checkers.custom import TICK_MS, InvariantMonitor, TableView
 from netsim.checkers.house_edge import table_sums
 from netsim.checkers.invariants import InvariantViolationError
-from netsim.cluster.craps_cluster import CrapsCluster
 from netsim.cluster.event_loop import Network
+from netsim.cluster.replica_cluster import ReplicaCluster
 from netsim.model.distributions import US_PER_MS
 from netsim.model.host import Disk, SimulatedNode
 from netsim.model.topology import Room
@@ -167,7 +167,7 @@ class CoreTierRun:
         ledger, network = self._ledger, self.network
         totals = {
             "guests": sum(ledger.seqs[slot] > 0 for slot in ledger.guests),
-            "crashes": network.counts.crashes,
+            "crashes": network.crashes,
             "mtu_drops": network.model.counters.mtu_drops,
         }
         strategies = sorted({*self._strategies.values()})
@@ -193,7 +193,7 @@ class CoreTierRun:
     def _make_rng(self, purpose: str) -> random.Random:
         return random.Random(f"{purpose} {self._run_label}")
 
-    def _build_cluster(self, chain_id: Digest, params: GameParams) -> CrapsCluster:
+    def _build_cluster(self, chain_id: Digest, params: GameParams) -> ReplicaCluster:
         scenario, byzantine = self.scenario, sorted(self._strategies)
         # Only a lying disk loses votes without the node detecting it. After any other disk fault
         # the node must still never contradict its earlier votes, so it is checked as honest.
@@ -203,9 +203,8 @@ class CoreTierRun:
             if isinstance(fault, s.LyingDisk)
             for node in s.listed_nodes(fault)
         }
-        return CrapsCluster(
+        return ReplicaCluster(
             scenario.table_size,
-            0,
             params=params,
             signatures=scenario.signatures,
             newcomers=scenario.nodes.newcomers,
@@ -222,7 +221,6 @@ class CoreTierRun:
             },
             damaged=sorted(lying_disks),
             make_network=self._build_network,
-            begin=False,
         )
 
     def _build_network(
@@ -255,8 +253,8 @@ class CoreTierRun:
             if needs_effects and host not in self.faulty:
                 self._log.observe(effect)
 
-        seed = f"hosts {self._run_label}"
-        network = Network(seed, hosts, boot, model=model, observe=observe_all, trace=self.trace)
+        rng = self._make_rng("hosts")
+        network = Network(rng, boot, model=model, observe=observe_all, trace=self.trace)
         drift = scenario.clocks.drift_ppm
         for host in network.hosts:
             host.clock.offset_ms = scenario.clocks.offset.draw(self._rng) // US_PER_MS

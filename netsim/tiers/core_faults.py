@@ -8,7 +8,7 @@ from itertools import permutations
 from consensus.crypto.signing import key_id
 from netsim.byzantine.follower_flood import start_follower_flood
 from netsim.byzantine.scripted import CheatDriver
-from netsim.cluster.craps_cluster import CrapsCluster
+from netsim.cluster.replica_cluster import ReplicaCluster
 from netsim.cluster.version_skew import VersionSkew
 from netsim.model.distributions import US_PER_MS
 from netsim.model.host import Disk
@@ -53,7 +53,7 @@ class FaultInjector:
     def __init__(
         self,
         scenario: s.Scenario,
-        cluster: CrapsCluster,
+        cluster: ReplicaCluster,
         players: PlayerDriver,
         cheats: CheatDriver,
         make_rng: Callable[[str], random.Random],

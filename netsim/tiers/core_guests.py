@@ -4,8 +4,8 @@ from typing import cast
 
 from consensus.crypto.signing import key_id
 from netsim.checkers.liveness import InclusionChecker
-from netsim.cluster.craps_cluster import CrapsCluster
 from netsim.cluster.players import Behavior
+from netsim.cluster.replica_cluster import ReplicaCluster
 from node.replica.membership import MEMBER_OPERATIONS
 from node.replica.mempool import Action, sign_action
 from node.replica.replica import Replica
@@ -24,7 +24,7 @@ class Guest:
         pending: The guest's action that is not final yet, if any.
     """
 
-    def __init__(self, cluster: CrapsCluster, index: int, host: int) -> None:
+    def __init__(self, cluster: ReplicaCluster, index: int, host: int) -> None:
         """Create a guest that plays through `host` and has the keys of newcomer `index`."""
         self._cluster, self._index, self.host = cluster, index, host
         self.player: int | None = None

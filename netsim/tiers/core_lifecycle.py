@@ -4,7 +4,7 @@ from collections.abc import Callable
 from functools import partial
 
 from netsim.checkers.invariants import InvariantViolationError
-from netsim.cluster.craps_cluster import CrapsCluster
+from netsim.cluster.replica_cluster import ReplicaCluster
 from netsim.model.distributions import US_PER_MS
 from netsim.scenario import schema as s
 from netsim.tiers.core_players import PlayerDriver
@@ -23,7 +23,7 @@ class LifecycleDriver:
     """Carries out the `leave`, `remove` and `end-game` faults of one table."""
 
     def __init__(
-        self, scenario: s.Scenario, cluster: CrapsCluster, players: PlayerDriver, log: FaultLog
+        self, scenario: s.Scenario, cluster: ReplicaCluster, players: PlayerDriver, log: FaultLog
     ) -> None:
         """Create the driver. It pauses the simulated player of a member who is away."""
         self._cluster, self._network, self._players = cluster, cluster.network, players

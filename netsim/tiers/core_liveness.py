@@ -23,7 +23,7 @@ from netsim.checkers.liveness import (
     check_stall_is_reported,
     final_actions,
 )
-from netsim.cluster.craps_cluster import CrapsCluster
+from netsim.cluster.replica_cluster import ReplicaCluster
 from netsim.model.distributions import US_PER_MS
 from netsim.scenario import schema as s
 from netsim.tiers.core_faults import FaultInjector
@@ -63,7 +63,7 @@ class LivenessMonitor:
     def __init__(
         self,
         scenario: s.Scenario,
-        cluster: CrapsCluster,
+        cluster: ReplicaCluster,
         injector: FaultInjector,
         cheats: CheatDriver,
         *,

@@ -25,7 +25,7 @@ from consensus.protocol.messages import (
 from netsim.checkers.accounting import AccountingChecker
 from netsim.checkers.invariants import InvariantViolationError, quorum_of
 from netsim.checkers.memory_bounds import exceeded_bounds
-from netsim.cluster.craps_cluster import CrapsCluster
+from netsim.cluster.replica_cluster import ReplicaCluster
 from node.game.cash_out import cash_out
 from node.game.operations import Roll, Tick
 from node.game.receipts import BlockResult
@@ -59,7 +59,7 @@ class EffectObserver:
 
     def __init__(
         self,
-        cluster: CrapsCluster,
+        cluster: ReplicaCluster,
         ledger: AccountingChecker,
         faulty: Sequence[int],
         *,

@@ -4,8 +4,8 @@ import random
 from collections.abc import Callable, Sequence
 
 from netsim.checkers.liveness import InclusionChecker
-from netsim.cluster.craps_cluster import CrapsCluster
 from netsim.cluster.players import Behavior, BetsOnlyPlayer, operation_of
+from netsim.cluster.replica_cluster import ReplicaCluster
 from netsim.model.distributions import US_PER_MS
 from netsim.scenario import schema as s
 from netsim.tiers.core_guests import Guest
@@ -23,7 +23,7 @@ class PlayerDriver:
     def __init__(
         self,
         scenario: s.Scenario,
-        cluster: CrapsCluster,
+        cluster: ReplicaCluster,
         faulty: Sequence[int],
         make_rng: Callable[[str], random.Random],
         registry: Registry,

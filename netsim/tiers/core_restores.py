@@ -10,7 +10,7 @@ from consensus.beacon.block_items import SecretPosition
 from consensus.protocol.effects import SharesLogged
 from consensus.protocol.messages import VoteKind
 from netsim.checkers.invariants import quorum_of
-from netsim.cluster.craps_cluster import CrapsCluster
+from netsim.cluster.replica_cluster import ReplicaCluster
 from node.replica.replica import Replica
 
 
@@ -22,7 +22,7 @@ class RestoreLosses:
     """
 
     def __init__(
-        self, cluster: CrapsCluster, restored: Collection[int], group: Collection[int]
+        self, cluster: ReplicaCluster, restored: Collection[int], group: Collection[int]
     ) -> None:
         """Prepare to find the votes and dice shares that the hosts in `group` have lost.
 

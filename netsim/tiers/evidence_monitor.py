@@ -20,7 +20,7 @@ from consensus.protocol.messages import FrameType
 from netsim.checkers.accountability import OFFENCES, AccountabilityChecker, ExpectedConviction
 from netsim.checkers.invariants import InvariantViolationError
 from netsim.checkers.provable_offences import OffenceTracker, ProvableOffence, ReceiveWindow
-from netsim.cluster.craps_cluster import CrapsCluster
+from netsim.cluster.replica_cluster import ReplicaCluster
 from node.replica.effects import BlockExecuted, PeerId
 
 _RELEVANT_FRAMES = frozenset(
@@ -32,7 +32,7 @@ class EvidenceMonitor:
     """Tracks the evidence that one table's honest nodes hold against its Byzantine nodes."""
 
     def __init__(
-        self, cluster: CrapsCluster, byzantine: Sequence[int], faulty: Sequence[int]
+        self, cluster: ReplicaCluster, byzantine: Sequence[int], faulty: Sequence[int]
     ) -> None:
         """Start watching a table for provable offences that must lead to convictions.
 

@@ -2,17 +2,36 @@
 
 from collections.abc import Callable, Mapping, Sequence
 
+from typing_extensions import override
+
+from bench.scripted_network import LIVENESS_MS, ScriptedNetwork
 from consensus.encoding import digest
 from consensus.protocol.validators import Validators
 from consensus.simplex.engine import Tip
 from netsim.checkers.invariants import Invariants, InvariantViolationError
 from netsim.cluster.adversary import AdversaryContext
 from netsim.cluster.counter_chain import CHAIN_ID, root_of
-from netsim.cluster.event_loop import LIVENESS_MS, Network
 from netsim.cluster.fake_signatures import FakeSignatureScheme, FakeSigningKey
 from netsim.model.host import Disk, SimulatedNode
 from netsim.model.network_model import Links
 from tests.consensus.counter_app import CounterNode
+
+
+class CounterInvariants(Invariants):
+    """Also compares each state root with the one that follows from all finalized increments."""
+
+    @property
+    def actions(self) -> tuple[bytes, ...]:
+        """All finalized actions, in chain order."""
+        return tuple(self._actions)
+
+    @override
+    def _extend(self, height: int, hash_: bytes, view: int) -> None:
+        super()._extend(height, hash_, view)
+        if root_of(dict.fromkeys(self.actions)) != self._chain[-1][1].state_root:
+            raise InvariantViolationError(
+                f"G6 the state root at height {height} differs from the reference model's"
+            )
 
 
 class CounterCluster:
@@ -39,14 +58,12 @@ class CounterCluster:
         self._adversaries = dict(adversaries or {})
         self.byzantine = tuple(self._adversaries)
         self.nodes: list[CounterNode] = []
-        self.invariants = Invariants(
-            self.validators,
-            CHAIN_ID,
-            self.verify,
-            byzantine=self.byzantine,
-            root_of=lambda names: root_of(dict.fromkeys(names)),
+        self.invariants = CounterInvariants(
+            self.validators, CHAIN_ID, self.verify, byzantine=self.byzantine
         )
-        self.network = Network(seed, n, self._boot, links=links, observe=self.invariants.observe)
+        self.network = ScriptedNetwork(
+            seed, n, self._boot, links=links, observe=self.invariants.observe
+        )
         for index in range(n):
             self.network.boot(index)
 

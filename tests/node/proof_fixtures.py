@@ -7,11 +7,11 @@ from typing import Any, TypeAlias
 import msgspec
 import pytest
 
+from bench.craps_cluster import CrapsCluster
 from consensus.crypto.signing import verify
 from consensus.encoding import decode_as, encode
 from consensus.protocol.messages import Body, FrameType, body_leaves, frame
 from netsim.checkers.invariants import InvariantViolationError
-from netsim.cluster.craps_cluster import CrapsCluster
 from node.errors import OperatorError
 from node.game.craps.bets import CrapsBet
 from node.game.operations import CreateSession, Leave, PlaceBet, Ready, Roll, Sit

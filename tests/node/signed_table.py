@@ -6,8 +6,8 @@ from functools import cached_property
 from pathlib import Path
 from typing import Any
 
+from bench.craps_cluster import CrapsCluster
 from consensus.protocol.effects import LogRecord
-from netsim.cluster.craps_cluster import CrapsCluster
 from node.group.stored_tables import store_new_table
 from node.proofs.bet_outcome import BetId
 from node.proofs.prover import PlacedBet, _Prover, list_bets, prove_bet, prove_roll
@@ -41,7 +41,11 @@ class SignedTable(CrapsCluster):
 
     def replay_blocks(self, chain: StoredChain | None = None) -> list[ReplayedBlock]:
         """Replay this table's chain, or `chain` in its place, and return the executed blocks."""
-        return list(replay(self.context, self._members, self._validator_slots, chain or self.chain))
+        return list(
+            replay(
+                self.context, self._members, tuple(range(len(self._members))), chain or self.chain
+            )
+        )
 
     @cached_property
     def bets(self) -> list[PlacedBet]:

@@ -7,6 +7,7 @@ the cluster violates safety or liveness.
 import random
 from collections.abc import Callable, Mapping
 
+from bench.scripted_network import ScriptedNetwork
 from consensus.encoding import decode_as
 from consensus.protocol.messages import Certificate, FrameType, VoteKind, VotePayload
 from consensus.protocol.timing import DELTA_MS_MIN
@@ -19,7 +20,6 @@ from netsim.byzantine.consensus_attacks import (
 )
 from netsim.checkers.invariants import InvariantViolationError
 from netsim.cluster.adversary import AdversaryContext
-from netsim.cluster.event_loop import Network
 from netsim.model.distributions import DurationDistribution
 from netsim.model.host import SimulatedNode
 from netsim.model.network_model import Links
@@ -262,7 +262,7 @@ def first_failure(scenario: Callable[[int, int], None], n: int, seeds: int) -> s
     return ""
 
 
-def crash_soon(network: Network, index: int, effects: int, down_ms: int) -> None:
+def crash_soon(network: ScriptedNetwork, index: int, effects: int, down_ms: int) -> None:
     """Cut a host's power after it performs `effects` more effects.
 
     After `down_ms` from now, the host reboots if it has crashed. Otherwise, the crash is

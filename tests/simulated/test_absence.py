@@ -2,8 +2,8 @@
 
 import pytest
 
+from bench.craps_cluster import CrapsCluster
 from consensus.protocol.messages import FrameType
-from netsim.cluster.craps_cluster import CrapsCluster
 from netsim.model.distributions import DurationDistribution
 from netsim.model.network_model import Links
 from node.game.operations import Ready

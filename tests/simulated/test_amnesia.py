@@ -8,6 +8,7 @@ import copy
 
 import pytest
 
+from bench.craps_cluster import CrapsCluster
 from consensus.crypto.signing import Domain, sign_envelope
 from consensus.protocol.effects import (
     BlockLogged,
@@ -21,7 +22,6 @@ from consensus.protocol.effects import (
 from consensus.protocol.messages import NO_DIGEST, FrameType, VoteKind, frame, vote_payload
 from consensus.simplex.double_sign_guard import ABSTAIN_VIEWS, NO_SIGNING_FLOOR, SigningFloor
 from netsim.cluster.adversary import AdversaryContext
-from netsim.cluster.craps_cluster import CrapsCluster
 from netsim.model.host import Disk
 from netsim.model.network_model import Links
 from node.game.craps.bets import CrapsBet

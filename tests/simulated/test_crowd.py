@@ -6,9 +6,9 @@ from collections.abc import Sequence
 import pytest
 from msgspec.structs import replace
 
+from bench.craps_cluster import CrapsCluster
 from consensus.crypto.signing import Domain, key_id, sign_envelope
 from consensus.encoding import digest, encode
-from netsim.cluster.craps_cluster import CrapsCluster
 from node.game.craps.bets import CrapsBet
 from node.game.operations import Operation, PlaceBet, Ready, Sit
 from node.game.params import GUESTS_MAX, KB_PER_MINUTE_MAX

@@ -3,8 +3,8 @@
 The cluster compares all early dice with the settled ones.
 """
 
+from bench.craps_cluster import CRAPS, CrapsCluster
 from bench.latency import measure
-from netsim.cluster.craps_cluster import CRAPS, CrapsCluster
 from node.game.craps.bets import CrapsBet
 from node.game.operations import CreateSession, PlaceBet, Roll, Sit
 

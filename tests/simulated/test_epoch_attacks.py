@@ -5,12 +5,12 @@ from random import Random
 
 import pytest
 
+from bench.craps_cluster import CRAPS, CrapsCluster
+from bench.scripted_network import ScriptedNetwork
 from consensus.protocol.effects import Send
 from consensus.protocol.messages import FrameType
 from netsim.byzantine.strategies import adversary_factory
 from netsim.checkers.invariants import InvariantViolationError
-from netsim.cluster.craps_cluster import CRAPS, CrapsCluster
-from netsim.cluster.event_loop import Network
 from netsim.model.host import Disk, SimulatedNode
 from node.game.craps.bets import CrapsBet
 from node.game.operations import CreateSession, PlaceBet, Ready, Roll, Sit
@@ -82,13 +82,13 @@ def test_replayed_messages_from_earlier_epochs_are_harmless(seed: int) -> None:
         hosts: int,
         boot: Callable[[int, Disk], SimulatedNode],
         observe: Callable[[int, object], None],
-    ) -> Network:
+    ) -> ScriptedNetwork:
         def record_frame(host: int, effect: object) -> None:
             if isinstance(effect, Send):
                 sent_frames.setdefault(effect.frame, host)
             observe(host, effect)
 
-        return Network(seed, hosts, boot, observe=record_frame)
+        return ScriptedNetwork(seed, hosts, boot, observe=record_frame)
 
     table = CrapsCluster(4, seed, make_network=make_network)
     network = table.network

@@ -2,8 +2,8 @@
 
 import pytest
 
+from bench.craps_cluster import CrapsCluster
 from consensus.protocol.effects import EpochKeysErased, EpochKeysLogged
-from netsim.cluster.craps_cluster import CrapsCluster
 from netsim.model.network_model import Links
 from node.replica.absence import ABSENT_MS
 from node.replica.membership import EPOCH_MS_MIN, SetVote
@@ -65,7 +65,7 @@ def test_rolls_and_epoch_changes_survive_message_loss_crashes_and_partition(
         table.play(rolls, limit_ms=900_000)
     table.settle()
     assert len(set(epochs(table))) == 1
-    assert network.counts.crashes > 3
+    assert network.crashes > 3
     assert table.replicas[0].final.game.seqs() == tuple(
         sum(player == slot for result in table.results for player, _, _ in result.actions)
         for slot in range(5)

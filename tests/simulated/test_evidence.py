@@ -2,12 +2,12 @@
 
 import pytest
 
+from bench.craps_cluster import CrapsCluster
 from consensus.crypto.signing import Domain, sign_envelope
 from consensus.encoding import digest
 from consensus.evidence import build_evidence
 from consensus.protocol.effects import EvidenceErased, EvidenceLogged, Persist
 from consensus.protocol.messages import FrameType, SystemItems, VoteKind, frame, vote_payload
-from netsim.cluster.craps_cluster import CrapsCluster
 from node.game.craps.bets import CrapsBet
 from node.game.operations import PlaceBet
 from node.replica.effects import PeerId, ReplicaEffect

@@ -5,12 +5,12 @@ from collections.abc import Callable
 
 import pytest
 
+from bench.craps_cluster import CrapsCluster
+from bench.scripted_network import ScriptedNetwork
 from consensus.protocol.effects import Send
 from consensus.protocol.validators import ValidatorIndex
 from consensus.simplex.dissemination import STATUS_IDLE_MS
 from consensus.simplex.peers import SILENT_ROUNDS_MAX, Peers
-from netsim.cluster.craps_cluster import CrapsCluster
-from netsim.cluster.event_loop import Network
 from netsim.model.host import Disk, SimulatedNode
 
 
@@ -23,13 +23,13 @@ def test_certificates_are_forwarded_only_to_followers_that_are_present() -> None
         hosts: int,
         boot: Callable[[int, Disk], SimulatedNode],
         observe: Callable[[int, object], None],
-    ) -> Network:
+    ) -> ScriptedNetwork:
         def count_frame(host: int, effect: object) -> None:
             if isinstance(effect, Send) and host < online:
                 recipients[effect.to] += 1
             observe(host, effect)
 
-        return Network(1, hosts, boot, observe=count_frame)
+        return ScriptedNetwork(1, hosts, boot, observe=count_frame)
 
     table = CrapsCluster(4, seed=1, newcomers=3, make_network=make_network)
     table.join(online)

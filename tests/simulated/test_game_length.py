@@ -2,7 +2,7 @@
 
 import pytest
 
-from netsim.cluster.craps_cluster import CrapsCluster
+from bench.craps_cluster import CrapsCluster
 from node.game.craps.bets import CrapsBet
 from node.game.game_clock import CLOCK_STEP_MS_MAX, MINUTE_MS
 from node.game.operations import PlaceBet, Sit, TakeDown

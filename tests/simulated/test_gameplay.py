@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from netsim.cluster.craps_cluster import CRAPS, CrapsCluster
+from bench.craps_cluster import CRAPS, CrapsCluster
 from node.game.craps.bets import CrapsBet
 from node.game.operations import CreateSession, PlaceBet, Roll, Sit
 from node.game.receipts import DONE

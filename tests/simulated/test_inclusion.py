@@ -5,11 +5,11 @@ from itertools import permutations
 
 import pytest
 
+from bench.craps_cluster import CrapsCluster
 from consensus.crypto.signing import key_id
 from consensus.protocol.messages import FrameType, VoteKind, frame
 from consensus.protocol.validators import ValidatorIndex
 from consensus.simplex.engine import Engine
-from netsim.cluster.craps_cluster import CrapsCluster
 from netsim.model.distributions import DurationDistribution
 from netsim.model.network_model import Links
 from node.game.craps.bets import CrapsBet

@@ -3,10 +3,10 @@
 import msgspec
 import pytest
 
+from bench.craps_cluster import CRAPS, CrapsCluster
 from consensus.crypto.signing import key_id, parse_envelope
 from consensus.encoding import decode_as
 from consensus.protocol.messages import FrameType, frame
-from netsim.cluster.craps_cluster import CRAPS, CrapsCluster
 from node.game.craps.bets import CrapsBet
 from node.game.operations import CreateSession, PlaceBet, Sit
 from node.game.receipts import DONE, ReceiptCode

@@ -4,8 +4,8 @@ from functools import partial
 
 import pytest
 
+from bench.craps_cluster import CrapsCluster
 from consensus.protocol.messages import FrameType, VoteKind
-from netsim.cluster.craps_cluster import CrapsCluster
 from netsim.model.network_model import Links
 from node.game.craps.bets import CrapsBet
 from node.game.operations import PlaceBet, Roll, Sit

@@ -8,8 +8,8 @@ from random import Random
 
 import pytest
 
+from bench.craps_cluster import CrapsCluster
 from netsim.byzantine.strategies import adversary_factory
-from netsim.cluster.craps_cluster import CrapsCluster
 from tests.cases import long_cases
 
 UNPROVABLE = (

@@ -2,10 +2,10 @@
 
 import pytest
 
+from bench.craps_cluster import CrapsCluster
 from consensus.protocol import messages
 from consensus.protocol.messages import FrameType, VoteKind
 from consensus.simplex import chain
-from netsim.cluster.craps_cluster import CrapsCluster
 from netsim.model.distributions import DurationDistribution
 from netsim.model.network_model import Links, pairs_of
 from node.game.operations import Ready

@@ -9,8 +9,8 @@ import pytest
 import trio
 from trio.testing import MockClock
 
+from bench.craps_cluster import CRAPS
 from netsim.checkers.accounting import AccountingChecker
-from netsim.cluster.craps_cluster import CRAPS
 from netsim.model.broker import BrokerConditions
 from netsim.model.environment import deterministic_environment
 from netsim.runner.simulate import simulate

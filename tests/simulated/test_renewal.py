@@ -4,10 +4,10 @@ import copy
 
 import pytest
 
+from bench.craps_cluster import CrapsCluster
 from consensus.protocol.messages import FrameType
 from consensus.simplex.double_sign_guard import SigningFloor
 from consensus.vss.dealing import BATCH, FIRST_BATCH
-from netsim.cluster.craps_cluster import CrapsCluster
 from node.replica.membership import EPOCH_MS_MIN, RenewEpoch, SetVote
 from tests.simulated.test_absence import LAN, wait
 

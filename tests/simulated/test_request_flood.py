@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 import trio
 
+from bench.craps_cluster import CrapsCluster
 from consensus.protocol.messages import DealMessage, FrameType, frame
-from netsim.cluster.craps_cluster import CrapsCluster
 from netsim.scenario.resolve import resolve
 from netsim.scenario.schema import parse_scenario
 from netsim.tiers.core import CoreTierRun

@@ -4,9 +4,9 @@ from collections.abc import Sequence
 
 import pytest
 
+from bench.craps_cluster import CrapsCluster
 from consensus.crypto.signing import parse_envelope
 from consensus.protocol.messages import FrameType, Status, VoteKind, frame, parse_frame, parse_vote
-from netsim.cluster.craps_cluster import CrapsCluster
 from netsim.model.distributions import DurationDistribution
 from netsim.model.host import Disk
 from netsim.model.network_model import Links

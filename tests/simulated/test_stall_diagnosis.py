@@ -5,8 +5,8 @@ from operator import eq
 
 import pytest
 
+from bench.craps_cluster import CrapsCluster
 from consensus.protocol.messages import FrameType
-from netsim.cluster.craps_cluster import CrapsCluster
 from node.game.operations import Ready, Roll, SetPaused
 from node.views.diagnosis import Cause, Diagnosis, explain
 

@@ -8,8 +8,8 @@ from hashlib import sha256
 
 import pytest
 
+from bench.craps_cluster import CrapsCluster
 from consensus.protocol.effects import Now, Recovered
-from netsim.cluster.craps_cluster import CrapsCluster
 from node.replica.replica import Replica
 from tests.node.signed_table import SignedTable
 

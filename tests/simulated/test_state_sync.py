@@ -6,6 +6,7 @@ from typing import Any, TypeAlias
 import msgspec
 import pytest
 
+from bench.craps_cluster import CRAPS, CrapsCluster
 from consensus import encoding
 from consensus.encoding import DecodeError, decode_as, encode
 from consensus.light_client import TrustedEpoch
@@ -37,7 +38,6 @@ from consensus.protocol.messages import (
 )
 from consensus.protocol.timing import TIMER_MS_MAX
 from consensus.simplex.chain import genesis
-from netsim.cluster.craps_cluster import CRAPS, CrapsCluster
 from netsim.model.host import Disk
 from node.game.operations import CreateSession, Sit
 from node.game.receipts import DONE

@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from netsim.cluster.craps_cluster import CrapsCluster
+from bench.craps_cluster import CrapsCluster
 from node.game.params import GameParams, JoinRule
 from node.game.receipts import DONE
 from node.replica.absence import ABSENT_MS
@@ -91,7 +91,7 @@ def test_table_grows_from_1_to_16_validators_and_shrinks_to_4_during_play(
             driver.roll()
     driver.play_until_validators(7)
     driver.check_ledger()
-    assert table.network.counts.crashes > 10
+    assert table.network.crashes > 10
     table.network.crash(6)
     while not table.replicas[0].final.membership.is_inactive(6):
         assert 6 in table.validator_slots

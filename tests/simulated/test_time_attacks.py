@@ -2,8 +2,8 @@
 
 import pytest
 
+from bench.craps_cluster import CRAPS, CrapsCluster
 from consensus.protocol.messages import FrameType, frame
-from netsim.cluster.craps_cluster import CRAPS, CrapsCluster
 from netsim.model.distributions import DurationDistribution
 from netsim.model.network_model import Links
 from node.game.craps.bets import CrapsBet

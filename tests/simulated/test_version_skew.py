@@ -4,15 +4,19 @@ from itertools import pairwise
 from random import Random
 
 import pytest
+from typing_extensions import override
 
 from consensus.crypto.signing import Envelope, KeyId, build_envelope
 from consensus.encoding import DecodeError, decode_as, encode
+from consensus.protocol.effects import PeerFault
 from consensus.protocol.messages import FrameType, Header, Proposal, VotePayload, frame, parse_frame
+from netsim import Invariant, TableView
 from netsim.cluster.version_skew import UNKNOWN_FRAME_TYPES, VersionSkew
 from netsim.runner.simulate import simulate
 from netsim.scenario.resolve import resolve
 from netsim.scenario.schema import ScenarioError, VersionChange, parse_scenario
 from netsim.tiers.core import CoreTierRun
+from netsim.tiers.registry import Registry
 
 SCENARIO_TEMPLATE = """
 name = "mixed"
@@ -51,7 +55,19 @@ def skew_scenario(nodes: str = "[3]", **changes: str) -> str:
 @pytest.mark.slow
 def test_votes_of_newer_version_peer_count_although_it_also_sends_unknown_frames() -> None:
     text = skew_scenario(changes="0.0", adds="1.0") + CRASH_NODE_0
-    run = CoreTierRun(resolve(parse_scenario(text), 1), 1)
+    faults: list[str] = []
+
+    class CollectFaults(Invariant):
+        @override
+        def on_effect(self, table: TableView, node: int, effect: object) -> None:
+            match effect:
+                case PeerFault(_, fault):
+                    faults.append(fault)
+                case _:
+                    pass
+
+    registry = Registry(invariants={"faults": CollectFaults})
+    run = CoreTierRun(resolve(parse_scenario(text), 1), 1, registry=registry)
     heights = []
     for at_ms in (3_000, 11_000):
         run.advance(at_ms)
@@ -60,9 +76,8 @@ def test_votes_of_newer_version_peer_count_although_it_also_sends_unknown_frames
     assert min(heights[1]) > max(heights[0]) + 20
     run.advance(600_000)
     assert run.violation is None
-    faults = run.network.counts.faults
     assert all("unknown frame type" in text or "is not allowed" in text for text in faults), faults
-    assert sum(faults.values()) > 300
+    assert len(faults) > 300
 
 
 @pytest.mark.slow

@@ -15,12 +15,12 @@ from random import Random
 
 from typing_extensions import override
 
+from bench.craps_cluster import CrapsCluster
 from consensus.protocol.effects import Send
 from consensus.protocol.messages import FrameType
 from netsim.byzantine.consensus_attacks import Adversary, HonestStrategy
 from netsim.checkers.invariants import InvariantViolationError
 from netsim.cluster.adversary import AdversaryContext
-from netsim.cluster.craps_cluster import CrapsCluster
 from node.replica.membership import EPOCH_MS_MIN, SetVote
 
 BLOCKS = 10_000

@@ -14,11 +14,11 @@ import random
 from collections.abc import Callable, Mapping, Sequence
 from fractions import Fraction
 
+from bench.craps_cluster import CrapsCluster
 from consensus.encoding import digest
 from consensus.protocol.messages import FrameType
 from netsim.checkers import craps_reference
 from netsim.checkers.invariants import InvariantViolationError
-from netsim.cluster.craps_cluster import CrapsCluster
 from node.game.craps.board import POINT
 from node.game.operations import PlaceBet, Roll, Sit
 from node.game.params import KB_PER_MINUTE_MAX, GameParams

@@ -5,6 +5,7 @@ from collections.abc import Iterator, Mapping, Sequence
 import pytest
 from msgspec.structs import replace
 
+from bench.craps_cluster import CrapsCluster
 from consensus.protocol.messages import FrameType
 from netsim.checkers.invariants import InvariantViolationError
 from netsim.checkers.liveness import (
@@ -14,7 +15,6 @@ from netsim.checkers.liveness import (
     VoteChecker,
     check_stall_is_reported,
 )
-from netsim.cluster.craps_cluster import CrapsCluster
 from netsim.runner.patcher import Patcher
 from netsim.runner.simulate import simulate
 from netsim.scenario.resolve import resolve

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from typing_extensions import override
 
 import netsim.byzantine.strategies
-import netsim.cluster.craps_cluster
+import netsim.cluster.replica_cluster
 from consensus.crypto.signing import PublicKey, SigningKey, build_envelope, parse_envelope, verify
 from consensus.protocol.effects import Send
 from consensus.protocol.messages import FrameType, frame
@@ -166,7 +166,7 @@ class SignatureForger(HonestStrategy):
 def test_fake_verification_always_agrees_with_ed25519(
     monkeypatch: pytest.MonkeyPatch, strategy: str
 ) -> None:
-    monkeypatch.setattr(netsim.cluster.craps_cluster, "FakeSignatureScheme", CheckedSignatures)
+    monkeypatch.setattr(netsim.cluster.replica_cluster, "FakeSignatureScheme", CheckedSignatures)
     outcome, _ = simulate(
         parse_scenario(PLAY_SCENARIO + (byzantine_section(strategy) if strategy else "")), 2
     )
@@ -180,7 +180,7 @@ def test_fake_verification_always_agrees_with_ed25519(
 def test_forgeries_built_from_received_signatures_are_rejected(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(netsim.cluster.craps_cluster, "FakeSignatureScheme", CheckedSignatures)
+    monkeypatch.setattr(netsim.cluster.replica_cluster, "FakeSignatureScheme", CheckedSignatures)
     monkeypatch.setitem(netsim.byzantine.strategies.STRATEGIES, "silent", SignatureForger)
     outcome, _ = simulate(parse_scenario(PLAY_SCENARIO + byzantine_section("silent")), 2)
     assert outcome.violations == ()

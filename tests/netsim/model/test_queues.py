@@ -5,8 +5,8 @@ from random import Random
 
 import pytest
 
+from bench.scripted_network import ScriptedNetwork
 from consensus.protocol.effects import Now
-from netsim.cluster.event_loop import Network
 from netsim.model.distributions import US_PER_S, DurationDistribution
 from netsim.model.host import SimulatedNode
 from netsim.model.network_model import FRAME_OVERHEAD_BYTES, Links, NetworkModel, Rates
@@ -87,14 +87,18 @@ class RecordingNode:
         return ()
 
 
-def make_network(links: Links, rates: Rates | None = None) -> tuple[Network, list[RecordingNode]]:
+def make_network(
+    links: Links, rates: Rates | None = None
+) -> tuple[ScriptedNetwork, list[RecordingNode]]:
     """Return a running network of three `RecordingNode` hosts, and those nodes."""
     nodes = [RecordingNode(), RecordingNode(), RecordingNode()]
 
     def boot(host: int, _disk: object) -> SimulatedNode:
         return nodes[host]
 
-    network = Network(1, 3, boot, model=NetworkModel(3, Random(1), links=links, rates=rates))
+    network = ScriptedNetwork(
+        1, 3, boot, model=NetworkModel(3, Random(1), links=links, rates=rates)
+    )
     for host in range(3):
         network.boot(host)
     return network, nodes

@@ -2,11 +2,11 @@
 
 import pytest
 
+from bench.craps_cluster import CrapsCluster
+from bench.scripted_network import ScriptedNetwork
 from consensus.encoding import decode_as
 from consensus.protocol.effects import EpochKeysLogged, Persist, SharesLogged
 from consensus.vss.dealing import split_digests
-from netsim.cluster.craps_cluster import CrapsCluster
-from netsim.cluster.event_loop import Network
 from netsim.scenario.resolve import resolve
 from netsim.scenario.schema import load_scenario
 from netsim.tiers.core import CoreTierRun
@@ -41,9 +41,9 @@ def test_recording_contains_no_private_keys_or_unrevealed_shares(
     recorded = RecordedCluster(monkeypatch)
     secrets: list[bytes] = []
     shares: list[bytes] = []
-    perform = Network.perform
+    perform = ScriptedNetwork.perform
 
-    def collect_secrets(network: Network, host: int, effects: list[object]) -> None:
+    def collect_secrets(network: ScriptedNetwork, host: int, effects: list[object]) -> None:
         for effect in effects:
             for record in effect.records if isinstance(effect, Persist) else ():
                 if isinstance(record, EpochKeysLogged):
@@ -53,7 +53,7 @@ def test_recording_contains_no_private_keys_or_unrevealed_shares(
                     shares.extend(split_digests(dealt))
         perform(network, host, effects)
 
-    monkeypatch.setattr(Network, "perform", collect_secrets)
+    monkeypatch.setattr(ScriptedNetwork, "perform", collect_secrets)
     table = CrapsCluster(4, seed=1, signatures="ed25519", begin=False)
     table.on_record = recorded.append
     table.begin()

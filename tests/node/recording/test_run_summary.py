@@ -2,7 +2,7 @@
 
 import pytest
 
-from netsim.cluster.craps_cluster import CrapsCluster
+from bench.craps_cluster import CrapsCluster
 from node.game.operations import CreateSession
 from node.game.registry import CRAPS
 from node.recording.entries import InputKind

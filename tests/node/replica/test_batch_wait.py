@@ -2,7 +2,7 @@
 
 import pytest
 
-from netsim.cluster.craps_cluster import CRAPS, CrapsCluster
+from bench.craps_cluster import CRAPS, CrapsCluster
 from node.game.craps.bets import CrapsBet
 from node.game.operations import CreateSession, PlaceBet, Sit
 from node.game.params import KB_PER_MINUTE_MAX, GameParams

@@ -2,9 +2,9 @@
 
 import pytest
 
+from bench.craps_cluster import CRAPS, CrapsCluster
 from consensus.protocol.effects import ActionLogged, BlockLogged, Persist, Send, VoteLogged
 from consensus.protocol.messages import FrameType, VoteKind
-from netsim.cluster.craps_cluster import CRAPS, CrapsCluster
 from netsim.model.distributions import DurationDistribution
 from netsim.model.network_model import Links
 from node.game.operations import CreateSession, Sit

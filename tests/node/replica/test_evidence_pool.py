@@ -2,8 +2,8 @@
 
 import pytest
 
+from bench.craps_cluster import CrapsCluster
 from consensus.evidence import OffenceKind
-from netsim.cluster.craps_cluster import CrapsCluster
 from node.replica import evidence_pool
 from node.replica.evidence_pool import EvidencePool
 

@@ -4,8 +4,8 @@ from collections.abc import Iterable
 
 import pytest
 
+from bench.craps_cluster import CrapsCluster
 from consensus.protocol.messages import FrameType, frame
-from netsim.cluster.craps_cluster import CrapsCluster
 from netsim.model.distributions import DurationDistribution
 from netsim.model.network_model import Links
 from node.game.operations import CreateSession, Ready

@@ -2,6 +2,7 @@
 
 import pytest
 
+from bench.craps_cluster import CRAPS, CrapsCluster
 from consensus.crypto.signing import KeyId, build_envelope, parse_envelope
 from consensus.protocol.effects import ActionLogged, PeerFault, Send
 from consensus.protocol.messages import (
@@ -13,7 +14,6 @@ from consensus.protocol.messages import (
     parse_vote,
     vote_payload,
 )
-from netsim.cluster.craps_cluster import CRAPS, CrapsCluster
 from node.game.craps.bets import CrapsBet
 from node.game.operations import CreateSession, PlaceBet, Sit, TakeDown
 from node.game.params import GameParams

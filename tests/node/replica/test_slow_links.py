@@ -2,7 +2,7 @@
 
 import pytest
 
-from netsim.cluster.craps_cluster import CrapsCluster
+from bench.craps_cluster import CrapsCluster
 from node.replica.effects import PeerId
 
 pytestmark = pytest.mark.simulation

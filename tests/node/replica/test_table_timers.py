@@ -4,7 +4,7 @@ from itertools import pairwise
 
 import pytest
 
-from netsim.cluster.craps_cluster import CRAPS, CrapsCluster
+from bench.craps_cluster import CRAPS, CrapsCluster
 from netsim.model.distributions import DurationDistribution
 from netsim.model.network_model import Links
 from node.game.craps.bets import CrapsBet

@@ -1,4 +1,4 @@
-"""A simulated craps table of complete replicas, with simple scripted players."""
+"""A simulated table of complete replicas, whose effects are checked against the invariants."""
 
 import functools
 from collections.abc import Callable, Mapping, Sequence
@@ -26,51 +26,35 @@ from consensus.simplex.double_sign_guard import SigningFloor
 from consensus.vss.keys import BoxKey
 from netsim.checkers.early_dice import EarlyDiceChecker
 from netsim.checkers.invariants import Invariants, InvariantViolationError
-from netsim.checkers.liveness import have_converged
 from netsim.cluster.adversary import AdversaryContext
-from netsim.cluster.event_loop import LIVENESS_MS, Network
+from netsim.cluster.event_loop import Network
 from netsim.cluster.fake_signatures import FakeSignatureScheme
 from netsim.model.host import Disk, SimulatedNode
-from netsim.model.network_model import Links
-from node.game.craps.bets import CrapsBet
-from node.game.operations import CreateSession, PlaceBet, Ready, Roll, Sit
-from node.game.params import KB_PER_MINUTE_MAX, GameParams, encode_params
-from node.game.receipts import DONE, BlockResult, Receipt, RollResult
+from node.game.params import GameParams
+from node.game.receipts import BlockResult, RollResult
 from node.recording.recorder import EntryValues, RecordedReplica, RecordingTape
 from node.replica.effects import (
     BlockExecuted,
     DiceRevealed,
     StateSyncCompleted,
     Submission,
-    SubmissionResult,
 )
 from node.replica.genesis import (
-    Descriptor,
     Join,
     MemberKeys,
-    build_descriptor,
-    chain_id_of,
 )
 from node.replica.key_ring import EpochKeys
 from node.replica.membership import (
     REQUESTS_PER_VALIDATOR,
     Admit,
     Member,
-    SetVote,
-    genesis_members,
     new_member,
     prove_key,
     request_id,
 )
 from node.replica.mempool import AnyOperation
 from node.replica.replica import Replica, Setup
-from node.replica.state import ChainContext
-from node.storage.table_file import Accept, Table
 
-CHAIN_ID = digest("simulated", b"craps")
-CRAPS = 1
-THINK_MS = 400
-"""The interval between a simulated player's decisions."""
 PARSE_CACHE_MAX = 512
 """Size of the cluster's cache of parsed frames. Several nodes parse each broadcast frame."""
 
@@ -87,47 +71,31 @@ def _seed(chain_id: bytes, purpose: str, index: int) -> bytes:
     return digest(purpose, chain_id + bytes((index,)))
 
 
-def _keys_of(member: Member) -> MemberKeys:
+def public_keys_of(member: Member) -> MemberKeys:
+    """Return a member as a descriptor or a join request lists it."""
     return MemberKeys(member.identity, member.consensus_key, member.dealing_key, member.nickname)
 
 
-SCRIPTED_PARAMS = GameParams(
-    betting_min_ms=3_000, betting_max_ms=60_000, max_sessions=100, kb_per_minute=KB_PER_MINUTE_MAX
-)
-"""Default parameters of a cluster's table.
-
-Betting may close early, so that a test can roll soon. The automatic roll comes late, so that it
-rarely precedes the test's own. A test may open further sessions, and act at any rate.
-"""
-
-
-class CrapsCluster:
+class ReplicaCluster:
     """A simulated craps table whose `n` genesis members are all validators."""
 
     def __init__(
         self,
         n: int,
-        seed: int,
         *,
-        links: Links | None = None,
-        params: GameParams | None = None,
-        signatures: str = "fake",
-        newcomers: int = 0,
-        guests: int = 0,
-        chain_id: Digest = CHAIN_ID,
-        adversaries: Mapping[int, Callable[[AdversaryContext], SimulatedNode]] | None = None,
-        damaged: Sequence[int] = (),
-        make_network: MakeNetwork | None = None,
-        begin: bool = True,
-        with_descriptor: bool = False,
-        follows: "tuple[CrapsCluster, Descriptor] | None" = None,
+        params: GameParams,
+        signatures: str,
+        newcomers: int,
+        guests: int,
+        chain_id: Digest,
+        adversaries: Mapping[int, Callable[[AdversaryContext], SimulatedNode]],
+        damaged: Sequence[int],
+        make_network: MakeNetwork,
     ) -> None:
-        """Create the table, and boot the genesis members at virtual time 0.
+        """Create the table. No host boots until `begin` is called.
 
         Args:
             n: The number of genesis members.
-            seed: The seed of the default network.
-            links: The link behavior of the default network.
             params: The table parameters.
             signatures: "fake" for keyed hashes, "cached" for Ed25519 with a shared verification
                 cache, or any other value for plain Ed25519.
@@ -137,12 +105,7 @@ class CrapsCluster:
             adversaries: Factories for Byzantine nodes, by host index.
             damaged: Hosts that may lose signed votes undetected. The invariants treat them as
                 Byzantine.
-            make_network: Creates a network to use instead of the default one.
-            begin: If False, no host boots until `begin` is called.
-            with_descriptor: If True, all members sign a descriptor, as third-party proofs require.
-                The table's id is then the descriptor's hash.
-            follows: An earlier table with real signatures, and the descriptor of the next one. Its
-                `n` founders keep their keys, and are all validators.
+            make_network: Creates the network.
         """
         self._make_signer: Callable[[bytes], Signer] = SigningKey
         self.verify: Verify = verify
@@ -152,16 +115,10 @@ class CrapsCluster:
         elif signatures == "cached":
             self.verify = functools.cache(verify)  # All nodes share the results.
         self._parse = functools.lru_cache(PARSE_CACHE_MAX)(parse_frame)
-        self._adversaries = dict(adversaries or {})
-        self.params = params or SCRIPTED_PARAMS
-        self._make_members(chain_id, n, newcomers + guests)
+        self.chain_id, self.params, self._adversaries = chain_id, params, adversaries
+        self._make_members(n, newcomers + guests)
         self.newcomers[newcomers:] = [replace(each, guest=1) for each in self.newcomers[newcomers:]]
-        if follows is not None:
-            chain_id = self._inherit_members(*follows)
-        self._validator_slots = tuple(range(n))
         keys = tuple(PublicKey(member.consensus_key) for member in self._members)
-        self.table = self._build_table(n) if with_descriptor else None
-        self.chain_id = chain_id if self.table is None else self.table.chain_id
         self._checked_members: tuple[Member, ...] = ()
         self.floors: dict[int, SigningFloor] = {}
         """By host index, the view up to which a node must not vote after it boots.
@@ -174,9 +131,6 @@ class CrapsCluster:
         It is called with the host index and each entry of the recording.
         """
         self.replicas: list[Replica] = []
-        self.answers: list[list[SubmissionResult]] = [[] for _ in self._keys]
-        self.state_synced: list[int] = []
-        """The hosts that completed a state sync, in order of completion."""
         self.results: list[BlockResult] = []
         """The result of each block in height order, as reported by the first host to execute it."""
         self.early_dice = EarlyDiceChecker()
@@ -188,21 +142,15 @@ class CrapsCluster:
             parse=self._parse,
             byzantine=sorted({*self._adversaries, *damaged}),
         )
-        self.network = (
-            make_network(len(self._keys), self._boot, self._observe)
-            if make_network is not None
-            else Network(seed, len(self._keys), self._boot, links=links, observe=self._observe)
-        )
+        self.network = make_network(len(self._keys), self._boot, self._observe)
         self.on_replayed: Callable[[BlockResult, Header, Body], None] = lambda *_block: None
         """Called for a block whose result is first seen when a restarted host re-executes it.
 
         This happens if the host stored the block, but crashed before it reported the result.
         """
-        if begin:
-            self.begin()
 
-    def _make_members(self, chain_id: bytes, n: int, newcomers: int) -> None:
-        make = self._make_signer
+    def _make_members(self, n: int, newcomers: int) -> None:
+        make, chain_id = self._make_signer, self.chain_id
         pairs = [
             (make(_seed(chain_id, "vote", i)), make(_seed(chain_id, "player", i)))
             for i in range(n + newcomers)
@@ -224,15 +172,6 @@ class CrapsCluster:
             )
         ]
         self._members, self.newcomers = tuple(members[:n]), members[n:]
-
-    def _inherit_members(self, earlier: "CrapsCluster", descriptor: Descriptor) -> Digest:
-        """Reuse the founders' keys from the `earlier` table, and return this table's chain id."""
-        hosts = {earlier.identity_of(host): host for host in range(len(earlier.replicas))}
-        founders = [hosts[member.identity] for member in descriptor.members]
-        self._keys = [earlier._keys[host] for host in founders]  # noqa: SLF001  (same class)
-        self._box_seeds = [earlier._box_seeds[host] for host in founders]  # noqa: SLF001
-        self._members = genesis_members(descriptor)
-        return chain_id_of(descriptor)
 
     def begin(self) -> None:
         """Boot the hosts of all genesis members."""
@@ -258,7 +197,7 @@ class CrapsCluster:
         """
         member = self.newcomers[index - len(self._members)]
         proof = prove_key(self._keys[index][0], member.identity, self.chain_id)
-        request = encode(Join(_keys_of(member), member.guest, b"" if member.guest else proof))
+        request = encode(Join(public_keys_of(member), member.guest, b"" if member.guest else proof))
         signed = sign_envelope(self.key_of(index), Domain.JOIN, self.chain_id, request)
         return Admit(signed, self.params.buy_in, ())
 
@@ -304,37 +243,16 @@ class CrapsCluster:
                 self.submit(host, *owed)
 
     @property
-    def validator_slots(self) -> list[int]:
-        """The slots of the current validators in ascending order, according to host 0."""
-        return sorted(self.replicas[0].final.membership.validator_slots)
-
-    @property
     def honest(self) -> list[int]:
         """The booted hosts that the invariants treat as honest, whether or not they are running."""
         return [i for i in range(len(self.replicas)) if i not in self.invariants.byzantine]
-
-    def _build_table(self, n: int) -> Table:
-        members = [_keys_of(member) for member in self._members]
-        descriptor = build_descriptor("simulated", bytes(16), members, encode_params(self.params))
-        chain_id = chain_id_of(descriptor)
-        accepts = tuple(
-            sign_envelope(player, Domain.ACCEPT, chain_id, encode(Accept(chain_id, proof)))
-            for voter, player in self._keys[:n]
-            for proof in [prove_key(voter, player.public_key, chain_id)]
-        )
-        return Table(descriptor, accepts, ((),) * n)
-
-    @property
-    def context(self) -> ChainContext:
-        """The constants that all chain states of this table share."""
-        return ChainContext(self.chain_id, self.params, self.verify)
 
     def _boot(self, index: int, disk: Disk) -> SimulatedNode:
         consensus_key, identity_key = self._keys[index]
         setup = Setup(
             chain_id=self.chain_id,
             members=self._members,
-            validator_slots=self._validator_slots,
+            validator_slots=tuple(range(len(self._members))),
             params=self.params,
             identity=identity_key,
             keys=EpochKeys(consensus_key, BoxKey(self._box_seeds[index])),
@@ -392,8 +310,6 @@ class CrapsCluster:
         if isinstance(effect, _ROUTINE_EFFECTS):  # the common case
             return
         match effect:
-            case SubmissionResult():
-                self.answers[host].append(effect)
             case BlockExecuted(height, result):
                 self._check_convictions(host)
                 if (final := self.replicas[host].final).height == height:
@@ -408,7 +324,6 @@ class CrapsCluster:
             case DiceRevealed() if host not in self.invariants.byzantine:
                 self.early_dice.on_revealed(host, effect, self.invariants.stored_height(host))
             case StateSyncCompleted():
-                self.state_synced.append(host)
                 self.network.at(
                     self.network.now_ms + 1, lambda: self._restart_after_state_sync(host)
                 )
@@ -435,11 +350,6 @@ class CrapsCluster:
         """All settled rolls, in order."""
         return [roll for result in self.results for roll in result.rolls]
 
-    def running_replicas(self) -> list[Replica]:
-        """Return the replicas of the hosts that are running."""
-        hosts = zip(self.replicas, self.network.hosts, strict=True)
-        return [replica for replica, host in hosts if host.node is not None]
-
     def running_honest(self) -> dict[int, Replica]:
         """Return the replicas of the honest hosts that are running, by host."""
         return {host: self.replicas[host] for host in self.honest if self.network.is_up(host)}
@@ -454,101 +364,3 @@ class CrapsCluster:
         batch = [Submission(ticket, operation) for ticket, operation in enumerate(operations)]
         effects = self.replicas[index].submit(batch, self.network.clock(index))
         self.network.perform(index, effects)
-
-    def submit_and_wait(self, index: int, operation: AnyOperation) -> Receipt:
-        """Submit one operation, run the simulation until its receipt arrives, and return it."""
-        answers_before = len(self.answers[index])
-        self.submit(index, operation)
-        problem = f"no receipt for {operation} within"
-        self._wait(lambda: len(self.answers[index]) != answers_before, 10, problem)
-        return self.answers[index][-1].receipt
-
-    def change_vote(self, index: int, vote: int) -> None:
-        """Change a member's voting status, and wait for the epoch that applies the change."""
-        epoch = self.replicas[index].final.membership.epoch
-        receipt = self.submit_and_wait(index, SetVote(vote))
-        assert receipt == DONE, receipt
-        self.run_until(
-            lambda: all(r.final.membership.epoch > epoch for r in self.running_replicas())
-        )
-
-    def join(self, index: int) -> int:
-        """Admit a newcomer, boot its host with an empty disk, and return its slot."""
-        member = self.newcomers[index - len(self._members)]
-        for validator in self.replicas[0].final.membership.validator_slots:
-            if self.replicas[0].final.membership.slot_of(key_id(member.identity)) is None:
-                self.submit_and_wait(validator, self.approval_of(index))
-        kid = key_id(member.identity)
-        self.run_until(lambda: self.replicas[0].final.membership.slot_of(kid) is not None)
-        slot = self.replicas[0].final.membership.slot_of(kid)
-        assert slot == index, f"slot {slot} for host {index}"
-        self.network.boot(index)
-        self.run_until(lambda: self.replicas[index].player is not None)
-        return slot
-
-    def run_until(self, condition: Callable[[], bool]) -> None:
-        """Run until `condition` holds. Raises `InvariantViolationError` after `LIVENESS_MS`."""
-        self._wait(condition, 100, "the table did not reach the expected state within")
-
-    def _wait(self, condition: Callable[[], bool], step_ms: int, problem: str) -> None:
-        limit_ms = self.network.now_ms + LIVENESS_MS
-        while not condition():
-            if self.network.now_ms >= limit_ms:
-                raise InvariantViolationError(f"L {problem} {LIVENESS_MS} ms")
-            self.network.run(self.network.now_ms + step_ms)
-
-    def play(self, rolls: int, limit_ms: int) -> None:
-        """Let all players play until `rolls` rolls have been settled in total.
-
-        Raises:
-            InvariantViolationError: This takes longer than `limit_ms`.
-        """
-        limit_ms += self.network.now_ms
-        while len(self.rolls) < rolls:
-            if self.network.now_ms >= limit_ms:
-                raise InvariantViolationError(
-                    f"L only {len(self.rolls)} of {rolls} rolls were settled by {limit_ms} ms"
-                )
-            self.play_turn(THINK_MS)
-
-    def play_turn(self, ms: int, players: Sequence[int] | None = None) -> None:
-        """Let `players` (by default, all) act once, then run the simulation for `ms`."""
-        for index in range(len(self.replicas)) if players is None else players:
-            self.submit(index, *self._next_operations(index))
-        self.network.run(self.network.now_ms + ms)
-
-    def _next_operations(self, index: int) -> Sequence[AnyOperation]:
-        replica = self.replicas[index]
-        game = replica.final.game
-        if replica.pending or replica.player is None:
-            return ()
-        if not game.sessions:
-            return (CreateSession(CRAPS),) if index == 0 else ()
-        session = game.sessions[0]
-        assert session is not None, "the scripted players never end the session"
-        seat = session.seats[session.seat_of[index]] if index in session.seat_of else None
-        if seat is None or seat.riding:
-            return (Sit(0),)
-        if game.shooter(0) == index and seat.bets:
-            return (Roll(0),)
-        bets = (PlaceBet(0, CrapsBet.PASS, 0, 10), PlaceBet(0, CrapsBet.FIELD, 0, 5))
-        return (*bets, Ready(0)) if self.network.rng.random() < 0.5 else bets
-
-    def settle(self) -> None:
-        """Heal all faults, and run until all nodes are idle with the same state.
-
-        Raises:
-            InvariantViolationError: This takes longer than `LIVENESS_MS`, or chips are not
-                conserved.
-        """
-        self.network.recover(len(self.replicas))
-        self._wait(
-            lambda: have_converged(self.replicas), 500, "the cluster has not converged after"
-        )
-        game = self.replicas[0].final.game
-        layout = sum(session.layout for session in game.sessions if session is not None)
-        chips = sum(account.chips for account in game.accounts) + layout + game.bank
-        if chips != game.minted:
-            raise InvariantViolationError(
-                f"G6 the ledger holds {chips} chips, but {game.minted} were minted"
-            )
