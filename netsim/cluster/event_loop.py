@@ -6,6 +6,7 @@ reach a host in the same millisecond are delivered as one batch. Times are virtu
 """
 
 import heapq
+import itertools
 import random
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
@@ -34,10 +35,8 @@ EVENTS_PER_MS_MAX = 20_000
 BATCH_FRAMES_MAX = 100
 """The maximum number of frames in one batch, as in the real runtime."""
 
-_PRIORITY_OFFSET = 1 << 40
-_CALL, _DELIVERY, _TIMER = 0, 1, 2
+_FIRST, _ORDINARY = range(2)
 _FRAME, _DEADLINE, _ENTROPY, _PEER_UP, _START, _PEER_DOWN = range(6)
-_INTACT = Integrity.INTACT  # used for every frame, and Enum attribute access is slow
 
 
 @dataclass(slots=True)
@@ -90,19 +89,19 @@ class Network:
         """The hosts that simulate a different software version, by index."""
         self._boot = boot
         self._observe = observe
-        self._heap: list[tuple[int, int, int, int, Callable[[], None] | None]] = []
+        self._heap: list[tuple[int, int, int, Callable[[], None]]] = []
         self._inboxes: list[dict[int, list[tuple[PeerId, bytes]]]] = [{} for _ in self.hosts]
         self._outboxes: dict[tuple[int, int], _Outbox] = {}
         # The links that `link_up` has reported, as (host, peer), and when each times out, if cut.
         self._open_links: dict[tuple[int, int], int | None] = {}
-        self._sequence = 0
-        self._priority_sequence = 0
+        self._sequence = itertools.count()
 
     # Scheduling.
 
     def at(self, when_ms: int, callback: Callable[[], None]) -> None:
         """Schedule `callback` for the virtual time `when_ms`, or for now if that has passed."""
-        self._push(max(when_ms, self.now_ms), _CALL, -1, callback)
+        when_ms = max(when_ms, self.now_ms)
+        heapq.heappush(self._heap, (when_ms, _ORDINARY, next(self._sequence), callback))
 
     def first_at(self, when_ms: int, callback: Callable[[], None]) -> None:
         """Schedule `callback` to run before all ordinary events at the future time `when_ms`.
@@ -111,34 +110,20 @@ class Network:
         ordinary events does not depend on how far in advance they were scheduled.
         """
         assert when_ms > self.now_ms or not self.now_ms, "first_at requires a time in the future"
-        self._priority_sequence += 1
-        heapq.heappush(
-            self._heap, (when_ms, self._priority_sequence - _PRIORITY_OFFSET, _CALL, -1, callback)
-        )
-
-    def _push(
-        self, when_ms: int, kind: int, host: int, callback: Callable[[], None] | None = None
-    ) -> None:
-        self._sequence += 1
-        heapq.heappush(self._heap, (when_ms, self._sequence, kind, host, callback))
+        heapq.heappush(self._heap, (when_ms, _FIRST, next(self._sequence), callback))
 
     def run(self, until_ms: int) -> None:
         """Process all events up to and including the virtual time `until_ms`."""
         events = 0
         heap = self._heap
         while heap and heap[0][0] <= until_ms:
-            when_ms, _, kind, host, callback = heapq.heappop(heap)
+            when_ms, _, _, callback = heapq.heappop(heap)
             events = events + 1 if when_ms == self.now_ms else 0
             assert events < EVENTS_PER_MS_MAX, (
                 f"livelock: virtual time does not advance past {when_ms} ms"
             )
             self.now_ms = when_ms
-            if kind == _DELIVERY:
-                self._deliver(host)
-            elif kind == _TIMER:
-                self._fire_timer(host)
-            elif callback is not None:
-                callback()
+            callback()
         self.now_ms = until_ms
 
     def clock(self, index: int) -> Now:
@@ -264,9 +249,6 @@ class Network:
 
     def perform(self, index: int, effects: Sequence[object]) -> None:
         """Perform a node's effects in order. The power can fail between any two of them."""
-        if not effects:  # the common case
-            self._set_timer(index)
-            return
         host = self.hosts[index]
         node = host.node
         entropy_sizes: list[int] = []
@@ -285,15 +267,12 @@ class Network:
                     self.crash(index, str(error))
                     return
                 delay_us += host.write_us
-                self._observe(index, effect)
-                continue
             self._observe(index, effect)
-            if isinstance(effect, Send):
-                skew = self.version_skews.get(index) if self.version_skews else None
-                for data in (effect.frame,) if skew is None else skew.rewrite(effect.frame):
-                    self._send(index, effect.to, data, delay_us)
-                continue
             match effect:
+                case Send(to, frame):
+                    skew = self.version_skews.get(index)
+                    for data in (frame,) if skew is None else skew.rewrite(frame):
+                        self._send(index, to, data, delay_us)
                 case RequestEntropy(size):
                     entropy_sizes.append(size)
                 case Halt(reason):
@@ -301,8 +280,7 @@ class Network:
                     return
                 case _:
                     pass  # Other effects are only of interest to the observer.
-        if delay_us:
-            self._occupy(host, delay_us)
+        self._occupy(host, delay_us)
         for size in entropy_sizes:
             if node is not None and host.node is node:
                 self.trace.input(self.now_ms, index, _ENTROPY, 1)
@@ -323,7 +301,7 @@ class Network:
             due_ms = max(due_ms, self.now_ms)
             if due_ms != timer_ms:
                 host.timer_ms = due_ms
-                self._push(due_ms, _TIMER, index)
+                self.at(due_ms, partial(self._fire_timer, index))
 
     def _fire_timer(self, index: int) -> None:
         host = self.hosts[index]
@@ -335,17 +313,23 @@ class Network:
             return
         if host.frozen_until_ms > self.now_ms:
             host.timer_ms = host.frozen_until_ms
-            self._push(host.frozen_until_ms, _TIMER, index)
+            self.at(host.frozen_until_ms, partial(self._fire_timer, index))
             return
         due_ms = node.deadline_ms
         if due_ms is None or host.clock.virtual_time_at(due_ms) > self.now_ms:
             self._set_timer(index)
             return
-        self.trace.input(self.now_ms, index, _DEADLINE, 1)
-        if host.cost_us:
-            self._occupy(host, host.cost_us)
+        self._process(index, _DEADLINE, 1, node.handle_deadline)
+
+    def _process(
+        self, index: int, kind: int, count: int, handle: Callable[[Now], Sequence[object]]
+    ) -> None:
+        """Let a node handle `count` inputs of one kind, which keeps its host busy."""
+        host = self.hosts[index]
+        self.trace.input(self.now_ms, index, kind, count)
+        self._occupy(host, count * host.cost_us)
         try:
-            effects = node.handle_deadline(host.clock.now(self.now_ms))
+            effects = handle(self.clock(index))
         except DiskError as error:
             self.crash(index, str(error))
             return
@@ -372,7 +356,7 @@ class Network:
         """
         if may_drop and self.should_drop is not None and self.should_drop(index, peer, data):
             return
-        outbox = self._outboxes.get((index, peer)) if self._outboxes else None
+        outbox = self._outboxes.get((index, peer))
         if outbox is not None:
             self._buffer(outbox, data)
         elif not self._try_send(index, peer, data, delay_us):
@@ -414,14 +398,14 @@ class Network:
             self.trace.message(self.now_ms, index, peer, -1, data)
             return True
         for at_us, integrity in deliveries:
-            if integrity is not _INTACT:
+            if integrity is not Integrity.INTACT:
                 # Authentication fails, so the link closes and reconnects.
                 self.trace.message(self.now_ms, index, peer, -1, data)
                 self.at(at_us // US_PER_MS, partial(self.reconnect, index, peer))
                 continue
             when_ms = -(-at_us // US_PER_MS)
             self.trace.message(self.now_ms, index, peer, when_ms, data)
-            self._schedule_delivery(when_ms, peer, [(index, data)])  # type: ignore[list-item]  # avoids a NewType call
+            self._schedule_delivery(when_ms, peer, [(PeerId(index), data)])
         return True
 
     def _schedule_delivery(
@@ -432,7 +416,7 @@ class Network:
             inbox[when_ms] += frames
         else:
             inbox[when_ms] = frames
-            self._push(when_ms, _DELIVERY, peer)
+            self.at(when_ms, partial(self._deliver, peer))
 
     def _deliver(self, index: int) -> None:
         batch = self._inboxes[index].pop(self.now_ms, None)
@@ -447,16 +431,6 @@ class Network:
                 self._schedule_delivery(host.frozen_until_ms, index, batch)
                 return
             chunk, batch = batch[:BATCH_FRAMES_MAX], batch[BATCH_FRAMES_MAX:]
-            self.trace.input(self.now_ms, index, _FRAME, len(chunk))
-            if host.cost_us:
-                self._occupy(host, len(chunk) * host.cost_us)
             if self.on_receive is not None:
                 self.on_receive(index, chunk)
-            try:
-                effects = node.receive(chunk, host.clock.now(self.now_ms))
-            except DiskError as error:
-                self.crash(index, str(error))
-                return
-            if self.take_cpu_us is not None:
-                self._occupy(host, self.take_cpu_us(index))
-            self.perform(index, effects)
+            self._process(index, _FRAME, len(chunk), partial(node.receive, chunk))
