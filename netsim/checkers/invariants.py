@@ -51,14 +51,12 @@ from consensus.protocol.messages import (
     RevealPaths,
     VoteKind,
     block_hash,
-    parse_frame,
     parse_vote,
     vote_payload,
 )
 from consensus.protocol.validators import Validators
 from consensus.vss.reveal import RevealPayload
 from netsim.checkers.conformance import Conformance, StepError
-from node.replica.inbound import Parse
 from node.replica.replica import Replica
 
 
@@ -67,15 +65,19 @@ def quorum_of(n: int) -> int:
     return n - (n - 1) // 3
 
 
+def envelope_in(data: bytes) -> Envelope:
+    """Return the signed vote or reveal that a frame carries. Raises `DecodeError`."""
+    if data[0] == FrameType.PROPOSAL:
+        return parse_envelope(decode_as(data[1:], Proposal).vote)
+    if data[0] == FrameType.REVEAL_PATHS:
+        return parse_envelope(decode_as(data[1:], RevealPaths).reveal)
+    return parse_envelope(data[1:])
+
+
 class InvariantViolationError(AssertionError):
     """An invariant was violated. The first word of the message names the invariant."""
 
 
-_ACTION, _CERTIFICATE, _DRAFT = map(int, (FrameType.ACTION, FrameType.CERTIFICATE, FrameType.DRAFT))
-_WITH_VOTE = frozenset(map(int, (FrameType.VOTE, FrameType.PROPOSAL)))
-_WITH_REVEAL = frozenset(map(int, (FrameType.REVEAL, FrameType.REVEAL_PATHS)))
-# Enum attribute access is slow.
-_NOTARIZE, _NULLIFY, _FINALIZE = VoteKind.NOTARIZE, VoteKind.NULLIFY, VoteKind.FINALIZE
 EpochView: TypeAlias = tuple[int, int]
 """An (epoch, view) pair."""
 _Statement: TypeAlias = tuple[int, EpochView, bytes]
@@ -93,7 +95,6 @@ class Invariants:
         chain_id: bytes,
         verify: Verify,
         *,
-        parse: Parse = parse_frame,
         hosts: Sequence[int] = (),
         byzantine: Sequence[int] = (),
     ) -> None:
@@ -103,14 +104,13 @@ class Invariants:
             validators: The validator set of epoch 0.
             chain_id: The id of the table.
             verify: The signature verification function.
-            parse: The frame parser.
             hosts: The host of each validator of epoch 0. By default, validator i runs on host i.
             byzantine: The hosts that are exempt from the checks. The caller may add new hosts.
         """
         self._validator_sets = {0: validators}
         self._hosts = {0: tuple(hosts or range(validators.n))}  # the validators' hosts, by epoch
         self._chain_id = chain_id
-        self._verify, self._parse = verify, parse
+        self._verify = verify
         self._is_signed = functools.lru_cache(VOTE_CACHE_MAX)(self._verify_vote)
         self.byzantine = byzantine
         self.version_skewed: dict[int, None] = {}
@@ -242,26 +242,11 @@ class Invariants:
             raise InvariantViolationError(str(error)) from None
 
     def _check_effect(self, host: int, effect: object) -> None:
-        if isinstance(effect, Send):
-            frame_type = effect.frame[0]
-            if frame_type == _CERTIFICATE:
-                self._check_certificate("G1", host, "sent", effect.frame[1:])
-            elif frame_type == _ACTION:
-                self._check_sent_action(host, effect.frame[1:])
-            elif frame_type == _DRAFT:
-                self._check_sent_draft(host, decode_as(effect.frame[1:], Draft))
-            elif frame_type in _WITH_VOTE:
-                _, message = self._parse(effect.frame)
-                vote = parse_envelope(message.vote) if isinstance(message, Proposal) else message
-                assert isinstance(vote, Envelope), "a VOTE or PROPOSAL frame contains a vote"
-                self._check_sent_vote(host, vote)
-            elif frame_type in _WITH_REVEAL:
-                self._check_sent_reveal(host, effect.frame)
-            return
-        if isinstance(effect, Persist):
-            self._check_records(host, effect.records)
-            return
         match effect:
+            case Send():
+                self._check_sent_frame(host, effect.frame)
+            case Persist():
+                self._check_records(host, effect.records)
             case Committed():
                 self._check_reported_block(host, effect)
             case Halt(reason):
@@ -274,6 +259,19 @@ class Invariants:
                 )
             case _:
                 pass
+
+    def _check_sent_frame(self, host: int, data: bytes) -> None:
+        if data[0] == FrameType.CERTIFICATE:
+            self._check_certificate("G1", host, "sent", data[1:])
+        elif data[0] == FrameType.ACTION:
+            self._check_sent_action(host, data[1:])
+        elif data[0] == FrameType.DRAFT:
+            self._check_sent_draft(host, decode_as(data[1:], Draft))
+        elif data[0] in {FrameType.VOTE, FrameType.PROPOSAL}:
+            self._check_sent_vote(host, envelope_in(data))
+        elif data[0] in {FrameType.REVEAL, FrameType.REVEAL_PATHS}:
+            reveal = decode_as(envelope_in(data).payload, RevealPayload)
+            self._conformance.reveal(host, reveal.close_hash)
 
     def check_evidence(self, host: int, proofs: Sequence[bytes]) -> list[int]:
         """Verify the evidence that an honest host holds, and return the offenders' hosts.
@@ -358,8 +356,8 @@ class Invariants:
     def _check_stored_vote(self, host: int, record: VoteLogged, group: Sequence[LogRecord]) -> None:
         """Check a stored vote. `group` holds all records that were written atomically with it."""
         epoch_view, kind = (record.epoch, record.view), VOTE_KINDS[record.kind]
-        if kind is _FINALIZE:
-            notarized_hash = self._stored_certificates.get((host, epoch_view, _NOTARIZE))
+        if kind is VoteKind.FINALIZE:
+            notarized_hash = self._stored_certificates.get((host, epoch_view, VoteKind.NOTARIZE))
             # A notarization is not stored if a block finalized in the same write supersedes it.
             if notarized_hash != record.digest and not any(
                 isinstance(other, FinalLogged) and record.view <= other.view for other in group
@@ -395,12 +393,6 @@ class Invariants:
         body = decode_as(draft.body, Body)
         for data in filter(None, (body.parent_cert, *body.skips)):
             self._check_certificate("G1", host, "sent", data)
-
-    def _check_sent_reveal(self, host: int, data: bytes) -> None:
-        _, message = self._parse(data)
-        reveal = parse_envelope(message.reveal) if isinstance(message, RevealPaths) else message
-        assert isinstance(reveal, Envelope), "a REVEAL or REVEAL_PATHS frame contains a reveal"
-        self._conformance.reveal(host, decode_as(reveal.payload, RevealPayload).close_hash)
 
     def _check_certificate(self, rule: str, host: int, verb: str, data: bytes) -> _Statement:
         """Check a certificate that a host has stored, sent or reported.
@@ -454,7 +446,9 @@ class Invariants:
             raise InvariantViolationError(
                 f"G1 two different {kind.name} certificates exist for (epoch, view) {epoch_view}"
             )
-        if all((epoch_view, each) in self._certified for each in (_NULLIFY, _FINALIZE)):
+        if all(
+            (epoch_view, each) in self._certified for each in (VoteKind.NULLIFY, VoteKind.FINALIZE)
+        ):
             raise InvariantViolationError(
                 f"G2 (epoch, view) {epoch_view} is both nullified and finalized"
             )
@@ -499,7 +493,7 @@ class Invariants:
         self, host: int, verb: str, data: bytes, header: Header, hash_: bytes
     ) -> None:
         """Check that the finalization that a host has stored or reported matches its block."""
-        statement = _FINALIZE, (header.epoch, header.view), hash_
+        statement = VoteKind.FINALIZE, (header.epoch, header.view), hash_
         if self._check_certificate("G3", host, verb, data) != statement:
             raise InvariantViolationError(
                 f"G3 host {host} {verb} a final block with a certificate that does not finalize it"

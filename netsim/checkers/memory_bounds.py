@@ -17,6 +17,8 @@ from node.replica.replica import Replica
 
 ACTIONS_MAX = 16
 """The most actions of one player that a mempool may hold (PROTOCOL 11.8)."""
+POSTPONED_FRAMES_MAX = 256
+"""The most frames that a node may hold back for a peer that has used up its work budget."""
 OPEN_BLOCKS_MAX = 64
 """The most blocks that a node may hold above its newest finalized block."""
 ENGINE_OFFENCE_KINDS, BEACON_OFFENCE_KINDS = 3, 3
@@ -70,6 +72,7 @@ def _measure_replica(replica: Replica, host_count: int) -> Measurements:
     mempool, epoch, engine = replica._mempool, replica._epoch, replica.engine
     validator_count, members = replica.validators.n, len(replica.final.membership.members)
     open_views = engine.view - engine.final.view
+    postponed = map(len, replica.budget.postponed.values())
     waiting = [len(actions) for actions in mempool._pending.values()]
     return [
         ("pending actions of one player", max(waiting, default=0), ACTIONS_MAX),
@@ -77,11 +80,7 @@ def _measure_replica(replica: Replica, host_count: int) -> Measurements:
         ("entries in the evidence pool", len(epoch.evidence.entries()), members),
         ("peers with a catch-up timestamp", len(replica._next_catch_up_ms), host_count),
         ("work budgets", len(replica.budget._spent_until_us), host_count + 1),
-        (
-            "deferred frames of one peer",
-            max(map(len, replica.budget.postponed.values()), default=0),
-            256,
-        ),
+        ("deferred frames of one peer", max(postponed, default=0), POSTPONED_FRAMES_MAX),
         ("linked peers", len(replica.linked), host_count),
         ("served snapshots", len(replica._transfer.server._served), STATES_SERVED),
         ("retained chain states", len(epoch.execution._states), 2 * open_views + 2),
@@ -95,19 +94,12 @@ def _measure_engine(engine: Engine, validator_count: int, open_views: int) -> Me
     final_view = engine.final.view
     view_states = view_store._states
     highest, lowest = max(view_states, default=0), min(view_states, default=final_view)
-    statements_by_view = [
-        view_state.tally.statements.values() for view_state in view_states.values()
-    ]
-    masks = [statement.signers for statements in statements_by_view for statement in statements]
-    largest = 0
-    for statements in statements_by_view:
-        if len(statements) > STATEMENTS_MAX:  # fewer statements cannot exceed the vote limit
-            votes = Counter(
-                statement.kind
-                for statement in statements
-                for _ in range(statement.signers.bit_count())
-            )
-            largest = max(largest, *votes.values())
+    masks, votes = [], Counter[tuple[int, int]]()
+    for view, view_state in view_states.items():
+        for statement in view_state.tally.statements.values():
+            masks.append(statement.signers)
+            votes[view, statement.kind] += statement.signers.bit_count()
+    largest = max(votes.values(), default=0)
     sizes = [
         ("unfinalized blocks", len(engine._chain._open), OPEN_BLOCKS_MAX),
         (
@@ -178,8 +170,5 @@ def _dealers_over_limit(batches: Iterable[tuple[int, int]]) -> list[tuple[int, i
 
     `batches` identifies batches of dice secrets by (dealer, batch number).
     """
-    dealers = [dealer for dealer, _ in batches]
-    if len(dealers) <= BATCHES_AHEAD:
-        return []
-    counts = [(dealer, dealers.count(dealer)) for dealer in dict.fromkeys(dealers)]
-    return [(dealer, count) for dealer, count in counts if count > BATCHES_AHEAD]
+    counts = Counter(dealer for dealer, _ in batches)
+    return [(dealer, count) for dealer, count in counts.items() if count > BATCHES_AHEAD]

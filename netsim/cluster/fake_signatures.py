@@ -5,14 +5,9 @@ from hashlib import blake2b
 
 from consensus.crypto.signing import PublicKey, SigningKey
 
-SIGNATURE_CACHE_MAX = 4_096
-"""Size of the cache of valid signatures. All nodes verify a signature at about the same time."""
-
 
 class FakeSigningKey:
     """A signing key whose signature is a keyed hash. Only a holder of the object can sign."""
-
-    __slots__ = ("_secret", "public_key")
 
     def __init__(self, seed: bytes) -> None:
         """Derive the key from `seed`."""
@@ -31,7 +26,6 @@ class FakeSignatureScheme:
     def __init__(self, keys: Sequence[FakeSigningKey]) -> None:
         """Create a scheme that can verify the signatures of `keys`."""
         self._keys = {key.public_key: key for key in keys}
-        self._valid_signatures: dict[bytes, tuple[PublicKey, bytes]] = {}
 
     def make(self, seed: bytes) -> FakeSigningKey:
         """Create a key from `seed`, and register it for verification."""
@@ -41,12 +35,4 @@ class FakeSignatureScheme:
 
     def verify(self, key: PublicKey, message: bytes, signature: bytes, /) -> bool:
         """Return True if `signature` is the signature of `message` by `key`."""
-        if self._valid_signatures.get(signature) == (key, message):
-            return True
-        signing_key = self._keys.get(key)
-        is_valid = signing_key is not None and signing_key.sign(message) == signature
-        if is_valid:
-            if len(self._valid_signatures) >= SIGNATURE_CACHE_MAX:
-                self._valid_signatures.clear()
-            self._valid_signatures[signature] = key, message
-        return is_valid
+        return key in self._keys and self._keys[key].sign(message) == signature

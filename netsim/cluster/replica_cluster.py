@@ -19,7 +19,7 @@ from consensus.crypto.signing import (
     verify,
 )
 from consensus.encoding import Digest, decode_as, digest, encode
-from consensus.protocol.effects import Persist, SealLogged, Send
+from consensus.protocol.effects import Persist, SealLogged
 from consensus.protocol.messages import Body, Header, parse_frame
 from consensus.protocol.validators import Validators
 from consensus.simplex.double_sign_guard import SigningFloor
@@ -58,8 +58,6 @@ from node.replica.replica import Replica, Setup
 PARSE_CACHE_MAX = 512
 """Size of the cluster's cache of parsed frames. Several nodes parse each broadcast frame."""
 
-_ROUTINE_EFFECTS = (Send, Persist)
-"""The most common effects, which carry no game events."""
 
 MakeNetwork: TypeAlias = Callable[
     [int, Callable[[int, Disk], SimulatedNode], Callable[[int, object], None]], Network
@@ -119,7 +117,6 @@ class ReplicaCluster:
         self._make_members(n, newcomers + guests)
         self.newcomers[newcomers:] = [replace(each, guest=1) for each in self.newcomers[newcomers:]]
         keys = tuple(PublicKey(member.consensus_key) for member in self._members)
-        self._checked_members: tuple[Member, ...] = ()
         self.floors: dict[int, SigningFloor] = {}
         """By host index, the view up to which a node must not vote after it boots.
 
@@ -135,12 +132,9 @@ class ReplicaCluster:
         """The result of each block in height order, as reported by the first host to execute it."""
         self.early_dice = EarlyDiceChecker()
         self.validators = Validators(keys, self.chain_id)
+        byzantine = sorted({*adversaries, *damaged})
         self.invariants = Invariants(
-            self.validators,
-            self.chain_id,
-            self.verify,
-            parse=self._parse,
-            byzantine=sorted({*self._adversaries, *damaged}),
+            self.validators, self.chain_id, self.verify, byzantine=byzantine
         )
         self.network = make_network(len(self._keys), self._boot, self._observe)
         self.on_replayed: Callable[[BlockResult, Header, Body], None] = lambda *_block: None
@@ -307,12 +301,13 @@ class ReplicaCluster:
             if isinstance(replica, RecordedReplica):
                 replica.tape.record_sync(self.network.clock(host), write_us // 1_000)
         self.invariants.observe(host, effect)
-        if isinstance(effect, _ROUTINE_EFFECTS):  # the common case
-            return
         match effect:
             case BlockExecuted(height, result):
-                self._check_convictions(host)
-                if (final := self.replicas[host].final).height == height:
+                final = self.replicas[host].final
+                for slot, member in enumerate(final.membership.members):
+                    if member.offence:
+                        self.invariants.check_conviction(host, slot)
+                if final.height == height:
                     self.invariants.check_state_root(host, height, final.root)
                 if height == len(self.results) + 1:
                     self.results.append(result)
@@ -325,18 +320,10 @@ class ReplicaCluster:
                 self.early_dice.on_revealed(host, effect, self.invariants.stored_height(host))
             case StateSyncCompleted():
                 self.network.at(
-                    self.network.now_ms + 1, lambda: self._restart_after_state_sync(host)
+                    self.network.now_ms + 1, partial(self._restart_after_state_sync, host)
                 )
             case _:
                 pass
-
-    def _check_convictions(self, host: int) -> None:
-        members = self.replicas[host].final.membership.members
-        if members is not self._checked_members:
-            self._checked_members = members
-            for slot, member in enumerate(members):
-                if member.offence:
-                    self.invariants.check_conviction(host, slot)
 
     def _restart_after_state_sync(self, host: int) -> None:
         """Restart a host, so that it resumes from the snapshot that state sync stored."""

@@ -47,8 +47,6 @@ class _Time:
     It is not a dataclass, because msgspec must decode it from a string.
     """
 
-    __slots__ = ()
-
     @override
     def __eq__(self, other: object) -> bool:
         return isinstance(other, _Time) and str(other) == str(self)
@@ -60,8 +58,6 @@ class _Time:
 
 class Duration(_Time):
     """A duration in microseconds. Scenarios reject negative values."""
-
-    __slots__ = ("us",)
 
     def __init__(self, us: int) -> None:
         """Create a duration of `us` microseconds."""
@@ -80,13 +76,9 @@ class Duration(_Time):
 class ClockJump(Duration):
     """The size of a clock jump. A negative value sets the clock back."""
 
-    __slots__ = ()
-
 
 class DurationDistribution(_Time):
     """A random distribution of durations. `draw(rng)` returns a sample in microseconds."""
-
-    __slots__ = ("draw", "mean_us", "text")
 
     def __init__(self, text: str) -> None:
         """Parse a constant such as `20ms`, or a distribution.
@@ -145,13 +137,9 @@ class DurationDistribution(_Time):
 class Offset(DurationDistribution):
     """A distribution of clock offsets from the true time. Offsets may be negative."""
 
-    __slots__ = ()
-
 
 class Window(_Time):
     """A start time that is either fixed (`10s`) or drawn uniformly from a range (`5s..20s`)."""
-
-    __slots__ = ("first_us", "last_us")
 
     def __init__(self, first_us: int, last_us: int) -> None:
         """Create a window with inclusive bounds in microseconds."""

@@ -7,7 +7,6 @@ from typing import Protocol
 
 from consensus.protocol.effects import (
     BlockLogged,
-    CertificateLogged,
     DealCertificateLogged,
     EpochKeysErased,
     EpochKeysLogged,
@@ -131,8 +130,6 @@ class Disk:
         self._expected_records += len(records)
         for record in records:
             match record:
-                case CertificateLogged():
-                    pass  # The most common record is matched first, for speed.
                 case FinalLogged():
                     self._certificates[record.hash] = record.certificate
                 case VoteLogged() | FloorLogged() if record.view:
@@ -141,14 +138,8 @@ class Disk:
                         self.watermark = (record.epoch, record.view + RESERVED_VIEWS)
                 case BlockLogged():
                     self._blocks[record.hash] = (record.header, record.body)
-                case EpochKeysErased():
+                case EpochKeysErased() | FetchEnded() | EvidenceErased() if not self._cached:
                     self._erase(record)
-                case FetchEnded() if not self._cached:
-                    self._delete(lambda stored: isinstance(stored, FetchedLogged))
-                case EvidenceErased(slot=slot) if not self._cached:
-                    self._delete(
-                        lambda stored: isinstance(stored, EvidenceLogged) and stored.slot == slot
-                    )
                 case _:
                     pass
 
@@ -210,29 +201,10 @@ class Disk:
                 self._blocks.pop(record.hash, None)  # A block can be logged twice.
                 self._unreadable[record.hash] = None
 
-    def _delete(self, is_obsolete: Callable[[LogRecord], bool]) -> None:
-        remaining = [record for record in self.records if not is_obsolete(record)]
+    def _erase(self, erasure: LogRecord) -> None:
+        remaining = [record for record in self.records if not _is_erased(record, erasure)]
         self._expected_records -= len(self.records) - len(remaining)
         self.records = remaining
-
-    def _erase(self, erased: EpochKeysErased) -> None:
-        """Delete the keys and dice shares of earlier epochs, as the real store does.
-
-        Nothing is deleted while the disk has writes that are only in its cache.
-        """
-        if self._cached:
-            return
-
-        def is_obsolete(record: LogRecord) -> bool:
-            match record:
-                case DealCertificateLogged() | SharesLogged():
-                    return record.epoch < erased.epoch
-                case EpochKeysLogged():
-                    return record.epoch < erased.keys
-                case _:
-                    return False
-
-        self._delete(is_obsolete)
 
     def block(self, block_hash: bytes) -> tuple[bytes, bytes, bytes] | None:
         """Return a stored block's header, body and finalization, or None if it is not stored.
@@ -256,7 +228,6 @@ class Disk:
         lost = sum(self._cached[surviving_groups:])
         self.is_corrupt = self.is_corrupt or self.tears_writes
         self.is_corrupt = self.is_corrupt or len(self.records) != self._expected_records
-        self._cached.clear()
         self._replace_records(self.records[: len(self.records) - lost])
         return lost
 
@@ -272,7 +243,6 @@ class Disk:
         The signing watermark, which bounds the views in which the node may have voted, is kept.
         """
         lost, watermark = self._expected_records, self.watermark
-        self._cached.clear()
         self.is_corrupt = False
         self._replace_records(())
         self.watermark = watermark
@@ -280,7 +250,6 @@ class Disk:
 
     def restore(self, backup: "Disk") -> None:
         """Replace the contents of this disk with those of `backup`."""
-        self._cached.clear()
         self.is_corrupt = False
         self.is_copy = True
         self._replace_records(backup.records)
@@ -289,6 +258,7 @@ class Disk:
         self.records = list(records)
         self._expected_records = len(self.records)
         self.watermark = (0, 0)
+        self._cached.clear()
         self._unreadable.clear()
         self._blocks = {
             record.hash: (record.header, record.body)
@@ -298,6 +268,19 @@ class Disk:
         self._certificates = {
             record.hash: record.certificate for record in records if isinstance(record, FinalLogged)
         }
+
+
+def _is_erased(record: LogRecord, erasure: LogRecord) -> bool:
+    """Return True if the real store deletes `record` when it writes `erasure`."""
+    match erasure:
+        case EpochKeysErased() if isinstance(record, DealCertificateLogged | SharesLogged):
+            return record.epoch < erasure.epoch
+        case EpochKeysErased():
+            return isinstance(record, EpochKeysLogged) and record.epoch < erasure.keys
+        case EvidenceErased():
+            return isinstance(record, EvidenceLogged) and record.slot == erasure.slot
+        case _:
+            return isinstance(erasure, FetchEnded) and isinstance(record, FetchedLogged)
 
 
 class HostClock:
@@ -317,7 +300,7 @@ class HostClock:
 
     def now(self, now_ms: int) -> Now:
         """Return both clock readings at virtual time `now_ms`."""
-        mono_ms = now_ms + now_ms * self.drift_ppm // PPM if self.drift_ppm else now_ms
+        mono_ms = now_ms + now_ms * self.drift_ppm // PPM
         if self.frozen_ms is not None:
             return Now(mono_ms, self.frozen_ms)
         wall_ms = WALL_MS_START + mono_ms + self.offset_ms
@@ -325,8 +308,6 @@ class HostClock:
 
     def virtual_time_at(self, mono_ms: int) -> int:
         """Return the earliest virtual time at which the monotonic clock reaches `mono_ms`."""
-        if not self.drift_ppm:
-            return mono_ms
         at_ms = mono_ms * PPM // (PPM + self.drift_ppm)
         while at_ms + at_ms * self.drift_ppm // PPM < mono_ms:
             at_ms += 1

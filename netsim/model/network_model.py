@@ -44,7 +44,8 @@ class Integrity(enum.IntEnum):
         return data[:middle] + bytes((data[middle] ^ 1,)) + data[middle + 1 :]
 
 
-_INTACT = Integrity.INTACT  # used for nearly every frame, and Enum attribute access is slow
+_TimedFaults = dict[tuple[int, int], dict[int, int]]
+"""For each link, the time until which each extra delay or MTU applies. They can overlap."""
 Delivery = tuple[int, Integrity]
 """The arrival time of a payload in microseconds, and its integrity."""
 
@@ -66,18 +67,6 @@ class Links(msgspec.Struct, frozen=True, kw_only=True):
     reorder: float = 0
     corruption: float = 0
     stream: bool = False
-
-    @property
-    def is_latency_only(self) -> bool:
-        """True if the links carry datagrams and add only latency."""
-        return not (
-            self.loss
-            or self.duplication
-            or self.replay
-            or self.reorder
-            or self.corruption
-            or self.stream
-        )
 
 
 class Topology(Protocol):
@@ -134,93 +123,66 @@ class NetworkModel:
         self.nodes = nodes
         self.topology: Topology = topology or FullMesh()
         self.counters = NetworkCounters()
-        self.blocked: dict[tuple[int, int], int] = {}
+        self.blocked = Counter[tuple[int, int]]()
         """The number of active cuts of each blocked link. Overlapping faults can cut a link
         twice.
         """
         self._rng = rng
         self._default_links = links or Links()
-        self._is_full_mesh = isinstance(self.topology, FullMesh)
         self._clogs: dict[tuple[int, int], int] = {}
-        # For each link, the time until which each extra delay or MTU applies. They can overlap.
-        self._spikes: dict[tuple[int, int], dict[int, int]] = {}
-        self._black_holes: dict[tuple[int, int], dict[int, int]] = {}
+        self._spikes: _TimedFaults = {}
+        self._black_holes: _TimedFaults = {}
         self._default_rates = rates or Rates()
         self._rates = [self._default_rates] * nodes
         self._uplink_free_us = [0] * nodes
         self._downlink_free_us = [0] * nodes
         self._last_arrival_us: dict[tuple[int, int], int] = {}
         self.links = self._default_links
-        self._update_fast_path()
 
     # Fault injection.
 
     def set_links(self, links: Links | None) -> None:
         """Set the behavior of all links. None restores the initial behavior."""
         self.links = links or self._default_links
-        self._update_fast_path()
-
-    def set_topology(self, topology: Topology) -> None:
-        """Replace the topology. `heal` does not restore the previous one."""
-        self.topology, self._is_full_mesh = topology, isinstance(topology, FullMesh)
 
     def set_rates(self, nodes: Iterable[int], rates: Rates | None) -> None:
         """Set the bandwidth limits of `nodes`. None restores the initial limits."""
         for node in nodes:
             self._rates[node] = rates or self._default_rates
-        self._update_fast_path()
 
     def block(self, pairs: Iterable[tuple[int, int]]) -> None:
         """Cut the given directed links."""
-        for pair in pairs:
-            self.blocked[pair] = self.blocked.get(pair, 0) + 1
-        self._update_fast_path()
+        self.blocked.update(pairs)
 
     def unblock(self, pairs: Iterable[tuple[int, int]]) -> list[tuple[int, int]]:
         """Undo one cut of each given link, and return the links that are no longer blocked."""
         healed = []
         for pair in pairs:
-            cuts = self.blocked.get(pair, 0)
-            if cuts > 1:
-                self.blocked[pair] = cuts - 1
-            elif cuts:
-                del self.blocked[pair]
+            if self.blocked[pair] > 1:
+                self.blocked[pair] -= 1
+            elif self.blocked.pop(pair, 0):
                 healed.append(pair)
-        self._update_fast_path()
         return healed
 
     def cuts(self) -> list[tuple[int, int]]:
         """Return the blocked links. A link with several active cuts is listed once per cut."""
-        return [pair for pair, cuts in self.blocked.items() for _ in range(cuts)]
+        return list(self.blocked.elements())
 
     def clog(self, pairs: Iterable[tuple[int, int]], until_us: int) -> None:
         """Delay all traffic on the given links until `until_us`."""
         for pair in pairs:
             self._clogs[pair] = max(until_us, self._clogs.get(pair, 0))
-        self._update_fast_path()
 
     def spike(self, pairs: Iterable[tuple[int, int]], extra_us: int, until_us: int) -> None:
         """Add `extra_us` of latency to the given links until `until_us`.
 
         If several such spikes overlap on a link, only the largest applies.
         """
-        self._add_fault(self._spikes, pairs, extra_us, until_us)
+        _add_fault(self._spikes, pairs, extra_us, until_us)
 
     def add_black_hole(self, pairs: Iterable[tuple[int, int]], mtu: int, until_us: int) -> None:
         """Silently drop payloads larger than `mtu` bytes on the given links until `until_us`."""
-        self._add_fault(self._black_holes, pairs, mtu, until_us)
-
-    def _add_fault(
-        self,
-        faults: dict[tuple[int, int], dict[int, int]],
-        pairs: Iterable[tuple[int, int]],
-        value: int,
-        until_us: int,
-    ) -> None:
-        for pair in pairs:
-            ends = faults.setdefault(pair, {})
-            ends[value] = max(until_us, ends.get(value, 0))
-        self._update_fast_path()
+        _add_fault(self._black_holes, pairs, mtu, until_us)
 
     def prolong(self, now_us: int, by_us: int) -> None:
         """Extend by `by_us` each active fault from `clog`, `spike` and `add_black_hole`."""
@@ -256,7 +218,6 @@ class NetworkModel:
         self._black_holes.clear()
         self._rates = [self._default_rates] * self.nodes
         self.links = self._default_links
-        self._update_fast_path()
         return healed
 
     def reset_node(self, node: int) -> None:
@@ -264,13 +225,6 @@ class NetworkModel:
         for pair in [pair for pair in self._last_arrival_us if node in pair]:
             del self._last_arrival_us[pair]
         self._uplink_free_us[node] = self._downlink_free_us[node] = 0
-
-    def _update_fast_path(self) -> None:
-        """Recompute the flags that let `submit` skip the checks for faults and bandwidth."""
-        has_limits = any(limits.up or limits.down for limits in self._rates)
-        faults = self.blocked or self._clogs or self._spikes or self._black_holes
-        self._is_fault_free = not (faults or has_limits) and self.links.is_latency_only
-        self._has_rate_limits = has_limits
 
     # Transmission.
 
@@ -286,22 +240,21 @@ class NetworkModel:
             a full queue or an MTU black hole rejected the payload. A rejected datagram is lost. A
             stream must resubmit the payload before any later data, so that it has no gap.
         """
-        if self._is_fault_free and self._is_full_mesh and not is_stream:
-            latency_us = self.links.latency.draw(self._rng)
-            return ((now_us + latency_us if latency_us > 0 else now_us, _INTACT),)
         pair = (a, b)
         if pair in self.blocked:
             return ()
         route_us, hops = self.topology.route(now_us, a, b)
         if not hops:
             return ()
-        if self._black_holes and self._drop_if_oversized(pair, now_us, size):
+        if size > min(_active(self._black_holes.get(pair, {}), now_us), default=size):
+            self.counters.mtu_drops += 1
+            self.counters.mtu_drops_by_link[pair] += 1
             return None
-        sent_us = self._enqueue(now_us, a, b, size) if self._has_rate_limits else now_us
+        sent_us = self._enqueue(now_us, a, b, size)
         if sent_us is None:
             return None
-        if self._clogs or self._spikes:
-            sent_us = self._apply_delays(pair, now_us, sent_us)
+        sent_us = max(sent_us, self._clogs.get(pair, 0))
+        sent_us += max(_active(self._spikes.get(pair, {}), now_us), default=0)
         return self._deliveries(pair, sent_us, route_us, hops, is_stream or self.links.stream)
 
     def queue_free_us(self, a: int, b: int) -> int:
@@ -335,22 +288,6 @@ class NetworkModel:
             free_at[node] = sent_us = begin_us + cost * US_PER_S // rate
         return sent_us
 
-    def _drop_if_oversized(self, pair: tuple[int, int], now_us: int, size: int) -> bool:
-        if size > min(_active(self._black_holes.get(pair, {}), now_us), default=size):
-            self.counters.mtu_drops += 1
-            self.counters.mtu_drops_by_link[pair] += 1
-            return True
-        return False
-
-    def _apply_delays(self, pair: tuple[int, int], now_us: int, sent_us: int) -> int:
-        until_us = self._clogs.get(pair)
-        if until_us is not None:
-            if until_us <= now_us:
-                del self._clogs[pair]
-            else:
-                sent_us = max(sent_us, until_us)
-        return sent_us + max(_active(self._spikes.get(pair, {}), now_us), default=0)
-
     def _deliveries(
         self, pair: tuple[int, int], sent_us: int, route_us: int, hops: int, is_stream: bool
     ) -> Sequence[Delivery]:
@@ -361,10 +298,8 @@ class NetworkModel:
             if links.loss and rng.random() * 1000 < links.loss:
                 if not is_stream:
                     return ()
-                wait_us = RETRANSMIT_US
-                for _ in range(RETRANSMITS_MAX):
-                    at_us += wait_us
-                    wait_us *= 2
+                for attempt in range(RETRANSMITS_MAX):
+                    at_us += RETRANSMIT_US * 2**attempt
                     if rng.random() * 1000 >= links.loss:
                         break
         integrity = Integrity.INTACT
@@ -383,6 +318,14 @@ class NetworkModel:
         if links.replay and rng.random() * 1000 < links.replay:
             deliveries.append((at_us + int(rng.expovariate(1 / REPLAY_MEAN_US)), Integrity.INTACT))
         return deliveries
+
+
+def _add_fault(
+    faults: _TimedFaults, pairs: Iterable[tuple[int, int]], value: int, until_us: int
+) -> None:
+    for pair in pairs:
+        ends = faults.setdefault(pair, {})
+        ends[value] = max(until_us, ends.get(value, 0))
 
 
 def _active(ends: dict[int, int], now_us: int) -> list[int]:

@@ -28,8 +28,6 @@ FILE_BYTES_MAX = 1 << 30
 LINE_BYTES_MAX = 1 << 20
 """Limit for reading one event, whose text may be a whole error message."""
 _HEAD = Struct(">QHHI")
-_UNHASHED_BYTES_MAX = 1 << 16
-"""Events are hashed in batches of about this size, which is faster than hashing each one."""
 _EVENT_LINE = msgspec.json.Decoder(tuple[int, int, int, str, int, int, int, str, int, int])
 
 
@@ -53,7 +51,6 @@ class Trace:
         self.on_note: Callable[[int, str], None] = lambda _host, _kind: None
         """Called with the host and the kind of each event that `note` records."""
         self._hash = blake2b(digest_size=DIGEST_BYTES)
-        self._unhashed = bytearray()
         self._log = EventLog(keep)
         self._describer = Describer()
         self._describe = lru_cache(maxsize=1)(self._describer.message)  # once for each broadcast
@@ -64,8 +61,6 @@ class Trace:
     @property
     def digest(self) -> str:
         """The hash of all events so far, in hexadecimal."""
-        self._hash.update(self._unhashed)
-        self._unhashed.clear()
         return self._hash.hexdigest()
 
     def count(self, name: str, count: int = 1) -> None:
@@ -75,19 +70,15 @@ class Trace:
     def input(self, ms: int, host: int, kind: int, count: int) -> None:
         """Record that a node received `count` inputs of one kind."""
         self.events += count
-        self._unhashed += _HEAD.pack(ms, host, kind, count)
+        self._hash.update(_HEAD.pack(ms, host, kind, count))
 
     def sent(self, ms: int, host: int, data: bytes) -> None:
         """Add a sent frame to the trace's hash. Call this once per frame, not per recipient."""
-        self._unhashed += _HEAD.pack(ms, host, 0xFFFF, len(data))
-        self._unhashed += data
-        if len(self._unhashed) > _UNHASHED_BYTES_MAX:
-            self._hash.update(self._unhashed)
-            self._unhashed.clear()
+        self._hash.update(_HEAD.pack(ms, host, 0xFFFF, len(data)) + data)
 
     def message(self, ms: int, host: int, peer: int, at_ms: int, data: bytes) -> None:
         """Record one frame on one link. `at_ms` is its arrival time, or -1 if it is lost."""
-        self._unhashed += _HEAD.pack(at_ms & 0xFFFFFFFFFFFFFFFF, host, peer, 0)
+        self._hash.update(_HEAD.pack(at_ms & 0xFFFFFFFFFFFFFFFF, host, peer, 0))
         if self.keep:
             kind, text, view, block = self._describe(data)
             self._log.add(TraceEvent(ms, host, kind, peer, at_ms, len(data), text, view, block))
@@ -106,7 +97,7 @@ class Trace:
 
         A `host` of -1 stands for the whole table.
         """
-        self._unhashed += f"{ms} {host} {kind} {text}".encode()
+        self._hash.update(f"{ms} {host} {kind} {text}".encode())
         if self.keep:
             self._log.add(TraceEvent(ms, host, kind, text=text))
         self.on_note(host, kind)

@@ -195,8 +195,7 @@ class FaultInjector:
                 self.at(end_ms, self._network_faults.start(injection, end_ms * US_PER_MS))
             case s.Distance(delay=delay):
                 self.distant += nodes
-                topology = DistantNodes(network.model.topology, nodes, delay.mean_us)
-                network.model.set_topology(topology)
+                network.model.topology = DistantNodes(network.model.topology, nodes, delay.mean_us)
                 for node in nodes:
                     log.start(injection, node, ends_at=())
             case s.Cheat():

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Sequence
 
-from consensus.crypto.signing import Envelope, parse_envelope
+from consensus.crypto.signing import parse_envelope
 from consensus.encoding import DecodeError, decode_as
 from consensus.protocol.effects import (
     BlockLogged,
@@ -17,13 +17,11 @@ from consensus.protocol.messages import (
     Body,
     FrameType,
     Header,
-    Proposal,
     VoteKind,
     VotePayload,
-    parse_frame,
 )
 from netsim.checkers.accounting import AccountingChecker
-from netsim.checkers.invariants import InvariantViolationError, quorum_of
+from netsim.checkers.invariants import InvariantViolationError, envelope_in, quorum_of
 from netsim.checkers.memory_bounds import exceeded_bounds
 from netsim.cluster.replica_cluster import ReplicaCluster
 from node.game.cash_out import cash_out
@@ -43,12 +41,6 @@ FOLLOWERS_TIME_DIVISOR, BURST_MS = 4, 250
 
 They get a quarter of its time. Their unused allowance accumulates for at most 250 ms.
 """
-_INSPECTED_FRAMES = frozenset({FrameType.GET_BLOCKS, FrameType.GET_REVEAL})
-"""Frame types that update the coverage counters whichever host sends them.
-
-Frames of other types are passed to `_inspect_frame` only if a faulty host sends them.
-"""
-_BLOCKS = int(FrameType.BLOCKS)  # compared with every frame, and Enum attribute access is slow
 
 
 class EffectObserver:
@@ -94,13 +86,9 @@ class EffectObserver:
 
     def observe(self, host: int, effect: object) -> None:
         """Check one effect that a host's replica produced, and update the coverage counters."""
-        if isinstance(effect, Send):
-            if effect.frame[0] in _INSPECTED_FRAMES or host in self._faulty:
-                self._inspect_frame(host, effect.frame)
-            elif effect.frame[0] == _BLOCKS and (effect.to or 0) >= len(self._cluster.replicas):
-                self._check_flood_response(host)  # Only a flooder sends requests without a node.
-            return
         match effect:
+            case Send(to, data):
+                self._inspect_frame(host, to or 0, data)
             case Persist(records):
                 if host not in self._faulty:
                     self._trace.describe_table(self._cluster.replicas[host])
@@ -165,10 +153,12 @@ class EffectObserver:
                 raise InvariantViolationError(f"bounded: at host {slot} {excess}")
         self.schedule_bounds_check()
 
-    def _inspect_frame(self, host: int, data: bytes) -> None:
+    def _inspect_frame(self, host: int, to: int, data: bytes) -> None:
         match data[0]:
             case FrameType.VOTE | FrameType.PROPOSAL if host in self._faulty:
                 self._count_equivocation(host, data)
+            case FrameType.BLOCKS if to >= len(self._cluster.replicas) and host not in self._faulty:
+                self._check_flood_response(host)  # Only a flooder sends requests without a node.
             case FrameType.GET_BLOCKS:
                 self._trace.count("blocks_fetched")
             case FrameType.GET_REVEAL:
@@ -201,9 +191,7 @@ class EffectObserver:
         The vote is counted even if no honest node detects the conflict.
         """
         try:
-            _, message = parse_frame(data)
-            envelope = parse_envelope(message.vote) if isinstance(message, Proposal) else message
-            assert isinstance(envelope, Envelope), "the frame is a vote or a proposal with a vote"
+            envelope = envelope_in(data)
             vote = decode_as(envelope.payload, VotePayload)
         except DecodeError:
             return  # Byzantine hosts also send corrupted frames.

@@ -16,16 +16,11 @@ from consensus.protocol.effects import (
     Send,
     SharesLogged,
 )
-from consensus.protocol.messages import FrameType
 from netsim.checkers.accountability import OFFENCES, AccountabilityChecker, ExpectedConviction
 from netsim.checkers.invariants import InvariantViolationError
 from netsim.checkers.provable_offences import OffenceTracker, ProvableOffence, ReceiveWindow
 from netsim.cluster.replica_cluster import ReplicaCluster
 from node.replica.effects import BlockExecuted, PeerId
-
-_RELEVANT_FRAMES = frozenset(
-    {FrameType.DEAL, FrameType.REVEAL, FrameType.PROPOSAL, FrameType.DRAFT, FrameType.VOTE}
-)
 
 
 class EvidenceMonitor:
@@ -55,13 +50,6 @@ class EvidenceMonitor:
         replica = self._cluster.replicas[host]
         if host in self._faulty or not replica.is_validator:
             return
-        relevant = [
-            (sender, data)
-            for sender, data in frames
-            if sender in self._byzantine or data[0] == FrameType.CERTIFICATE
-        ]
-        if not relevant:
-            return
         beacon, engine = replica.final.beacon, replica.engine
         window = ReceiveWindow(
             host=host,
@@ -73,7 +61,7 @@ class EvidenceMonitor:
             next_roll=beacon.next_roll,
             pending=[roll.roll for roll in beacon.pending],
         )
-        for sender, data in relevant:
+        for sender, data in frames:
             for offence in self._tracker.on_receive(window, sender, data):
                 self._require_conviction(host, window.epoch, offence)
 
@@ -83,7 +71,7 @@ class EvidenceMonitor:
             return
         boot = self._cluster.network.hosts[host].boots
         match effect:
-            case Send(_, data) if data[0] in _RELEVANT_FRAMES:
+            case Send(_, data):
                 for offence in self._tracker.on_send(host, boot, data):
                     self._require_conviction(
                         host, self._cluster.replicas[host].final.membership.epoch, offence
