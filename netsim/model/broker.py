@@ -13,7 +13,7 @@ import math
 import random
 from collections import deque
 from collections.abc import AsyncIterator, Collection
-from contextlib import AbstractContextManager, asynccontextmanager
+from contextlib import AbstractAsyncContextManager, AbstractContextManager, asynccontextmanager
 from unittest.mock import patch
 
 import msgspec
@@ -39,9 +39,7 @@ class BrokerConditions(msgspec.Struct, frozen=True, kw_only=True):
             drops further messages. 0 is unlimited.
     """
 
-    latency: DurationDistribution = msgspec.field(
-        default_factory=lambda: DurationDistribution("20ms")
-    )
+    latency: DurationDistribution = DurationDistribution("20ms")
     loss: float = 0.0
     corruption: float = 0.0
     rate: int = 0
@@ -228,8 +226,6 @@ class SimulatedBrokers(list[SimulatedBroker]):
         """Return a context in which new nodes use these brokers instead of real ones."""
         return patch.object(mqtt, "connect_broker", self.connect)
 
-    @asynccontextmanager
-    async def connect(self, url: BrokerUrl) -> AsyncIterator[SimulatedSession]:
+    def connect(self, url: BrokerUrl) -> AbstractAsyncContextManager[SimulatedSession]:
         """Connect to the broker with this URL. Implements `ConnectBroker`."""
-        async with self[self.urls.index(url)].connect() as session:
-            yield session
+        return self[self.urls.index(url)].connect()

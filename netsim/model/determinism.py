@@ -21,7 +21,8 @@ import threading
 import time
 import uuid
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager
+from functools import partial
 from typing import Any
 from unittest.mock import patch
 
@@ -92,28 +93,30 @@ def determinism_guard(forbidden: ForbiddenCalls = FORBIDDEN_IN_CORE_TIER) -> Ite
         for owner, names in forbidden.items():
             for name in [name for name in names if name in vars(owner)]:
                 full_name = f"{getattr(owner, '__name__', owner)}.{name}"
-                guarded = _guarded_function(full_name, getattr(owner, name), thread)
-                stack.enter_context(patch.object(owner, name, guarded))
+                stack.enter_context(patch_in_thread(owner, name, partial(_refuse, full_name)))
         with (
             patch.object(dt, "datetime", _guarded_datetime(thread)),
-            patch.object(random.Random, "seed", _guarded_seed(thread)),
+            patch_in_thread(random.Random, "seed", partial(_seed_explicitly, random.Random.seed)),
             patch.object(builtins, "id", _guarded_builtin("id", thread)),
             patch.object(builtins, "hash", _guarded_builtin("hash", thread)),
         ):
             yield
 
 
-def _error(name: str) -> NondeterminismError:
-    return NondeterminismError(f"{name} is nondeterministic and must not be used in a simulation")
+def _refuse(name: str, /, *_args: object, **_options: object) -> None:
+    raise NondeterminismError(f"{name} is nondeterministic and must not be used in a simulation")
 
 
-def _guarded_function(name: str, original: Callable[..., Any], thread: int) -> Callable[..., Any]:
-    def guarded(*args: object, **kwargs: object) -> object:
-        if threading.get_ident() == thread:
-            raise _error(name)
-        return original(*args, **kwargs)
+def patch_in_thread(
+    owner: object, name: str, replacement: Callable[..., object]
+) -> AbstractContextManager[object]:
+    """Return a context in which this thread calls `replacement`, and others the original."""
+    original, thread = getattr(owner, name), threading.get_ident()
 
-    return guarded
+    def dispatch(*args: object, **options: object) -> object:
+        return (replacement if threading.get_ident() == thread else original)(*args, **options)
+
+    return patch.object(owner, name, dispatch)
 
 
 def _guarded_datetime(thread: int) -> type[dt.datetime]:
@@ -124,7 +127,7 @@ def _guarded_datetime(thread: int) -> type[dt.datetime]:
         @classmethod
         def now(cls, tz: dt.tzinfo | None = None) -> dt.datetime:
             if threading.get_ident() == thread:
-                raise _error("datetime.now")
+                _refuse("datetime.now")
             return original.now(tz)
 
         utcnow = today = now
@@ -132,16 +135,12 @@ def _guarded_datetime(thread: int) -> type[dt.datetime]:
     return GuardedDatetime
 
 
-def _guarded_seed(thread: int) -> Callable[..., None]:
-    """Return a replacement for `Random.seed` that requires an explicit seed in `thread`."""
-    original = random.Random.seed
-
-    def seed(self: random.Random, a: Any = None, version: int = 2) -> None:  # noqa: ANN401
-        if a is None and threading.get_ident() == thread:
-            raise _error("random.Random without a seed")
-        original(self, a, version)
-
-    return seed
+def _seed_explicitly(
+    seed: Callable[..., None], rng: random.Random, a: object = None, version: int = 2
+) -> None:
+    if a is None:
+        _refuse("random.Random without a seed")
+    seed(rng, a, version)
 
 
 def _guarded_builtin(name: str, thread: int) -> Callable[[object], int]:
@@ -155,7 +154,7 @@ def _guarded_builtin(name: str, thread: int) -> Callable[[object], int]:
             and caller.f_globals.get("__name__", "").partition(".")[0] in PROJECT_PACKAGES
             and threading.get_ident() == thread
         ):
-            raise _error(f"{name}()")
+            _refuse(f"{name}()")
         return original(value)
 
     return guarded

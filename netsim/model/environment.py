@@ -4,16 +4,15 @@ import logging
 import os
 import random
 import secrets
-import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import Any, TypeVar
+from typing import TypeVar
 from unittest.mock import patch
 
 import trio
 
-from netsim.model.determinism import FORBIDDEN_IN_NODE_TIER, determinism_guard
+from netsim.model.determinism import FORBIDDEN_IN_NODE_TIER, determinism_guard, patch_in_thread
 from netsim.model.host import WALL_MS_START
 from netsim.model.process import PROCESS, process_time
 from node.network import upnp
@@ -40,16 +39,7 @@ def deterministic_environment(seed: int) -> Iterator[None]:
     """
     import trio._core._run as run  # Trio has no public API for this; its own tests do the same.
 
-    rng, thread = random.Random(f"system {seed}"), threading.get_ident()
-
-    def replace(owner: object, name: str, replacement: Callable[..., Any]) -> Any:  # noqa: ANN401
-        """Return a context in which this thread calls `replacement`, and others the original."""
-        original = getattr(owner, name)
-
-        def dispatch(*args: object, **options: object) -> object:
-            return (replacement if threading.get_ident() == thread else original)(*args, **options)
-
-        return patch.object(owner, name, dispatch)
+    rng = random.Random(f"system {seed}")
 
     def read_variable(name: str, _default: object = None) -> str:
         return "1" if name in VARIABLES else os.environ[name]
@@ -60,16 +50,16 @@ def deterministic_environment(seed: int) -> Iterator[None]:
         with (
             patch.multiple(run, _ALLOW_DETERMINISTIC_SCHEDULING=True, _r=random.Random(seed)),
             patch.object(trio, "current_time", process_time),
-            replace(trio.to_thread, "run_sync", _run_as_worker),
-            replace(trio.from_thread, "run_sync", lambda function, *args: function(*args)),
-            replace(os, "urandom", rng.randbytes),
-            replace(os.environ, "get", read_variable),
-            replace(secrets, "randbelow", rng.randrange),
-            replace(secrets, "token_bytes", lambda size=32: rng.randbytes(size)),
-            replace(time, "perf_counter_ns", _now_ns),
-            replace(time, "time_ns", _wall_ns),
-            replace(time, "thread_time", lambda: 0.0),  # Computing takes no simulated time.
-            replace(time, "perf_counter", lambda: 0.0),
+            patch_in_thread(trio.to_thread, "run_sync", _run_as_worker),
+            patch_in_thread(trio.from_thread, "run_sync", lambda function, *args: function(*args)),
+            patch_in_thread(os, "urandom", rng.randbytes),
+            patch_in_thread(os.environ, "get", read_variable),
+            patch_in_thread(secrets, "randbelow", rng.randrange),
+            patch_in_thread(secrets, "token_bytes", lambda size=32: rng.randbytes(size)),
+            patch_in_thread(time, "perf_counter_ns", _now_ns),
+            patch_in_thread(time, "time_ns", _wall_ns),
+            patch_in_thread(time, "thread_time", lambda: 0.0),  # Computing takes no simulated time.
+            patch_in_thread(time, "perf_counter", lambda: 0.0),
             patch.object(keystore, "VERSION", VERSION),
             patch.object(feed, "id", id, create=True),  # It is only the key of a cache there.
             determinism_guard(FORBIDDEN_IN_NODE_TIER),

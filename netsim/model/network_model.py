@@ -58,9 +58,7 @@ class Links(msgspec.Struct, frozen=True, kw_only=True):
     datagrams.
     """
 
-    latency: DurationDistribution = msgspec.field(
-        default_factory=lambda: DurationDistribution("uniform(5ms,20ms)")
-    )
+    latency: DurationDistribution = DurationDistribution("uniform(5ms,20ms)")
     loss: float = 0
     duplication: float = 0
     replay: float = 0

@@ -17,6 +17,7 @@ not encrypted, so their segments are never corrupted: TCP's checksum would have 
 
 import errno
 import heapq
+import math
 import socket as real
 from collections import deque
 from collections.abc import Callable, Container, Iterator, Sequence
@@ -116,10 +117,7 @@ class VirtualNetwork(trio.abc.SocketFactory):
             while self._heap and self._heap[0][0] <= self.now_us:
                 heapq.heappop(self._heap)[2]()
             self._scheduled = trio.Event()
-            if self._heap:
-                with trio.move_on_at(self._heap[0][0] / US_PER_S):
-                    await self._scheduled.wait()
-            else:
+            with trio.move_on_at(self._heap[0][0] / US_PER_S if self._heap else math.inf):
                 await self._scheduled.wait()
 
     def send_segment(
