@@ -155,7 +155,13 @@ IMPURE = {
 PROCESS_DEPENDENT_BUILTINS = {"id", "hash"}
 """Builtins whose results differ between processes."""
 IO_BUILTINS = {"open", "input"}
-SIMULATIONS = ("netsim", "tests/planted", "tests/stress")
+SIMULATIONS = (
+    "bench/craps_cluster.py",
+    "bench/scripted_network.py",
+    "netsim",
+    "tests/planted",
+    "tests/stress",
+)
 """Code whose runs must depend only on their seed."""
 PLANTED_BUGS = PurePosixPath("tests/planted/bugs.py")
 """This module breaks the determinism rules on purpose, to test the simulator."""
