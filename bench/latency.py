@@ -116,7 +116,8 @@ def measure(nodes: int, links: str, rolls: int) -> dict[str, dict[str, float]]:
 
         clock = trio.testing.MockClock(autojump_threshold=0)
         trio.run(table.run, None, lambda _ms: None, clock=clock)
-    assert table.done, table.violation
+    assert table.is_done
+    assert table.violation is None, table.violation
     return {
         name: {"min": min(delays), "p50": statistics.median_low(delays), "max": max(delays)}
         for name, delays in table.delays.items()

@@ -87,7 +87,6 @@ class Room:
         self,
         nodes: int,
         rng: random.Random,
-        *,
         area_m: tuple[float, float],
         range_m: float,
         speed_mps: float,

@@ -23,8 +23,6 @@ from netsim.scenario.schema import Scenario
 from netsim.tiers.core import CoreTierRun
 from netsim.tiers.outcome import TableResult
 
-PROGRESS_INTERVAL_MS = 1_000
-"""Interval of virtual time at which a table reports its progress."""
 GC_THRESHOLD = 50_000
 """Garbage collector threshold for the youngest generation during a run (Python's default is 700).
 
@@ -61,14 +59,9 @@ def run_table(
 ) -> TableResult:
     """Run one table to its end, or until the time limit in the request."""
     trace_limit = request.trace_limit if request.traced_table in {None, table} else 0
-    until_ms = request.until_ms
     with activate_plugins(resolved) as registry, determinism_guard(), _reduce_gc_frequency():
         run = CoreTierRun(resolved, request.seed, table, registry=registry, trace_limit=trace_limit)
-        now_ms = 0
-        while not run.is_done and now_ms != until_ms:
-            now_ms += PROGRESS_INTERVAL_MS
-            if until_ms is not None:
-                now_ms = min(now_ms, until_ms)
+        for now_ms in run.checkpoints(request.until_ms):
             run.advance(now_ms)
             on_progress(table, now_ms)
         return run.result()

@@ -13,9 +13,6 @@ from node.recording.entries import InputKind
 from node.recording.recorder import EntryValues, RecordedReplica, RecordingTape
 from node.recording.ring_buffer import RecordingRing
 
-FLUSH_INTERVAL_MS = 1_000
-"""Interval of virtual time after which the recordings are written to disk."""
-
 
 def record_table(
     scenario: Scenario, seed: int, table: int, directory: Path, until_ms: int | None = None
@@ -44,9 +41,7 @@ def record_table(
             run = CoreTierRun(
                 resolve(scenario, seed), seed, table, registry=registry, record=store_entry
             )
-        now_ms = 0
-        while not run.is_done and now_ms != until_ms:
-            now_ms = min(now_ms + FLUSH_INTERVAL_MS, until_ms or now_ms + FLUSH_INTERVAL_MS)
+        for now_ms in run.checkpoints(until_ms):
             with determinism_guard():
                 run.advance(now_ms)
             for ring in rings.values():

@@ -190,10 +190,8 @@ def _table_report(
         traffic=traffic,
         periods=[_fault_period(scenario, each) for each in records if each.index is not None],
         byzantine={
-            node: f"{item.strategy}{'' if (node,) in attackers else ', never attacked'}"
-            for item in scenario.byzantine
-            if not item.tables or table in item.tables
-            for node in item.nodes
+            node: f"{strategy}{'' if (node,) in attackers else ', never attacked'}"
+            for node, strategy in scenario.strategies_at(table).items()
         },
     )
 

@@ -72,53 +72,39 @@ def simulate(
     """
     check_platform(scenario)
     resolved, requests = resolve_requests(scenario, seed)
-    run = Run(scenario, resolved, seed, directory, requests)
+    run = Run(scenario, resolved, seed, directory, requests, trace_limit, until_ms, progress)
     match scenario.tier:
         case "core":
             text, plugins = format_scenario(scenario), plugin_sources(scenario)
             request = WorkerRequest(text, seed, trace_limit, traced_table, until_ms, plugins)
-            return _run_core_tier(run, request, jobs, progress), run
+            return _run_core_tier(run, request, jobs), run
         case "node":
             from netsim.tiers.node import run_node_table
 
             def run_nodes(table: int) -> TableResult:
                 with activate_plugins(resolved) as registry:
-                    return run_node_table(
-                        run,
-                        table,
-                        registry,
-                        trace_limit=trace_limit,
-                        until_ms=until_ms,
-                        progress=progress,
-                    )
+                    return run_node_table(run, table, registry)
 
             return merge_results(run, map(run_nodes, range(resolved.table_count))), run
         case "process":
             from netsim.tiers.process import run_process_tier
 
-            table = run_process_tier(
-                run, trace_limit=trace_limit, until_ms=until_ms, progress=progress
-            )
-            return merge_results(run, [table]), run
+            return merge_results(run, [run_process_tier(run)]), run
 
 
-def _run_core_tier(
-    run: Run, request: WorkerRequest, jobs: int, progress: Callable[[int], None]
-) -> Outcome:
+def _run_core_tier(run: Run, request: WorkerRequest, jobs: int) -> Outcome:
     """Run all tables of a replica-only scenario, in this process or in worker processes."""
     scenario = run.resolved
     elapsed_ms = [0] * scenario.table_count
     sum_ms = 0
-    # With several tables, cap each one's progress so that a slow ending does not skew the mean.
-    cap_ms = scenario.duration.ms if scenario.table_count > 1 else None
 
     def on_progress(table: int, now_ms: int) -> None:
         nonlocal sum_ms
-        if cap_ms is not None:
-            now_ms = min(now_ms, cap_ms)
+        if scenario.table_count > 1:  # A slow ending must not skew the mean.
+            now_ms = min(now_ms, scenario.duration.ms)
         sum_ms += now_ms - elapsed_ms[table]
         elapsed_ms[table] = now_ms
-        progress(sum_ms // len(elapsed_ms))
+        run.progress(sum_ms // len(elapsed_ms))
 
     if jobs > 1 and scenario.table_count > 1:
         return merge_results(run, *run_in_workers(scenario.table_count, request, jobs, on_progress))

@@ -1000,6 +1000,11 @@ class Scenario(_Section, frozen=True):
         """Limit on hosts per table that are Byzantine or can lose votes that they signed."""
         return self.resolve_count(self.nodes.faulty)
 
+    def strategies_at(self, table: int) -> dict[int, str]:
+        """Return the strategy of each Byzantine host at a table of a resolved scenario."""
+        entries = (entry for entry in self.byzantine if not entry.tables or table in entry.tables)
+        return {node: str(entry.strategy) for entry in entries for node in entry.nodes}
+
     def resolve_count(self, count: int | str) -> int:
         """Convert a count that may be a `FaultyCount`, such as "f+1", to an integer."""
         counts = {"f": self.f, "f+1": self.f + 1, "max(f,1)": max(self.f, 1)}

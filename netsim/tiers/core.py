@@ -5,11 +5,12 @@
 checks of progress to `core_liveness`.
 """
 
-import random
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 
 import msgspec
+from msgspec.structs import replace
+from typing_extensions import override
 
 from consensus.crypto.signing import PublicKey
 from consensus.encoding import Digest, decode_as, digest
@@ -27,17 +28,17 @@ from netsim.cluster.replica_cluster import ReplicaCluster
 from netsim.model.distributions import US_PER_MS
 from netsim.model.host import Disk, SimulatedNode
 from netsim.model.topology import Room
-from netsim.model.trace import Trace
 from netsim.scenario import schema as s
 from netsim.tiers.core_faults import FaultInjector
 from netsim.tiers.core_liveness import LivenessMonitor
 from netsim.tiers.core_observer import EffectObserver
 from netsim.tiers.core_players import PlayerDriver
 from netsim.tiers.evidence_monitor import EvidenceMonitor
-from netsim.tiers.faults import FaultLog, Injection, find_member, node_of
+from netsim.tiers.faults import Injection, find_member, node_of
 from netsim.tiers.network_faults import build_network_model
-from netsim.tiers.outcome import TableResult, Violation, note_violation, rule_of
+from netsim.tiers.outcome import TableResult, rule_of
 from netsim.tiers.registry import Registry
+from netsim.tiers.table_run import TableRun
 from node.game.params import GameParams
 from node.recording.recorder import EntryValues
 from node.replica.effects import BlockExecuted
@@ -45,6 +46,8 @@ from node.replica.replica import Replica
 
 POLL_MS = 250
 """Interval, in virtual time, at which a run checks its end conditions and moves mobile hosts."""
+CHECKPOINT_MS = 1_000
+"""Interval, in virtual time, at which a run reports its progress or writes its recordings."""
 QUORUM_RULES = frozenset({"G1", "G2", "G3", "G4", "G5", "G6", "halt", "L"})
 """The invariants that hold only with at most f faulty validators. All others must always hold.
 
@@ -52,15 +55,12 @@ QUORUM_RULES = frozenset({"G1", "G2", "G3", "G4", "G5", "G6", "halt", "L"})
 """
 
 
-class CoreTierRun:
+class CoreTierRun(TableRun):
     """Simulation of one table in the core tier, from first boot until the table is idle.
 
     Attributes:
         cluster: The table's replicas.
         network: The simulated hosts and the event queue.
-        faulty: Hosts that are Byzantine or suffer a disk fault that can lose signed votes.
-        violation: The first rule violation, which ends the run. None if there was none.
-        is_done: True once the run has ended.
     """
 
     def __init__(
@@ -75,38 +75,15 @@ class CoreTierRun:
     ) -> None:
         """Build the table and boot its hosts. Virtual time passes only in `advance`.
 
-        Args:
-            scenario: A resolved scenario.
-            seed: The seed of the run.
-            table: The index of this table in the scenario.
-            registry: The strategies, behaviors and invariants. The default has no plug-ins.
-            trace_limit: Limit on retained messages; 0 retains no events.
-            record: Called with the host and the entry for each entry of a replica's recording.
+        `record` is called with the host and the entry for each entry of a replica's recording.
+        `TableRun` describes the other arguments.
         """
-        self.scenario, self._table = scenario, table
-        self.trace = Trace(trace_limit)
-        self.violation: Violation | None = None
-        self.is_done = False
-        self._registry = registry = registry or Registry()
-        self._monitor = InvariantMonitor(
-            registry.invariants, TableView(lambda: self.network.now_ms, self._nonfaulty_replicas)
-        )
-        self._run_label = f"{seed} {table}"
-        self._rng = self._make_rng("world")
-        self._log = log = FaultLog(
-            scenario, table, self.trace, lambda: self.network.now_ms, self._find_node
-        )
-        registry.report_counts_to(log.on_event)
-        self._faults = [injection.fault for injection in log.injections]
-        entries = [
-            entry for entry in scenario.byzantine if not entry.tables or table in entry.tables
-        ]
-        self._strategies = {node: str(entry.strategy) for entry in entries for node in entry.nodes}
-        self.faulty = sorted({*self._strategies, *s.damaged_nodes(self._faults)})
-        self._room: Room | None = None
+        super().__init__(scenario, seed, table, trace_limit, registry or Registry())
+        view = TableView(self.now_ms, self._nonfaulty_replicas)
+        self._monitor = InvariantMonitor(self.registry.invariants, view)
+        self._rng = self.make_rng("world")
         self._healed_ms: int | None = None
         self._rolls_at_heal = self._height_at_heal = 0
-        self._are_players_stopped = False
         self._faults_at_heal = ""
         self._work_done_us: dict[int, tuple[Replica, int]] = {}
 
@@ -118,28 +95,13 @@ class CoreTierRun:
         identities = [PublicKey(cluster.identity_of(slot)) for slot in range(scenario.table_size)]
         nicknames = [cluster.nickname_of(slot) for slot in range(scenario.table_size)]
         self._ledger = AccountingChecker(chain_id, params, identities, nicknames, cluster.verify)
-        self._observer = EffectObserver(
-            cluster,
-            self._ledger,
-            self.faulty,
-            checks_cash_out=bool(scenario.workload.manage_per_min),
-        )
-        self._evidence = EvidenceMonitor(cluster, sorted(self._strategies), self.faulty)
-        self._players = PlayerDriver(scenario, cluster, self.faulty, self._make_rng, registry)
-        scripted = [node for node, name in self._strategies.items() if name == s.SCRIPTED]
-        self._cheats = cheats = CheatDriver(scenario, cluster, scripted, self._make_rng("cheats"))
-        self._injector = FaultInjector(
-            scenario, cluster, self._players, cheats, self._make_rng, log=log
-        )
-        self._liveness = LivenessMonitor(
-            scenario,
-            cluster,
-            self._injector,
-            cheats,
-            faulty=self.faulty,
-            heal=self._heal,
-            inclusion=self._players.inclusion,
-        )
+        self._observer = EffectObserver(self, cluster, self._ledger)
+        self._evidence = EvidenceMonitor(self, cluster)
+        self._players = PlayerDriver(self, cluster)
+        scripted = [node for node, name in self.strategies.items() if name == s.SCRIPTED]
+        self._cheats = cheats = CheatDriver(scenario, cluster, scripted, self.make_rng("cheats"))
+        self._injector = FaultInjector(self, cluster, self._players, cheats)
+        self._liveness = LivenessMonitor(self, self._injector, self._players.inclusion, self._heal)
         cluster.on_replayed = self._observer.post_block
         cluster.on_record = record
         self._schedule_scenario()
@@ -162,47 +124,43 @@ class CoreTierRun:
             step_ms = min(self.network.now_ms + POLL_MS, until_ms)
             self._run_checked(partial(self._step, step_ms))
 
+    def checkpoints(self, until_ms: int | None) -> Iterator[int]:
+        """Yield the times to which a caller that works between them must `advance` the run."""
+        while not self.is_done and self.now_ms() != until_ms:
+            next_ms = self.now_ms() + CHECKPOINT_MS
+            yield next_ms if until_ms is None else min(next_ms, until_ms)
+
+    @override
+    def now_ms(self) -> int:
+        return self.network.now_ms
+
+    @override
     def result(self) -> TableResult:
-        """Return the table's result at the current virtual time."""
-        ledger, network = self._ledger, self.network
-        totals = {
-            "guests": sum(ledger.seqs[slot] > 0 for slot in ledger.guests),
-            "crashes": network.crashes,
-            "mtu_drops": network.model.counters.mtu_drops,
+        strategies = sorted({*self.strategies.values()})
+        dice = table_sums(strategies, self._ledger.outcome_counts, self._ledger.bet_sums)
+        return replace(super().result(), dice=dice)
+
+    @override
+    def _count_totals(self) -> dict[str, int]:
+        return {
+            **msgspec.to_builtins(self._ledger.tally),
+            "guests": sum(self._ledger.seqs[slot] > 0 for slot in self._ledger.guests),
+            "crashes": self.network.crashes,
+            "mtu_drops": self.network.model.counters.mtu_drops,
         }
-        strategies = sorted({*self._strategies.values()})
-        return TableResult(
-            table=self._table,
-            digest=self.trace.digest,
-            events=self.trace.events,
-            now_ms=network.now_ms,
-            counters=self.trace.counters
-            | self._registry.counts()
-            | msgspec.to_builtins(ledger.tally)
-            | totals,
-            violation=self.violation,
-            done=self.is_done,
-            dice=table_sums(strategies, ledger.outcome_counts, ledger.bet_sums),
-            traces=self.trace.retained_events(),
-            traffic=self.trace.traffic,
-            faults=tuple(self._log.records()),
-        )
 
     # Setup.
 
-    def _make_rng(self, purpose: str) -> random.Random:
-        return random.Random(f"{purpose} {self._run_label}")
-
     def _build_cluster(self, chain_id: Digest, params: GameParams) -> ReplicaCluster:
-        scenario, byzantine = self.scenario, sorted(self._strategies)
+        scenario, byzantine = self.scenario, sorted(self.strategies)
         # Only a lying disk loses votes without the node detecting it. After any other disk fault
         # the node must still never contradict its earlier votes, so it is checked as honest.
-        lying_disks = {
-            node
-            for fault in self._faults
-            if isinstance(fault, s.LyingDisk)
-            for node in s.listed_nodes(fault)
-        }
+        faults = (injection.fault for injection in self.log.injections)
+        lying_disks = [fault for fault in faults if isinstance(fault, s.LyingDisk)]
+        adversaries = {}
+        for node, name in self.strategies.items():
+            rng = self.make_rng(f"adversary {node}")
+            adversaries[node] = adversary_factory(name, rng, byzantine, self.registry.strategies)
         return ReplicaCluster(
             scenario.table_size,
             params=params,
@@ -210,50 +168,31 @@ class CoreTierRun:
             newcomers=scenario.nodes.newcomers,
             guests=len(scenario.table.guests),
             chain_id=chain_id,
-            adversaries={
-                node: adversary_factory(
-                    strategy,
-                    self._make_rng(f"adversary {node}"),
-                    byzantine,
-                    self._registry.strategies,
-                )
-                for node, strategy in self._strategies.items()
-            },
-            damaged=sorted(lying_disks),
+            adversaries=adversaries,
+            damaged=s.damaged_nodes(lying_disks),
             make_network=self._build_network,
         )
 
     def _build_network(
         self,
-        hosts: int,
+        _hosts: int,
         boot: Callable[[int, Disk], SimulatedNode],
         observe: Callable[[int, object], None],
     ) -> Network:
         scenario = self.scenario
-        if (topology := scenario.topology).kind == "room":
-            self._room = Room(
-                hosts,
-                self._make_rng("room"),
-                area_m=topology.area_m,
-                range_m=topology.range_m,
-                speed_mps=topology.speed_mps,
-            )
-        model = build_network_model(scenario, self._make_rng("network"), hosts, self._room)
-        has_invariants, needs_effects = bool(self._registry.invariants), self._log.needs_effects
+        model = build_network_model(self, self.make_rng("network"))
 
         def observe_all(host: int, effect: object) -> None:
             observe(host, effect)
             self._observer.observe(host, effect)
             if type(effect) is BlockExecuted:
                 self._liveness.on_block(host, effect.height)
-            if self._strategies:
-                self._evidence.observe(host, effect)
-            if has_invariants and host not in self.faulty:
+            self._evidence.observe(host, effect)
+            if host not in self.faulty:
                 self._monitor.observe(host, effect)
-            if needs_effects and host not in self.faulty:
-                self._log.observe(effect)
+                self.log.observe(effect)
 
-        rng = self._make_rng("hosts")
+        rng = self.make_rng("hosts")
         network = Network(rng, boot, model=model, observe=observe_all, trace=self.trace)
         drift = scenario.clocks.drift_ppm
         for host in network.hosts:
@@ -262,14 +201,14 @@ class CoreTierRun:
             host.cost_us, host.write_us = scenario.nodes.cpu.us, scenario.nodes.write.us
         if scenario.nodes.message_costs:
             network.take_cpu_us = self._take_work_us
-        if self._room is not None:
-            network.at(POLL_MS, self._link_hosts_in_range)
+        if isinstance(model.topology, Room):
+            network.at(POLL_MS, partial(self._link_hosts_in_range, model.topology))
         return network
 
     def _schedule_scenario(self) -> None:
         for operation in self.scenario.operation:
             self.schedule_operation(operation)
-        for injection in self._log.injections:
+        for injection in self.log.injections:
             self._injector.schedule(injection)
         self._injector.at(self.scenario.heals_at.ms, self._heal)
         self._observer.schedule_bounds_check()
@@ -287,6 +226,7 @@ class CoreTierRun:
         self._monitor.tick()
         self.network.at(self.network.now_ms + TICK_MS, self._tick)
 
+    @override
     def _find_node(self, role: s.Role) -> int | None:
         return node_of(find_member(role, self._nonfaulty_replicas().values()), self.scenario)
 
@@ -304,14 +244,13 @@ class CoreTierRun:
         self._work_done_us[host] = replica, done_us
         return done_us - (previous_us if previous_replica is replica else 0)
 
-    def _link_hosts_in_range(self) -> None:
+    def _link_hosts_in_range(self, room: Room) -> None:
         """Bring up the links between mobile hosts that have just moved into radio range."""
-        room, network = self._room, self.network
-        assert room is not None, "hosts move only in the room topology"
+        network = self.network
         for a, b in room.pairs(network.now_ms * US_PER_MS):
             network.link_up(a, b)
             network.link_up(b, a)
-        network.at(network.now_ms + POLL_MS, self._link_hosts_in_range)
+        network.at(network.now_ms + POLL_MS, partial(self._link_hosts_in_range, room))
 
     # Healing and liveness.
 
@@ -325,10 +264,11 @@ class CoreTierRun:
         self._healed_ms = network.now_ms
         self._rolls_at_heal = len(self.cluster.rolls)
         self._height_at_heal = self._ledger.height
-        healthy = [slot for slot in range(scenario.table_size) if slot not in self.faulty]
-        down_count = min(scenario.resolve_count(scenario.liveness.down), len(healthy))
-        down = tuple(self._rng.sample(healthy, down_count))
-        down = tuple([slot for slot in first_down if slot in healthy][:down_count]) or down
+        down = self._draw_down_hosts(self._rng)
+        healthy = [
+            slot for slot in first_down if slot < scenario.table_size and slot not in self.faulty
+        ]
+        down = tuple(healthy[: len(down)]) or down
         self.trace.note(network.now_ms, -1, "heal", f"down {down}" if down else "")
         if active_faults := network.model.describe_faults(network.now_ms * US_PER_MS):
             self._faults_at_heal = f"; healed at {network.now_ms} ms: {active_faults}"
@@ -353,17 +293,16 @@ class CoreTierRun:
         waiting = self._liveness.waiting_players()
         rolls = len(self.cluster.rolls) - self._rolls_at_heal
         rolls_needed = scenario.liveness.rolls if self._players.has_shooter else 0
-        if not self._are_players_stopped:
+        if self._players.is_playing:
             if (rolls >= rolls_needed and not waiting) or self._has_ended():
-                self._are_players_stopped = True
-                self._players.stop()
+                self._players.is_playing = False
                 self._cheats.stop_acting()
         elif self._is_idle() and not self._players.has_waiting_guest:
             self._check_final_state()
             self.is_done = True
         deadline_ms = healed_ms + scenario.liveness.within.ms
         if not self.is_done and until_ms >= deadline_ms:
-            if self._are_players_stopped:
+            if not self._players.is_playing:
                 problem = "the table is still not idle"
             elif rolls < rolls_needed:
                 problem = f"only {rolls} of {scenario.liveness.rolls} rolls"
@@ -409,7 +348,7 @@ class CoreTierRun:
             self.cluster.invariants.check_evidence(slot, replica.engine.evidence)
         if len(self.faulty) <= self.scenario.f:
             reference = next(slot for slot in running if slot not in self._injector.stay_down)
-            since = self._height_at_heal if self._faults else 0
+            since = self._height_at_heal if self.log.injections else 0
             counts = self._evidence.check_convictions(reference, list(running), since=since)
             for name, count in counts.items():
                 self.trace.count(name, count)
@@ -423,15 +362,11 @@ class CoreTierRun:
         try:
             step()
         except Exception as error:  # noqa: BLE001  (any exception in a replica is a bug to report)
-            if (
-                self._exceeds_fault_tolerance
-                and isinstance(error, InvariantViolationError)
-                and rule_of(error) in QUORUM_RULES
-            ):
+            rule = rule_of(error) if isinstance(error, InvariantViolationError) else ""
+            if self._exceeds_fault_tolerance and rule in QUORUM_RULES:
                 self._end_after_consensus_failure(str(error))
-                return
-            self.violation = note_violation(error, self._table, self.trace, self.network.now_ms)
-            self.is_done = True
+            else:
+                self._fail(error)
 
     @property
     def _exceeds_fault_tolerance(self) -> bool:
@@ -463,14 +398,12 @@ class CoreTierRun:
             if isinstance(record, CertificateLogged | FinalLogged) and record.certificate
         )
         certificates = [decode_as(data, Certificate) for data in stored]
-        offenders: dict[int, None] = {}
+        offenders = set[int]()
         for slot in cluster.honest:
             engine, now = cluster.replicas[slot].engine, network.clock(slot)
             for certificate in certificates:
                 engine.receive(ValidatorIndex(slot), FrameType.CERTIFICATE, certificate, now)
-            offenders.update(
-                dict.fromkeys(cluster.invariants.check_evidence(slot, engine.evidence))
-            )
+            offenders.update(cluster.invariants.check_evidence(slot, engine.evidence))
         self.trace.count("offenders_identified", len(offenders))
         if len(offenders) <= self.scenario.f:
             raise InvariantViolationError(

@@ -1,6 +1,5 @@
 """Fault injection for the core tier: network, host, disk, clock and membership faults."""
 
-import random
 from collections.abc import Callable, Sequence
 from functools import partial
 from itertools import permutations
@@ -16,8 +15,9 @@ from netsim.model.topology import DistantNodes
 from netsim.scenario import schema as s
 from netsim.tiers.core_lifecycle import LifecycleDriver
 from netsim.tiers.core_players import PlayerDriver
-from netsim.tiers.faults import VERSION_RESTART_MS, VERSION_SEED_LABEL, FaultLog, Injection, Span
+from netsim.tiers.faults import VERSION_RESTART_MS, VERSION_SEED_LABEL, Injection, Span
 from netsim.tiers.network_faults import NetworkFaults
+from netsim.tiers.table_run import TableRun
 from node.replica.membership import SetVote
 
 ADMISSION_POLL_MS = 250
@@ -51,40 +51,27 @@ class FaultInjector:
     """
 
     def __init__(
-        self,
-        scenario: s.Scenario,
-        cluster: ReplicaCluster,
-        players: PlayerDriver,
-        cheats: CheatDriver,
-        make_rng: Callable[[str], random.Random],
-        *,
-        log: FaultLog,
+        self, run: TableRun, cluster: ReplicaCluster, players: PlayerDriver, cheats: CheatDriver
     ) -> None:
         """Create an injector with no faults scheduled.
 
         Args:
-            scenario: The resolved scenario.
+            run: Has the scenario, and the log of the faults that happen.
             cluster: The table's replicas and network.
             players: Gains a player when a member joins, and loses one when a member leaves.
             cheats: Carries out the faults that the `scripted` cheaters commit.
-            make_rng: Returns the seeded random generator for a label.
-            log: Chooses the nodes that each fault hits, and records the faults that happen.
         """
-        self._scenario = scenario
-        self._cluster = cluster
-        self._network = cluster.network
-        self._trace = cluster.network.trace
-        self._players = players
-        self._lifecycle = LifecycleDriver(scenario, cluster, players, log)
-        self._log, network = log, cluster.network
+        self._scenario, self._log, self._trace = run.scenario, run.log, run.trace
+        self.cluster, self._players, self.cheats = cluster, players, cheats
+        self._network = network = cluster.network
+        self._lifecycle = LifecycleDriver(run, cluster, players)
         self._network_faults = NetworkFaults(
-            network.model, scenario.link, log, network.cut_links, network.heal_links
+            run, network.model, network.cut_links, network.heal_links
         )
         self._due_crashes: dict[int, Injection] = {}
         network.on_countdown_crash = self._begin_outage
-        self._newcomers = iter(range(scenario.table_size, len(network.hosts)))
-        self._make_rng = make_rng
-        self._cheats = cheats
+        self._newcomers = iter(range(run.scenario.table_size, len(network.hosts)))
+        self._make_rng = run.make_rng
         self.stay_down: Sequence[int] = ()
         self.distant: list[int] = []
         self.restored: list[int] = []
@@ -163,7 +150,7 @@ class FaultInjector:
             network.reconnect(a, b)
         network.version_skews.clear()
         self._due_crashes.clear()
-        self._cheats.heal(is_silent=self._scenario.liveness.cheaters == "silent")
+        self.cheats.heal(is_silent=self._scenario.liveness.cheaters == "silent")
         for index, host in enumerate(network.hosts):
             host.crash_after = None
             host.frozen_until_ms = 0
@@ -173,7 +160,7 @@ class FaultInjector:
             self._restore_speed(index)
             if index in stay_down:
                 self._crash_if_up(index, "permanently")
-            elif host.node is None and index < len(self._cluster.replicas):
+            elif host.node is None and index < len(self.cluster.replicas):
                 self._restart(index)
         if self._is_canceled and self._degraded_until_ms > network.now_ms:
             # Real links do not outlast a held fault, so the recovery bound applies to new ones.
@@ -207,7 +194,7 @@ class FaultInjector:
                 span = log.start(
                     injection, ends_at=(), evidence=lambda: counters.get("flood_responses", 0)
                 )
-                start_follower_flood(self._cluster, end_ms)
+                start_follower_flood(self.cluster, end_ms)
                 network.at(end_ms, partial(log.stop, span))
             case s.NewMember():
                 if (index := next(self._newcomers, None)) is not None:
@@ -218,7 +205,7 @@ class FaultInjector:
                     self._inject_host_fault(node, injection, end_ms)
 
     def _start_cheat(self, injection: Injection, cheat: s.Cheat, end_ms: int) -> None:
-        cheats, log = self._cheats, self._log
+        cheats, log = self.cheats, self._log
         ends_at = ("heal",) if self._scenario.liveness.cheaters == "silent" else ()
         span = log.start(injection, ends_at=ends_at, evidence=lambda: cheats.uses[cheat])
         if isinstance(cheat, s.ReplayFrames):
@@ -336,7 +323,7 @@ class FaultInjector:
         self._network.version_skews.pop(node, None)
         if skew is not None:
             self._network.version_skews[node] = skew
-            self._cluster.invariants.version_skewed[node] = None
+            self.cluster.invariants.version_skewed[node] = None
         self._restart_after(node, VERSION_RESTART_MS)
 
     def _end_version_skew(self, node: int, skew: VersionSkew) -> None:
@@ -373,13 +360,13 @@ class FaultInjector:
         if not self._network.is_up(node) and node not in self.stay_down:
             self._trace.count("quarantines")
             self._trace.count("records_lost", disk.quarantine())
-            self._cluster.invariants.replace_disk(node, disk.records)
+            self.cluster.invariants.replace_disk(node, disk.records)
             self._restart_after(node, REBOOT_MS)
 
     def _back_up(self, fault: s.HonestRestore) -> None:
         for node in s.listed_nodes(fault):
             disk = self._network.hosts[node].disk
-            epoch = self._cluster.replicas[node].final.membership.epoch
+            epoch = self.cluster.replicas[node].final.membership.epoch
             self._backups[fault, node] = disk.copy(len(disk.records)), epoch
 
     def _would_trust_a_cheater(self, fault: s.HonestRestore, node: int) -> bool:
@@ -389,8 +376,8 @@ class FaultInjector:
         ask if it and a Byzantine host were the only validators in an epoch since the backup. The
         protocol promises the restored node nothing in that case (PROTOCOL 9.2).
         """
-        invariants, (_, first_epoch) = self._cluster.invariants, self._backups[fault, node]
-        for epoch in range(first_epoch, self._cluster.replicas[node].final.membership.epoch + 1):
+        invariants, (_, first_epoch) = self.cluster.invariants, self._backups[fault, node]
+        for epoch in range(first_epoch, self.cluster.replicas[node].final.membership.epoch + 1):
             hosts = [host for host, _ in invariants.keys_at(epoch)]
             others = [host for host in hosts if host != node]
             if node in hosts and len(others) == 1 and others[0] in invariants.byzantine:
@@ -424,7 +411,7 @@ class FaultInjector:
         disk.restore(backup)
         disk.is_copy = is_copy
         self._log.start(injection, node, ends_at=("boot",))
-        self._cluster.invariants.replace_disk(node, disk.records)
+        self.cluster.invariants.replace_disk(node, disk.records)
         self._trace.count("records_lost", records_before - len(disk.records))
         self.at(end_ms, lambda: self._restart(node))
 
@@ -438,7 +425,7 @@ class FaultInjector:
 
         This reschedules itself until the last step, and then calls `on_joined`.
         """
-        cluster, network = self._cluster, self._network
+        cluster, network = self.cluster, self._network
         kid = key_id(cluster.identity_of(index))
         if len(cluster.replicas) == index:
             is_admitted = any(

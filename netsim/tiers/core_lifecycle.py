@@ -8,7 +8,8 @@ from netsim.cluster.replica_cluster import ReplicaCluster
 from netsim.model.distributions import US_PER_MS
 from netsim.scenario import schema as s
 from netsim.tiers.core_players import PlayerDriver
-from netsim.tiers.faults import FaultLog, Injection
+from netsim.tiers.faults import Injection
+from netsim.tiers.table_run import TableRun
 from node.game.operations import Leave
 from node.replica.membership import EndGame, Membership, Motion, Remove, SetVote
 
@@ -22,13 +23,10 @@ _HARMLESS_FAULTS = (s.Departure, s.Removal, s.GameEnd, s.NewMember)
 class LifecycleDriver:
     """Carries out the `leave`, `remove` and `end-game` faults of one table."""
 
-    def __init__(
-        self, scenario: s.Scenario, cluster: ReplicaCluster, players: PlayerDriver, log: FaultLog
-    ) -> None:
+    def __init__(self, run: TableRun, cluster: ReplicaCluster, players: PlayerDriver) -> None:
         """Create the driver. It pauses the simulated player of a member who is away."""
         self._cluster, self._network, self._players = cluster, cluster.network, players
-        self._log = log
-        self._away: set[int] = set()
+        self._log, scenario = run.log, run.scenario
         self._is_healthy = not scenario.byzantine and all(
             isinstance(fault, _HARMLESS_FAULTS) for fault in scenario.fault
         )
@@ -42,9 +40,8 @@ class LifecycleDriver:
         for node in s.listed_nodes(fault):
             if isinstance(fault, s.Removal):
                 self._repeat(partial(self._approve, Remove(node), partial(record, node)))
-            elif isinstance(fault, s.Departure) and node not in self._away:
-                self._away.add(node)
-                self._players.set_away(node, is_away=True)
+            elif isinstance(fault, s.Departure) and node not in self._players.away:
+                self._players.away.add(node)
                 away_ms = fault.duration.mean_us // US_PER_MS if fault.returns else None
                 self._repeat(partial(self._leave, injection, node, away_ms))
 
@@ -140,7 +137,6 @@ class LifecycleDriver:
             if not replica.pending:
                 self._cluster.submit(node, SetVote(1))
             return False
-        self._away.remove(node)
-        self._players.set_away(node, is_away=False)
+        self._players.away.remove(node)
         self._network.trace.count("returns")
         return True

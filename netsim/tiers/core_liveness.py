@@ -11,7 +11,6 @@ from consensus.crypto.signing import parse_envelope
 from consensus.encoding import decode_as
 from consensus.protocol.effects import ActionLogged
 from consensus.protocol.messages import Body, Header
-from netsim.byzantine.scripted import CheatDriver
 from netsim.checkers.invariants import quorum_of
 from netsim.checkers.liveness import (
     InclusionChecker,
@@ -23,11 +22,11 @@ from netsim.checkers.liveness import (
     check_stall_is_reported,
     final_actions,
 )
-from netsim.cluster.replica_cluster import ReplicaCluster
 from netsim.model.distributions import US_PER_MS
 from netsim.scenario import schema as s
 from netsim.tiers.core_faults import FaultInjector
 from netsim.tiers.core_restores import RestoreLosses, abstains
+from netsim.tiers.table_run import TableRun
 from node.game.receipts import BlockResult
 from node.replica.mempool import ActionBody
 from node.replica.replica import Replica
@@ -62,33 +61,27 @@ class LivenessMonitor:
 
     def __init__(
         self,
-        scenario: s.Scenario,
-        cluster: ReplicaCluster,
+        run: TableRun,
         injector: FaultInjector,
-        cheats: CheatDriver,
-        *,
-        faulty: Sequence[int],
-        heal: Callable[[Sequence[int]], None],
         inclusion: InclusionChecker,
+        heal: Callable[[Sequence[int]], None],
     ) -> None:
         """Create the monitor. It samples nothing before `start`.
 
         Args:
-            scenario: The resolved scenario.
-            cluster: The table's replicas and network.
-            injector: The table's faults.
-            cheats: The table's `scripted` cheaters.
-            faulty: Hosts that are Byzantine or have a faulty disk.
+            run: Has the scenario and the faulty hosts.
+            injector: The table's faults, with its cluster and its `scripted` cheaters.
             heal: Ends the faults once the monitor has prolonged them for as long as it may. It is
                 called with the leaders of the next views, whose absence delays the table most.
             inclusion: Knows the bets of the honest players.
         """
-        self._scenario, self._cluster, self._network = scenario, cluster, cluster.network
-        self._injector, self._cheats, self._faulty, self._heal = injector, cheats, faulty, heal
+        cluster, self._faulty = injector.cluster, run.faulty
+        self._scenario, self._cluster, self._network = run.scenario, cluster, cluster.network
+        self._injector, self._cheats, self._heal = injector, injector.cheats, heal
         self._votes = VoteChecker(cluster.invariants.byzantine)
         self._muting, self._recovery = MutingChecker(), RecoveryChecker()
         self._inclusion = inclusion
-        self._has_recovery_bound = not faulty and _is_lan(scenario)
+        self._has_recovery_bound = not run.faulty and _is_lan(run.scenario)
         self._bound: Sequence[int] = range(len(self._network.hosts))
         self._height = 0
         self._hold: tuple[int, int] | None = None  # the time and view at which the hold began
@@ -152,18 +145,13 @@ class LivenessMonitor:
     def check_stall_is_reported(self) -> None:
         """Check that every honest member's node reports a stall. Call this if `has_lost_quorum`."""
         for host, replica in self._cluster.running_honest().items():
-            is_member = replica.player is not None and not replica.final.membership.is_discharged(
-                host
-            )
-            if is_member and host not in self._faulty:
+            is_outside = replica.player is None or replica.final.membership.is_discharged(host)
+            if not is_outside and host not in self._faulty:
                 check_stall_is_reported(host, replica.status(partial(_is_linked, replica)))
 
     def _sample(self) -> None:
-        now_ms, replicas, links = (
-            self._network.now_ms,
-            self._cluster.running_honest(),
-            self._links(),
-        )
+        now_ms = self._network.now_ms
+        replicas, links = self._cluster.running_honest(), self._links()
         self._network.at(now_ms + SAMPLE_MS, self._sample)
         restored = self._injector.restored
         for host, replica in replicas.items():
@@ -218,8 +206,6 @@ class LivenessMonitor:
             for host in self._cluster.running_honest()
             if network.hosts[host].frozen_until_ms < network.now_ms + SAMPLE_MS
         ]
-        if not network.model.blocked:
-            return dict.fromkeys(hosts, hosts)
         return {host: [peer for peer in hosts if network.is_linked(host, peer)] for host in hosts}
 
     def _check_quorum(self, validators: Sequence[int]) -> None:

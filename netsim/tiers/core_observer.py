@@ -1,6 +1,6 @@
 """Checks and coverage counters that run on the replicas' effects in the core tier."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 
 from consensus.crypto.signing import parse_envelope
 from consensus.encoding import DecodeError, decode_as
@@ -24,6 +24,7 @@ from netsim.checkers.accounting import AccountingChecker
 from netsim.checkers.invariants import InvariantViolationError, envelope_in, quorum_of
 from netsim.checkers.memory_bounds import exceeded_bounds
 from netsim.cluster.replica_cluster import ReplicaCluster
+from netsim.tiers.table_run import TableRun
 from node.game.cash_out import cash_out
 from node.game.operations import Roll, Tick
 from node.game.receipts import BlockResult
@@ -49,28 +50,11 @@ class EffectObserver:
     Every check raises `InvariantViolationError` when it fails.
     """
 
-    def __init__(
-        self,
-        cluster: ReplicaCluster,
-        ledger: AccountingChecker,
-        faulty: Sequence[int],
-        *,
-        checks_cash_out: bool,
-    ) -> None:
-        """Create the observer of one table.
-
-        Args:
-            cluster: The table's replicas and network.
-            ledger: The independent ledger, to which every finalized block is posted.
-            faulty: Hosts that are Byzantine or have a faulty disk. Their state is not checked.
-            checks_cash_out: Whether to check the closing stacks after every block, which is slow.
-        """
-        self._cluster = cluster
-        self._network = cluster.network
-        self._trace = cluster.network.trace
-        self._ledger = ledger
-        self._faulty = faulty
-        self._checks_cash_out = checks_cash_out
+    def __init__(self, run: TableRun, cluster: ReplicaCluster, ledger: AccountingChecker) -> None:
+        """Post each final block to `ledger`. The states of faulty hosts are not checked."""
+        self._cluster, self._network, self._ledger = cluster, cluster.network, ledger
+        self._trace, self._faulty = run.trace, run.faulty
+        self._checks_cash_out = bool(run.scenario.workload.manage_per_min)  # That check is slow.
         self.on_posted: Callable[[BlockResult, Header, Body, int], None] = lambda *_block: None
         """Called with each final block, and the time of its call for a roll, if it has one."""
         self._cashed_out_height = 0

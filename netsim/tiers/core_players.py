@@ -1,7 +1,6 @@
 """Simulated players and scripted operations in the core tier."""
 
 import random
-from collections.abc import Callable, Sequence
 
 from netsim.checkers.liveness import InclusionChecker
 from netsim.cluster.players import Behavior, BetsOnlyPlayer, operation_of
@@ -9,7 +8,7 @@ from netsim.cluster.replica_cluster import ReplicaCluster
 from netsim.model.distributions import US_PER_MS
 from netsim.scenario import schema as s
 from netsim.tiers.core_guests import Guest
-from netsim.tiers.registry import Registry
+from netsim.tiers.table_run import TableRun
 
 FIRST_TURN_MS = 200
 """Earliest virtual time at which a simulated player acts."""
@@ -20,38 +19,20 @@ _PLAYER_INPUT = 9
 class PlayerDriver:
     """Submits the operations of a scenario's workload to the replicas of one table."""
 
-    def __init__(
-        self,
-        scenario: s.Scenario,
-        cluster: ReplicaCluster,
-        faulty: Sequence[int],
-        make_rng: Callable[[str], random.Random],
-        registry: Registry,
-    ) -> None:
-        """Create a driver with no players.
-
-        Args:
-            scenario: The resolved scenario.
-            cluster: The table's replicas and network.
-            faulty: Hosts that are Byzantine or have a faulty disk. They get no player.
-            make_rng: Returns the seeded random generator for a label.
-            registry: Creates the players that the workload names.
-        """
-        self._scenario = scenario
-        self._cluster = cluster
-        self._network = cluster.network
-        self._faulty = faulty
-        self._make_rng = make_rng
-        self._registry = registry
+    def __init__(self, run: TableRun, cluster: ReplicaCluster) -> None:
+        """Create a driver with no players."""
+        self._run, self._cluster, self._network = run, cluster, cluster.network
+        self._scenario = scenario = run.scenario
         self._players: dict[int, Behavior] = {}
-        self._away: dict[int, bool] = {}
+        self.away = set[int]()
+        """The hosts whose members have left the table. Their players skip their turns."""
         hosts = enumerate(scenario.table.guests, scenario.table_size)
         self._guests = {index: Guest(cluster, index, host) for index, host in hosts}
         distances_us = [f.delay.mean_us for f in scenario.fault if isinstance(f, s.Distance)]
         self.inclusion = InclusionChecker(sum(distances_us) // US_PER_MS)
         """Is told of every bet that these players make."""
         self.is_playing = True
-        """False once `stop` has been called."""
+        """Set this to False to stop all players, so that the table can become idle."""
 
     def add_player(self, slot: int) -> None:
         """Start the simulated player in `slot`, who is a guest or has a node of their own.
@@ -59,11 +40,11 @@ class PlayerDriver:
         Do nothing if that node is faulty, or if the scenario's workload is `idle`.
         """
         workload = self._scenario.workload
-        if workload.kind == "idle" or slot in self._faulty:
+        if workload.kind == "idle" or slot in self._run.faulty:
             return
-        rng = self._make_rng(f"player {slot}")
+        rng = self._run.make_rng(f"player {slot}")
         if workload.kind == "play":
-            self._players[slot] = self._registry.make_player(slot, rng, workload)
+            self._players[slot] = self._run.registry.make_player(slot, rng, workload)
             first_ms = FIRST_TURN_MS + int(rng.random() * workload.think.ms)
             self._network.at(first_ms, lambda: self._take_turn(slot, workload.think.ms, rng))
         else:
@@ -87,14 +68,6 @@ class PlayerDriver:
         guests = self._guests.values()
         return any(guest.pending and self._network.is_up(guest.host) for guest in guests)
 
-    def set_away(self, slot: int, *, is_away: bool) -> None:
-        """Stop or resume the simulated player on a host."""
-        self._away[slot] = is_away
-
-    def stop(self) -> None:
-        """Stop all simulated players, so that the table can become idle."""
-        self.is_playing = False
-
     def schedule(self, operation: s.ScriptedOperation) -> None:
         """Schedule a scripted operation. Its virtual time must be in the future."""
         self._network.first_at(operation.at.ms, lambda: self._submit_scripted(operation))
@@ -103,9 +76,9 @@ class PlayerDriver:
         network = self._network
         delay_ms = int(interval_ms * (0.5 + rng.random())) if rng is not None else interval_ms
         network.at(network.now_ms + delay_ms, lambda: self._take_turn(slot, interval_ms, rng))
-        player = None if self._away.get(slot) else self._players.get(slot)
+        player = None if slot in self.away else self._players.get(slot)
         if guest := self._guests.get(slot):
-            if guest.host not in self._faulty and self._is_responsive(guest.host):
+            if guest.host not in self._run.faulty and self._is_responsive(guest.host):
                 guest.take_turn(player if self.is_playing else None, self.inclusion)
             else:
                 network.trace.count("guest_outages")
@@ -121,7 +94,7 @@ class PlayerDriver:
             self.inclusion.on_submitted(slot, slot, accepted, network.now_ms)
 
     def _submit_scripted(self, operation: s.ScriptedOperation) -> None:
-        if operation.node in self._faulty or not self._is_responsive(operation.node):
+        if operation.node in self._run.faulty or not self._is_responsive(operation.node):
             self._network.trace.count("operations_skipped")
             return
         self._network.trace.note(

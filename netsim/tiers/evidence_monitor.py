@@ -4,6 +4,7 @@ This module connects a core-tier table to two checkers. `OffenceTracker` determi
 received proof of an offence. `AccountabilityChecker` verifies that the chain convicts the offender.
 """
 
+from collections import Counter
 from collections.abc import Sequence
 
 from consensus.beacon.block_items import RollProof
@@ -16,33 +17,31 @@ from consensus.protocol.effects import (
     Send,
     SharesLogged,
 )
-from netsim.checkers.accountability import OFFENCES, AccountabilityChecker, ExpectedConviction
+from netsim.checkers.accountability import AccountabilityChecker, ExpectedConviction
 from netsim.checkers.invariants import InvariantViolationError
 from netsim.checkers.provable_offences import OffenceTracker, ProvableOffence, ReceiveWindow
 from netsim.cluster.replica_cluster import ReplicaCluster
+from netsim.tiers.table_run import TableRun
 from node.replica.effects import BlockExecuted, PeerId
 
 
 class EvidenceMonitor:
     """Tracks the evidence that one table's honest nodes hold against its Byzantine nodes."""
 
-    def __init__(
-        self, cluster: ReplicaCluster, byzantine: Sequence[int], faulty: Sequence[int]
-    ) -> None:
+    def __init__(self, run: TableRun, cluster: ReplicaCluster) -> None:
         """Start watching a table for provable offences that must lead to convictions.
 
-        Hosts in `byzantine` and `faulty` are not expected to report offences.
+        Faulty hosts are not expected to report offences.
         """
         self._cluster = cluster
-        self._byzantine = frozenset(byzantine)
-        self._faulty = frozenset((*byzantine, *faulty))
+        self._byzantine, self._faulty = sorted(run.strategies), run.faulty
         self._accountability = AccountabilityChecker()
         self._tracker = OffenceTracker(
-            cluster.chain_id, cluster.verify, cluster.invariants, sorted(byzantine)
+            cluster.chain_id, cluster.verify, cluster.invariants, self._byzantine
         )
         # Dealers of an invalid dealing, each with the height of the roll that exposed it.
         self._false_dealers: dict[int, int] = {}
-        if byzantine:
+        if self._byzantine:
             cluster.network.on_receive = self._on_receive
 
     def _on_receive(self, host: int, frames: Sequence[tuple[PeerId, bytes]]) -> None:
@@ -155,15 +154,11 @@ class EvidenceMonitor:
             height=state.height,
             is_stored=self._has_proof,
         )
-        counters = {
-            f"convicted_for_{kind}": sum(kind in kinds for kinds in convictions.values())
-            for kind in OFFENCES
-        }
-        counters["convicted_for_false_dealings"] = len(self._false_dealers)
-        return {
-            "required_convictions": len(convictions),
-            **{name: count for name, count in counters.items() if count},
-        }
+        counters = Counter(
+            f"convicted_for_{kind}" for kinds in convictions.values() for kind in kinds
+        )
+        counters.update("convicted_for_false_dealings" for _ in self._false_dealers)
+        return {"required_convictions": len(convictions), **counters}
 
     def _has_proof(self, expected: ExpectedConviction) -> bool:
         records = self._cluster.network.hosts[expected.witness].disk.records

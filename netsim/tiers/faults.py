@@ -65,7 +65,7 @@ class FaultLog:
         table: int,
         trace: Trace,
         now_ms: Callable[[], int],
-        find_node: Callable[[s.Role], int | None] = lambda _role: None,
+        find_node: Callable[[s.Role], int | None],
     ) -> None:
         """Create the fault log of table number `table`.
 
@@ -77,11 +77,6 @@ class FaultLog:
             for index, fault in enumerate(scenario.fault)
             if not fault.tables or table in fault.tables
         ]
-        self.needs_effects = any(each.fault.on for each in self.injections)
-        """True if some fault starts at an event, such as a roll.
-
-        The simulation must then pass the nodes' effects to `observe`, which detects the events.
-        """
         self._scenario, self._table, self.trace = scenario, table, trace
         self._now_ms, self._find_node = now_ms, find_node
         self._open: list[Span] = []
@@ -254,10 +249,9 @@ class FaultLog:
                 index, kind = span.injection.index, span.injection.fault.tag
                 nodes = () if span.node == WHOLE_TABLE else (span.node,)
                 yield FaultRecord(self._table, index, kind, nodes, span.start_ms, self._now_ms())
-        for entry in self._scenario.byzantine:
-            for node in entry.nodes if not entry.tables or self._table in entry.tables else ():
-                if times := self.trace.attacks.get(node):
-                    yield FaultRecord(self._table, None, str(entry.strategy), (node,), *times)
+        for node, strategy in self._scenario.strategies_at(self._table).items():
+            if times := self.trace.attacks.get(node):
+                yield FaultRecord(self._table, None, strategy, (node,), *times)
 
 
 def find_member(role: s.Role, replicas: Collection[Replica]) -> int | None:

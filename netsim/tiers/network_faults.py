@@ -9,7 +9,8 @@ from msgspec.structs import replace
 from netsim.model.network_model import Links, NetworkModel, Rates, pairs_between, pairs_of
 from netsim.model.topology import Cities, Room
 from netsim.scenario import schema as s
-from netsim.tiers.faults import FaultLog, Injection
+from netsim.tiers.faults import Injection
+from netsim.tiers.table_run import TableRun
 
 ChangeLinks = Callable[[Sequence[tuple[int, int]]], None]
 
@@ -33,19 +34,20 @@ def links_of(
     )
 
 
-def build_network_model(
-    scenario: s.Scenario, rng: random.Random, hosts: int, room: Room | None = None
-) -> NetworkModel:
-    """Return the network model for the `hosts` hosts of one table, which may move in a `room`."""
+def build_network_model(run: TableRun, rng: random.Random) -> NetworkModel:
+    """Return the network model for all hosts of one table."""
+    scenario, hosts = run.scenario, run.scenario.player_count
     link, section = scenario.link, scenario.topology
+    topology: Cities | Room | None = None
+    if section.kind == "cities":
+        topology = Cities(hosts, section.cities)
+    elif section.kind == "room":
+        topology = Room(
+            hosts, run.make_rng("room"), section.area_m, section.range_m, section.speed_mps
+        )
     is_stream = link.stream if scenario.tier == "core" else link.transport == "tcp"
-    return NetworkModel(
-        hosts,
-        rng,
-        links=links_of(link, link, stream=is_stream),
-        topology=Cities(hosts, section.cities) if section.kind == "cities" else room,
-        rates=Rates(link.up, link.down, link.queue),
-    )
+    links, rates = links_of(link, link, stream=is_stream), Rates(link.up, link.down, link.queue)
+    return NetworkModel(hosts, rng, links=links, topology=topology, rates=rates)
 
 
 def black_hole_links(fault: s.BlackHole, node_count: int) -> list[tuple[int, int]]:
@@ -63,23 +65,18 @@ class NetworkFaults:
     """Starts the network faults of one table. The tier decides when they end."""
 
     def __init__(
-        self,
-        model: NetworkModel,
-        link: s.LinkSection,
-        log: FaultLog,
-        cut: ChangeLinks,
-        heal: ChangeLinks,
+        self, run: TableRun, model: NetworkModel, cut: ChangeLinks, heal: ChangeLinks
     ) -> None:
-        """Create the injector for the network `model`, whose normal behavior is `link`.
+        """Create the injector for the network `model` of `run`.
 
         `cut` must cut the links that it is given. `heal` must undo one cut of each, and send the
         data that was waiting on them.
         """
-        self._model, self._link, self._log, self._cut, self._heal = model, link, log, cut, heal
+        self._run, self._model, self._cut, self._heal = run, model, cut, heal
 
     def start(self, injection: Injection, end_us: int) -> Callable[[], None]:
         """Start a fault, and return the function that the tier must call at `end_us`."""
-        model, log, fault = self._model, self._log, injection.fault
+        model, log, fault = self._model, self._run.log, injection.fault
         nodes, pairs = s.listed_nodes(fault), []
         ends: list[Callable[[], None]] = []
         match fault:
@@ -106,7 +103,7 @@ class NetworkFaults:
                     span = log.start(injection, node, replaces=True)
                     ends.append(partial(log.stop, span, partial(model.set_rates, (node,), None)))
             case s.DegradedLinks():
-                model.set_links(links_of(self._link, fault, stream=model.links.stream))
+                model.set_links(links_of(self._run.scenario.link, fault, stream=model.links.stream))
                 span = log.start(injection, replaces=True)
                 ends.append(partial(log.stop, span, partial(model.set_links, None)))
             case _:

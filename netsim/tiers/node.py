@@ -22,6 +22,8 @@ from unittest.mock import patch
 import msgspec
 import trio
 import trio.testing
+from msgspec.structs import replace
+from typing_extensions import override
 
 from consensus.crypto.signing import key_id
 from consensus.protocol.effects import Send
@@ -37,14 +39,12 @@ from netsim.model.distributions import US_PER_MS
 from netsim.model.environment import deterministic_environment
 from netsim.model.lan import VirtualLan
 from netsim.model.process import Suspender
-from netsim.model.trace import Trace
 from netsim.model.virtual_sockets import PORT, VirtualNetwork, address_of
 from netsim.scenario import schema as s
 from netsim.tiers.computer import Computer
 from netsim.tiers.faults import (
     VERSION_RESTART_MS,
     VERSION_SEED_LABEL,
-    FaultLog,
     Injection,
     find_member,
     node_of,
@@ -55,9 +55,10 @@ from netsim.tiers.node_pace import check_pace
 from netsim.tiers.node_players import Party, PhoneGuest, Player
 from netsim.tiers.node_runtime import SimulatedRuntime
 from netsim.tiers.node_tables import Hosts, ObservedTable, ObservedTables
-from netsim.tiers.outcome import Run, TableResult, Violation, note_violation
+from netsim.tiers.outcome import Run, TableResult
 from netsim.tiers.registry import Registry
 from netsim.tiers.relays import Relays
+from netsim.tiers.table_run import TableRun
 from node.game.params import encode_params
 from node.group.stored_tables import store_new_table
 from node.lifecycle.node import NodeOptions
@@ -71,7 +72,7 @@ from node.storage.keystore import Keys, create_keys
 POLL_SECONDS = 0.5
 
 
-class NodeTierRun:
+class NodeTierRun(TableRun):
     """Simulation of one group of computers and phones in virtual time, at all of its tables."""
 
     def __init__(
@@ -86,57 +87,36 @@ class NodeTierRun:
     ) -> None:
         """Create the keys, the players and the virtual network. `run` starts the nodes.
 
-        Args:
-            scenario: A resolved scenario.
-            seed: The seed of the run.
-            table: The index of the group among the scenario's tables.
-            root: The parent directory of the nodes' data directories.
-            trace_limit: Limit on retained messages; 0 retains no events.
-            registry: The player behaviors and invariants. The default has no plug-ins.
+        `root` is the parent of the nodes' data directories. `TableRun` describes the rest.
         """
-        self.scenario = scenario
-        self.violation: Violation | None = None
-        self.done = False
-        """True if the run completed, without a violation and without being stopped early."""
-        self.trace = Trace(trace_limit)
-        self._table_index = table
-        self._run_label = label = f"{seed} {table}"
-        n, link = scenario.table_size, scenario.link
+        super().__init__(scenario, seed, table, trace_limit, registry or Registry())
+        n, link, label = scenario.table_size, scenario.link, self._run_label
         names = [name.replace("node", "player") for name in scenario.host_names]
         secrets = [
             blake2b(f"{label} {i}".encode(), digest_size=32).digest() for i in range(len(names))
         ]
         # At a table that all computers found, each one's member slot is its host number.
         self._keys = [*member_keys(secrets[:n]), *map(Keys, secrets[n:])]
-        self._model = build_network_model(scenario, random.Random(f"wires {label}"), len(names))
+        self._model = build_network_model(self, self.make_rng("wires"))
         self.network = VirtualNetwork(
             self._model, datagrams=link.transport == "udp", routers=link.nat,
             phones=range(n, len(names)),
         )  # fmt: skip
         self._lan = VirtualLan(self.network)
-        self.relays = Relays(scenario.relays, random.Random(f"relays {label}"))
+        self.relays = Relays(scenario.relays, self.make_rng("relays"))
         self.computers = [
             Computer(i, names[i], root / f"{table}-{i}", self.network) for i in range(n)
         ]
-        clocks_rng = random.Random(f"clocks {label}")
+        clocks_rng = self.make_rng("clocks")
         for node in self.computers:
             node.process.clock.offset_ms = scenario.clocks.offset.draw(clocks_rng) // US_PER_MS
             self._restore_speed(node)
-        self.log = FaultLog(scenario, table, self.trace, self._now_ms, self._find_node)
         self._network_faults = NetworkFaults(
-            self._model, link, self.log, self._model.block, self.network.heal_links
+            self, self._model, self._model.block, self.network.heal_links
         )
         self._skews: list[VersionSkew] = []
         self._scope = trio.CancelScope()
-        self._registry = registry or Registry()
-        self._registry.report_counts_to(self.log.on_event)
-        self.tables = ObservedTables(
-            self._describe_hosts(names),
-            self.log,
-            self._registry.invariants,
-            self._now_ms,
-            self._fail,
-        )
+        self.tables = ObservedTables(self, self._describe_hosts(names), self._fail)
         party = self.party = Party(scenario=scenario, tables=self.tables)
         party.players += (
             Player(party, node, consents, self._make_behavior(node.index))
@@ -168,7 +148,7 @@ class NodeTierRun:
     def _make_behavior(self, host: int) -> Behavior:
         rng, workload = random.Random(f"player {self._run_label} {host}"), self.scenario.workload
         is_paced = workload.roll_every.us and host < len(self.computers)
-        return (PacedPlayer if is_paced else self._registry.make_player)(host, rng, workload)
+        return (PacedPlayer if is_paced else self.registry.make_player)(host, rng, workload)
 
     def runtimes(self) -> dict[int, ProtocolRuntime]:
         """Return the event loop of each node that is at a table, by node number."""
@@ -179,7 +159,8 @@ class NodeTierRun:
         in_use = [self.tables.of(runtime) for runtime in self.runtimes().values()]
         return [table for table in self.tables if table in in_use]
 
-    def _now_ms(self) -> int:
+    @override
+    def now_ms(self) -> int:
         return self.network.now_us // US_PER_MS
 
     async def run(self, until_ms: int | None, progress: Callable[[int], None]) -> None:
@@ -203,7 +184,7 @@ class NodeTierRun:
                         nursery.start_soon(guest.run)
                     with trio.move_on_after(math.inf if until_ms is None else until_ms / 1_000):
                         await self._heal_and_check_liveness()
-                        self.done = True
+                        self.is_done = True
                     self._scope.cancel()
         except* Exception as group:  # noqa: BLE001  (any exception in a node is a bug)
             self._fail(group)
@@ -245,31 +226,23 @@ class NodeTierRun:
         ):
             yield
 
+    @override
     def _fail(self, error: BaseException) -> None:
-        """End the run. Only the first failure counts, because it may cause others."""
-        if self.violation is None:
-            self.violation = note_violation(error, self._table_index, self.trace, self._now_ms())
+        super()._fail(error)
         self._scope.cancel()
 
+    @override
     def result(self) -> TableResult:
         """Return the group's result. Call this in trio, after `run`."""
         published = self.relays.published()
         relayed = (
             f"{round(each.at * 1e6)} {each.host} ".encode() + each.payload for each in published
         )
-        return TableResult(
-            table=self._table_index,
-            digest=b"".join((self.network.digest.digest(), *relayed)).hex(),
-            events=self.network.segments + len(published),
-            now_ms=round(trio.current_time() * 1_000),
-            counters=self._count_totals(),
-            violation=self.violation,
-            done=self.done or self.violation is not None,
-            traces=self.trace.retained_events(),
-            traffic=self.trace.traffic,
-            faults=tuple(self.log.records()),
-        )
+        digest = b"".join((self.network.digest.digest(), *relayed)).hex()
+        events = self.network.segments + len(published)
+        return replace(super().result(), digest=digest, events=events)
 
+    @override
     def _count_totals(self) -> dict[str, int]:
         """Return the coverage counters, summed over the group's tables."""
         played = Counter[str]()
@@ -287,8 +260,7 @@ class NodeTierRun:
             "mtu_drops": self._model.counters.mtu_drops,
             "restarts": sum(max(node.boots - 1, 0) for node in self.computers),
         }
-        others = self.relays.counters() | self._registry.counts()
-        return self.trace.counters | others | dict(played) | totals
+        return self.relays.counters() | dict(played) | totals
 
     async def _run_network(self) -> None:
         try:
@@ -303,14 +275,14 @@ class NodeTierRun:
             await trio.sleep(TICK_MS / 1_000)
             for table in self._tables_in_use():
                 table.monitor.tick()
-            progress(self._now_ms())
+            progress(self.now_ms())
 
     async def _run_computer(self, player: Player) -> None:
         node = player.computer
         await node.run(
             NodeOptions(has_home=True, internet=self.relays.options),
             partial(SimulatedRuntime, node, self.tables),
-            lambda: self.trace.note(self._now_ms(), node.index, "boot"),
+            lambda: self.trace.note(self.now_ms(), node.index, "boot"),
             player.run,
         )
 
@@ -386,7 +358,7 @@ class NodeTierRun:
                 span = start(evidence=boots, replaces=True)
                 return partial(stop, span, lambda: self._restore_speed(node))
             case s.ClockStep(step=step):
-                undo = node.process.clock.disturb(step.ms, self._now_ms)
+                undo = node.process.clock.disturb(step.ms, self.now_ms)
                 return partial(stop, start(ends_at=(), evidence=boots, replaces=not step.ms), undo)
             case s.FaultyLeader() as fault:
                 key = self._keys[node.index].consensus
@@ -394,7 +366,7 @@ class NodeTierRun:
                 span = start(evidence=lambda: attack.frames, replaces=True)
                 return partial(stop, span, partial(setattr, node, "attack", None))
             case s.FaultyForwarder() as fault:
-                rng = random.Random(f"forwarder {self._run_label} {node.index} {self._now_ms()}")
+                rng = random.Random(f"forwarder {self._run_label} {node.index} {self.now_ms()}")
                 forwarder = node.forwarder = ForwarderAttack(fault, rng, self.network)
                 span = start(evidence=lambda: forwarder.frames, replaces=True)
                 return partial(stop, span, partial(setattr, node, "forwarder", None))
@@ -430,7 +402,7 @@ class NodeTierRun:
 
     def _create_skew(self, index: int, fault: s.VersionChange) -> VersionSkew:
         skew = VersionSkew(
-            random.Random(f"{VERSION_SEED_LABEL} {self._run_label} {index} {self._now_ms()}"), fault
+            random.Random(f"{VERSION_SEED_LABEL} {self._run_label} {index} {self.now_ms()}"), fault
         )
         self._skews.append(skew)
         return skew
@@ -449,13 +421,13 @@ class NodeTierRun:
 
     def _crash(self, node: Computer) -> None:
         self.trace.count("crashes")
-        self.trace.note(self._now_ms(), node.index, "crash", "power")
+        self.trace.note(self.now_ms(), node.index, "crash", "power")
         self.relays.disconnect([node.index])
         node.crash()
 
     async def _end_game(self, injection: Injection) -> None:
         """Let the players vote to end the game, wherever they play, until one game has ended."""
-        start_ms, endings = self._now_ms(), self.trace.counters.get("endings", 0)
+        start_ms, endings = self.now_ms(), self.trace.counters.get("endings", 0)
         while self.trace.counters.get("endings", 0) == endings:
             self.party.ending = [table for table in self._tables_in_use() if not table.has_ended]
             await trio.sleep(POLL_SECONDS)
@@ -464,7 +436,7 @@ class NodeTierRun:
 
     async def _remove(self, injection: Injection, node: Computer) -> None:
         """Let the other players remove a player, until a table has removed or barred them."""
-        start_ms, kid = self._now_ms(), key_id(self._keys[node.index].identity.public_key)
+        start_ms, kid = self.now_ms(), key_id(self._keys[node.index].identity.public_key)
         self.party.unwelcome.append(node.name)
 
         def is_out(replica: Replica) -> bool:
@@ -478,6 +450,7 @@ class NodeTierRun:
         self.trace.count("removals")
         self.log.record(injection, node.index, start_ms)
 
+    @override
     def _find_node(self, role: s.Role) -> int | None:
         """Return the node that has `role` at the newest table that is in use, or None.
 
@@ -492,7 +465,7 @@ class NodeTierRun:
         if role == "host":
             present = (i for i, runtime in runtimes.items() if self.tables.of(runtime) is table)
             host = min(present, key=lambda index: self._keys[index].identity.public_key)
-            self.trace.note(self._now_ms(), host, "table", "is the host of the next table")
+            self.trace.note(self.now_ms(), host, "table", "is the host of the next table")
             return host
         slot = find_member(role, self.tables.honest_replicas(table.table.chain_id).values())
         return None if slot is None else node_of(table.hosts[slot], self.scenario)
@@ -503,7 +476,7 @@ class NodeTierRun:
         self.network.heal_links(self._model.cuts())
         self._model.heal()
         self.relays.heal()
-        self.trace.note(self._now_ms(), -1, "heal")
+        self.trace.note(self.now_ms(), -1, "heal")
         for node in self.computers:
             node.restart()
             node.process.resume()
@@ -514,9 +487,7 @@ class NodeTierRun:
         await trio.sleep(self.scenario.heals_at.us / 1_000_000)
         check_pace(self.scenario, [wait for node in self.computers for wait in node.waits])
         active_faults = self._model.describe_faults(self.network.now_us)
-        faults_at_heal = (
-            f"; healed at {self._now_ms()} ms: {active_faults}" if active_faults else ""
-        )
+        faults_at_heal = f"; healed at {self.now_ms()} ms: {active_faults}" if active_faults else ""
         self._heal()
         recovery = Recovery(self.party, self._guests, self._lan)
         problem = "L the nodes have just been healed"
@@ -537,7 +508,7 @@ class NodeTierRun:
             )
         phones = ", phones" if self._guests else ""
         text = f"Checked: consent, recovery{phones} and standings. At the end: {screens}."
-        self.trace.note(self._now_ms(), -1, "checked", text)
+        self.trace.note(self.now_ms(), -1, "checked", text)
         self.trace.count("hole_punches", list(self.link_paths().values()).count("punched") // 2)
         for table in self._tables_in_use():
             table.monitor.end()
@@ -587,22 +558,16 @@ class NodeTierRun:
         return f"node {node.index} {place}"
 
 
-def run_node_table(
-    run: Run,
-    number: int,
-    registry: Registry,
-    *,
-    trace_limit: int,
-    until_ms: int | None,
-    progress: Callable[[int], None],
-) -> TableResult:
+def run_node_table(run: Run, number: int, registry: Registry) -> TableResult:
     """Simulate one group of a run with whole programs, on a clock of its own."""
     with tempfile.TemporaryDirectory(prefix="netsim-") as temp, deterministic_environment(run.seed):
         root = run.directory or Path(temp)
-        table = NodeTierRun(run.resolved, run.seed, number, root, trace_limit, registry=registry)
+        table = NodeTierRun(
+            run.resolved, run.seed, number, root, run.trace_limit, registry=registry
+        )
 
         async def run_table() -> TableResult:
-            await table.run(until_ms, progress)
+            await table.run(run.until_ms, run.progress)
             return table.result()
 
         return trio.run(run_table, clock=trio.testing.MockClock(rate=0, autojump_threshold=0))

@@ -25,10 +25,10 @@ from consensus.protocol.effects import (
 from consensus.protocol.messages import Body, Header, VoteKind
 from netsim.checkers.accounting import AccountingChecker
 from netsim.checkers.consent import Consents
-from netsim.checkers.custom import Invariant, InvariantMonitor, TableView
+from netsim.checkers.custom import InvariantMonitor, TableView
 from netsim.checkers.invariants import Invariants, InvariantViolationError
-from netsim.tiers.faults import FaultLog
 from netsim.tiers.frame_capture import FrameCapture
+from netsim.tiers.table_run import TableRun
 from node.game.params import GameParams
 from node.game.receipts import BlockResult
 from node.game.registry import valid_rules
@@ -125,22 +125,15 @@ def _open_ledger(table: Table) -> AccountingChecker:
 class ObservedTables:
     """All tables of a run, by chain id and in the order in which a node first opened them."""
 
-    def __init__(
-        self,
-        hosts: Hosts,
-        log: FaultLog,
-        invariants: Mapping[str, type[Invariant]],
-        now_ms: Callable[[], int],
-        fail: Callable[[BaseException], None],
-    ) -> None:
-        """Prepare to check the tables of `hosts`, also against the plug-ins' `invariants`.
+    def __init__(self, run: TableRun, hosts: Hosts, fail: Callable[[BaseException], None]) -> None:
+        """Prepare to check the tables of `hosts`, also against the plug-ins' invariants.
 
         A failed check is passed to `fail`. If it were raised, the node would handle it.
         """
         self.by_chain: dict[bytes, ObservedTable] = {}
-        self.hosts, self.log, self.trace, self.now_ms = hosts, log, log.trace, now_ms
-        self.capture = FrameCapture(log.trace, now_ms) if log.trace.keep else None
-        self._invariants, self._fail = invariants, fail
+        self.hosts, self.log, self.trace, self.now_ms = hosts, run.log, run.trace, run.now_ms
+        self.capture = FrameCapture(run.trace, run.now_ms) if run.trace.keep else None
+        self._invariants, self._fail = run.registry.invariants, fail
 
     def __iter__(self) -> Iterator[ObservedTable]:
         """Iterate over the tables, oldest first."""

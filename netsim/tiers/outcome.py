@@ -2,7 +2,7 @@
 
 import time
 import traceback
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -11,7 +11,6 @@ import msgspec
 
 from netsim.checkers.house_edge import ALL_TABLES, Sums
 from netsim.checkers.invariants import InvariantViolationError
-from netsim.model.trace import Trace
 from netsim.scenario.resolve import FaultRequest
 from netsim.scenario.schema import Scenario, Verdict
 from node.analysis.event_log import MessageStatistics, TraceEvent
@@ -63,8 +62,8 @@ def rule_of(error: BaseException) -> str:
     return text.split(maxsplit=1)[0].rstrip(":") if text else "raised"
 
 
-def note_violation(error: BaseException, table: int, trace: Trace, now_ms: int) -> Violation:
-    """Add the exception that ended a table's run to its trace, and return it as a violation.
+def violation_of(error: BaseException, table: int, now_ms: int) -> Violation:
+    """Return the exception that ended a table's run as a violation.
 
     Any exception other than `InvariantViolationError` violates the rule `raised`. For an exception
     group, its first `InvariantViolationError` is used, or else its first exception.
@@ -72,13 +71,10 @@ def note_violation(error: BaseException, table: int, trace: Trace, now_ms: int) 
     while isinstance(error, BaseExceptionGroup):
         error = (error.subgroup(InvariantViolationError) or error).exceptions[0]
     if isinstance(error, InvariantViolationError):
-        rule, text = rule_of(error), str(error)
-    else:
-        frame = traceback.extract_tb(error.__traceback__)[-1]
-        rule = "raised"
-        text = f"raised {type(error).__name__}: {error} ({frame.name}:{frame.lineno})"
-    trace.note(now_ms, -1, "violation", text)
-    return Violation(rule, text, table, now_ms)
+        return Violation(rule_of(error), str(error), table, now_ms)
+    frame = traceback.extract_tb(error.__traceback__)[-1]
+    text = f"raised {type(error).__name__}: {error} ({frame.name}:{frame.lineno})"
+    return Violation("raised", text, table, now_ms)
 
 
 class TableResult(msgspec.Struct, frozen=True, kw_only=True):
@@ -106,7 +102,7 @@ class TableResult(msgspec.Struct, frozen=True, kw_only=True):
 class Run:
     """A run in progress: its scenario, its seed, and the retained trace events of each table.
 
-    `directory` is set if the tier should write its nodes' files there while it runs.
+    `simulate` describes `directory`, `trace_limit`, `until_ms` and `progress`.
     """
 
     scenario: Scenario
@@ -114,6 +110,9 @@ class Run:
     seed: int
     directory: Path | None = None
     requests: Sequence[FaultRequest] = ()
+    trace_limit: int = 0
+    until_ms: int | None = None
+    progress: Callable[[int], None] = lambda _ms: None
     started: float = field(default_factory=time.perf_counter)
     traces: dict[int, list[TraceEvent]] = field(default_factory=dict)
     traffic: dict[int, MessageStatistics] = field(default_factory=dict)

@@ -18,19 +18,22 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Literal
 
+import msgspec
 import trio
+from typing_extensions import override
 
 from netsim.checkers.invariants import InvariantViolationError
 from netsim.checkers.store_consistency import StoreChecker, check_final_state, verify_data_dir
 from netsim.cluster.genesis import build_signed_table
 from netsim.model.distributions import US_PER_S
-from netsim.model.trace import Trace
 from netsim.scenario import schema as s
 from netsim.scenario.schema import scenario_hash
-from netsim.tiers.faults import FaultLog, Injection
+from netsim.tiers.faults import Injection
 from netsim.tiers.network_faults import NetworkFaults, build_network_model
-from netsim.tiers.outcome import FaultRecord, Run, TableResult, Violation, note_violation
+from netsim.tiers.outcome import FaultRecord, Run, TableResult
 from netsim.tiers.proxies import LOOPBACK, Proxies
+from netsim.tiers.registry import Registry
+from netsim.tiers.table_run import TableRun
 from node.app.demo_table import NodeProcess
 from node.bots.strategies import STRATEGIES
 from node.control.control_socket import open_control
@@ -114,19 +117,16 @@ class ManagedNode:
             process.send_signal(signal.Signals[name])
 
 
-class ProcessTierRun:
+class ProcessTierRun(TableRun):
     """Runs one table of node processes, with their data directories under `root`."""
 
     def __init__(self, scenario: s.Scenario, seed: int, root: Path, trace_limit: int) -> None:
         """Store the settings. `run` creates the data directories and starts the processes."""
-        self.scenario = scenario
-        self.trace = Trace(trace_limit)
-        self.violation: Violation | None = None
+        super().__init__(scenario, seed, 0, trace_limit, Registry())
         self.missing: list[str] = []
         """Final checks that could not be completed."""
         self.faults: tuple[FaultRecord, ...] = ()
         """The faults that really happened. Empty until the nodes have finished playing."""
-        self._log = FaultLog(scenario, 0, self.trace, lambda: self._proxies.now_ms)
         self._seed = seed
         self._root = root
         self._checker = StoreChecker(scenario.table_size)
@@ -134,6 +134,19 @@ class ProcessTierRun:
         self._stay_down: tuple[int, ...] = ()
         self._polled = trio.Event()
         self._proxies: Proxies
+
+    @override
+    def now_ms(self) -> int:
+        return self._proxies.now_ms
+
+    @override
+    def _count_totals(self) -> dict[str, int]:
+        return {
+            "rolls": len(self._checker.rolls),
+            "resets": self._proxies.resets,
+            "corruptions": self._proxies.model.counters.corrupted,
+            "mtu_drops": self._proxies.model.counters.mtu_drops,
+        }
 
     # Setup.
 
@@ -182,8 +195,7 @@ class ProcessTierRun:
                     stack.enter_context(reserve_port(listen)).port
                     for _ in range(self.scenario.table_size)
                 ]
-            rng = random.Random(f"wires {self._seed}")
-            model = build_network_model(self.scenario, rng, len(ports))
+            model = build_network_model(self, self.make_rng("wires"))
             self._proxies = Proxies(model, self.trace, ports)
             self._proxies.on_undetected_corruption = self._on_undetected_corruption
             await self._proxies.listen()
@@ -192,15 +204,12 @@ class ProcessTierRun:
                 try:
                     await self._run_nodes(until_ms, progress)
                 finally:
-                    self.faults = tuple(self._log.records())
+                    self.faults = tuple(self.log.records())
             if until_ms is None:
                 await self._verify_stores()
+                self.is_done = True
         except* InvariantViolationError as group:
-            self.violation = note_violation(group, 0, self.trace, self._proxies.now_ms)
-        counters, network_counts = self.trace.counters, self._proxies.model.counters
-        counters["rolls"] = len(self._checker.rolls)
-        counters["resets"], counters["corruptions"] = self._proxies.resets, network_counts.corrupted
-        counters["mtu_drops"] = network_counts.mtu_drops
+            self._fail(group)
 
     def _on_undetected_corruption(self, a: int, b: int) -> None:
         raise InvariantViolationError(
@@ -237,7 +246,7 @@ class ProcessTierRun:
                 )
             self._proxies.reset_clock()
             nursery.start_soon(self._monitor, progress)
-            for injection in self._log.injections:
+            for injection in self.log.injections:
                 nursery.start_soon(self._inject, injection)
             with trio.move_on_after(float("inf") if until_ms is None else until_ms / 1000):
                 await self._heal_and_check_liveness()
@@ -258,14 +267,14 @@ class ProcessTierRun:
             )
 
     async def _boot(self, node: ManagedNode) -> None:
-        self.trace.note(self._proxies.now_ms, node.index, "boot")
+        self.trace.note(self.now_ms(), node.index, "boot")
         await node.process.start()
         node.should_run = True
 
     # Faults.
 
     async def _inject(self, injection: Injection) -> None:
-        fault, proxies, log = injection.fault, self._proxies, self._log
+        fault, proxies, log = injection.fault, self._proxies, self.log
         await trio.sleep(fault.at.first_us / US_PER_S)
         log.aim(injection)
         nodes = s.listed_nodes(fault)
@@ -278,8 +287,7 @@ class ProcessTierRun:
                 for index in proxies.reset_connections(nodes):
                     log.record(injection, index)
             case _:
-                model, link = proxies.model, self.scenario.link
-                faults = NetworkFaults(model, link, log, model.block, proxies.unblock)
+                faults = NetworkFaults(self, proxies.model, proxies.model.block, proxies.unblock)
                 end = faults.start(injection, proxies.now_us + fault.duration.mean_us)
                 await trio.sleep(fault.duration.mean_us / US_PER_S)
                 end()
@@ -290,16 +298,16 @@ class ProcessTierRun:
         if isinstance(fault, s.Pause):
             self.trace.count("pauses")
             node.pauses += 1
-            span = self._log.start(injection, node.index, ends_at=(), evidence=lambda: node.stops)
+            span = self.log.start(injection, node.index, ends_at=(), evidence=lambda: node.stops)
             node.signal("SIGSTOP")  # A node that is down is paused as soon as it restarts.
             await trio.sleep(seconds)
-            self._log.stop(span)
+            self.log.stop(span)
             node.pauses -= 1
             if not node.pauses:
                 node.signal("SIGCONT")
             return
         await self._kill(node)
-        self._log.start(injection, node.index, ends_at=("boot",))
+        self.log.start(injection, node.index, ends_at=("boot",))
         if isinstance(fault, s.Wipe):
             async with node.lock:
                 self._wipe(node)
@@ -312,7 +320,7 @@ class ProcessTierRun:
         async with node.lock:
             if node.should_run:
                 self.trace.count("crashes")
-                self.trace.note(self._proxies.now_ms, node.index, "crash", "SIGKILL")
+                self.trace.note(self.now_ms(), node.index, "crash", "SIGKILL")
                 node.should_run = False
                 assert node.process.process is not None, "a running node has a process"
                 node.signal("SIGKILL")
@@ -339,7 +347,7 @@ class ProcessTierRun:
         node.wiped = True
         self._checker.reset_node(node.index)
         self.trace.count("wipes")
-        self.trace.note(self._proxies.now_ms, node.index, "crash", "data directory wiped")
+        self.trace.note(self.now_ms(), node.index, "crash", "data directory wiped")
 
     # Monitoring.
 
@@ -353,7 +361,7 @@ class ProcessTierRun:
                         await self._poll_node(node)
             polled, self._polled = self._polled, trio.Event()
             polled.set()
-            progress(self._proxies.now_ms)
+            progress(self.now_ms())
             await trio.sleep(POLL_SECONDS)
 
     async def _poll_node(self, node: ManagedNode) -> None:
@@ -361,7 +369,7 @@ class ProcessTierRun:
         root = node.process.table_root
         heights = await trio.to_thread.run_sync(self._checker.poll, node.index, root)
         for height in heights:
-            self.trace.note(self._proxies.now_ms, -1, "final", f"{height} by node {node.index}")
+            self.trace.note(self.now_ms(), -1, "final", f"{height} by node {node.index}")
 
     async def _heal_and_check_liveness(self) -> None:
         """Heal all faults at the scheduled time, then wait for the required rolls."""
@@ -388,13 +396,9 @@ class ProcessTierRun:
         )
 
     async def _heal(self) -> None:
-        scenario = self.scenario
-        faulty = s.damaged_nodes(scenario.fault)
-        healthy = [index for index in range(scenario.table_size) if index not in faulty]
-        down_count = min(scenario.resolve_count(scenario.liveness.down), len(healthy))
-        self._stay_down = tuple(random.Random(f"down {self._seed}").sample(healthy, down_count))
+        self._stay_down = self._draw_down_hosts(random.Random(f"down {self._seed}"))
         text = f"down {self._stay_down}" if self._stay_down else ""
-        self.trace.note(self._proxies.now_ms, -1, "heal", text)
+        self.trace.note(self.now_ms(), -1, "heal", text)
         self._proxies.heal()
         for index in self._stay_down:
             await self._kill(self._nodes[index])
@@ -443,9 +447,7 @@ class ProcessTierRun:
         return self._checker.heights[node.index] < self._checker.newest[node.index]
 
 
-def run_process_tier(
-    run: Run, *, trace_limit: int, until_ms: int | None, progress: Callable[[int], None]
-) -> TableResult:
+def run_process_tier(run: Run) -> TableResult:
     """Run a scenario with each node in its own operating system process, in real time.
 
     Raises:
@@ -458,26 +460,11 @@ def run_process_tier(
         else:
             root = run.directory / NODES_DIR
             root.mkdir(parents=True)
-        table = ProcessTierRun(run.resolved, run.seed, root, trace_limit)
-        seconds = trio.run(_run_until_signal, table, until_ms, progress)
-    return TableResult(
-        table=0,
-        digest=scenario_hash(run.resolved),
-        events=table.trace.events,
-        now_ms=round(seconds * 1_000),
-        counters=table.trace.counters,
-        violation=table.violation,
-        done=until_ms is None,
-        traces=table.trace.retained_events(),
-        traffic=table.trace.traffic,
-        faults=table.faults,
-        missing=tuple(table.missing),
-    )
+        table = ProcessTierRun(run.resolved, run.seed, root, run.trace_limit)
+        return trio.run(_run_until_signal, table, run)
 
 
-async def _run_until_signal(
-    table: ProcessTierRun, until_ms: int | None, progress: Callable[[int], None]
-) -> float:
+async def _run_until_signal(table: ProcessTierRun, run: Run) -> TableResult:
     interrupted = 0
     started = trio.current_time()
 
@@ -492,8 +479,14 @@ async def _run_until_signal(
     async with trio.open_nursery() as nursery:
         if threading.current_thread() is threading.main_thread():
             await nursery.start(watch_signals)
-        await table.run(until_ms, progress)
+        await table.run(run.until_ms, run.progress)
         nursery.cancel_scope.cancel()
     if interrupted:
         raise SystemExit(128 + interrupted)
-    return trio.current_time() - started
+    return msgspec.structs.replace(
+        table.result(),
+        digest=scenario_hash(run.resolved),
+        now_ms=round((trio.current_time() - started) * 1_000),
+        faults=table.faults,
+        missing=tuple(table.missing),
+    )
