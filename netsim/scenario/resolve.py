@@ -214,12 +214,7 @@ def _choose_faulty_hosts(
 ) -> Sequence[int]:
     """Return the hosts that may suffer disk faults without exceeding the faulty-host limit."""
     allowance = scenario.faulty_max - len(adversaries)
-    explicit = [
-        node
-        for fault in scenario.fault
-        if fault.counts_as_faulty and isinstance(nodes := getattr(fault, "nodes", ()), tuple)
-        for node in nodes
-    ]
+    explicit = s.damaged_nodes(scenario.fault)
     pool = [node for node in dict.fromkeys(explicit) if node not in adversaries][:allowance]
     free = [
         node for node in range(scenario.table_size) if node not in adversaries and node not in pool

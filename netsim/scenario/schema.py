@@ -6,9 +6,10 @@ choices for a seed, and returns the resolved scenario that is stored, shrunk and
 """
 
 import json
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from hashlib import blake2b
 from importlib import resources
+from itertools import chain
 from pathlib import Path
 from typing import Annotated, Any, ClassVar, Literal, TypeAlias, get_args
 
@@ -1071,16 +1072,8 @@ def parse_scenario(text: str, source: str = "scenario") -> Scenario:
     except msgspec.ValidationError as error:
         path, reason = explain_validation_error(error, data, Scenario)
         raise ScenarioError(format_error(text, source, path, reason)) from None
-    for path, reason in validate_scenario(scenario):
+    for path, reason in chain(validate_scenario(scenario), _validate_presence(scenario, data)):
         raise ScenarioError(format_error(text, source, path, reason))
-    for index, entry in enumerate(data.get("fault", ())):
-        if "at" not in entry and not entry.get("on"):
-            reason = "a fault needs a time in `at`, or an event in `on`"
-            raise ScenarioError(format_error(text, source, f"$.fault[{index}]", reason))
-    # Not even the default applies to the other tiers, so the presence of the key is checked.
-    if "signatures" in data and scenario.tier != "core":
-        reason = "signatures needs tier core; complete nodes always use Ed25519"
-        raise ScenarioError(format_error(text, source, "$.signatures", reason))
     return scenario
 
 
@@ -1139,11 +1132,8 @@ def validate_scenario(scenario: Scenario) -> Iterator[tuple[str, str]]:
         yield "$.nodes.count", f"{count} nodes cannot be divided into tables of {table_size}"
     if table_size > TABLE_MAX:
         yield "$.nodes.count", f"table size {table_size} exceeds the limit of {TABLE_MAX}"
-    if scenario.faulty_max > table_size:
-        yield (
-            "$.nodes.faulty",
-            f"{scenario.faulty_max} faulty hosts exceed the table size of {table_size}",
-        )
+    if (faulty := scenario.faulty_max) > table_size:
+        yield "$.nodes.faulty", f"{faulty} faulty hosts exceed the table size of {table_size}"
     for index, city in enumerate(scenario.topology.cities):
         if city not in CITIES:
             yield f"$.topology.cities[{index}]", f"{city!r} is not one of {', '.join(CITIES)}"
@@ -1166,16 +1156,10 @@ def validate_scenario(scenario: Scenario) -> Iterator[tuple[str, str]]:
     for mix in scenario.swarm.fault_mixes:
         if not optional.issuperset(mix):
             yield "$.swarm.fault_mixes", f"{list(mix)} needs omit_fault, and faults of these kinds"
-    if scenario.heals_at.us > scenario.duration.us:
-        yield "$.liveness.at", f"{scenario.heals_at} is after the end at {scenario.duration}"
+    yield from _validate_time("$.liveness.at", scenario.heals_at, scenario.duration)
     for index, operation in enumerate(scenario.operation):
-        if operation.node >= table_size:
-            yield f"$.operation[{index}].node", _describe_missing_node(operation.node, table_size)
-        if operation.at.us > scenario.duration.us:
-            yield (
-                f"$.operation[{index}].at",
-                f"{operation.at} is after the end at {scenario.duration}",
-            )
+        yield from _validate_nodes(f"$.operation[{index}].node", [operation.node], table_size)
+        yield from _validate_time(f"$.operation[{index}].at", operation.at, scenario.duration)
     yield from _validate_table(scenario)
     yield from _validate_players(scenario)
     yield from _validate_relays(scenario)
@@ -1185,6 +1169,15 @@ def validate_scenario(scenario: Scenario) -> Iterator[tuple[str, str]]:
     for size in dict.fromkeys(scenario.swarm.table_sizes):
         for path, reason in _validate_drawn_size(with_table_size(scenario, size)):
             yield path, f"{reason}, if the swarm draws table size {size}"
+
+
+def _validate_presence(scenario: Scenario, data: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
+    """Check the keys for which it matters whether the file has them, even with their default."""
+    for index, entry in enumerate(data.get("fault", ())):
+        if "at" not in entry and not entry.get("on"):
+            yield f"$.fault[{index}]", "a fault needs a time in `at`, or an event in `on`"
+    if "signatures" in data and scenario.tier != "core":
+        yield "$.signatures", "signatures needs tier core; complete nodes always use Ed25519"
 
 
 def _validate_table(scenario: Scenario) -> Iterator[tuple[str, str]]:
@@ -1200,8 +1193,7 @@ def _validate_table(scenario: Scenario) -> Iterator[tuple[str, str]]:
     if scenario.workload.sessions > params.max_sessions:
         yield "$.workload.sessions", f"max_sessions allows only {params.max_sessions}"
     guests, newcomers = scenario.table.guests, scenario.nodes.newcomers
-    if max(guests, default=0) >= scenario.table_size:
-        yield "$.table.guests", _describe_missing_node(max(guests), scenario.table_size)
+    yield from _validate_nodes("$.table.guests", guests, scenario.table_size)
     if guests and (newcomers or scenario.workload.kind != "play" or not params.join_rule):
         yield "$.table.guests", "guests need workload play, late arrivals, and no newcomers"
     if guests and scenario.relays.only:
@@ -1222,11 +1214,9 @@ def _validate_players(scenario: Scenario) -> Iterator[tuple[str, str]]:
     workload, pace = scenario.workload, scenario.liveness.pace
     if pace is not None and (scenario.tier != "node" or pace.last_us >= scenario.heals_at.us):
         yield "$.liveness.pace", "pace needs tier node, and a period that ends before healing"
-    if workload.players != WorkloadSection().players:
-        if workload.kind != "play" or workload.roll_every.us:
-            yield "$.workload.players", "player behaviors need kind play, without roll_every"
-        if scenario.tier == "process":
-            yield "$.workload.players", "player behaviors need tier core or node"
+    has_behaviors = workload.players != WorkloadSection().players
+    if has_behaviors and (workload.kind != "play" or workload.roll_every.us):
+        yield "$.workload.players", "player behaviors need kind play, without roll_every"
     count = scenario.player_count
     for name in workload.players[count:]:
         if name not in workload.players[:count]:
@@ -1235,8 +1225,6 @@ def _validate_players(scenario: Scenario) -> Iterator[tuple[str, str]]:
 
 def _validate_relays(scenario: Scenario) -> Iterator[tuple[str, str]]:
     count = scenario.relays.count
-    if count and scenario.tier != "node":
-        yield "$.relays.count", "relays need tier node"
     if not count and scenario.relays != RelaysSection():
         yield "$.relays", "these settings need a count of at least 1"
     for index, fault in enumerate(scenario.fault):
@@ -1255,8 +1243,7 @@ def _validate_drawn_size(scenario: Scenario) -> Iterator[tuple[str, str]]:
         yield "$.nodes.count", f"{count:,} nodes exceed the limit of {NODES_MAX:,}"
     listed = [*scenario.table.guests, *(operation.node for operation in scenario.operation)]
     listed += [node for byzantine in scenario.byzantine for node in byzantine.nodes]
-    if max(listed, default=0) >= scenario.table_size:
-        yield "$.swarm.table_sizes", _describe_missing_node(max(listed), scenario.table_size)
+    yield from _validate_nodes("$.swarm.table_sizes", listed, scenario.table_size)
     yield from _validate_players(scenario)
     yield from _validate_tier(scenario)
     yield from _validate_faults(scenario)
@@ -1286,95 +1273,72 @@ _HIDDEN_BY_TCP = ("duplication", "replay", "reorder")
 
 def _validate_tier(scenario: Scenario) -> Iterator[tuple[str, str]]:
     """Yield an error for each setting or fault that the scenario's tier does not support."""
-    tier = scenario.tier
-    if scenario.link.transport == "udp" and tier != "node":
-        yield "$.link.transport", "transport udp needs tier node"
-    if scenario.workload.roll_every.us and tier != "node":
-        yield "$.workload.roll_every", "roll_every needs tier node"
+    tier, count = scenario.tier, scenario.nodes.count
+    faults = {f"$.fault[{index}]": fault for index, fault in enumerate(scenario.fault)}
+    for path, section in {**faults, "$.link": scenario.link}.items():
+        if tier == "core" and isinstance(section, FaultyLeader):
+            yield f"{path}.kind", "a faulty-leader needs tier node; use [[byzantine]]"
+        for name in _HIDDEN_BY_TCP:
+            if tier != "core" and scenario.link.transport == "tcp" and getattr(section, name, None):
+                yield f"{path}.{name}", f"TCP hides {name}: use tier core or transport udp"
+    for is_used, key, subject, tiers in _tier_needs(scenario):
+        if is_used and tier not in tiers:
+            yield f"$.{key}", f"{subject} tier {' or '.join(tiers)}"
     if scenario.link.nat and scenario.link.transport != "udp":
         yield "$.link.nat", "NAT hole punching needs transport udp"
-    if tier == "core":
-        for index, fault in enumerate(scenario.fault):
-            if isinstance(fault, Reset):
-                yield f"$.fault[{index}].kind", "a connection reset needs tier node or process"
-            if isinstance(fault, FaultyForwarder):
-                yield f"$.fault[{index}].kind", "a faulty-forwarder needs tier node"
-            if isinstance(fault, FaultyLeader):
-                yield f"$.fault[{index}].kind", "a faulty-leader needs tier node; use [[byzantine]]"
-        return
-    for index, fault in enumerate(scenario.fault):
-        if not isinstance(fault, _TIER_FAULTS[tier]):
-            yield (
-                f"$.fault[{index}].kind",
-                f"a fault of kind {fault.tag} needs {_describe_supporting_tiers(fault)}",
-            )
-        for name in _HIDDEN_BY_TCP:
-            if getattr(fault, name, 0) and scenario.link.transport == "tcp":
-                yield (
-                    f"$.fault[{index}].{name}",
-                    f"TCP hides {name}: use tier core or transport udp",
-                )
-    for name in _HIDDEN_BY_TCP:
-        if getattr(scenario.link, name) and scenario.link.transport == "tcp":
-            yield f"$.link.{name}", f"TCP hides {name}: use tier core or transport udp"
-    if scenario.byzantine:
-        yield "$.byzantine[0]", "Byzantine nodes need tier core"
-    if scenario.operation:
-        yield "$.operation[0]", "scripted operations need tier core"
-    if scenario.topology.kind == "room":
-        yield "$.topology.kind", "topology room needs tier core"
-    if scenario.nodes.newcomers:
-        yield "$.nodes.newcomers", "newcomers need tier core"
-    if scenario.clocks.drift_ppm:
-        yield "$.clocks.drift_ppm", "clock drift needs tier core"
-    if scenario.nodes.message_costs:
-        yield "$.nodes.message_costs", "message_costs needs tier core"
-    if scenario.limits != LimitsSection():
-        yield "$.limits", "limits need tier core"
-    if scenario.liveness.hold.us:
-        yield "$.liveness.hold", "hold needs tier core"
-    if scenario.workload.kind == "bets-only":
-        yield "$.workload.kind", "workload bets-only needs tier core"
-    if tier == "process":
-        yield from _validate_process_tier(scenario)
-        return
-    if scenario.liveness.down:
-        yield "$.liveness.down", "nodes that stay down need tier core or process"
-    if scenario.table_size > MEMBERS_MAX:
+    if tier == "node" and scenario.table_size > MEMBERS_MAX:
         yield "$.nodes.count", f"{scenario.table_size} nodes exceed a real table's {MEMBERS_MAX}"
+    if tier == "process":
+        if scenario.table_count > 1:
+            yield "$.nodes.table_size", "tier process supports only one table"
+        if count > PROCESS_NODES_MAX:
+            yield "$.nodes.count", f"{count} node processes exceed the limit of {PROCESS_NODES_MAX}"
+        if scenario.duration.us > PROCESS_DURATION_US_MAX:
+            limit = Duration(PROCESS_DURATION_US_MAX)
+            yield "$.duration", f"{scenario.duration} exceeds the real-time limit of {limit}"
+        if scenario.nodes.faulty == "f+1":
+            yield "$.nodes.faulty", "more than f faulty nodes need tier core"
 
 
-def _describe_supporting_tiers(fault: Fault) -> str:
-    tiers = [tier for tier, kinds in _TIER_FAULTS.items() if isinstance(fault, kinds)]
-    core = () if isinstance(fault, FaultyLeader | FaultyForwarder | RelayFault) else ("core",)
-    return f"tier {' or '.join((*core, *tiers))}"
+def _tier_needs(scenario: Scenario) -> Iterator[tuple[object, str, str, Sequence[Tier]]]:
+    """Yield each setting that some tier lacks.
 
+    An item has whether the scenario uses the setting, its key, the start of its error message,
+    and the tiers that have it.
+    """
+    nodes, clocks, workload = scenario.nodes, scenario.clocks, scenario.workload
+    tiers: Sequence[Tier] = ("core",)
+    yield scenario.byzantine, "byzantine[0]", "Byzantine nodes need", tiers
+    yield scenario.operation, "operation[0]", "scripted operations need", tiers
+    yield scenario.topology.kind == "room", "topology.kind", "topology room needs", tiers
+    yield nodes.newcomers, "nodes.newcomers", "newcomers need", tiers
+    yield clocks.drift_ppm, "clocks.drift_ppm", "clock drift needs", tiers
+    yield nodes.message_costs, "nodes.message_costs", "message_costs needs", tiers
+    yield scenario.limits != LimitsSection(), "limits", "limits need", tiers
+    yield scenario.liveness.hold.us, "liveness.hold", "hold needs", tiers
+    yield workload.kind == "bets-only", "workload.kind", "workload bets-only needs", tiers
 
-def _validate_process_tier(scenario: Scenario) -> Iterator[tuple[str, str]]:
-    """Yield an error for each setting that exceeds the limits of a multi-process run."""
-    count, workload = scenario.nodes.count, scenario.workload
-    if scenario.clocks.offset != ClocksSection().offset:
-        yield "$.clocks", "clock offsets need tier core or node"
-    if scenario.nodes.cpu.us or scenario.nodes.write.us:
-        yield "$.nodes", "slow processors and disks need tier core or node"
-    if scenario.table_count > 1:
-        yield "$.nodes.table_size", "tier process supports only one table"
-    if count > PROCESS_NODES_MAX:
-        yield "$.nodes.count", f"{count} node processes exceed the limit of {PROCESS_NODES_MAX}"
-    if scenario.duration.us > PROCESS_DURATION_US_MAX:
-        yield (
-            "$.duration",
-            f"{scenario.duration} exceeds the real-time limit of "
-            f"{Duration(PROCESS_DURATION_US_MAX)}",
-        )
-    if workload.kind == "idle":
-        yield "$.workload.kind", "workload idle needs tier core or node"
-    if workload.sessions > 1 or workload.leave_per_min or workload.manage_per_min:
-        yield "$.workload", "sessions, leave_per_min and manage_per_min need tier core or node"
-    if workload.pause_per_min:
-        yield "$.workload", "pause_per_min needs tier core or node"
-    if scenario.nodes.faulty == "f+1":
-        yield "$.nodes.faulty", "more than f faulty nodes need tier core"
+    tiers = ("node",)
+    yield scenario.link.transport == "udp", "link.transport", "transport udp needs", tiers
+    yield workload.roll_every.us, "workload.roll_every", "roll_every needs", tiers
+    yield scenario.relays.count, "relays.count", "relays need", tiers
+
+    tiers = ("core", "node")
+    has_behaviors = workload.players != WorkloadSection().players
+    is_managed = workload.sessions > 1 or workload.leave_per_min or workload.manage_per_min
+    yield clocks.offset != ClocksSection().offset, "clocks", "clock offsets need", tiers
+    yield nodes.cpu.us or nodes.write.us, "nodes", "slow processors and disks need", tiers
+    yield workload.kind == "idle", "workload.kind", "workload idle needs", tiers
+    yield has_behaviors, "workload.players", "player behaviors need", tiers
+    yield is_managed, "workload", "sessions, leave_per_min and manage_per_min need", tiers
+    yield workload.pause_per_min, "workload", "pause_per_min needs", tiers
+
+    yield scenario.liveness.down, "liveness.down", "nodes that stay down need", ("core", "process")
+    for index, fault in enumerate(scenario.fault):
+        tiers = [tier for tier, kinds in _TIER_FAULTS.items() if isinstance(fault, kinds)]
+        if not isinstance(fault, Reset | FaultyLeader | FaultyForwarder | RelayFault):
+            tiers = ["core", *tiers]
+        yield True, f"fault[{index}].kind", f"a fault of kind {fault.tag} needs", tiers
 
 
 def _validate_faults(scenario: Scenario) -> Iterator[tuple[str, str]]:
@@ -1382,17 +1346,14 @@ def _validate_faults(scenario: Scenario) -> Iterator[tuple[str, str]]:
     joins = drawn = 0
     for index, fault in enumerate(scenario.fault):
         path = f"$.fault[{index}]"
-        if fault.at.last_us > scenario.duration.us:
-            yield f"{path}.at", f"{fault.at} is after the end at {scenario.duration}"
+        yield from _validate_time(f"{path}.at", fault.at, scenario.duration)
         if fault.every is not None and fault.every.mean_us < 1_000:
             yield f"{path}.every", f"{fault.every} is less than a millisecond"
         elif (drawn := drawn + _count_expected_faults(scenario, fault)) > DRAWN_FAULTS_MAX:
             yield path, f"about {drawn:,} faults exceed the limit of {DRAWN_FAULTS_MAX:,}"
-        for node in listed_nodes(fault):
-            if node >= table_size:
-                yield f"{path}.nodes", _describe_missing_node(node, table_size)
-        if isinstance(fault, BlackHole) and any(node >= table_size for node in fault.peers):
-            yield f"{path}.peers", _describe_missing_node(max(fault.peers), table_size)
+        yield from _validate_nodes(f"{path}.nodes", listed_nodes(fault), table_size)
+        if isinstance(fault, BlackHole):
+            yield from _validate_nodes(f"{path}.peers", fault.peers, table_size)
         if _changes_nothing(scenario, fault):
             yield path, f"this {fault.tag} changes nothing; set a key to another value"
         yield from _validate_aim(scenario, fault, path)
@@ -1400,8 +1361,7 @@ def _validate_faults(scenario: Scenario) -> Iterator[tuple[str, str]]:
             yield from _validate_cheat(scenario, fault, path)
         if isinstance(fault, Partition):
             listed = [node for group in fault.groups for node in group]
-            if any(node >= table_size for node in listed):
-                yield f"{path}.groups", _describe_missing_node(max(listed), table_size)
+            yield from _validate_nodes(f"{path}.groups", listed, table_size)
             if len(set(listed)) != len(listed):
                 yield f"{path}.groups", "a node is listed more than once in the groups"
             if fault.nodes and (fault.groups or fault.shifts):
@@ -1413,11 +1373,8 @@ def _validate_faults(scenario: Scenario) -> Iterator[tuple[str, str]]:
             not scenario.nodes.newcomers or NewMember in map(type, scenario.fault)
         ):
             yield path, "a follower-flood needs at least one newcomer, and leaves none for a join"
-    if joins > scenario.nodes.newcomers:
-        yield (
-            "$.nodes.newcomers",
-            f"{joins} joins need as many newcomers, not {scenario.nodes.newcomers}",
-        )
+    if joins > (newcomers := scenario.nodes.newcomers):
+        yield "$.nodes.newcomers", f"{joins} joins need as many newcomers, not {newcomers}"
 
 
 def _changes_nothing(scenario: Scenario, fault: Fault) -> bool:
@@ -1468,8 +1425,8 @@ def _validate_cheat(scenario: Scenario, cheat: Cheat, path: str) -> Iterator[tup
     if not any(entry.strategy == SCRIPTED for entry in scenario.byzantine):
         yield f"{path}.kind", f"this fault needs a [[byzantine]] entry with strategy {SCRIPTED}"
     hosts = scenario.table_size + scenario.nodes.newcomers
-    if isinstance(cheat.peers, tuple) and max(cheat.peers, default=0) >= hosts:
-        yield f"{path}.peers", _describe_missing_node(max(cheat.peers), hosts)
+    if isinstance(cheat.peers, tuple):
+        yield from _validate_nodes(f"{path}.peers", cheat.peers, hosts)
     if isinstance(cheat, FrameCheat) and isinstance(cheat.frames, tuple):
         for kind in cheat.frames:
             if kind not in FRAME_KINDS:
@@ -1493,10 +1450,9 @@ def _validate_faulty_hosts(scenario: Scenario) -> Iterator[tuple[str, str]]:
     With too many faulty hosts, a failed run would not indicate a bug in the protocol.
     """
     entries = [
-        (f"$.fault[{index}].tables", entry.tables) for index, entry in enumerate(scenario.fault)
-    ]
-    entries += [
-        (f"$.byzantine[{i}].tables", entry.tables) for i, entry in enumerate(scenario.byzantine)
+        (f"$.{key}[{index}].tables", entry.tables)
+        for key in ("fault", "byzantine")
+        for index, entry in enumerate(getattr(scenario, key))
     ]
     for path, tables in entries:
         if tables and max(tables) >= scenario.table_count:
@@ -1513,15 +1469,11 @@ def _validate_faulty_hosts_at(scenario: Scenario, table: int) -> Iterator[tuple[
         path = f"$.byzantine[{index}]"
         if byzantine.tables and table not in byzantine.tables:
             continue
-        if any(node >= table_size for node in byzantine.nodes):
-            yield f"{path}.nodes", _describe_missing_node(max(byzantine.nodes), table_size)
+        yield from _validate_nodes(f"{path}.nodes", byzantine.nodes, table_size)
         listed.update(dict.fromkeys(byzantine.nodes))
         drawn += 0 if byzantine.nodes else scenario.resolve_count(byzantine.count)
-        if len(listed) + drawn > limit:
-            yield (
-                path,
-                f"{len(listed) + drawn} Byzantine nodes at a table that allows {limit} faulty",
-            )
+        if (count := len(listed) + drawn) > limit:
+            yield path, f"{count} Byzantine nodes at a table that allows {limit} faulty"
     for index, fault in enumerate(scenario.fault):
         if not fault.counts_as_faulty or (fault.tables and table not in fault.tables):
             continue
@@ -1529,13 +1481,10 @@ def _validate_faulty_hosts_at(scenario: Scenario, table: int) -> Iterator[tuple[
         if getattr(fault, "nodes", ()) == "all":
             nodes = tuple(range(table_size))
         listed.update(dict.fromkeys(nodes))
-        faulty_count = len(listed) + drawn + (0 if nodes else 1)
-        if faulty_count > limit:
+        count = len(listed) + drawn + (0 if nodes else 1)
+        if count > limit:
             path = f"$.fault[{index}]"
-            yield (
-                path,
-                f"this fault makes {faulty_count} faulty nodes at a table that allows {limit}",
-            )
+            yield path, f"this fault makes {count} faulty nodes at a table that allows {limit}"
     down = scenario.resolve_count(scenario.liveness.down)
     if down and down + len(listed) + drawn > scenario.f:
         yield (
@@ -1545,8 +1494,15 @@ def _validate_faulty_hosts_at(scenario: Scenario, table: int) -> Iterator[tuple[
         )
 
 
-def _describe_missing_node(node: int, table_size: int) -> str:
-    return f"there is no node {node} at a table of {table_size}"
+def _validate_nodes(path: str, nodes: Iterable[int], count: int) -> Iterator[tuple[str, str]]:
+    for node in nodes:
+        if node >= count:
+            yield path, f"there is no node {node} at a table of {count}"
+
+
+def _validate_time(path: str, time: Duration | Window, end: Duration) -> Iterator[tuple[str, str]]:
+    if (time.last_us if isinstance(time, Window) else time.us) > end.us:
+        yield path, f"{time} is after the end at {end}"
 
 
 def listed_nodes(fault: Fault) -> tuple[int, ...]:

@@ -310,5 +310,5 @@ def test_overlong_multi_process_run_and_reset_fault_in_replica_only_run_are_reje
     with pytest.raises(ScenarioError, match="line 3: 3h exceeds the real-time limit of 2h"):
         parse_scenario(SCENARIO_HEADER.replace("9s", "3h"))
     reset = '[[fault]]\nkind = "reset"\nat = "1s"\n'
-    with pytest.raises(ScenarioError, match="line 4: a connection reset needs tier node"):
+    with pytest.raises(ScenarioError, match="line 4: a fault of kind reset needs tier node"):
         parse_scenario('name = "x"\nduration = "9s"\n' + reset)
