@@ -8,7 +8,6 @@ tried with several seeds.
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
-import msgspec
 from msgspec.structs import replace
 
 from netsim.model.distributions import Duration, DurationDistribution
@@ -18,12 +17,14 @@ from netsim.scenario.resolve import resolve
 from netsim.scenario.schema import (
     AnyFault,
     Cheat,
+    ClocksSection,
     ExpectSection,
     LinkSection,
     Scenario,
     ScenarioError,
     parse_scenario,
     to_dict,
+    with_table_size,
 )
 from netsim.scenario.toml_format import format_scenario
 from netsim.tiers.outcome import Outcome
@@ -34,25 +35,23 @@ RUNS_MAX = 400
 """Default limit on trial runs. At the limit, the smallest failing run so far is returned."""
 
 
-class ShrinkResult(msgspec.Struct, frozen=True):
-    """The smallest failing run found, and the number of trial runs that the search used."""
+@dataclass(slots=True)
+class Shrinker:
+    """A search for runs that violate `rule`.
 
+    `scenario`, `seed` and `outcome` are those of the smallest such run so far. `runs` counts the
+    trial runs, of which there are at most `runs_max`.
+    """
+
+    rule: str
     scenario: Scenario
     seed: int
     outcome: Outcome
-    runs: int
-
-
-@dataclass(slots=True)
-class _Shrinker:
-    """A search for runs that violate `rule`. `best` is the smallest one so far."""
-
-    rule: str
-    best: tuple[Scenario, int, Outcome]
-    runs_left: int
+    runs_max: int
     on_progress: Callable[[str], None]
+    runs: int = 0
 
-    def try_candidate(self, scenario: Scenario, seed: int) -> bool:
+    def try_candidate(self, scenario: Scenario) -> bool:
         """Return True if the scenario violates the same rule with one of several seeds.
 
         In that case it also becomes the best result so far.
@@ -61,13 +60,12 @@ class _Shrinker:
             parse_scenario(format_scenario(scenario))
         except ScenarioError:
             return False
-        for attempt in range(SEEDS_PER_CANDIDATE):
-            if self.runs_left <= 0:
-                return False
-            self.runs_left -= 1
-            outcome, _ = simulate(scenario, seed + attempt)
+        attempts = min(SEEDS_PER_CANDIDATE, self.runs_max - self.runs)
+        for seed in range(self.seed, self.seed + attempts):
+            self.runs += 1
+            outcome, _ = simulate(scenario, seed)
             if any(violation.rule == self.rule for violation in outcome.violations):
-                self.best = (scenario, seed + attempt, outcome)
+                self.scenario, self.seed, self.outcome = scenario, seed, outcome
                 self.on_progress(
                     f"{plural(len(scenario.fault), 'fault')}, "
                     f"{plural(len(scenario.byzantine), 'Byzantine node')}, "
@@ -83,8 +81,8 @@ def shrink(
     *,
     runs_max: int = RUNS_MAX,
     on_progress: Callable[[str], None] = lambda _text: None,
-) -> ShrinkResult | None:
-    """Return a smaller run that violates the same rule, or None if the run does not fail.
+) -> Shrinker | None:
+    """Search for a smaller run that violates the same rule. Return None if the run passes.
 
     `on_progress` is called with a one-line summary of each smaller failing scenario.
     """
@@ -92,25 +90,21 @@ def shrink(
     outcome, _ = simulate(resolved, seed)
     if not outcome.violations:
         return None
-    search = _Shrinker(outcome.violations[0].rule, (resolved, seed, outcome), runs_max, on_progress)
+    search = Shrinker(outcome.violations[0].rule, resolved, seed, outcome, runs_max, on_progress)
     # Nothing after the violation can have caused it.
-    end_ms = outcome.violations[0].at_ms
-    search.try_candidate(_truncate(resolved, end_ms), seed)
+    search.try_candidate(_truncate(resolved, outcome.violations[0].at_ms))
     _reduce(search, "fault")
     _reduce(search, "operation")
     for simplify in _SIMPLIFICATIONS:
-        runs_left_before = -1
-        while search.runs_left > 0 and search.runs_left != runs_left_before:
-            runs_left_before = search.runs_left
-            scenario, seed, _ = search.best
-            if not any(search.try_candidate(smaller, seed) for smaller in simplify(scenario)):
-                break
+        while search.runs < runs_max and any(map(search.try_candidate, simplify(search.scenario))):
+            continue
     _reduce(search, "fault")
     _reduce(search, "operation")
-    scenario, seed, outcome = search.best
-    scenario = replace(scenario, seed=seed, expect=_met_expectations(scenario.expect, outcome))
-    outcome = replace(outcome, token=make_token(scenario, seed, outcome.digest))
-    return ShrinkResult(scenario, seed, outcome, runs_max - search.runs_left)
+    seed, outcome = search.seed, search.outcome
+    expect = _met_expectations(search.scenario.expect, outcome)
+    search.scenario = replace(search.scenario, seed=seed, expect=expect)
+    search.outcome = replace(outcome, token=make_token(search.scenario, seed, outcome.digest))
+    return search
 
 
 def _met_expectations(expect: ExpectSection, outcome: Outcome) -> ExpectSection:
@@ -127,18 +121,14 @@ def _met_expectations(expect: ExpectSection, outcome: Outcome) -> ExpectSection:
     )
 
 
-def _reduce(search: _Shrinker, section: str) -> None:
+def _reduce(search: Shrinker, section: str) -> None:
     """Remove as many entries of a scenario section as possible by delta debugging (ddmin)."""
     parts = 2
-    while search.runs_left > 0:
-        scenario, seed, _ = search.best
-        entries = getattr(scenario, section)
-        if not entries:
-            return
+    while search.runs < search.runs_max and (entries := getattr(search.scenario, section)):
         size = max(len(entries) // parts, 1)
         for start in range(0, len(entries), size):
             fewer = (*entries[:start], *entries[start + size :])
-            if search.try_candidate(replace(scenario, **{section: fewer}), seed):
+            if search.try_candidate(replace(search.scenario, **{section: fewer})):
                 parts = max(parts - 1, 2)
                 break
         else:
@@ -195,9 +185,7 @@ def _fewer_tables(scenario: Scenario) -> Iterator[Scenario]:
 
 def _fewer_nodes(scenario: Scenario) -> Iterator[Scenario]:
     if scenario.table_count == 1 and scenario.table_size > 1:
-        count = scenario.table_size - 1
-        nodes = replace(scenario.nodes, count=count, table_size=count)
-        yield _drop_spare_behaviors(replace(scenario, nodes=nodes))
+        yield _drop_spare_behaviors(with_table_size(scenario, scenario.table_size - 1))
 
 
 def _drop_spare_behaviors(scenario: Scenario) -> Scenario:
@@ -231,11 +219,8 @@ def _simpler_network(scenario: Scenario) -> Iterator[Scenario]:
             yield replace(scenario, link=replace(link, **{name: default}))
     if link.latency != DurationDistribution("10ms"):
         yield replace(scenario, link=replace(link, latency=DurationDistribution("10ms")))
-    clocks = scenario.clocks
-    if clocks.offset != DurationDistribution("0s") or clocks.drift_ppm:
-        yield replace(
-            scenario, clocks=replace(clocks, offset=DurationDistribution("0s"), drift_ppm=0)
-        )
+    if scenario.clocks != ClocksSection():
+        yield replace(scenario, clocks=ClocksSection())
 
 
 def _shorter_durations(scenario: Scenario) -> Iterator[Scenario]:
