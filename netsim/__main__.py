@@ -434,47 +434,52 @@ def shrink_run(  # noqa: PLR0917  (one parameter per option)
     sys.exit(EXIT_CODES["violated"])
 
 
-class _SweepProgress:
+class _StatusLine:
+    """A line on standard error that is redrawn in place. It appears only on a terminal."""
+
+    _last_drawn = 0.0
+
+    def draw(self, text: str) -> None:
+        """Replace the line, at most twice per second."""
+        if sys.stderr.isatty() and perf_counter() - self._last_drawn >= 0.5:
+            self._last_drawn = perf_counter()
+            click.echo(f"\r{text:{LINE_CHARS}}", nl=False, err=True)
+
+    def warn(self, text: str) -> None:
+        """Print a line above this one."""
+        self.clear()
+        click.echo(text, err=True)
+
+    def clear(self) -> None:
+        self._last_drawn = 0.0
+        if sys.stderr.isatty():
+            click.echo("\r" + " " * LINE_CHARS + "\r", nl=False, err=True)
+
+
+class _SweepProgress(_StatusLine):
     """Terminal progress line of a sweep. Violations are printed above it as they occur."""
 
     def __init__(self, results: Sweep) -> None:
         self._results = results
-        self._last_drawn = 0.0
-        self._is_terminal = sys.stderr.isatty()
         # Running totals, because summing a long sweep for every redraw would slow it down.
         self._violated = 0
         self._sim_seconds = 0.0
 
-    def warn(self, text: str) -> None:
-        """Print a line above the progress line."""
-        self.clear()
-        click.echo(text, err=True)
-        self._last_drawn = 0.0
-
     def update(self, new_results: list[dict[str, Any]]) -> None:
-        """Print each new seed's first violation, and redraw the line at most twice per second."""
+        """Print each new seed's first violation, and redraw the line."""
         for result in new_results:
             self._sim_seconds += result["sim_seconds"]
-            if self._is_terminal and result["violations"]:
+            if sys.stderr.isatty() and result["violations"]:
                 self._violated += 1
                 self.warn(f"seed {result['seed']}: {result['violations'][0]['text']}")
-        now = perf_counter()
-        if not self._is_terminal or now - self._last_drawn < 0.5:
-            return
-        self._last_drawn = now
         done, planned = len(self._results.results), self._results.planned
-        seconds = now - self._results.started
+        seconds = perf_counter() - self._results.started
         left_s = seconds / done * (planned - done) if done else 0
         left = f"{_format_duration(left_s)} left" if done else "waiting for the first results"
-        line = (
+        self.draw(
             f"{done:,} of {planned:,} seeds, {self._violated} violated, {done / seconds:.2f} "
             f"seeds/s, {self._sim_seconds / seconds:.1f} simulated s/s, {left}"
         )
-        click.echo(f"\r{line:{LINE_CHARS}}", nl=False, err=True)
-
-    def clear(self) -> None:
-        if self._is_terminal:
-            click.echo("\r" + " " * LINE_CHARS + "\r", nl=False, err=True)
 
 
 def _format_duration(seconds: float) -> str:
@@ -497,22 +502,15 @@ def _progress_line(scenario: Scenario) -> Iterator[Callable[[int], None]]:
 
     The line is erased when the `with` body ends.
     """
-    started = last = perf_counter()
-    is_terminal = sys.stderr.isatty()
+    line, started = _StatusLine(), perf_counter()
 
     def progress(now_ms: int) -> None:
-        nonlocal last
-        now = perf_counter()
-        if is_terminal and now - last > 0.5:
-            last = now
-            rate = now_ms / 1000 / (now - started)
-            left = max(scenario.duration.ms - now_ms, 0) / 1000 / rate
-            click.echo(f"\r{now_ms / 1000:.0f} s simulated, {rate:.1f} s/s, {left:.0f} s left   ",
-                       nl=False, err=True)  # fmt: skip
+        rate = max(now_ms, 1) / 1000 / (perf_counter() - started)
+        left = max(scenario.duration.ms - now_ms, 0) / 1000 / rate
+        line.draw(f"{now_ms / 1000:.0f} s simulated, {rate:.1f} s/s, {left:.0f} s left")
 
     yield progress
-    if is_terminal:
-        click.echo("\r" + " " * 60 + "\r", nl=False, err=True)
+    line.clear()
 
 
 def _print_node(finished: Run, table: int, node: int) -> None:

@@ -267,16 +267,7 @@ def _dice_to_dict(counts: Mapping[str, Sequence[int]]) -> dict[str, Any]:
     return {
         "rolls": sum(counts["rolls"]),
         "chi_square": round(chi_square(counts["rolls"]), 1),
-        "bets": {
-            name: {
-                "rolls": estimate.rolls,
-                "chips": estimate.chips,
-                "expected": round(estimate.expected, 6),
-                "observed": round(estimate.observed, 6),
-                "sigmas": round(estimate.sigmas, 2),
-            }
-            for name, estimate in bets.items()
-        },
+        "bets": msgspec.to_builtins(bets),
     }
 
 

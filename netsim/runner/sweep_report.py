@@ -13,7 +13,7 @@ from typing import Annotated, NamedTuple
 from msgspec import Meta, Struct, convert
 
 from netsim.checkers.dice_fairness import CHI_SQUARE_MAX, ROLLS_MIN
-from netsim.checkers.house_edge import SIGMAS_MAX
+from netsim.checkers.house_edge import SIGMAS_MAX, EdgeEstimate
 from netsim.checkers.rules import RULES
 from netsim.runner.artifacts import REPORT_FILE, SCENARIO_FILE, format_command, query_sweep
 from netsim.scenario.plugin_file import NAME_PATTERN
@@ -59,18 +59,10 @@ class _Rule(Struct):
     explanation: str
 
 
-class _Bet(Struct):
-    rolls: int
-    chips: int
-    expected: float
-    observed: float
-    sigmas: float
-
-
 class _Dice(Struct):
     rolls: int
     chi_square: float
-    bets: dict[str, _Bet]
+    bets: dict[str, EdgeEstimate]
 
 
 class Summary(Struct):
