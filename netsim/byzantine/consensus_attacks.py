@@ -14,7 +14,7 @@ from typing import TypeAlias
 from msgspec.structs import replace
 from typing_extensions import override
 
-from consensus.crypto.signing import Domain, Envelope, build_envelope, sign_envelope
+from consensus.crypto.signing import Domain, build_envelope, sign_envelope
 from consensus.encoding import DecodeError, decode_as, digest, encode
 from consensus.protocol.effects import Now, Persist, RequestEntropy, Send
 from consensus.protocol.messages import (
@@ -36,6 +36,7 @@ from consensus.protocol.messages import (
     parse_frame,
     vote_payload,
 )
+from netsim.checkers.invariants import envelope_in
 from netsim.cluster.adversary import AdversaryContext
 from netsim.cluster.counter_chain import CHAIN_ID, root_of
 from node.replica.effects import PeerId, StateSyncCompleted
@@ -198,9 +199,7 @@ def read_vote(data: bytes) -> VotePayload | None:
     if data[0] != FrameType.VOTE:
         return None
     try:
-        _, envelope = parse_frame(data)
-        assert isinstance(envelope, Envelope)
-        return decode_as(envelope.payload, VotePayload)
+        return decode_as(envelope_in(data).payload, VotePayload)
     except DecodeError:
         return None
 

@@ -2,19 +2,18 @@
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import Generic, TypeVar
 
-from consensus.crypto.signing import Envelope
-from consensus.encoding import decode_as
+from consensus.encoding import DecodeError, decode_as
 from consensus.protocol.effects import Now, Send
 from consensus.protocol.messages import (
     Certificate,
     FrameType,
     Header,
     Proposal,
-    VotePayload,
-    parse_frame,
 )
+from netsim.byzantine.consensus_attacks import read_vote
 from netsim.cluster.adversary import AdversaryContext
 from netsim.model.host import SimulatedNode
 from node.replica.effects import PeerId
@@ -102,13 +101,10 @@ class NodePair(ABC, Generic[_Twin]):
 
 def view_of(data: bytes) -> int | None:
     """Return the view of a vote, proposal or certificate frame, or None for other frames."""
-    _, message = parse_frame(data)
-    match message:
-        case Envelope() if data[0] == FrameType.VOTE:
-            return decode_as(message.payload, VotePayload).view
-        case Proposal():
-            return decode_as(message.header, Header).view
-        case Certificate():
-            return message.view
-        case _:
-            return None
+    with suppress(DecodeError):
+        if data[0] == FrameType.PROPOSAL:
+            return decode_as(decode_as(data[1:], Proposal).header, Header).view
+        if data[0] == FrameType.CERTIFICATE:
+            return decode_as(data[1:], Certificate).view
+    vote = read_vote(data)
+    return None if vote is None else vote.view

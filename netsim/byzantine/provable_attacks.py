@@ -21,10 +21,9 @@ from consensus.protocol.messages import (
     VoteKind,
     body_hash,
     frame,
-    parse_frame,
 )
 from consensus.protocol.validators import bitmap, quorum
-from consensus.vss.dealing import BATCH, DealHeader, Dealing, ack_payload
+from consensus.vss.dealing import BATCH, AckPayload, DealHeader, Dealing, ack_payload
 from consensus.vss.reveal import RevealPayload, SecretId
 from netsim.byzantine import consensus_attacks as a
 from netsim.byzantine.consensus_attacks import Adversary, HonestStrategy, LeaderStrategy, Sends
@@ -37,8 +36,7 @@ ENVELOPES_MAX = 60
 def _deal_of(send: Send[PeerId]) -> DealMessage | None:
     if send.to is None or send.frame[0] != FrameType.DEAL:
         return None
-    _, message = parse_frame(send.frame)
-    return message if isinstance(message, DealMessage) else None
+    return decode_as(send.frame[1:], DealMessage)
 
 
 def _second_dealing(message: DealMessage, adversary: Adversary) -> Dealing:
@@ -121,10 +119,8 @@ class DoubleAcker(HonestStrategy):
         """Send a conflicting acknowledgement of secret shares before each real one."""
         if send.frame[0] != FrameType.ACK:
             return (send,)
-        epoch, dealer, batch, _ = decode_as(
-            parse_envelope(send.frame[1:]).payload, tuple[int, int, int, bytes]
-        )
-        other = encode((epoch, dealer, batch, digest("other", send.frame)))
+        ack = decode_as(parse_envelope(send.frame[1:]).payload, AckPayload)
+        other = encode(AckPayload(ack.epoch, ack.dealer, ack.batch, digest("other", send.frame)))
         return (Send(send.to, frame(FrameType.ACK, adversary.sign(Domain.ACK, other))), send)
 
 
@@ -210,9 +206,7 @@ class FalseAccuser(LeaderStrategy):
         if frame_type in {FrameType.VOTE, FrameType.ACK, FrameType.REVEAL}:
             self._collect(Domain(frame_type), data[1:])
         elif frame_type == FrameType.DEAL:
-            _, message = parse_frame(data)
-            assert isinstance(message, DealMessage), "a DEAL frame contains a DealMessage"
-            self._collect(Domain.DEAL, message.deal)
+            self._collect(Domain.DEAL, decode_as(data[1:], DealMessage).deal)
         if rng.random() < 0.9:
             return ()
         proof = self._fabricate_evidence(adversary)

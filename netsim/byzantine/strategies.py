@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from typing_extensions import override
 
 from consensus.crypto.signing import Domain, build_envelope, key_id, parse_envelope
-from consensus.encoding import DecodeError, decode_as, digest, encode
+from consensus.encoding import decode_as, digest, encode
 from consensus.protocol.effects import Now, Persist, RequestEntropy, Send
 from consensus.protocol.messages import Body, FrameType, Header, Status, body_hash, frame
 from consensus.simplex.engine import CLOCK_LEAD_MS_MAX
@@ -305,20 +305,13 @@ class Twins(NodePair[Replica]):
         assert isinstance(context.node, Replica), "this attack requires a craps replica"
         super().__init__(context, context.node, Replica(context.node.setup))
         self._rng, self._split_seed = rng, rng.random()
-        self._sides: dict[int, int] = {}  # view -> bit mask with each peer's twin
 
     @override
     def _is_connected(self, twin: int, peer: int, data: bytes) -> bool:
-        try:
-            view = view_of(data)
-        except DecodeError:
-            view = None
+        view = view_of(data)
         if view is None:
             view = self.nodes[twin].engine.view
-        side = self._sides.get(view)
-        if side is None:
-            side = random.Random(f"{self._split_seed} {view}").getrandbits(64)
-            self._sides[view] = side
+        side = random.Random(f"{self._split_seed} {view}").getrandbits(64)  # one bit for each peer
         return side >> peer & 1 == twin
 
     @override

@@ -9,7 +9,6 @@ import subprocess
 import sys
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
-from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
@@ -36,7 +35,6 @@ class _SeenBlock(msgspec.Struct, frozen=True):
     node: int
 
 
-@dataclass(slots=True)
 class StoreChecker:
     """Compares the stores of `nodes` nodes as they grow.
 
@@ -44,15 +42,11 @@ class StoreChecker:
     greatest final height seen in each store.
     """
 
-    nodes: int
-    blocks: dict[int, _SeenBlock] = field(default_factory=dict)
-    rolls: dict[tuple[int, int], bytes] = field(default_factory=dict)
-    heights: list[int] = field(init=False)
-    newest: list[int] = field(init=False)
-
-    def __post_init__(self) -> None:
-        self.heights = [0] * self.nodes
-        self.newest = [0] * self.nodes
+    def __init__(self, nodes: int) -> None:
+        self.blocks: dict[int, _SeenBlock] = {}
+        self.rolls: dict[tuple[int, int], bytes] = {}
+        self.heights = [0] * nodes
+        self.newest = [0] * nodes
 
     def reset_node(self, node: int) -> None:
         """Record that a node's data directory was wiped. It must still rebuild the same chain."""

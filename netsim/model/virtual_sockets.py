@@ -127,8 +127,7 @@ class VirtualNetwork(trio.abc.SocketFactory):
         self.segments += 1
         self.digest.update(f"{self.now_us} {a} {b} {len(data)} ".encode() + data)
 
-        def resend() -> None:
-            self.send_segment(a, b, stream, data, arrive)
+        resend = partial(self.send_segment, a, b, stream, data, arrive)
 
         flow = (a, b, stream)
         if (a, b) in self.model.blocked or flow in self._waiting_segments:
@@ -231,23 +230,9 @@ class VirtualSocket(trio.socket.SocketType):
 
     # The socket methods that trio's streams and listeners use.
 
-    @property
-    @override
-    def type(self) -> real.SocketKind:
-        """Always `SOCK_STREAM`."""
-        return real.SOCK_STREAM
-
-    @property
-    @override
-    def family(self) -> real.AddressFamily:
-        """Always `AF_INET`."""
-        return real.AF_INET
-
-    @property
-    @override
-    def did_shutdown_SHUT_WR(self) -> bool:
-        """Always False, because half-closed connections are not simulated."""
-        return False
+    type = real.SOCK_STREAM
+    family = real.AF_INET
+    did_shutdown_SHUT_WR = False  # noqa: N815  (half-closed connections are not simulated)
 
     @override
     def fileno(self) -> int:

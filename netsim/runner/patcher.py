@@ -4,6 +4,7 @@
 # Any attribute of any module or class can be patched.
 
 from collections.abc import Callable
+from contextlib import ExitStack
 from functools import wraps
 from types import FunctionType
 from typing import Any
@@ -19,7 +20,7 @@ class Patcher:
     def __init__(self, uses: dict[str, int] | None = None) -> None:
         """Create a patcher with no active patches. It counts its functions' calls in `uses`."""
         self._uses = uses
-        self._originals: list[tuple[Any, str, Any]] = []
+        self._originals = ExitStack()
 
     def patch(self, owner: Any, name: str, value: Any) -> None:
         """Replace an attribute of a module, or of the class or base class that defines it."""
@@ -27,7 +28,7 @@ class Patcher:
         if not owners:
             raise AttributeError(f"{getattr(owner, '__name__', owner)} has no attribute {name!r}")
         owner = owners[0]
-        self._originals.append((owner, name, owner.__dict__[name]))
+        self._originals.callback(self._set, owner, name, owner.__dict__[name])
         if self._uses is not None and isinstance(value, FunctionType):
             value = _counted(value, self._uses, f"patch {name}")
         self._set(owner, name, value)
@@ -45,9 +46,7 @@ class Patcher:
 
     def undo(self) -> None:
         """Restore all replaced attributes."""
-        for owner, name, value in reversed(self._originals):
-            self._set(owner, name, value)
-        self._originals.clear()
+        self._originals.close()
 
     def _set(self, owner: Any, name: str, value: Any) -> None:
         setattr(owner, name, value)

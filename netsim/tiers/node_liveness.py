@@ -152,11 +152,8 @@ class Recovery:
             if game.history != report.history:
                 raise OperatorError(f"the standings of node {host} keep changing")
             for part in game.tables:
-                table, height = (
-                    self._tables.by_chain[bytes.fromhex(part.result.chain)],
-                    part.result.height,
-                )
-                heights[table] = height
+                table = self._tables.by_chain[bytes.fromhex(part.result.chain)]
+                heights[table] = height = part.result.height
                 if part.nets not in (possible := table.ledger_at(height).possible_nets()):
                     raise InvariantViolationError(
                         f"standings: node {host} has the winnings {part.nets} at block {height} of "

@@ -1,13 +1,15 @@
 """The event loop of a simulated node: its speed, its clocks, its cheating and its observers."""
 
 import math
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
+import msgspec
 import trio
 from typing_extensions import override
 
 from consensus.protocol.effects import LogRecord, Now, Send
+from netsim.cluster.version_skew import VersionSkew
 from netsim.model.process import Process
 from netsim.tiers.computer import Computer
 from netsim.tiers.node_pace import Wait
@@ -22,33 +24,26 @@ LONG_WAIT_SECONDS = 1.0
 """A wait of this length for the result of an action or a roll counts as noticeable to a player."""
 
 
-class ObservedJournal:
+class ObservedJournal(msgspec.Struct, frozen=True):
     """Wraps a node's journal (its durable store), to simulate write latency and to observe writes.
 
     Each write suspends the simulated process. The written records are then passed to a callback.
     """
 
-    def __init__(
-        self,
-        journal: Journal,
-        process: Process,
-        on_durable: Callable[[Sequence[LogRecord]], None],
-    ) -> None:
-        """Wrap `journal`. `on_durable` is called with the records of each write."""
-        self._journal = journal
-        self._process = process
-        self._on_durable = on_durable
+    journal: Journal
+    process: Process
+    on_durable: Callable[[Sequence[LogRecord]], None]
 
     def append(self, records: Sequence[LogRecord]) -> None:
         """Write the records, simulate the disk's latency, and pass the records to `on_durable`."""
-        self._journal.append(records)
-        self._process.suspend(self._process.write_us)
-        self._on_durable(records)
+        self.journal.append(records)
+        self.process.suspend(self.process.write_us)
+        self.on_durable(records)
 
     def checkpoint(self) -> None:
         """Checkpoint the journal, and suspend the node for the simulated time of one disk write."""
-        self._journal.checkpoint()
-        self._process.suspend(self._process.write_us)
+        self.journal.checkpoint()
+        self.process.suspend(self.process.write_us)
 
 
 class SimulatedRuntime(ProtocolRuntime):
@@ -126,16 +121,8 @@ class SimulatedRuntime(ProtocolRuntime):
             effects = list(computer.attack.rewrite(self.replica, effects))
         if computer.forwarder is not None:
             effects = computer.forwarder.silence(effects)
-        if (skew := computer.skew) is not None:
-            effects = [
-                rewritten
-                for effect in effects
-                for rewritten in (
-                    [Send(effect.to, frame) for frame in skew.rewrite(effect.frame)]
-                    if isinstance(effect, Send)
-                    else [effect]
-                )
-            ]
+        if computer.skew is not None:
+            effects = list(_skewed(computer.skew, effects))
         self._observer.on_send(effects)
         super()._perform(effects, now)
 
@@ -148,3 +135,11 @@ class SimulatedRuntime(ProtocolRuntime):
     def _on_durable(self, records: Sequence[LogRecord]) -> None:
         if self._computer.is_running:  # A crash undoes the writes that follow it.
             self._observer.on_durable(records)
+
+
+def _skewed(skew: VersionSkew, effects: Sequence[ReplicaEffect]) -> Iterator[ReplicaEffect]:
+    for effect in effects:
+        if isinstance(effect, Send):
+            yield from (Send(effect.to, frame) for frame in skew.rewrite(effect.frame))
+        else:
+            yield effect

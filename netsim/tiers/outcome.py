@@ -9,7 +9,7 @@ from typing import Any
 
 import msgspec
 
-from netsim.checkers.house_edge import ALL_TABLES, Sums
+from netsim.checkers.house_edge import Sums
 from netsim.checkers.invariants import InvariantViolationError
 from netsim.scenario.resolve import FaultRequest
 from netsim.scenario.schema import Scenario, Verdict
@@ -158,11 +158,6 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
     """Roll counts and bet results per Byzantine strategy (see `netsim.checkers.house_edge`)."""
     explanations: Mapping[str, str] = msgspec.field(default_factory=dict)
     """The docstring summary of each violated plug-in invariant that has one, by rule."""
-
-    @property
-    def roll_counts(self) -> Sequence[int]:
-        """How often each of the 36 dice outcomes occurred, summed over all tables."""
-        return self.dice.get(ALL_TABLES, {}).get("rolls", ())
 
     def assert_ok(self) -> None:
         """Raise `AssertionError` with the reasons and the token, unless the verdict is ok."""

@@ -58,11 +58,11 @@ def test_dice_biased_by_five_percent_raise_alarm_given_enough_rolls() -> None:
 def test_sweep_sums_roll_counts_and_reports_biased_dice_as_violation() -> None:
     scenario = parse_scenario(QUICK_SCENARIO)
     outcome, _ = simulate(scenario, 1)
-    assert sum(outcome.roll_counts) == outcome.counters["rolls"] > 0
+    assert sum(outcome.dice["all"]["rolls"]) == outcome.counters["rolls"] > 0
     sweep = Sweep(scenario, 2)
     sweep.add_result(0, outcome.to_dict(), is_rerun=False)
     sweep.add_result(1, outcome.to_dict(), is_rerun=False)
-    assert sweep.dice["all"]["rolls"] == [2 * count for count in outcome.roll_counts]
+    assert sweep.dice["all"]["rolls"] == [2 * count for count in outcome.dice["all"]["rolls"]]
     assert (sweep.verdict, sweep.to_dict()["dice_alarm"]) == ("ok", "")
     biased = roll_dice(random.Random(3), 2_000, six_bias=0.2)
     sweep.results[1]["dice"] = {"all": {"rolls": biased}, "share-withholder": {"rolls": biased}}

@@ -121,7 +121,7 @@ def test_sweep_sums_bet_results_by_strategy_and_reports_biased_dice_as_violation
     sweep.add_result(0, outcome.to_dict(), is_rerun=False)
     sweep.add_result(1, outcome.to_dict(), is_rerun=False)
     summary = sweep.to_dict()["dice"]["share-withholder"]
-    assert summary["rolls"] == 2 * sum(outcome.roll_counts)
+    assert summary["rolls"] == 2 * sum(outcome.dice["all"]["rolls"])
     assert summary["bets"]["pass line"]["chips"] == 2 * outcome.dice["all"]["pass line"][1]
     assert (sweep.verdict, sweep.to_dict()["dice_alarm"]) == ("ok", "")
     biased = play_bets(random.Random(2), 1_500, seven_bias=1)["share-withholder"]
