@@ -44,14 +44,8 @@ from consensus.protocol.messages import (
 from consensus.vss.dealing import DealHeader
 from consensus.vss.reveal import RevealPayload
 from netsim.checkers.invariants import quorum_of
+from netsim.checkers.memory_bounds import BATCHES_AHEAD, EARLY_ROLLS
 
-BATCHES_ACCEPTED = 2
-"""How many upcoming batches of dice secrets a node accepts from one validator (PROTOCOL 11.2)."""
-EARLY_ROLLS = 8
-"""For how many future rolls a node keeps dice shares that arrive early (PROTOCOL 11.4).
-
-Shares are early if the block that closes betting for their roll is not final yet.
-"""
 FIELD_ORDER = 2**255 - 19
 """The order of the prime field over which secrets are shared (PROTOCOL 11.1)."""
 SHARE_BYTES = 32
@@ -182,9 +176,8 @@ class OffenceTracker:
                 vote = decode_as(message.payload, VotePayload)
                 _, signer, _ = self._signer(vote.epoch, Domain.VOTE, message)
                 if signer == host:  # not a forwarded vote of another validator
-                    return list(
-                        self._check_voted_block(self._received(host, (boot, vote.epoch)), vote)
-                    )
+                    received = self._received(host, (boot, vote.epoch))
+                    return list(self._check_voted_block(received, vote))
             case _:
                 pass
         return []
@@ -341,7 +334,7 @@ class OffenceTracker:
         index, host, is_signed = self._signer(window.epoch, Domain.DEAL, envelope)
         if not is_signed or (header.epoch, header.dealer, host) != (window.epoch, index, sender):
             return
-        if not 0 <= header.batch - window.next_batches[index] < BATCHES_ACCEPTED:
+        if not 0 <= header.batch - window.next_batches[index] < BATCHES_AHEAD:
             return
         received = self._received(window.host, (window.boot, window.epoch))
         yield from self._compare_deal(window.host, received, envelope.payload)

@@ -348,19 +348,17 @@ def pairs_between(
 
 
 def pairs_of(
-    nodes: Iterable[int], node_count: int, *, outgoing: bool = True, incoming: bool = True
+    nodes: Iterable[int], node_count: int, direction: str = "both"
 ) -> list[tuple[int, int]]:
     """Return the directed links between `nodes` and all other nodes in `range(node_count)`.
 
-    `outgoing` and `incoming` select the directions.
+    `direction` is "in" for the links to `nodes`, "out" for those from them, or "both".
     """
     pairs: dict[tuple[int, int], None] = {}
     for node in nodes:
         for other in range(node_count):
-            if other == node:
-                continue
-            if outgoing:
+            if other != node and direction != "in":
                 pairs[node, other] = None
-            if incoming:
+            if other != node and direction != "out":
                 pairs[other, node] = None
     return list(pairs)

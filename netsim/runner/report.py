@@ -41,12 +41,7 @@ TABLES_MAX = 20
 
 A report holds a limited number of messages and events, which all its tables share.
 """
-_COUNTER_LABELS = {
-    "rolls": "rolls",
-    "bets_settled": "bets settled",
-    "crashes": "crashes",
-    "partitions": "partitions",
-}
+_SHOWN_COUNTERS = ("rolls", "bets_settled", "crashes", "partitions")
 
 
 class ReportError(OperatorError):
@@ -161,9 +156,9 @@ def _read_report(directory: Path) -> Report:
 def _facts(scenario: s.Scenario, outcome: Outcome) -> Iterator[tuple[str, str]]:
     yield f"{outcome.sim_seconds:.1f} s", "real time" if scenario.tier == "process" else "simulated"
     yield f"{outcome.events:,}", "events" if scenario.tier == "core" else "network segments"
-    for name, label in _COUNTER_LABELS.items():
+    for name in _SHOWN_COUNTERS:
         if count := outcome.counters.get(name):
-            yield f"{count:,}", label
+            yield f"{count:,}", name.replace("_", " ")
 
 
 def _explain(violation: Violation, outcome: Outcome) -> ShownViolation:

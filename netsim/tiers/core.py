@@ -34,7 +34,7 @@ from netsim.tiers.core_liveness import LivenessMonitor
 from netsim.tiers.core_observer import EffectObserver
 from netsim.tiers.core_players import PlayerDriver
 from netsim.tiers.evidence_monitor import EvidenceMonitor
-from netsim.tiers.faults import Injection, find_member, node_of
+from netsim.tiers.faults import find_member, node_of
 from netsim.tiers.network_faults import build_network_model
 from netsim.tiers.outcome import TableResult, rule_of
 from netsim.tiers.registry import Registry
@@ -106,17 +106,6 @@ class CoreTierRun(TableRun):
         cluster.on_record = record
         self._schedule_scenario()
         self._run_checked(self._begin)
-
-    def schedule_operation(self, operation: s.ScriptedOperation) -> None:
-        """Schedule a scripted operation. Its virtual time must be in the future."""
-        self._players.schedule(operation)
-
-    def schedule_fault(self, fault: s.AnyFault) -> None:
-        """Schedule an additional fault, which must start in the future.
-
-        The fault must be resolved: it may leave no time or node to chance.
-        """
-        self._injector.schedule(Injection(len(self.scenario.fault), fault))
 
     def advance(self, until_ms: int) -> None:
         """Advance virtual time to `until_ms`, or until the run ends if that is earlier."""
@@ -207,7 +196,7 @@ class CoreTierRun(TableRun):
 
     def _schedule_scenario(self) -> None:
         for operation in self.scenario.operation:
-            self.schedule_operation(operation)
+            self._players.schedule(operation)
         for injection in self.log.injections:
             self._injector.schedule(injection)
         self._injector.at(self.scenario.heals_at.ms, self._heal)

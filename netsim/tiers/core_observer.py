@@ -221,10 +221,7 @@ class EffectObserver:
             self._ledger.compare_state(host, state)
             if height > self._cashed_out_height:  # All hosts have one state at one height.
                 self._cashed_out_height = height
-                self._check_cash_out(host, state)
+                if self._checks_cash_out:
+                    bought_in = [account.bought_in for account in state.game.accounts]
+                    self._ledger.compare_closing(host, cash_out(state.game).stacks, bought_in)
                 self._trace.note_convictions(self._network.now_ms, state.membership)
-
-    def _check_cash_out(self, host: int, state: ChainState) -> None:
-        if self._checks_cash_out:
-            bought_in = [account.bought_in for account in state.game.accounts]
-            self._ledger.compare_closing(host, cash_out(state.game).stacks, bought_in)

@@ -203,14 +203,6 @@ class FaultLog:
         self._open.append(span)
         return span
 
-    def start_all(self, injection: Injection) -> list[Span]:
-        """Record the start of a fault on each node that it lists, or on the whole table if none.
-
-        Each returned span lasts until `stop` is called for it, or until all faults are healed.
-        """
-        nodes = s.listed_nodes(injection.fault) or (WHOLE_TABLE,)
-        return [self.start(injection, node) for node in nodes]
-
     def stop(self, span: Span, undo: Callable[[], object] = lambda: None) -> None:
         """End the ongoing fault that `span` tracks on one node, and log it if it has taken effect.
 

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from netsim.model.network_model import Links, NetworkModel, Rates, pairs_between, pairs_of
 from netsim.model.topology import Cities, Room
 from netsim.scenario import schema as s
-from netsim.tiers.faults import Injection
+from netsim.tiers.faults import WHOLE_TABLE, Injection
 from netsim.tiers.table_run import TableRun
 
 ChangeLinks = Callable[[Sequence[tuple[int, int]]], None]
@@ -52,11 +52,10 @@ def build_network_model(run: TableRun, rng: random.Random) -> NetworkModel:
 
 def black_hole_links(fault: s.BlackHole, node_count: int) -> list[tuple[int, int]]:
     """Return the directed links that an MTU black hole affects among `node_count` nodes."""
-    nodes, direction = s.listed_nodes(fault), fault.direction
-    pairs = pairs_of(nodes, node_count, outgoing=direction != "in", incoming=direction != "out")
+    nodes = s.listed_nodes(fault)
     return [
         (a, b)
-        for a, b in pairs
+        for a, b in pairs_of(nodes, node_count, fault.direction)
         if not fault.peers or (a in nodes and b in fault.peers) or (b in nodes and a in fault.peers)
     ]
 
@@ -86,8 +85,7 @@ class NetworkFaults:
                 log.trace.count("partitions")
                 ends.append(partial(self._heal, pairs))
             case s.Clog():
-                outgoing, incoming = fault.direction != "in", fault.direction != "out"
-                pairs = pairs_of(nodes, model.nodes, outgoing=outgoing, incoming=incoming)
+                pairs = pairs_of(nodes, model.nodes, fault.direction)
                 model.clog(pairs, end_us)
             case s.LatencySpike():
                 pairs = pairs_of(nodes, model.nodes)
@@ -109,7 +107,8 @@ class NetworkFaults:
             case _:
                 raise AssertionError(f"{fault} is not a network fault")
         if pairs:
-            ends += (partial(log.stop, span) for span in log.start_all(injection))
+            spans = [log.start(injection, node) for node in nodes or (WHOLE_TABLE,)]
+            ends += (partial(log.stop, span) for span in spans)
 
         def end() -> None:
             for each in ends:

@@ -84,7 +84,7 @@ class Proxies:
         self._started = trio.current_time()
         self._listeners: dict[tuple[int, int], trio.SocketListener] = {}
         self._connections: list[_Connection] = []
-        self._unblocked = trio.Event()
+        self._waiting = trio.lowlevel.ParkingLot()
 
     @property
     def now_us(self) -> int:
@@ -124,16 +124,12 @@ class Proxies:
         A link that several faults have cut stays blocked until every cut is undone.
         """
         self.model.unblock(pairs)
-        self._wake_waiters()
+        self._waiting.unpark_all()
 
     def heal(self) -> None:
         """End all network faults, and retry the segments that were waiting."""
         self.model.heal()
-        self._wake_waiters()
-
-    def _wake_waiters(self) -> None:
-        unblocked, self._unblocked = self._unblocked, trio.Event()
-        unblocked.set()
+        self._waiting.unpark_all()
 
     def reset_connections(self, nodes: Sequence[int]) -> list[int]:
         """Reset every connection to or from these nodes, and return the nodes that had one."""
@@ -221,4 +217,4 @@ class Proxies:
                 self._trace.segment(self.now_ms, a, b, -1, len(data))
             is_first_attempt = False
             with trio.move_on_after(math.inf if is_cut else self.model.retry_us() / US_PER_S):
-                await self._unblocked.wait()
+                await self._waiting.park()

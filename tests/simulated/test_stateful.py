@@ -32,6 +32,7 @@ from netsim.scenario.resolve import resolve
 from netsim.scenario.schema import parse_scenario
 from netsim.scenario.toml_format import format_scenario
 from netsim.tiers.core import CoreTierRun
+from netsim.tiers.faults import Injection
 from tests.planted.bugs import BUGS, planted
 
 EXAMPLES = int(os.environ.get("NETSIM_EXAMPLES", "12"))
@@ -133,13 +134,13 @@ class TableMachine(RuleBasedStateMachine):
         if operation.node in self.table.faulty:
             return
         self.scenario = replace(self.scenario, operation=(*self.scenario.operation, operation))
-        self.table.schedule_operation(operation)
+        self.table._players.schedule(operation)
         self.advance_to(operation.at.ms)
 
     def inject_fault(self, fault: s.AnyFault) -> None:
         """Add a fault to the scenario and inject it."""
         self.scenario = replace(self.scenario, fault=(*self.scenario.fault, fault))
-        self.table.schedule_fault(fault)
+        self.table._injector.schedule(Injection(len(self.table.scenario.fault), fault))
         self.advance_to(fault.at.first_us // 1_000)
 
     @property
