@@ -119,7 +119,7 @@ class OtherTables:
             self._ignored_until[identity] = trio.current_time() + FAILED_OFFER_SECONDS
             self._failure = f"You could not rejoin the others: {reason}."
 
-    async def search_lan(self, nursery: trio.Nursery) -> None:
+    async def search_lan(self, nursery: trio.Nursery, own_identity: bytes) -> None:
         """Look for the group's known computers on the LAN by mDNS, and dial those without a link.
 
         The search repeats until cancelled, but is skipped while the table is running and another
@@ -134,11 +134,10 @@ class OtherTables:
             ):
                 with suppress(OperatorError):
                     for invite in (found.invite for found in await mdns.browse_tables()):
-                        is_linked = invite.host in self._peers.heard()
                         if (
                             invite.group == runtime.table.descriptor.group
                             and self._known_name(invite.host)
-                            and not is_linked
+                            and invite.host not in {own_identity, *self._peers.heard()}
                         ):
                             address = parse_address(invite.addresses[0])
                             nursery.start_soon(runtime.mesh.dial_group_member, invite.host, address)

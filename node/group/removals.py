@@ -29,7 +29,11 @@ REPORTS_PER_MEMBER = 2 * REMOVED_MAX
 
 
 class Removals:
-    """Applies the player's removals to one table, and decides whether the node stops voting."""
+    """Applies the player's removals to one table, and decides whether the node stops voting.
+
+    Attributes:
+        removers: The identity keys of the peers that last said that they have removed this player.
+    """
 
     def __init__(
         self,
@@ -41,6 +45,7 @@ class Removals:
         """`roster` and `set_roster` read and store the group's roster."""
         self._runtime, self._notices = runtime, notices
         self._roster, self._set_roster = roster, set_roster
+        self.removers: set[bytes] = set()
         self._suspends_at = math.inf
         self._known_unwelcome: set[bytes] = set()  # Removed keys that need no further warning.
         self._reported: dict[bytes, set[bytes]] = {}  # The key ids that each member has removed.
@@ -164,6 +169,7 @@ class Removals:
             if name := known_name(identity):
                 text = f"{name} has removed you from the group, so the others may play without you."
                 is_removed = own_id in presence.removed
+                (self.removers.add if is_removed else self.removers.discard)(identity)
                 self._notices.warn_about(("removed by", identity), text if is_removed else "")
 
     def withdraw_warnings(self, keep: Collection[bytes] = ()) -> None:

@@ -122,7 +122,7 @@ class TablePlace(Place):
             nursery.start_soon(self._follow_members)
             nursery.start_soon(self._submit_approvals)
             nursery.start_soon(self._other_tables.join)
-            nursery.start_soon(self._other_tables.search_lan, nursery)
+            nursery.start_soon(self._other_tables.search_lan, nursery, self.group.identity)
             try:
                 await self.run()
             finally:
@@ -580,6 +580,11 @@ class TablePlace(Place):
             )
 
     def _describe(self, situation: Situation) -> NextGameView:
+        removers = self.removals.removers
+        has_way_on = self.offer or self._lobby.click or self._present().keys() - removers
+        removed_by = tuple(sorted(filter(None, map(self._known_name, removers))))
+        if removed_by and not has_way_on:
+            return NextGameView(removed_by=removed_by)
         terms, supporters = self._lobby.offer(situation) or (None, [])
         names = {key: self._known_name(key) for key in situation.peers}
         names[self.group.identity] = self._member.nickname

@@ -79,10 +79,9 @@ PAUSE_FACTOR = 10
 multiple of the CPU time that the frame took.
 """
 DEPARTED_LINK_SECONDS = 60.0
-"""How long the link to a removed member stays open, so that the member learns of its removal.
-
-No new link to that member is accepted.
-"""
+"""How long a removed member can stay linked, so that its node can verify the removal."""
+DEPARTED_RETURN_SECONDS = 600.0
+"""How long a removed member that has come back for that purpose must wait to do so again."""
 
 
 _FRAME_TYPE = operator.itemgetter(0)
@@ -145,6 +144,15 @@ class LinkSetup(Struct, frozen=True):
     local_links: LocalLinkProvider | None = None
     internet: InternetSettings | None = None
     group_links: GroupLinks = NO_GROUP_LINKS
+
+
+def _grant_link_time(peer: PeerState) -> float:
+    """Return when a new link to `peer` must close. Only a discharged member has a limit."""
+    if not peer.discharged:
+        return math.inf
+    if (now := trio.current_time()) >= peer.returned_at + DEPARTED_RETURN_SECONDS:
+        peer.returned_at = now
+    return peer.returned_at + DEPARTED_LINK_SECONDS
 
 
 class Mesh:
@@ -653,13 +661,14 @@ class Mesh:
         if reason := peer.refuse_new_link():
             log.info("link refused peer=%d reason=%s", peer.index, reason)
             return
+        channel.scope.deadline = _grant_link_time(peer)
         if old is not None:
             # If the same side dialed both links, the newer one wins.
             old.close("replaced by a newer link")
-        if peer.is_forgotten or peer.discharged:
+        if peer.is_forgotten or channel.scope.deadline <= trio.current_time():
             return
         peer.set_channel(channel)
-        for frame in self._book.announcements():
+        for frame in () if peer.discharged else self._book.announcements():
             channel.queue(frame)
         if channel.rank is not PathRank.DIRECT:
             peer.unreachable_since = -math.inf
@@ -785,7 +794,7 @@ class Mesh:
             return False
         if result is not None:
             for other in self.other_peers:
-                if other.channel is not None and other is not peer:
+                if other.channel is not None and other is not peer and not other.discharged:
                     self.send(other.index, frame)
             self.flush()
             self.dial_soon(result)

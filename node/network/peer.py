@@ -117,6 +117,8 @@ class PeerState:
     dial_schedule: DialSchedule = field(default_factory=DialSchedule)
     paths: PathChoice = field(default_factory=PathChoice)
     banned_until: float = 0.0
+    returned_at: float = -math.inf
+    """When the discharged peer last began to use its `DEPARTED_LINK_SECONDS` with a new link."""
     new_links: TokenBucket = field(default_factory=lambda: TokenBucket(1, NEW_LINKS_BURST))
     linked_indirectly: trio.Event = field(default_factory=trio.Event)
     """Set when a forwarded or brokered link to this peer is established."""

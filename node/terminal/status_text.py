@@ -194,7 +194,9 @@ def waiting_changes(before: TableView, after: TableView) -> list[str]:
     is_same = after.quorum_shortfall == before.quorum_shortfall and after.offline == before.offline
     if not (messages or is_same):
         # After `continue`, a player who seems offline may only have moved to the next game first.
-        if after.quorum_shortfall and not after.next_game.has_agreed:
+        if after.quorum_shortfall and not (
+            after.next_game.has_agreed or after.next_game.removed_by
+        ):
             messages.append(waiting_text(after.quorum_shortfall, after.offline))
         elif before.quorum_shortfall and not after.quorum_shortfall:
             messages.append("Enough players are back online. Play resumes.")

@@ -140,6 +140,8 @@ def turn_text(view: TableView) -> str:
         return "You're not at the table yet: your node is catching up."
     if view.own.removed:
         return "The other players have removed you from the table."
+    if removers := view.next_game.removed_by:
+        return f"{join_names(removers)} removed you from the group."
     if view.ended:
         return GAME_OVER
     if view.quorum_shortfall:

@@ -47,6 +47,8 @@ class NextGameView(Agreement, frozen=True, kw_only=True):
         reason: A clause on why the table is stuck, or why it ended although nobody chose to end it.
             Otherwise "".
         absent: The validators to which this node has no link.
+        removed_by: Those who have removed the node's owner from the group, if nobody else is left
+            to play with. No next game is offered then.
         offer: The id of the terms with the most support, or "" if nobody has proposed any.
         terms: A description of these terms, or "" if rules and stacks stay the same.
         supporters: The players who have consented to the offer, proposers first.
@@ -62,6 +64,7 @@ class NextGameView(Agreement, frozen=True, kw_only=True):
     is_possible: bool = False
     reason: str = ""
     absent: tuple[str, ...] = ()
+    removed_by: tuple[str, ...] = ()
     offer: str = ""
     terms: str = ""
     supporters: tuple[str, ...] = ()

@@ -725,19 +725,22 @@ async def test_members_can_connect_after_their_numbers_are_swapped_but_not_after
 
 
 @pytest.mark.slow
-async def test_departed_member_is_disconnected_after_a_delay_and_gets_no_new_link(
+async def test_departed_member_is_disconnected_after_a_delay_and_can_return_only_briefly(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(mesh_module, "DEPARTED_LINK_SECONDS", 0.2)
     async with running_meshes(2) as (peers, _nursery):
-        remaining, departed = peers
+        # The node with the smaller key dials without a delay.
+        departed, remaining = sorted(peers, key=lambda peer: peer.mesh._credentials.identity)
         await remaining.until_up(departed.index)
         contacts = contacts_of(remaining.table)
         contacts[departed.index] = replace(contacts[departed.index], discharged=True)
         remaining.mesh.update(contacts)
         await remaining.until(lambda: not remaining.is_up(departed.index))
+        await remaining.until_up(departed.index)
+        await remaining.until(lambda: not remaining.is_up(departed.index))
         links = remaining.mesh.statistics()[departed.index].counters.links
-        with trio.move_on_after(5 * mesh_module.DEPARTED_LINK_SECONDS):
+        with trio.move_on_after(10 * mesh_module.DEPARTED_LINK_SECONDS):
             await remaining.until(lambda: remaining.is_up(departed.index))
         assert remaining.mesh.statistics()[departed.index].counters.links == links
 

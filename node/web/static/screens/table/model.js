@@ -56,7 +56,7 @@ export function buildGame(state) {
     isReady: Boolean(me?.ready || me?.stays_ready),
     staysReady: Boolean(me?.stays_ready),
     sitsOut: Boolean(me?.sits_out),
-    isRemoved: Boolean(me?.removed),
+    isRemoved: Boolean(me?.removed) || view.next_game.removed_by.length > 0,
     isReplaced: view.players.some((player) => player.replaces.includes(view.me)),
     hasPuck,
     rolling: view.session >= 0 && !view.betting && !view.ended,

@@ -101,7 +101,8 @@ function hintOf(game, result) {
  * @param {keyof typeof TEXT.status} key
  */
 function noticeTexts(game, key) {
-  const values = { pausedBy: game.view.paused_by, name: formatList(game.waitingFor) };
+  const removers = formatList(game.view.next_game.removed_by);
+  const values = { pausedBy: game.view.paused_by, name: removers || formatList(game.waitingFor) };
   return TEXT.status[key].map((text) => fill(text, values));
 }
 
@@ -145,6 +146,7 @@ export function rollWaitText(game) {
  */
 function noticeKey(game) {
   if (game.isInOtherTab) return "otherTab";
+  if (game.view.next_game.removed_by.length) return "removedBy";
   if (game.isRemoved) return game.isReplaced ? "replaced" : "removed";
   if (game.view.ended) return game.view.minutes_left === 0 ? "timeUp" : "ended";
   if (game.connectionError) return outageOf(game);

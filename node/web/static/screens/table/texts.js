@@ -20,6 +20,7 @@ export const TEXT = {
     ],
     ended: ["Game over.", "The players with computers can continue or start a new game."],
     timeUp: ["That’s the game!", "Time is up."],
+    removedBy: ["{name} removed you.", "Your result stays in the standings."],
     removed: ["The other players have removed you.", "Your result stays in the standings."],
     replaced: ["Your seat has moved to another device.", "Keep playing there, with your stack."],
     expired: ["BitCraps is not responding.", "Start it again to return to the game."],
