@@ -14,6 +14,7 @@ jobs:
     timeout-minutes: 30
     permissions:
       contents: read
+      pages: read
     strategy:
       fail-fast: false
       matrix:
@@ -37,12 +38,18 @@ jobs:
         with:
           python-version: "3.15" # The newest for which all locked packages have wheels.
       # The commands of `make dist`. Windows has no `make`.
-      - name: Build
+      - name: Install
         run: |
           for lock in requirements requirements-test requirements-dist; do
             python -m pip install --require-hashes -r "$lock.lock"
           done
           python -m pip install --no-deps --no-build-isolation -e .
+      - name: Build in the published site, if it answers
+        env:
+          GH_TOKEN: ${{ github.token }}
+        run: python .ci/standalone/find_site.py node/storage/release_site.py
+      - name: Build
+        run: |
           python -m PyInstaller --clean --log-level WARN --workpath "$RUNNER_TEMP/build" .ci/standalone/bitcraps.spec
       # The command fails unless both nodes settle the roll and agree.
       - name: Play a practice roll

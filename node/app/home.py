@@ -156,7 +156,7 @@ class Home(OwnerPage):
         with suppress(OperatorError):
             update_app_settings(self._data_dir, is_playing=True, used_ms=wall_clock_ms())
             await guests.address.wait_for(bool)  # The player may let phones in at any time.
-            if not guests.feed.backs_up:
+            if not guests.is_backup:
                 update_app_settings(self._data_dir, guest_group=group)
 
     async def _show_home(self, message: str) -> None:
@@ -447,5 +447,5 @@ def _describe_group(tables: Sequence[StoredGame], results: ResultStore, me: byte
     own_row = next((index for index, row in enumerate(people) if me.hex() in row.devices), -1)
     return HomeGroup(
         id=group.hex(), name=tables[0].name, people=people, me=own_row, games=tuple(games.values()),
-        results_waiting=results.count_waiting(group, current=b""),
+        results_waiting=results.count_waiting(group),
     )  # fmt: skip

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from node.control.api import Route, operation_rate
 from node.errors import NoTableError, printable_line
+from node.group.seating import Joiner
 from node.lifecycle.node import AtTable, Hosting, Joining, Node
 from node.network.adapter import bluetooth_notice
 from node.network.site_link import guest_link
@@ -178,12 +179,13 @@ class OwnerPage:
         While a table is starting or closing, the page keeps its previous screen.
         """
         notice = bluetooth_notice() if (is_on := self._node.uses_bluetooth.value) else ""
-        notices = self._node.notices
+        notices, group = self._node.notices, self._node.group
+        has_choice = group and isinstance(group.place, Joiner) and not group.is_hidden
         self._update(
             warnings=notices.warnings, copy_warning=notices.copy_warning, bluetooth=is_on,
             bluetooth_notice=notice,
+            backs_up_phones=group.may_open_guest_port if group and has_choice else None,
         )  # fmt: skip
-        group = self._node.group
         match self._node.stage.value:
             case Hosting(lobby) if not self._opens_guests and group is not None:
                 address = self._own_pages.feed.guest_address

@@ -10,12 +10,13 @@ from node.app.home import Home
 from node.app.page import Owner
 from node.control import requests as control
 from node.control.api import ALL_FIELDS, Request, Routes
-from node.errors import OperatorError, trying_to
+from node.errors import OperatorError, invalid_input, trying_to
 from node.group.seating import HostedLobby
 from node.network.diagnostics import DiagnosticResult, check_local_network
 from node.network.site_link import internet_notice
 from node.recording.log_setup import log_failure
 from node.settings.new_table import TableForm, TableRequest
+from node.storage.internet import InternetOptions
 from node.system import OWN_COMMAND
 from node.views.wording import as_sentence
 from node.web import requests as web
@@ -194,6 +195,28 @@ class SwitchToInternet(Request, frozen=True):
 
     async def handle(self, caller: Owner) -> None:
         _hosted_lobby(caller).switch_to_internet()
+
+
+@ROUTES.add("POST /app/site", body=ALL_FIELDS)
+class SetSite(Request, frozen=True):
+    """Set the https address from which this group's phones load the page. "" resets it."""
+
+    site: str
+
+    async def handle(self, caller: Owner) -> None:
+        with invalid_input():
+            InternetOptions(site=self.site).validated()
+        (await caller.node.place()).set_site(self.site)
+
+
+@ROUTES.add("POST /app/phones", body=ALL_FIELDS)
+class AllowPhones(Request, frozen=True):
+    """Choose whether this computer also serves the phones of a member on the same network."""
+
+    allows: bool
+
+    async def handle(self, caller: Owner) -> None:
+        (await caller.node.place()).group.allow_phones(allows=self.allows)
 
 
 @ROUTES.add("POST /app/quit")

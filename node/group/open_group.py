@@ -55,7 +55,13 @@ from node.results.result_store import ResultStore
 from node.runtime.events import EventDispatcher, GroupChanged
 from node.storage.config import Config, DataDir
 from node.storage.files import write_file
-from node.storage.internet import NO_OPTIONS, InternetOptions, InternetSettings
+from node.storage.internet import (
+    NO_OPTIONS,
+    InternetOptions,
+    InternetSettings,
+    built_in_site,
+    write_internet,
+)
 from node.storage.keystore import Keys
 from node.storage.store import STORE_FILE
 from node.storage.table_file import Table, params_of, sign_join
@@ -156,9 +162,14 @@ class OpenGroup:
         return None if self.place is None else self.place.internet
 
     @property
+    def is_hidden(self) -> bool:
+        """True if the player hides this computer's IP address."""
+        return bool(self.internet and self.internet.relay_only)
+
+    @property
     def may_open_guest_port(self) -> bool:
         """False if the player refuses connections from phones or hides this computer's address."""
-        return not (self.roster.declines_phones or (self.internet and self.internet.relay_only))
+        return not (self.roster.declines_phones or self.is_hidden)
 
     def is_removed(self, identity: bytes) -> bool:
         """Return True if the local player has removed the device with this key from the group."""
@@ -212,9 +223,15 @@ class OpenGroup:
 
     def serve_phones(self, *, serves: bool) -> None:
         """Offer or decline to serve this group's phones. Raises `OperatorError`."""
-        self.set_roster(replace(self.roster, declines_phones=int(not serves)))
+        self.allow_phones(allows=serves)
         self.serves_phones = serves
         self.wake()
+
+    def allow_phones(self, *, allows: bool) -> None:
+        """Choose whether the guest server may open by itself. Raises `OperatorError`."""
+        self.set_roster(replace(self.roster, declines_phones=int(not allows)))
+        self.serves_phones &= allows
+        self.events.publish(GroupChanged())
 
     def let_back(self, name: str) -> None:
         """Undo the removal of the person `name`, so that they can ask for a seat again.
@@ -365,6 +382,27 @@ class Place(ABC):
         """The invite as text, embedded in a URL of the group's website for phones if it has one."""
         group = self.group
         return site_link(self.internet, group.identity, group.secret, format_invite(self.invite()))
+
+    def set_site(self, site: str) -> None:
+        """Make the invite lead to `site`, a valid address or "", here and at later tables.
+
+        Raises:
+            OperatorError: Internet play is off, an option fixes the site, or writing fails.
+        """
+        player = self.group.player
+        if self.internet is None or self.next_table is not None:
+            raise OperatorError("a site needs an open table that is played over the internet")
+        if player.internet.over(player.config.internet).site:
+            raise OperatorError(
+                "change your site where you set it: in bitcraps.toml or on the command line"
+            )
+        internet = replace(self.internet, site=site or built_in_site())
+        if self._chain_id != NO_CHAIN:
+            write_internet(player.data_dir.table_dir(self._chain_id).internet, internet)
+        self.internet = self._inherited = internet
+        self.group.serves_phones |= bool(internet.site) and not self.group.roster.declines_phones
+        self.step()
+        self.group.events.publish(GroupChanged())
 
     def advertisement(self, name: str, address: str) -> DiscoveredTable | None:
         """Return what nearby players see of the table `name`, or None if it admits nobody."""

@@ -128,7 +128,6 @@ class TablePlace(Place):
             finally:
                 nursery.cancel_scope.cancel()
         self.removals.withdraw_warnings()
-        self._warn_of_results(0)
         self._runtime.stop()
 
     # The table's members.
@@ -537,7 +536,6 @@ class TablePlace(Place):
         self.removals.warn_if_removed(
             key_id(self.group.identity), self.group.peers, self._known_name
         )
-        self._warn_of_results(self.group.results.count_waiting(self.group.id, self._chain_id))
         self.offer = next((offer for _, offer in self._other_tables.offers()), None)
         self.offer_text = self._other_tables.failure if self.offer is None else self.offer.text
         is_stopped = self._is_stopped
@@ -556,14 +554,6 @@ class TablePlace(Place):
             self.next_game, self.offer, self.offer_text, self.reception.version_text,
             self.reception.join_requests(), self.group.roster.removed, self.group.serves_phones,
         )  # fmt: skip
-
-    def _warn_of_results(self, waiting: int) -> None:
-        """Warn that `waiting` game results need the player's confirmation; 0 clears the warning.
-
-        Results need confirmation when, for example, a player's new computer gets them from peers.
-        """
-        text = f"Earlier results to confirm: {waiting}. Open the standings to review them."
-        self.group.notices.warn_about("results", text if waiting else "")
 
     @override
     def _move_to(self, table: Table) -> None:

@@ -10,10 +10,7 @@ from node.storage.internet import InternetSettings
 
 API_VERSION = "v1"
 """The version of the web API. The static website for guests has one folder for each version."""
-NO_SITE = (
-    "Friends in other homes must run BitCraps and paste your link into Join. For their phones to "
-    "open it, see “Let phones join from anywhere” in the documentation."
-)
+NO_SITE = "Only computers can join from afar, until you add a site for phones in the lobby."
 
 
 def guest_secret(rendezvous_secret: bytes) -> bytes:

@@ -148,16 +148,12 @@ class ResultStore:
         """Return all stored game results of a group, including unconfirmed and rejected ones."""
         return [held for held in self.all() if held.summary.group == group]
 
-    def count_waiting(self, group: bytes, current: bytes) -> int:
-        """Count a group's results from peers that await the player's confirmation or rejection.
-
-        Results of the table with the chain id `current` are not counted.
-        """
+    def count_waiting(self, group: bytes) -> int:
+        """Count a group's results from peers that await the player's confirmation or rejection."""
         counting = {held.id for held in self._counts(group)}
         return sum(
             held.source != Source.OWN and not held.decision and held.id not in counting
             for held in self.held(group)
-            if held.summary.chain_id != current
         )
 
     def best(self, chain_id: bytes) -> HeldResult | None:

@@ -17,6 +17,7 @@ import msgspec
 from consensus.encoding import DecodeError, Record, decode_as, encode
 from node.errors import OperatorError
 from node.replica.genesis import SECRET_BYTES, Bytes16
+from node.storage import release_site
 from node.storage.files import read_checksummed, write_atomic
 from transport.base import Address, parse_address
 from transport.broker.session import BROKERS_MAX, BrokerUrl, parse_broker_url
@@ -35,7 +36,7 @@ PUBLIC_STUN_SERVERS = {
 These servers are open to anyone, and come with no guarantee of service.
 """
 NO_PUBLIC_SERVERS_VARIABLE = "BITCRAPS_NO_PUBLIC_SERVERS"
-"""If this environment variable is set, the built-in relays and STUN servers are not used.
+"""If this environment variable is set, no built-in relay, STUN server or site is used.
 
 The tests set it.
 """
@@ -168,6 +169,12 @@ def _is_site(text: str) -> bool:
         return False
 
 
+def built_in_site() -> str:
+    """Return the site of a player who has set none. It is "" except in a release's files."""
+    is_usable = release_site.SITE and not os.environ.get(NO_PUBLIC_SERVERS_VARIABLE)
+    return release_site.SITE if is_usable else ""
+
+
 def choose_internet(
     options: InternetOptions,
     saved: InternetOptions,
@@ -220,7 +227,7 @@ def choose_internet(
     return InternetSettings(
         relays,
         options.stun or known.stun,
-        options.site or saved.site or known.site,
+        options.site or saved.site or known.site or built_in_site(),
         known.secret,
         int(relay_only if options.relay_only is None else options.relay_only),
     )

@@ -73,6 +73,8 @@ class AppState(msgspec.Struct, frozen=True, kw_only=True):
         error: One sentence on why the app has returned to Home, or "".
         progress: One sentence on what the app is waiting for, or "".
         internet_notice: In the stage `joining`, which servers the invite names, or "".
+        backs_up_phones: While this computer joins a host, whether it will also serve the phones on
+            its network. None if there is nothing to choose.
         warnings: The node's warnings for its owner, as complete sentences. In the stage `table`,
             the page shows those of the `PageState` instead.
         copy_warning: The warning which says that another computer has the player's keys, or "".
@@ -94,6 +96,7 @@ class AppState(msgspec.Struct, frozen=True, kw_only=True):
     error: str = ""
     progress: str = ""
     internet_notice: str = ""
+    backs_up_phones: bool | None = None
     warnings: tuple[str, ...] = ()
     copy_warning: str = ""
     lobby: LobbyState | None = None

@@ -101,6 +101,7 @@ class GuestServer(BaseServer):
 
     Attributes:
         address: The `host:port` that guests open, or "" while the server is closed.
+        is_backup: True if the server opened by itself, for the guests of another member.
     """
 
     def __init__(self, feed: TableFeed, routes: Sequence[Route], group: OpenGroup) -> None:
@@ -108,6 +109,7 @@ class GuestServer(BaseServer):
         super().__init__(routes, Callers.GUESTS)
         self._feed, self._node, self._group = feed, feed.node, group
         self.address = Watched("")
+        self.is_backup = False
         has_lobby = isinstance(self._node.stage.value, Joining | Hosting)
         self._app = Watched(AppState(stage="lobby" if has_lobby else "table"))
         self._rate = operation_rate()
@@ -147,7 +149,7 @@ class GuestServer(BaseServer):
         for listener in self._listeners:
             listener.socket.close()
         self._listeners, self._port = [], 0
-        self._feed.show_guest_server("", {}, "")
+        self.is_backup = False
         self._announce("")
 
     async def open(self) -> None:
@@ -184,7 +186,7 @@ class GuestServer(BaseServer):
         if self.address.value:
             return
         await self.open()
-        self._feed.show_guest_server(self.address.value, self._feed.guest_networks, host)
+        self.is_backup = bool(host)
         reason = f", so that they can play on without {host}'s computer" if host else ""
         self._node.notices.tell(
             f"This computer now serves phones at {self.address.value}{reason}. To decline, type "
@@ -249,7 +251,7 @@ class GuestServer(BaseServer):
         """Publish the server's address to the pages and to the other members."""
         self.address.set(address)
         networks = local_networks() if address else {}
-        self._feed.show_guest_server(address, networks, self._feed.backs_up)
+        self._feed.show_guest_server(address, networks)
         self._node.events.publish(GroupChanged())
         if (table := self._node.table) is not None:
             table.runtime.announcer.set_guest_address(address)
@@ -306,14 +308,16 @@ class GuestServer(BaseServer):
         await node.stage.wait_for(
             lambda stage: isinstance(stage, Hosting | AtTable) and group.internet
         )
-        internet = group.internet
-        assert internet is not None, "it was awaited"
-        if internet.site and not group.roster.declines_phones:  # Phones can open the invite.
-            group.serve_phones(serves=True)
-        else:
-            with node.events.subscribe(BlockFinalized) as blocks:
-                while not (node.table and node.table.runtime.replica.final.membership.guest_count):
-                    await blocks.receive()
+        with node.events.subscribe(BlockFinalized, GroupChanged) as events:
+            while True:
+                internet = group.internet
+                assert internet is not None, "it was awaited"
+                if internet.site and not group.roster.declines_phones:
+                    group.serve_phones(serves=True)  # Phones can open the invite.
+                    break
+                if node.table and node.table.runtime.replica.final.membership.guest_count:
+                    break
+                await events.receive()
         await Gateway(
             internet.brokers, internet.secret, credentials_of(node.keys), self.handle_api,
             is_seated=self._is_seated,

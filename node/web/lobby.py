@@ -116,7 +116,7 @@ def owners_lobby(lobby: LobbyView, group: OpenGroup, guest_address: str) -> Lobb
         public_lobby(lobby, group),
         you=group.player.config.nickname, agreement=lobby.agreement,
         removed_names=lobby.removed_names, notice=lobby.warning and as_sentence(lobby.warning),
-        internet_notice=internet_notice(internet, is_host=is_host and not is_closed),
+        internet_notice=internet_notice(internet, is_host=False),
         players=lobby.players,
     )  # fmt: skip
     if not is_host:

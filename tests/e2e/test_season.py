@@ -28,8 +28,9 @@ from tests.e2e.test_game_night import (  # noqa: F401  (`room` is a fixture)
     rebuy,
     room,
 )
+from tests.node.processes import wait_until
 from tests.node.tables import free_ports
-from tests.node.web.apps import UNTIMED_RULES
+from tests.node.web.apps import UNTIMED_RULES, App
 
 pytestmark = pytest.mark.extended
 
@@ -305,9 +306,12 @@ def first_night(season: Season) -> None:
     season.end_game(ben, carla)
 
 
-def confirm_earlier_tables(player: Player, count: int) -> None:
+def confirm_earlier_tables(player: Player, app: App, count: int) -> None:
     """A new computer counts a result with a net for its player's name only after a click."""
-    player.sees(f"Earlier results to confirm: {count}.")
+    wait_until(
+        lambda: sum(r["state"] == "waiting" for r in app.call("standings")["results"]) == count
+    )
+    expect(player.page.get_by_text("to confirm")).to_have_count(0)
     player.press("Players", "Standings")
     for left in range(count, 0, -1):
         expect(player.button("Review")).to_have_count(left)
@@ -315,7 +319,6 @@ def confirm_earlier_tables(player: Player, count: int) -> None:
         player.press("Confirm")
         expect(player.button("Confirm")).to_have_count(0)
     player.press("Close")
-    expect(player.page.get_by_text("Earlier results to confirm")).to_have_count(0)
 
 
 def second_night(season: Season) -> Player:
@@ -328,7 +331,7 @@ def second_night(season: Season) -> Player:
     gina.sees("Stacks kept")
     start_game(carla, [ben], [gina], link)
     # No dice leave Ben even at any of the three. Then his computer knows Gina's stack, too.
-    confirm_earlier_tables(ben, 3)
+    confirm_earlier_tables(ben, season.room.apps["Ben-2"], 3)
     season.seat(carla, ben, gina, stacks=season.tally.stacks)
     season.roll()
 

@@ -14,6 +14,7 @@ from node.game.params import GameParams, encode_params
 from node.group.seating import NewTable
 from node.network.invite import INVITE_PREFIX, Invite, format_invite, parse_invite
 from node.network.mdns import parse_advertisement
+from node.storage import release_site
 from node.storage.config import load_internet, parse_config
 from node.storage.internet import (
     NO_OPTIONS,
@@ -181,3 +182,17 @@ def test_invite_secret_differs_between_groups_and_after_a_reset() -> None:
     keys, group, other = Keys(bytes(32)), b"a" * 16, b"b" * 16
     cases = (group, b""), (other, b""), (group, b"s" * 16)
     assert len({keys.invite_secret(*case) for case in cases}) == len(cases)
+
+
+def test_built_in_site_is_the_last_choice(monkeypatch: pytest.MonkeyPatch) -> None:
+    def chosen(known: str) -> str:
+        stored = InternetSettings(OTHER_RELAYS, (), known, bytes(16))
+        settings = choose_internet(NO_OPTIONS, NO_OPTIONS, stored)
+        assert settings is not None
+        return settings.site
+
+    monkeypatch.setattr(release_site, "SITE", "https://release.example/")
+    assert chosen("") == ""
+    monkeypatch.delenv(NO_PUBLIC_SERVERS_VARIABLE)
+    assert chosen("") == "https://release.example/"
+    assert chosen("https://own.example/") == "https://own.example/"

@@ -136,7 +136,7 @@ def test_guest_fails_over_when_serving_node_is_killed(
 
 
 @pytest.mark.posix("Wine does not list the listening sockets of another process")
-def test_computer_says_that_it_serves_phones_and_remembers_a_refusal(
+def test_computer_serves_phones_without_a_banner_and_remembers_a_refusal(
     visit: Visit, start_app: Callable[[str], App]
 ) -> None:
     def served() -> list[str]:
@@ -145,13 +145,15 @@ def test_computer_says_that_it_serves_phones_and_remembers_a_refusal(
     anna, ben = start_app("Anna"), start_app("Ben")
     start_together(anna, ben)
     page = visit(ben.link)
-    notice = page.get_by_role("group", name="also serves phones, in case Anna’s goes offline")
     wait_until(lambda: served() == ["Anna", "Ben"])
     port = load_app_settings(DataDir(ben.data_dir)).guest_port
     assert port in listening_ports(ben.process.pid)
-    notice.get_by_role("button", name="Stop serving").click()
+    page.get_by_role("button", name="Invite").click()
+    (stop := page.get_by_role("button", name="Stop serving")).wait_for()
+    expect(page.locator(".notices > *")).to_have_count(0)
+    stop.click()
     wait_until(lambda: served() == ["Anna"])
-    expect(notice).to_have_count(0)
+    expect(stop).to_have_count(0)
     page.close()
     assert port not in listening_ports(ben.process.pid)
 

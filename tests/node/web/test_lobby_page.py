@@ -7,6 +7,8 @@ import pytest
 from playwright.sync_api import Page, expect
 
 from node.game.registry import CHECKING_EDGES
+from node.group.roster import load_roster
+from node.storage.config import DataDir
 from tests.node.web.accessibility import assert_accessible
 from tests.node.web.apps import App
 from tests.node.web.conftest import Visit
@@ -37,7 +39,7 @@ def test_phones_in_the_lobby_are_seated_at_the_start_without_another_tap(
 
     scanned = ask_for_seat(visit(link), "ben")
     expect(scanned.get_by_role("alert")).to_contain_text("The name ben is taken")
-    expect(scanned.get_by_role("button", name="Join as ben 2")).to_be_visible()
+    expect(scanned.locator("#lobby .primary")).to_contain_text("Join as ben 2")
     assert_accessible(scanned)
     shows(ask_for_seat(scanned, "Elena"), "You’re in, Elena.")
     typed, stranger = ask_for_seat(visit(address), "Gus"), ask_for_seat(visit(address), "Eve")
@@ -110,3 +112,60 @@ def test_host_and_joiner_see_that_unusual_rules_are_being_checked(
     joiner.get_by_role("status").get_by_text(CHECKING_EDGES).wait_for()
     host.get_by_role("button", name="Start now").click()
     assert ben.wait_for_stage("table")["progress"] == ""
+
+
+def test_computer_can_decline_to_serve_phones_before_and_after_the_start(
+    visit: Visit, start_app: Callable[[str], App]
+) -> None:
+    anna, ben, carla = map(start_app, ("Anna", "Ben", "Carla"))
+    lobby = anna.open_lobby()["lobby"]
+    assert anna.call("app")["backs_up_phones"] is None
+
+    def decline(app: App) -> Page:
+        app.call("app/join", {"nickname": app.data_dir.name, "link": lobby["link"]})
+        app.wait_for(lambda state: state["backs_up_phones"])
+        (page := visit(app.link)).get_by_label("Also serve phones").uncheck()
+        app.wait_for(lambda state: state["backs_up_phones"] is False)
+        assert_accessible(page)
+        return page
+
+    decline(ben).get_by_role("button", name="Ready").click()
+    anna.start_game()
+    decline(carla)
+    for app in anna, ben:
+        (request,) = app.wait_for_view(lambda view: view["join_requests"])["join_requests"]
+        app.call(f"requests/{request['id']}/approve", {})
+    for app in ben, carla:
+        app.wait_for_stage("table")
+        roster = load_roster(DataDir(app.data_dir).roster(bytes.fromhex(lobby["group"])))
+        assert roster.declines_phones
+
+
+def test_pages_tell_the_truth_about_removals(visit: Visit, start_app: Callable[[str], App]) -> None:
+    anna, ben = start_app("Anna"), start_app("Ben")
+    link = anna.open_lobby()["lobby"]["link"]
+    phone = ask_for_seat(visit(re.sub(r"//.*?:", "//127.0.0.1:", link, count=1)), "Ann")
+    shows(phone, "You’re in, Ann.")
+    ben.join_lobby("Ben", link)
+    anna.start_game()
+    phone.get_by_role("button", name="Invite").click()
+    expect(phone.get_by_text("The table may have to approve.")).to_be_visible()
+    code = anna.call("table")["guest_invite"]
+    expect(phone.locator("#sheet .qr img")).to_have_attribute("src", re.compile(code))
+
+    host = visit(anna.link)
+    host.get_by_role("button", name="Players").click()
+    anna.call("remove", {"name": "Ann"})
+    expect(host.locator("#sheet")).to_contain_text("Removal vote")
+    expect(host.locator("#sheet").get_by_text("Ann", exact=True)).to_have_count(1)
+    assert anna.call("table")["guest_invite"] not in phone.content()
+
+    removed = visit(ben.link)
+    anna.call("remove", {"name": "Ben"})
+    ben.wait_for_view(lambda view: view["quorum_shortfall"])
+    shows(removed, "Anna removed you.")
+    expect(removed.get_by_role("button", name=re.compile("Continue|Agree"))).to_have_count(0)
+    assert "offline" not in removed.locator("body").inner_text().lower()
+    old = ben.call("table")["view"]["chain"]
+    ben.call("remove", {"name": "Anna"})  # Nobody can take a player's own game away.
+    ben.wait_for_view(lambda view: view["chain"] != old or view["next_game"]["is_possible"])

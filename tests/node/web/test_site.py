@@ -1,6 +1,11 @@
 """The static site: its files, its links, and a phone that plays through a real broker."""
 
+import json
+import os
 import re
+import runpy
+import subprocess
+import sys
 from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
@@ -17,7 +22,7 @@ from node.storage.internet import InternetSettings
 from node.web.site import write_site
 from tests.node.web.accessibility import assert_accessible
 from tests.node.web.apps import TIMEOUT_SECONDS, running_app
-from tests.node.web.conftest import PHONE, play_one_roll
+from tests.node.web.conftest import PHONE, Visit, play_one_roll
 from tests.node.web.sites import serving_site
 from tests.node.web.test_guest_failover import bet_on_field
 from tests.node.web.test_lobby_page import ask_for_seat, shows
@@ -190,3 +195,64 @@ def test_phone_joins_through_the_site_and_plays_on_without_its_host(
         phone.locator("#history li.verified").first.wait_for()
         phone.locator(".trust").click()
         expect(phone.locator("#sheet")).to_contain_text(f"came from {urlsplit(site).netloc}")
+
+
+def test_host_learns_that_distant_phones_need_a_site_and_enters_one(
+    phone: Page, visit: Visit, site: str, mosquitto: Server, tmp_path: Path
+) -> None:
+    def enter(address: str) -> None:
+        host.get_by_label("https address").fill(address)
+        host.get_by_role("button", name="Save").click()
+
+    with running_app(tmp_path / "Anna", "--relay", mosquitto.url) as anna:
+        anna.open_lobby(internet=True)
+        host = visit(anna.link)
+        host.get_by_text("Only computers can join from afar.").wait_for()
+        host.get_by_text("Add a site").click()
+        expect(host.get_by_label("https address")).to_be_in_viewport()
+        assert_accessible(host)
+        assert "must be an https" in anna.call("app/site", {"site": "http://a.example"})["error"]
+        enter(site)
+        host.get_by_text(f"leads phones to {site}").wait_for()
+        phone.goto(anna.call("app")["lobby"]["link"])
+        shows(ask_for_seat(phone, "Ben"), "You’re in, Ben.")
+
+        anna.start_game()
+        host.get_by_role("button", name="Invite").click()
+        host.get_by_text("Change the site").click()
+        expect(host.get_by_label("https address")).to_have_value(site)
+        enter("https://site.example/")
+        expect(host.locator("#sheet code")).to_contain_text("https://site.example/v1/#")
+        host.close()
+        anna.kill()
+        anna.start()
+        anna.wait_for_stage("table")
+        assert anna.call("invite")["invite"].startswith("https://site.example/v1/#")
+
+
+@pytest.mark.process
+@pytest.mark.parametrize("case", ["published", "no pages", "other page", "down", "http"])
+def test_release_step_builds_in_only_a_site_that_answers(
+    case: str, authority: Authority, tmp_path: Path
+) -> None:
+    root = Path(__file__).parents[3]
+    workflow = (root / ".github/workflows/release.yml").read_text()
+    ((script, module),) = re.findall(r"run: python (\S+find_site.py) (\S+)", workflow)
+    (copy := tmp_path / "module.py").write_text((root / module).read_text())
+    with serving_site(authority, tmp_path) as site:
+        reported = {"down": f"https://{LOOPBACK}:1/", "http": site.replace("https", "http")}
+        (api := tmp_path / "repos/anna/craps").mkdir(parents=True)
+        if case != "no pages":
+            (api / "pages").write_text(json.dumps({"html_url": reported.get(case, site)}))
+        if case == "other page":
+            (tmp_path / "craps/v1/index.html").write_text("<html>A blog")
+        github = {
+            "GITHUB_API_URL": site.removesuffix("/craps/"),
+            "GITHUB_REPOSITORY": "anna/craps",
+            "GH_TOKEN": "token",
+        }
+        output = subprocess.check_output(
+            [sys.executable, "-P", root / script, copy], env=os.environ | github
+        )
+    assert runpy.run_path(str(copy))["SITE"] == (site if case == "published" else "")
+    assert (b"::warning::" in output) == (case != "published")

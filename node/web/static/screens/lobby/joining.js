@@ -98,11 +98,9 @@ const LEAVE_BUTTON = button("compact plain", TEXT.leave, leave);
 /** Return the form for a name, with the ways out if that name is taken. @param {string} terms */
 function form(terms) {
   const taken = namesake;
-  const remedy = taken && [
-    button("secondary", fill(TEXT.joinAs, taken), () => ask(taken.free_name)),
-    taken.may_restore && button("secondary", TEXT.askRestore, () => ask(taken.name, true)),
-  ];
-  return nameForm({ onName, problem, remedy, terms });
+  const remedy =
+    taken?.may_restore && button("secondary", TEXT.askRestore, () => ask(taken.name, true));
+  return nameForm({ onName, problem, freeName: taken?.free_name, remedy, terms });
 }
 
 const isDeclined = () => problem.includes(" declined your request");

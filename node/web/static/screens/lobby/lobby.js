@@ -8,8 +8,9 @@ import { h } from "../../lib/dom.js";
 import { fill } from "../../lib/format.js";
 import { icon, TOSSED_DICE } from "../../lib/icons.js";
 import { avatar } from "../../lib/player.js";
+import { app } from "../../lib/store.js";
 import { post } from "../manage/actions.js";
-import { networkSwitch } from "../manage/invite.js";
+import { linkReach, networkSwitch } from "../manage/invite.js";
 import { removedList } from "../manage/players.js";
 import { programLinks } from "../manage/program.js";
 import { agreementControls } from "./agreement.js";
@@ -44,7 +45,16 @@ function renderProgress({ progress, internet_notice: notice }) {
   const texts = [h("h1", progress || TEXT.joining), notice && h("p.lead", notice)];
   const cancel = h("button.secondary", { onclick: () => post("app/home") }, TEXT.cancel);
   const middle = [TOSSED_DICE, h("div", { role: "status" }, texts)];
-  return guestScreen("", middle, h("footer.wood", cancel));
+  return guestScreen("", middle, h("footer.wood", phonesOption(), cancel));
+}
+
+/** Return a joining computer's choice to serve phones. A latecomer sees it while it waits. */
+function phonesOption() {
+  const checked = app.backs_up_phones;
+  const onchange = () => post("app/phones", { allows: !checked });
+  const text = h("span", TEXT.servePhones, h("small", TEXT.servePhonesHint));
+  const box = h("input", { type: "checkbox", checked, onchange });
+  return checked !== null && h("label.option", box, text);
 }
 
 /** @param {LobbyState} lobby @param {App} app */
@@ -88,6 +98,7 @@ function renderLobby(lobby, { progress, bluetooth_notice: bluetoothNotice }) {
         h("p.note", icon("info"), toleranceText(lobby)),
         lobby.is_host && (lobby.qr.length > 0 || isTableScreen) && tableScreenOption(lobby),
         progress && h("p.awaiting", { role: "status" }, progress),
+        phonesOption(),
         !progress && h("div.choices", startControls(lobby)),
       ),
     ),
@@ -131,7 +142,7 @@ const invitation = (lobby) =>
     : [TOSSED_DICE, statusText(lobby.bluetooth ? "hostOverBluetooth" : "hostWithoutNetwork")];
 
 /** @param {LobbyState} lobby */
-const linkAndCode = ({ address, link, networks, qr }) => [
+const linkAndCode = ({ address, link, networks, qr, internet_notice: notice }) => [
   statusText(qr.length ? "host" : "hostWithoutPhones"),
   qr.length > 0 && qrCode(qr),
   h(
@@ -140,7 +151,7 @@ const linkAndCode = ({ address, link, networks, qr }) => [
     address && h("p", h("small", TEXT.typeAddress), h("b", address)),
     h("button.secondary", { onclick: () => copyText("lobby-link") }, icon("link"), TEXT.copyLink),
   ),
-  qr.length > 0 && h("small.link-help", TEXT.linkHelp),
+  qr.length > 0 && linkReach(link, Boolean(notice)),
   h("button.trouble", { onclick: openDoctor }, DOCTOR.title),
   h("span.visually-hidden", { id: "lobby-link", "aria-hidden": "true" }, link),
 ];

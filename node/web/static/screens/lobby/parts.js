@@ -2,7 +2,7 @@
 
 import { isLinkDamaged, isTableScreen } from "../../lib/api.js";
 import { primaryButton, rowText } from "../../lib/controls.js";
-import { h } from "../../lib/dom.js";
+import { h, redraw } from "../../lib/dom.js";
 import { capitalize, fill, formatList, LISTED_MAX } from "../../lib/format.js";
 import { icon, TOSSED_DICE } from "../../lib/icons.js";
 import { avatar, initial, playerClass } from "../../lib/player.js";
@@ -113,6 +113,7 @@ const siteNote = () =>
   fill(TEXT.siteNote, { site: location.host, relays: formatList(linkedTable?.relayHosts ?? []) });
 
 let typedName = localStorage.getItem("name") ?? "";
+let isEdited = false; // The name has been changed since it was sent.
 
 /**
  * Return a typed name as the table stores it.
@@ -128,14 +129,21 @@ const cleanName = (text) => text.normalize("NFC").trim().replace(/\s+/g, " ");
  * @param {(name: string) => void} form.onName Called with the name, which may be empty.
  * @param {string} form.problem Why the last name was refused, or "".
  * @param {string} [form.terms] The table's rules in one line.
+ * @param {string} [form.freeName] A name to offer instead of the last one, which is taken.
  * @param {Child} [form.remedy] A button that solves the problem.
  */
-export function nameForm({ onName, problem, terms, remedy }) {
+export function nameForm({ onName, problem, terms, freeName, remedy }) {
+  const offered = !isEdited && freeName;
+  const oninput = () => {
+    isEdited = true;
+    redraw();
+  };
   /** @param {SubmitEvent & {target: {elements: {name: HTMLInputElement}}}} event */
   const onsubmit = (event) => {
     event.preventDefault();
     const input = event.target.elements.name;
-    typedName = cleanName(input.value);
+    typedName = (!isEdited && freeName) || cleanName(input.value);
+    isEdited = false;
     localStorage.setItem("name", typedName);
     if (!typedName) input.focus();
     onName(typedName);
@@ -147,7 +155,11 @@ export function nameForm({ onName, problem, terms, remedy }) {
     autocomplete: "nickname",
     enterkeyhint: "go",
     "aria-describedby": "name-problem",
+    oninput,
   });
+  const labels = offered ? [fill(TEXT.joinAs, { name: offered }), TEXT.orRename] : TEXT.takeSeat;
+  /** @param {MouseEvent} event The second tap of a double tap must not accept that name. */
+  const onclick = (event) => void (offered && event.detail > 1 && event.preventDefault());
   return h(
     "form",
     { onsubmit },
@@ -161,6 +173,6 @@ export function nameForm({ onName, problem, terms, remedy }) {
       terms && h("p.rules", terms),
       linkedTable && h("p.note", icon("info"), siteNote()),
     ),
-    h("footer.wood", primaryButton(TEXT.takeSeat, { type: "submit" })),
+    h("footer.wood", primaryButton(labels, { type: "submit", onclick })),
   );
 }

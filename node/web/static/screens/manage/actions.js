@@ -118,7 +118,7 @@ export const guestsWarning = () =>
 
 /** Give up the seat. The owner also hands the vote back and stops the node. */
 export async function leave() {
-  const endsGame = mayModerate() && game.validators.length <= 2 && !game.waitingFor.length;
+  const endsGame = mayModerate() && game.validators.length <= 2 && !game.view.quorum_shortfall;
   const question = isOwner && app?.practice ? "leavePractice" : endsGame ? "leaveAndEnd" : "leave";
   if (!(await ask(question, { guests: guestsWarning() }))) return;
   closeSheet();

@@ -3,7 +3,7 @@
 import { isOwner, request } from "../../lib/api.js";
 import { primaryButton } from "../../lib/controls.js";
 import { copyText, openSheet, refreshSheet } from "../../lib/dialog.js";
-import { h } from "../../lib/dom.js";
+import { $, h } from "../../lib/dom.js";
 import { capitalize, fill, formatList } from "../../lib/format.js";
 import { icon } from "../../lib/icons.js";
 import { op, submit } from "../../lib/operations.js";
@@ -12,7 +12,7 @@ import { app, game } from "../../lib/store.js";
 import { qrSource } from "../table/model.js";
 import { TEXT as TABLE_TEXT } from "../table/texts.js";
 import { ask, mayModerate, post, stopServing } from "./actions.js";
-import { TEXT } from "./texts.js";
+import { REACH, TEXT } from "./texts.js";
 
 const WORDS = TEXT.invite;
 
@@ -83,6 +83,31 @@ function copyable(link, beside = undefined) {
   return [h("code", { id: "invite" }, link), h("div.pair", copy, beside)];
 }
 
+/** @param {SubmitEvent & {target: {elements: {site: HTMLInputElement}}}} event */
+async function saveSite(event) {
+  event.preventDefault();
+  await post("app/site", { site: event.target.elements.site.value });
+  reply = await request("GET", "invite");
+  refreshSheet();
+}
+
+/**
+ * Return who can use the host's link and, with internet play, the field for a site.
+ *
+ * @param {string} link
+ * @param {boolean} hasInternet
+ */
+export function linkReach(link, hasInternet) {
+  const site = link.match(/^(https:[^#]*\/)v\d+\/#/)?.[1] ?? "";
+  const reach = fill(REACH[site ? "anywhere" : hasInternet ? "computers" : "local"], { site });
+  const field = h("label.input", REACH.site, h("input", { id: "site", type: "url", value: site }));
+  const form = h("form", { onsubmit: saveSite }, field, h("button.secondary", REACH.save));
+  const summary = h("summary", site ? REACH.changeSite : REACH.addSite, icon("down"));
+  const ontoggle = () => $("site").focus(); // This also scrolls to it.
+  const details = hasInternet && h("details", { ontoggle }, summary, form, h("small", REACH.help));
+  return h("div.reach", h("small", `${reach} ${REACH.paste}`), details);
+}
+
 function linkSection() {
   if (reply.error !== undefined) return h("p.warning", capitalize(reply.error || TEXT.offline));
   if (!reply.invite) return null;
@@ -92,6 +117,7 @@ function linkSection() {
   return [
     h("p", address || siteLink ? WORDS.link : WORDS.code),
     copyable(address && !siteLink ? link : reply.invite, reset), // With a site, that is a link.
+    (address || siteLink) && linkReach(siteLink, Boolean(game.internet_notice)),
   ];
 }
 
@@ -108,7 +134,7 @@ function inviteSheet() {
     const unlock = goldButton(TEXT.players.unlock, () => submit([op.setLocked(false)]));
     return [WORDS.title, h("p", WORDS.locked), mayModerate() && unlock];
   }
-  if (!isOwner) return [WORDS.title, h("p", isOnSite ? WORDS.share : WORDS.scan), qrCode()];
+  if (!isOwner) return [WORDS.title, h("p", isOnSite ? WORDS.share : WORDS.scanOnPhone), qrCode()];
   const localAdvice =
     game.guest_address && !game.site_link ? [WORDS.sameNetwork, failoverAdvice()] : [];
   return [

@@ -89,18 +89,7 @@ function* allNotices() {
     const [subject, text] = WORDS.stuck;
     yield { key: "stuck", subject, text, accept: [WORDS.options, openStalled] };
   }
-  if (game.backs_up && !game.view.ended) {
-    const [subject, text] = WORDS.backsUp.map((part) => fill(part, { name: game.backs_up }));
-    yield {
-      key: "phones",
-      subject,
-      text,
-      accept: [WORDS.ok, () => dismiss("phones")],
-      refuse: [WORDS.stopServing, actions.stopServing],
-      needsConfirmation: true, // Its OK must not pass for the answer to another question.
-    };
-  }
-  if (game.view.ended || game.waitingFor.length) return; // No vote could take effect.
+  if (view.ended || game.waitingFor.length || game.isRemoved) return; // No vote could take effect.
   // What the node approves by itself needs no notice.
   /** @param {Api<"JoinRequestView">} request */
   const isShown = ({ id, approved }) => !approved || actions.approvedByClick.has(id);
@@ -119,9 +108,8 @@ function* allNotices() {
   }
 }
 
-// A small screen shows only the first notice, and that about phones can stay for the whole game.
 /** @param {Notice} notice */
-const rankOf = ({ key, isUrgent = false }) => (isUrgent ? 0 : key === "phones" ? 2 : 1);
+const rankOf = ({ isUrgent = false }) => (isUrgent ? 0 : 1);
 
 /** Return the notices that are not dismissed, starting with those that need a decision. */
 const openNotices = () =>

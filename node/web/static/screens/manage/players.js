@@ -53,7 +53,11 @@ export function openPlayers() {
 }
 
 /** Return true if the table can decide anything now. */
-const isLive = () => !game.waitingFor.length && !game.connectionError && !game.view.ended;
+const isLive = () => !game.view.quorum_shortfall && !game.connectionError && !game.view.ended;
+
+/** @param {string} name */
+const isUnderVote = (name) =>
+  game.view.motions.some(({ removes }) => game.view.players[removes]?.name === name);
 
 /**
  * Return a label followed by the state of its motion, such as "Remove · 1 of 2".
@@ -88,7 +92,9 @@ function playerRow(player, index, rank = 0) {
   const { net } = player;
   const problem = player.cheated
     ? capitalize(player.offence)
-    : view.offline.includes(player.name) && WORDS.offline;
+    : isUnderVote(player.name)
+      ? WORDS.underVote
+      : view.offline.includes(player.name) && WORDS.offline;
   const role = index === view.shooter ? WORDS.shooter : !player.seated && WORDS.away;
   const path = view.connections[index];
   const connection = path && (WORDS.connections[path] ?? capitalize(path));
@@ -139,7 +145,9 @@ export function removedList(names) {
   const row = (name) => {
     const onclick = singleClick(() => post("let-back", { name }));
     const button = { "aria-label": `${WORDS.letBack}: ${name}`, onclick };
-    return h("li", avatar(name, -1), rowText(name), h("button.compact", button, WORDS.letBack));
+    const isHere = game?.members.some((member) => member.name === name);
+    const text = rowText(name, isHere && WORDS.stillHere);
+    return h("li", avatar(name, -1), text, h("button.compact", button, WORDS.letBack));
   };
   const heading = [h("h3", WORDS.removed), h("small", WORDS.removedHint)];
   return names.length > 0 && h("div.removed", heading, h("ul.list", names.map(row)));
@@ -197,7 +205,7 @@ function playersSheet() {
     WORDS.title,
     game.isCrowd && searchControls(query, found.total ?? 0, notice),
     h("ul.roster", rows),
-    removedList(game.view.removed_names),
+    removedList(game.view.removed_names.filter((name) => !isUnderVote(name))),
     h(
       "div.table-controls",
       mayRebuy && h("button.rebuy", { onclick: rebuy }, fill(WORDS.rebuy, { n: game.rebuy })),

@@ -30,6 +30,18 @@ export const PROGRAM = {
   saving: "Making the report…",
 };
 
+export const REACH = {
+  local: "The link works for phones and computers on this Wi-Fi.",
+  computers: "Only computers can join from afar. Phones must be on this Wi-Fi.",
+  anywhere: "The link leads phones to {site}, from any network.",
+  paste: "On a computer, paste it into Join.",
+  addSite: "Add a site for distant phones",
+  changeSite: "Change the site",
+  site: "The site’s https address",
+  save: "Save",
+  help: "A site is a published copy of the page for phones. See “Let phones join from anywhere” in the documentation.",
+};
+
 export const SEARCH = {
   label: "Search by name",
   range: "{first}–{last} of {total}",
@@ -58,9 +70,6 @@ export const TEXT = {
     paused: "paused the game",
     stuck: ["The game", "can’t go on here"],
     unlocked: ["The new table", "is not locked"],
-    backsUp: ["This computer", "also serves phones, in case {name}’s goes offline"],
-    ok: "OK",
-    stopServing: "Stop serving",
     approve: "Approve",
     restoreSeat: "Restore seat",
     decline: "Decline",
@@ -87,6 +96,8 @@ export const TEXT = {
     net: "net ",
     remove: "Remove",
     restore: "Restore seat",
+    underVote: "Removal vote",
+    stillHere: "Still at this table",
     removed: "Removed",
     removedHint: "If you let them back in, they can ask to join your next table.",
     letBack: "Let back in",
@@ -210,12 +221,13 @@ export const TEXT = {
   invite: {
     title: "Invite a friend",
     scan: "Scan to join the table. Use the same Wi-Fi. No app, no account.",
+    scanOnPhone: "Scan to ask for a seat. Use the same Wi-Fi. The table may have to approve.",
     scanAnywhere: "Scan to ask for a seat, from any network. No app, no account.",
     share: "Send this link. Your friend asks for a seat, and the table approves.",
     allowPhones: "Let phones join",
     noNetwork: "Phones need Wi-Fi, and this computer is not connected to a network.",
     stopServing: "Stop serving phones",
-    link: "Or send this link. It works for phones and computers, and for your next games too. On a computer, paste it into Join.",
+    link: "Or send this link, which works for your next games too.",
     code: "Send this invite to a friend who has BitCraps, to paste into Join. It works for your next games too.",
     copy: "Copy link",
     reset: "Reset link",

@@ -21,7 +21,12 @@ export const BOX_NUMBERS = [4, 5, 6, 8, 9, 10];
  * @param {TableState} state
  */
 export function buildGame(state) {
-  const { view, game, point, betting_areas: areas, totals } = state;
+  const { offline, next_game: next } = state.view;
+  const view = {
+    ...state.view,
+    offline: offline.filter((name) => !next.removed_by.includes(name)),
+  };
+  const { game, point, betting_areas: areas, totals } = state;
   const isCrowd = totals.players > LISTED_MAX;
   const me = view.players[view.me];
   const players = view.players
@@ -44,6 +49,7 @@ export function buildGame(state) {
   const outcomes = outcomesOf(view.recent_rolls, pointNumbers, point);
   return {
     ...state,
+    view,
     guest_invite: state.guest_invite || guestInvite,
     connectionError: state.node_error,
     disconnectedAt: Infinity, // In `performance.now()` time.
@@ -56,7 +62,7 @@ export function buildGame(state) {
     isReady: Boolean(me?.ready || me?.stays_ready),
     staysReady: Boolean(me?.stays_ready),
     sitsOut: Boolean(me?.sits_out),
-    isRemoved: Boolean(me?.removed) || view.next_game.removed_by.length > 0,
+    isRemoved: Boolean(me?.removed) || next.removed_by.length > 0,
     isReplaced: view.players.some((player) => player.replaces.includes(view.me)),
     hasPuck,
     rolling: view.session >= 0 && !view.betting && !view.ended,

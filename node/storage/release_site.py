@@ -1,0 +1,3 @@
+"""The site that is built into a release. `.ci/standalone/find_site.py` replaces this file."""
+
+SITE = ""
