@@ -287,7 +287,7 @@ class AccountingChecker:
         if not params.minutes or self._pauses.is_paused() or not (self._played_ms or with_bets):
             return
         self._played_ms += min(time_ms - self._time_ms, CLOCK_STEP_MS)
-        if self._played_ms >= (params.minutes - params.minutes_played) * 60_000:
+        if self._played_ms >= (params.minutes - params.length_played) * 60_000:
             self._last_hands = [
                 slot
                 for slot in (with_bets if self._last_hands is None else self._last_hands)

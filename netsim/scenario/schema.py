@@ -30,7 +30,8 @@ from netsim.model.topology import CITIES
 from netsim.scenario.plugin_file import PluginFile
 from netsim.scenario.toml_errors import explain_validation_error, format_error
 from node.errors import OperatorError
-from node.game.params import GameParams, validate_params
+from node.game.params import GameParams
+from node.game.registry import validate_params
 from node.replica.genesis import MEMBERS_MAX
 from node.settings.table_rules import change_params
 from node.storage.toml import parse_toml

@@ -37,7 +37,7 @@ from node.replica.replica import Replica
 from node.runtime.runtime import ProtocolRuntime
 from node.storage.table_file import Table, params_of
 
-_DERIVED_PARAMS = ("bank", "barred", "rebuys_used", "minutes_played", "rules")
+_DERIVED_PARAMS = ("bank", "barred", "rebuys_used", "length_played", "rules")
 """The parameters that depend on the group's history, or that have several encodings."""
 
 

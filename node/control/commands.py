@@ -180,7 +180,7 @@ def parse_line(line: str, view: TableView, rules: GameRules) -> Command:
     """Parse one line of player input, given the current state of the table."""
     if len(line) > LINE_CHARS_MAX:
         return _too_long(line)
-    words = line.lower().split()
+    words, rules = line.lower().split(), view.current_rules(rules)
     if request := _parse_next_game(words, view) or _parse_group_command(words, view):
         return request
     if words[:1] not in (["help"], ["?"]):

@@ -1,8 +1,9 @@
-"""The replicated clock of a game that has a length (R32, PROTOCOL 12.4)."""
+"""The replicated clock of a game that has a length (R32, R33, PROTOCOL 12.4)."""
 
 from typing import Annotated
 
 import msgspec
+from msgspec.structs import replace
 
 from consensus.encoding import Record, Uint
 from node.game.params import SESSIONS_MAX, GameParams
@@ -29,30 +30,38 @@ roll. About one hand in 6,000 has more than 60 rolls.
 
 
 class GameClock(Record, frozen=True):
-    """The clock of a timed game: the time played, and the shooters' hands that must still end.
+    """How much of a game's length, in minutes or in hands, has been played.
 
     Attributes:
-        played_ms: The time of play at this table. It stays 0 in an open-ended game.
+        played_ms: The time of play at this table. It stays 0 unless the game is timed.
         last_hands: Once time is up, the indexes of the game sessions whose last hand has not ended.
+        hands: The hands that have ended at this table. It stays 0 unless the game is a match.
     """
 
     played_ms: Uint = 0
     last_hands: Annotated[tuple[Uint, ...], msgspec.Meta(max_length=SESSIONS_MAX)] = ()
+    hands: Uint = 0
+
+    def hand(self, params: GameParams) -> int:
+        """Return the number of a match's current or final hand, from 1, or 0 in other games."""
+        return min(params.length_played + self.hands + 1, params.hands)
 
     def left_ms(self, params: GameParams) -> int:
         """Return the playing time left in a timed game; negative if a hand runs past the end."""
-        return (params.minutes - params.minutes_played) * MINUTE_MS - self.played_ms
+        return (params.minutes - params.length_played) * MINUTE_MS - self.played_ms
 
     def minutes_left(self, params: GameParams) -> int | None:
         """Return the minutes left, rounded up: 0 once time is up, and None if open-ended."""
         return max(0, -(-self.left_ms(params) // MINUTE_MS)) if params.minutes else None
 
-    def minutes_played(self, params: GameParams) -> int:
-        """Return how many minutes of the game's time limit are used up, rounded up.
+    def length_played(self, params: GameParams) -> int:
+        """Return the minutes that are used up, rounded up, or the hands before the current one.
 
         If the players continue the game at a new table, this is that table's
-        `GameParams.minutes_played`.
+        `GameParams.length_played`.
         """
+        if params.hands:
+            return self.hand(params) - 1
         return params.minutes - max(0, self.left_ms(params) // MINUTE_MS)
 
     def is_up(self, params: GameParams) -> bool:
@@ -60,12 +69,13 @@ class GameClock(Record, frozen=True):
         return self.played_ms > 0 >= self.left_ms(params)
 
     def is_over(self, params: GameParams) -> bool:
-        """Return True if time is up and no hand is left to wait for, so that the table ends."""
+        """Return True if the game's last hand has ended, so that the table ends."""
+        if params.hands:
+            return params.length_played + self.hands >= params.hands
         return self.is_up(params) and (not self.last_hands or self.left_ms(params) <= -OVERTIME_MS)
 
-    def without_hand(self, slot: int) -> "GameClock":
-        """Return a copy in which session `slot` is removed from `last_hands`.
-
-        The end of a timed game then no longer waits for that session's shooter to finish the hand.
-        """
-        return GameClock(self.played_ms, tuple(other for other in self.last_hands if other != slot))
+    def after_hand(self, slot: int, params: GameParams) -> "GameClock":
+        """Return the clock after a roll has ended the hand in session `slot`."""
+        if params.hands:
+            return replace(self, hands=self.hands + 1)
+        return replace(self, last_hands=tuple(other for other in self.last_hands if other != slot))

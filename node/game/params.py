@@ -38,6 +38,8 @@ RAKE_BP_MAX = 1_000
 """The rake is limited to 10% of a win, which is enough for a game among friends."""
 TIMER_MS_MAX = 24 * 60 * 60 * 1_000
 MINUTES_MAX = 24 * 60
+HANDS_MAX = 10
+"""The longest match. By then, a few bets take a whole buy-in."""
 KB_PER_MINUTE_MIN = 600
 """The default and lowest rate limit. It allows eight taps a second, which no person keeps up."""
 KB_PER_MINUTE_MAX = 10**9
@@ -163,13 +165,22 @@ class GameParams(Record, frozen=True):
             "Minutes of play until the last shooter, from the first bet; 0 is open-ended (R32).",
         ),
     ] = 0
-    minutes_played: Minutes = 0
-    """The part of the time limit `minutes` that this game has used up at earlier tables."""
+    length_played: Minutes = 0
+    """How many of its `minutes` or `hands` this game has used up at earlier tables."""
     kb_per_minute: Annotated[
         int,
         msgspec.Meta(ge=KB_PER_MINUTE_MIN, le=KB_PER_MINUTE_MAX),
         RuleHelp("Data limit", "kB", "What one player may add to the game's record in a minute."),
     ] = KB_PER_MINUTE_MIN
+    hands: Annotated[
+        int,
+        msgspec.Meta(ge=0, le=HANDS_MAX),
+        RuleHelp(
+            "Hands",
+            "hands",
+            "Length of a match, whose stakes rise with each hand; 0 is no match (R33).",
+        ),
+    ] = 0
 
 
 def dice_text(params: GameParams) -> str:
@@ -187,20 +198,3 @@ def encode_params(params: GameParams) -> bytes:
 def decode_params(data: bytes) -> GameParams:
     """Decode the game parameters from a table descriptor; raises `DecodeError`."""
     return decode_as(data, GameParams)
-
-
-def validate_params(params: GameParams, players: int) -> str | None:
-    """Return an error message if `params` are invalid for this number of players, or None."""
-    if not 1 <= players <= PLAYERS_MAX:
-        return f"{players} players; a table must have 1 to {PLAYERS_MAX}"
-    total = params.bank + players * params.buy_in
-    if not 1 <= total <= CHIPS_MAX:
-        return f"{total} chips in total; a table must have 1 to {CHIPS_MAX}"
-    if params.betting_min_ms > params.betting_max_ms:
-        return (
-            f"betting_max_ms is {params.betting_max_ms}, but the automatic roll cannot come before "
-            f"the minimum betting time: raise it, or lower betting_min_ms ({params.betting_min_ms})"
-        )
-    if params.minutes_played > params.minutes:
-        return f"{params.minutes_played} minutes played; the game has only {params.minutes}"
-    return None

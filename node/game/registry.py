@@ -15,9 +15,10 @@ from node.game.craps.board import POINT
 from node.game.craps.option_format import OPTION_FORMATS as CRAPS_FORMATS
 from node.game.craps.params import CrapsParams
 from node.game.craps.rules import GAME_NAME as CRAPS_NAME, load_rules as load_craps
+from node.game.match import stake_in_hand
 from node.game.odds import validate_house_edge
 from node.game.options import OptionFormat, StakeLimits, parse_options
-from node.game.params import GameParams, decode_params
+from node.game.params import CHIPS_MAX, PLAYERS_MAX, GameParams, decode_params
 from node.game.rules import Board, GameRules
 from node.game.sicbo.params import SicboParams
 from node.game.sicbo.rules import GAME_NAME as SICBO_NAME, load_rules as load_sicbo
@@ -39,13 +40,13 @@ OPTION_FORMATS: Mapping[int, Mapping[str, OptionFormat]] = {CRAPS: CRAPS_FORMATS
 NUMBERS: Mapping[str, int] = {CRAPS_NAME: CRAPS, SICBO_NAME: SICBO}
 """The numeric id of each kind of game, by the game's name."""
 _OTHER_LIMITS: Mapping[type[Record], tuple[str, ...]] = {
-    CrapsParams: ("odds", "odds_round_up", "prize_max")
+    CrapsParams: ("odds", "odds_round_up", "prize_max", "closed")
 }
 """For each game, the names of the options that limit stakes but are not of type `StakeLimits`."""
 
 
 class Preset(msgspec.Struct, frozen=True):
-    """A game with a set of house rules. `rules` has the values that differ from the default."""
+    """A game with a set of rules. `rules` has the values that differ from the default."""
 
     id: str
     label: str
@@ -55,13 +56,18 @@ class Preset(msgspec.Struct, frozen=True):
 
 
 PRESETS = (
-    Preset("casino", "Casino 3-4-5x", "The standard casino game", CRAPS_NAME, {}),
+    Preset(
+        "match", "Match", "Five hands, rising stakes, about ten minutes", CRAPS_NAME,
+        {"hands": "5", "odds": "1x", "closed": "advanced"},
+    ),
+    Preset("casino", "Casino", "The standard casino game", CRAPS_NAME, {"closed": "unusual"}),
     Preset(
         "friendly", "Friendly", "10x odds, Field pays triple on 12", CRAPS_NAME,
-        {"odds": "10x", "field_12": "3"},
+        {"odds": "10x", "field_12": "3", "closed": "unusual"},
     ),
     Preset(
-        "crapless", "Crapless", "2, 3, 11 and 12 are points too", CRAPS_NAME, {"crapless": "1"},
+        "crapless", "Crapless", "2, 3, 11 and 12 are points too", CRAPS_NAME,
+        {"crapless": "1", "closed": "unusual"},
     ),
     Preset("sicbo", "Sic bo", "Three dice, one roll per bet", SICBO_NAME, {}),
 )  # fmt: skip
@@ -146,6 +152,46 @@ def named_options(game: int, overrides: Mapping[str, object]) -> Record | str:
     return parse_options(OPTIONS[game], name, overrides)
 
 
+def validate_params(params: GameParams, players: int) -> str | None:
+    """Return an error message if `params` are invalid for this number of players, or None."""
+    if not 1 <= players <= PLAYERS_MAX:
+        return f"{players} players; a table must have 1 to {PLAYERS_MAX}"
+    total = params.bank + players * params.buy_in
+    if not 1 <= total <= CHIPS_MAX:
+        return f"{total} chips in total; a table must have 1 to {CHIPS_MAX}"
+    if params.betting_min_ms > params.betting_max_ms:
+        return (
+            f"betting_max_ms is {params.betting_max_ms}, but the automatic roll cannot come before "
+            f"the minimum betting time: raise it, or lower betting_min_ms ({params.betting_min_ms})"
+        )
+    if params.hands:
+        return _validate_match(params)
+    if params.length_played > params.minutes:
+        return f"{params.length_played} minutes played; the game has only {params.minutes}"
+    return None
+
+
+def _validate_match(params: GameParams) -> str | None:
+    hands, rules = params.hands, rules_of_table(params.rules)
+    problem = f"hands is {hands}, but a match"
+    if params.minutes:
+        return f"{problem} cannot also last {params.minutes} minutes: set one of them to 0"
+    if params.max_sessions > 1:
+        return f"{problem} has one set of dice, not {params.max_sessions}: set max_sessions to 1"
+    if isinstance(rules, str):
+        return rules
+    if rules.name != CRAPS_NAME:
+        return f"{problem} needs a shooter: play craps, or set it to 0"
+    if (stake := stake_in_hand(rules, hands)) > params.buy_in:
+        return (
+            f"the last hand's stake of {stake:,} is above the buy-in of {params.buy_in:,}: "
+            "raise the buy-in, or lower the min bet"
+        )
+    if params.length_played >= hands:
+        return f"{params.length_played} hands played; a match of {hands} has none left"
+    return None
+
+
 def validate_offered_params(data: bytes, on_progress: OnProgress = lambda _: None) -> str | None:
     """Return the reason why a joining node should reject these encoded `GameParams`, or None.
 
@@ -192,6 +238,7 @@ def _options_of(preset: Preset) -> Record:
     values = {
         name: formats[name].read(text) if name in formats else int(text)
         for name, text in preset.rules.items()
+        if name in OPTIONS[game].__struct_fields__
     }
     options = named_options(game, values)
     assert not isinstance(options, str), options

@@ -17,11 +17,12 @@ from msgspec.structs import astuple, replace
 from consensus.crypto.merkle import MerkleTree
 from consensus.encoding import DecodeError, Digest, Uint, decode_as, encode_values
 from node.game.game_clock import CLOCK_STEP_MS_MAX, CLOCK_TICK_MS, GameClock
-from node.game.params import CHIPS_MAX, PLAYERS_MAX, Chips, GameParams, validate_params
+from node.game.match import rules_in_hand, stake_in_hand
+from node.game.params import CHIPS_MAX, PLAYERS_MAX, Chips, GameParams
 from node.game.pause import Pause
 from node.game.players import Account, parse_account
 from node.game.position_cache import PositionCache, position_cache_for
-from node.game.registry import GAMES, GameFactory, load_games
+from node.game.registry import GAMES, GameFactory, load_games, validate_params
 from node.game.rules import GameRules, Refusal
 from node.game.session import (
     MACHINE,
@@ -43,6 +44,8 @@ class SharedState(msgspec.Struct, eq=False):
 
     params: GameParams
     _games: Mapping[int, PositionCache]
+    _hands: Mapping[int, PositionCache]
+    """In a match, the game with the limits of each hand, by the hand's number."""
     accounts: list[Account]
     treasury: TreasuryManager
     sessions: list[GameSession | None] = []
@@ -76,7 +79,7 @@ class SharedState(msgspec.Struct, eq=False):
         error = validate_params(params, players)
         assert error is None, error
         treasury = TreasuryManager(params.bank, params.bank, params.reserve_bp)
-        state = cls(params, _load_position_caches(params, games), [], treasury)
+        state = cls(params, *_load_position_caches(params, games), [], treasury)
         for stack in stacks or [params.buy_in] * players:
             state.admit(stack)
         assert len(state.accounts) == players, f"stacks {stacks} do not fit {players} players"
@@ -97,10 +100,10 @@ class SharedState(msgspec.Struct, eq=False):
 
         By default, all states in a process share the same `PositionCache` objects.
         """
-        self._games = {
-            number: PositionCache(cache.rules, self.params.rake_bp)
-            for number, cache in self._games.items()
-        }
+        self._games, self._hands = (
+            {key: PositionCache(cache.rules, self.params.rake_bp) for key, cache in caches.items()}
+            for caches in (self._games, self._hands)
+        )
 
     @property
     def bank(self) -> int:
@@ -222,7 +225,12 @@ class SharedState(msgspec.Struct, eq=False):
         """Return the rules of the session in `slot`, or None if there is no such session."""
         return None if (session := self._session(slot)) is None else session.rules
 
-    # The game clock (R32).
+    # The game clock (R32, R33).
+
+    def stake(self, hand: int) -> int:
+        """Return the smallest line bet in `hand` of a match, or 0 if the game has no such hand."""
+        (game,) = self._games.values()
+        return stake_in_hand(game.rules, hand) if hand in self._hands else 0
 
     def _is_clock_running(self) -> bool:
         if not self.params.minutes or self.pause.is_paused or self.clock.is_over(self.params):
@@ -378,9 +386,11 @@ class SharedState(msgspec.Struct, eq=False):
             leaves.treasury, tuple[Uint, Uint, Chips, Chips, Uint, Uint, Pause, GameClock]
         )
         treasury = TreasuryManager(bank, minted, params.reserve_bp, vig=vig, rake=rake)
-        loaded = _load_position_caches(params, games)
+        loaded, hands = _load_position_caches(params, games)
         rules = {number: game.rules for number, game in loaded.items()}
-        state = cls(params, loaded, [parse_account(leaf) for leaf in leaves.accounts], treasury)
+        state = cls(
+            params, loaded, hands, [parse_account(leaf) for leaf in leaves.accounts], treasury
+        )
         state.height, state.time_ms, state.pause, state.clock = height, time_ms, pause, clock
         state._touched_accounts = dict.fromkeys(range(len(state.accounts)))
         for slot, (leaf, seats) in enumerate(leaves.sessions):
@@ -403,7 +413,13 @@ class SharedState(msgspec.Struct, eq=False):
 
 def _load_position_caches(
     params: GameParams, games: Mapping[int, GameFactory]
-) -> dict[int, PositionCache]:
+) -> tuple[dict[int, PositionCache], dict[int, PositionCache]]:
+    """Return `SharedState._games` and `SharedState._hands`."""
     rules = load_games(params.rules, games)
     assert not isinstance(rules, str), rules
-    return {number: position_cache_for(rule, params.rake_bp) for number, rule in rules.items()}
+    ((number, game),) = rules.items()
+    hands = {
+        hand: position_cache_for(rules_in_hand(game, hand), params.rake_bp)
+        for hand in range(1, params.hands + 1)
+    }
+    return {number: position_cache_for(game, params.rake_bp)}, hands

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from consensus.encoding import Record
 from node.game import operations as op
-from node.game.params import CHIPS_MAX
+from node.game.params import CHIPS_MAX, REBUYS_MAX
 from node.game.pause import OUTAGE_GAP_MS, OUTAGE_OVERDUE_MS, TICK_LATE_MS_MAX
 from node.game.receipts import (
     DONE,
@@ -338,6 +338,7 @@ class GameState(SharedState):
         """
         treasury, account, receipts = self.treasury, self.accounts[player], []
         share = treasury.spare_capacity(0) // len(self.accounts)
+        hand = self._hands.get(self.clock.hand(self.params))
         open_count: dict[int, tuple[GameSession, int, Seat]] = {}
         for now, operation in enumerate(operations, ordinal(self.height, first)):
             slot = operation.session
@@ -346,7 +347,7 @@ class GameState(SharedState):
                 receipts.append(seat_or_refusal)
                 continue
             session, index, seat = seat_or_refusal
-            change = self._games[session.game].stake_change(
+            change = (hand or self._games[session.game]).stake_change(
                 seat.bets, seat.position, session.board, operation
             )
             if type(change) is Refusal:
@@ -599,12 +600,13 @@ class GameState(SharedState):
     def check_rebuy(self, player: int) -> Receipt:
         """Return the receipt that a `Rebuy` would get now, without changing the state.
 
-        The value of a successful receipt is the number of chips that the player would get.
+        The value of a successful receipt is the number of chips that the player would get. In a
+        match, `rebuys_max` does not stop a player who cannot afford the stake (R33).
         """
-        params = self.params
-        if self.accounts[player].rebuys >= params.rebuys_max:
+        params, owned = self.params, self.chips_of(player)
+        is_priced_out = owned < self.stake(self.clock.hand(params))
+        if self.accounts[player].rebuys >= (REBUYS_MAX if is_priced_out else params.rebuys_max):
             return Receipt(ReceiptCode.NO_REBUYS_LEFT, (params.rebuys_max,))
-        owned = self.chips_of(player)
         if owned >= params.buy_in:
             return Receipt(ReceiptCode.REBUY_NOT_NEEDED, (owned, params.buy_in))
         if self.minted + params.buy_in - owned > CHIPS_MAX:
@@ -736,7 +738,7 @@ class GameState(SharedState):
             return self._void_roll(slot, dice_roll, error)
         self._touched_accounts.update(touched)
         if result.hand_ended:
-            self.clock = self.clock.without_hand(slot)
+            self.clock = self.clock.after_hand(slot, self.params)
         return result
 
     def _settle(self, slot: int, before: GameSession, dice_roll: DiceRoll) -> RollResult:

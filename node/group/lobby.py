@@ -27,9 +27,8 @@ from node.game.params import (
     GameParams,
     decode_params,
     encode_params,
-    validate_params,
 )
-from node.game.registry import rules_of_table
+from node.game.registry import rules_of_table, validate_params
 from node.group.desk import stranger_note
 from node.group.presence import LEFT_OUT_MAX, Computer, Consent, Presence, Room, Terms
 from node.group.roster import Entry, Roster
@@ -65,7 +64,7 @@ A `Screen` is the proposed table as the player saw it. The proposal may change b
 MINUTES_APART_MAX = 1
 """How many minutes the host and this node may disagree on the time that a game has been played.
 
-The host puts its value, `minutes_played`, into the descriptor of a table that continues the game. A
+The host puts its value, `length_played`, into the descriptor of a table that continues the game. A
 node may be a block behind the host, and one block can start another minute.
 """
 
@@ -81,7 +80,7 @@ class Screen(msgspec.Struct, frozen=True, kw_only=True):
             the table have removed.
         stacks: The opening stacks by identity key, if the host's proposal is shown.
         rebuys: The rebuys that each player has already used, if the host's proposal is shown.
-        minutes_played: The minutes of the game already played, if the host's proposal is shown.
+        length_played: The minutes or hands already played, if the host's proposal is shown.
         offered_by: The identity key of a computer that is already at another table, which the
             player can join instead.
         new: The devices that are marked as new. By agreeing, the player recognizes them.
@@ -93,7 +92,7 @@ class Screen(msgspec.Struct, frozen=True, kw_only=True):
     barred: tuple[Entry, ...] = ()
     stacks: tuple[tuple[bytes, int], ...] = ()
     rebuys: tuple[tuple[bytes, int], ...] | None = None
-    minutes_played: int | None = None
+    length_played: int | None = None
     offered_by: bytes = b""
     new: tuple[Entry, ...] = ()
 
@@ -111,7 +110,7 @@ class Screen(msgspec.Struct, frozen=True, kw_only=True):
 
         A client sends it with the player's agreement, which then covers only what the player saw.
         """
-        optional = self.terms, self.rebuys, self.minutes_played
+        optional = self.terms, self.rebuys, self.length_played
         named = (() if value is None else (value,) for value in optional)
         fields = (self.computers, self.phones, self.barred, self.stacks, self.offered_by, *named)
         return digest("screen", encode((*fields, self.new)))[:16].hex()
@@ -129,7 +128,7 @@ class Situation(msgspec.Struct, frozen=True, kw_only=True):
         host: The identity key of a new table's host. If it is empty, the lowest key hosts.
         closing_stacks: Each person's chips at the end of their last known table, by `name_key`.
         rebuys: The rebuys that each player has used, if the new table continues a game.
-        minutes_played: The minutes already played, if the new table continues a game.
+        length_played: The minutes or hands already played, if the new table continues a game.
         people: The players' names, in the order in which colors are assigned to them.
         may_sign: Whether the node may sign a new table. False while the old table can still play,
             and while a node that is alone is still looking for the other members.
@@ -143,7 +142,7 @@ class Situation(msgspec.Struct, frozen=True, kw_only=True):
     host: bytes = b""
     closing_stacks: Mapping[str, int] = msgspec.field(default_factory=dict)
     rebuys: tuple[tuple[bytes, int], ...] = ()
-    minutes_played: int = 0
+    length_played: int = 0
     people: Sequence[str] = ()
     may_sign: bool = True
     devices: Sequence[Entry] = ()
@@ -385,7 +384,7 @@ class Lobby:
         nonces = {key: consent.nonce for key, consent in consents.items()}
         stacks = {c.identity: situation.expected_stack(terms, c.member.nickname) for c in computers}
         barred = {*situation.roster.removed_ids}.union(*(peer.removed for peer in peers))
-        used = (situation.rebuys, situation.minutes_played) if terms.continues else ((), 0)
+        used = (situation.rebuys, situation.length_played) if terms.continues else ((), 0)
         params = _params_for(terms, stacks.values(), tuple(sorted(barred)), *used)
         if params is None:
             return None
@@ -460,9 +459,12 @@ class Lobby:
                 texts.append(f"{name} starts with {stack:,}.")
         if params.rebuys_used not in {situation.rebuys if terms.continues else (), screen.rebuys}:
             texts.append("The count of rebuys differs from yours.")
-        played, expected = params.minutes_played, situation.minutes_played if terms.continues else 0
-        if abs(played - expected) > MINUTES_APART_MAX and played != screen.minutes_played:
-            texts.append(f"The game has {params.minutes - played} min left.")
+        played, expected = params.length_played, situation.length_played if terms.continues else 0
+        if played not in {expected, screen.length_played}:
+            if params.hands:
+                texts.append(f"The match continues with hand {played + 1} of {params.hands}.")
+            elif abs(played - expected) > MINUTES_APART_MAX:
+                texts.append(f"The game has {params.minutes - played} min left.")
         barred = _entries_among(situation.roster, params.barred)
         return texts + [
             f"{entry.name} is barred." for entry in barred if entry not in screen.barred
@@ -553,7 +555,7 @@ class Lobby:
             return Screen(
                 terms=self.click.consent.terms, computers=_sorted(founders), phones=present.phones,
                 barred=_entries_among(roster, params.barred), stacks=tuple(stacks),
-                rebuys=params.rebuys_used, minutes_played=params.minutes_played,
+                rebuys=params.rebuys_used, length_played=params.length_played,
                 offered_by=present.offered_by,
             ), differences  # fmt: skip
         computers = {computer.identity: computer for computer in present.computers}
@@ -753,7 +755,7 @@ def with_valid_terms(presence: Presence, continuing: Terms) -> Presence:
 def continuing_terms(descriptor: Descriptor, chain_id: bytes) -> Terms:
     """Return the terms for continuing a table's game at a new table: same rules and stacks."""
     params = decode_params(descriptor.params)
-    params = replace(params, barred=(), rebuys_used=(), minutes_played=0)
+    params = replace(params, barred=(), rebuys_used=(), length_played=0)
     game = descriptor.continues or chain_id
     return Terms(descriptor.name, encode_params(params), descriptor.keeps_stacks, game)
 
@@ -762,14 +764,14 @@ def has_rules(descriptor: Descriptor, terms: Terms) -> bool:
     """Return True if the table in `descriptor` has the game parameters that `terms` specify.
 
     Some values may differ, because they are filled in only when the table is created: the keys that
-    may not join, the rebuys and minutes used at earlier tables of the same game, and the size of
+    may not join, the rebuys and length used at earlier tables of the same game, and the size of
     the bank if it had to be reduced to keep the total of chips within its limit.
     """
     try:
         params = decode_params(descriptor.params)
     except DecodeError:
         return False
-    used = params.rebuys_used, params.minutes_played
+    used = params.rebuys_used, params.length_played
     return params == _params_for(terms, descriptor.stacks, params.barred, *used)
 
 
@@ -806,7 +808,7 @@ def validate_terms(terms: Terms) -> str | None:
         params = decode_params(terms.params)
     except DecodeError as error:
         return f"they cannot be decoded: {error}"
-    if terms.continues or params.rebuys_used or params.minutes_played or params.barred:
+    if terms.continues or params.rebuys_used or params.length_played or params.barred:
         return "they continue another game"
     if params.buy_in < 1:
         return "the buy-in must be at least 1, or nobody could bet"
@@ -895,17 +897,17 @@ def _params_for(
     stacks: Collection[int],
     barred: tuple[bytes, ...],
     rebuys: tuple[tuple[bytes, int], ...],
-    minutes_played: int,
+    length_played: int,
 ) -> GameParams | None:
     """Return the game parameters of a new table, or None if they would be invalid.
 
-    They are the parameters in `terms`, with the barred keys, the rebuys used and the minutes played
+    They are the parameters in `terms`, with the barred keys, the rebuys used and the length played
     filled in. The bank is reduced if it and the opening `stacks` together would exceed `CHIPS_MAX`.
     """
     params = decode_params(terms.params)
     bank = min(params.bank, CHIPS_MAX - sum(stacks))
     params = replace(
-        params, bank=bank, barred=barred, rebuys_used=rebuys, minutes_played=minutes_played
+        params, bank=bank, barred=barred, rebuys_used=rebuys, length_played=length_played
     )
     return None if bank < 0 or validate_params(params, len(stacks)) else params
 

@@ -25,7 +25,7 @@ from msgspec.structs import replace
 from consensus.crypto.signing import key_id
 from node.clock import monotonic_ms, wall_clock_ms
 from node.errors import ErrorCode, OperatorError
-from node.game.params import validate_params
+from node.game.registry import validate_params
 from node.group.copy_warnings import CopyWarnings
 from node.group.desk import Approves, Desk, Venue
 from node.group.lobby import Lobby, Screen, Situation

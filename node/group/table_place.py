@@ -490,7 +490,7 @@ class TablePlace(Place):
         member, game = self._member_with(group.identity), self._runtime.replica.final.game
         return replace(
             situation, present=screen, rebuys=rebuys_after(descriptor, players),
-            minutes_played=game.clock.minutes_played(game.params),
+            length_played=game.clock.length_played(game.params),
             closing_stacks=self._stacks_at(click.consent.terms, self._chain_id) | stacks,
             people=people_after(descriptor, players),
             may_sign=is_stopped and not (is_looking or member is None or member.removed),

@@ -24,9 +24,9 @@ from consensus.encoding import DecodeError, Record, Uint, decode_as
 from consensus.light_client import FinalHeader, TrustedEpoch, check_final, trust_genesis
 from consensus.protocol.messages import Header, block_hash
 from node.game.operations import bets_of
-from node.game.params import GameParams, decode_params, validate_params
+from node.game.params import GameParams, decode_params
 from node.game.receipts import DONE, BetResult, RollResult
-from node.game.registry import load_games
+from node.game.registry import load_games, validate_params
 from node.game.rules import BetKey, GameRules, derive_roll
 from node.game.session import GameSession, parse_session, seats_root_of
 from node.game.treasury import bet_result

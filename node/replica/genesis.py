@@ -194,7 +194,7 @@ def validate_descriptor(descriptor: Descriptor) -> str | None:
     if len(descriptor.continues) not in {0, DIGEST_BYTES}:
         return f"the id of the continued game has {len(descriptor.continues)} bytes"
     params = _read_params(descriptor.params)
-    if (params.rebuys_used or params.minutes_played) and not descriptor.continues:
+    if (params.rebuys_used or params.length_played) and not descriptor.continues:
         return "a new game cannot start with used rebuys or minutes"
     keys = [member.consensus_key for member in members]
     if keys != sorted(keys):

@@ -12,8 +12,9 @@ from functools import cache
 import msgspec
 
 from node.errors import OperatorError
+from node.game.match import stake_in_hand
 from node.game.options import StakeLimits, rule_help
-from node.game.params import GameParams, dice_text, encode_params, validate_params
+from node.game.params import GameParams, dice_text, encode_params
 from node.game.registry import (
     NUMBERS,
     OPTION_FORMATS,
@@ -24,6 +25,7 @@ from node.game.registry import (
     game_title,
     valid_rules,
     validate_edges,
+    validate_params,
 )
 from node.game.rules import GameRules
 from node.replica.genesis import MEMBERS_MAX
@@ -38,7 +40,7 @@ BUY_IN_MAX = 1_000_000_000
 
 It keeps the bank and all buy-ins of a full table far below `CHIPS_MAX`.
 """
-_TABLE_RULES_SHOWN = ("minutes", "rebuys_max", "join_rule")
+_TABLE_RULES_SHOWN = ("minutes", "hands", "rebuys_max", "join_rule")
 """The fields of `GameParams` that the New table form offers as rules.
 
 The timers follow from the chosen pace. The form leaves out the rules that few players need.
@@ -85,7 +87,7 @@ class TableRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     nickname: str
     name: str = ""
-    preset: str = "casino"
+    preset: str = PRESETS[0].id
     buy_in: int = BUY_IN
     min_bet: int = MIN_BET
     max_bet: int = MAX_BET
@@ -165,13 +167,18 @@ def request_for(params: GameParams) -> TableRequest:
     usual = {field.name: field.default for field in _fields(rules.name)}
     usual |= _limit_rules(rules.name, main.minimum, main.maximum)
     texts = {name: format_rule_value(name, values[name], formats) for name in usual}
-    changed = texts.items() - usual.items()
-    fitting = (p for p in PRESETS if p.game == rules.name and p.rules.items() <= changed)
-    preset = max(fitting, key=lambda preset: len(preset.rules))
+
+    def changes(preset: Preset) -> list[tuple[str, str]]:
+        return sorted(texts.items() - {**usual, **preset.rules}.items())
+
+    fitting = (
+        p for p in PRESETS if p.game == rules.name and ("hands" in p.rules) == bool(params.hands)
+    )
+    preset = min(fitting, key=lambda preset: len(changes(preset)))
     pace = min(PACES, key=lambda pace: abs(pace.betting_min_ms - params.betting_min_ms))
     return TableRequest(
         "", preset=preset.id, buy_in=params.buy_in, min_bet=main.minimum, max_bet=main.maximum,
-        pace=pace.id, rules=dict(sorted(changed - preset.rules.items())),
+        pace=pace.id, rules=dict(changes(preset)),
     )  # fmt: skip
 
 
@@ -244,5 +251,8 @@ def table_summary(params: GameParams, rules: GameRules) -> str:
     limits = next(iter(stake_limits(rules.options).values()))
     bets = f"Bets {limits.minimum:,}-{limits.maximum:,}"
     length = f"{params.minutes} min" if params.minutes else ""
+    if params.hands:
+        bets = f"Stakes {stake_in_hand(rules, 1):,}-{stake_in_hand(rules, params.hands):,}"
+        length = f"{params.hands}-hand match"
     terms = game_title(rules), bets, f"Buy-in {params.buy_in:,}", length, dice_text(params)
     return " · ".join(filter(None, terms))

@@ -4,8 +4,8 @@ import msgspec
 from msgspec.structs import replace
 
 from node.errors import OperatorError
-from node.game.params import GameParams, encode_params, validate_params
-from node.game.registry import OnProgress, rules_of_table, validate_edges
+from node.game.params import GameParams, encode_params
+from node.game.registry import OnProgress, rules_of_table, validate_edges, validate_params
 from node.game.rules import GameRules
 from node.settings.table_rules import inherited_rules, parse_params
 

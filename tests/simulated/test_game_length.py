@@ -46,7 +46,7 @@ def test_outage_does_not_use_up_the_time() -> None:
 
 
 def test_last_roll_is_a_seven_out() -> None:
-    params = GameParams(minutes=1, minutes_played=1, betting_min_ms=0, betting_max_ms=1_000)
+    params = GameParams(minutes=1, length_played=1, betting_min_ms=0, betting_max_ms=1_000)
     table = CrapsCluster(4, seed=1, params=params)
     table.submit_and_wait(0, Sit(0))
     for _ in range(100):

@@ -11,6 +11,20 @@ from node.game.options import OptionFormat
 
 _MULTIPLE = re.compile(r"(\d{1,3})(?:\.(\d))?")
 _EXAMPLES = "such as 2x, 2.5x, 3-4-5x or 100x"
+_BASIC = (
+    CrapsBet.PASS, CrapsBet.DONT_PASS, CrapsBet.PASS_ODDS, CrapsBet.DONT_PASS_ODDS,
+    CrapsBet.PLACE, CrapsBet.FIELD,
+)  # fmt: skip
+_FAMILIAR = (
+    *_BASIC, CrapsBet.COME, CrapsBet.DONT_COME, CrapsBet.COME_ODDS, CrapsBet.DONT_COME_ODDS,
+    CrapsBet.BUY, CrapsBet.LAY, CrapsBet.HARD, CrapsBet.ANY_SEVEN, CrapsBet.ANY_CRAPS,
+    CrapsBet.HORN, CrapsBet.FIRE, CrapsBet.SMALL, CrapsBet.TALL, CrapsBet.ALL,
+)  # fmt: skip
+_LISTS = {
+    "advanced": tuple(kind.value for kind in CrapsBet if kind not in _BASIC),
+    "unusual": tuple(kind.value for kind in CrapsBet if kind not in _FAMILIAR),
+}
+"""Names for the bets that a match and the app's other craps tables leave out, longest first."""
 
 
 def read_odds(text: str) -> Sequence[int] | str:
@@ -59,15 +73,19 @@ def read_kinds(text: str) -> Sequence[int] | str:
             hint = (
                 f"did you mean {suggestions[0]!r}?"
                 if suggestions
-                else f"choose from {kinds_text(KIND_NAMES)}"
+                else f"choose from {','.join(KIND_NAMES.values())}"
             )
             return f"{name.strip()!r} is not a bet name; {hint}"
         kinds |= dict.fromkeys(named_kinds)
     return sorted(kinds)
 
 
-def kinds_text(kinds: Sequence[int] | Mapping[int, str]) -> str:
+def kinds_text(kinds: Sequence[int]) -> str:
     """Format bet kinds as a comma-separated list of names."""
+    for name, listed in _LISTS.items():
+        if all(kind in kinds for kind in listed):
+            others = kinds_text([kind for kind in kinds if kind not in listed])
+            return f"{name},{others}" if others else name
     return ",".join(KIND_NAMES.get(kind, str(kind)) for kind in kinds)
 
 
@@ -76,7 +94,7 @@ def _kinds_by_name() -> Mapping[str, tuple[int, ...]]:
     by_keyword = {_normalize(word): kinds for word, kinds in kinds_by_word().items()}
     by_name = {_normalize(name): (kind,) for kind, name in KIND_NAMES.items()}
     numbers = {str(kind.value): (kind.value,) for kind in CrapsBet}
-    return by_keyword | by_name | numbers
+    return by_keyword | by_name | numbers | _LISTS
 
 
 def _normalize(name: str) -> str:

@@ -159,7 +159,9 @@ class CrapsParams(Record, frozen=True):
     closed: Annotated[
         tuple[Annotated[int, msgspec.Meta(ge=0, le=255)], ...],
         RuleHelp(
-            "Bets not offered", "bet names", "Bets that the table does not offer, such as fire,hop."
+            "Bets not offered",
+            "bet names",
+            "Such as fire,hop, or the lists unusual and advanced. Clear it to offer every bet.",
         ),
     ] = ()
     line: Annotated[

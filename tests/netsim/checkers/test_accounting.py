@@ -74,7 +74,7 @@ TIMED += '[table]\nrules = ["minutes=1", "betting_min_ms=6000"]\n'
         ("", None, ""),
         ("session.SHORT_WINDOW_MS", 500, "window: a roll was called after"),
         ("game_clock.MINUTE_MS", 10_000, "ended the table, although"),
-        ("game_clock.GameClock.without_hand", lambda clock, _slot: clock, "is still open"),
+        ("game_clock.GameClock.after_hand", lambda clock, *_: clock, "is still open"),
     ],
 )
 def test_timed_game_keeps_the_short_window_and_ends_with_its_last_hand(

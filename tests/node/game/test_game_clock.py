@@ -5,7 +5,8 @@ from msgspec.structs import replace
 
 from node.game.game_clock import CLOCK_STEP_MS_MAX, CLOCK_TICK_MS, MINUTE_MS, OVERTIME_MS, GameClock
 from node.game.operations import CreateSession, Finish, Leave, PlaceBet, SetPaused, TakeDown, Tick
-from node.game.params import GameParams, validate_params
+from node.game.params import GameParams
+from node.game.registry import validate_params
 from node.game.sicbo.rules import SicboBet
 from tests.node.game.sicbo.test_table import sicbo_game
 from tests.node.game.tables import SHORT_TIMERS, GameHarness
@@ -173,12 +174,12 @@ def test_sic_bo_finishes_its_roll() -> None:
 def test_minutes_are_shown_rounded_up_and_carried_rounded_down(
     played_ms: int, shown: int, carried: int
 ) -> None:
-    clock, params = GameClock(played_ms), GameParams(minutes=10, minutes_played=2)
-    assert (clock.minutes_left(params), 10 - clock.minutes_played(params)) == (shown, carried)
+    clock, params = GameClock(played_ms), GameParams(minutes=10, length_played=2)
+    assert (clock.minutes_left(params), 10 - clock.length_played(params)) == (shown, carried)
 
 
 def test_game_that_is_continued_without_minutes_has_one_last_hand() -> None:
-    game = timed_game(minutes_played=1)
+    game = timed_game(length_played=1)
     game.roll(DECIDES_NOTHING)
     assert not is_over(game)
     game.roll(ENDS_HAND)
@@ -186,7 +187,7 @@ def test_game_that_is_continued_without_minutes_has_one_last_hand() -> None:
 
 
 def test_table_cannot_have_played_more_than_its_length() -> None:
-    problem = validate_params(GameParams(minutes=5, minutes_played=6), 1)
+    problem = validate_params(GameParams(minutes=5, length_played=6), 1)
     assert problem == "6 minutes played; the game has only 5"
 
 

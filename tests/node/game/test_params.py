@@ -12,8 +12,8 @@ from node.game.params import (
     GameParams,
     decode_params,
     encode_params,
-    validate_params,
 )
+from node.game.registry import validate_params
 from node.game.sicbo.params import SicboParams
 
 DEFAULTS = GameParams()

@@ -168,7 +168,7 @@ def test_node_that_may_not_sign_neither_signs_nor_blames_the_host() -> None:
 def test_new_game_starts_without_the_rebuys_and_minutes_of_the_last() -> None:
     (ann,) = seated("Ann")
     ann.press(FRESH_TERMS)
-    table = ann.lobby.step(situation_of(ann, rebuys=((name_id("Ann"), 1),), minutes_played=5), 0)
+    table = ann.lobby.step(situation_of(ann, rebuys=((name_id("Ann"), 1),), length_played=5), 0)
     assert table is not None
     assert params_of(table) == PARAMS
 
@@ -375,7 +375,7 @@ def test_terms_that_only_bots_still_agree_to_are_not_offered() -> None:
         Terms("friday", encode_params(replace(PARAMS, rules=b"\xff"))),
         Terms("friday", encode_params(replace(PARAMS, barred=(bytes(8),)))),
         Terms("friday", encode_params(replace(PARAMS, rebuys_used=((name_id("Ann"), 1),)))),
-        Terms("friday", encode_params(replace(PARAMS, minutes=5, minutes_played=1))),
+        Terms("friday", encode_params(replace(PARAMS, minutes=5, length_played=1))),
         replace(KEPT_TERMS, continues=bytes(32)),
     ],
     ids=["undecodable", "no buy-in", "chips", "rules", "barred", "rebuys", "minutes", "continued"],
@@ -476,7 +476,7 @@ def timed_draft(host: GroupNode, node: GroupNode, played: int, *, continues: boo
     params = replace(PARAMS, minutes=60)
     game = node.table.chain_id if continues else b""
     press(node, terms=(terms := Terms("friday", encode_params(params), 0, game)))
-    drafted = encode_params(replace(params, minutes_played=played))
+    drafted = encode_params(replace(params, length_played=played))
     draft = draft_for(host, node, params=drafted, continues=game)
     lie(host, [node], consent=(Consent(terms, GROUP, draft=(draft,)),))
 

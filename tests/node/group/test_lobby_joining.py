@@ -113,7 +113,7 @@ def terms_with(**changes: object) -> Terms:
         (Terms("Friday", b"junk"), "cannot be decoded"),
         (replace(TERMS, continues=bytes(32)), "continue another game"),
         (terms_with(rebuys_used=((name_id("Bob"), 3),)), "continue another game"),
-        (terms_with(minutes=5, minutes_played=1), "continue another game"),
+        (terms_with(minutes=5, length_played=1), "continue another game"),
         (terms_with(buy_in=0), "at least 1"),
         (terms_with(rules=b"junk"), ""),
     ],

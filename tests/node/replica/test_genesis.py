@@ -173,7 +173,7 @@ def test_founder_with_an_invalid_name_or_another_founders_key_is_rejected(
 
 
 def test_new_game_with_used_minutes_is_rejected() -> None:
-    params = encode_params(GameParams(minutes=5, minutes_played=1))
+    params = encode_params(GameParams(minutes=5, length_played=1))
     error = validate_descriptor(build_descriptor("t", bytes(16), MEMBERS, params))
     assert error == "a new game cannot start with used rebuys or minutes"
 

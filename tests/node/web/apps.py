@@ -120,7 +120,8 @@ class App:
 
     def open_lobby(self, nickname: str = "Anna", **settings: object) -> State:
         """Create a table, and return the app's state once its lobby is open."""
-        reply = self.call("app/tables", {"nickname": nickname, "name": "Friday", **settings})
+        form = {"nickname": nickname, "name": "Friday", "preset": "casino", **settings}
+        reply = self.call("app/tables", form)
         assert not reply["error"], reply
         return self.wait_for_stage("lobby")
 

@@ -7,7 +7,7 @@
  * `tests/node/web/test_bet_codes.py` compares the results with those of `node/game/felt.py`.
  */
 
-import { COMBINATIONS, GAMES, RULES_FIELD } from "../lib/bet_codes.js";
+import { COMBINATIONS, GAMES, MATCH, RULES_FIELD } from "../lib/bet_codes.js";
 import { decode } from "./cbor.js";
 
 /** @typedef {Record<string, Decoded>} Options A table's house options by name. */
@@ -51,15 +51,29 @@ export function betKey(gameName, name) {
 /**
  * Return the name of a table's game and its house options by name (PROTOCOL 12.8).
  *
- * @param {Bytes} descriptor
+ * @param {Bytes} choice The table parameter `rules`.
  * @returns {[string, Options]}
  */
-function rulesOf(descriptor) {
-  const choice = decode(decode(descriptor)[PARAMS_FIELD])[RULES_FIELD];
+function rulesOf(choice) {
   const [number, encoded] = choice.length ? decode(choice) : [CRAPS, []];
   const { name, defaults } = GAMES[number];
   const values = encoded.length ? decode(encoded) : Object.values(defaults);
   return [name, Object.fromEntries(Object.keys(defaults).map((key, i) => [key, values[i]]))];
+}
+
+/**
+ * Return `options` with the limits of a match's hand whose stake is `factor` minimums (R33).
+ *
+ * @param {Options} options
+ * @param {number} factor
+ * @returns {Options}
+ */
+function withRaisedLimits(options, factor) {
+  const raised = MATCH.limits.map((name) => {
+    const [minimum, maximum] = options[name];
+    return [name, [1, MATCH.stakesMax].map((n) => Math.min(n * factor * minimum, maximum))];
+  });
+  return { ...options, ...Object.fromEntries(raised) };
 }
 
 /**
@@ -158,8 +172,12 @@ export function withSeatCombinations(state) {
  * @param {Bytes} descriptor The table's descriptor, which the caller has verified.
  */
 export function withVerifiedBets(state, descriptor) {
-  const [game, options] = rulesOf(descriptor);
+  const params = decode(decode(descriptor)[PARAMS_FIELD]);
+  const [game, tableOptions] = rulesOf(params[RULES_FIELD]);
   const { view, point } = state;
+  const factors = MATCH.factors.slice(0, params[MATCH.handsField]);
+  const factor = factors[(view.match?.hand ?? 1) - 1];
+  const options = factor ? withRaisedLimits(tableOptions, factor) : tableOptions;
   const bets = /** @type {Map<string, Bet>} */ (BETS.get(game));
   const areas = state.betting_areas.map((area) =>
     verifiedArea(area, bets, options, ownStake(view, area.name), point),
