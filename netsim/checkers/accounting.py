@@ -14,6 +14,8 @@ from math import floor
 from operator import sub
 from typing import Any
 
+from msgspec.structs import astuple, replace
+
 from consensus import encoding
 from consensus.crypto.signing import Domain, PublicKey, Verify, parse_envelope, verify_envelope
 from consensus.protocol.messages import Body, Header, block_hash
@@ -25,6 +27,7 @@ from netsim.checkers.lifecycle import ADMIT, SET_LOCKED, LifecycleChecker
 from netsim.checkers.pauses import PauseChecker
 from netsim.checkers.sicbo_reference import SicboReference
 from node.game.craps.params import CrapsParams
+from node.game.options import StakeLimits
 from node.game.params import GameParams
 from node.game.receipts import BlockResult, Receipt, ReturnedBet, RollResult
 from node.game.registry import valid_rules
@@ -60,6 +63,9 @@ LATE_TICK_MS = 30_000
 
 A tick, the operation that fires expired timers, restarts a timer that is more overdue than this.
 """
+STAKE_FACTORS = (2, 4, 8, 12, 20, 30, 40, 50, 60, 80)
+"""The stake of each hand of a match, in table minimums (R33)."""
+LINE_BETS = frozenset({(1, 0), (2, 0)})
 
 Key = tuple[int, int]
 
@@ -70,6 +76,18 @@ def reference_for(house_rules: object) -> GameReference:
         return SicboReference(house_rules)
     assert isinstance(house_rules, CrapsParams), "every game needs a reference model"
     return CrapsReference(house_rules)
+
+
+def reference_in_hand(params: GameParams, hand: int) -> GameReference:
+    """Return a table's reference model, which in a match has the limits of `hand` (from 1)."""
+    rules = valid_rules(params.rules).options
+    if params.hands:
+        factor = STAKE_FACTORS[min(hand, params.hands) - 1]
+        for name in ("line", "number", "field", "center"):
+            least, most = astuple(getattr(rules, name))
+            limits = StakeLimits(min(factor * least, most), min(3 * factor * least, most))
+            rules = replace(rules, **{name: limits})
+    return reference_for(rules)
 
 
 @dataclass(slots=True)
@@ -97,12 +115,10 @@ class _Session:
     idle: dict[int, None] = field(default_factory=dict)
     """The players who did nothing while betting was open for the requested roll."""
     sitting_out: dict[int, None] = field(default_factory=dict)
-    slow_shooter: int | None = None
-    """The shooter who was idle before the last roll but was not made to sit out, or None.
-
-    A shooter has to sit out only after doing nothing in two betting windows in a row. A seven-out
-    resets this field to None.
-    """
+    could_roll: dict[int, None] = field(default_factory=dict)
+    """If a timer requested the roll, the players whose bets would have let them shoot."""
+    is_in_hand: bool = False
+    """True if the last roll did not end the hand."""
     is_called: bool = False
     """True from when the shooter or a timer requests a roll until the roll's bets are paid."""
     caller: int | None = None
@@ -159,7 +175,8 @@ class AccountingChecker:
         By default, their opening `stacks` are the buy-in, and all of them are `validators`.
         """
         self.chain_id, self._params, self._verify = chain_id, params, verify
-        self._game = reference_for(valid_rules(params.rules).options)
+        self._hand = params.length_played + 1
+        self._game = reference_in_hand(params, self._hand)
         self._distinct_rolls = [dice for dice in self._game.rolls if list(dice) == sorted(dice)]
         self.guests: list[int] = []
         self.identities = list(identities)
@@ -288,9 +305,10 @@ class AccountingChecker:
             return
         self._played_ms += min(time_ms - self._time_ms, CLOCK_STEP_MS)
         if self._played_ms >= (params.minutes - params.length_played) * 60_000:
+            begun = [slot for slot, s in sessions.items() if s.is_in_hand or slot in with_bets]
             self._last_hands = [
                 slot
-                for slot in (with_bets if self._last_hands is None else self._last_hands)
+                for slot in (begun if self._last_hands is None else self._last_hands)
                 if slot in with_bets
                 or max(sessions[slot].since_ms, self._resumed_ms) + params.betting_max_ms > time_ms
             ]
@@ -329,6 +347,13 @@ class AccountingChecker:
         session.is_called, session.caller = True, caller
         self.tally.guest_rolls += caller in self.guests
         session.idle = {p: None for p in waiting if session.last_ms[p] < session.since_ms}
+        needs_line_bet = isinstance(self._game, CrapsReference)
+        session.could_roll = {
+            player: None
+            for player, bets in session.seats.items()
+            if caller is None
+            and (session.point or (bets.keys() & LINE_BETS if needs_line_bet else bets))
+        }
 
     def _restart_timers(self, *, was_manual: bool) -> None:
         for session in self._sessions.values():
@@ -340,22 +365,27 @@ class AccountingChecker:
     def _check_next_shooter(self, session: _Session, roll: RollResult, *, seven_out: bool) -> None:
         """Check after a roll that the next shooter is not sitting out while others are active.
 
-        Before the check, record which idle players now sit out. If the roll is a seven-out that
-        ends the session's last hand of the game, record that too.
+        Before the check, record which idle players now sit out, and whether a hand has ended.
         """
         for player in [p for p in session.idle if p not in roll.shooter]:
             if session.stays_ready.get(player):
                 del session.idle[player]
         if seven_out and self._last_hands and roll.session in self._last_hands:
             self._last_hands.remove(roll.session)
-        spared = [p for p in roll.shooter if p in session.idle and p != session.slow_shooter]
-        session.sitting_out |= {p: None for p in session.idle if p not in spared}
-        session.slow_shooter = spared[0] if spared and not seven_out else None
+        session.is_in_hand = not seven_out
+        if seven_out and self._params.hands:
+            self._hand += 1
+            self.lifecycle.must_end |= self._hand > self._params.hands
+            self._game = reference_in_hand(self._params, self._hand)
+        session.sitting_out |= session.idle
+        session.sitting_out |= {p: None for p in roll.shooter if p in session.could_roll}
         # Only players who acted in this window are certain not to be sitting out.
         active = [
             player
             for player, last_ms in session.last_ms.items()
-            if last_ms >= session.since_ms and player not in session.departed
+            if last_ms >= session.since_ms
+            and player not in session.departed
+            and player not in session.sitting_out
         ]
         if active and any(player in session.sitting_out for player in roll.next_shooter):
             raise InvariantViolationError(
@@ -609,6 +639,7 @@ class AccountingChecker:
         session.last_ms[player] = self._time_ms
         session.sitting_out.pop(player, None)
         session.idle.pop(player, None)
+        session.could_roll.pop(player, None)
         if tag == READY:
             session.ready[player] = None
         elif tag not in {ROLL, PASS_DICE}:
@@ -732,7 +763,8 @@ class AccountingChecker:
     def _rebuy(self, player: int) -> None:
         chips = self._params.buy_in - self.chips_of(player)
         count = self._rebuys[player] = self._rebuys[player] + 1
-        if chips <= 0 or count > self._params.rebuys_max:
+        is_priced_out = self._params.hands and self.chips_of(player) < self._game.limits(1).minimum
+        if chips <= 0 or (count > self._params.rebuys_max and not is_priced_out):
             raise InvariantViolationError(
                 f"validity: player {player} made rebuy {count}, of {chips} chips"
             )

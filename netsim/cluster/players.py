@@ -5,7 +5,7 @@ from collections.abc import Mapping, Sequence
 
 from typing_extensions import override
 
-from netsim.checkers.accounting import reference_for
+from netsim.checkers.accounting import reference_in_hand
 from netsim.scenario.schema import ScriptedOperation, WorkloadSection
 from node.game.craps.board import POINT
 from node.game.operations import (
@@ -114,7 +114,7 @@ class RandomPlayer(Behavior):
         if replica.pending or replica.player is None:
             return ()
         game, membership = replica.final.game, replica.final.membership
-        self._params = game.params
+        self._params, self._hand = game.params, game.clock.hand(game.params)
         if membership.has_ended:
             return ()
         if self._manage_probability:
@@ -153,7 +153,7 @@ class RandomPlayer(Behavior):
 
     def choose_bets(self, slot: int, session: GameSession, seat: Seat) -> Sequence[AnyOperation]:
         """Return the operations that place or change the player's bets in session `slot`."""
-        if self._params.rules:
+        if self._params.rules or self._params.hands:
             return self._try_house_rules(slot, session, seat)
         rng, point, bets = self.rng, session.board[POINT], seat.bets
         operations: list[AnyOperation] = []
@@ -179,7 +179,7 @@ class RandomPlayer(Behavior):
 
         The bets can be of any kind that the game's reference model covers.
         """
-        rng, point, game = self.rng, _point_of(session), reference_for(session.rules.options)
+        rng, point, game = self.rng, _point_of(session), reference_in_hand(self._params, self._hand)
         # In craps, the shooter needs a line bet. In sic bo, the same kinds are small and big.
         kinds = [] if point or seat.bets.keys() & _LINE_BETS else [rng.choice((_PASS, _DONT_PASS))]
         if len(seat.bets) < BETS_MAX:
@@ -190,6 +190,8 @@ class RandomPlayer(Behavior):
             flat = seat.bets.get(BetKey(game.flat_kinds.get(kind, 0), number))
             flat_stake = flat.stake if flat else 0
             spread = 12 * flat_stake or self._params.buy_in // BETS_PER_BUY_IN
+            if self._params.hands:
+                spread = flat_stake or 2 * limits.minimum
             stakes = [limits.minimum + rng.randint(0, spread) for _ in range(STAKES_DRAWN)]
             legal = [
                 each for each in stakes if game.is_legal(kind, number, each, point, flat_stake)

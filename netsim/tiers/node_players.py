@@ -322,7 +322,7 @@ class Player:
         elif not game.offer:
             keeps = self._rng.random() < KEEP_STACKS_PROBABILITY
             label = "Keep stacks" if keeps else label
-            if not keeps or view.minutes_left == 0:
+            if not keeps or view.minutes_left == 0 or (view.match and view.match.is_over):
                 request = msgspec.structs.replace(request, action="new", keep_stacks=keeps)
         continues = not game.terms if game.offer else request.action == "continue"
         label += f" without {', '.join(without)}" if without else ""

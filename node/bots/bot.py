@@ -3,11 +3,14 @@
 A bot takes a seat, bets once before each roll, signals `ready`, and rolls when it is the shooter.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+
+from msgspec.structs import replace
 
 from node.bots.strategies import SHOOTER_BETS
 from node.bots.strategies.moves import Move, Strategy
 from node.control.commands import Play, parse_line
+from node.game.felt import nearest_amount
 from node.game.operations import Operation, bets_of
 from node.game.registry import NUMBERS
 from node.game.rules import Bet, BetKey, GameRules
@@ -40,7 +43,8 @@ def next_moves(
     if not view.betting:
         return ()
     if rolls_at_last_bet < view.rolls:
-        return (*_with_shooter_bet(strategy(view), view, rules), "ready")
+        moves = _with_shooter_bet(strategy(view), view, rules)
+        return (*(_for_match(moves, view, rules) if view.match else moves), "ready")
     if view.shooter != view.me or view.paused_by:
         return ()
     not_ready = [player for player in view.players if player.seated and not player.ready]
@@ -64,6 +68,22 @@ def _with_shooter_bet(
     if view.shooter != view.me or rules.may_shoot(view.board, bets):
         return moves
     return (SHOOTER_BETS[NUMBERS[rules.name]], *moves)
+
+
+def _for_match(moves: Sequence[Move], view: TableView, rules: GameRules) -> Iterator[Move]:
+    """Yield `moves` with bet commands fitted to the hand's limits, after a rebuy if one is due."""
+    if view.match and view.own.stack < view.match.stake and view.own.rebuy:
+        yield "rebuy"
+    current = view.current_rules(rules)
+    for move in moves:
+        for operation in operations_of([move], view, rules):
+            bets = bets_of(operation) if isinstance(move, str) else ()
+            if not bets:
+                yield operation
+            for bet in bets:
+                key = BetKey(bet.kind, bet.number)
+                if amount := nearest_amount(current, view.board, view.own_bets, key, bet.amount):
+                    yield replace(bet, amount=amount)
 
 
 def operations_of(

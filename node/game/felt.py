@@ -163,6 +163,13 @@ def bet_controls(
         )
 
 
+def nearest_amount(rules: GameRules, board: Board, bets: Bets, key: BetKey, amount: int) -> int:
+    """Return `amount`, moved into the limits of bet `key`, or 0 if the bet is refused even then."""
+    if limit := _limit_of(rules.check_bet(board, bets, key, amount)):
+        amount = limit - (bets[key].stake if key in bets else 0)
+    return 0 if rules.check_bet(board, bets, key, amount) else amount
+
+
 def _limit_of(refusal: Refusal | None) -> int:
     """Return the minimum or maximum stake that a refusal reports, or 0 if it has none."""
     return refusal.values[3] if refusal is not None and len(refusal.values) == 4 else 0

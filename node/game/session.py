@@ -183,7 +183,6 @@ class _SessionLeaf(Record, frozen=True):
     rolls: Uint
     dice: Uint
     since_ms: Uint
-    missed: Bit
     active_ms: Uint
     idle_ms: Uint
     seats_root: Bytes32
@@ -226,8 +225,6 @@ class GameSession(msgspec.Struct, gc=False):
     """The seat that requested the roll in the current block, or NOBODY."""
     since_ms: int = 0
     """The block time at which the current betting window started."""
-    missed: bool = False
-    """True if the seat that has the dice did nothing in the last betting window."""
     active_ms: int = 0
     """The block time at which a bet was last placed on an empty layout, or a pause ended."""
     idle_ms: int = 0
@@ -324,11 +321,11 @@ class GameSession(msgspec.Struct, gc=False):
     def sit_out_idle(self, context: GuardContext) -> None:
         """Mark the players who did nothing in this betting window as sitting out (R5).
 
-        An idle shooter keeps the dice, and sits out only after a second idle window in a row. A
-        player who has asked never to be waited for (`stays_ready`) is exempt, except as the
-        shooter.
+        A shooter who could have rolled, but left that to the timer, sits out too. A player who has
+        asked never to be waited for (`stays_ready`) is exempt, except as the shooter.
         """
-        missed_before, self.missed = self.missed, False
+        if self.held and self.caller == NOBODY:
+            self.writable_seat(self.dice).sitting_out = True
         for index, seat in enumerate(self.seats):
             if seat is None or seat.last_ms >= self.since_ms or index == self.caller:
                 continue
@@ -337,14 +334,12 @@ class GameSession(msgspec.Struct, gc=False):
             if seat.stays_ready and index != self.dice:
                 if seat.bets:  # A player who watches their bets is not absent.
                     self.writable_seat(index).last_ms = context.time_ms
-            elif index == self.dice and not missed_before:
-                self.missed = True
             else:
                 self.writable_seat(index).sitting_out = True
 
     def _give_dice(self, index: int) -> None:
         if index != self.dice:
-            self.dice, self.held, self.missed = index, False, False
+            self.dice, self.held = index, False
 
     def open_window(self, context: GuardContext) -> None:
         """Start the next betting window: clear the ready flags and free vacated seats (R7)."""
@@ -476,9 +471,13 @@ class GameSession(msgspec.Struct, gc=False):
         """Return True if the seat with the dice has a player. If not, only a timer can roll."""
         return self.dice < len(self.seats) and self.is_seated(self.dice)
 
+    def is_in_hand(self) -> bool:
+        """Return True if a hand has begun with a bet or a roll, and has not ended."""
+        return self.layout > 0 or self.board != self.rules.opening_board()
+
     def end_hand(self) -> None:
         """End the shooter's hand and give the dice to the next seat (R4)."""
-        self.dice, self.held, self.missed = self.next_seat(self.dice), False, False
+        self.dice, self.held = self.next_seat(self.dice), False
 
     def next_seat(self, index: int) -> int:
         """Return the next seated player clockwise from `index`, preferring active players.
@@ -735,7 +734,7 @@ class GameSession(msgspec.Struct, gc=False):
                 encode_items(self.game, self.serial, self.creator),
                 array_head(len(self.board)),
                 encode_items(*self.board, self.phase, self.rolls, self.dice),
-                encode_items(self.since_ms, self.missed, self.active_ms, self.idle_ms),
+                encode_items(self.since_ms, self.active_ms, self.idle_ms),
                 _ROOT_HEAD,
                 self.tree.root(),
                 encode_items(self.held),
@@ -826,7 +825,6 @@ def parse_session(
         bool(fields.held),
         NOBODY,
         fields.since_ms,
-        bool(fields.missed),
         fields.active_ms,
         fields.idle_ms,
         seats=[parse_seat(seat) for seat in seats],

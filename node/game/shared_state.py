@@ -240,7 +240,7 @@ class SharedState(msgspec.Struct, eq=False):
     def _run_clock(self, time_ms: int) -> None:
         """Advance a timed game's clock to `time_ms`, and track which sessions may still play.
 
-        A session that has bets when the time runs out may finish its hand. It loses that right only
+        A session that is in a hand when the time runs out may finish it. It loses that right only
         after a whole betting window without bets, because a payout can leave it briefly without
         bets in the middle of a hand.
         """
@@ -250,7 +250,7 @@ class SharedState(msgspec.Struct, eq=False):
         step_ms = max(0, time_ms - self.time_ms)  # A sole validator can forge the state's time.
         clock = GameClock(self.clock.played_ms + min(step_ms, CLOCK_STEP_MS_MAX))
         if clock.is_up(params) and not self.clock.is_up(params):
-            hands = tuple(slot for slot, s in enumerate(self.sessions) if s and s.layout)
+            hands = tuple(slot for slot, s in enumerate(self.sessions) if s and s.is_in_hand())
         lapsed_ms, resumed_ms = time_ms - params.betting_max_ms, self.pause.resumed_ms
         live = (
             slot

@@ -136,8 +136,8 @@ def leave_text(reply: LeaveReply, *, override: str) -> str:
 def table_notices(view: TableView) -> list[str]:
     """Return the notices that players must see about the table's current state.
 
-    They say that one validator alone makes the dice, that nobody can join, that the game's time is
-    up, or that the validators are voting on something.
+    They say that one validator alone makes the dice, that nobody can join, how far the game has
+    come, or that the validators are voting on something.
     """
     if view.ended:
         return []
@@ -149,6 +149,8 @@ def table_notices(view: TableView) -> list[str]:
         )
     if view.locked:
         texts.append("The table is locked: nobody can join until a voting player types `unlock`.")
+    if match := view.match:
+        texts.append(f"Hand {match.hand} of {match.hands}, stakes {match.stake:,}.")
     if view.minutes_left == 0:  # In a game without a board, every roll is a whole hand.
         call = "Last shooter! The game ends with this hand." if view.board else "Last roll!"
         texts.append(f"Time is up. {call}")

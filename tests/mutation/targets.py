@@ -91,6 +91,7 @@ AREAS = {
     "game": Area(
         {
             "node/game/game_clock.py": (),
+            "node/game/match.py": (),
             "node/game/session.py": (),
             "node/game/shared_state.py": (),
             "node/game/stakes.py": (),
@@ -100,6 +101,7 @@ AREAS = {
             "tests/node/game/test_dice.py",
             "tests/node/game/test_pause.py",
             "tests/node/game/test_game_clock.py",
+            "tests/node/game/test_match.py",
             "tests/node/game/test_sitting_out.py",
             "tests/node/game/test_sessions.py",
             "tests/node/game/test_rebuy.py",

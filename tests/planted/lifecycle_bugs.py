@@ -6,7 +6,9 @@ from msgspec.structs import replace
 
 from consensus.encoding import digest
 from netsim.runner.patcher import Patcher
-from node.game import cash_out
+from node.game import cash_out, shared_state
+from node.game.game_clock import GameClock
+from node.game.match import rules_in_hand
 from node.game.operations import Rebuy
 from node.game.state import GameState
 from node.replica import membership
@@ -105,6 +107,18 @@ def _lone_motion(patcher: Patcher) -> None:
 def _sole_validator(patcher: Patcher) -> None:
     """A table that is down to one validator stays open instead of ending."""
     patcher.patch(membership, "VALIDATORS_MIN", 1)
+
+
+@bug("flat-stakes", rule="validity", scenario="match", seeds=3)
+def _flat_stakes(patcher: Patcher) -> None:
+    """A match keeps the limits of its first hand."""
+    patcher.patch(shared_state, "rules_in_hand", lambda rules, _hand: rules_in_hand(rules, 1))
+
+
+@bug("endless-match", rule="lifecycle", scenario="match", seeds=3)
+def _endless_match(patcher: Patcher) -> None:
+    """A match goes on after its last hand."""
+    patcher.patch(GameClock, "is_over", lambda _clock, _params: False)
 
 
 LIFECYCLE_SCENARIOS = {

@@ -80,6 +80,7 @@ OTHER_SWEEPS = {
     "nat": Seeds(8, 8.0),
     "flood": Seeds(8, 6.8),
     "lossy-udp": Seeds(8, 6.9),
+    "match": Seeds(15, 4.0),
     "timed": Seeds(15, 6.0),
     "guests": Seeds(5, 4.5),
     "game-night": Seeds(50, 8.0),

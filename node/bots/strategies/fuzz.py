@@ -3,6 +3,7 @@
 import random
 
 from node.bots.strategies.moves import Move
+from node.game.felt import nearest_amount
 from node.game.operations import (
     CreateSession,
     Operation,
@@ -60,11 +61,13 @@ class RandomLegal(_RandomStrategy):
         return tuple(moves.values())
 
     def _bet(self, view: TableView) -> tuple[BetKey, Operation | None]:
-        key = BetKey(0, 0)
+        key, rules = BetKey(0, 0), view.current_rules(self._rules)
         for _ in range(TRIES):
             key, unit = self._pick()
             chips = unit * self._random.randint(1, UNITS_MAX)
-            refusal = self._rules.check_bet(view.board, view.own_bets, key, chips)
+            if view.match:
+                chips = nearest_amount(rules, view.board, view.own_bets, key, chips)
+            refusal = rules.check_bet(view.board, view.own_bets, key, chips)
             if refusal is None and chips <= view.own.stack // _STACK_DIVISOR:
                 return key, PlaceBet(view.session, *key, chips)
         return key, None
@@ -114,6 +117,6 @@ class RandomIllegal(_RandomStrategy):
             ]
         else:
             moves.append(Reduce(session, kind, number, bet.stake + 1))
-        if self._rules.check_bet(view.board, view.own_bets, key, unit) is not None:
+        if view.current_rules(self._rules).check_bet(view.board, view.own_bets, key, unit):
             moves.append(PlaceBet(session, kind, number, unit))
         return moves

@@ -247,7 +247,7 @@ def test_joiner_compares_the_opening_stacks_with_its_own_results(
 @pytest.mark.parametrize(
     ("options", "form"),
     [
-        ((), TableRequest("anna")),
+        ((), TableRequest("anna", preset="casino", rules={"closed": ""})),
         (("--game", "sicbo", "--buy-in", 50_000), TableRequest("anna", "", "sicbo", 50_000)),
     ],
 )

@@ -32,7 +32,7 @@ OTHER_VALUES = {
         "bar=2", "field_2=3", "field_12=4", "vig_on_win=1", "vig_rounding=3", "vig_minimum=0",
         "buy_numbers=4", "lay_numbers=4", "put_numbers=4", "place_lose=0", "hard_off_come_out=1",
         "lay_off_come_out=1", "big_as_place=1", "small_tall_pay=40", "all_pay=150",
-        "new_shooter_only=1", "closed=fire", "rake_bp=1",
+        "new_shooter_only=1", "rake_bp=1",
     ),
     "sicbo": (
         "totals=62,31,18,12,8,7,6", "number_pays=1,2,12", "double_pay=8", "pair_pay=6",
@@ -46,7 +46,9 @@ each_preset = pytest.mark.parametrize("preset", PRESETS, ids=lambda preset: pres
 
 
 def table_of(preset: Preset, changes: Sequence[str] = ()) -> tuple[GameParams, GameRules]:
-    values = {**preset.rules, **dict(change.split("=") for change in changes)}
+    """Return a preset's table with all bets, because a host may open any without a check."""
+    values = {name: value for name, value in preset.rules.items() if name != "closed"}
+    values |= dict(change.split("=") for change in changes)
     return parse_params(preset.game, [f"{name}={value}" for name, value in values.items()])
 
 
@@ -115,7 +117,7 @@ def functions_called(profile: cProfile.Profile) -> list[object]:
 
 @each_preset
 def test_host_and_joiner_compute_no_edge_for_a_preset_with_odd_limits(preset: Preset) -> None:
-    limits = dict(limit.split("=") for limit in sample_limits(preset, seed=3))
+    limits = dict(limit.split("=") for limit in sample_limits(preset, seed=3)) | {"hands": "0"}
     shown: list[str] = []
     with cProfile.Profile() as profile:
         _, params = table_settings(TableRequest("A", preset=preset.id, rules=limits), shown.append)
@@ -138,7 +140,7 @@ def test_any_rule_other_than_a_limit_starts_the_exact_check(preset: Preset) -> N
     changes = OTHER_VALUES[preset.game]
     covered = {change.partition("=")[0] for change in (*changes, *sample_limits(preset, seed=0))}
     options = OPTIONS[NUMBERS[preset.game]].__struct_fields__
-    assert set(options) - covered <= {"crapless", "allow_unsound"}
+    assert set(options) - covered <= {"crapless", "allow_unsound", "closed"}
     for change in changes:
         with pytest.raises(CheckStartedError):
             validate_edges(*table_of(preset, [change]), stop)

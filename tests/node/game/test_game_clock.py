@@ -95,12 +95,15 @@ def test_game_ends_with_the_hand_in_which_time_runs_out() -> None:
     assert is_over(game)
 
 
-def test_game_ends_at_once_if_time_runs_out_between_a_payout_and_the_next_bet() -> None:
+def test_shooter_finishes_the_hand_if_time_runs_out_between_a_payout_and_the_next_bet() -> None:
     game = timed_game()
     run_out(game, 3_000)
     game.roll(RIDE_WINS)
     game.expect_ok((2, CreateSession(GAME)), (2, Finish(1)), ms=1)
     run_out(game)
+    assert not is_over(game)
+    game.bet(0, FIELD, 10)
+    game.roll(ENDS_HAND)
     assert is_over(game)
 
 

@@ -79,7 +79,6 @@ class ModelSession:
     window_start_ms: int = 0
     first_bet_ms: int = 0
     idle_ms: int = 0
-    shooter_missed: bool = False
 
     def find_seat(self, player: int) -> ModelSeat | None:
         return next((seat for seat in self.seats if seat and seat.player == player), None)
@@ -116,29 +115,23 @@ class ModelSession:
 
     def move_dice(self, index: int) -> None:
         if index != self.dice:
-            self.dice, self.dice_held, self.shooter_missed = index, False, False
+            self.dice, self.dice_held = index, False
 
     def end_turn(self) -> None:
         self.move_dice(self.next_seat(self.dice))
-        self.dice_held = self.shooter_missed = False
+        self.dice_held = False
 
-    def close(self) -> None:
+    def close(self, *, is_automatic: bool = False) -> None:
         shooter_index = self.shooter_index()
         if shooter_index is not None:
             self.move_dice(shooter_index)
             shooter = self.seats[shooter_index]
             assert shooter
             self.dice_held = RULES.may_shoot(self.board, shooter.rule_bets())
-        idle = {
-            index: seat
-            for index, seat in enumerate(self.seats)
-            if seat
-            and not (seat.has_left or seat.ready or seat.sitting_out)
-            and seat.last_active_ms < self.window_start_ms
-        }
-        self.shooter_missed = self.dice in idle and not self.shooter_missed
-        for index, seat in idle.items():
-            seat.sitting_out = not (index == self.dice and self.shooter_missed)
+            shooter.sitting_out |= is_automatic and self.dice_held
+        for seat in self.seats:
+            if seat and not (seat.has_left or seat.ready):
+                seat.sitting_out |= seat.last_active_ms < self.window_start_ms
         self.closed = True
 
     def bets_at(self, index: int) -> dict[BetKey, ModelBet]:
@@ -406,7 +399,7 @@ class ReferenceModel:
         if not table.all_bets():
             return True
         if self.now - table.window_start_ms >= PARAMS.betting_max_ms:
-            table.close()
+            table.close(is_automatic=True)
             self.automatic_rolls += all(
                 other.window_start_ms >= table.window_start_ms
                 for other in self.tables

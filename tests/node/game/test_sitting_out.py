@@ -1,4 +1,4 @@
-"""A slow shooter keeps the dice; idle players sit out and keep their bets (PROTOCOL 12.4)."""
+"""Idle players and a sleeping shooter sit out and keep their bets (PROTOCOL 12.4)."""
 
 import pytest
 
@@ -44,32 +44,17 @@ def roll_automatically(game: GameHarness, *active: int) -> None:
     game.run_block(outcomes=[(0, 2)], ms=1)
 
 
-def test_slow_shooter_keeps_the_dice_after_an_automatic_roll(mid_hand: GameHarness) -> None:
-    roll_automatically(mid_hand, 3)
-    assert (mid_hand.results[-1].shooter, mid_hand.results[-1].next_shooter) == ((0,), (0,))
-    assert sitting_out(mid_hand) == [1, 2]
-
-
-def test_shooter_who_acts_in_every_other_window_never_loses_the_dice(mid_hand: GameHarness) -> None:
-    for active in (3,), (0, 3), (3,), (0, 3), (3,):
-        roll_automatically(mid_hand, *active)
-        assert mid_hand.state.shooter(0) == 0
-
-
-def test_shooter_who_misses_two_windows_is_passed_over_with_the_other_idle_players(
-    mid_hand: GameHarness,
-) -> None:
-    for _ in range(2):
-        roll_automatically(mid_hand, 3)
+@pytest.mark.parametrize("active", [(3,), (0, 3)], ids=["idle", "acts, but does not roll"])
+def test_sleeping_shooter_costs_one_window(mid_hand: GameHarness, active: tuple[int, ...]) -> None:
+    roll_automatically(mid_hand, *active)
+    assert (mid_hand.results[-1].shooter, mid_hand.results[-1].next_shooter) == ((0,), (3,))
     assert sitting_out(mid_hand) == [0, 1, 2]
-    assert mid_hand.state.shooter(0) == 3
 
 
-def test_next_shooter_does_not_inherit_the_missed_window(mid_hand: GameHarness) -> None:
-    roll_automatically(mid_hand, 1, 3)
-    mid_hand.expect_ok((0, Leave(0)))
+def test_shooter_who_wakes_up_before_the_next_roll_keeps_the_dice(mid_hand: GameHarness) -> None:
     roll_automatically(mid_hand, 3)
-    assert mid_hand.state.shooter(0) == 1
+    mid_hand.expect_ok((0, Ready(0)))
+    assert mid_hand.state.shooter(0) == 0
 
 
 def test_player_who_missed_a_window_is_passed_over_at_the_end_of_a_hand(
@@ -106,14 +91,14 @@ def test_any_bet_or_ready_operation_ends_sitting_out(
 ) -> None:
     roll_automatically(mid_hand, 3)
     mid_hand.expect_ok((2, operation))
-    assert sitting_out(mid_hand) == [1]
+    assert sitting_out(mid_hand) == [0, 1]
 
 
 def test_minimum_betting_time_still_applies_when_all_other_players_sit_out(
     mid_hand: GameHarness,
 ) -> None:
     roll_automatically(mid_hand, 0)
-    assert sitting_out(mid_hand) == [1, 2, 3]
+    assert sitting_out(mid_hand) == [0, 1, 2, 3]
     assert mid_hand.expect_refusal(0, Roll(0), ms=MIN_MS - 1).code == ReceiptCode.TOO_EARLY
 
 

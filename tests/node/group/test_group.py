@@ -6,6 +6,7 @@ import pytest
 import trio
 from msgspec.structs import replace
 
+from node.bots.bot import operations_of
 from node.control.requests import (
     AgreeToLobby,
     DecideRequest,
@@ -18,6 +19,7 @@ from node.control.requests import (
 from node.game.craps.bets import CrapsBet
 from node.game.operations import PlaceBet, Sit
 from node.game.params import encode_params
+from node.game.registry import valid_rules
 from node.group.seating import NewTable
 from node.group.table_place import ALONE_SECONDS
 from node.lifecycle.node import NodeOptions
@@ -95,6 +97,23 @@ async def test_everyone_presses_play_again_at_once(tmp_path: Path) -> None:
         for player in players:
             await player.control.call(NextGame(action="new"))
         await together(*players, after=old)
+
+
+async def test_continue_carries_the_hand_and_play_again_starts_over(tmp_path: Path) -> None:
+    async with party(tmp_path) as group:
+        ann, bob = await group.player("Ann"), await group.player("Bob")
+        params = encode_params(replace(PARAMS, hands=2, max_sessions=1))
+        bob.join(await ann.host(NewTable(name="Friday", params=params)))
+        await start(ann, bob)
+        rules, first = valid_rules(PARAMS.rules), (await ann.control.view()).match
+        await ann.control.submit((Sit(0),))
+        while (view := await ann.control.wait_for_view(lambda view: view.betting)).match == first:
+            await ann.control.submit(operations_of(("pass 2", "roll"), view, rules))
+        old = await end_game(ann, bob)
+        await ann.control.call(NextGame())
+        await bob.agree()
+        assert (await together(ann, bob, after=old)).match == view.match != first
+        assert (await play_again(bob, ann)).match == first
 
 
 async def test_continue_carries_the_whole_minutes_and_play_again_has_all(tmp_path: Path) -> None:

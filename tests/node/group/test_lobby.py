@@ -767,3 +767,19 @@ def test_host_is_told_who_has_copied_a_key() -> None:
     )
     press(host)
     assert host.agreement.waiting_for == ("Mal",)
+
+
+@pytest.mark.parametrize("hand", [1, 2])
+def test_match_continues_only_with_the_hand_that_this_node_knows(hand: int) -> None:
+    mal, ann = seated("Mal", "Ann")
+    params = replace(PARAMS, hands=5, max_sessions=1)
+    press(mal, ann, terms=Terms("friday", encode_params(params)))
+    founded(mal, ann)
+    settle(mal, ann)
+    assert ann.table is not None
+    press(ann, terms=(terms := continuing_terms(ann.table.descriptor, ann.table.chain_id)))
+    drafted = encode_params(replace(params, length_played=hand - 1))
+    draft = draft_for(mal, ann, params=drafted, continues=terms.continues)
+    lie(mal, [ann], consent=(Consent(terms, GROUP, draft=(draft,)),))
+    notes = () if hand == 1 else (f"The match continues with hand {hand} of 5.",)
+    assert (ann.agreement.notes, bool(consent_of(ann).accept)) == (notes, not notes)

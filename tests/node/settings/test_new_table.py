@@ -46,7 +46,8 @@ def test_every_preset_gives_a_table_with_the_default_limits(preset: str, game: s
     [
         *(TableRequest("", preset=preset.id) for preset in table_form().presets),
         TableRequest("", preset="friendly", buy_in=300, min_bet=2, max_bet=50, pace="relaxed"),
-        TableRequest("", rules={"minutes": "45"}),
+        TableRequest("", preset="casino", rules={"minutes": "45", "closed": ""}),
+        TableRequest("", rules={"hands": "3", "closed": "unusual,fire"}),
         TableRequest("", rules=SKIP_EDGES | {"odds": "10x", "field": "1-20", "rebuys_max": "1"}),
     ],
 )
@@ -88,7 +89,8 @@ def test_defaults_shown_in_the_form_change_nothing(preset: str) -> None:
         ({"buy_in": 0}, "the buy-in is 0"),
         ({"buy_in": 4}, "the min bet is 5; .* buy-in of 4"),
         ({"max_bet": 4}, "the max bet is 4"),
-        ({"preset": "poker"}, "'poker' is not one of casino"),
+        ({"preset": "poker"}, "'poker' is not one of match, casino"),
+        ({"rules": {"minutes": "5"}}, "^Hands is 5, but a match cannot also last 5 minutes"),
         ({"pace": "slow"}, "'slow' is not one of relaxed"),
         ({"rules": {"odds": "lots"}}, "^Max odds: 'lots' is not"),
         ({"rules": {"field_2": "5000"}}, "^Field 2 pays = 5000: the maximum is 1000"),
@@ -104,3 +106,17 @@ def test_lobbies_name_the_rule_that_allows_several_sets_of_dice() -> None:
     table = parse_params("craps", ["max_sessions=100"])
     assert table_summary(*table).endswith("Up to 100 sets of dice: players can roll on their own")
     assert describe_params(*table).endswith("max_sessions=100")
+
+
+def test_default_table_is_a_match() -> None:
+    summary = table_summary(*table_of(TableRequest("Anna")))
+    assert summary == "Craps · 1x odds · Stakes 10-100 · Buy-in 1,000 · 5-hand match"
+
+
+def test_casino_offers_the_unusual_bets_only_on_request() -> None:
+    def offered(**rules: str) -> set[str]:
+        table = table_of(TableRequest("Anna", preset="casino", rules=rules))
+        return {entry.name.split()[0] for entry in table[1].bet_catalog()}
+
+    assert {"come", "hard", "fire"} <= offered()
+    assert {"hop", "yes", "muggsy"} <= offered(closed="") - offered()

@@ -3,7 +3,8 @@
  *
  * The page's own files say which bet a name stands for, and the table's descriptor has the limits.
  * A node therefore cannot choose the bet that a tap signs, or round its amount up. It still says
- * which bets are open and what the guest has bet already, which can only lower an amount.
+ * which bets are open and what the guest has bet already, which can only lower an amount. In a
+ * match it also names the hand, but the table refuses a bet above three of the true stakes.
  * `tests/node/web/test_bet_codes.py` compares the results with those of `node/game/felt.py`.
  */
 

@@ -95,7 +95,8 @@ export function playAgain(_state) {
   if (!isOwner) return h("div.play-again", why, proposal() || statusLine(NEXT.forGuests));
   // Continuing a game whose time is up would give only one more hand.
   /** @type {[string?, NextGameRequest?]} */
-  const keep = game.view.minutes_left === 0 ? ["", { action: "new", keep_stacks: true }] : [];
+  const isPlayedOut = game.view.minutes_left === 0 || game.view.match?.is_over;
+  const keep = isPlayedOut ? ["", { action: "new", keep_stacks: true }] : [];
   /** @type {Choice[]} */
   const choices = [
     [...NEXT.playAgain, { action: "new" }],

@@ -1,0 +1,142 @@
+"""A match has a number of hands, and stakes that rise with each (R33, PROTOCOL 12.4)."""
+
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from node.game import operations as op
+from node.game.craps.bets import CrapsBet
+from node.game.craps.dice import outcome_of
+from node.game.craps.refusals import CrapsRefusal
+from node.game.match import STAKE_FACTORS
+from node.game.params import GUESTS_MAX, HANDS_MAX, decode_params
+from node.game.receipts import ReceiptCode
+from node.game.registry import CRAPS, GAMES, SICBO, encode_choice, validate_params
+from node.game.state import GameState
+from node.settings.new_table import TableRequest, table_settings
+from tests.node.game.tables import GameHarness, seed_for
+
+MATCH = decode_params(table_settings(TableRequest("Anna"))[1])
+PASS, FIELD, PLACE = CrapsBet.PASS, CrapsBet.FIELD, CrapsBet.PLACE
+FOUR, SEVEN = outcome_of(1, 3), outcome_of(3, 4)
+OFF = 2
+
+
+def start(**changes: Any) -> GameHarness:
+    return GameHarness(2, replace(MATCH, **changes), GAMES).open_session(0, 1, game=CRAPS)
+
+
+def hand(game: GameHarness) -> int:
+    return game.state.clock.hand(game.state.params)
+
+
+def is_over(game: GameHarness) -> bool:
+    return game.state.clock.is_over(game.state.params)
+
+
+def lose_hand(game: GameHarness, chips: int) -> None:
+    game.bet(0, PASS, chips)
+    game.roll(FOUR)
+    game.roll(SEVEN)
+
+
+def test_bets_are_one_to_three_stakes_until_the_last_seven_out() -> None:
+    game = start()
+    for number, stake in enumerate((10, 20, 40, 60, 100), 1):
+        assert (hand(game), is_over(game)) == (number, False)
+        for chips, limit in (stake - 1, stake), (3 * stake + 1, 3 * stake):
+            assert game.expect_refusal(1, op.PlaceBet(0, FIELD, 0, chips)).values[3] == limit
+        game.bet(1, FIELD, 3 * stake)
+        lose_hand(game, stake)
+    assert (hand(game), is_over(game)) == (5, True)
+
+
+def test_longest_match_stays_within_the_table_maximum() -> None:
+    assert len(STAKE_FACTORS) == HANDS_MAX
+    game = start(hands=HANDS_MAX, length_played=HANDS_MAX - 1)
+    game.bet(0, FIELD, 400)
+    assert game.expect_refusal(0, op.PlaceBet(0, FIELD, 0, 101)).values[3] == 500
+
+
+def test_bet_from_an_earlier_hand_wins_and_can_be_pressed_or_taken_down() -> None:
+    game = start()
+    for number in 4, 5:
+        game.bet(1, PLACE, 10, number)
+        game.expect_ok((1, op.Working(0, PLACE, number, OFF)))
+    lose_hand(game, 10)
+    game.expect_ok((1, op.Working(0, PLACE, 4, 1)), (0, op.PlaceBet(0, PASS, 0, 20)))
+    assert [row.profit for row in game.roll(FOUR).bets] == [18]
+    assert game.expect_refusal(1, op.PlaceBet(0, PLACE, 4, 5)).code == CrapsRefusal.UNDER_LIMIT
+    game.expect_ok((1, op.PlaceBet(0, PLACE, 4, 10)), (1, op.TakeDown(0, PLACE, 5)))
+    assert game.bets(1) == {(PLACE, 4): 20}
+
+
+def test_only_a_seven_out_changes_the_hand() -> None:
+    game = start()
+    lose_hand(game, 10)
+    game.bet(1, PASS, 20)
+    game.roll(SEVEN)
+    game.expect_ok((1, op.PassDice(0)), (0, op.Leave(0)), (1, op.Leave(0)), (0, op.Finish(0)))
+    assert game.expect_refusal(0, op.CreateSession(SICBO)).code == ReceiptCode.NO_GAME
+    game.open_session(1, game=CRAPS)
+    assert hand(game) == 2
+    assert game.expect_refusal(1, op.PlaceBet(0, PASS, 0, 10)).code == CrapsRefusal.UNDER_LIMIT
+
+
+def test_any_bet_moves_the_match_on_although_another_player_stalls() -> None:
+    game = start(hands=1)
+    for outcome in FOUR, SEVEN:
+        game.bet(1, FIELD, 10)
+        stalling = (0, op.PlaceBet(0, FIELD, 0, 10)), (0, op.TakeDown(0, FIELD, 0))
+        game.expect_ok(*stalling, (1, op.Tick(0)), ms=MATCH.betting_max_ms)
+        game.run_block(outcomes=[(0, outcome)])
+    assert is_over(game)
+
+
+def test_continued_match_goes_on_with_its_hand() -> None:
+    game = start(length_played=3)
+    lose_hand(game, 60)
+    game = start(length_played=game.state.clock.length_played(game.state.params))
+    assert (hand(game), is_over(game)) == (5, False)
+    lose_hand(game, 100)
+    assert is_over(game)
+
+
+@pytest.mark.parametrize(("lost", "code"), [(60, ReceiptCode.NO_REBUYS_LEFT), (61, 0)])
+def test_player_below_the_stake_may_rebuy_beyond_the_limit(lost: int, code: int) -> None:
+    game = start(length_played=3, buy_in=160, rebuys_max=0)
+    lose_hand(game, lost)
+    assert game.run_block((0, op.Rebuy()))[0].code == code
+
+
+@pytest.mark.slow
+def test_bank_covers_a_full_table_with_every_bet_at_the_last_maximum() -> None:
+    params = replace(MATCH, length_played=4)
+    state = GameState.genesis(params, GUESTS_MAX, stacks=[10_000] * GUESTS_MAX)
+
+    def everyone(*operations: op.Operation) -> None:
+        assert not any(state.apply(p, o, 0).code for p in range(GUESTS_MAX) for o in operations)
+
+    state.begin_block(1, 1, can_close=True)
+    everyone(op.Sit(0), op.PlaceBet(0, PASS, 0, 300), op.Ready(0))
+    state.apply(0, op.Roll(0), 0)
+    state.end_block()
+    state.settle(0, seed_for(state, 0, FOUR))
+    everyone(op.PlaceBet(0, CrapsBet.PASS_ODDS, 0, 300), op.PlaceBet(0, FIELD, 0, 300))
+    everyone(*(op.PlaceBet(0, PLACE, number, 300) for number in (4, 5, 6, 8, 9, 10)))
+
+
+@pytest.mark.parametrize(
+    ("changes", "problem"),
+    [
+        ({"minutes": 30}, "cannot also last 30 minutes"),
+        ({"max_sessions": 2}, "one set of dice, not 2"),
+        ({"rules": encode_choice(SICBO)}, "play craps"),
+        ({"rules": b"\xff"}, "invalid game choice"),
+        ({"buy_in": 99}, "stake of 100 is above the buy-in of 99"),
+        ({"length_played": 5}, "none left"),
+    ],
+)
+def test_impossible_match_is_refused(changes: dict[str, Any], problem: str) -> None:
+    assert problem in str(validate_params(replace(MATCH, **changes), 1))
