@@ -123,7 +123,7 @@ def device_of(app: App, name: str) -> str:
 
 
 def fill_lobby(room: Room, host: str, *others: str) -> None:  # noqa: F811
-    link = room.apps[host].open_lobby(host, rules=UNTIMED_RULES)["lobby"]["link"]
+    link = room.apps[host].open_lobby(host, rules=UNTIMED_RULES | {"closed": ""})["lobby"]["link"]
     for name in others:
         room.apps[name].join_lobby(name, link)
     for name in others:  # Each has to agree to those who came later.

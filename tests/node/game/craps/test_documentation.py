@@ -85,7 +85,7 @@ def test_tables_in_the_craps_rules_document_match_the_code(name: str, rewrite: b
 def test_craps_rules_document_lists_every_numbered_rule_once_and_in_order() -> None:
     document = RULES_DOC.read_text(encoding="utf-8")
     assert [int(n) for n in re.findall(r"^- \*\*R(\d+)\*\*", document, re.MULTILINE)] == [
-        *range(1, 33)
+        *range(1, 34)
     ]
 
 
@@ -96,5 +96,5 @@ def test_every_rule_number_cited_in_the_code_exists_in_the_craps_rules_document(
         for path in root.glob("node/**/*.py")
         for number in re.findall(r"\bR(\d+)\b", path.read_text(encoding="utf-8"))
     }
-    assert cited <= set(range(33))
+    assert cited <= set(range(34))
     assert len(cited) > 20
