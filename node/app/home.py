@@ -35,7 +35,7 @@ from node.network.mdns import DiscoveredTable
 from node.network.site_link import internet_notice
 from node.recording.log_setup import log_failure
 from node.results.result_store import ResultStore
-from node.results.standings import standings
+from node.results.standings import group_standings, standings, winners
 from node.results.stored_games import StoredGame, find_group, previous_params
 from node.settings.new_table import TableForm, TableRequest, request_for, table_form, table_settings
 from node.storage.app_settings import load_app_settings, update_app_settings
@@ -422,7 +422,8 @@ def _describe_group(tables: Sequence[StoredGame], results: ResultStore, me: byte
         (group, game[0].summary.game): [results.people(group).named(held.summary) for held in game]
         for game in results.games(group)
     }
-    people = standings([summary for game in summaries.values() for summary in game]).players
+    people = group_standings([*summaries.values()]).players
+    won_by = dict(zip(summaries, winners([*summaries.values()]), strict=True))
     games: dict[tuple[bytes, bytes], EarlierGame] = {}
     for table in sorted(tables, key=lambda table: table.unfinished_table is None):
         stored = [other for other in tables if other.game == table.game and other.has_files]
@@ -438,6 +439,7 @@ def _describe_group(tables: Sequence[StoredGame], results: ResultStore, me: byte
                 name=table.name,
                 date_ms=table.time_ms,
                 players=len(rows) or (len(table.table.descriptor.members) if table.table else 0),
+                winners=won_by.get(table.game, ()),
                 net=sum(row.net for row in rows if me.hex() in row.devices),
                 can_resume=table.unfinished_table is not None and not is_removed,
                 has_result=table.summary is not None,

@@ -1,8 +1,9 @@
 """The report shown at the end of a game: the players' standings, and charts of the play."""
 
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from itertools import product
+from typing import Literal
 
 import msgspec
 from msgspec.structs import replace
@@ -16,6 +17,21 @@ ROWS_MAX = 32
 """The most people whom a page lists in full. Of more, it gets an `excerpt`."""
 LEADERS = 10
 """The number of leading rows in an excerpt. They fit on a screen that nobody can scroll."""
+HOT_ROLLS = 6
+"""The length from which a hand is hot. The table's felt begins to glow at the same length."""
+
+
+class Award(msgspec.Struct, frozen=True):
+    """A feat of the player in one `row` of the game's standings.
+
+    For "biggest_win", `amount` is the most chips that anybody gained on one roll. For "comeback",
+    it is the deepest loss after which anybody finished with a profit. A tie earns neither. For
+    "hot_hand", it is the rolls of the longest hand, if that was hot and made a point.
+    """
+
+    kind: Literal["biggest_win", "comeback", "hot_hand"]
+    row: int
+    amount: int
 
 
 class DiceTotal(msgspec.Struct, frozen=True, kw_only=True):
@@ -43,6 +59,7 @@ class GameCharts(msgspec.Struct, frozen=True, kw_only=True):
         dice: Each possible total, in ascending order. It is empty if there was no roll.
         longest_hand: The hand with the most rolls, or None if the game has no hands. Its `shooter`
             is a row.
+        awards: Those that were earned. With `gaps` there are none, as a missed roll may beat them.
     """
 
     rolls: int
@@ -53,6 +70,7 @@ class GameCharts(msgspec.Struct, frozen=True, kw_only=True):
     gaps: tuple[int, ...]
     dice: tuple[DiceTotal, ...]
     longest_hand: Hand | None
+    awards: tuple[Award, ...]
 
 
 class GameReport(msgspec.Struct, frozen=True, kw_only=True):
@@ -99,7 +117,8 @@ def build_game_report(
         rebuys=tuple(course.rebuys),
         gaps=tuple(dict.fromkeys(course.gaps)),
         dice=_dice_totals(seen) if course.rolls else (),
-        longest_hand=max(course.hands, key=lambda hand: hand.rolls, default=None),
+        longest_hand=course.longest_hand,
+        awards=() if course.gaps else tuple(course.awards()),
     )
     return GameReport(standings=standings, owner=seen[-1].owner, charts=charts)
 
@@ -111,8 +130,9 @@ def excerpt(report: GameReport, device: str) -> GameReport:
     """
     standings, charts = report.standings, report.charts
     hand = None if charts is None else charts.longest_hand
-    game, rows = _excerpt_of(standings.game, device, hand.shooter if hand else 0)
-    standings = replace(standings, game=game, history=_excerpt_of(standings.history, device, 0)[0])
+    honored = [award.row for award in charts.awards] if charts else []
+    game, rows = _excerpt_of(standings.game, device, hand.shooter if hand else 0, *honored)
+    standings = replace(standings, game=game, history=_excerpt_of(standings.history, device)[0])
     if game.omitted:
         tables = tuple(replace(table, rows=(), nets=()) for table in standings.tables)
         standings = replace(standings, tables=tables)
@@ -122,12 +142,13 @@ def excerpt(report: GameReport, device: str) -> GameReport:
             bankrolls=tuple(charts.bankrolls[row] for row in rows),
             rebuys=tuple((rows.index(row), at) for row, at in charts.rebuys if row in rows),
             longest_hand=hand and replace(hand, shooter=rows.index(hand.shooter)),
+            awards=tuple(replace(award, row=rows.index(award.row)) for award in charts.awards),
         )
     return replace(report, standings=standings, charts=charts)
 
 
-def _excerpt_of(totals: Standings, device: str, shooter: int) -> tuple[Standings, Sequence[int]]:
-    """Keep the leaders and the rows of `device` and `shooter`. Also return the kept rows' indexes.
+def _excerpt_of(totals: Standings, device: str, *named: int) -> tuple[Standings, Sequence[int]]:
+    """Keep the leaders, the row of `device` and the `named` rows. Also return their indexes.
 
     The device's neighbors and the runner-up are kept too, because they show who is tied.
     """
@@ -136,7 +157,7 @@ def _excerpt_of(totals: Standings, device: str, shooter: int) -> tuple[Standings
         return totals, range(len(players))
     own = next((n for n, row in enumerate(players) if device in row.devices), 0)
     runner_up = next((n for n, row in enumerate(players) if row.place > 1), 0)
-    kept = {*range(LEADERS), own - 1, own, own + 1, runner_up, shooter} - {-1, len(players)}
+    kept = {*range(LEADERS), own - 1, own, own + 1, runner_up, *named} - {-1, len(players)}
     rows, others = sorted(kept), [row for n, row in enumerate(players) if n not in kept]
     bought_in, net = sum(row.bought_in for row in others), sum(row.net for row in others)
     omitted = Omitted(count=len(others), bought_in=bought_in, stack=bought_in + net, net=net)
@@ -156,6 +177,20 @@ class _Course:
         self.rebuys: list[tuple[int, int]] = []
         self.gaps: list[int] = []
         self.hands: list[Hand] = []
+        self.best_rolls = [0] * rows
+
+    @property
+    def longest_hand(self) -> Hand | None:
+        return max(self.hands, key=lambda hand: hand.rolls, default=None)
+
+    def awards(self) -> Iterator[Award]:
+        if record := _sole_record(self.best_rolls):
+            yield Award("biggest_win", *record)
+        bankrolls = zip(*self.nets.values(), strict=True)
+        if record := _sole_record([-min(nets) if nets[-1] > 0 else 0 for nets in bankrolls]):
+            yield Award("comeback", *record)
+        if (hand := self.longest_hand) and hand.points and hand.rolls >= HOT_ROLLS:
+            yield Award("hot_hand", hand.shooter, hand.rolls)
 
     def add(self, table: GameTable, history: GameHistory) -> None:
         history.skip_to(table.result.height)
@@ -173,6 +208,8 @@ class _Course:
                 if slot in rows:  # A live history can be ahead of the result.
                     nets[rows[slot]] += net
             self.nets[start + position] = tuple(nets)
+        for slot, row in rows.items():
+            self.best_rolls[row] = max(self.best_rolls[row], history.best_rolls.get(slot, 0))
         self.rolls += history.rolls
         self.rebuys += [(rows[slot], start + at) for slot, at in history.rebuys if slot in rows]
         self.gaps += [start + position for position in history.gaps]
@@ -182,6 +219,12 @@ class _Course:
                     hand, shooter=rows[hand.shooter], start=start + hand.start, end=start + hand.end
                 )
             )
+
+
+def _sole_record(amounts: Sequence[int]) -> tuple[int, int] | None:
+    """Return the index and value of the greatest amount, if it is positive and not tied."""
+    best = max(amounts, default=0)
+    return (amounts.index(best), best) if best > 0 and amounts.count(best) == 1 else None
 
 
 def _dice_totals(histories: Sequence[GameHistory]) -> tuple[DiceTotal, ...]:

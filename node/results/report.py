@@ -16,6 +16,7 @@ from node.results.standings import (
     charges_player,
     counted,
     games_of,
+    group_standings,
     merge,
     own_identity,
     own_names,
@@ -206,7 +207,7 @@ def build_report(
         result=views[game[-1].id],
         game=totals,
         tables=tuple(_game_table(named[entry.id], views[entry.id], totals) for entry in game),
-        history=standings([named[entry.id] for tables in games for entry in tables]),
+        history=group_standings([[named[entry.id] for entry in tables] for tables in games]),
         results=tuple(
             view
             for key, view in views.items()

@@ -5,6 +5,7 @@ counts depends only on the set of results, not on the order in which they arrive
 """
 
 import enum
+from collections import Counter
 from collections.abc import Collection, Iterable, Sequence
 
 import msgspec
@@ -260,18 +261,20 @@ class PlayerStanding(msgspec.Struct, frozen=True, kw_only=True):
         name: The person's name in the latest of these games.
         devices: The identity keys that have played under this name, in hexadecimal, oldest first.
         color: The number of the person's color in the latest of these games.
+        wins: In a group's standings, the number of games in which they were among the `winners`.
         games: The number of games that the person took part in.
         rebuys: The number of rebuys.
         bought_in: The chips that the person was given. A stack that was carried to the next table
             or device of the same game counts once.
         stack: `bought_in` plus `net`. In one game, that is the closing stack.
         net: The chips that the person has won, or lost if negative.
-        place: 1 plus the number of people with a greater `net`.
+        place: 1 plus the number of people with more `wins`, or as many and a greater `net`.
     """
 
     name: str
     devices: tuple[str, ...] = ()
     color: int = 0
+    wins: int = 0
     games: int = 0
     rebuys: int = 0
     bought_in: int = 0
@@ -290,7 +293,7 @@ class Omitted(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Standings(msgspec.Struct, frozen=True, kw_only=True):
-    """The players' totals over some games, with the biggest winner first.
+    """The players' totals over some games, in the order of their places.
 
     `on_hold` is the chips that belong to nobody yet, because they depend on an unsettled roll. The
     players' net winnings (with those `omitted`), `bank` and `on_hold` add up to 0.
@@ -329,10 +332,39 @@ def standings(summaries: Sequence[Summary]) -> Standings:
                 stack=bought_in + row.net + player.net,
                 net=row.net + player.net,
             )
-    ranked = enumerate(sorted(rows.values(), key=lambda row: (-row.net, row.name)), 1)
-    places: dict[int, int] = {}
     return Standings(
-        players=tuple(replace(row, place=places.setdefault(row.net, n)) for n, row in ranked),
+        players=_ranked(rows.values()),
         bank=sum(summary.bank_result for summary in summaries),
         on_hold=sum(summary.on_hold for summary in summaries),
     )
+
+
+def _ranked(rows: Iterable[PlayerStanding]) -> tuple[PlayerStanding, ...]:
+    ranked = enumerate(sorted(rows, key=lambda row: (-row.wins, -row.net, row.name)), 1)
+    places: dict[tuple[int, int], int] = {}
+    return tuple(replace(row, place=places.setdefault((row.wins, row.net), n)) for n, row in ranked)
+
+
+def winners(games: Sequence[Sequence[Summary]]) -> list[tuple[str, ...]]:
+    """Return the names of those who took first place, for each of a group's games.
+
+    `games` and their tables are in the order of play. A game has winners once it has ended or
+    another has followed it, unless everybody broke even or chips on hold could change the lead.
+    """
+    names = []
+    for tables in games:
+        totals = standings(tables)
+        rows = totals.players
+        close = tuple(row.name for row in rows if row.net + totals.on_hold >= rows[0].net)
+        is_over = tables[-1].status == Status.ENDED or tables is not games[-1]
+        is_decided = any(row.net for row in rows) and (len(close) == 1 or not totals.on_hold)
+        names.append(close if is_over and is_decided else ())
+    return names
+
+
+def group_standings(games: Sequence[Sequence[Summary]]) -> Standings:
+    """Add up a group's `games`, and rank by wins, so that one wild game cannot decide a season."""
+    totals = standings([summary for tables in games for summary in tables])
+    wins = Counter(name_key(name) for names in winners(games) for name in names)
+    rows = (replace(row, wins=wins[name_key(row.name)]) for row in totals.players)
+    return replace(totals, players=_ranked(rows))

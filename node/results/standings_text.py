@@ -33,7 +33,7 @@ def standings_text(report: StandingsReport) -> str:
     lines += _standings_rows(report.game, has_games=False)
     if result.status != "ended":
         lines.append("  Stacks include the cash-out value of any bets that are up.")
-    if report.history != report.game:
+    if report.group.games > 1 or result.state in {"waiting", "rejected"}:
         lines += ["", f"All games of this group ({report.group.games})"]
         lines += _standings_rows(report.history, has_games=True)
     if report.new_devices:
@@ -88,14 +88,15 @@ def standings_csv(report: StandingsReport) -> str:
     output = io.StringIO()
     writer = csv.writer(output, lineterminator="\n")
     writer.writerow(
-        ("scope", "kind", "name", "devices", "games", "rebuys", "bought_in", "stack", "net")
+        ("scope", "kind", "name", "devices", "wins", "games", "rebuys", "bought_in", "stack", "net")
     )
     for scope, totals in (("game", report.game), ("history", report.history)):
         for row in totals.players:
-            numbers = (row.games, row.rebuys, row.bought_in, row.stack, row.net)
+            wins = row.wins if scope == "history" else ""
+            numbers = (wins, row.games, row.rebuys, row.bought_in, row.stack, row.net)
             writer.writerow((scope, "player", _csv_name(row.name), " ".join(row.devices), *numbers))
-        writer.writerow((scope, "bank", "", "", "", "", "", "", totals.bank))
-        writer.writerow((scope, "on_hold", "", "", "", "", "", "", totals.on_hold))
+        writer.writerow((scope, "bank", "", "", "", "", "", "", "", totals.bank))
+        writer.writerow((scope, "on_hold", "", "", "", "", "", "", "", totals.on_hold))
     return output.getvalue()
 
 
@@ -109,14 +110,14 @@ def _csv_name(name: str) -> str:
 
 
 def _standings_rows(totals: Standings, *, has_games: bool) -> Iterator[str]:
-    rows = [("Player", "Games", "Buy-ins", "Stack", "Net")]
+    rows = [("Player", "Wins", "Games", "Buy-ins", "Stack", "Net")]
     for row in totals.players:
         numbers = (f"{row.games:,}", f"{row.bought_in:,}", f"{row.stack:,}", signed(row.net))
-        rows.append((printable_line(row.name), *numbers))
-    rows.append(("The bank", "", "", "", signed(totals.bank)))
+        rows.append((printable_line(row.name), f"{row.wins:,}", *numbers))
+    rows.append(("The bank", "", "", "", "", signed(totals.bank)))
     if totals.on_hold:
-        rows.append(("On hold", "", "", "", f"{totals.on_hold:,}"))
-    return _aligned([row if has_games else (row[0], *row[2:]) for row in rows])
+        rows.append(("On hold", "", "", "", "", f"{totals.on_hold:,}"))
+    return _aligned([row if has_games else (row[0], *row[3:]) for row in rows])
 
 
 def _aligned(rows: Sequence[Sequence[str]]) -> Iterator[str]:

@@ -23,7 +23,8 @@ EVIDENCE_BYTES_MAX = 4 << 20
 NO_COLOR = 2_047
 """The value of `PlayerResult.color` that marks a member who is not a player.
 
-Such a member is a computer that only hosts players on phones, for example a shared screen.
+Such a member is a computer that only hosts players on phones, for example a shared screen, or
+somebody who only watched a game. A spectator must not beat those who played and lost.
 """
 
 _Name = Annotated[str, msgspec.Meta(min_length=1, max_length=96)]
@@ -161,6 +162,10 @@ def summarize(descriptor: Descriptor, state: ChainState) -> Summary:
         seated = {slot for session in game.sessions if session for slot in session.seat_of}
         for slot, (member, account) in enumerate(zip(members, game.accounts, strict=True)):
             if not (member.guest or slot in seated or account.rolls or account.rebuys):
+                colors[slot] = NO_COLOR
+    if membership.has_ended and any(account.rolls for account in game.accounts):
+        for slot, account in enumerate(game.accounts):
+            if not account.rolls and closing.stacks[slot] == account.bought_in:
                 colors[slot] = NO_COLOR
     status = Status.ENDED if membership.has_ended else Status.OPEN
     if any(session is not None and session.phase == Phase.CLOSED for session in game.sessions):

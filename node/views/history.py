@@ -5,6 +5,8 @@ does not depend on the length of the game: whenever the bankroll samples reach t
 second one is dropped. It is not replicated, and no result depends on it.
 """
 
+from collections import Counter
+
 import msgspec
 
 from node.game.receipts import BlockResult, RollResult
@@ -58,6 +60,7 @@ class GameHistory(msgspec.Struct, kw_only=True):
         samples: Entry i has each slot's net result in chips after `(i + 1) * stride` rolls, with
             bets at face value. Players who joined later are missing from it.
         nets: The net results after the last roll, by slot.
+        best_rolls: The most chips that each slot has gained on one roll.
         rebuys: The slot and position of each rebuy, to the precision of `stride`.
         rebuy_counts: The number of rebuys of each slot at the last sample.
         gaps: The positions at which this node skipped blocks, such as by state sync.
@@ -74,6 +77,7 @@ class GameHistory(msgspec.Struct, kw_only=True):
     stride: int = 1
     samples: list[tuple[int, ...]] = []
     nets: dict[int, int] = {}
+    best_rolls: dict[int, int] = {}
     rebuys: list[tuple[int, int]] = []
     rebuy_counts: dict[int, int] = {}
     gaps: list[int] = []
@@ -120,9 +124,12 @@ class GameHistory(msgspec.Struct, kw_only=True):
         self.rolls += 1
         self.dice = len(roll.dice)
         self.totals[total] = self.totals.get(total, 0) + 1
+        gains = Counter[int]()
         for bet in roll.bets:
-            won = bet.profit - bet.lost - bet.vig - bet.rake
-            self.nets[bet.player] = self.nets.get(bet.player, 0) + won
+            gains[bet.player] += bet.profit - bet.lost - bet.vig - bet.rake
+        for slot, gain in gains.items():
+            self.nets[slot] = self.nets.get(slot, 0) + gain
+            self.best_rolls[slot] = max(self.best_rolls.get(slot, 0), gain)
         serial, hand = self.hands.pop(roll.session, (0, None))
         if not (roll.shooter and roll.board_before):  # A game without a board has no hands.
             return

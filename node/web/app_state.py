@@ -23,6 +23,7 @@ class EarlierGame(msgspec.Struct, frozen=True, kw_only=True):
         id: The id of its last table in hexadecimal, which also identifies the result.
         date_ms: When the game was last played, in milliseconds since the Unix epoch.
         players: The number of players.
+        winners: The names of those who took first place, once the game is decided.
         net: The chips that this player has won, or lost if negative.
         can_resume: True if the game has not ended, this computer still has its table, and the
             table has not removed this player.
@@ -34,6 +35,7 @@ class EarlierGame(msgspec.Struct, frozen=True, kw_only=True):
     name: str
     date_ms: int
     players: int
+    winners: tuple[str, ...]
     net: int
     can_resume: bool
     has_result: bool

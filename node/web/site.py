@@ -13,7 +13,7 @@ from node.network.site_link import API_VERSION
 from node.web.static_files import read_static_files
 
 _POLICY = (
-    "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; "
+    "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; "
     "manifest-src 'self'; connect-src wss:; base-uri 'none'; form-action 'none'"
 )
 """The Content Security Policy of the static site.

@@ -3,11 +3,12 @@
 import { netChips, primaryButton, rowText } from "../../lib/controls.js";
 import { confirm } from "../../lib/dialog.js";
 import { $, h, redraw } from "../../lib/dom.js";
-import { fill } from "../../lib/format.js";
+import { fill, formatNames } from "../../lib/format.js";
 import { die, TOSSED_DICE } from "../../lib/icons.js";
 import { avatar } from "../../lib/player.js";
 import { programLinks } from "../manage/program.js";
 import { PROGRAM } from "../manage/texts.js";
+import { counted } from "../results/format.js";
 import { openResult } from "../results/results.js";
 import { bluetoothSwitch, errorLine, send, showError } from "./actions.js";
 import { openForm, renderForm } from "./new_table.js";
@@ -164,9 +165,9 @@ function groupCard(group, nickname) {
     redraw();
   };
   /** @param {Api<"PlayerStanding">} person @param {number} index */
-  const person = ({ name, color, net }, index) =>
+  const person = ({ name, color, wins }, index) =>
     (index < PEOPLE_SHOWN || index === group.me) &&
-    h("li", avatar(name, color), index === group.me ? HOME.you : name, netChips(net));
+    h("li", avatar(name, color), index === group.me ? HOME.you : name, h("b.net", counted(wins, "win")));
   const nextGame = withName(nickname, (host) => openForm(host, group));
   return h(
     "div.group",
@@ -192,14 +193,14 @@ function groupCard(group, nickname) {
  * @param {boolean} canDelete
  */
 function gameRow(game, canDelete) {
-  const { id, name, date_ms: dateMs, players } = game;
+  const { id, name, date_ms: dateMs, players, winners } = game;
   const date = new Date(dateMs).toLocaleDateString("en", { month: "short", day: "numeric" });
   const time = new Date(dateMs).toLocaleTimeString("en", { timeStyle: "short" });
   const resume = () => send("games", "resume", { id });
   return row(
     `game-${id}`,
-    dateMs ? date : name,
-    [dateMs && time, players === 1 ? HOME.onePlayer : fill(HOME.players, { players })],
+    winners.length ? fill(HOME.won, { names: formatNames(winners) }) : name,
+    [dateMs && `${date}, ${time}`, players === 1 ? HOME.onePlayer : fill(HOME.players, { players })],
     netChips(game.net),
     game.has_result && rowButton(HOME.results, HOME.resultsNamed, name, () => openResult(id)),
     canDelete

@@ -42,6 +42,7 @@ export const HOME = {
     group: ["Delete {name}?", "All of its games and standings are deleted from this computer."],
   },
   unsettled: "A roll is not settled yet, and the others may need this computer to settle it.",
+  won: "{names} won",
   onePlayer: "1\u00a0player",
   players: "{players}\u00a0players",
   resume: "Resume",

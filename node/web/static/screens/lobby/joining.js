@@ -38,7 +38,8 @@ const returningName = () =>
 /** Return the name under which the page should ask now, or "". */
 function nameToAsk() {
   if (problem || !(game ? game.isJoining && !game.isInOtherTab : app.lobby)) return "";
-  const needsTap = game && (game.view.locked || game.view.ended || guest.changedTerms(game).length);
+  if (game?.view.ended) return ""; // The request waits for the next table.
+  const needsTap = game && (game.view.locked || guest.changedTerms(game).length);
   return guest.recall("asking") || (needsTap ? "" : returningName());
 }
 
@@ -140,7 +141,7 @@ function statusKey() {
   const [pending] = game.view.join_requests;
   if (game.isInOtherTab) return "otherTab";
   if (game.connectionError) return /** @type {StatusKey} */ (outageOf(game));
-  if (game.view.ended) return "ended";
+  if (game.view.ended) return guest.recall("asking") || returningName() ? "ended" : "form";
   if (isDeclined()) return "declined";
   if (nameToAsk()) {
     if (pending?.replaces.length) return "restoring";

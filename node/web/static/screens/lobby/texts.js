@@ -47,7 +47,7 @@ export const TEXT = {
     declined: ["{host} declined your request.", "If that was a mistake, tell {host} and reload."],
     full: ["The table is full.", "Ask {host} for another table."],
     locked: ["This table is locked.", "Ask {host} to unlock it."],
-    ended: ["This game is over.", "You can join when the next one starts."],
+    ended: ["Waiting for the next game.", "Keep this page open to join when it starts."],
     newRules: ["The next game has different rules.", "Changed: {terms}."],
     otherTab: ["You’re joining in another tab.", "Continue there, or reload this one."],
     reconnecting: ["Reconnecting…", "No need to reload."],

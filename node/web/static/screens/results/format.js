@@ -27,3 +27,7 @@ export function duration(ms) {
 /** @param {number} ms */
 export const date = (ms) =>
   new Date(ms).toLocaleString("en", { dateStyle: "medium", timeStyle: "short" });
+
+/** Return a name such as "friday-night.csv". @param {string} title @param {string} extension */
+export const fileName = (title, extension) =>
+  `${title.toLowerCase().match(/[\p{L}\p{N}]+/gu)?.join("-") ?? "standings"}.${extension}`;

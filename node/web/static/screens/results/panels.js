@@ -1,4 +1,4 @@
-/** @file The parts of a result: headline, ledger, longest hand, charts and the group's standings. */
+/** @file The parts of a result: headline, ledger, charts and the group's standings. */
 
 import { isOwner } from "../../lib/api.js";
 import { netChips, rowText, singleClick } from "../../lib/controls.js";
@@ -11,12 +11,16 @@ import { counted, date, duration } from "./format.js";
 import { TEXT } from "./texts.js";
 
 /** @typedef {"final" | "open"} Phase */
-/** @typedef {Omit<Ranked, "devices" | "rebuys" | "games" | "row" | "place"> & Partial<Ranked>} Line */
-/** @typedef {[heading: string, field: "games" | "bought_in" | "stack"]} Column */
+/** @typedef {Omit<Ranked, "devices" | "rebuys" | "wins" | "games" | "row" | "place"> & Partial<Ranked>} Line */
+/** @typedef {[heading: string, field: "wins" | "games" | "bought_in" | "stack"]} Column */
 
 const WINNERS_NAMED_MAX = 3;
 const KEY_CHARS = 8; // The digits of the identity key that name a device.
 const GAMES_LISTED_MAX = 30;
+const LEADERS_LISTED = 5; // Nobody can scroll a TV.
+
+/** @param {Column[1]} field */
+const isChips = (field) => field === "bought_in" || field === "stack";
 
 /**
  * Return the people of a `Standings`, each with their `row` and `isMe`.
@@ -28,7 +32,7 @@ export const rankingOf = ({ players }, myIdentity) =>
   players.map((player, row) => ({ ...player, row, isMe: player.devices.includes(myIdentity) }));
 
 /** @param {Line[]} ranking @param {Phase} phase @param {number} omitted */
-function headline(ranking, phase, omitted) {
+export function headline(ranking, phase, omitted = 0) {
   const best = ranking[0]?.net ?? 0;
   const names = ranking.filter((player) => player.net === best).map((player) => player.name);
   const texts = TEXT.headline[phase];
@@ -44,18 +48,13 @@ function headline(ranking, phase, omitted) {
  *
  * @param {string} name
  * @param {?GameCharts} charts
- * @param {Line[]} everyone
+ * @param {Line[]} ranking
  * @param {Phase} phase
  * @param {number} onHold The most that an unsettled roll can add to anyone's net. A winner or a
  *   place that it could change is not named.
- * @param {number} omitted The number of players whom `everyone` lacks, in a crowd.
+ * @param {number} omitted The number of players whom `ranking` lacks, in a crowd.
  */
-export function summary(name, charts, everyone, phase, onHold, omitted = 0) {
-  // Someone who only watched must not beat those who played and lost.
-  /** @param {Line} line */
-  const hasWatched = ({ row = -1, net }) =>
-    !net && !charts?.gaps.length && charts?.bankrolls[row]?.every((n) => !n);
-  const ranking = everyone.filter((player) => omitted || !hasWatched(player));
+export function summary(name, charts, ranking, phase, onHold, omitted = 0) {
   const me = ranking.find((player) => player.isMe);
   const facts = [name, charts && counted(charts.rolls, "roll"), duration(charts?.duration_ms ?? 0)];
   const ahead = ranking.findIndex((player) => player.net === me?.net);
@@ -64,7 +63,7 @@ export function summary(name, charts, everyone, phase, onHold, omitted = 0) {
   const isTied = ranking.filter((player) => player.net === me?.net).length > 1;
   /** @param {Line} line */
   const mayMove = (line) =>
-    everyone.some((other) => other !== line && Math.abs(other.net - line.net) <= onHold);
+    ranking.some((other) => other !== line && Math.abs(other.net - line.net) <= onHold);
   const title =
     onHold && ranking.slice(0, 1).every(mayMove)
       ? TEXT.undecided
@@ -105,12 +104,12 @@ function playerTable(label, ranking, columns, onHold, omitted) {
     return row(title, [...amounts, netChips(player.net)], isMe);
   });
   if (omitted) {
-    const amounts = columns.map(([, field]) => field !== "games" && chips(omitted[field]));
+    const amounts = columns.map(([, field]) => isChips(field) && chips(omitted[field]));
     players.push(row(fill(TEXT.others, omitted), [...amounts, netChips(omitted.net)]));
   }
   const titles = [TEXT.player, ...columns.map(([title]) => title), TEXT.net];
   const headings = titles.map((title) => h("th", { scope: "col" }, title));
-  const totals = columns.map(([, field]) => field !== "games" && chips(sum(field)));
+  const totals = columns.map(([, field]) => isChips(field) && chips(sum(field)));
   const held = onHold > 0 && row(TEXT.onHold, [...columns.map(() => ""), chips(onHold)]);
   return h(
     "table",
@@ -139,17 +138,23 @@ export function ledger(ranking, phase, onHold, omitted) {
   return h("section.panel ledger", playerTable(TEXT.ledger, ranking, columns, onHold, omitted));
 }
 
-/** @param {?Api<"Hand"> | undefined} hand @param {Ranked[]} ranking */
-export function longestHand(hand, ranking) {
-  const shooter = hand && ranking[hand.shooter];
-  if (!shooter) return null;
-  const held = fill(TEXT.heldDice, { name: shooter.name, rolls: counted(hand.rolls, "roll") });
-  return h(
-    "section.panel longest",
-    avatar(shooter.name, shooter.color),
-    h("p", h("small", TEXT.longestHand), h("b", held)),
-    h("p.points", h("b", hand.points), h("small", TEXT.pointsMade[Number(hand.points !== 1)])),
-  );
+/**
+ * Return the leaders of the group, or those of the game if that is the group's first.
+ *
+ * @param {Api<"StandingsReport">} standings
+ * @param {string} myIdentity
+ */
+export function leaders({ group, history }, myIdentity) {
+  const isSeason = group.games > 1;
+  const shown = rankingOf(history, myIdentity).filter(({ row, isMe }) => isMe || row < LEADERS_LISTED);
+  const items = shown.map(({ place, name, color, wins, net }) => {
+    const score = isSeason && h("b.net", counted(wins, "win"));
+    return h("li", h("small", place), avatar(name, color), rowText(name), score, netChips(net));
+  });
+  const count = history.players.length + (history.omitted?.count ?? 0);
+  const hint = count > shown.length && fill(TEXT.excerpt, { shown: shown.length, count });
+  const title = heading(isSeason ? TEXT.mostWins : TEXT.thisGame, hint);
+  return h("section.panel leaders", title, h("ol.list", items));
 }
 
 /**
@@ -193,8 +198,8 @@ export function groupStandings({ group, history, result }, myIdentity) {
   if (group.games < 2 && !["waiting", "rejected"].includes(result.state)) return null;
   /** @type {Column[]} */
   const columns = [
+    [TEXT.wins, "wins"],
     [TEXT.games, "games"],
-    [TEXT.buyIns, "bought_in"],
   ];
   const ranking = rankingOf(history, myIdentity);
   const table = playerTable(TEXT.group, ranking, columns, history.on_hold, history.omitted);

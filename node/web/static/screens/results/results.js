@@ -7,11 +7,14 @@ import { fill } from "../../lib/format.js";
 import { icon } from "../../lib/icons.js";
 import { game } from "../../lib/store.js";
 import { playAgain } from "../manage/next_game.js";
+import { joinCode } from "../table/big_screen.js";
+import { fileName } from "./format.js";
 import * as panels from "./panels.js";
+import { awards, openPicture, podium } from "./podium.js";
 import { TEXT } from "./texts.js";
 
 const ATTEMPTS_MAX = 30;
-const LAST_ROLL_MS = 3000; // When time is up, the last roll stays on the screen for this long.
+const LAST_ROLL_MS = 3000; // A game's last roll stays on the screen for this long.
 const WIDE_MIN_WIDTH = 1000; // From here results.css has two columns.
 
 const ownKey = () => game.view.member_keys[game.view.me];
@@ -73,37 +76,71 @@ class Report {
   }
 }
 
+/** @param {Api<"StandingsReport">} standings */
+const phaseOf = ({ result }) => (["ended", "superseded"].includes(result.status) ? "final" : "open");
+
+/** @param {Api<"ReportReply">} report */
+const hasPodium = ({ standings }) =>
+  phaseOf(standings) === "final" &&
+  !standings.game.on_hold &&
+  standings.game.players.some(({ net }) => net);
+
 /** @param {Api<"ReportReply">} report @param {string} me */
-function drawReport({ standings, charts }, me) {
-  const { result } = standings;
-  const { on_hold: onHold, omitted } = standings.game;
-  const phase = ["ended", "superseded"].includes(result.status) ? "final" : "open";
-  const ranking = panels.rankingOf(standings.game, me);
-  const allGames = panels.groupStandings(standings, me);
-  const hasThreeColumns = isBigScreen && allGames; // Nobody can scroll a TV.
-  const wideWidth = hasThreeColumns ? 440 : 652;
-  const chartWidth = innerWidth >= WIDE_MIN_WIDTH ? wideWidth : Math.min(innerWidth, 640) - 48;
+function drawSummary({ standings, charts }, me) {
+  const { result, game: totals } = standings;
+  const [ranking, phase] = [panels.rankingOf(totals, me), phaseOf(standings)];
   return [
-    panels.summary(result.name, charts, ranking, phase, onHold, omitted?.count),
+    panels.summary(result.name, charts, ranking, phase, totals.on_hold, totals.omitted?.count),
     TEXT.status[result.status] && h("p.note", TEXT.status[result.status]),
+  ];
+}
+
+/** Return the content of the screen at the end of a game. @param {Api<"ReportReply">} report */
+function drawEnding(report) {
+  const { standings } = report;
+  const me = isBigScreen ? "" : ownKey();
+  const myRow = standings.game.players.find(({ devices }) => devices.includes(me));
+  const isUnmerged = !isOwner && myRow?.name.startsWith(`${game.myName} (`);
+  return [
+    drawSummary(report, me),
+    h(
+      "div.ending",
+      hasPodium(report) && h("div.honors", podium(standings.game.players), awards(report)),
+      h(
+        "div",
+        isUnmerged && h("p.panel", fill(TEXT.ownRow, { host: game.host, name: game.myName })),
+        hasControls && panels.newDevices(standings.new_devices, setAlias),
+        joinCode(TEXT.scan),
+        panels.leaders(standings, me),
+      ),
+    ),
+  ];
+}
+
+/** @param {Api<"ReportReply">} report @param {string} me */
+function drawReport(report, me) {
+  const { standings, charts } = report;
+  const { on_hold: onHold, omitted } = standings.game;
+  const ranking = panels.rankingOf(standings.game, me);
+  const chartWidth = innerWidth >= WIDE_MIN_WIDTH ? 652 : Math.min(innerWidth, 640) - 48;
+  return [
+    drawSummary(report, me),
     standings.tables.map((table) => panels.decision(table.result, decide)),
     h(
-      "div",
-      { class: hasThreeColumns ? "columns three" : "columns" },
+      "div.columns",
       h(
         "div",
-        panels.ledger(ranking, phase, onHold, omitted),
-        panels.longestHand(charts?.longest_hand, ranking),
-        !hasThreeColumns && allGames,
+        panels.ledger(ranking, phaseOf(standings), onHold, omitted),
+        hasPodium(report) && awards(report),
+        panels.groupStandings(standings, me),
       ),
       h(
         "div",
-        !isBigScreen && panels.newDevices(standings.new_devices, setAlias),
+        panels.newDevices(standings.new_devices, setAlias),
         panels.chartPanels(charts, ranking, chartWidth),
-        !isBigScreen && panels.gameList(standings, openResult),
-        isOwner && !isBigScreen && panels.deviceList(standings.history, setAlias),
+        panels.gameList(standings, openResult),
+        isOwner && panels.deviceList(standings.history, setAlias),
       ),
-      hasThreeColumns && h("div", allGames),
     ),
   ];
 }
@@ -115,8 +152,9 @@ function drawReport({ standings, charts }, me) {
  */
 function drawLastState(error) {
   const note = h("p.note", error ? TEXT.noReport : TEXT.loading);
-  // In a crowd, the view has too few of the players to rank them.
-  if (game.isCrowd) return note;
+  // In a crowd, the view has too few of the players to rank them. While the report loads, a
+  // ledger would give away the podium.
+  if (game.isCrowd || !error) return note;
   const ranking = game.view.players
     .flatMap(({ name, bought_in, net, color, guest, seated }, slot) => {
       if (!(guest || seated || net)) return []; // Such as a computer that only shows the table.
@@ -155,22 +193,30 @@ async function setAlias(device, name) {
 function downloadButton({ data }) {
   if (!data?.csv) return null;
   const onclick = () => {
-    const name = data.standings.result.name.toLowerCase().match(/[\p{L}\p{N}]+/gu) ?? ["standings"];
     // Excel reads the file as UTF-8 only if it starts with a byte order mark.
     const text = encodeURIComponent(`\ufeff${data.csv}`);
-    saveAs(`${name.join("-")}.csv`, `data:text/csv;charset=utf-8,${text}`);
+    saveAs(fileName(data.standings.result.name, "csv"), `data:text/csv;charset=utf-8,${text}`);
   };
   return h("button.secondary download", { onclick }, icon("download"), TEXT.download);
 }
 
-/** @param {string} title @param {Report} report @param {() => unknown} load */
+/** @param {Report} report */
+function pictureButton({ data }) {
+  if (!(data && hasPodium(data))) return null;
+  const totals = data.standings.game;
+  const headline = panels.headline(panels.rankingOf(totals, ""), "final", totals.omitted?.count);
+  return h("button.secondary", { onclick: () => openPicture(data, headline) }, TEXT.picture);
+}
+
+/** @param {string} title @param {Report} report @param {() => unknown} [load] */
 function openReport(title, report, load) {
   openSheet(() => {
-    load();
+    load?.();
     const body = report.data
       ? report.draw(report.data)
       : h("p", { role: "status" }, report.error || TEXT.loading);
-    return [title, h("div.result", body, downloadButton(report))];
+    const files = h("div.pair", pictureButton(report), downloadButton(report));
+    return [title, h("div.result", body, files)];
   }, "result-sheet");
 }
 
@@ -211,6 +257,7 @@ export function render(state) {
     showsLastHand = game?.view.minutes_left === 0;
     return null;
   }
+  if (game.isJoining) return null; // A newcomer gives a name for the next game instead.
   if (showsLastHand) {
     setTimeout(() => {
       showsLastHand = false;
@@ -219,21 +266,24 @@ export function render(state) {
     return null;
   }
   if (finalReport?.id !== game.chain) finalReport = new Report(game.chain);
-  finalReport.load(decisions, game.view.height);
+  const report = finalReport;
+  report.load(decisions, game.view.height);
+  const openDetails = () => openReport(TEXT.details, report);
   const saved = isOwner ? TEXT.saved : fill(TEXT.savedAtHost, { host: game.host });
   return h(
     "div",
     { id: "results" },
     h(
       "main.result",
-      finalReport.data ? finalReport.draw(finalReport.data) : drawLastState(finalReport.error),
+      report.data ? drawEnding(report.data) : drawLastState(report.error),
     ),
     hasControls &&
       h(
         "footer.wood",
         h("p.saved", icon("check"), saved),
         state.app.has_home && h("button.secondary", { onclick: goHome }, TEXT.home),
-        downloadButton(finalReport),
+        report.data && h("button.secondary", { onclick: openDetails }, TEXT.details),
+        pictureButton(report),
         playAgain(state),
       ),
   );

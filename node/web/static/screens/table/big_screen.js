@@ -85,12 +85,16 @@ export function drawBigScreen() {
     : h("p.lead", fill(TEXT.bigScreen[shooter ? "shooter" : "rolls"], values));
   patch($("table-name"), h("h2", game.view.table, clockLine(game)), status);
   if (isTableScreen) patch($("screen-controls"), screenControls());
+  patch($("join-code"), joinCode(TEXT.bigScreen.scan));
+}
+
+/** Return the QR code for phones, unless none can join. @param {string} title */
+export function joinCode(title) {
   const src = qrSource(game);
   const networks =
     isTableScreen && !game.site_link && networkSwitch(game.guest_networks, game.guest_address);
-  const caption = h("figcaption", h("b", TEXT.bigScreen.scan), game.guest_address, networks);
-  const figure = h("figure", h("img", { src, alt: "" }), caption);
-  patch($("join-code"), src && !game.view.locked && figure);
+  const caption = h("figcaption", h("b", title), game.guest_address, networks);
+  return src && !game.view.locked && h("figure.join-code", h("img", { src, alt: "" }), caption);
 }
 
 /**
