@@ -62,7 +62,7 @@ def play_on_wifi(root: Path, owner: Tab, guest: Tab) -> None:
         (result,) = carl.call("operations", {"op": "end_game"})
         assert not result["refused"], result
         for tab in owner, guest:
-            tab.wait_for("#screen *", "Final stack")
+            tab.wait_for("#screen *", "Ledger and charts")
 
 
 def play_in_both_roles(root: Path) -> None:

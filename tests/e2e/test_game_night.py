@@ -174,7 +174,7 @@ def standings_csv(app: App) -> bytes:
 
 def downloaded_csv(player: Player) -> bytes:
     with player.page.expect_download() as download:
-        player.press("Download CSV")
+        player.press("Ledger and charts", "Download CSV", "Close")
     return download.value.path().read_bytes().removeprefix(codecs.BOM_UTF8)
 
 
@@ -213,7 +213,7 @@ def test_three_computers_and_three_phones_play_a_game_night(room: Room) -> None:
     anna.press("Players", "End game", "End game")
     ben.press("Agree", "End game")
     for player in remaining:
-        player.sees("Final stack")
+        player.sees("Ledger and charts")
     csv = standings_csv(room.apps["Anna"])
     assert all(player.name.encode() in csv for player in (*computers, *phones))
     assert downloaded_csv(anna) == csv

@@ -171,7 +171,7 @@ def test_continued_game_keeps_each_color_and_names_the_winner_of_both_tables(
     for player in apps:
         player.sees(f"{winner} wins this game.")
         player.sees("2 rolls")
-        expect_colors(player.page.locator("#results table"), "ABC")
+        expect_colors(player.page.locator("#results .leaders"), "ABC")
     anna.press("Home")
     expect(anna.button("Results")).to_have_count(1)
     assert room.errors == []

@@ -17,6 +17,7 @@ from playwright.sync_api import Locator, Route, expect
 
 from node.storage.app_settings import update_app_settings
 from node.storage.config import DataDir
+from node.views.wording import plural
 from tests.e2e.test_game_night import (  # noqa: F401  (`room` is a fixture)
     CLICKS_MAX,
     LAPTOP,
@@ -65,6 +66,16 @@ class Tally:
         self.point = self.rolls = 0
         self.games, self.rebuys = Counter[str](), Counter[str]()
         self.bought_in, self.nets = Counter[str](), Counter[str]()
+        self.wins, self._earlier_nets = Counter[str](), Counter[str]()
+        self._earlier_games = Counter[str]()
+
+    def end_game(self) -> None:
+        self.close_table()
+        players = self.games - self._earlier_games
+        nets = {name: self.nets[name] - self._earlier_nets[name] for name in players}
+        if any(nets.values()):
+            self.wins.update(name for name, net in nets.items() if net == max(nets.values()))
+        self._earlier_nets, self._earlier_games = self.nets.copy(), self.games.copy()
 
     def buy_in(self, stacks: Mapping[str, int]) -> None:
         self.stacks.update(stacks)
@@ -198,8 +209,8 @@ class Season:
         for player in majority[1:]:
             player.press("Agree", "End game")
         for player in self.seated:
-            player.sees("Final stack")
-        self.tally.close_table()
+            player.sees("Ledger and charts")
+        self.tally.end_game()
 
 
 def spot(player: Player, bet: str) -> Locator:
@@ -384,11 +395,13 @@ def check_results(player: Player, tally: Tally) -> None:
     """Compare the standings on the results screen and in its CSV with the tally."""
     games, bought_in, nets = tally.games, tally.bought_in, tally.nets
     cells = (
-        f"{name}{' (you)' * (name == player.name)}{games[name]}{bought_in[name]:,}{signed(net)}"
+        f"{name}{' (you)' * (name == player.name)}{tally.wins[name]}{games[name]}{signed(net)}"
         for name, net in nets.items()
     )
+    player.press("Ledger and charts")
     table = player.page.get_by_role("table", name="All games")
     expect_rows(table.locator("tbody tr"), list(map(re.escape, cells)))
+    player.press("Close")
     rows = list(csv.DictReader(downloaded_csv(player).decode().splitlines()))
     *people, bank, on_hold = (row for row in rows if row["scope"] == "history")
     columns = ("games", "rebuys", "bought_in", "stack", "net")
@@ -402,7 +415,8 @@ def check_results(player: Player, tally: Tally) -> None:
 def check_home(player: Player, tally: Tally) -> None:
     player.press("Home")
     cells = (
-        f"{'You' if name == player.name else name}{signed(n)}" for name, n in tally.nets.items()
+        f"{'You' if name == player.name else name}{plural(tally.wins[name], 'win')}"
+        for name in tally.nets
     )
     expect_rows(player.page.locator("#home .people li"), list(map(re.escape, cells)))
 

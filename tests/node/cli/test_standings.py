@@ -56,11 +56,11 @@ def test_standings_show_the_latest_game_and_the_history(run: Run) -> None:
         "  Stacks include the cash-out value of any bets that are up.",
         "",
         "All games of this group (2)",
-        "  Player    Games  Buy-ins  Stack     Net",
-        "  bob           2    2,000  3,400  +1,400",
-        "  me            2    2,000  2,250    +250",
-        "  The bank                         -1,710",
-        "  On hold                              60",
+        "  Player    Wins  Games  Buy-ins  Stack     Net",
+        "  me           1      2    2,000  2,250    +250",
+        "  bob          0      2    2,000  3,400  +1,400",
+        "  The bank                               -1,710",
+        "  On hold                                    60",
     ]
 
 

@@ -29,7 +29,7 @@ def test_phone_gets_the_leaders_and_its_own_row_and_chart(tmp_path: Path) -> Non
     assert store.add(result_of("fair", nets), Source.OWN)
     history = GameHistory(
         height=1, rolls=SAMPLES_MAX, dice=2, samples=[(*nets.values(),)] * (SAMPLES_MAX - 1),
-        rebuys=[(5, 1), (700, 2)], longest=Hand(shooter=99, start=0),
+        rebuys=[(5, 1), (700, 2)], longest=Hand(shooter=99, start=0), best_rolls={50: 9},
     )  # fmt: skip
     whole = build_game_report(report_of(ResultStore(tmp_path, b"")), lambda _: history)
     assert standings_csv(whole.standings).count("game,player") == PLAYERS_MAX
@@ -38,7 +38,8 @@ def test_phone_gets_the_leaders_and_its_own_row_and_chart(tmp_path: Path) -> Non
     assert charts
     assert charts.longest_hand
     assert game.omitted
-    assert [row.name for row in game.players[LEADERS:]] == ["P701", "P700", "P699", "P99"]
+    assert [row.name for row in game.players[LEADERS:]] == ["P701", "P700", "P699", "P99", "P50"]
+    assert [game.players[award.row].name for award in charts.awards] == ["P50"]
     own = LEADERS + 1
     assert (game.players[own].place, charts.bankrolls[own][1]) == (PLAYERS_MAX - 700, -300)
     assert (charts.rebuys, game.players[charts.longest_hand.shooter].name) == (((own, 2),), "P99")

@@ -53,7 +53,7 @@ def test_continued_game_has_one_winner_and_one_row_in_the_history(store: ResultS
         assert (report.group.games, len(report.results), report.history) == (1, 1, report.game)
     report = report_of(store)
     assert "All games" not in standings_text(report)
-    assert f"game,player,Ann,{ANN.hex()},1,0,2000,1070,-930" in standings_csv(report).splitlines()
+    assert f"game,player,Ann,{ANN.hex()},,1,0,2000,1070,-930" in standings_csv(report).splitlines()
 
 
 def test_continued_game_has_one_chart(store: ResultStore) -> None:

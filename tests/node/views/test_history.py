@@ -7,7 +7,7 @@ from node.game.craps.bets import CrapsBet
 from node.game.operations import Rebuy
 from node.game.receipts import BlockResult, RollResult
 from node.game.registry import CRAPS
-from node.results.game_report import DiceTotal, GameCharts, build_game_report
+from node.results.game_report import Award, DiceTotal, GameCharts, build_game_report
 from node.results.report import build_report
 from node.views.history import SAMPLES_MAX, GameHistory, Hand
 from tests.node.game.tables import GameHarness
@@ -94,3 +94,28 @@ def test_game_with_three_dice_has_sixteen_totals_and_no_longest_hand() -> None:
     assert [entry.total for entry in charts.dice] == list(range(3, 19))
     assert charts.dice[0] == DiceTotal(total=3, count=1, expected=1 / 216)
     assert charts.longest_hand is None
+
+
+def test_awards_name_the_biggest_win_the_comeback_and_the_hot_hand() -> None:
+    game, history = craps_game().open_session(0, 1, game=CRAPS), GameHistory()
+    game.bet(0, CrapsBet.PASS, 10)
+    game.bet(1, CrapsBet.FIELD, 20)
+    roll(game, history, 3, 3)
+    game.bet(1, CrapsBet.FIELD, 50)
+    for _ in range(5):
+        roll(game, history, 4, 5)
+    earned = Award("biggest_win", 0, 50), Award("comeback", 0, 20)
+    assert charts_of(history, 6, anna=0, bob=30).awards == earned, "the hand has made no point"
+    roll(game, history, 3, 3)
+    assert charts_of(history, 7, anna=10, bob=30).awards == (*earned, Award("hot_hand", 1, 7))
+    assert charts_of(history, 8, anna=10, bob=30).awards == (), "a roll may be missing"
+
+
+def test_tied_win_short_hand_and_recovery_without_a_profit_earn_nothing() -> None:
+    game, history = craps_game().open_session(0, 1, game=CRAPS), GameHistory()
+    game.bet(0, CrapsBet.PASS, 10)
+    game.bet(1, CrapsBet.PASS, 10)
+    game.bet(1, CrapsBet.FIELD, 10)
+    for _ in range(2):
+        roll(game, history, 3, 3)
+    assert charts_of(history, 2, anna=10, bob=0).awards == ()

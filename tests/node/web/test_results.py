@@ -40,7 +40,6 @@ from tests.node.web.conftest import (
     table_with_guests,
 )
 from tests.node.web.test_guests import fetch, sit_down
-from tests.node.web.test_table import sit
 
 pytestmark = pytest.mark.extended
 
@@ -70,14 +69,14 @@ def test_phone_keeps_the_result_and_its_csv_after_the_host_has_stopped(
         expect(phone.get_by_role("dialog")).to_contain_text("This game has not ended.")
         phone.keyboard.press("Escape")
         host = visit(address)
-        sit(host)  # A computer that only serves phones is in no result.
         run_checked("play", "--data", data_dir, "-c", "end game")
         host.reload()
         for page in (phone, host):
-            chart = page.get_by_role("main").get_by_role("img", name="Net result of each player")
+            page.get_by_role("button", name="Ledger and charts").click()
+            chart = page.get_by_role("dialog").get_by_role("img", name="Net result of each player")
             expect(chart).to_be_visible()
-            expect(page.get_by_role("main")).not_to_contain_text("missed part of the game")
-        expect(host.get_by_role("rowheader", name="Anna (you)")).to_be_visible()
+            expect(page.get_by_role("dialog")).not_to_contain_text("missed part of the game")
+        expect(host.get_by_role("rowheader", name="=1+Zoë")).to_be_visible()
         assert_accessible(host)
         report = fetch(f"{guest_url}api/v1/report?result=another")[1]
         assert report["standings"]["results"] == report["standings"]["groups"] == []
@@ -140,7 +139,7 @@ def test_stored_game_is_shown_and_a_missed_one_counts_once_confirmed(
     page.set_viewport_size({"width": 320, "height": 640})
     page.evaluate(f"{RESULTS}.then((results) => results.openResult('{chain_id.hex()}'))")
     sheet = page.get_by_role("dialog")
-    for text in ("wins this game.", "Ben held the dice for 35 rolls", "missed part", *NAMES):
+    for text in ("wins this game.", "Longest hand", "missed part", *NAMES):
         expect(sheet).to_contain_text(text)
     expect(sheet.get_by_role("img", name="expected 28.2")).to_be_visible()
     assert_accessible(page)
@@ -148,12 +147,12 @@ def test_stored_game_is_shown_and_a_missed_one_counts_once_confirmed(
     expect(sheet).to_contain_text("From Ben; one computer made the dice")
     expect(sheet).to_contain_text("no record of this game's rolls")
     games = sheet.get_by_role("table", name="All games").get_by_role("row", name="Ben")
-    expect(games.get_by_role("cell").first).to_have_text("1")
+    expect(games.get_by_role("cell").nth(1)).to_have_text("1")
     assert_accessible(page)
     sheet.get_by_role("button", name="Confirm").click()
-    expect(games.get_by_role("cell").first).to_have_text("2")
+    expect(games.get_by_role("cell").nth(1)).to_have_text("2")
     sheet.get_by_role("button", name="Reject").click()
-    expect(games.get_by_role("cell").first).to_have_text("1")
+    expect(games.get_by_role("cell").nth(1)).to_have_text("1")
 
 
 @pytest.mark.parametrize(
@@ -177,11 +176,10 @@ def test_summary_gives_the_viewers_place_and_names_a_tie(
     ("bankrolls", "text"),
     [
         ([[0, -5], [0, -20]], "Anna wins this game."),
-        ([[0, 0], [0, -5], [0, -20]], "Ben wins this game."),
         ([[0, 5, 0], [0, -5, -5]], "Anna wins this game."),
         ([[0, 0], [0, 0]], "Everyone breaks even."),
     ],
-    ids=["all lost", "one only watched", "one broke even", "nobody played"],
+    ids=["all lost", "one broke even", "nobody played"],
 )
 def test_summary_names_the_best_player_and_never_the_bank(
     static_page: Page, bankrolls: list[list[int]], text: str

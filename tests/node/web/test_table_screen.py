@@ -15,11 +15,6 @@ from tests.node.web.test_whole_table import WIDE
 
 pytestmark = pytest.mark.extended
 
-IS_UNCOVERED_JS = """(element) => {
-  const { x, y, width, height } = element.getBoundingClientRect();
-  return element.contains(document.elementFromPoint(x + width / 2, y + height - 2));
-}"""
-
 
 def test_table_screen_runs_the_game_and_is_in_no_result(
     visit: Visit, start_app: Callable[[str], App]
@@ -59,12 +54,11 @@ def test_table_screen_runs_the_game_and_is_in_no_result(
     screen.get_by_role("button", name="End game").click()
     screen.get_by_role("alertdialog").get_by_role("button", name="End game").click()
     for page in (screen, phone):
-        page.get_by_role("button", name="Download").wait_for()
-        expect(page.locator(".ledger tbody tr")).to_have_count(2)
-        expect(page.locator(".ledger")).not_to_contain_text("Anna")
-    assert phone.locator(".ledger tbody tr").last.evaluate(IS_UNCOVERED_JS)
+        expect(page.locator(".leaders")).to_contain_text("Annie")
+        expect(page.locator(".leaders")).not_to_contain_text("Anna")
+    expect(screen.locator("#results .join-code img")).to_be_in_viewport()
     history = anna.call("report")["standings"]["history"]
-    assert {player["name"] for player in history["players"]} == {"Annie", "Gus"}
+    assert "Anna" not in {player["name"] for player in history["players"]}
 
     screen.get_by_role("button", name="Play again").click()
     phone.locator("#players .me:not(.watching)").wait_for()

@@ -167,7 +167,12 @@ function groupCard(group, nickname) {
   /** @param {Api<"PlayerStanding">} person @param {number} index */
   const person = ({ name, color, wins }, index) =>
     (index < PEOPLE_SHOWN || index === group.me) &&
-    h("li", avatar(name, color), index === group.me ? HOME.you : name, h("b.net", counted(wins, "win")));
+    h(
+      "li",
+      avatar(name, color),
+      index === group.me ? HOME.you : name,
+      h("b.net", counted(wins, "win")),
+    );
   const nextGame = withName(nickname, (host) => openForm(host, group));
   return h(
     "div.group",
@@ -200,7 +205,10 @@ function gameRow(game, canDelete) {
   return row(
     `game-${id}`,
     winners.length ? fill(HOME.won, { names: formatNames(winners) }) : name,
-    [dateMs && `${date}, ${time}`, players === 1 ? HOME.onePlayer : fill(HOME.players, { players })],
+    [
+      dateMs && `${date}, ${time}`,
+      players === 1 ? HOME.onePlayer : fill(HOME.players, { players }),
+    ],
     netChips(game.net),
     game.has_result && rowButton(HOME.results, HOME.resultsNamed, name, () => openResult(id)),
     canDelete

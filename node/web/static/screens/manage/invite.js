@@ -1,6 +1,6 @@
 /** @file The sheets that bring a player to a running table: Invite, and Restore seat. */
 
-import { isOwner, request } from "../../lib/api.js";
+import { isOwner, isTableScreen, request } from "../../lib/api.js";
 import { primaryButton } from "../../lib/controls.js";
 import { copyText, openSheet, refreshSheet } from "../../lib/dialog.js";
 import { $, h } from "../../lib/dom.js";
@@ -68,6 +68,15 @@ function qrFigure() {
   const image = h("img", { src: qrSource(game), alt: address || TABLE_TEXT.qrCode });
   const networks = !game.site_link && networkSwitch(game.guest_networks, address);
   return h("figure.qr", image, networks, caption);
+}
+
+/** Return the QR code for phones, unless none can join. @param {string} title */
+export function joinCode(title) {
+  const src = qrSource(game);
+  const networks =
+    isTableScreen && !game.site_link && networkSwitch(game.guest_networks, game.guest_address);
+  const caption = h("figcaption", h("b", title), game.guest_address, networks);
+  return src && !game.view.locked && h("figure.join-code", h("img", { src, alt: "" }), caption);
 }
 
 function qrCode() {

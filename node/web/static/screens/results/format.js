@@ -30,4 +30,9 @@ export const date = (ms) =>
 
 /** Return a name such as "friday-night.csv". @param {string} title @param {string} extension */
 export const fileName = (title, extension) =>
-  `${title.toLowerCase().match(/[\p{L}\p{N}]+/gu)?.join("-") ?? "standings"}.${extension}`;
+  `${
+    title
+      .toLowerCase()
+      .match(/[\p{L}\p{N}]+/gu)
+      ?.join("-") ?? "standings"
+  }.${extension}`;

@@ -146,7 +146,9 @@ export function ledger(ranking, phase, onHold, omitted) {
  */
 export function leaders({ group, history }, myIdentity) {
   const isSeason = group.games > 1;
-  const shown = rankingOf(history, myIdentity).filter(({ row, isMe }) => isMe || row < LEADERS_LISTED);
+  const shown = rankingOf(history, myIdentity).filter(
+    ({ row, isMe }) => isMe || row < LEADERS_LISTED,
+  );
   const items = shown.map(({ place, name, color, wins, net }) => {
     const score = isSeason && h("b.net", counted(wins, "win"));
     return h("li", h("small", place), avatar(name, color), rowText(name), score, netChips(net));

@@ -6,8 +6,8 @@ import { h, redraw } from "../../lib/dom.js";
 import { fill } from "../../lib/format.js";
 import { icon } from "../../lib/icons.js";
 import { game } from "../../lib/store.js";
+import { joinCode } from "../manage/invite.js";
 import { playAgain } from "../manage/next_game.js";
-import { joinCode } from "../table/big_screen.js";
 import { fileName } from "./format.js";
 import * as panels from "./panels.js";
 import { awards, openPicture, podium } from "./podium.js";
@@ -77,7 +77,8 @@ class Report {
 }
 
 /** @param {Api<"StandingsReport">} standings */
-const phaseOf = ({ result }) => (["ended", "superseded"].includes(result.status) ? "final" : "open");
+const phaseOf = ({ result }) =>
+  ["ended", "superseded"].includes(result.status) ? "final" : "open";
 
 /** @param {Api<"ReportReply">} report */
 const hasPodium = ({ standings }) =>
@@ -254,7 +255,7 @@ async function goHome() {
  */
 export function render(state) {
   if (!game?.view.ended) {
-    showsLastHand = game?.view.minutes_left === 0;
+    showsLastHand = game?.view.minutes_left === 0 || game?.view.match?.next_stake === 0;
     return null;
   }
   if (game.isJoining) return null; // A newcomer gives a name for the next game instead.
@@ -273,10 +274,7 @@ export function render(state) {
   return h(
     "div",
     { id: "results" },
-    h(
-      "main.result",
-      report.data ? drawEnding(report.data) : drawLastState(report.error),
-    ),
+    h("main.result", report.data ? drawEnding(report.data) : drawLastState(report.error)),
     hasControls &&
       h(
         "footer.wood",

@@ -6,16 +6,17 @@
  */
 
 import { BIG_SCREEN_QUERY, isTableScreen } from "../../lib/api.js";
+import { netChips } from "../../lib/controls.js";
 import { $, h, keepUntranslated, patch } from "../../lib/dom.js";
 import { fill, signed } from "../../lib/format.js";
-import { icon } from "../../lib/icons.js";
-import { avatar, colorOf } from "../../lib/player.js";
+import { icon, TOSSED_DICE } from "../../lib/icons.js";
+import { avatar, colorOf, playerClass } from "../../lib/player.js";
 import { isOnSite } from "../../lib/site.js";
 import { game } from "../../lib/store.js";
-import { networkSwitch } from "../manage/invite.js";
+import { joinCode } from "../manage/invite.js";
 import { screenControls } from "../manage/players.js";
+import { podium } from "../results/podium.js";
 import { netsOf } from "./history.js";
-import { qrSource } from "./model.js";
 import { dial, LAST_SECONDS } from "./stage.js";
 import { clockText, countdownOf } from "./stickman.js";
 import { TEXT } from "./texts.js";
@@ -23,6 +24,8 @@ import { TEXT } from "./texts.js";
 // The size for which big_screen.css is written.
 const WIDTH_PX = 1280;
 const HEIGHT_PX = 800;
+const NAMES_PER_ROW = 4;
+const LOWEST_TOTAL = 2;
 
 /** Return the button that opens the big screen. The new tab inherits the token or the invite. */
 export function bigScreenButton() {
@@ -69,6 +72,7 @@ export function arrangeBigScreen() {
 /** Draw the parts that only the big screen has: the countdown, the winners and the QR code. */
 export function drawBigScreen() {
   drawCountdown(countdownOf(game));
+  if (game.view.match) patch($("felt"), matchBoard(game.view.match));
   const lastRoll = game.recentRolls.at(-1);
   const showsRoll = lastRoll && !game.rolling && $("status").className === "call";
   /** @param {number[]} entry */
@@ -88,13 +92,42 @@ export function drawBigScreen() {
   patch($("join-code"), joinCode(TEXT.bigScreen.scan));
 }
 
-/** Return the QR code for phones, unless none can join. @param {string} title */
-export function joinCode(title) {
-  const src = qrSource(game);
-  const networks =
-    isTableScreen && !game.site_link && networkSwitch(game.guest_networks, game.guest_address);
-  const caption = h("figcaption", h("b", title), game.guest_address, networks);
-  return src && !game.view.locked && h("figure.join-code", h("img", { src, alt: "" }), caption);
+/** Return what a match shows in place of the felt. @param {Api<"MatchView">} match */
+function matchBoard(match) {
+  const words = TEXT.bigScreen;
+  const rows = needRows();
+  const ranking = [...game.players].sort((a, b) => b.net - a.net);
+  const hint = rows.length ? words[game.isCrowd ? "leadersNeed" : "needs"] : words.noBets;
+  const showsRanking = !match.is_over && (game.decision === "sevenOut" || !rows.length);
+  return h(
+    "div.match-board",
+    h("header", h("h2", fill(words.hand, match)), !match.is_over && h("p", hint)),
+    showsRanking &&
+      (ranking.some(({ net }) => net) ? podium(ranking) : !rows.length && TOSSED_DICE),
+    rows.length > 0 && h("ul.needs", rows),
+  );
+}
+
+/** Return who wins and loses on each total that matters. Totals with one effect share a row. */
+function needRows() {
+  const needs = Object.entries(game.needs);
+  const effects = needs[0]?.[1].map((_, at) => needs.map(([, nets]) => nets[at]).join()) ?? [];
+  return [...new Set(effects)].flatMap((effect) => {
+    const totals = effects.flatMap((each, at) => (each === effect ? at + LOWEST_TOTAL : []));
+    const affected = needs
+      .map(([slot, nets]) => ({ slot: Number(slot), net: nets[effects.indexOf(effect)] }))
+      .filter(({ net }) => net)
+      .sort((a, b) => Math.sign(b.net) - Math.sign(a.net) || Math.abs(b.net) - Math.abs(a.net));
+    const n = affected.length > NAMES_PER_ROW ? affected.length - NAMES_PER_ROW + 1 : 0;
+    const people = affected
+      .slice(0, affected.length - n)
+      .map(({ slot, net }) =>
+        h("p", h("span", { class: playerClass(colorOf(slot)) }, game.names[slot]), netChips(net)),
+      );
+    const numbers = totals.map((total) => h("b", { class: total === game.point && "on" }, total));
+    const more = n > 0 && h("small", fill(TEXT.bigScreen.more, { n }));
+    return people.length ? h("li", h("div", numbers), people, more) : [];
+  });
 }
 
 /**

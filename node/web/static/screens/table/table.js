@@ -58,7 +58,8 @@ export function updateModel() {
 
 export function drawTable() {
   drawStage(game);
-  if (!hidesResult(game)) drawFelt(game, betting.pending, () => openSheet(moreBetsSheet));
+  if (!hidesResult(game) && !(isBigScreen && game.view.match))
+    drawFelt(game, betting.pending, () => openSheet(moreBetsSheet));
   if (!isBigScreen) drawRail();
   else if (!hidesResult(game)) drawBigScreen();
   // A swipe that has to scroll the felt into view must not throw the dice.

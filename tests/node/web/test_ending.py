@@ -1,0 +1,169 @@
+"""The suspense on the big screen, and the screen at the end of a game."""
+
+import re
+from collections.abc import Callable, Mapping
+
+import msgspec
+import pytest
+from msgspec.structs import replace
+from playwright.sync_api import Page, expect
+
+from node.results.game_report import build_game_report, excerpt
+from node.results.report import NewDevice, build_report
+from node.results.summary import Status
+from node.views.history import GameHistory, Hand
+from node.views.needs import needs_of
+from node.views.table import MatchView, TableView
+from node.web.feed import game_page_state
+from tests.node.results.summaries import key_of, result_of
+from tests.node.view_fixtures import RULES
+from tests.node.web.accessibility import assert_accessible
+from tests.node.web.apps import UNTIMED_RULES, App
+from tests.node.web.conftest import Visit, play_one_roll
+from tests.node.web.test_crowd_screens import show_table, table_of
+from tests.node.web.test_lobby_page import ask_for_seat, shows
+from tests.node.web.test_whole_table import (
+    DICE,
+    FULL_TABLE,
+    HIDDEN_JS,
+    SMALL,
+    Open,
+    player,
+    rolls,
+    send,
+    send_event,
+    show,
+)
+
+__all__ = ["show"]
+
+pytestmark = [pytest.mark.extended, pytest.mark.slow]
+
+BIG = "?view=big-screen"
+THIRD_HAND = MatchView(hand=3, hands=5, stake=40, next_stake=60)
+MATCH = replace(
+    FULL_TABLE,
+    match=THIRD_HAND,
+    shooter=0,
+    players=(
+        player("Anna", 20, {"pass": 40}),
+        player("Ben", 90, {"dont": 80}),
+        player("Carla", -30, {"field": 40}),
+    ),
+    recent_rolls=rolls(*DICE),
+)
+NEW_HAND = replace(MATCH, board=RULES.opening_board(), rolls=8, recent_rolls=rolls(*DICE, (3, 4)))
+
+
+def test_big_screen_shows_who_needs_which_number_and_the_ranking_after_a_hand(show: Open) -> None:
+    page = show(MATCH, query=BIG)
+    rows = page.locator(".needs li")
+    expect(rows.first.locator("div b")).to_have_text(["2", "12"])
+    expect(rows.last.locator("> *")).to_have_text(["7", "Ben+80", "Anna\u221240", "Carla\u221240"])
+    expect(page.locator(".podium")).to_have_count(0)
+    send(page, NEW_HAND)
+    expect(page.locator("#felt h2")).to_have_text("Hand 3 of 5, stakes 40")
+    expect(page.locator(".podium strong")).to_have_text(["Ben", "Anna", "Carla"])
+    assert page.evaluate(HIDDEN_JS) == []
+    assert_accessible(page)
+
+
+def match_of(size: int) -> TableView:
+    view = table_of(size, me=0)
+    players = (replace(one, bets=MATCH.players[n % 3].bets) for n, one in enumerate(view.players))
+    return replace(view, match=THIRD_HAND, players=tuple(players))
+
+
+def test_big_screen_of_a_crowd_shows_what_the_leaders_need(show: Open) -> None:
+    small, full = match_of(30), match_of(1_000)
+    assert needs_of(RULES, full) == needs_of(RULES, small)
+    page = show_table(show, full, BIG)
+    expect(page.locator("#felt")).to_contain_text("What the leaders need")
+    expect(page.locator(".needs li:has(.on) p").first).to_have_text("Anna 0+40")
+    assert page.evaluate(HIDDEN_JS) == []
+
+
+def show_ending(page: Page, nets: Mapping[str, int], *new_devices: NewDevice) -> Page:
+    """End the game on a page of the fixture `show`."""
+    summary = replace(result_of("Friday", nets).summary, status=Status.ENDED)
+    history = GameHistory(
+        height=1, rolls=9, dice=2, totals={7: 9}, samples=[(-120,)], best_rolls={0: 300},
+        longest=Hand(shooter=len(nets) - 1, start=0, rolls=9, points=2),
+    )  # fmt: skip
+    standings = replace(build_report([], summary), new_devices=new_devices)
+    report = excerpt(build_game_report(standings, lambda _: history), "")
+    script = "(json) => { window.fetch = async () => new Response(json); }"
+    page.evaluate(script, msgspec.json.encode(report).decode())
+    view = replace(ENDING, ended=True)
+    send_event(page, "table", game_page_state(RULES, view))
+    page.locator(".leaders").wait_for()
+    return page
+
+
+ENDING = replace(
+    FULL_TABLE, chain=key_of("Friday").hex(), height=1, member_keys=(key_of("Anna").hex(),)
+)
+
+
+@pytest.mark.parametrize(
+    ("nets", "steps"),
+    [
+        ((9, 9, 5, 1), ["Anna P1 1st+9", "P2 3rd+5"]),
+        ((9, *[5] * 999), ["Anna 1st+9", "P1 P10 P100 and others 2nd+5"]),
+        ((0, 0), []),
+    ],
+    ids=["tie", "crowd", "all even"],
+)
+def test_tied_players_share_a_step(show: Open, nets: tuple[int, ...], steps: list[str]) -> None:
+    page = show_ending(show(ENDING), {f"P{n}" if n else "Anna": net for n, net in enumerate(nets)})
+    items = page.locator(".podium li").all()
+    assert [" ".join(item.locator("strong, p").all_text_contents()) for item in items] == steps
+    page.set_viewport_size(SMALL)
+    assert_accessible(page)
+
+
+def test_winner_is_revealed_last_unless_motion_is_reduced(show: Open) -> None:
+    page = show_ending(show(ENDING), {"Anna": 9, "Ben": 5, "Carla": 1})
+    assert page.evaluate("document.getAnimations().length") == 0
+    page.emulate_media(reduced_motion="no-preference")
+    script = "(parts) => parts.map((part) => part.getAnimations()[0].effect.getTiming().delay)"
+    headline, first, second, third = page.locator(".summary, .podium li").evaluate_all(script)
+    assert third < second < first <= headline
+
+
+def test_ending_offers_to_merge_the_row_of_a_new_device(show: Open) -> None:
+    page = show_ending(show(ENDING), {"Anna": 9}, NewDevice("ab", "Gina", "Gina (ab)"))
+    expect(page.get_by_role("button", name="Count as Gina")).to_be_in_viewport()
+
+
+def test_phone_saves_the_picture_and_a_newcomer_gets_into_the_next_game(
+    visit: Visit, start_app: Callable[[str], App]
+) -> None:
+    anna = start_app("Anna")
+    link = anna.open_lobby(rules=UNTIMED_RULES, preset="casino")["lobby"]["link"]
+    link = re.sub(r"//.*?:(\d+)/", r"//127.0.0.1:\1/", link, count=1)
+    host, phone = visit(anna.link), ask_for_seat(visit(link), "Ben")
+    shows(host, "2 players are here")
+    host.get_by_role("button", name="Start now").click()
+    phone.locator("#players .me:not(.watching)").wait_for()
+    while not anna.call("table")["view"]["players"][1]["net"]:
+        play_one_roll(anna.link, phone)
+    anna.call("operations", {"op": "end_game"})
+    expect(phone.locator(".mine")).to_contain_text("1st of 1")  # Anna has only watched.
+    phone.get_by_role("button", name="Picture").click()
+    picture = phone.get_by_role("img", name="Ben wins this game.")
+    expect(picture).to_have_js_property("naturalWidth", 1080)
+    assert_accessible(phone)
+    with phone.expect_download() as download:
+        phone.get_by_role("button", name="Save picture").click()
+    assert download.value.path().read_bytes().startswith(b"\x89PNG")
+
+    code = host.locator("#results .join-code img").get_attribute("src") or ""
+    (invite,) = re.findall(r"invite=\w+", code)
+    newcomer = ask_for_seat(visit(f"{link.partition('#')[0]}#{invite}"), "Gus")
+    shows(newcomer, "Waiting for the next game.")
+    host.get_by_role("button", name="Play again").click()
+    newcomer.locator("#players .me:not(.watching)").wait_for()
+    anna.call("app/home", {})
+    expect(host.get_by_text("Ben won")).to_be_visible()
+    expect(host.locator(".people li").first).to_contain_text("Ben1 win")
