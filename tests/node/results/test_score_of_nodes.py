@@ -148,7 +148,8 @@ async def test_continued_game_has_one_score_and_one_limit_on_rebuys(tmp_path: Pa
 
 def check_one_game(report: StandingsReport) -> None:
     assert (report.group.games, len(report.results), len(report.tables)) == (1, 1, 2)
-    assert report.history == report.game
+    without_wins = tuple(replace(row, wins=0) for row in report.history.players)
+    assert replace(report.history, players=without_wins) == report.game
     # The other two computers never took a seat, so they are not listed.
     assert [row.color for row in report.game.players] == [1, 3]
     columns = ("name", "games", "rebuys", "bought_in", "stack", "net")

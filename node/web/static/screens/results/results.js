@@ -76,7 +76,7 @@ class Report {
   }
 }
 
-/** @param {Api<"StandingsReport">} standings */
+/** @param {Api<"StandingsReport">} standings @returns {panels.Phase} */
 const phaseOf = ({ result }) =>
   ["ended", "superseded"].includes(result.status) ? "final" : "open";
 
