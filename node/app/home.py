@@ -34,8 +34,9 @@ from node.network.invite import Invite, OtherRulesError, parse_invite
 from node.network.mdns import DiscoveredTable
 from node.network.site_link import internet_notice
 from node.recording.log_setup import log_failure
+from node.replica.names import TABLE_MARK, name_key, table_nickname
 from node.results.result_store import ResultStore
-from node.results.standings import group_standings, standings, winners
+from node.results.standings import PlayerStanding, group_standings, standings, winners
 from node.results.stored_games import StoredGame, find_group, previous_params
 from node.settings.new_table import TableForm, TableRequest, request_for, table_form, table_settings
 from node.storage.app_settings import load_app_settings, update_app_settings
@@ -258,11 +259,13 @@ class Home(OwnerPage):
         self._require_home()
         config = self._config(request.nickname)
         last = find_group(self._games, request.group) if request.group else None
+        last_name = last.name_of(self._node.keys.identity.public_key) if last else ""
         plan = NewTable(
             name=name, params=params, advertises=True,
             internet=InternetOptions(enabled=request.internet),
             group=last.group if last else None, previous=last.chain_id if last else b"",
             keeps_stacks=last is not None and request.keep_stacks,
+            is_table=last_name.endswith(TABLE_MARK),
         )  # fmt: skip
         self._node.host(config, plan)
         has_network = bool(local_addresses())  # Otherwise the lobby says that phones need one.
@@ -356,7 +359,7 @@ class Home(OwnerPage):
             try:
                 nursery.start_soon(self.shown.run)
                 await self.shown.wait_for_guests()
-                self._update(stage="table", progress="")
+                self._update(stage="table", progress="", is_table=False)
                 if also_run is not None:
                     nursery.start_soon(also_run, self.shown)
                 await node.wait_stopped()
@@ -418,6 +421,11 @@ def _describe_group(tables: Sequence[StoredGame], results: ResultStore, me: byte
     `tables` are the group's tables that the player `me` has attended, newest first.
     """
     group = tables[0].group
+    own_names = {name_key(table.name_of(me)) for table in tables}
+
+    def is_me(row: PlayerStanding) -> bool:
+        return me.hex() in row.devices or name_key(table_nickname(row.name)) in own_names
+
     summaries = {
         (group, game[0].summary.game): [results.people(group).named(held.summary) for held in game]
         for game in results.games(group)
@@ -440,13 +448,13 @@ def _describe_group(tables: Sequence[StoredGame], results: ResultStore, me: byte
                 date_ms=table.time_ms,
                 players=len(rows) or (len(table.table.descriptor.members) if table.table else 0),
                 winners=won_by.get(table.game, ()),
-                net=sum(row.net for row in rows if me.hex() in row.devices),
+                net=sum(row.net for row in rows if is_me(row)),
                 can_resume=table.unfinished_table is not None and not is_removed,
                 has_result=table.summary is not None,
                 has_unsettled_roll=any(other.has_unsettled_roll for other in stored),
             ),
         )
-    own_row = next((index for index, row in enumerate(people) if me.hex() in row.devices), -1)
+    own_row = next((index for index, row in enumerate(people) if is_me(row)), -1)
     return HomeGroup(
         id=group.hex(), name=tables[0].name, people=people, me=own_row, games=tuple(games.values()),
         results_waiting=results.count_waiting(group),

@@ -13,6 +13,7 @@ from node.lifecycle.node import AtTable, Hosting, Joining, Node
 from node.network.adapter import bluetooth_notice
 from node.network.site_link import guest_link
 from node.recording.log_setup import LOG_FILE
+from node.replica.names import TABLE_MARK
 from node.runtime.events import GroupChanged, StageChanged, WarningsChanged
 from node.storage.config import APP_LOG_FILE
 from node.views.lobby import LobbyView
@@ -194,7 +195,8 @@ class OwnerPage:
                 self._update(stage="lobby", lobby=owners_lobby(lobby, group, ""), progress=progress)
             case Joining(None, progress) if progress:
                 self._update(stage="joining", lobby=None, progress=progress)
-            case AtTable():
-                self._update(stage="table", lobby=None, progress="")
+            case AtTable(table):
+                is_table = table.place.own.member.nickname.endswith(TABLE_MARK)
+                self._update(stage="table", lobby=None, progress="", is_table=is_table)
             case _:
                 pass

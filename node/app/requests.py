@@ -148,6 +148,16 @@ def _hosted_lobby(caller: Owner) -> HostedLobby:
     return group.place
 
 
+@ROUTES.add("POST /app/use-as-table", body=ALL_FIELDS)
+class UseAsTable(Request, frozen=True):
+    """In the hosted lobby, make this computer the table, or a player again."""
+
+    on: bool
+
+    async def handle(self, caller: Owner) -> None:
+        _hosted_lobby(caller).use_as_table(is_table=self.on)
+
+
 class DoctorReply(msgspec.Struct, frozen=True):
     """What `bitcraps doctor` finds for a lobby.
 

@@ -32,7 +32,13 @@ from node.replica.membership import (
     request_id,
     verify_join_request,
 )
-from node.replica.names import NAME_CHARS_MAX, name_key, normalize_name, validate_name
+from node.replica.names import (
+    NAME_CHARS_MAX,
+    name_key,
+    normalize_name,
+    table_nickname,
+    validate_name,
+)
 from node.views.lobby import JoinRequestView
 
 DECLINES_PER_SOURCE = 3
@@ -110,6 +116,12 @@ class Venue(msgspec.Struct, frozen=True, kw_only=True):
             name = applicant.nickname  # Approving a computer recognizes it.
         kept = self.closing_stacks.get(name_key(name)) if self.keeps_stacks else None
         return self.params.buy_in if kept is None else min(kept, OPENING_STACK_MAX)
+
+    def claims_owner(self, applicant: Member) -> bool:
+        """Return True if this computer is the table, and a new device has its owner's used name."""
+        name = applicant.nickname
+        is_new = self.counts_as(applicant.identity, name) != name
+        return is_new and name_key(table_nickname(name)) == name_key(_own_name(self))
 
     def approvals_needed(self, applicant: Member) -> int:
         """Return how many validators must approve `applicant`."""
@@ -472,6 +484,8 @@ class Desk:
         if roster.knows(Entry.of(applicant)):
             return True
         if not applicant.guest or name_key(applicant.nickname) in roster.protected_names:
+            return False
+        if venue.claims_owner(applicant):
             return False
         if request.approvers:
             return not roster.is_removed(venue.membership.identity_of(request.approvers[0]))

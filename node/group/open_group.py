@@ -430,7 +430,8 @@ class Place(ABC):
             raise OperatorError("only a player whose computer votes can let someone in")
         if approves:
             group.set_roster(group.roster.approve([Entry.of(request.applicant)]))
-        if approves and (request.applicant.replaces or not request.applicant.guest):
+        is_vouched_for = request.applicant.replaces or venue.claims_owner(request.applicant)
+        if approves and (is_vouched_for or not request.applicant.guest):
             self._recognize([Entry.of(request.applicant)], self._chain_id)
         if venue.seats and not approves and request.applicant.guest and request.is_invited:
             # This removes a phone from the lobby. The others stay, although their invite ends.

@@ -67,7 +67,10 @@ class Removals:
             for slot, member in enumerate(membership.members)
             if not member.removed and Entry.of(member).has_name(name)
         ]
-        devices = [e for e in (*earlier_members, *self._roster().entries) if e.has_name(name)]
+        # A computer that is the table has left its earlier name to a phone.
+        tables = {member.identity for member in membership.members if member.is_table}
+        known = (*earlier_members, *self._roster().entries)
+        devices = [e for e in known if e.has_name(name) and e.identity not in tables]
         devices += (Entry.of(membership.members[slot]) for slot in slots)
         if me in slots:
             raise OperatorError("you can't remove yourself: leave the table instead")

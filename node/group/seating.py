@@ -42,7 +42,7 @@ from node.network.invite import Invite
 from node.network.invite_dialing import dial_inviter
 from node.replica.genesis import MEMBERS_MAX, RULES_VERSION, Descriptor, chain_id_of, lobby_id_of
 from node.replica.membership import Membership, new_member
-from node.replica.names import validate_name
+from node.replica.names import TABLE_MARK, name_key, table_nickname, validate_name
 from node.results.stored_games import latest_game, list_games
 from node.storage import keystore
 from node.storage.app_settings import load_app_settings, update_app_settings
@@ -115,6 +115,7 @@ class NewTable(msgspec.Struct, frozen=True, kw_only=True):
         group: The id of the group whose next game this is, or None for a new group.
         previous: The chain id of the group's last game, whose internet settings are inherited.
         keeps_stacks: Whether players start with their last closing stacks.
+        is_table: Whether the host's computer starts out as the table, and not as a player.
     """
 
     name: str
@@ -125,6 +126,7 @@ class NewTable(msgspec.Struct, frozen=True, kw_only=True):
     group: bytes | None = None
     previous: bytes = b""
     keeps_stacks: bool = False
+    is_table: bool = False
 
 
 class HostedLobby(Place):
@@ -148,9 +150,7 @@ class HostedLobby(Place):
         )  # fmt: skip
         self._plan, self._own, self._show = plan, own, show
         self._terms = Terms(plan.name, plan.params, int(plan.keeps_stacks))
-        keys = own.member.consensus_key, own.member.dealing_key
-        host = new_member(own.identity, own.member.nickname, *keys, votes=True)
-        self._membership = Membership.genesis([host], [0])
+        self._set_name(self._own_name(is_table=plan.is_table))
         self._room: Room | None = None
         self._arrivals: list[DeskRequest] = []
         self._uninvited: list[DeskRequest] = []
@@ -164,6 +164,29 @@ class HostedLobby(Place):
     def own(self) -> Computer:
         """The record that describes this computer, the host, to its peers."""
         return self._own
+
+    def use_as_table(self, *, is_table: bool) -> None:
+        """Make this computer the table, which frees its owner's name for a phone, or a player.
+
+        Raises `OperatorError` if the game is starting, or if an arrival has the name that it needs.
+        """
+        name = self._own_name(is_table=is_table)
+        if self._lobby.click is not None:
+            raise OperatorError("the game is starting: press Cancel first")
+        if any(name_key(other.applicant.nickname) == name_key(name) for other in self._arrivals):
+            raise OperatorError(f"{name} is here on another device: press Leave on it first")
+        self._set_name(name)
+        self.step()
+
+    def _own_name(self, *, is_table: bool) -> str:
+        owner = self.group.player.config.nickname.removesuffix(TABLE_MARK)
+        return table_nickname(owner) if is_table else owner
+
+    def _set_name(self, name: str) -> None:
+        own = self._own = replace(self._own, member=replace(self._own.member, nickname=name))
+        keys = own.member.consensus_key, own.member.dealing_key
+        host = new_member(own.identity, name, *keys, votes=True)
+        self._membership = Membership.genesis([host], [0])
 
     @override
     def venue(self) -> Venue:

@@ -32,7 +32,7 @@ from consensus.protocol.validators import Validators, faults_tolerated, quorum
 from node.game.params import GUESTS_MAX, PLAYERS_MAX, Chips, GameParams, JoinRule
 from node.game.receipts import DONE, Receipt, ReceiptCode
 from node.replica.genesis import Descriptor, Join
-from node.replica.names import name_key, validate_name
+from node.replica.names import TABLE_MARK, name_key, validate_name
 
 TABLE_VALIDATORS_MAX = 64
 """The most validators that a table can have.
@@ -265,6 +265,11 @@ class Member(Record, frozen=True):
     vote_owed_ms: Uint = 0
     opening_stack: Chips = 0
     replaces: OptionalSlot = ()
+
+    @property
+    def is_table(self) -> bool:
+        """True for a computer whose nickname says that it is the table. It may still bet."""
+        return not self.guest and self.nickname.endswith(TABLE_MARK)
 
 
 def new_member(

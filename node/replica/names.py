@@ -16,6 +16,8 @@ STACKED_MARKS_MAX = 4
 
 This is enough for Burmese, Hebrew or Tibetan. A taller stack covers other text on the screen.
 """
+TABLE_MARK = " (table)"
+"""Ends the nickname of a computer that is used as the table (PROTOCOL 16.2)."""
 
 _EMOJI = (
     "[\u203c\u2049\u2122-\u27bf\u2900-\u2bff\u3030-\u303d\u3297\u3299\U0001f000-\U0001faff]\ufe0f?"
@@ -114,6 +116,12 @@ def name_key(name: str) -> str:
     visible = _normalize("NFKD", _INVISIBLE.sub("", name))
     folded = "".join(c.casefold() if frozen.category(c) != "Cn" else c for c in visible)
     return folded.translate(_TO_ASCII)
+
+
+def table_nickname(owner: str) -> str:
+    """Return the nickname of `owner`'s computer as the table, or "" if no start of it is valid."""
+    names = (owner[:end] + TABLE_MARK for end in range(len(owner), 0, -1))
+    return next((name for name in names if not validate_name("nickname", name)), "")
 
 
 def validate_name(label: str, name: str) -> str | None:

@@ -65,6 +65,11 @@ class StoredGame(msgspec.Struct, frozen=True, kw_only=True):
             return self.group, self.table.descriptor.continues or self.chain_id
         return self.group, self.chain_id if self.summary is None else self.summary.game
 
+    def name_of(self, identity: bytes) -> str:
+        """Return the nickname of a key in the stored result, or "" if it is not listed."""
+        player = self.summary.player(identity) if self.summary else None
+        return player.name if player else ""
+
     @property
     def has_ended(self) -> bool:
         """True if the stored result says that the game has ended."""

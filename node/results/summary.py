@@ -158,11 +158,12 @@ def summarize(descriptor: Descriptor, state: ChainState) -> Summary:
     game, membership = state.game, state.membership
     members, closing = membership.members, cash_out(game)
     colors = [n % NO_COLOR for n in colors_of(descriptor, [member.nickname for member in members])]
-    if any(member.guest for member in members):
-        seated = {slot for session in game.sessions if session for slot in session.seat_of}
-        for slot, (member, account) in enumerate(zip(members, game.accounts, strict=True)):
-            if not (member.guest or slot in seated or account.rolls or account.rebuys):
-                colors[slot] = NO_COLOR
+    has_guests = any(member.guest for member in members)
+    seated = {slot for session in game.sessions if session for slot in session.seat_of}
+    for slot, (member, account) in enumerate(zip(members, game.accounts, strict=True)):
+        plays = member.guest or slot in seated or account.rolls or account.rebuys
+        if not plays and (has_guests or member.is_table):
+            colors[slot] = NO_COLOR
     if membership.has_ended and any(account.rolls for account in game.accounts):
         for slot, account in enumerate(game.accounts):
             if not account.rolls and closing.stacks[slot] == account.bought_in:

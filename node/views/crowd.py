@@ -32,7 +32,7 @@ def totals_of(players: Sequence[PlayerView]) -> Totals:
     for player in players:
         for bet in player.bets:
             chips[bet.name] += bet.stake
-    present = [player for player in players if not player.removed]
+    present = [player for player in players if not (player.removed or player.is_table)]
     ready = sum(player.ready or player.stays_ready for player in present)
     betting = sum(player.seated and not player.ready for player in present)
     return Totals(len(present), ready, dict(chips), betting)
@@ -50,7 +50,8 @@ class Ranking:
 
     def __init__(self, view: TableView) -> None:
         """Rank the players of `view`."""
-        self._losses = {slot: -p.net for slot, p in enumerate(view.players) if not p.removed}
+        members = enumerate(view.players)
+        self._losses = {slot: -p.net for slot, p in members if not (p.removed or p.is_table)}
         self.slots = sorted(self._losses, key=self._losses.__getitem__)
         self.is_crowd = len(self.slots) > RAIL_PLAYERS
         self.shown: Sequence[int] = range(len(view.players))

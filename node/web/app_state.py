@@ -72,6 +72,7 @@ class AppState(msgspec.Struct, frozen=True, kw_only=True):
         log_file: For the owner, the absolute path of the log file that errors are written to.
         nickname: The name that the player last used, or "".
         practice: True at a practice table, which is deleted afterwards.
+        is_table: In the stage `table`, whether this computer is the table, and takes no seat.
         error: One sentence on why the app has returned to Home, or "".
         progress: One sentence on what the app is waiting for, or "".
         internet_notice: In the stage `joining`, which servers the invite names, or "".
@@ -95,6 +96,7 @@ class AppState(msgspec.Struct, frozen=True, kw_only=True):
     log_file: str = ""
     nickname: str = ""
     practice: bool = False
+    is_table: bool = False
     error: str = ""
     progress: str = ""
     internet_notice: str = ""

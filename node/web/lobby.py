@@ -13,6 +13,7 @@ from node.network.adapter import hosting_warning
 from node.network.interfaces import local_networks
 from node.network.site_link import guest_link, internet_notice, site_link
 from node.replica.genesis import lobby_id_of
+from node.replica.names import TABLE_MARK
 from node.settings.new_table import table_summary
 from node.views.crowd import RAIL_PLAYERS
 from node.views.lobby import Agreement, JoinRequestView, LobbyPlayer, LobbyView
@@ -29,14 +30,15 @@ class LobbyState(msgspec.Struct, frozen=True, kw_only=True):
         table: The table's name.
         group: The group id in hexadecimal. A guest has one key for each group.
         chain: The id for which a guest signs a join request while this lobby is open.
-        host: The host's nickname.
+        host: The host's name.
+        is_table: Whether the host's computer is the table. It is then in `players`, but no player.
         you: On a computer, the viewer's nickname.
         is_host: Whether the viewer is the host. Only the host gets `link`, `address`, `qr` and
             `requests`.
         terms: The table's main rules in one line.
         players: The host and then the others, in order of arrival, which gives their colors. A
             phone gets only the first `RAIL_PLAYERS`.
-        count: The number of players.
+        count: The length of the whole list of `players`.
         tolerated: How many of the computers may go offline without pausing the game.
         agreement: On a computer, what Start or Ready would agree to, and the missing players.
         removed_names: On a computer, the names on its player's removed list.
@@ -55,6 +57,7 @@ class LobbyState(msgspec.Struct, frozen=True, kw_only=True):
     group: str
     chain: str
     host: str
+    is_table: bool = False
     you: str = ""
     is_host: bool = False
     terms: str
@@ -94,11 +97,13 @@ class NearbyTable(msgspec.Struct, frozen=True):
 
 def public_lobby(lobby: LobbyView, group: OpenGroup) -> LobbyState:
     """Return the lobby's state as it is shown to guests, who play in a browser."""
+    is_table = lobby.players[0].name.endswith(TABLE_MARK)
     return LobbyState(
         table=lobby.table,
         group=group.id.hex(),
         chain=lobby_id_of(group.id).hex(),
-        host=lobby.players[0].name,
+        host=lobby.players[0].name.removesuffix(TABLE_MARK),
+        is_table=is_table,
         terms=_terms(lobby.params) + (" · Stacks kept" if lobby.keeps_stacks else ""),
         players=tuple(
             LobbyPlayer(player.name, player.kind) for player in lobby.players[:RAIL_PLAYERS]

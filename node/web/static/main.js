@@ -1,13 +1,6 @@
 /** @file Entry point of the web UI. Chooses the screen from the state of the app and the game. */
 
-import {
-  hasControls,
-  isBigScreen,
-  isOwner,
-  isTableScreen,
-  setTableScreen,
-  watchApp,
-} from "./lib/api.js";
+import { becomeTableScreen, hasControls, isBigScreen, isOwner, watchApp } from "./lib/api.js";
 import { keepAwake } from "./lib/cues.js";
 import { refreshSheet, toast } from "./lib/dialog.js";
 import { $, keepUntranslated, onRedraw, patch } from "./lib/dom.js";
@@ -55,11 +48,11 @@ function onApp(next) {
   const wasAtTable = app?.stage === "table";
   // A guest keeps the result until the host opens another table.
   if (game?.view.ended && !isOwner && ["home", "joining"].includes(next.stage)) return;
-  if (isTableScreen && next.stage === "home") return setTableScreen(false);
   // A reload drops everything that belongs to the table.
   if (wasAtTable && next.stage !== "table") return location.reload();
   setApp(next);
   if (!wasAtTable && next.stage === "table") {
+    if (next.is_table) becomeTableScreen();
     if (isBigScreen) arrangeBigScreen();
     connect(followApp);
   }

@@ -4,10 +4,12 @@ import re
 from collections.abc import Callable
 
 import pytest
-from playwright.sync_api import expect
+from playwright.sync_api import Page, expect
 
+from node.group.roster import load_roster
+from node.storage.config import DataDir
 from tests.node.web.accessibility import assert_accessible
-from tests.node.web.apps import UNTIMED_RULES, App
+from tests.node.web.apps import UNTIMED_RULES, App, State, roll_once
 from tests.node.web.conftest import Visit, play_one_roll
 from tests.node.web.test_lobby_page import ask_for_seat, shows
 from tests.node.web.test_screen_sizes import SIZES
@@ -16,37 +18,55 @@ from tests.node.web.test_whole_table import WIDE
 pytestmark = pytest.mark.extended
 
 
+def phone_link(state: State) -> str:
+    return re.sub(r"//.*?:(\d+)/", r"//127.0.0.1:\1/", state["lobby"]["link"], count=1)
+
+
+def end_game(app: App) -> State:
+    """End the game, and return its group as Home lists it."""
+    app.call("operations", {"op": "end_game"})
+    app.wait_for_view(lambda view: view["ended"])
+    group: State = app.call("app/home", {})["groups"][0]
+    return group
+
+
+def wait_for_seat(phone: Page) -> None:
+    phone.locator("#players .me:not(.watching)").wait_for()
+
+
 def test_table_screen_runs_the_game_and_is_in_no_result(
     visit: Visit, start_app: Callable[[str], App]
 ) -> None:
     anna = start_app("Anna")
-    link = anna.open_lobby(rules=UNTIMED_RULES)["lobby"]["link"]
-    link = re.sub(r"//.*?:(\d+)/", r"//127.0.0.1:\1/", link, count=1)
+    link = phone_link(anna.open_lobby(rules=UNTIMED_RULES))
     screen = visit(anna.link)
     screen.set_viewport_size(WIDE)
-    screen.get_by_label("Use this screen as the table").click()
-    expect(screen.get_by_text("To play, scan the code too.")).to_be_visible()
+    screen.get_by_role("switch", name="Use this screen as the table").click()
+    expect(screen.get_by_text("To play, scan the code and enter Anna.")).to_be_visible()
     phone = visit(link)
     phone.set_viewport_size(SIZES["phone on its side"])
     expect(phone.get_by_role("button", name="Take a seat")).to_be_in_viewport(ratio=0.99)
-    ask_for_seat(phone, "Annie")
-    shows(phone, "You’re in, Annie.")
-    expect(screen.locator(".arrivals .who")).to_have_text(["Annie"])
-    expect(screen.get_by_text("1 player is here")).to_be_visible()
+    ask_for_seat(phone, "Anna")
+    shows(phone, "You’re in, Anna.")
+    for page in (screen, phone):
+        expect(page.locator(".arrivals .who")).to_have_text(["Anna (you)"])
+        expect(page.get_by_text("1 player is here")).to_be_visible()
+    assert "Anna is here on another" in anna.call("app/use-as-table", {"on": False})["error"]
+    assert_accessible(screen)
     screen.get_by_role("button", name="Start now").click()
     names = screen.locator(".big-screen #players .player-name b")
-    expect(names).to_have_text(["Annie"], timeout=40_000)
+    expect(names).to_have_text(["Anna"], timeout=40_000)
     expect(screen.locator("#join-code img")).to_be_visible()
     play_one_roll(anna.link, phone)
     assert_accessible(screen)
     phone.locator("#open-players").click()
-    expect(phone.locator(".roster .who b")).to_have_text(["Anna’s computer", "Annie (you)"])
+    expect(phone.locator(".roster .who b")).to_have_text(["Anna’s computer", "Anna (you)"])
     expect(phone.locator(".roster .amount")).to_have_count(1)
     phone.keyboard.press("Escape")
 
     late = ask_for_seat(visit(link.partition("#")[0]), "Gus")
     screen.get_by_role("button", name="Approve").click()
-    late.locator("#players .me:not(.watching)").wait_for()
+    wait_for_seat(late)
     screen.get_by_role("button", name="Pause").click()
     expect(phone.locator("#primary")).to_contain_text("Paused")
     screen.locator("#screen-controls").get_by_role("button", name="Resume").click()
@@ -54,16 +74,82 @@ def test_table_screen_runs_the_game_and_is_in_no_result(
     screen.get_by_role("button", name="End game").click()
     screen.get_by_role("alertdialog").get_by_role("button", name="End game").click()
     for page in (screen, phone):
-        expect(page.locator(".leaders")).to_contain_text("Annie")
-        expect(page.locator(".leaders")).not_to_contain_text("Anna")
+        expect(page.locator(".leaders")).to_contain_text("Anna")
+        expect(page.locator(".leaders")).not_to_contain_text("(table)")
     expect(screen.locator("#results .join-code img")).to_be_in_viewport()
     history = anna.call("report")["standings"]["history"]
-    assert "Anna" not in {player["name"] for player in history["players"]}
+    assert {player["name"] for player in history["players"]} == {"Anna", "Gus"}
 
     screen.get_by_role("button", name="Play again").click()
-    phone.locator("#players .me:not(.watching)").wait_for()
+    wait_for_seat(phone)
     expect(names).to_have_count(2, timeout=40_000)
     assert not anna.call("table")["view"]["players"][0]["seated"]
-    screen.get_by_role("button", name="Players").click()
-    screen.get_by_role("button", name="Play here").click()
-    screen.locator("#primary", has_text="Sit down").wait_for()
+
+    anna.kill()
+    anna.start()
+    expect(visit(anna.link).locator("#screen-controls")).to_be_visible(timeout=40_000)
+
+
+@pytest.mark.parametrize("is_late", [False, True], ids=["in the lobby", "late"])
+def test_host_is_one_person_on_her_computer_and_on_her_phone(
+    visit: Visit, start_app: Callable[[str], App], is_late: bool
+) -> None:
+    anna = start_app("Anna")
+    anna.open_lobby(rules=UNTIMED_RULES)
+    anna.start_game()
+    roll_once({anna: {"field": 100}})
+    group = end_game(anna)["id"]
+
+    link = phone_link(anna.open_lobby(rules=UNTIMED_RULES, group=group))
+    anna.call("app/use-as-table", {"on": True})
+    if is_late:
+        anna.start_game()
+    phone = ask_for_seat(visit(link), "Anna")
+    if is_late:
+        (request,) = anna.wait_for_view(lambda view: view["join_requests"])["join_requests"]
+        assert not request["approved"]
+        anna.call(f"requests/{request['id']}/approve", {})
+    else:
+        shows(phone, "You’re in, Anna.")
+        anna.start_game()
+    wait_for_seat(phone)
+    play_one_roll(anna.link, phone)
+    anna.call("remove", {"name": "Anna"})
+    roster = load_roster(DataDir(anna.data_dir).roster(bytes.fromhex(group)))
+    assert [entry.guest for entry in roster.removed] == [1]
+    anna.call("let-back", {"name": "Anna"})
+    phone.close()
+    assert [(row["name"], row["games"]) for row in end_game(anna)["people"]] == [("Anna", 2)]
+
+    anna.stop()
+    anna.start()
+    assert anna.open_lobby(rules=UNTIMED_RULES, group=group)["lobby"]["is_table"]
+    anna.call("app/use-as-table", {"on": False})
+    anna.start_game()
+    roll_once({anna: {"field": 100}})
+    assert [(row["name"], row["games"]) for row in end_game(anna)["people"]] == [("Anna", 3)]
+
+
+def test_table_stays_one_after_continue_and_is_listed_once_it_bets(
+    start_app: Callable[[str], App],
+) -> None:
+    anna, ben = start_app("Anna"), start_app("Ben")
+    link = anna.open_lobby("Annabella Maria Rossi", rules=UNTIMED_RULES)["lobby"]["link"]
+    ben.join_lobby("Ben", link)
+    anna.call("app/use-as-table", {"on": True})
+    ben.wait_for(lambda state: state["lobby"]["is_table"])
+    anna.call("app/start", {})
+    changed = ben.wait_for(lambda state: state["lobby"]["agreement"]["must_confirm"])
+    ben.call("app/ready", {"shown": changed["lobby"]["agreement"]["shown"]})
+    assert [app.wait_for_stage("table")["is_table"] for app in (anna, ben)] == [True, False]
+    roll_once({ben: {"field": 100}})
+    assert ben.call("table")["totals"]["players"] == 1
+    assert [row["name"] for row in ben.call("standings")["game"]["players"]] == ["Ben"]
+
+    first = anna.wait_for_view(lambda view: view["rolls"])["chain"]
+    anna.call("remove", {"name": "Ben"})
+    view = anna.wait_for_view(lambda view: view["chain"] != first)
+    assert [player["is_table"] for player in view["players"]] == [True]
+    roll_once({anna: {"field": 100}})
+    assert anna.call("table")["totals"]["players"] == 1
+    assert {row["name"] for row in end_game(anna)["people"]} == {"Annabella Maria (table)", "Ben"}

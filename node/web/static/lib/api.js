@@ -47,19 +47,16 @@ const secret = sessionStorage.getItem("secret") ?? "";
 export const isOwner = Boolean(secret);
 /** The query with which the page shows the table without controls. */
 export const BIG_SCREEN_QUERY = "?view=big-screen";
-/** The query with which the owner's page is a big screen that has the controls, but no seat. */
-const TABLE_SCREEN_QUERY = "?view=table";
-export const isTableScreen = isOwner && location.search === TABLE_SCREEN_QUERY;
-export const isBigScreen = isTableScreen || location.search === BIG_SCREEN_QUERY;
 /** False on a big screen that only watches. */
-export const hasControls = isTableScreen || !isBigScreen;
-/**
- * Load the page again as the table screen, or as a player's page.
- *
- * @param {boolean} isOn
- */
-export const setTableScreen = (isOn) =>
-  location.replace(location.pathname + (isOn ? TABLE_SCREEN_QUERY : "") + location.hash);
+export const hasControls = location.search !== BIG_SCREEN_QUERY;
+export let isBigScreen = !hasControls;
+/** True on a big screen that has the owner's controls, but no seat. */
+export let isTableScreen = false;
+/** Make the page that of a computer that is the table. Call it before the table is drawn. */
+export function becomeTableScreen() {
+  isBigScreen = true;
+  isTableScreen = hasControls;
+}
 // A new fragment holds a different token or invite, and browsers do not reload for it.
 addEventListener("hashchange", () => location.reload());
 

@@ -22,6 +22,19 @@ export const primaryButton = ([label, caption], properties = {}) =>
   h("button.primary", properties, h("strong", label), caption && h("span", caption));
 
 /**
+ * Return a switch. It shows `isOn`, and so stays as it is if the change is refused.
+ *
+ * @param {[label: string, hint: string]} texts
+ * @param {boolean} isOn
+ * @param {OnClick} onclick
+ */
+export function switchButton([label, hint], isOn, onclick) {
+  const properties = { type: "button", role: "switch", "aria-checked": String(isOn), onclick };
+  const text = h("span.who", h("b", label), h("small", hint));
+  return h("button.setting", properties, text, h("i.switch"));
+}
+
+/**
  * Return the text of a row in a list: a title, with details below it.
  *
  * @param {Child} title

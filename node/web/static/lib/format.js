@@ -2,7 +2,7 @@
 
 /**
  * Replace the {placeholders} in a text. Numbers get thousands separators, and "a" becomes "an"
- * before 8 and 11.
+ * before 8 and 11. The computer "Anna (table)" is called Anna's.
  *
  * @param {string} text
  * @param {object} [values]
@@ -10,6 +10,7 @@
 export function fill(text, values = {}) {
   return text
     .replace(/\{(\w+)\}/g, (_, name) => (Reflect.get(values, name) ?? "").toLocaleString("en"))
+    .replace(/ \(table\)(?=[’']s (computer|table|guest))/g, "")
     .replace(/\ba (?=8\b|11\b)/g, "an ");
 }
 

@@ -1,6 +1,7 @@
 /** @file Sends the requests that leave the home screen, one at a time, and keeps their error. */
 
 import { request } from "../../lib/api.js";
+import { switchButton } from "../../lib/controls.js";
 import { h, redraw } from "../../lib/dom.js";
 import { capitalize } from "../../lib/format.js";
 import { HOME } from "./texts.js";
@@ -53,14 +54,12 @@ export async function send(place, path, body) {
 }
 
 /**
- * Return the Bluetooth switch. It shows the app's state, so it stays off if that is refused.
+ * Return the Bluetooth switch.
  *
  * @param {App} app
  */
 export function bluetoothSwitch({ bluetooth: on, bluetooth_problem: problem }) {
   const onclick = () => send("bluetooth", "bluetooth", { on: !on });
-  const properties = { type: "button", role: "switch", "aria-checked": String(on), onclick };
-  const label = h("span.who", h("b", HOME.bluetooth), h("small", HOME.bluetoothHint));
-  const button = h("button", properties, label, h("i.switch"));
+  const button = switchButton([HOME.bluetooth, HOME.bluetoothHint], on, onclick);
   return h("div.bluetooth", button, errorLine("bluetooth", problem));
 }

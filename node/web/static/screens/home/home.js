@@ -60,20 +60,25 @@ function welcome(app, nickname) {
     showError();
   };
   const onclick = withName(nickname, (name) => send("start", "practice", { nickname: name }));
+  const [group] = app.groups;
+  const newTable = { id: "open-form", type: "button", onclick: withName(nickname, openForm) };
   const field = { id: "nickname", value: nickname, autocomplete: "nickname", oninput };
   return h(
     "section.cloth",
     h("header", h("p.brand", die(5), HOME.brand), programLinks()),
     h(
       "form.middle",
-      { onsubmit: withName(nickname, openForm) },
+      { onsubmit: withName(nickname, (name) => openForm(name, group)) },
       TOSSED_DICE,
       h("h1", HOME.headline),
       h("p.lead", HOME.lead),
       h("label.input", HOME.name, h("input", field)),
+      group && primaryButton([HOME.nextGame, group.name], { id: "next-game" }),
       h(
         "div.pair",
-        primaryButton([HOME.newTable], { id: "open-form" }),
+        group
+          ? h("button.secondary", newTable, HOME.newTable)
+          : primaryButton([HOME.newTable], { id: "open-form" }),
         h("button.secondary", { type: "button", onclick }, HOME.practice),
       ),
       errorLine("start", app.error),

@@ -116,8 +116,10 @@ function renderLobby({ lobby, isOffline = false }) {
   guest.usePlace(lobby);
   continueJoining();
   const isCrowd = lobby.count > lobby.players.length;
+  const tables = Number(lobby.is_table);
   /** @type {[string, number][]} */
-  const players = isOffline || isCrowd ? [] : lobby.players.map(({ name }, index) => [name, index]);
+  const listed = lobby.players.map(({ name }, index) => [name, index]);
+  const players = isOffline || isCrowd ? [] : listed.slice(tables);
   /** @param {StatusKey} key @param {Child} [below] */
   const screen = (key, below) => guestScreen(lobby.table, greeting(key, lobby, players), below);
   const you = nameToAsk();
@@ -127,7 +129,7 @@ function renderLobby({ lobby, isOffline = false }) {
   if (status !== "seated" || !(isCrowd || lobby.players.some(({ name }) => name === you)))
     return screen(status === "waiting" ? "waiting" : "sending", h("footer.wood", LEAVE_BUTTON));
   const awaiting = h("p.awaiting", fill(TEXT.waitingForStart, lobby));
-  const others = isCrowd ? h("h2", playerCount(lobby.count)) : arrivals({ ...lobby, you });
+  const others = isCrowd ? h("h2", playerCount(lobby.count - tables)) : arrivals({ ...lobby, you });
   const footer = h("footer.wood", others, awaiting, LEAVE_BUTTON);
   return guestScreen(lobby.table, welcome({ ...lobby, you }), footer);
 }
@@ -167,7 +169,9 @@ export function renderJoining() {
     terms: [...changed.slice(0, TERMS_SHOWN), ...(changed[TERMS_SHOWN] ? ["…"] : [])].join(", "),
   };
   /** @type {[string, number][]} */
-  const players = game.members.map(({ name, color }) => [name, color]);
+  const players = game.members
+    .filter((each) => !each.is_table)
+    .map(({ name, color }) => [name, color]);
   const middle = greeting(key, values, players, game.playerCount);
   return guestScreen(game.view.table, middle, controls(key, values));
 }

@@ -1,7 +1,7 @@
 /** @file The lobby on a computer, and the choice of screen for a guest who has no seat yet. */
 
-import { isOwner, isTableScreen, setTableScreen } from "../../lib/api.js";
-import { rowText, singleClick } from "../../lib/controls.js";
+import { isOwner } from "../../lib/api.js";
+import { rowText, singleClick, switchButton } from "../../lib/controls.js";
 import { cue } from "../../lib/cues.js";
 import { confirm, copyText } from "../../lib/dialog.js";
 import { h } from "../../lib/dom.js";
@@ -96,7 +96,7 @@ function renderLobby(lobby, { progress, bluetooth_notice: bluetoothNotice }) {
         lobby.internet_notice && h("p.note", icon("info"), lobby.internet_notice),
         lobby.bluetooth && h("p.note", icon("info"), bluetoothNotice),
         h("p.note", icon("info"), toleranceText(lobby)),
-        lobby.is_host && (lobby.qr.length > 0 || isTableScreen) && tableScreenOption(lobby),
+        lobby.is_host && (lobby.qr.length > 0 || lobby.is_table) && tableScreenOption(lobby),
         progress && h("p.awaiting", { role: "status" }, progress),
         phonesOption(),
         !progress && h("div.choices", startControls(lobby)),
@@ -106,15 +106,9 @@ function renderLobby(lobby, { progress, bluetooth_notice: bluetoothNotice }) {
 }
 
 /** @param {LobbyState} lobby */
-const tableScreenOption = ({ host }) =>
-  h(
-    "label.option",
-    h("input", {
-      type: "checkbox",
-      checked: isTableScreen,
-      onchange: () => setTableScreen(!isTableScreen),
-    }),
-    h("span", TEXT.tableScreen, isTableScreen && h("small", fill(TEXT.tableScreenHint, { host }))),
+const tableScreenOption = ({ is_table: isOn, you }) =>
+  switchButton([TEXT.tableScreen, fill(TEXT.tableScreenHints[Number(isOn)], { you })], isOn, () =>
+    post("app/use-as-table", { on: !isOn }),
   );
 
 /** @param {LobbyState} lobby */

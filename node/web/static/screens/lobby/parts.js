@@ -1,6 +1,6 @@
 /** @file The parts that the lobby's screens share. */
 
-import { isLinkDamaged, isTableScreen } from "../../lib/api.js";
+import { isLinkDamaged } from "../../lib/api.js";
 import { primaryButton, rowText } from "../../lib/controls.js";
 import { h, redraw } from "../../lib/dom.js";
 import { capitalize, fill, formatList, LISTED_MAX } from "../../lib/format.js";
@@ -37,10 +37,9 @@ export function statusText(key, values = {}) {
  * @param {LobbyState} lobby
  * @param {(player: Pick<Api<"LobbyPlayer">, "name" | "request">) => Child} [decline]
  */
-export function arrivals({ players, you }, decline = (_player) => null) {
+export function arrivals({ players, you, is_table: isTable }, decline = (_player) => null) {
   /** @param {[number, Api<"LobbyPlayer">]} entry */
   const row = ([index, { name, kind, request, note }]) =>
-    !(isTableScreen && name === you) &&
     h(
       "li",
       avatar(name, index),
@@ -49,8 +48,8 @@ export function arrivals({ players, you }, decline = (_player) => null) {
       h("small.device", icon(kind === "phone" ? "phone" : "laptop"), TEXT.kind[kind]),
       decline({ name, request }),
     );
-  const count = playerCount(players.length - Number(isTableScreen));
-  const entries = [...players.entries()];
+  const entries = [...players.entries()].slice(Number(isTable));
+  const count = playerCount(entries.length);
   if (players.length <= LISTED_MAX)
     return [h("h2", { "aria-live": "polite" }, count), h("ul.list arrivals", entries.map(row))];
   const text = query.search.toLowerCase();

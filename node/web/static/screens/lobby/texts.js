@@ -84,8 +84,10 @@ export const TEXT = {
     one: "{n} computers: play keeps going if one drops out.",
   },
   tableScreen: "Use this screen as the table",
-  tableScreenHint:
-    "To play, scan the code too. This computer keeps the name {host}, so pick another.",
+  tableScreenHints: [
+    "Everyone watches here, and you play by phone.",
+    "To play, scan the code and enter {you}.",
+  ],
   /** @type {[string, string]} */
   start: ["Start now", "Friends can still join later"],
   /** @type {[string, string]} */

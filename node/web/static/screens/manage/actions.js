@@ -95,10 +95,11 @@ export async function remove(player) {
   const others = game.members
     .map((other) => other.name)
     .filter((other) => ![name, game.myName].includes(other));
+  const tables = game.members.filter((member) => member.is_table).length;
   const values = {
     name,
     votes: votesNeeded(),
-    others: formatNames(others, game.playerCount - 2) || TEXT.confirm.nobody,
+    others: formatNames(others, game.playerCount + tables - 2) || TEXT.confirm.nobody,
     house: game.validators.length === 2 ? TEXT.stalled.alone : "",
   };
   const box = h("input", { id: "reset-link", type: "checkbox" });

@@ -1,6 +1,6 @@
 /** @file The players sheet: everyone's chips, and the controls that run the table. */
 
-import { isOwner, isTableScreen, request, retryDelay, setTableScreen } from "../../lib/api.js";
+import { isOwner, request, retryDelay } from "../../lib/api.js";
 import { netClass, rowText, singleClick } from "../../lib/controls.js";
 import { muteButton } from "../../lib/cues.js";
 import { openSheet } from "../../lib/dialog.js";
@@ -95,12 +95,13 @@ function playerRow(player, index, rank = 0) {
     : isUnderVote(player.name)
       ? WORDS.underVote
       : view.offline.includes(player.name) && WORDS.offline;
-  const role = index === view.shooter ? WORDS.shooter : !player.seated && WORDS.away;
+  const role =
+    index === view.shooter ? WORDS.shooter : !player.seated && !player.is_table && WORDS.away;
   const path = view.connections[index];
   const connection = path && (WORDS.connections[path] ?? capitalize(path));
   const state = problem || [rank && ordinal(rank), role, connection].filter(Boolean).join(" · ");
   // Such as the computer that is used as the table, whose owner plays by phone.
-  const plays = player.seated || net || player.bets.length || (isMe && !isTableScreen);
+  const plays = player.seated || net || player.bets.length || (isMe && !player.is_table);
   const onlyServes = !player.guest && !plays;
   const label = onlyServes ? WORDS.computerOf : isMe ? WORDS.you : "{name}";
   const summary = [
@@ -186,7 +187,6 @@ function tableControls() {
     control("chart", WORDS.standings, openStandings, true),
     control("leave", WORDS.leave, leave, isOwner || (game.isSeated && isLive())),
     mayModerate() && endControl(),
-    isTableScreen && control("laptop", WORDS.playHere, () => setTableScreen(false), true),
     isOwner && control("info", PROGRAM.problems, openProblems, true),
     isOwner && control("close", PROGRAM.quit, quit, true),
   ];

@@ -103,7 +103,6 @@ export const TEXT = {
     letBack: "Let back in",
     rebuy: "Rebuy {n}",
     standings: "Standings",
-    playHere: "Play here",
     lock: "Lock table",
     unlock: "Unlock",
     pause: "Pause",

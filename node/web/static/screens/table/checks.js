@@ -11,7 +11,7 @@ import { genesisValidators } from "../../verify/finality.js";
 import { fromHex, toHex } from "../../verify/proof.js";
 import { verifyAccepted, verifyClaim, verifyRoll } from "../../verify/verify.js";
 import { outcomeOf } from "./calls.js";
-import { HISTORY_ROLLS, rollKey } from "./history.js";
+import { historyRolls, rollKey } from "./history.js";
 import { buildGame } from "./model.js";
 import { TEXT } from "./texts.js";
 
@@ -101,7 +101,7 @@ export function trackEarlyRoll() {
     );
   if (game.rolling && next.dice && !shownAs(next))
     earlyRolls = [...earlyRolls, { ...next, dice: next.dice, chain, session, serial }].slice(
-      -HISTORY_ROLLS,
+      -historyRolls(),
     );
   /** @param {{number: number, dice?: number[]}} roll */
   const differs = (roll) =>
@@ -120,7 +120,7 @@ export async function verifyRecentRolls() {
   if (isVerifying) return;
   isVerifying = true;
   const nextUnverified = () =>
-    game.recentRolls.slice(-HISTORY_ROLLS).findLast((roll) => !rollValidity.has(rollKey(roll)));
+    game.recentRolls.slice(-historyRolls()).findLast((roll) => !rollValidity.has(rollKey(roll)));
   for (let roll = nextUnverified(); roll; roll = nextUnverified()) {
     const results = rollValidity; // The map may be replaced during the await.
     const { chain } = game;

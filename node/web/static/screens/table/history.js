@@ -21,7 +21,7 @@ import { describeBet } from "./next_step.js";
 import { TEXT } from "./texts.js";
 
 /** How many rolls the strip above the felt shows. The page verifies each of them. */
-export const HISTORY_ROLLS = isBigScreen ? 12 : 7;
+export const historyRolls = () => (isBigScreen ? 12 : 7);
 
 /** @param {string} name */
 const rolledBy = (name) => fill(name ? TEXT.rolledBy : TEXT.rolledByOne, { name });
@@ -69,7 +69,7 @@ export function drawHistory(game) {
     const isLatest = number === game.view.rolls;
     return h("li", attributes, isLatest ? h("button", label, total(dice)) : total(dice));
   };
-  patch($("history"), game.recentRolls.slice(-HISTORY_ROLLS).map(rollItem));
+  patch($("history"), game.recentRolls.slice(-historyRolls()).map(rollItem));
 }
 
 /** @param {number[]} dice */

@@ -8,7 +8,7 @@
  * players. Whatever is said about everybody must then come from `totals`.
  */
 
-import { guestInvite, hasControls, isOwner, isTableScreen } from "../../lib/api.js";
+import { guestInvite, hasControls, isOwner } from "../../lib/api.js";
 import { LISTED_MAX } from "../../lib/format.js";
 import { isOnSite } from "../../lib/site.js";
 import { outcomesOf } from "./calls.js";
@@ -38,7 +38,9 @@ export function buildGame(state) {
       status: playerStatus(view, index),
     }))
     // The leaders of a crowd keep their places while they are away.
-    .filter((player) => player.seated || (player.me && !isTableScreen) || (isCrowd && player.guest))
+    .filter(
+      (player) => player.seated || (player.me && !player.is_table) || (isCrowd && player.guest),
+    )
     .filter((player) => !player.removed);
   const members = view.players.filter((player) => !player.removed);
   const lastRoll = view.recent_rolls.at(-1);
@@ -73,7 +75,7 @@ export function buildGame(state) {
     shooter: players.find((player) => player.index === view.shooter),
     players,
     isCrowd,
-    playerCount: isCrowd ? totals.players : members.length,
+    playerCount: isCrowd ? totals.players : members.filter((member) => !member.is_table).length,
     areOthersReady: totals.betting <= Number(Boolean(me?.seated && !me.ready)),
     waitingFor: view.quorum_shortfall > 0 && !view.ended ? view.offline : [],
     areas: new Map(areas.map((area) => [area.name, area])),
