@@ -45,6 +45,8 @@ _TABLE_RULES_SHOWN = ("minutes", "hands", "rebuys_max", "join_rule")
 
 The timers follow from the chosen pace. The form leaves out the rules that few players need.
 """
+_MATCH_RULES_SHOWN = ("hands", "rebuys_max", "join_rule", "field_2", "field_12", "odds")
+"""The rules that the form offers for a match, which sets its own stakes and has few bets."""
 _RULE_REFERENCE = re.compile(r" \(R\d+(, R\d+)*\)")
 
 
@@ -118,7 +120,7 @@ class RuleField(msgspec.Struct, frozen=True):
 class TableForm(msgspec.Struct, frozen=True):
     """Everything that the page needs to show the New table form.
 
-    `rules` maps the name of each game to the input fields for its rules, apart from the preset, bet
+    `rules` maps the id of each preset to the input fields for its rules, apart from the preset, bet
     limits and pace. `internet_notice` names the servers that a table with internet play would use,
     or says why there are none.
     """
@@ -135,7 +137,14 @@ class TableForm(msgspec.Struct, frozen=True):
 @cache
 def table_form() -> TableForm:
     """Return the contents of the New table form: its defaults, presets, paces and rule fields."""
-    return TableForm(TableRequest(""), PRESETS, PACES, {game: _fields(game) for game in NUMBERS})
+    return TableForm(TableRequest(""), PRESETS, PACES, {p.id: _fields_shown(p) for p in PRESETS})
+
+
+def _fields_shown(preset: Preset) -> tuple[RuleField, ...]:
+    fields = _fields(preset.game)
+    if "hands" in preset.rules:
+        return tuple(field for field in fields if field.name in _MATCH_RULES_SHOWN)
+    return tuple(field for field in fields if field.name != "hands")
 
 
 def _fields(game: str) -> tuple[RuleField, ...]:

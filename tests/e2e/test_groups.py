@@ -58,6 +58,7 @@ def test_next_game_stays_in_its_group_and_a_new_table_of_that_name_does_not(
     group = play_alone(app)
     (before,) = app.call("app")["groups"][0]["people"]
     anna.press("Next game of Friday")
+    anna.page.get_by_text("More", exact=True).click()
     anna.page.get_by_role("radio", name="Kept").check()
     assert_accessible(anna.page)
     assert group_of_created_table(anna, app) == group

@@ -273,8 +273,9 @@ def first_night(season: Season) -> None:
     anna, ben, carla = map(season.new_computer, ("Anna", "Ben", "Carla"))
     anna.type_into("Your name", "Anna")
     anna.press("New table")
+    anna.page.get_by_role("radio", name="Casino").check()
     link = create_table(anna)
-    assert anna.clicks() <= CLICKS_MAX
+    assert anna.clicks() <= CLICKS_MAX + 1  # Casino is not the default.
     gina, hugo = (season.room.open(name, link, PHONE) for name in ("Gina", "Hugo"))
     start_game(anna, [ben, carla], [gina, hugo], link)
     season.seat(anna, ben, carla, gina, hugo)
@@ -335,7 +336,8 @@ def confirm_earlier_tables(player: Player, app: App, count: int) -> None:
 def second_night(season: Season) -> Player:
     """Carla hosts, and stacks are kept. Ben and Gina have new devices. Return Gina's phone."""
     carla, ben = season.restart("Carla", "127.0.0.2"), season.new_computer("Ben", "Ben-2")
-    carla.press("Next game")
+    carla.press("Next game of")
+    carla.page.get_by_text("More", exact=True).click()
     carla.page.get_by_role("radio", name="Kept").check()
     link = create_table(carla)
     gina = season.room.open("Gina", link, PHONE)
@@ -366,7 +368,7 @@ def third_night(season: Season, gina: Player) -> None:
     anna = season.restart("Anna", "127.0.0.3")
     ben = season.restart("Ben", "127.0.0.4", "Ben-2")
     carla = season.restart("Carla", "127.0.0.5")
-    anna.press("Players", "Leave", "Leave", "Next game")
+    anna.press("Players", "Leave", "Leave", "Next game of")
     link = create_table(anna)
     gina.page.goto(link)
     start_game(anna, [ben, carla], [gina], link)

@@ -77,7 +77,7 @@ def test_home_explains_a_missing_name_and_an_invalid_link(home: Page) -> None:
 def test_refused_form_names_the_value_and_keeps_the_entries(home: Page, app: App) -> None:
     press(home, "New table")
     home.get_by_role("radio", name="Friendly").check()
-    home.get_by_text("Advanced rules").click()
+    home.get_by_text("More", exact=True).click()
     odds = home.get_by_label("Max odds")
     expect(odds).to_have_value("10x")
     odds.fill("lots")
@@ -98,13 +98,39 @@ def test_refused_form_names_the_value_and_keeps_the_entries(home: Page, app: App
     assert lobby["terms"] == "Crapless · 5x odds · Bets 10-500 · Buy-in 2,500"
 
 
+def test_form_fits_a_small_laptop_and_a_match_drops_what_it_has_no_use_for(
+    home: Page, app: App
+) -> None:
+    home.set_viewport_size({"width": 1366, "height": 700})
+    press(home, "New table")
+    expect(home.get_by_role("radio", name="Match")).to_be_checked()
+    expect(home.get_by_role("textbox")).to_have_count(1)
+    expect(home.locator("legend:visible")).to_have_text(["Format", "Who can join"])
+    for last in ("summary", ".primary"):
+        expect(home.locator(f"#new-table {last}")).to_be_in_viewport(ratio=1)
+
+    home.get_by_role("radio", name="Casino").check()
+    home.get_by_text("More", exact=True).click()
+    expect(home.locator("#rule-hands")).to_have_count(0)
+    home.get_by_label("Late arrivals").select_option("With approval")
+    home.locator("#rule-minutes").fill("30")
+    home.get_by_label("Min bet").fill("lots")
+    home.get_by_role("radio", name="Match").check()
+    expect(home.locator("#rule-minutes, #table-min_bet, #rule-vig_on_win")).to_have_count(0)
+    expect(home.get_by_label("Late arrivals")).to_have_value("1")
+    press(home, "Create table")
+    assert app.wait_for_stage("lobby")["lobby"]["terms"].endswith("5-hand match")
+
+
 def test_next_game_of_a_group_starts_from_its_last_rules(home: Page, app: App) -> None:
     settings = {"preset": "crapless", "buy_in": 2_500, "min_bet": 10, "pace": "fast"}
     last = app.open_lobby("Anna", name="Monday", rules={"rebuys_max": "1"}, **settings)["lobby"]
     app.start_game()
     home.get_by_role("button", name="Players").wait_for()
     app.call("app/home", {})
-    press(home, "Next game of Monday")
+    expect(home.locator("#home .primary")).to_have_text("Next gameMonday")
+    home.locator("#home .primary").click()
+    home.get_by_text("More", exact=True).click()
     for name in ("Crapless", "Fast"):
         expect(home.get_by_role("radio", name=name)).to_be_checked()
     expect(home.locator("#rule-rebuys_max")).to_have_value("1")
@@ -118,14 +144,12 @@ def test_game_with_a_length_calls_the_last_shooter_and_ends_with_that_hand(
     home: Page, app: App
 ) -> None:
     press(home, "New table")
-    expect(home.get_by_role("radio", name="Open-ended")).to_be_checked()
-    home.get_by_role("radio", name="1 hour").check()
-    home.get_by_role("radio", name="Friendly").check()
-    expect(home.get_by_text("Last shooter after 60 min of play")).to_be_visible()
-    home.get_by_role("radio", name="Relaxed").check()
-    home.get_by_text("Advanced rules").click()
+    home.get_by_role("radio", name="Casino").check()
+    home.get_by_text("More", exact=True).click()
     home.locator("#rule-minutes").fill("1")
-    expect(home.get_by_role("radio", name="1 hour")).not_to_be_checked()
+    home.get_by_role("radio", name="Friendly").check()
+    expect(home.get_by_text("Last shooter after 1 min of play")).to_be_visible()
+    home.get_by_role("radio", name="Relaxed").check()
     press(home, "Create table")
     assert app.wait_for_stage("lobby")["lobby"]["terms"].endswith(" · 1 min")
     app.start_game()
@@ -176,7 +200,7 @@ def test_form_offers_internet_play_and_says_why_it_is_unavailable(home: Page) ->
 def test_sic_bo_table_is_listed_and_can_be_resumed(home: Page, app: App) -> None:
     press(home, "New table")
     home.get_by_label("Table name").fill("<b>Friday</b>")
-    home.get_by_text("Advanced rules").click()
+    home.get_by_text("More", exact=True).click()
     home.get_by_label("Max odds").fill("2x")  # A rule of craps, which sic bo would refuse.
     home.get_by_role("radio", name="Sic bo").check()
     press(home, "Create table")

@@ -74,12 +74,11 @@ def test_limits_and_pace_become_rules_and_other_rules_override_them() -> None:
 @pytest.mark.parametrize("preset", ["casino", "sicbo"])
 def test_defaults_shown_in_the_form_change_nothing(preset: str) -> None:
     form = table_form()
-    game = next(entry.game for entry in form.presets if entry.id == preset)
-    shown = {rule.name: rule.default for rule in form.rules[game] if rule.default}
+    shown = {rule.name: rule.default for rule in form.rules[preset] if rule.default}
     assert table_settings(TableRequest("Anna", preset=preset, rules=shown | SKIP_EDGES)) == (
         table_settings(TableRequest("Anna", preset=preset, rules=SKIP_EDGES))
     )
-    assert not any("(R" in rule.meaning for rule in form.rules[game])
+    assert not any("(R" in rule.meaning for rule in form.rules[preset])
 
 
 @pytest.mark.parametrize(

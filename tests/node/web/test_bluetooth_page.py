@@ -84,6 +84,7 @@ def test_three_in_a_line_find_each_other_and_play_and_the_far_one_returns_after_
         radio.separate(0, 2)
         host, near = visit(anna.link), visit(ben.link)
         press(host, "New table")
+        host.get_by_text("More", exact=True).click()
         turn_on(host)
         assert_accessible(host)
         anna.open_lobby(rules=UNTIMED_RULES)

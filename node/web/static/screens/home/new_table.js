@@ -8,14 +8,15 @@ import { bluetoothSwitch, errorLine, isBusy, send, showError } from "./actions.j
 import { NEW_TABLE as TEXTS } from "./texts.js";
 
 /** @typedef {keyof typeof TEXTS.amounts} Amount */
-/** @typedef {Omit<Api<"TableRequest">, Amount> & Record<Amount, string> } Typed */
-/** @typedef {Typed & {minutes?: undefined}} Values `minutes` is one of the `rules`. */
+/** @typedef {Omit<Api<"TableRequest">, Amount> & Record<Amount, string> } Values */
 /**
  * @template T
  * @typedef {[id: T, title: string, detail?: string]} Option
  */
 
 const AMOUNTS = /** @type {[Amount, string][]} */ (Object.entries(TEXTS.amounts));
+/** The rules that keep their values when the host chooses another format. */
+const KEPT_RULES = ["join_rule", "rebuys_max", "minutes"];
 
 /** @type {Api<"TableForm">} The node's description of the form, once it has been opened. */
 let form;
@@ -72,11 +73,12 @@ async function create(event) {
   // An empty limit follows the table's. For other rules, empty is a value, such as no buy numbers.
   /** @param {string[]} entry */
   const isSet = ([name, text]) => text || !gameRules().find((rule) => rule.name === name)?.is_limit;
-  /** @type {Omit<Values, Amount> & Record<Amount, ?(string | number)>} */
+  /** @type {Omit<Values, Amount> & Partial<Record<Amount, ?(string | number)>>} */
   const body = { ...values, rules: Object.fromEntries(entered.filter(isSet)) };
   for (const [key, label] of AMOUNTS) {
-    body[key] = parseAmount(values[key]);
+    body[key] = isAsked(key) ? parseAmount(values[key]) : undefined;
     if (body[key] !== null) continue;
+    $("more-settings").open = true;
     $(`table-${key}`).focus();
     return showError("create", fill(TEXTS.notANumber, { label }));
   }
@@ -86,7 +88,10 @@ async function create(event) {
 
 const chosenPreset = () =>
   /** @type {Api<"Preset">} */ (form.presets.find(({ id }) => id === values.preset));
-const gameRules = () => form.rules[chosenPreset().game];
+const gameRules = () => form.rules[values.preset];
+const isMatch = () => "hands" in chosenPreset().rules;
+/** A match has stakes in place of limits. @param {Amount} key */
+const isAsked = (key) => key === "buy_in" || !isMatch();
 /** @param {Api<"Pace">} pace */
 const timeOf = (pace) => ({ seconds: pace.betting_min_ms / 1000 });
 
@@ -100,14 +105,12 @@ const ruleValue = (name) =>
   chosenPreset().rules[name] ??
   gameRules().find((rule) => rule.name === name)?.default;
 
-/**
- * Set the rule `minutes`, which Advanced rules also shows, for any other length.
- *
- * @param {string} minutes
- */
-function chooseLength(minutes) {
-  $("rule-minutes").value = minutes;
-  update({ rules: { ...values.rules, minutes } });
+/** @param {string} preset */
+function choosePreset(preset) {
+  const kept = Object.entries(values.rules).filter(
+    ([name]) => KEPT_RULES.includes(name) && form.rules[preset].some((rule) => rule.name === name),
+  );
+  update({ preset, rules: Object.fromEntries(kept) });
 }
 
 /**
@@ -120,10 +123,7 @@ export function renderForm(app) {
   const back = h("button.back", { onclick: closeForm }, icon("back"), TEXTS.back);
   /** @type {Option<string>[]} */
   const presets = form.presets.map(({ id, label, summary }) => [id, label, summary]);
-  /** @type {Option<string>[]} */
-  const paces = form.paces.map((pace) => [pace.id, pace.label, fill(TEXTS.paceTime, timeOf(pace))]);
   const title = values.group ? TEXTS.nextTitle : TEXTS.title;
-  const amounts = AMOUNTS.map(([key, label]) => textField(key, label, { inputmode: "numeric" }));
   return h(
     "main.split",
     { id: "new-table" },
@@ -135,27 +135,17 @@ export function renderForm(app) {
         "div.scroll",
         h("h1", { id: "new-table-title", tabindex: "-1" }, title),
         textField("name", TEXTS.name, { maxlength: form.name_chars_max }),
-        radioGroup("preset", TEXTS.game, presets, (preset) =>
-          update({ preset, rules: { minutes: ruleValue("minutes") } }),
-        ),
-        h("div.amounts", amounts),
-        values.group &&
-          radioGroup("keep_stacks", TEXTS.stacks, TEXTS.stackChoices, (keeps) =>
-            update({ keep_stacks: keeps }),
-          ),
-        radioGroup("pace", TEXTS.pace, paces, (pace) => update({ pace })),
-        radioGroup("minutes", TEXTS.length, TEXTS.lengths, chooseLength),
+        radioGroup("preset", TEXTS.format, presets, choosePreset),
         h(
           "div.reach",
           radioGroup("internet", TEXTS.reach, TEXTS.reaches, (internet) => update({ internet })),
           values.internet && h("p.note", icon("info"), form.internet_notice),
-          bluetoothSwitch(app),
         ),
         h(
           "details",
-          h("summary", h("b", TEXTS.advanced), h("small", TEXTS.advancedHint), icon("down")),
-          // A new id replaces the fields, so that they show the values of another preset.
-          h("ul.list", { id: `rules-${values.preset}` }, gameRules().map(ruleField)),
+          { id: "more-settings" },
+          h("summary", h("b", TEXTS.more), h("small", TEXTS.moreHint), icon("down")),
+          moreFields(app),
         ),
       ),
       h(
@@ -168,6 +158,29 @@ export function renderForm(app) {
   );
 }
 
+/** @param {App} app */
+function moreFields(app) {
+  /** @type {Option<string>[]} */
+  const paces = form.paces.map((pace) => [pace.id, pace.label, fill(TEXTS.paceTime, timeOf(pace))]);
+  const amounts = AMOUNTS.map(
+    ([key, label]) => isAsked(key) && textField(key, label, { inputmode: "numeric" }),
+  );
+  const joining = gameRules().filter(({ name }) => name === "join_rule");
+  const others = gameRules().filter((rule) => !joining.includes(rule));
+  return h(
+    "div.fields",
+    { id: `rules-${values.preset}` }, // A new id replaces the fields, and so their values.
+    h("div", h("ul.list", joining.map(ruleField)), bluetoothSwitch(app)),
+    h("div.amounts", amounts),
+    values.group &&
+      radioGroup("keep_stacks", TEXTS.stacks, TEXTS.stackChoices, (keeps) =>
+        update({ keep_stacks: keeps }),
+      ),
+    radioGroup("pace", TEXTS.pace, paces, (pace) => update({ pace })),
+    h("ul.list", others.map(ruleField)),
+  );
+}
+
 /** Return the table's sign, which repeats the form's main values. */
 function sign() {
   /** @param {Amount} key */
@@ -175,8 +188,15 @@ function sign() {
     const value = parseAmount(values[key]);
     return value === null ? "?" : chips(value);
   };
-  /** @param {string} label @param {Amount} key */
-  const limit = (label, key) => h("div", h("dt", label), h("dd", amount(key)));
+  const figures = isMatch()
+    ? [
+        [TEXTS.hands, ruleValue("hands")],
+        [TEXTS.chips, amount("buy_in")],
+      ]
+    : [
+        [TEXTS.minimum, amount("min_bet")],
+        [TEXTS.maximum, amount("max_bet")],
+      ];
   const game = ruleValue("crapless") === "1" ? "crapless" : chosenPreset().game;
   const [odds, minutes] = [ruleValue("odds"), Number(ruleValue("minutes"))];
   const pace = /** @type {Api<"Pace">} */ (form.paces.find(({ id }) => id === values.pace));
@@ -186,11 +206,10 @@ function sign() {
     h("p.game", TEXTS.games[game]),
     h(
       "dl",
-      { class: amount("max_bet").length > 4 && "long" },
-      limit(TEXTS.minimum, "min_bet"),
-      limit(TEXTS.maximum, "max_bet"),
+      { class: figures[1][1].length > 5 && "long" },
+      figures.map(([label, value]) => h("div", h("dt", label), h("dd", value))),
     ),
-    odds && h("p.game", fill(TEXTS.odds, { odds })),
+    odds && h("p.game", isMatch() ? TEXTS.risingStakes : fill(TEXTS.odds, { odds })),
     h("p", fill(TEXTS.terms, { buyIn: amount("buy_in"), ...timeOf(pace) })),
     minutes > 0 && h("p", fill(TEXTS.minutes, { n: minutes })),
   );
@@ -206,7 +225,7 @@ function textField(key, label, attributes) {
 
 /**
  * @template {string | boolean} T
- * @param {"preset" | "keep_stacks" | "pace" | "minutes" | "internet"} key
+ * @param {"preset" | "keep_stacks" | "pace" | "internet"} key
  * @param {string} legend
  * @param {Option<T>[]} options
  * @param {(id: T) => void} choose
@@ -215,7 +234,7 @@ function radioGroup(key, legend, options, choose) {
   /** @param {Option<T>} option */
   const option = ([id, title, detail]) => {
     const onchange = () => choose(id);
-    const checked = id === (values[key] ?? ruleValue(key));
+    const checked = id === values[key];
     return h(
       "label",
       h("input", { type: "radio", name: key, checked, onchange }),
