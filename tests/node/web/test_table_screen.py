@@ -48,8 +48,8 @@ def test_table_screen_runs_the_game_and_is_in_no_result(
     expect(phone.get_by_role("button", name="Take a seat")).to_be_in_viewport(ratio=0.99)
     ask_for_seat(phone, "Anna")
     shows(phone, "You’re in, Anna.")
-    for page in (screen, phone):
-        expect(page.locator(".arrivals .who")).to_have_text(["Anna (you)"])
+    for page, row in (screen, "Anna"), (phone, "Anna (you)"):
+        expect(page.locator(".arrivals .who")).to_have_text([row])
         expect(page.get_by_text("1 player is here")).to_be_visible()
     assert "Anna is here on another" in anna.call("app/use-as-table", {"on": False})["error"]
     assert_accessible(screen)
@@ -85,9 +85,12 @@ def test_table_screen_runs_the_game_and_is_in_no_result(
     expect(names).to_have_count(2, timeout=40_000)
     assert not anna.call("table")["view"]["players"][0]["seated"]
 
+    for page in (screen, phone, late):
+        page.goto("about:blank")
     anna.kill()
     anna.start()
-    expect(visit(anna.link).locator("#screen-controls")).to_be_visible(timeout=40_000)
+    screen.goto(anna.link)
+    expect(screen.locator("#screen-controls")).to_be_visible(timeout=40_000)
 
 
 @pytest.mark.parametrize("is_late", [False, True], ids=["in the lobby", "late"])
@@ -130,6 +133,7 @@ def test_host_is_one_person_on_her_computer_and_on_her_phone(
     assert [(row["name"], row["games"]) for row in end_game(anna)["people"]] == [("Anna", 3)]
 
 
+@pytest.mark.process
 def test_table_stays_one_after_continue_and_is_listed_once_it_bets(
     start_app: Callable[[str], App],
 ) -> None:

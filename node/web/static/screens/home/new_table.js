@@ -78,7 +78,7 @@ async function create(event) {
   for (const [key, label] of AMOUNTS) {
     body[key] = isAsked(key) ? parseAmount(values[key]) : undefined;
     if (body[key] !== null) continue;
-    $("more-settings").open = true;
+    $("more-settings").setAttribute("open", "");
     $(`table-${key}`).focus();
     return showError("create", fill(TEXTS.notANumber, { label }));
   }

@@ -37,13 +37,16 @@ export function statusText(key, values = {}) {
  * @param {LobbyState} lobby
  * @param {(player: Pick<Api<"LobbyPlayer">, "name" | "request">) => Child} [decline]
  */
-export function arrivals({ players, you, is_table: isTable }, decline = (_player) => null) {
+export function arrivals(
+  { players, you, is_table: isTable, is_host: isHost },
+  decline = (_player) => null,
+) {
   /** @param {[number, Api<"LobbyPlayer">]} entry */
   const row = ([index, { name, kind, request, note }]) =>
     h(
       "li",
       avatar(name, index),
-      rowText(name === you ? fill(TEXT.you, { name }) : name, "", note),
+      rowText((isHost ? index === 0 : name === you) ? fill(TEXT.you, { name }) : name, "", note),
       index === 0 && h("em.tag", TEXT.hostTag),
       h("small.device", icon(kind === "phone" ? "phone" : "laptop"), TEXT.kind[kind]),
       decline({ name, request }),
