@@ -5,10 +5,11 @@ from typing import NamedTuple
 from node.game.craps.dice import SUMS
 from node.game.craps.rules import CrapsRules
 from node.game.rules import Bets, Board, GameRules
+from node.game.stakes import rake_of
 
 
 class NetRange(NamedTuple):
-    """The least and the most chips that a total wins, after the vig. A loss is negative.
+    """The least and the most chips that a total wins, after vig and rake. A loss is negative.
 
     They differ if a bet depends on the dice that make the total, as a hardway does.
     """
@@ -17,15 +18,16 @@ class NetRange(NamedTuple):
     best: int
 
 
-def outlook(rules: GameRules, board: Board, bets: Bets) -> dict[int, NetRange]:
-    """Return the result of one seat's `bets` for each total from 2 to 12, before any rake.
+def outlook(rules: GameRules, board: Board, bets: Bets, rake_bp: int = 0) -> dict[int, NetRange]:
+    """Return the result of one seat's `bets` for each total from 2 to 12, in that order.
 
-    It is empty for a game other than craps.
+    It is empty for a game other than craps, and for bets that cannot exist on `board`.
     """
-    if not isinstance(rules, CrapsRules):
+    if not (isinstance(rules, CrapsRules) and rules.is_valid(board, bets)):
         return {}
     nets: dict[int, list[int]] = {}
     for outcome, total in enumerate(SUMS):
-        settlements = rules.settle(board, bets, outcome)
-        nets.setdefault(total, []).append(sum(s.profit - s.lost - s.vig for s in settlements))
+        rows = rules.settle(board, bets, outcome)
+        net = sum(row.profit - row.lost - row.vig - rake_of(row, rake_bp) for row in rows)
+        nets.setdefault(total, []).append(net)
     return {total: NetRange(min(chips), max(chips)) for total, chips in nets.items()}

@@ -38,6 +38,13 @@ def totals_of(players: Sequence[PlayerView]) -> Totals:
     return Totals(len(present), ready, dict(chips), betting)
 
 
+class Rival(msgspec.Struct, frozen=True):
+    """A player, whose net winnings are `lead` chips above the viewer's (below if negative)."""
+
+    name: str
+    lead: int
+
+
 class Ranking:
     """The players of a view by net winnings.
 
@@ -50,6 +57,7 @@ class Ranking:
 
     def __init__(self, view: TableView) -> None:
         """Rank the players of `view`."""
+        self._players = view.players
         members = enumerate(view.players)
         self._losses = {slot: -p.net for slot, p in members if not (p.removed or p.is_table)}
         self.slots = sorted(self._losses, key=self._losses.__getitem__)
@@ -67,6 +75,14 @@ class Ranking:
         if slot not in self._losses:
             return 0
         return 1 + bisect_left(self.slots, self._losses[slot], key=self._losses.__getitem__)
+
+    def rival(self, slot: int) -> Rival | None:
+        """Return the nearest player ahead, or a leader's nearest pursuer, if there is one."""
+        rank = self.rank(slot)
+        if not rank or len(self.slots) == 1:
+            return None
+        other = self.slots[rank - 2] if rank > 1 else next(s for s in self.slots if s != slot)
+        return Rival(self._players[other].name, self._losses[slot] - self._losses[other])
 
 
 def some_names(names: Sequence[str]) -> str:

@@ -19,12 +19,14 @@ def needs_of(rules: GameRules, view: TableView) -> dict[str, tuple[int, ...]]:
         return {}
     ranking = Ranking(view)
     return {
-        str(slot): _nets(rules, view.board, tuple(bets.items()))
+        str(slot): _nets(rules, view.board, tuple(bets.items()), view.rake_bp)
         for slot in ranking.slots[:RAIL_PLAYERS]
         if slot in ranking.shown and (bets := replace(view, me=slot).own_bets)
     }
 
 
 @lru_cache(maxsize=2 * RAIL_PLAYERS)  # Most updates change nobody's bets.
-def _nets(rules: GameRules, board: Board, bets: tuple[tuple[BetKey, Bet], ...]) -> tuple[int, ...]:
-    return tuple(net.worst for net in outlook(rules, board, dict(bets)).values())
+def _nets(
+    rules: GameRules, board: Board, bets: tuple[tuple[BetKey, Bet], ...], rake_bp: int
+) -> tuple[int, ...]:
+    return tuple(net.worst for net in outlook(rules, board, dict(bets), rake_bp).values())

@@ -6,8 +6,10 @@ import msgspec
 from msgspec.structs import replace
 
 from consensus.protocol.validators import faults_tolerated
+from node.game.craps.rules import CrapsRules
 from node.game.params import JoinRule, decode_params
 from node.game.registry import valid_rules
+from node.game.rules import GameRules
 from node.group.open_group import OpenGroup
 from node.network.adapter import hosting_warning
 from node.network.interfaces import local_networks
@@ -36,6 +38,8 @@ class LobbyState(msgspec.Struct, frozen=True, kw_only=True):
         is_host: Whether the viewer is the host. Only the host gets `link`, `address`, `qr` and
             `requests`.
         terms: The table's main rules in one line.
+        game: The name of the game.
+        is_crapless: Whether it is craps in which every total but 7 becomes the point.
         players: The host and then the others, in order of arrival, which gives their colors. A
             phone gets only the first `RAIL_PLAYERS`.
         count: The length of the whole list of `players`.
@@ -61,6 +65,8 @@ class LobbyState(msgspec.Struct, frozen=True, kw_only=True):
     you: str = ""
     is_host: bool = False
     terms: str
+    game: str = "craps"
+    is_crapless: bool = False
     players: tuple[LobbyPlayer, ...]
     count: int
     tolerated: int
@@ -98,13 +104,17 @@ class NearbyTable(msgspec.Struct, frozen=True):
 def public_lobby(lobby: LobbyView, group: OpenGroup) -> LobbyState:
     """Return the lobby's state as it is shown to guests, who play in a browser."""
     is_table = lobby.players[0].name.endswith(TABLE_MARK)
+    rules = _rules(lobby.params)
     return LobbyState(
+        game=rules.name,
+        is_crapless=isinstance(rules, CrapsRules) and bool(rules.params.crapless),
         table=lobby.table,
         group=group.id.hex(),
         chain=lobby_id_of(group.id).hex(),
         host=lobby.players[0].name.removesuffix(TABLE_MARK),
         is_table=is_table,
-        terms=_terms(lobby.params) + (" · Stacks kept" if lobby.keeps_stacks else ""),
+        terms=table_summary(decode_params(lobby.params), rules)
+        + (" · Stacks kept" if lobby.keeps_stacks else ""),
         players=tuple(
             LobbyPlayer(player.name, player.kind) for player in lobby.players[:RAIL_PLAYERS]
         ),
@@ -146,10 +156,9 @@ def owners_lobby(lobby: LobbyView, group: OpenGroup, guest_address: str) -> Lobb
 
 
 @lru_cache(maxsize=1)
-def _terms(encoded_params: bytes) -> str:
-    """Return one line with the main rules in encoded `GameParams`, which must be valid."""
-    params = decode_params(encoded_params)
-    return table_summary(params, valid_rules(params.rules))
+def _rules(encoded_params: bytes) -> GameRules:
+    """Return the game's rules in encoded `GameParams`, which must be valid."""
+    return valid_rules(decode_params(encoded_params).rules)
 
 
 @lru_cache(maxsize=1)

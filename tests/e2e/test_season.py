@@ -177,7 +177,7 @@ class Season:
     def expect_stacks(self) -> None:
         """Wait until every page shows the stack of the tally, and takes bets."""
         for player in self.seated:
-            stack = player.page.locator("#rail:has(.tools:not([inert])) .stack strong:visible")
+            stack = player.page.locator("#rail:has(.tray:not([inert])) .stack strong:visible")
             expect(stack, player.name).to_have_text(f"{self.tally.stacks[player.name]:,}")
 
     def place_bets(self) -> None:

@@ -53,6 +53,8 @@ declare global {
     /** By `rollKey`. */
     rollValidity: Map<string, Validity>;
     isInOtherTab?: boolean;
+    /** The simple view is shown in place of the full table. */
+    isSimple: boolean;
     hasBetSinceRoll: boolean;
     /** Shown, but not settled. */
     earlyRoll?: { number: number; dice: number[]; outcome: Outcome } | null;

@@ -264,14 +264,21 @@ def visit(browser: Browser) -> Iterator[Visit]:
 
 ROUNDS_MAX = 600
 """Rounds of taps before `play_one_roll` gives up. They take at least a minute."""
+TAP_JS = """(primary) => {
+  const [, pick] = /^Pick a (side|bet)/.exec(primary.textContent) ?? [];
+  document.getElementById({ side: "bet-pass", bet: "bet-field" }[pick] ?? "primary")?.click();
+}"""
 
 
 def play_one_roll(address: str, *players: Page) -> None:
-    """Tap every player's primary button until the server at `address` reports a new roll."""
+    """Tap every player's primary button until the server at `address` reports a new roll.
+
+    A player who is asked to pick a bet takes Pass to roll on a come-out, and otherwise the Field.
+    """
     before = roll_count(address)
     for _ in range(ROUNDS_MAX):
         for player in players:
-            player.locator("#primary").dispatch_event("click")
+            player.locator("#primary").evaluate(TAP_JS)
         players[0].wait_for_timeout(100)
         if roll_count(address) != before:
             return

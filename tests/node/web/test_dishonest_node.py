@@ -137,16 +137,18 @@ def with_bets(stakes: dict[str, int], resolved: dict[str, int] | None = None) ->
     return forge
 
 
-def test_tap_signs_once_what_the_screen_showed(liar: Liar) -> None:
-    def swap_bets(state: Any) -> None:
-        any_craps = {"kind": CrapsBet.ANY_CRAPS, "number": 0}
-        for area in state["betting_areas"]:
-            area.update(any_craps, min_bet=500, step=500, max_bet=500)
-        for combination in state["combinations"]:
-            part = any_craps | {"name": "anycraps", "chips": 250}
-            combination.update(parts=[part, part], min_units=9)
-        with_bets({"field": -495}, {"anycraps": 50})(state)
+def swap_bets(state: Any) -> None:
+    any_craps = {"kind": CrapsBet.ANY_CRAPS, "number": 0}
+    for area in state["betting_areas"]:
+        area.update(any_craps, min_bet=500, step=500, max_bet=500)
+    for combination in state["combinations"]:
+        part = any_craps | {"name": "anycraps", "chips": 250}
+        combination.update(parts=[part, part], min_units=9)
+    state["view"]["match"] = {"hand": 1, "hands": 5, "stake": 500}
+    with_bets({"field": -495}, {"anycraps": 50})(state)
 
+
+def test_tap_signs_once_what_the_screen_showed(liar: Liar) -> None:
     def on_field(chips: int) -> PlaceBet:
         return PlaceBet(0, CrapsBet.FIELD, 0, chips, roll=1)
 

@@ -60,6 +60,8 @@ def test_guest_follows_the_host_and_is_asked_only_about_new_rules(
         phone.locator("#history button").click()
         phone.get_by_role("button", name="Verify this roll").click()
         shows(phone, "#sheet", "one computer made it")
+        phone.keyboard.press("Escape")
+        bet_on_field(phone, 5)
         run_checked("play", *data, "-c", "end game")
         run_checked("play", *data, "-c", "new game buy_in=500")
         shows(phone, "#lobby", "Changed: Buy-in: 500")
@@ -68,6 +70,7 @@ def test_guest_follows_the_host_and_is_asked_only_about_new_rules(
         assert guest_stacks(guest_url) == []
         phone.get_by_role("button", name="Join the next game").click()
         shows(phone, "#rail .stack strong", "500")
+        assert "cashed out" not in phone.locator("#hint").inner_text()
 
 
 @pytest.mark.parametrize("is_silent", [False, True], ids=["host quits", "host stops answering"])

@@ -183,5 +183,7 @@ export function withVerifiedBets(state, descriptor) {
   const areas = state.betting_areas.map((area) =>
     verifiedArea(area, bets, options, ownStake(view, area.name), point),
   );
-  return withSeatCombinations({ ...state, game, betting_areas: areas });
+  // The stake sets the value of the chips.
+  const match = factor && view.match ? { ...view.match, stake: options.line[0] } : null;
+  return withSeatCombinations({ ...state, view: { ...view, match }, game, betting_areas: areas });
 }

@@ -13,6 +13,7 @@ import { post } from "../manage/actions.js";
 import { linkReach, networkSwitch } from "../manage/invite.js";
 import { removedList } from "../manage/players.js";
 import { programLinks } from "../manage/program.js";
+import { howToPlay } from "../table/help.js";
 import { agreementControls } from "./agreement.js";
 import { openDoctor } from "./doctor.js";
 import { renderJoining } from "./joining.js";
@@ -89,6 +90,7 @@ function renderLobby(lobby, { progress, bluetooth_notice: bluetoothNotice }) {
         arrivals(lobby, lobby.is_host ? declineButton : undefined),
         removedList(lobby.removed_names),
         requestList(lobby.requests),
+        lobby.is_host && lobby.game === "craps" && howToPlay(lobby.is_crapless),
       ),
       h(
         "footer",

@@ -9,6 +9,7 @@ import { avatar, initial, playerClass } from "../../lib/player.js";
 import { linkedTable } from "../../lib/site.js";
 import { localStorage } from "../../lib/storage.js";
 import { PAGE_ROWS, searchControls } from "../manage/search.js";
+import { howToPlay } from "../table/help.js";
 import { TEXT } from "./texts.js";
 
 /** @typedef {keyof typeof TEXT.status} StatusKey */
@@ -62,17 +63,21 @@ export function arrivals(
 }
 
 /**
- * Return the chip and the headline of a player who has a seat in a `LobbyState`.
+ * Return the chip, the headline and the game's rules for a player who has a seat in a `LobbyState`.
  *
  * @param {LobbyState} lobby
  * @param {StatusKey} [key]
  */
-export function welcome({ players, host, you: name }, key = "joined") {
+export function welcome(
+  { players, host, you: name, game, is_crapless: isCrapless },
+  key = "joined",
+) {
   const found = players.findIndex((player) => player.name === name);
   const index = found < 0 ? players.length : found; // A phone gets only the start of a long list.
   return [
     h(`b.hero ${playerClass(index)}`, { "aria-hidden": "true" }, initial(name)),
     statusText(key, { name, host }),
+    game === "craps" && howToPlay(isCrapless),
   ];
 }
 

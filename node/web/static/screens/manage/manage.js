@@ -28,7 +28,7 @@ import { BAR } from "./texts.js";
  *
  * @param {State} state
  */
-export function render({ game }) {
+export function render({ app, game }) {
   const [level, values] = trustLevel(game);
   const [long, short] = BAR.trust[level].map((text) => fill(text, values));
   const invite = game.view.locked ? BAR.locked : BAR.invite;
@@ -42,8 +42,8 @@ export function render({ game }) {
       h("strong.title", game.view.table, clockLine(game)),
       h("span", invite),
     ),
-    // The online count is stale while the page is disconnected, so hide it.
-    (!(game.connectionError || game.isInOtherTab) || game.verificationFailed) &&
+    // The online count is stale while the page is disconnected, and means nothing among bots.
+    (!(game.connectionError || game.isInOtherTab || app.practice) || game.verificationFailed) &&
       h(
         "button",
         { id: "trust", class: `trust ${level}`, onclick: () => openSheet(trustSheet) },

@@ -9,7 +9,7 @@ import { capitalize, chips, fill, ordinal, signed } from "../../lib/format.js";
 import { icon } from "../../lib/icons.js";
 import { op, submit } from "../../lib/operations.js";
 import { avatar } from "../../lib/player.js";
-import { game } from "../../lib/store.js";
+import { app, game } from "../../lib/store.js";
 import { openStandings } from "../results/results.js";
 import { END_GAME, endGame, isNeeded, leave, mayModerate, post, rebuy, remove } from "./actions.js";
 import { openInvite, openRestore } from "./invite.js";
@@ -179,9 +179,10 @@ function tableControls() {
   const isLocked = game.view.locked;
   return [
     mayModerate() && [
-      control("lock", isLocked ? WORDS.unlock : WORDS.lock, () =>
-        submit([op.setLocked(!isLocked)]),
-      ),
+      (isLocked || !app.practice) &&
+        control("lock", isLocked ? WORDS.unlock : WORDS.lock, () =>
+          submit([op.setLocked(!isLocked)]),
+        ),
       pauseControl(),
     ],
     control("chart", WORDS.standings, openStandings, true),

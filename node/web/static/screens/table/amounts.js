@@ -8,6 +8,16 @@
 const sum = (values) => values.reduce((a, b) => a + b, 0);
 
 /**
+ * Return the values of the chips in the tray. In a match, they are one to three stakes.
+ *
+ * @param {Game} game
+ */
+export function trayChips({ view: { match }, isSimple }) {
+  if (match) return [1, 2, 3].map((n) => n * match.stake);
+  return isSimple ? [5, 25, 100] : [1, 5, 25, 100, 500];
+}
+
+/**
  * Return the viewer's chips on the layout, with the pending changes.
  *
  * @param {Game} game

@@ -15,13 +15,16 @@ import {
   roomOn,
   roundStake,
   totalStake,
+  trayChips,
 } from "./amounts.js";
 import { blockedReason, closedReason, describeBet } from "./next_step.js";
 import { TEXT } from "./texts.js";
 
 /** @typedef {keyof typeof TEXT.toolPrompt} Tool */
 
-export let chip = 5;
+const USUAL_CHIP = 5;
+
+export let chip = USUAL_CHIP;
 /** @type {?Tool} The tool that the next tap on a bet applies: "press", "down" or "explain". */
 export let tool = null;
 
@@ -39,6 +42,22 @@ export function selectChip(n) {
   redraw();
 }
 
+/** Select the smallest chip if the tray no longer has the selected one. */
+export function keepChipInTray() {
+  if (!trayChips(game).includes(chip)) [chip] = trayChips(game);
+}
+
+const rebuyItem = () => `rebuy ${game.chain} ${game.view.session}`;
+
+/** Stop suggesting the bets and the chip that have lost the viewer's last stack. */
+export function noteRebuy() {
+  sessionStorage.setItem(rebuyItem(), String(game.view.rolls));
+  chip = USUAL_CHIP;
+}
+
+/** @param {number} roll The roll's number. */
+export const isSinceRebuy = (roll) => roll > Number(sessionStorage.getItem(rebuyItem()));
+
 /** Start a new round of betting after a roll. */
 export function startBettingRound() {
   hasBetSinceRoll = false;
@@ -50,6 +69,7 @@ export function forgetBets() {
   startBettingRound();
   pending = {};
   receipt = null;
+  chip = USUAL_CHIP;
 }
 
 /** @param {string} name */

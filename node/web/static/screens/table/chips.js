@@ -4,6 +4,8 @@ import { isBigScreen } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
 import { fill, chips as formatChips } from "../../lib/format.js";
 import { colorOf, initial, playerClass } from "../../lib/player.js";
+import { game } from "../../lib/store.js";
+import { trayChips } from "./amounts.js";
 import { highlightedIndex } from "./players.js";
 import { TEXT } from "./texts.js";
 
@@ -151,7 +153,7 @@ export const describeStakes = (stakes) =>
       isPending && TEXT.pending,
     ]);
 
-export const CHIPS = [1, 5, 25, 100, 500];
+const MATCH_COLORS = [5, 25, 100]; // A match's chips look like the chips with these values.
 
 /**
  * Return the chip selector. `onSelect` is called with the value of the tapped chip.
@@ -161,12 +163,12 @@ export const CHIPS = [1, 5, 25, 100, 500];
  * @param {boolean} isDisabled
  */
 export function chipTray(selected, onSelect, isDisabled, name = "chip") {
-  /** @param {number} n */
-  const chipOption = (n) => {
+  /** @param {number} n @param {number} index */
+  const chipOption = (n, index) => {
     const radio = { type: "radio", name, value: n, checked: n === selected };
     const input = h("input", { ...radio, onchange: () => onSelect(n) });
-    return h(`label.chip c${n}`, input, h("span", n));
+    return h(`label.chip c${game.view.match ? MATCH_COLORS[index] : n}`, input, h("span", n));
   };
-  const options = CHIPS.map(chipOption);
+  const options = trayChips(game).map(chipOption);
   return h("fieldset.tray", { inert: isDisabled, "aria-label": TEXT.chipValue }, options);
 }

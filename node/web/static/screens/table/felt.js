@@ -8,6 +8,7 @@ import { placeCombination } from "./betting.js";
 import { bettors, chipRow, describeStakes, stakesOn } from "./chips.js";
 import { areaOf, BOX_NUMBERS, lineOddsBet } from "./model.js";
 import { blockedReason, closedReason, describeBet } from "./next_step.js";
+import { outlookStrip, standingLine } from "./outlook.js";
 import { TEXT } from "./texts.js";
 
 const MAIN_BETS = ["pass", "dont", "come", "dontcome", "field"];
@@ -161,7 +162,8 @@ function numberBox(game, pending, n) {
   return h(
     isPoint ? "div.box point" : "div.box",
     betButton(game, pending, `place ${n}`, n),
-    lane,
+    Object.keys(LANE_BETS).some((bet) => game.areas.has(bet) || game.areas.has(`${bet} ${n}`)) &&
+      lane,
     isPoint && h("span.puck", { "aria-hidden": "true" }, TEXT.on),
   );
 }
@@ -189,7 +191,9 @@ function crapsLayout(game, pending, onMoreBets) {
     const others = otherBetsInAction(game).slice(0, BIG_SCREEN_OTHER_BETS);
     rows = [[come, dontCome, field], line, [dont, ...others.map((name) => bet(name))]];
   } else {
-    const more = moreBetsButton(game, pending, onMoreBets);
+    const drawn = mainFeltBets(game);
+    const hasMore = game.betting_areas.some(({ name, flat }) => !flat && !drawn.has(name));
+    const more = hasMore && moreBetsButton(game, pending, onMoreBets);
     rows = dont ? [[come, dontCome], [field], line, [dont, more]] : [[come, more], [field], line];
   }
   return h(
@@ -394,6 +398,10 @@ function groupLayout(game, pending) {
  * @param {OnClick} onMoreBets
  */
 export function drawFelt(game, pending, onMoreBets) {
-  patch($("felt"), (game.hasPuck ? crapsLayout : groupLayout)(game, pending, onMoreBets));
+  patch(
+    $("felt"),
+    (game.hasPuck ? crapsLayout : groupLayout)(game, pending, onMoreBets),
+    game.hasPuck && !isBigScreen && [outlookStrip(game), game.view.match && standingLine(game)],
+  );
   patch($("side"), game.hasPuck && wideScreen.matches && !isBigScreen && sideGroups(game, pending));
 }

@@ -4,7 +4,7 @@ import { toast } from "../../lib/dialog.js";
 import { $ } from "../../lib/dom.js";
 import { fill } from "../../lib/format.js";
 import { game } from "../../lib/store.js";
-import { roomOn, roundStake } from "./amounts.js";
+import { roomOn, roundStake, trayChips } from "./amounts.js";
 import { openBetSheet, openMyBets, openOddsSheet } from "./bet_sheets.js";
 import {
   chip,
@@ -16,7 +16,6 @@ import {
   takeDown,
   tool,
 } from "./betting.js";
-import { CHIPS } from "./chips.js";
 import { areaOf } from "./model.js";
 import { closedReason } from "./next_step.js";
 import { onSwipe } from "./rail.js";
@@ -150,7 +149,7 @@ document.addEventListener("keydown", (event) => {
   if (event.key in ARROW_KEYS) {
     nearestBet(/** @type {Element} */ (event.target), ARROW_KEYS[event.key])?.focus();
     event.preventDefault();
-  } else if (/^[1-5]$/.test(event.key)) selectChip(CHIPS[Number(event.key) - 1]);
+  } else if (/^[1-5]$/.test(event.key)) selectChip(trayChips(game)[Number(event.key) - 1] ?? chip);
   else if (event.key === "u") onToolButton("undo");
   else if (name && event.key in TOOL_KEYS) applyTool(TOOL_KEYS[event.key], name);
 });

@@ -59,6 +59,7 @@ export function buildGame(state) {
     myName: me?.name,
     stack: me?.stack ?? 0,
     rebuy: me?.rebuy ?? 0,
+    boughtIn: me?.bought_in ?? 0,
     isMember: view.me >= 0,
     isSeated: Boolean(me?.seated),
     isReady: Boolean(me?.ready || me?.stays_ready),
@@ -191,7 +192,8 @@ function lastResolvedBets(view) {
   const resolved = (lastRoll?.payouts ?? [])
     .filter(isResolved)
     .filter(({ name }) => !onLayout.has(name));
-  return Object.fromEntries(resolved.map((payout) => [payout.name, payout]));
+  const roll = lastRoll?.number ?? 0;
+  return Object.fromEntries(resolved.map((payout) => [payout.name, { ...payout, roll }]));
 }
 
 /**

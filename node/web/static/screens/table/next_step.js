@@ -107,8 +107,10 @@ export function nextStep(game, ui) {
 function bettingStep(game, { chip, hasBetSinceRoll }) {
   const myBets = game.displayedBets;
   const hasBets = Object.keys(myBets).length > 0;
+  // Players who all follow a suggestion would all tie.
+  const playerPicks = game.isSimple || game.view.match;
   /** @param {string} name */
-  const stake = (name) => suggestedStake(game, name, chip);
+  const stake = (name) => (playerPicks ? 0 : suggestedStake(game, name, chip));
   const canBet = [...game.areas.keys()].some((name) => affordableStake(game, name));
   const isShort =
     !canBet ||
@@ -125,7 +127,10 @@ function bettingStep(game, { chip, hasBetSinceRoll }) {
   const declineStep = game.may_pass_dice ? "passDice" : game.isReady ? stayStep : "ready";
   const skipStep = isShooter ? isRollAllowed && "rollAnyway" : declineStep;
 
-  const repeatable = repeatableBets(game);
+  if (playerPicks && game.shooter?.me && !isShooter)
+    return [game.point ? "pickToRoll" : game.isSimple ? "pickSide" : "pickLine", {}, skipStep];
+  if (playerPicks && !hasBets && !isShooter && !game.isReady) return ["pickBet", {}, skipStep];
+  const repeatable = playerPicks ? [] : repeatableBets(game);
   if ((game.decision || !game.hasPuck) && !hasBetSinceRoll && repeatable.length) {
     // A list of bets would be cut off, and hide what the tap costs.
     const n = repeatable.reduce((total, [, chips]) => total + chips, 0);
@@ -155,7 +160,7 @@ function bettingStep(game, { chip, hasBetSinceRoll }) {
 // A tap that was meant for one of these steps is also right for the others.
 /** @type {NextStep[2][]} */
 const ROLL_STEPS = ["roll", "rollAnyway", "rollSoon", "mayRollSoon"];
-const TAP_GUARD_MS = 500;
+export const TAP_GUARD_MS = 500;
 
 /**
  * Disable the two buttons briefly when their actions change. A tap right after the change was

@@ -1,5 +1,6 @@
 /** @file The rail: the viewer's stack, chips, tools and action buttons. */
 
+import { openSheet } from "../../lib/dialog.js";
 import { $, h, patch } from "../../lib/dom.js";
 import { chips, fill } from "../../lib/format.js";
 import { op, submit } from "../../lib/operations.js";
@@ -18,10 +19,12 @@ import {
   tool,
 } from "./betting.js";
 import { chipTray } from "./chips.js";
+import { howToPlay } from "./help.js";
 import { blockedReason, nextStep, updateTapGuard } from "./next_step.js";
+import { switchView } from "./simple.js";
 import { dial, hidesResult, showThrow } from "./stage.js";
 import { countdownOf } from "./stickman.js";
-import { TEXT } from "./texts.js";
+import { PLAIN, TEXT } from "./texts.js";
 
 /** @import { NextStep, Step } from "./next_step.js" */
 
@@ -81,6 +84,26 @@ const PROMPTED_ACTIONS = {
 /** @type {typeof PROMPTED_ACTIONS} */
 const ACTIONS = { ...PROMPTED_ACTIONS, paused: openStalled, tool: () => selectTool(null) };
 
+const openHelp = () =>
+  openSheet(() => [PLAIN.help.title, howToPlay(game.pointNumbers.includes(11))]);
+
+/** @param {boolean} inert Whether betting is blocked. */
+function toolButtons(inert) {
+  /** @param {[string, string]} tool */
+  const toolButton = ([name, text]) => {
+    const onclick = () => onToolButton(name);
+    const isPressed = name in TEXT.toolPrompt && String(tool === name);
+    return h("button", { id: `tool-${name}`, "aria-pressed": isPressed, inert, onclick }, text);
+  };
+  const otherView = PLAIN.views[game.isSimple ? "full" : "simple"];
+  // The switch comes first in both views, so that it keeps its element and the focus.
+  return [
+    game.hasPuck && h("button", { id: "switch-view", onclick: switchView }, otherView),
+    game.isSimple && h("button", { id: "help", onclick: openHelp }, PLAIN.help.title),
+    Object.entries(game.isSimple ? { undo: TEXT.tools.undo } : TEXT.tools).map(toolButton),
+  ];
+}
+
 export function drawRail() {
   const ui = { chip, tool, hasBetSinceRoll };
   const [step, values, secondaryStep] = nextStep(game, ui);
@@ -93,12 +116,6 @@ export function drawRail() {
   const mayThrow = THROW_STEPS.includes(step) || THROW_STEPS.includes(secondaryStep);
   $("table").classList.toggle("may-throw", mayThrow);
   const isBlocked = Boolean(blockedReason(game));
-  /** @param {[string, string]} tool */
-  const toolButton = ([name, text]) => {
-    const onclick = () => onToolButton(name);
-    const isPressed = name in TEXT.toolPrompt && String(tool === name);
-    return h("button", { id: `tool-${name}`, "aria-pressed": isPressed, onclick }, text);
-  };
   /** @param {string} id @param {Step} key */
   const stepProperties = (id, key) => ({
     id,
@@ -121,12 +138,12 @@ export function drawRail() {
     isBroke && h("div", h("h2", TEXT.broke[0]), h("p", TEXT.broke[1])),
     !isBroke && [
       h("div.stack", stack, chipTray(chip, selectChip, isBlocked)),
-      h("div.tools", { inert: isBlocked }, Object.entries(TEXT.tools).map(toolButton)),
+      h("div.tools", toolButtons(isBlocked)),
     ],
     h(
       "div.actions",
       game.isSeated &&
-        !isBroke &&
+        !(isBroke || game.isSimple) &&
         h("button.secondary", { id: "my-bets", onclick: openMyBets }, TEXT.myBets.title),
       secondaryStep &&
         h(

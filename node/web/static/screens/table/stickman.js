@@ -3,9 +3,9 @@
 import { hasControls, isBigScreen, msUntil } from "../../lib/api.js";
 import { fill, formatList } from "../../lib/format.js";
 import { app } from "../../lib/store.js";
-import { stickmanCall } from "./calls.js";
+import { stickmanCall, total } from "./calls.js";
 import { outageOf } from "./model.js";
-import { TEXT } from "./texts.js";
+import { PLAIN, TEXT } from "./texts.js";
 
 const AUTO_ROLL_SECONDS = 10; // The automatic roll is counted down only in its last seconds.
 
@@ -57,6 +57,18 @@ function isLastCall({ view: { minutes_left: minutesLeft, rolls }, rolling, chain
   return lastCall.rolls === rolls;
 }
 
+/**
+ * Return what the dice on the stage mean in plain words, or "" while they are out.
+ *
+ * @param {Game} game
+ */
+export function meaningOf({ rolling, earlyRoll, recentRolls, point }) {
+  const roll = rolling ? earlyRoll : recentRolls.at(-1);
+  if (!roll) return rolling ? "" : PLAIN.firstRoll;
+  const isKnown = point || roll.outcome !== "number";
+  return isKnown ? fill(PLAIN.meanings[roll.outcome], { n: total(roll.dice), point }) : "";
+}
+
 /** @param {Game} game */
 function callOf(game) {
   if (isLastCall(game)) return `${clockText(game)}!`;
@@ -84,12 +96,13 @@ function hintOf(game, result) {
     const { reason, previous } = game.shooterChange;
     return fill(TEXT.shooterChange[reason], { previous: previous.me ? TEXT.you : previous.name });
   }
-  if (game.point) {
+  if (game.point && !game.isSimple) {
     const lineBet = game.myBets.pass ? "pass" : game.myBets.dont && "dontPass";
     if (lineBet && !result) return fill(TEXT.hint[lineBet], values);
     if (game.recentRolls.at(-1)?.outcome !== "pointSet") return fill(TEXT.hint.point, values);
   }
   if (!shooter) return TEXT.hint.placeBets;
+  if (game.isSimple) return fill(PLAIN.shooter[shooter.me ? "me" : "other"], values);
   const verb = game.decision && game.decision !== "sevenOut" ? "keepsDice" : "hasDice";
   return fill(TEXT.hint[shooter.me ? /** @type {const} */ (`${verb}Me`) : verb], values);
 }

@@ -27,6 +27,7 @@ import { drawFelt, smallScreen, wideScreen } from "./felt.js";
 import "./input.js";
 import { detectShooterChange, withPendingBets } from "./model.js";
 import { drawRail } from "./rail.js";
+import { drawSimpleView, showsSimpleView } from "./simple.js";
 import { drawStage, hidesResult } from "./stage.js";
 import { TEXT } from "./texts.js";
 
@@ -47,19 +48,24 @@ export function updateModel() {
     .filter((ms) => ms > 0);
   if (remaining.length)
     countdownTimer = setTimeout(redraw, Math.min(...remaining.map((ms) => ms % SECOND_MS)) + 1);
+  game.isSimple = showsSimpleView();
+  betting.keepChipInTray();
   game.displayedBets = withPendingBets(game, betting.pending);
   game.hasBetSinceRoll = betting.hasBetSinceRoll;
   game.resolvedBets = Object.fromEntries(
-    Object.entries(game.resolvedBets).filter(([name, { stake }]) =>
-      betting.isKnownStake(name, stake),
+    Object.entries(game.resolvedBets).filter(
+      ([name, { stake, roll }]) => betting.isKnownStake(name, stake) && betting.isSinceRebuy(roll),
     ),
   );
 }
 
 export function drawTable() {
   drawStage(game);
-  if (!hidesResult(game) && !(isBigScreen && game.view.match))
-    drawFelt(game, betting.pending, () => openSheet(moreBetsSheet));
+  if (!hidesResult(game) && !(isBigScreen && game.view.match)) {
+    $("table").classList.toggle("simple", game.isSimple);
+    if (game.isSimple) drawSimpleView();
+    else drawFelt(game, betting.pending, () => openSheet(moreBetsSheet));
+  }
   if (!isBigScreen) drawRail();
   else if (!hidesResult(game)) drawBigScreen();
   // A swipe that has to scroll the felt into view must not throw the dice.
@@ -149,6 +155,7 @@ function onState(state) {
     checks.resetRollValidity();
   game.rollValidity = checks.rollValidity;
   if (before && before.view.rolls !== view.rolls) betting.startBettingRound();
+  if (before?.isMember && game.boughtIn > before.boughtIn) betting.noteRebuy();
   if (betting.hasBetSinceRoll) game.winnings = {};
   if (shouldSit && game.isMember && !game.connectionError) {
     shouldSit = false;

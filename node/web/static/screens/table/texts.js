@@ -77,6 +77,10 @@ export const TEXT = {
   // [label, caption] of the primary button for each result of `nextStep`.
   step: {
     tapBet: ["Tap a bet", "That puts your chip on it"],
+    pickBet: ["Pick a bet", "Or skip this roll"],
+    pickToRoll: ["Pick a bet to roll", "You have the dice"],
+    pickSide: ["Pick a side to roll", "Bet with or against the shooter"],
+    pickLine: ["Pick a side to roll", "Pass or Don’t Pass"],
     pausedByPlayer: ["Paused", "You can still change your bets"],
     playHere: ["Play here", "This takes over from the other tab"],
     sit: ["Sit down", "Your stack is {n} chips"],
@@ -358,5 +362,70 @@ export const TEXT = {
     noDecision: "No bets won or lost.",
     earlier: "‹ Earlier",
     later: "Later ›",
+  },
+};
+
+/** The texts for a player who knows no craps. The point is the "target". */
+export const PLAIN = {
+  views: { simple: "Simple view", full: "Full table" },
+  // By the roll's `Outcome`.
+  meanings: {
+    natural: "{n} at once: the shooter wins",
+    craps: "{n} at once: the shooter loses",
+    pointSet: "The target is {n}",
+    made: "{n} again: the shooter wins",
+    sevenOut: "7 first: the shooter loses",
+    number: "{n}: the target is still {point}",
+  },
+  firstRoll: "Will the shooter win?",
+  shooter: { me: "You roll.", other: "{name} rolls." },
+  // [before the opening roll, with a target]
+  advice: [
+    "The shooter rolls for everyone. A total that doesn’t win or lose at once becomes the target.",
+    "The shooter needs the target again before a 7.",
+  ],
+  /** @type {Record<string, string[] | undefined>} [title, rule] */
+  bets: {
+    pass: ["With the shooter", "7 or 11 wins now. 2, 3 or 12 loses."],
+    craplessPass: ["With the shooter", "7 wins now. Nothing loses yet."],
+    dont: ["Against the shooter", "{craps} wins now. 7 or 11 loses."],
+    odds: ["More on the target", "Wins if {n} comes before a 7."],
+    lay: ["More on the 7", "Wins if a 7 comes before {n}."],
+    place: ["Every {n}", "Wins on each {n}. A 7 loses."],
+    field: ["One roll", "5, 6, 7 or 8 loses. The rest win."],
+  },
+  winsAtLeast: "wins {n}+",
+  tooFewChips: ["Too few chips", TEXT.notEnoughChips],
+  atLimit: ["At the limit", "The table takes no more on this bet. Pick another one."],
+  reasons: {
+    opening: "{n} on the opening roll",
+    sevenFirst: "a 7 came first",
+    numberFirst: "{n} came before a 7",
+    inField: "it wins on {n}",
+    notInField: "it loses on {n}",
+    returned: "a tie on {n}",
+    other: "decided by this {n}",
+  },
+  inPlay: "Still in play: {bets}",
+  staked: "{bet} ({n})",
+  resting: "{bet} ({n}, skips this roll)",
+  rank: {
+    behind: "{rank}, {n} behind {name}",
+    ahead: "{rank}, {n} ahead of {name}",
+    level: "{rank}, tied with {name}",
+  },
+  hand: "Hand {hand} of {hands}, stake {stake}",
+  outlook: "What the next roll wins or loses for you",
+  exact: "{n}: {worst}",
+  range: "{n}: from {worst} to {best}, depending on the dice",
+  help: {
+    title: "How to play",
+    labels: { wins: "wins", loses: "loses", target: "target" },
+    steps: [
+      ["Bet on the shooter’s rolls.", "At first, 7 or 11 wins, and 2, 3 or 12 loses."],
+      ["Any other total is the target.", "The shooter rolls on, and you can add bets."],
+      ["The target again wins.", "A 7 before it loses, and ends the shooter’s hand."],
+    ],
+    crapless: "At first, a 7 wins.",
   },
 };

@@ -1,0 +1,170 @@
+/** @file The simple view: a few bets as cards in plain words, and what the rolls mean for them. */
+
+import { isBigScreen } from "../../lib/api.js";
+import { netChips } from "../../lib/controls.js";
+import { toast } from "../../lib/dialog.js";
+import { $, h, patch, redraw } from "../../lib/dom.js";
+import { fill, formatList } from "../../lib/format.js";
+import { localStorage } from "../../lib/storage.js";
+import { app, game } from "../../lib/store.js";
+import { affordableStake, profit, suggestedStake } from "./amounts.js";
+import { chip, pending, placeBet, selectTool } from "./betting.js";
+import { total } from "./calls.js";
+import { chipRow, stakesOn } from "./chips.js";
+import { lineOddsBet } from "./model.js";
+import { blockedReason, describeBet, TAP_GUARD_MS } from "./next_step.js";
+import { outlookStrip, standingLine } from "./outlook.js";
+import { PLAIN, TEXT } from "./texts.js";
+
+const LIKELY_NUMBERS = [6, 8, 5]; // Two of these are offered besides the point.
+
+/** @type {{prices: Stakes, chip: number, stake?: number}} What the cards were last drawn with. */
+let shown = { prices: {}, chip: 0 };
+/** @type {Timer} Runs while the cards ignore taps. */
+let guardTimer;
+
+/** Return true if the player has chosen the simple view, or has it by default. */
+export function showsSimpleView() {
+  const usual = game.view.match || app.practice ? "simple" : "full";
+  return game.hasPuck && !isBigScreen && (localStorage.getItem("view") ?? usual) === "simple";
+}
+
+export function switchView() {
+  localStorage.setItem("view", game.isSimple ? "full" : "simple");
+  selectTool(null);
+}
+
+/** Return the names of the bets that make sense now. */
+function offeredBets() {
+  const { point, myBets, areas } = game;
+  if (!point) return ["pass", "dont", "field"];
+  const hasOdds = (myBets.pass || myBets.dont) && areas.get(lineOddsBet(game))?.max_bet;
+  const numbers = LIKELY_NUMBERS.filter((n) => n !== point).slice(0, 2);
+  const onPoint = hasOdds ? lineOddsBet(game) : `place ${point}`;
+  return [onPoint, ...numbers.map((n) => `place ${n}`), "field"];
+}
+
+/**
+ * Return [title, rule] of a bet in plain words, or undefined if no card ever offers it.
+ *
+ * @param {string} name
+ */
+function plainBet(name) {
+  const [word, n = game.point] = name.startsWith("place ") ? name.split(" ") : [name];
+  const key = word === "pass" && game.pointNumbers.includes(11) ? "craplessPass" : word;
+  const craps = [2, 3, 12].filter((each) => each !== game.bar).join(" or ");
+  return PLAIN.bets[key]?.map((text) => fill(text, { n, craps }));
+}
+
+/** @param {string} name */
+const titleOf = (name) => (plainBet(name) ?? describeBet(game, name))[0];
+
+/**
+ * Return the button that bets the amount which it shows.
+ *
+ * @param {BettingArea} area
+ */
+function card(area) {
+  const { name } = area;
+  const n = shown.prices[name];
+  const isShort = affordableStake(game, name, Infinity) && !affordableStake(game, name);
+  const [limit, advice] = isShort ? PLAIN.tooFewChips : PLAIN.atLimit;
+  const refusal = blockedReason(game) || (n ? "" : advice);
+  const isGuarded = Boolean(guardTimer);
+  const wins = fill(area.win ? TEXT.odds.wins : PLAIN.winsAtLeast, { n: profit(area, n) || n });
+  const mine = stakesOn(game, pending, name).filter(({ player }) => player.me);
+  return h(
+    "button.offer-card",
+    {
+      id: `bet-${name.replace(" ", "-")}`,
+      "aria-disabled": refusal || isGuarded ? "true" : null,
+      onclick: () => isGuarded || (refusal ? toast(refusal) : placeBet(name, n)),
+    },
+    h("span.what", h("b", titleOf(name)), " ", h("small", plainBet(name)?.[1])),
+    chipRow(mine, 1),
+    h("span.price", n ? [h("b", fill(TEXT.placeBet, { n })), " ", h("small", wins)] : limit),
+  );
+}
+
+/**
+ * Return the key in `PLAIN.reasons` that says why a roll has decided a bet.
+ *
+ * @param {Roll} roll
+ * @param {Api<"PayoutView">} payout
+ */
+function reasonFor({ dice, outcome }, { name, chips }) {
+  if (!chips) return "returned";
+  if (!plainBet(name)) return "other";
+  if (name === "field") return chips > 0 ? "inField" : "notInField";
+  if (outcome === "natural" || outcome === "craps") return "opening";
+  return total(dice) === 7 ? "sevenFirst" : "numberFirst";
+}
+
+/**
+ * Return what the viewer's bets won or lost on a roll, with one line for each reason.
+ *
+ * @param {Roll} roll
+ */
+function resultLines(roll) {
+  const mine = roll.payouts.filter((each) => each.player === game.view.me && !each.moved_to);
+  /** @param {Api<"PayoutView">} payout */
+  const groupOf = (payout) => `${payout.chips > 0} ${reasonFor(roll, payout)}`;
+  return [...new Set(mine.map(groupOf))].map((group) => {
+    const payouts = mine.filter((payout) => groupOf(payout) === group);
+    const titles = formatList(payouts.map(({ name }) => titleOf(name)));
+    const reason = fill(PLAIN.reasons[reasonFor(roll, payouts[0])], { n: total(roll.dice) });
+    const net = total(payouts.map(({ chips }) => chips));
+    return h("li", netChips(net), " ", h("span", h("b", titles), `: ${reason}`));
+  });
+}
+
+/**
+ * Return the line that lists the viewer's bets which are on none of the cards.
+ *
+ * @param {string[]} offered
+ */
+function otherBetsLine(offered) {
+  const bets = Object.entries(game.displayedBets)
+    .filter(([name]) => !offered.includes(name))
+    .map(([name, n]) => {
+      const isOff = game.betControls.get(name)?.is_working === false;
+      return fill(isOff ? PLAIN.resting : PLAIN.staked, { n, bet: titleOf(name) });
+    });
+  return bets.length > 0 && h("li", h("small", fill(PLAIN.inPlay, { bets: bets.join(", ") })));
+}
+
+/**
+ * Set the cards' amounts. They briefly ignore taps if the table has changed a card or raised its
+ * amount, because such a tap was meant for what the card showed before.
+ *
+ * @param {string[]} offered
+ */
+function updatePrices(offered) {
+  const before = shown;
+  const prices = offered.map((name) => [name, suggestedStake(game, name, chip)]);
+  shown = { prices: Object.fromEntries(prices), chip, stake: game.view.match?.stake };
+  const hasChosenChip = chip !== before.chip && shown.stake === before.stake;
+  const isSameOrder = String(offered) === String(Object.keys(before.prices));
+  const hasRisen = offered.some((name) => shown.prices[name] > before.prices[name]);
+  if (isSameOrder && (hasChosenChip || !hasRisen)) return;
+  clearTimeout(guardTimer);
+  guardTimer = setTimeout(() => {
+    guardTimer = undefined;
+    redraw();
+  }, TAP_GUARD_MS);
+}
+
+/** Draw the simple view in place of the betting areas. */
+export function drawSimpleView() {
+  const [offered, roll] = [offeredBets(), game.recentRolls.at(-1)];
+  updatePrices(offered);
+  const lines = [...(roll ? resultLines(roll) : []), otherBetsLine(offered)].filter(Boolean);
+  patch(
+    $("felt"),
+    standingLine(game),
+    h("ul.reasons", lines.length ? lines : h("li", h("small", PLAIN.advice[game.point ? 1 : 0]))),
+    h("div", h("small", { "aria-hidden": "true" }, PLAIN.outlook), outlookStrip(game)),
+    h("div.offers", offered.flatMap((name) => game.areas.get(name) ?? []).map(card)),
+  );
+  patch($("side"));
+}

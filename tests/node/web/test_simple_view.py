@@ -1,0 +1,186 @@
+"""Browser tests of the simple view, of the strip of totals, and of the full table in a match."""
+
+import re
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+from playwright.sync_api import Page, expect
+
+from node.game.craps.option_format import read_kinds
+from node.game.craps.params import CrapsParams
+from node.game.craps.rules import CrapsRules
+from node.game.options import StakeLimits
+from node.game.registry import CRAPS, encode_choice
+from node.views.table import MatchView, PayoutView, TableView
+from node.web.app_state import AppState
+from tests.node.web.accessibility import assert_accessible
+from tests.node.web.conftest import (
+    UNTIMED,
+    Visit,
+    play_one_roll,
+    single_node_table,
+    start_guest_server,
+)
+from tests.node.web.test_guests import sit_down
+from tests.node.web.test_screen_sizes import CLIPPED_JS, SIZES
+from tests.node.web.test_whole_table import (
+    FULL_TABLE,
+    PHONE,
+    SMALL,
+    WIDE,
+    Open,
+    player,
+    rolls,
+    send,
+    show,
+)
+
+__all__ = ["show"]
+
+pytestmark = [pytest.mark.extended, pytest.mark.slow]
+
+LIMITS = StakeLimits(5, 500)
+CLOSED = tuple(map(int, read_kinds("advanced")))
+RULES = CrapsRules(CrapsParams(closed=CLOSED, line=LIMITS, number=LIMITS, field=LIMITS))
+
+
+def match(stakes: dict[str, int], point: int, dice: str, won: dict[str, int]) -> TableView:
+    """Return the third hand after `dice` such as "24 61". Anna has `won` on the last roll."""
+    payouts = tuple(PayoutView(player=0, name=name, chips=n, stake=40) for name, n in won.items())
+    recent = rolls(*(tuple(map(int, pair)) for pair in dice.split()), payouts=payouts)
+    others = (player(each.name, each.net, {"pass": 40}) for each in FULL_TABLE.players[1:])
+    return replace(
+        FULL_TABLE, players=(player("Anna", -250, stakes), *others), rolls=len(recent),
+        recent_rolls=recent, board=(point, *FULL_TABLE.board[1:]),
+        match=MatchView(hand=3, hands=5, stake=40, next_stake=60),
+    )  # fmt: skip
+
+
+TARGET = match({"pass": 40, "place 8": 42}, 6, "24 53", {"place 8": 49, "field": -40})
+OPENING = match({}, 0, "24 61", {"pass": -40, "odds": -40, "field": -40})
+
+
+def test_each_result_has_a_meaning_above_the_call_and_a_reason(show: Open) -> None:
+    page = show(TARGET, RULES)
+    for view, status, reasons in (
+        (TARGET, "8: the target is still 6 Easy eight!", [
+            "+49 Every 8: 8 came before a 7", "−40 One roll: it loses on 8",
+            "Still in play: With the shooter (40)",
+        ]),
+        (OPENING, "7 first: the shooter loses Seven out!", [
+            "−80 With the shooter and More on the target: a 7 came first",
+            "−40 One roll: it loses on 7",
+        ]),
+        (match({"place 8": 42}, 0, "12", {"dont": 40}), "3 at once: the shooter loses", [
+            "+40 Against the shooter: 3 on the opening roll",
+            "Still in play: Every 8 (42, skips this roll)",
+        ]),
+        (match({}, 0, "24 33", {"dont": -40}), "6 again: the shooter wins", [
+            "−40 Against the shooter: 6 came before a 7",
+        ]),
+    ):  # fmt: skip
+        send(page, view, RULES)
+        expect(page.locator("#status")).to_contain_text(status)
+        expect(page.locator(".reasons li")).to_have_text(reasons)
+
+
+def test_card_bets_what_it_shows_also_at_the_limit(show: Open) -> None:
+    page = show(TARGET, RULES)
+    page.get_by_role("radio", name="120").check()
+    prices = ["Bet 120 wins 144", "Bet 78 wins 91", "Bet 120 wins 168", "Bet 120 wins 120+"]
+    expect(page.locator(".price")).to_have_text(prices)
+    page.get_by_role("button", name="Every 8").click()
+    page.wait_for_function("posted.length")
+    ((_, (bet,)),) = page.evaluate("posted")
+    assert {"place 8", 78} <= set(bet.values())
+
+
+def test_card_ignores_a_tap_just_after_the_stake_has_risen(show: Open) -> None:
+    page = show(OPENING, RULES)
+    expect(page.locator("#bet-field")).to_be_enabled()
+    page.evaluate("() => { window.setTimeout = () => -1; }")
+    send(page, replace(OPENING, match=MatchView(hand=4, hands=5, stake=60, next_stake=100)), RULES)
+    page.locator("#bet-field", has_text="Bet 60").dispatch_event("click")
+    assert page.evaluate("posted") == []
+
+
+def test_no_button_picks_a_bet_and_the_view_is_remembered(show: Open) -> None:
+    page = show(OPENING, RULES)
+    for switch in ("Full table", "Simple view", "Full table"):
+        page.get_by_role("button", name=switch).click()
+        for view, label in (
+            (OPENING, "Pick a bet"),
+            (replace(OPENING, shooter=0), "Pick a side to roll"),
+            (TARGET, "Done betting"),
+        ):
+            send(page, view, RULES)
+            expect(page.locator("#primary strong")).to_have_text(label)
+            expect(page.locator(".standing span")).to_have_text("Hand 3 of 5, stake 40")
+    page = show(TARGET, RULES)
+    expect(page.locator(".layout")).to_be_visible()
+    expect(page.locator(".tray label")).to_have_text(["40", "80", "120"])
+    expect(page.locator("#more, .lane")).to_have_count(0)
+
+
+def test_phone_has_at_most_16_controls_and_shows_them_all(show: Open) -> None:
+    page = show(TARGET, RULES)
+    for size in (WIDE, *SIZES.values(), PHONE, SMALL):
+        page.set_viewport_size(size)
+        for view in (replace(OPENING, shooter=0), TARGET):
+            send(page, view, RULES)
+            assert page.evaluate(CLIPPED_JS) == [], size
+            assert size == WIDE or page.locator(":is(button, input, a):visible").count() <= 16
+    expect(page.locator("[aria-disabled]")).to_have_count(0)
+    assert_accessible(page)
+    page.get_by_role("button", name="How to play").click()
+    expect(page.get_by_role("dialog").get_by_role("listitem")).to_have_count(3)
+    assert_accessible(page)
+
+
+def test_strip_promises_only_the_worst_result_of_a_total(show: Open) -> None:
+    page = show(FULL_TABLE)
+    expect(page.get_by_role("img", name="8: from +9 to +59")).to_have_text("8≥+9")
+    expect(page.get_by_role("img", name="7: −87")).to_have_text("7−87")
+
+
+def test_practice_starts_simple_without_the_lock_or_the_computers(show: Open) -> None:
+    page = show(AppState(has_home=True, practice=True))
+    send(page, FULL_TABLE)
+    expect(page.locator(".offer-card")).to_have_count(4)
+    expect(page.locator("#trust")).to_have_count(0)
+    page.locator("#open-players").click()
+    expect(page.get_by_role("button", name=re.compile("Lock|Pause"))).to_have_text(["Pause"])
+
+
+def test_rebuy_forgets_the_lost_bets_and_their_chip(show: Open) -> None:
+    lost = replace(OPENING, match=None)
+    page = show(lost)
+    page.get_by_role("radio", name="500").check()
+    expect(page.locator("#primary strong")).to_have_text("Same bets")
+    anna, *others = lost.players
+    send(page, replace(lost, players=(replace(anna, bought_in=11_000), *others)))
+    expect(page.locator("#primary strong")).to_have_text("Bet 5 on Pass")
+
+
+def strip_of(page: Page) -> dict[int, int]:
+    titles = page.locator(".outlook > *").evaluate_all("(all) => all.map((cell) => cell.title)")
+    cells = (title.replace("−", "-").split(": ") for title in titles)
+    return {int(total): int(net) for total, net in cells}
+
+
+def test_guest_in_a_real_match_is_paid_what_the_strip_shows(visit: Visit, tmp_path: Path) -> None:
+    params = replace(UNTIMED, hands=5, rules=encode_choice(CRAPS, RULES.params))
+    with single_node_table(tmp_path / "anna", params, "join", "--admit-all") as (address, _):
+        phone = sit_down(visit, start_guest_server(address), "Bob")
+        phone.get_by_role("button", name="With the shooter").click()
+        phone.get_by_role("radio", name="30").check()
+        phone.get_by_role("button", name="One roll").click()
+        phone.get_by_role("img", name="11: +40").wait_for()
+        strip = strip_of(phone)
+        play_one_roll(address, phone)
+        phone.locator(".reasons .net").first.wait_for()
+        dice = str(phone.locator("#dice").get_attribute("aria-label")).split(" and ")
+        net = strip[sum(map(int, dice))]
+        rank = f"1st, {net} ahead of Anna" if net > 0 else f"2nd, {-net} behind Anna"
+        expect(phone.locator(".standing b")).to_have_text(rank)
