@@ -13,6 +13,7 @@ import tempfile
 import time
 from collections.abc import Callable
 from contextlib import closing
+from functools import partial
 from pathlib import Path
 from typing import TypeVar
 
@@ -23,7 +24,7 @@ from consensus.crypto.signing import key_id, verify
 from consensus.encoding import decode_as, encode
 from node.game.receipts import ReceiptCode
 from node.proofs.audit import audit_data_dir
-from node.proofs.prover import list_bets, prove_bet
+from node.proofs.prover import Prover
 from node.proofs.replay import chain_of_records
 from node.proofs.verifier import MAGIC, Bundle, check_bundle
 from node.replica.membership import EPOCH_MS_MIN, SetVote
@@ -71,11 +72,10 @@ def measure(blocks: int) -> dict[str, object]:
     records = table.network.hosts[0].disk.records
     chain = chain_of_records(records)
     last = [result.height for result in table.results if result.rolls][-1]
-    bets = [bet for bet in list_bets(table.table, table.context, chain) if bet.id.height < last]
+    new_prover = partial(Prover, table.table, table.context, chain)
+    bets = [bet for bet in new_prover().list_bets() if bet.id.height < last]
     bet = bets[-1]
-    prove_s, data = timed(
-        lambda: prove_bet(table.table, table.context, chain, bet.id)  # type: ignore[arg-type]
-    )
+    prove_s, data = timed(lambda: new_prover().prove_bet(bet.id))
     check_s, _ = timed(lambda: [check_bundle(data, verify) for _ in range(CHECKS)])
     seals = decode_as(data[len(MAGIC) :], Bundle).epochs
     seal_bytes = max(len(encode(step)) for step in seals)

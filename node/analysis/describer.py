@@ -29,7 +29,7 @@ from node.game.operations import PlaceBet, PlaceBets, Reduce, TakeDown, Working
 from node.game.receipts import BlockResult, describe
 from node.game.registry import valid_rules
 from node.game.rules import GameRules
-from node.proofs.receipt import operation_text
+from node.proofs.receipt import operation_text, operations_of
 from node.replica.mempool import ActionBody
 from node.replica.replica import Replica
 from node.views.wording import plural
@@ -92,13 +92,12 @@ class Describer:
             return
         rules, names = _rules_and_names(self.replica)
         bets: dict[int, list[str]] = defaultdict(list)
-        # Not strict, so that a bug in a simulated node fails a check instead of its description.
-        for envelope, (player, _, receipts) in zip(body.actions, result.actions, strict=False):
-            operations = decode_as(parse_envelope(envelope).payload, ActionBody).operations
-            for operation, receipt in zip(operations, receipts, strict=False):
-                if isinstance(operation, PlaceBet | PlaceBets | Reduce | TakeDown | Working):
-                    refusal = f" (refused: {describe(receipt, rules)})" if receipt.code else ""
-                    bets[player].append(operation_text(operation, rules, names) + refusal)
+        for done in operations_of(body, result):
+            if isinstance(done.operation, PlaceBet | PlaceBets | Reduce | TakeDown | Working):
+                refusal = (
+                    f" (refused: {describe(done.receipt, rules)})" if done.receipt.code else ""
+                )
+                bets[done.player].append(operation_text(done.operation, rules, names) + refusal)
         for player, texts in bets.items():
             yield "bet", player, "; ".join(texts)
         for session in result.closed:

@@ -28,13 +28,7 @@ from node.proofs.audit import (
     chain_of_store,
 )
 from node.proofs.bet_outcome import BetId
-from node.proofs.prover import (
-    list_bets,
-    list_operations,
-    prove_bet,
-    prove_operation,
-    prove_roll,
-)
+from node.proofs.prover import Prover
 from node.proofs.receipt import operation_text, outcome_text, when_text
 from node.proofs.replay import MissingError, RefutedError, StoredChain
 from node.proofs.verifier import ProvedBet, VerifiedBundle
@@ -173,30 +167,29 @@ def prove(
     def build() -> bytes:
         table_dir = select_table(data_dir, table_id)
         table = load_table(table_dir.table)
-        context = chain_context_of(table)
         with open_store(table_dir) as store, _with_progress_bar(chain_of_store(store)) as chain:
-            rules = rules_of(table)
+            prover, rules = Prover(table, chain_context_of(table), chain), rules_of(table)
             if list_only:
                 lines = (
                     f"{placed.id.text}\t{placed.player}\t"
                     f"{rules.bet_name(placed.key)} {placed.amount}\n"
-                    for placed in list_bets(table, context, chain)
+                    for placed in prover.list_bets()
                 )
                 return "".join(lines).encode()
             if lists_operations:
                 lines = (
-                    f"{done.id.text}\t{done.names[done.player]}\t"
-                    f"{operation_text(done.operation, rules, done.names)}\n"
-                    for done in list_operations(table, context, chain)
+                    f"{done.id.text}\t{names[done.player]}\t"
+                    f"{operation_text(done.operation, rules, names)}\n"
+                    for done, names in prover.list_operations()
                     if isinstance(done.operation, LISTED_OPERATIONS)
                 )
                 return "".join(lines).encode()
             if operation is not None:
-                return prove_operation(table, context, chain, operation.height, operation.index)
+                return prover.prove_operation(operation)
             if bet is not None:
-                return prove_bet(table, context, chain, bet)
+                return prover.prove_bet(bet)
             assert roll is not None, "either a bet or a roll was given"
-            return prove_roll(table, context, chain, roll, session)
+            return prover.prove_roll(roll, session)
 
     code, result = _run_check(lambda: {"output": build()})
     if code != EXIT_PROVED:

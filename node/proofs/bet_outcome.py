@@ -19,6 +19,7 @@ from node.game.receipts import BetResult, RollResult
 from node.game.rules import Bet, BetKey, ordinal
 from node.game.session import GameSession, Phase
 from node.proofs.replay import RefutedError
+from node.replica.state import ChainState
 
 
 class BetId(msgspec.Struct, frozen=True, order=True):
@@ -46,6 +47,11 @@ class ProvedSession(msgspec.Struct, frozen=True, kw_only=True):
     height: int
     slot: int
     session: GameSession | None
+
+    @classmethod
+    def of(cls, state: ChainState, slot: int) -> "ProvedSession":
+        """Return a session of a state that the caller has computed itself."""
+        return cls(height=state.height, slot=slot, session=state.game.sessions[slot])
 
 
 class ProvedRoll(msgspec.Struct, frozen=True, kw_only=True):

@@ -5,7 +5,8 @@ A receipt is the agreed result of one operation, including a refusal.
 """
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from itertools import count
 from typing import Annotated
 
 import msgspec
@@ -13,7 +14,8 @@ import msgspec
 from consensus.crypto.signing import Domain, PublicKey, Verify, parse_envelope, verify_envelope
 from consensus.encoding import Record, Uint, decode_as
 from consensus.light_client import FinalHeader
-from consensus.protocol.messages import Header
+from consensus.protocol.messages import Body, Header
+from node.errors import OperatorError
 from node.game.operations import (
     PlaceBet,
     PlaceBets,
@@ -24,8 +26,9 @@ from node.game.operations import (
     Working,
     bets_of,
 )
-from node.game.receipts import Receipt, describe
+from node.game.receipts import BlockResult, Receipt, describe
 from node.game.rules import BetKey, GameRules
+from node.proofs.bet_outcome import BetId
 from node.proofs.replay import RefutedError
 from node.replica.epoch_change import Leaf, MemberLeaves
 from node.replica.genesis import Descriptor
@@ -54,6 +57,41 @@ class OperationPart(Record, frozen=True):
     action: Leaf
     receipt: Leaf
     identity: Annotated[tuple[MemberLeaves, ...], msgspec.Meta(max_length=1)]
+
+
+class ExecutedOperation(msgspec.Struct, frozen=True):
+    """An operation of a block, with its result.
+
+    `action` is the index of its action in the block, and `position` is its index in that action.
+    """
+
+    id: BetId
+    action: int
+    position: int
+    player: int
+    operation: AnyOperation
+    receipt: Receipt
+
+
+def operations_of(body: Body, result: BlockResult) -> Iterator[ExecutedOperation]:
+    """Yield the operations of an executed block in order, including the refused ones."""
+    ids = (BetId(result.height, index) for index in count())
+    # Not strict, so that a bug in a simulated node fails a check instead of its description.
+    actions = zip(body.actions, result.actions, strict=False)
+    for action, (envelope, (player, _, receipts)) in enumerate(actions):
+        operations = decode_as(parse_envelope(envelope).payload, ActionBody).operations
+        for position, (operation, receipt) in enumerate(zip(operations, receipts, strict=False)):
+            yield ExecutedOperation(next(ids), action, position, player, operation, receipt)
+
+
+def find_operation(body: Body, result: BlockResult, index: int) -> ExecutedOperation:
+    """Return operation `index` of an executed block. Raises `OperatorError` if there is none."""
+    operations = list(operations_of(body, result))
+    if index >= len(operations):
+        raise OperatorError(
+            f"block {result.height} has no operation {index}: it has only {len(operations)}"
+        )
+    return operations[index]
 
 
 class ProvedReceipt(msgspec.Struct, frozen=True, kw_only=True):

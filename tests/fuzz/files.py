@@ -26,7 +26,7 @@ from node.cli.main import run_command
 from node.game.receipts import RollResult
 from node.game.registry import rules_of_table
 from node.game.session import seats_root_of
-from node.proofs.prover import prove_operation
+from node.proofs.bet_outcome import BetId
 from node.proofs.receipt import OperationPart
 from node.proofs.verifier import MAGIC, Bundle, RollPart, SessionPart
 from node.recording.entries import RUN_REPORT
@@ -139,7 +139,7 @@ def _player() -> Attacker:
 def _proof_seeds() -> Iterator[bytes]:
     game = played_game()
     field = game.bets[-1].id
-    operation = prove_operation(game.signed_table, game.context, game.chain, 1, 0)
+    operation = game.prover().prove_operation(BetId(1, 0))
     for proof in (game.prove(field), game.prove_roll(1), operation):
         yield _player().unsign(proof.removeprefix(MAGIC))
 

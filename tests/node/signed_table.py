@@ -10,7 +10,7 @@ from bench.craps_cluster import CrapsCluster
 from consensus.protocol.effects import LogRecord
 from node.group.stored_tables import store_new_table
 from node.proofs.bet_outcome import BetId
-from node.proofs.prover import PlacedBet, _Prover, list_bets, prove_bet, prove_roll
+from node.proofs.prover import PlacedBet, Prover
 from node.proofs.receipt import OperationPart
 from node.proofs.replay import ReplayedBlock, StoredChain, chain_of_records, replay
 from node.storage.config import DataDir
@@ -47,20 +47,23 @@ class SignedTable(CrapsCluster):
             )
         )
 
+    def prover(self) -> Prover:
+        return Prover(self.signed_table, self.context, self.chain)
+
     @cached_property
     def bets(self) -> list[PlacedBet]:
-        return list(list_bets(self.signed_table, self.context, self.chain))
+        return list(self.prover().list_bets())
 
     def prove(self, bet: BetId) -> bytes:
-        return prove_bet(self.signed_table, self.context, self.chain, bet)
+        return self.prover().prove_bet(bet)
 
     def prove_roll(self, number: int, serial: int | None = None) -> bytes:
-        return prove_roll(self.signed_table, self.context, self.chain, number, serial)
+        return self.prover().prove_roll(number, serial)
 
     def operation_part(self, height: int, index: int) -> OperationPart:
         """Return the proof of one receipt, also for a bet, which no bundle may contain alone."""
-        prover = _Prover(self.signed_table, self.context, self.chain)
-        return prover.operation_part(prover.replay_until(height), index)[0]
+        prover = self.prover()
+        return prover._operation_part(*prover._replay_until(BetId(height, index)))
 
     def write(self, root: Path, records: Sequence[LogRecord] | None = None) -> Path:
         """Write a data directory with `records`, by default the first node's, and return it."""

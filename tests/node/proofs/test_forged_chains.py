@@ -25,7 +25,7 @@ from node.game.craps.bets import CrapsBet
 from node.game.operations import PlaceBet, PlaceBets
 from node.proofs.audit import audit_data_dir
 from node.proofs.bet_outcome import BetId
-from node.proofs.prover import prove_roll
+from node.proofs.prover import Prover
 from node.proofs.replay import MissingError, RefutedError, StoredChain, replay
 from node.proofs.verifier import MAGIC, Bundle, prove_epochs
 from node.replica.epoch_change import EpochChange
@@ -161,7 +161,7 @@ def test_prover_says_why_a_roll_has_no_proof(
     chain = with_block(table.chain, height, final_of(table, height)._replace(certificate=b""))
     chain = replace(with_block(chain, height + 1, None), newest=height)
     with pytest.raises(MissingError, match=f"shows that block {height} is final"):
-        prove_roll(table.signed_table, table.context, chain, 1, None)
+        Prover(table.signed_table, table.context, chain).prove_roll(1, None)
     monkeypatch.setattr("node.proofs.prover.BUNDLE_BYTES_MAX", 100)
     with pytest.raises(OperatorError, match="but the limit is 100"):
         table.prove_roll(1)
