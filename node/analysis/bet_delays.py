@@ -59,8 +59,7 @@ class DelayTracker:
         if self._views:
             previous = next(reversed(self._views))
             self._views[previous] = self._ms, self._views[previous][1]
-        leader = membership.validator_slots[replica.validators.leader(view)]
-        self._views[view] = self._ms, membership.members[leader].nickname
+        self._views[view] = self._ms, membership.validator_name(replica.validators.leader(view))
         messages = [message for _, message in step.messages]
         for effect in step.effects:
             if isinstance(effect, Send) and effect.frame[0] in _PROPOSAL_TYPES:

@@ -5,30 +5,35 @@ are those at which the recording node saw each event.
 """
 
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 
-from consensus.crypto.signing import Envelope, parse_envelope
+from consensus.crypto.signing import Envelope
 from consensus.encoding import DecodeError, decode_as
 from consensus.protocol.effects import Committed, Send
 from consensus.protocol.messages import Certificate, FrameType
 from consensus.vss.reveal import RevealPayload
 from node.analysis.bet_delays import DelayTracker, delay_lines
-from node.analysis.run_summaries import node_report
+from node.analysis.run_summaries import node_reports
 from node.analysis.sources import Recording, Step
 from node.errors import OperatorError
 from node.game.operations import PlaceBet, bets_of
-from node.game.receipts import RollResult, describe
+from node.game.receipts import BlockResult, RollResult, describe
 from node.game.registry import valid_rules
-from node.game.rules import BetKey, GameRules
+from node.game.rules import BetKey
 from node.proofs.bet_outcome import BetId, BetTracker, ProvedRoll, ProvedSession
-from node.proofs.receipt import operation_text
+from node.proofs.prover import accepted_bet
+from node.proofs.receipt import ExecutedOperation, find_operation, operation_text
 from node.recording.entries import InputKind
 from node.recording.playback import submission_of
 from node.replica.effects import BlockExecuted
-from node.replica.mempool import ActionBody, AnyOperation
+from node.replica.mempool import AnyOperation
 from node.replica.replica import Replica
+from node.replica.state import ChainState
 from node.time_format import format_date, format_exact_time
+
+_Blocks = Iterator[tuple[Committed, BlockResult, Replica]]
+"""The executed blocks of a replay, each with the replica that executed it."""
 
 
 def explain_bet(sources: Sequence[Recording], bet_id: BetId) -> list[str]:
@@ -49,33 +54,27 @@ def explain_bet(sources: Sequence[Recording], bet_id: BetId) -> list[str]:
     for source in sources:
         if not timeline.is_own and timeline.player in source.slots:
             timeline = _follow_bet(source, bet_id) or timeline
-    if not timeline.is_complete:
-        timeline.lines.append("the bet is still on the layout at the end of the recording")
+    (report,) = node_reports([timeline.source])
     return [
         f"{format_date(timeline.final_ms)}, as seen by {timeline.observer}'s node:",
         *timeline.lines,
-        *delay_lines(timeline.delays.phases, node_report(timeline.source).stalls, sources),
+        *delay_lines(timeline.delays.phases, report.stalls, sources),
     ]
 
 
 def _follow_bet(source: Recording, bet_id: BetId) -> "_BetTimeline | None":
     """Replay a recording until the bet is decided. Return None if it lacks the bet's block."""
     timeline = _BetTimeline(source, bet_id)
-    for item in source.replay():
-        if isinstance(item, Step):
-            timeline.process(item)
-            if timeline.is_complete:
-                break
+    timeline.follow()
     return timeline if timeline.lines else None
 
 
 class _BetTimeline:
-    """Consumes the steps of a replay and collects the lines that concern one bet."""
+    """Replays a recording and collects the lines that concern one bet."""
 
     def __init__(self, source: Recording, bet_id: BetId) -> None:
         self.source = source
         self.lines: list[str] = []
-        self.is_complete = False
         self.final_ms = 0
         """Wall-clock time at which this node finalized the block that placed the bet."""
         self.player = 0
@@ -89,17 +88,37 @@ class _BetTimeline:
         # When the local player submitted each operation.
         self._submitted_ms: defaultdict[AnyOperation, list[int]] = defaultdict(list)
         self._first_seen_ms: dict[bytes, int] = {}  # When this node first saw each action.
-        self._block: Committed | None = None
-        self._tracker: BetTracker | None = None
-        self._slot = 0
-        self._previous_session: ProvedSession | None = None  # The session after the previous block.
         # Numbers of the pending beacon rolls for the bet's session.
-        self._pending_rolls: dict[int, None] = {}
+        self._pending_rolls: list[int] = []
         # Lines about the pending roll. They are discarded if it does not affect the bet.
         self._pending_lines: list[str] = []
 
-    def process(self, step: Step) -> None:
-        """Process one replayed input and its effects."""
+    def follow(self) -> None:
+        """Replay up to the bet's block, and from there until the bet has ended."""
+        blocks = self._replay()
+        for block, result, replica in blocks:
+            if block.height == self._bet_id.height:
+                done = find_operation(block.body, result, self._bet_id.index)
+                self._describe_submission(done, block, replica)
+                if bets_of(done.operation) and not done.receipt.code:
+                    self._follow_to_end(accepted_bet(done, self._bet_id), replica.final, blocks)
+                return
+
+    def _replay(self) -> _Blocks:
+        """Yield each executed block, and note the inputs between them."""
+        block = None
+        for step in (item for item in self.source.replay() if isinstance(item, Step)):
+            self._record_input(step)
+            for effect in step.effects:
+                if isinstance(effect, Send):
+                    self._record_action(effect.frame)
+                elif isinstance(effect, Committed):
+                    block = effect
+                elif isinstance(effect, BlockExecuted):
+                    assert block is not None, "a block is finalized before it is executed"
+                    yield block, effect.result, step.playback.replica
+
+    def _record_input(self, step: Step) -> None:
         replica, entry = step.playback.replica, step.entry
         self._ms = entry.wall_ms
         self.delays.observe(step)
@@ -111,165 +130,93 @@ class _BetTimeline:
             if frame_type is FrameType.REVEAL and isinstance(message, Envelope):
                 with suppress(DecodeError):  # A peer may send malformed messages.
                     self._record_reveal(message, replica)
-        for effect in step.effects:
-            match effect:
-                case Send(_, frame):
-                    self._record_action(frame)
-                case Committed():
-                    self._block = effect
-                case BlockExecuted(height) if height == self._bet_id.height:
-                    self._on_bet_block(effect, replica)
-                case BlockExecuted() if self._tracker is not None and not self.is_complete:
-                    self._on_later_block(effect, replica, self._tracker)
-                case _:
-                    pass
 
     def _record_action(self, frame: bytes) -> None:
-        if self._tracker is None and frame[:1] == bytes((FrameType.ACTION,)):
+        if not self.lines and frame[:1] == bytes((FrameType.ACTION,)):
             self._first_seen_ms.setdefault(frame[1:], self._ms)
 
-    def _format_line(self, text: str) -> str:
-        return f"{format_exact_time(self._ms)}  {text}"
-
     def _add_line(self, text: str) -> None:
-        self.lines.append(self._format_line(text))
+        self.lines.append(_line(self._ms, text))
 
     def _record_reveal(self, message: Envelope, replica: Replica) -> None:
         validator = replica.validators.index_of_kid.get(message.kid)
         roll = decode_as(message.payload, RevealPayload).roll
         if validator is not None and roll in self._pending_rolls:
-            membership = replica.final.membership
-            name = membership.members[membership.validator_slots[validator]].nickname
-            self._pending_lines.append(self._format_line(f"received {name}'s dice shares"))
-
-    # Placing the bet.
-
-    def _on_bet_block(self, executed: BlockExecuted, replica: Replica) -> None:
-        """Find the bet in the block that placed it, and add its submission to the timeline.
-
-        The timeline ends here if the table refused the bet.
-        """
-        assert self._block is not None, "a block is finalized before it is executed"
-        self.final_ms = self._ms
-        index, wanted_index = 0, self._bet_id.index
-        for envelope, (player, _, receipts) in zip(
-            self._block.body.actions, executed.result.actions, strict=True
-        ):
-            operations = decode_as(parse_envelope(envelope).payload, ActionBody).operations
-            if wanted_index < index + len(operations):
-                operation = operations[wanted_index - index]
-                receipt = receipts[wanted_index - index]
-                rules = valid_rules(replica.setup.params.rules)
-                self._describe_submission(operation, envelope, player, replica, rules)
-                if receipt.code:
-                    self._add_line(f"the table refused it: {describe(receipt, rules)}")
-                    self.is_complete = True
-                else:
-                    self._start_tracking(operation, player, replica)
-                return
-            index += len(operations)
-        raise OperatorError(
-            f"block {self._bet_id.height} has no operation {wanted_index}: it has only {index}"
-        )
+            name = replica.final.membership.validator_name(validator)
+            self._pending_lines.append(_line(self._ms, f"received {name}'s dice shares"))
 
     def _describe_submission(
-        self,
-        operation: AnyOperation,
-        envelope: bytes,
-        player: int,
-        replica: Replica,
-        rules: GameRules,
+        self, done: ExecutedOperation, block: Committed, replica: Replica
     ) -> None:
-        block, membership, now_ms = self._block, replica.final.membership, self._ms
-        assert block is not None, "a block is finalized before it is executed"
-        name = membership.members[player].nickname
-        text = operation_text(operation, rules, membership.names())
-        self.player, self.is_own = player, player == replica.player
+        """Add the lines from the submission of an operation to its result."""
+        membership, rules = replica.final.membership, valid_rules(replica.setup.params.rules)
+        name = membership.members[done.player].nickname
+        text = operation_text(done.operation, rules, membership.names())
+        self.final_ms = now_ms = self._ms
+        self.player, self.is_own = done.player, done.player == replica.player
         if replica.player is not None:
             self.observer = membership.members[replica.player].nickname
-        seen_ms = self._first_seen_ms.get(envelope)
+        seen_ms = self._first_seen_ms.get(block.body.actions[done.action])
         # The player may have submitted the same operation again while this one was pending.
-        submissions = self._submitted_ms[operation] if self.is_own else ()
+        submissions = self._submitted_ms[done.operation] if self.is_own else ()
         submitted_ms = max((ms for ms in submissions if ms <= (seen_ms or now_ms)), default=None)
         self.delays.on_final(block, submitted_ms, seen_ms)
         if submitted_ms is not None:
-            self._ms = submitted_ms
-            self._add_line(f"{name} submitted a request to {text}")
-        self._ms = seen_ms or self.delays.proposed_ms(block) or now_ms
+            self.lines.append(_line(submitted_ms, f"{name} submitted a request to {text}"))
+        seen_ms = seen_ms or self.delays.proposed_ms(block) or now_ms
         request = "" if submitted_ms is not None else f" to {text}"
-        self._add_line(f"this node first saw {name}'s signed action{request}")
-        self._ms = now_ms
-        leader = membership.members[membership.validator_slots[block.header.proposer]].nickname
+        self.lines.append(_line(seen_ms, f"this node first saw {name}'s signed action{request}"))
+        leader = membership.validator_name(block.header.proposer)
         votes = ""
         if block.certificate:
             signers = decode_as(block.certificate, Certificate).signers
             signer_count = sum(byte.bit_count() for byte in signers)
             votes = f" and finalized by {signer_count} of {len(membership.validator_slots)}"
         self._add_line(f"it became final in block {block.height}, proposed by {leader}{votes}")
+        if done.receipt.code:
+            self._add_line(f"the table refused it: {describe(done.receipt, rules)}")
 
-    def _start_tracking(self, operation: AnyOperation, player: int, replica: Replica) -> None:
-        """Start tracking the bet that `operation` placed, or end the timeline if it placed none."""
-        bets = bets_of(operation)
-        if len(bets) > 1 and (self._bet_id.part is None or self._bet_id.part >= len(bets)):
-            names = ", ".join(f"{self._bet_id.text}.{part}" for part in range(len(bets)))
-            raise OperatorError(f"{self._bet_id.text} placed several bets: choose one of {names}")
-        if not bets:
-            self.is_complete = True
-            return
-        placed: PlaceBet = bets[self._bet_id.part or 0]
-        self._slot = placed.session
-        self._tracker = BetTracker(player, placed, self._bet_id)
-        self._previous_session = self._proved_session(replica)
+    def _follow_to_end(self, placed: PlaceBet, state: ChainState, blocks: _Blocks) -> None:
+        """Describe the effect of `blocks` on a bet that is on the layout in `state`."""
+        tracker, slot = BetTracker(self.player, placed, self._bet_id), placed.session
+        session = ProvedSession.of(state, slot)
+        for block, result, replica in blocks:
+            for roll in result.rolls:
+                if roll.session == slot:
+                    proved = ProvedRoll(height=block.height, result=roll, proved=session)
+                    self._describe_roll(tracker, proved, replica)
+            if tracker.is_decided:
+                command = f"bitcraps prove --bet {self._bet_id.text}"
+                self.lines.append(f"proof: {command} > bet.proof; bitcraps verify bet.proof")
+                return
+            if slot in result.closed:
+                self.delays.on_betting_closed()
+                closed = replica.final.closed
+                self._pending_rolls = [number for number in closed if slot in closed[number]]
+                self._pending_lines.append(
+                    _line(self._ms, f"betting closed in block {block.height}")
+                )
+            session = ProvedSession.of(replica.final, slot)
+            if tracker.find(session) is None:
+                self._add_line(
+                    f"the bet was taken down in block {block.height}, before a roll decided it"
+                )
+                return
+        self.lines.append("the bet is still on the layout at the end of the recording")
 
-    # Following the bet to its end.
+    def _describe_roll(self, tracker: BetTracker, roll: ProvedRoll, replica: Replica) -> None:
+        self.delays.on_roll()
+        dice = " ".join(map(str, roll.result.dice))
+        if tracker.row_of(roll.result) is None:
+            change = _board_change_text(roll.result, roll.proved)
+            self._add_line(f"rolled {dice}{change}, which did not affect the bet")
+        else:
+            self.lines += self._pending_lines
+            tracker.apply_roll(roll)
+            self._add_line(f"rolled {dice}: {self._payout_text(tracker, replica)}")
+        self._pending_rolls, self._pending_lines = [], []
 
-    def _proved_session(self, replica: Replica) -> ProvedSession:
-        state = replica.final
-        return ProvedSession(
-            height=state.height, slot=self._slot, session=state.game.sessions[self._slot]
-        )
-
-    def _on_later_block(
-        self, executed: BlockExecuted, replica: Replica, tracker: BetTracker
-    ) -> None:
-        """Describe the effect of the next executed block on the bet."""
-        result, before = executed.result, self._previous_session
-        assert before is not None, "the session was recorded when the bet was placed"
-        for roll in result.rolls:
-            if roll.session == self._slot:
-                self._pending_rolls.clear()
-                self.delays.on_roll()
-                if tracker.row_of(roll) is None:
-                    self._pending_lines.clear()
-                    board_change = _board_change_text(roll, before)
-                    self._add_line(
-                        f"rolled {_dice_text(roll)}{board_change}, which did not affect the bet"
-                    )
-                else:
-                    self.lines += self._pending_lines
-                    self._pending_lines.clear()
-                    tracker.apply_roll(
-                        ProvedRoll(height=executed.height, result=roll, proved=before)
-                    )
-                    self._describe_payout(tracker, roll, replica)
-        if self._slot in result.closed:
-            self.delays.on_betting_closed()
-            self._pending_rolls = {
-                number: None
-                for number, slots in replica.final.closed.items()
-                if self._slot in slots
-            }
-            self._pending_lines.append(
-                self._format_line(f"betting closed in block {executed.height}")
-            )
-        self._previous_session = self._proved_session(replica)
-        if not self.is_complete and tracker.find(self._previous_session) is None:
-            self._add_line(
-                f"the bet was taken down in block {executed.height}, before a roll decided it"
-            )
-            self.is_complete = True
-
-    def _describe_payout(self, tracker: BetTracker, roll: RollResult, replica: Replica) -> None:
+    def _payout_text(self, tracker: BetTracker, replica: Replica) -> str:
         row, rules = tracker.rows[-1], valid_rules(replica.setup.params.rules)
         if row.lost:
             outcome = f"the bet lost {row.lost:,}"
@@ -281,16 +228,8 @@ class _BetTimeline:
             outcome = f"the bet moved to {rules.bet_name(BetKey(row.new_kind, row.new_number))}"
         stack = f"{replica.final.game.accounts[self.player].chips:,} after block {tracker.height}"
         if row.returned:
-            stack = f"{row.returned:,} chips went to the player's stack, which is {stack}"
-        else:
-            stack = f"the player's stack is {stack}"
-        self._add_line(f"rolled {_dice_text(roll)}: {outcome}; {stack}")
-        if tracker.is_decided:
-            self.is_complete = True
-            bet_id = self._bet_id.text
-            self.lines.append(
-                f"proof: bitcraps prove --bet {bet_id} > bet.proof; bitcraps verify bet.proof"
-            )
+            return f"{outcome}; {row.returned:,} chips went to the player's stack, which is {stack}"
+        return f"{outcome}; the player's stack is {stack}"
 
 
 def _board_change_text(roll: RollResult, proved: ProvedSession) -> str:
@@ -305,5 +244,5 @@ def _board_change_text(roll: RollResult, proved: ProvedSession) -> str:
     return f" ({new_label[0]})" if new_label and new_label != old_label else ""
 
 
-def _dice_text(roll: RollResult) -> str:
-    return " ".join(map(str, roll.dice))
+def _line(ms: int, text: str) -> str:
+    return f"{format_exact_time(ms)}  {text}"

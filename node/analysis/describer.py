@@ -120,7 +120,7 @@ class Describer:
         membership = self.replica and self.replica.final.membership
         if not membership or index >= len(membership.validator_slots):
             return f"validator {index}"
-        return membership.members[membership.validator_slots[index]].nickname
+        return membership.validator_name(index)
 
     def _contents(self, frame_type: FrameType, message: Message) -> _Contents:
         """Describe a message; raise `DecodeError` if a nested part of it is malformed."""

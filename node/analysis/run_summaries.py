@@ -16,12 +16,6 @@ SLOW_BLOCKS_MIN = 5
 """A validator is reported as slow only if it was slow for at least this many blocks."""
 
 
-def node_report(source: Recording) -> NodeReport:
-    """Return a summary of what one node observed during its whole recording."""
-    (report,) = node_reports([source])
-    return report
-
-
 def node_reports(
     sources: Sequence[Recording],
     since_ms: int | None = None,

@@ -469,6 +469,10 @@ class Membership(msgspec.Struct, eq=False):
         """Return the nickname of each member, by slot."""
         return {slot: member.nickname for slot, member in enumerate(self.members)}
 
+    def validator_name(self, index: int) -> str:
+        """Return the nickname of the validator with this index in the current epoch."""
+        return self.members[self.validator_slots[index]].nickname
+
     def identity_of(self, slot: int) -> PublicKey:
         """Return the public identity key of the member in `slot`."""
         return PublicKey(self.members[slot].identity)

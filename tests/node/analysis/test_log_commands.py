@@ -147,6 +147,7 @@ def test_log_explain_traces_a_bet_from_submission_to_payout(
         code, timeline = log("explain", f"{height}.0", healthy_table / "node-1")
         assert code in {0, 2}
         if "proof: bitcraps prove" in timeline:
+            assert f"has no bet {height}.0.9" in log("explain", f"{height}.0.9", healthy_table)[1]
             break
     assert re.search(r"submitted a request to bet|first saw .* signed action to bet", timeline)
     assert re.search(
