@@ -40,7 +40,7 @@ from netsim.model.host import WALL_MS_START
 from netsim.runner.simulate import simulate
 from netsim.scenario.schema import parse_scenario
 from node.analysis.incidents import Kind
-from node.analysis.sources import find_sources
+from node.analysis.sources import Recording, find_sources
 from node.analysis.summary import summarize_recordings, summary_to_dict
 
 NO_FAULT = "none"
@@ -178,7 +178,8 @@ def score_case(name: str, seed: int, root: Path, *, replay: bool = False) -> lis
         selections[Scope.OWN] = [faulty]
     scores = []
     for scope, selected in selections.items():
-        summary = summary_to_dict(summarize_recordings(selected, force_replay=replay))
+        recordings = [Recording(source.data_dir, force_replay=replay) for source in selected]
+        summary = summary_to_dict(summarize_recordings(recordings))
         incidents = msgspec.convert(summary["incidents"], list[Reported])
         scores.append(compare(name, seed, scope, truth, incidents))
     return scores

@@ -19,6 +19,7 @@ from consensus.protocol.messages import VoteKind, parse_vote
 from node.analysis.sources import Divergence, Recording, Step
 from node.analysis.timeline import TimelineBuilder, TimelineEvent, format_event
 from node.errors import OperatorError
+from node.recording.entries import TIME_MS_MAX
 from node.recording.ring_buffer import Gap
 from node.recording.tape import DivergenceError
 from node.time_format import format_exact_time
@@ -108,7 +109,7 @@ def _agreement_lines(histories: Sequence[_NodeHistory]) -> tuple[str, ...]:
 
 
 def _replay_history(
-    source: Recording, until_height: int | None = None, until_ms: int | None = None
+    source: Recording, until_height: int | None = None, until_ms: int = TIME_MS_MAX
 ) -> _NodeHistory:
     """Replay a recording, stopping at a divergence or at the given height or time."""
     history, builder = _NodeHistory(source), TimelineBuilder()

@@ -8,6 +8,7 @@ import heapq
 from collections import Counter, deque
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing
+from zlib import decompress
 
 from msgspec.msgpack import decode
 
@@ -41,12 +42,12 @@ def merged_events(
     names: tuple[str, ...] = ()
     runs = [list(source.runs(event_filter.since_ms, event_filter.until_ms)) for source in sources]
     recorded = [run.recorded for node_runs in runs for run in node_runs]
-    encoded_runs = map_runs_cached("events", encode_run_events, recorded, parallel=True)
+    encoded_runs = map_runs_cached("events", encode_run_events, recorded)
     with closing(encoded_runs):
         for index, node_runs in enumerate(runs):
             slot, events = -index - 1, list[TimelineEvent]()
             for run in node_runs:
-                run_events = decode(next(encoded_runs), type=RunEvents)
+                run_events = decode(decompress(next(encoded_runs)), type=RunEvents)
                 names = max(names, run_events.names, key=len)
                 if run_events.slot is not None:
                     slot = run_events.slot

@@ -164,7 +164,7 @@ def with_pseudonyms(
     """
     runs = [run for node_runs in nodes for run in node_runs]
     hashes = map_runs_cached(
-        f"hashes-{pseudonyms.fingerprint}", partial(hashes_of_run, pseudonyms), runs, parallel=True
+        f"hashes-{pseudonyms.fingerprint}", partial(hashes_of_run, pseudonyms), runs
     )
     with closing(hashes):
         for node_runs in nodes:

@@ -19,6 +19,7 @@ from node.analysis.summary import (
     summarize_recordings,
 )
 from node.analysis.timeline import EventFilter, TimelineEvent
+from node.recording.entries import TIME_MS_MAX
 from node.time_format import local_time
 from node.views.wording import join_names, name_at
 
@@ -36,7 +37,7 @@ _REPORT_KINDS = {"start": "boot", "end": "stop", "fault": "peer-fault"}
 
 
 def report_of_recordings(
-    sources: Sequence[Recording], since_ms: int | None, until_ms: int | None
+    sources: Sequence[Recording], since_ms: int = 0, until_ms: int = TIME_MS_MAX
 ) -> Report:
     """Replay recordings, and return the report for a range of Unix times.
 
@@ -47,7 +48,7 @@ def report_of_recordings(
     runs = [
         (node.me, run) for node in node_reports(sources, since_ms, until_ms) for run in node.runs
     ]
-    start_ms = max(min(run.since_ms for _, run in runs), since_ms or 0)
+    start_ms = max(min(run.since_ms for _, run in runs), since_ms)
     end_ms = max(run.until_ms for _, run in runs)
     spans: dict[int, tuple[int, int]] = {}
     for slot, run in runs:

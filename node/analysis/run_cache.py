@@ -101,11 +101,7 @@ def runs_of(files: Sequence[Path]) -> list[RecordedRun]:
 
 
 def map_runs_cached(
-    result_name: str,
-    compute: Callable[[RecordedRun], bytes],
-    runs: Sequence[RecordedRun],
-    *,
-    parallel: bool,
+    result_name: str, compute: Callable[[RecordedRun], bytes], runs: Sequence[RecordedRun]
 ) -> Generator[bytes, None, None]:
     """Yield `compute(run)` for each run, using cached results where they exist.
 
@@ -115,7 +111,6 @@ def map_runs_cached(
         result_name: Identifies this kind of result in the cache.
         compute: A module-level function, so that it can be sent to a worker process.
         runs: The runs to process.
-        parallel: Use several processes for large inputs. Set this if `compute` replays the run.
     """
     paths = [_cache_dir() / f"{_cache_key(run)}.{result_name}" for run in runs]
     cached_flags = [path.exists() for path in paths]
@@ -123,7 +118,7 @@ def map_runs_cached(
     with ExitStack() as stack:
         stack.callback(_evict_oldest)
         computed: Iterator[bytes] = map(compute, missing)
-        if parallel and len(missing) > 1 and sum(run.size for run in missing) > PARALLEL_BYTES_MIN:
+        if len(missing) > 1 and sum(run.size for run in missing) > PARALLEL_BYTES_MIN:
             stack.enter_context(_safe_import_path())
             pool = ProcessPoolExecutor(mp_context=get_context("spawn"))
             computed = stack.enter_context(pool).map(compute, missing)

@@ -8,8 +8,9 @@ from bisect import bisect_right
 from collections.abc import Sequence
 from itertools import accumulate
 
-from node.analysis.sources import Recording, replay_reports, replayed_reports
+from node.analysis.sources import Recording, replay_reports
 from node.recording.clock_log import CLOCK_JUMP_MS_MIN
+from node.recording.entries import TIME_MS_MAX
 from node.recording.run_summary import NodeReport, RunReport
 
 SLOW_BLOCKS_MIN = 5
@@ -17,35 +18,24 @@ SLOW_BLOCKS_MIN = 5
 
 
 def node_reports(
-    sources: Sequence[Recording],
-    since_ms: int | None = None,
-    until_ms: int | None = None,
-    *,
-    force_replay: bool = False,
+    sources: Sequence[Recording], since_ms: int = 0, until_ms: int = TIME_MS_MAX
 ) -> list[NodeReport]:
     """Return one report per recording, covering the period from `since_ms` to `until_ms`.
 
     All times are on the common timeline of the recordings.
 
-    A run is replayed if the node saved no report for it, if the range covers only part of one of
-    its play sessions, or if `force_replay` is set.
+    A run is replayed if the node saved no report for it, or if the range covers only part of one
+    of its play sessions.
     """
-    nodes = [list(source.runs(since_ms, until_ms)) for source in sources]
-    forced = replayed_reports(
-        [run.recorded for runs in nodes for run in runs if force_replay and not run.is_partial]
-    )
     reports = []
-    for runs in nodes:
+    for source in sources:
         report, last = NodeReport(), None
-        for run in runs:
-            if run.is_partial:
+        for run in source.runs(since_ms, until_ms):
+            replayed = run.reports
+            if run.is_cut_by(since_ms, until_ms):
                 replayed = replay_reports(run.read(until_ms), run.clock, since_ms)
-            else:
-                replayed = next(forced) if force_replay else run.reports
             for run_report in map(run.clock.correct_report, replayed.run_reports):
-                if (since_ms is None or run_report.first[1] >= since_ms) and (
-                    until_ms is None or run_report.last[1] <= until_ms
-                ):
+                if since_ms <= run_report.first[1] and run_report.last[1] <= until_ms:
                     _append_run(report, run_report, last)
                     last = run_report.last
             report.gaps += replayed.gaps

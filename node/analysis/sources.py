@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import TypeAlias
 
 import msgspec
-from msgspec.msgpack import decode, encode
+from msgspec.msgpack import encode
 from msgspec.structs import replace
 
 from consensus.protocol.messages import FrameType, Message, parse_frame
@@ -21,7 +21,7 @@ from node.analysis.clocks import RunClock, run_clocks
 from node.analysis.run_cache import RecordedRun, map_runs_cached, runs_of
 from node.errors import OperatorError
 from node.recording.clock_log import SteadyClock
-from node.recording.entries import Entry, Input, RunStart
+from node.recording.entries import TIME_MS_MAX, Entry, Input, RunStart
 from node.recording.playback import Playback
 from node.recording.ring_buffer import RING_DIR, Gap, RingReader, read_entries, ring_files
 from node.recording.run_summary import (
@@ -60,21 +60,22 @@ class TimedRun(msgspec.Struct, frozen=True):
     """
     clock: RunClock
     play_sessions: Sequence[tuple[int, int]]
-    is_partial: bool = False
-    """True if the requested time range begins or ends within a play session of this run."""
 
-    def read(self, until_ms: int | None = None) -> Iterator[Entry | Gap]:
+    def is_cut_by(self, since_ms: int, until_ms: int) -> bool:
+        """Return True if a range of times begins or ends within a play session of this run."""
+        return any(
+            begin_ms < since_ms <= end_ms or begin_ms <= until_ms < end_ms
+            for begin_ms, end_ms in self.play_sessions
+        )
+
+    def read(self, until_ms: int = TIME_MS_MAX) -> Iterator[Entry | Gap]:
         """Yield the run's entries up to `until_ms`, with the times that the node's own clock gave.
 
         `until_ms` itself is a time on the common timeline of all nodes' recordings.
         """
         correct = self.clock.input_corrector()
         for entry in self.recorded.read():
-            if (
-                isinstance(entry, Input)
-                and until_ms is not None
-                and correct(entry).wall_ms > until_ms
-            ):
+            if isinstance(entry, Input) and correct(entry).wall_ms > until_ms:
                 return
             yield entry
 
@@ -83,6 +84,8 @@ class Recording(msgspec.Struct, frozen=True, dict=True):
     """The recording in one node's table directory. Its runs are read once, on first use."""
 
     data_dir: Path
+    force_replay: bool = False
+    """True if the reports that the node saved are ignored."""
 
     @property
     def files(self) -> list[Path]:
@@ -98,9 +101,9 @@ class Recording(msgspec.Struct, frozen=True, dict=True):
     @cached_property
     def _runs(self) -> list[TimedRun]:
         runs = runs_of(self.files)
-        saved_by_run = [run.saved_reports() for run in runs]
+        saved_by_run = [None if self.force_replay else run.saved_reports() for run in runs]
         unsaved = [run for run, saved in zip(runs, saved_by_run, strict=True) if saved is None]
-        with closing(replayed_reports(unsaved)) as replayed:
+        with closing(_replayed_reports(unsaved)) as replayed:
             reports = [
                 next(replayed) if saved is None else ReplayedReports(saved, [])
                 for saved in saved_by_run
@@ -110,10 +113,7 @@ class Recording(msgspec.Struct, frozen=True, dict=True):
         for run, each, clock in zip(runs, reports, clocks, strict=True):
             times = [(report.first[1], report.last[1]) for report in each.run_reports]
             if each.gaps:  # The reports omit the inputs that could not be replayed.
-                (encoded,) = map_runs_cached(
-                    "times", encode_play_session_times, [run], parallel=False
-                )
-                times = decode(encoded, type=list[tuple[int, int]])
+                times = _play_session_times(run)
             sessions = [(clock.correct(first), clock.correct(last)) for first, last in times]
             timed_runs.append(TimedRun(run, each, clock, sessions))
         return timed_runs
@@ -123,35 +123,25 @@ class Recording(msgspec.Struct, frozen=True, dict=True):
         """The member slots that the node had, with None for the time before it was admitted."""
         return {each.report.me for run in self._runs for each in run.reports.run_reports}
 
-    def replay(self, until_ms: int | None = None) -> Iterator["ReplayItem"]:
+    def replay(self, until_ms: int = TIME_MS_MAX) -> Iterator["ReplayItem"]:
         """Replay the recording up to `until_ms`, and yield each step of the replay.
 
         `until_ms` and each item's `entry.wall_ms` are times on the common timeline of all nodes'
         recordings.
         """
-        for run in self.runs(None, until_ms):
+        for run in self.runs(0, until_ms):
             yield from with_corrected_times(replay_entries(run.read(until_ms)), [run.clock])
 
-    def runs(self, since_ms: int | None = None, until_ms: int | None = None) -> Iterator[TimedRun]:
+    def runs(self, since_ms: int = 0, until_ms: int = TIME_MS_MAX) -> Iterator[TimedRun]:
         """Yield the runs that overlap a range of times, and those whose times are unknown."""
         for run in self._runs:
-            if not run.play_sessions:
+            times = run.play_sessions
+            if not times or (since_ms <= times[-1][1] and times[0][0] <= until_ms):
                 yield run
-                continue
-            first_ms, last_ms = run.play_sessions[0][0], run.play_sessions[-1][1]
-            is_partial = any(
-                (since_ms is not None and begin_ms < since_ms <= end_ms)
-                or (until_ms is not None and begin_ms <= until_ms < end_ms)
-                for begin_ms, end_ms in run.play_sessions
-            )
-            if (since_ms is None or last_ms >= since_ms) and (
-                until_ms is None or first_ms <= until_ms
-            ):
-                yield replace(run, is_partial=is_partial)
 
 
-def encode_play_session_times(run: RecordedRun) -> bytes:
-    """Return the encoded (first, last) input times of each play session in a recorded run.
+def _play_session_times(run: RecordedRun) -> list[tuple[int, int]]:
+    """Return the (first, last) input times of each play session in a recorded run.
 
     A play session ends when there is no input for over `PLAY_SESSION_GAP_MS`. The times are those
     of a `SteadyClock`, which never goes back.
@@ -164,7 +154,7 @@ def encode_play_session_times(run: RecordedRun) -> bytes:
             if not play_sessions or ms > play_sessions[-1][1] + PLAY_SESSION_GAP_MS:
                 play_sessions.append((ms, ms))
             play_sessions[-1] = play_sessions[-1][0], ms
-    return encode(play_sessions)
+    return play_sessions
 
 
 def find_sources(paths: Sequence[Path]) -> list[Recording]:
@@ -382,13 +372,13 @@ class _SkippedInputs:
         self.reason, self.count = "", 0
 
 
-def replayed_reports(runs: Sequence[RecordedRun]) -> Generator[ReplayedReports, None, None]:
+def _replayed_reports(runs: Sequence[RecordedRun]) -> Generator[ReplayedReports, None, None]:
     """Replay each run and yield its reports. Cached reports are used instead, if there are any.
 
     The inputs of a forged run can lead to a report with values that are out of range. Such a run
     yields a gap instead of reports.
     """
-    for encoded in map_runs_cached("report", encode_replayed_reports, runs, parallel=True):
+    for encoded in map_runs_cached("report", encode_replayed_reports, runs):
         try:
             replayed = decode_reports(encoded, ReplayedReports)
         except msgspec.DecodeError:

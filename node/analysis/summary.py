@@ -14,6 +14,7 @@ from node.analysis.sources import Recording
 from node.analysis.stalls import SharedStall, find_stalls
 from node.analysis.traffic import Traffic, read_traffic
 from node.errors import OperatorError
+from node.recording.entries import TIME_MS_MAX
 from node.recording.run_summary import NodeReport
 from node.storage.files import is_locked
 from node.time_format import format_duration, format_time, local_time
@@ -99,20 +100,14 @@ def stall_text(stall: SharedStall) -> str:
 
 
 def summarize_recordings(
-    sources: Sequence[Recording],
-    since_ms: int | None = None,
-    until_ms: int | None = None,
-    *,
-    force_replay: bool = False,
+    sources: Sequence[Recording], since_ms: int = 0, until_ms: int = TIME_MS_MAX
 ) -> RecordingSummary:
     """Summarize the recordings of a table's nodes for a range of Unix times.
-
-    If `force_replay` is set, the reports that the nodes saved are ignored.
 
     Raises:
         OperatorError: Nothing readable was recorded in that range.
     """
-    reports = node_reports(sources, since_ms, until_ms, force_replay=force_replay)
+    reports = node_reports(sources, since_ms, until_ms)
     gaps = [gap for report in reports for gap in report.gaps]
     recorded = [pair for pair in zip(sources, reports, strict=True) if pair[1].runs]
     if not recorded:
@@ -122,7 +117,7 @@ def summarize_recordings(
             "directory DATA/tables/ID of its table"
         )
     # A recording that is cut off by `until_ms` has not ended abnormally.
-    live = [until_ms is not None or is_locked(source.data_dir) for source, _ in recorded]
+    live = [until_ms < TIME_MS_MAX or is_locked(source.data_dir) for source, _ in recorded]
     # If a member has several recordings, the longest one replaces the others.
     recorded_by_length = sorted(
         recorded, key=lambda pair: pair[1].runs[-1].until_ms - pair[1].runs[0].since_ms

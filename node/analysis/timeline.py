@@ -1,14 +1,11 @@
 """Turn a replay into timeline events: every message, vote, deadline and decision of a node."""
 
-from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from hashlib import blake2b
-from itertools import count
-from operator import itemgetter
-from zlib import compress, decompress
+from zlib import compress
 
 import msgspec
-from msgspec.msgpack import decode, encode
+from msgspec.msgpack import encode
 from msgspec.structs import replace
 
 from consensus.protocol.effects import (
@@ -36,7 +33,7 @@ from node.game.receipts import describe
 from node.game.registry import valid_rules
 from node.game.rules import GameRules
 from node.proofs.receipt import operation_text
-from node.recording.entries import InputKind
+from node.recording.entries import TIME_MS_MAX, InputKind
 from node.recording.playback import submission_of
 from node.recording.ring_buffer import Gap
 from node.replica.effects import BlockExecuted, ReplicaEffect, StateSyncCompleted, SubmissionResult
@@ -46,8 +43,6 @@ from node.time_format import format_exact_time
 from node.views.wording import name_at, plural
 
 FRAME_HASH_BYTES = 8
-CHUNK_EVENTS = 1_000
-"""Events per compressed chunk: few enough that looking up one block or view is fast."""
 EVENT_KINDS = (
     *(number.name.lower() for number in FrameType if number is not FrameType.DRAFT),
     "malformed", "start", "link", "submit", "forward", "entropy", "deadline", "end", "error",
@@ -214,111 +209,43 @@ class TimelineBuilder:
 class EventFilter(msgspec.Struct, frozen=True, kw_only=True):
     """Selects timeline events. An unset field matches all; ranges are inclusive."""
 
-    since_ms: int | None = None
-    until_ms: int | None = None
+    since_ms: int = 0
+    until_ms: int = TIME_MS_MAX
     peer: str = ""
     kinds: tuple[str, ...] = ()
     blocks: tuple[int, int] | None = None
     views: tuple[int, int] | None = None
 
-    def overlaps_times(self, first_ms: int, last_ms: int) -> bool:
-        """Return True if a range of times overlaps the selected one."""
-        return (self.since_ms is None or last_ms >= self.since_ms) and (
-            self.until_ms is None or first_ms <= self.until_ms
-        )
-
     def matches(self, event: TimelineEvent, names: Sequence[str]) -> bool:
         """Return True if the event passes the filter; `names` are the members' names by slot."""
         return (
-            self.overlaps_times(event.ms, event.ms)
+            self.since_ms <= event.ms <= self.until_ms
             and (not self.peer or (event.peer >= 0 and name_at(names, event.peer) == self.peer))
             and (not self.kinds or event.kind in self.kinds)
-            and _overlaps(self.blocks, event.block, event.block)
-            and _overlaps(self.views, event.view, event.view)
-        )
-
-
-def _overlaps(wanted: tuple[int, int] | None, first: int, last: int) -> bool:
-    return wanted is None or (wanted[0] <= last and first <= wanted[1])
-
-
-class EventChunk(msgspec.Struct, frozen=True):
-    """Compressed events of one kind, each with its sequence number within the run.
-
-    The (minimum, maximum) time, height and view let a query skip the chunk without decompressing
-    it.
-    """
-
-    ms: tuple[int, int]
-    blocks: tuple[int, int]
-    views: tuple[int, int]
-    packed: bytes
-
-    @classmethod
-    def compress_events(cls, events: Sequence[tuple[int, TimelineEvent]]) -> "EventChunk":
-        """Compress (sequence number, event) pairs into a chunk."""
-        ms, blocks, views = (
-            sorted(getattr(event, name) for _, event in events) for name in ("ms", "block", "view")
-        )
-        return cls(
-            (ms[0], ms[-1]),
-            (blocks[0], blocks[-1]),
-            (views[0], views[-1]),
-            compress(encode(events), level=1),
-        )
-
-    def read(self) -> list[tuple[int, TimelineEvent]]:
-        """Decompress the chunk into (sequence number, event) pairs."""
-        return decode(decompress(self.packed), type=list[tuple[int, TimelineEvent]])
-
-    def may_match(self, event_filter: EventFilter, clock: RunClock) -> bool:
-        """Return True if the chunk's ranges overlap those of the filter."""
-        return (
-            event_filter.overlaps_times(*map(clock.correct, self.ms))
-            and _overlaps(event_filter.blocks, *self.blocks)
-            and _overlaps(event_filter.views, *self.views)
+            and (self.blocks is None or self.blocks[0] <= event.block <= self.blocks[1])
+            and (self.views is None or self.views[0] <= event.view <= self.views[1])
         )
 
 
 class RunEvents(msgspec.Struct, frozen=True):
-    """All timeline events of one run, in compressed chunks by event kind."""
+    """All timeline events of one run, with the node's slot and the members' names at its end."""
 
     slot: int | None
     names: tuple[str, ...]
-    kinds: Mapping[str, Sequence[EventChunk]]
+    events: list[TimelineEvent]
 
-    def select(self, event_filter: EventFilter, clock: RunClock) -> list[TimelineEvent]:
-        """Return the events that match the filter, in order and with corrected times."""
-        matching = [
-            (sequence, event)
-            for kind, chunks in self.kinds.items()
-            if not event_filter.kinds or kind in event_filter.kinds
-            for chunk in chunks
-            if chunk.may_match(event_filter, clock)
-            for sequence, cached in chunk.read()
-            if event_filter.matches(
-                event := replace(cached, ms=clock.correct(cached.ms)), self.names
-            )
-        ]
-        return [event for _, event in sorted(matching, key=itemgetter(0))]
+    def select(self, event_filter: EventFilter, clock: RunClock) -> Iterator[TimelineEvent]:
+        """Yield the events that match the filter, in order and with corrected times."""
+        corrected = (replace(event, ms=clock.correct(event.ms)) for event in self.events)
+        return (event for event in corrected if event_filter.matches(event, self.names))
 
 
 def encode_run_events(run: RecordedRun) -> bytes:
-    """Replay a run and return its encoded `RunEvents`."""
+    """Replay a run and return its `RunEvents`, encoded and compressed."""
     builder = TimelineBuilder()
-    kinds: defaultdict[str, list[tuple[int, TimelineEvent]]] = defaultdict(list)
-    sequence = count()
-    for item in with_corrected_times(replay_entries(run.read())):
-        for event in builder.events(item):
-            kinds[event.kind].append((next(sequence), event))
-    packed = {
-        kind: [
-            EventChunk.compress_events(events[first : first + CHUNK_EVENTS])
-            for first in range(0, len(events), CHUNK_EVENTS)
-        ]
-        for kind, events in kinds.items()
-    }
-    return encode(RunEvents(builder.slot, builder.names, packed))
+    items = with_corrected_times(replay_entries(run.read()))
+    events = [event for item in items for event in builder.events(item)]
+    return compress(encode(RunEvents(builder.slot, builder.names, events)), level=1)
 
 
 def format_event(event: TimelineEvent, names: Sequence[str]) -> str:

@@ -154,7 +154,7 @@ class Traffic:
         return max((end - start for start, end in writes), default=0)
 
 
-def read_traffic(source: Recording, since_ms: int | None, until_ms: int | None) -> Traffic:
+def read_traffic(source: Recording, since_ms: int = 0, until_ms: int = TIME_MS_MAX) -> Traffic:
     """Return the traffic in a recording for a range of times on the common timeline."""
     reader = _TrafficReader()
     for run in source.runs(since_ms, until_ms):
@@ -162,7 +162,7 @@ def read_traffic(source: Recording, since_ms: int | None, until_ms: int | None) 
         for entry in run.read(until_ms):
             if isinstance(entry, Input):
                 corrected = correct(entry)
-                if corrected.wall_ms >= (since_ms or 0) or entry.kind in _LINK_KINDS:
+                if corrected.wall_ms >= since_ms or entry.kind in _LINK_KINDS:
                     reader.add(corrected)
             elif not (isinstance(entry, RunStart) and entry.same_process):
                 reader.close_links()

@@ -31,6 +31,7 @@ from node.cli.options import data_option
 from node.cli.proofs import to_bet_id
 from node.errors import OperatorError, printable
 from node.proofs.bet_outcome import BetId
+from node.recording.entries import TIME_MS_MAX
 from node.recording.ring_buffer import Gap
 from node.recording.tape import DivergenceError
 from node.storage.config import DataDir
@@ -166,8 +167,9 @@ def summary(
     sources: list[Recording], since: str | None, until: str | None, *, replay: bool, as_json: bool
 ) -> int:
     """Summarize the last play session."""
+    sources = [Recording(source.data_dir, force_replay=replay) for source in sources]
     since_ms, until_ms = _time_range(sources, since, until)
-    report = summarize_recordings(sources, since_ms, until_ms, force_replay=replay)
+    report = summarize_recordings(sources, since_ms, until_ms)
     text = "\n".join((report.text, *report.hints))
     _print_sanitized(json.dumps(summary_to_dict(report)) if as_json else text)
     if since is None and not as_json and (first_ms := span_of(sources).first_ms) < since_ms:
@@ -239,18 +241,19 @@ def show(
 
 def _time_range(
     sources: Sequence[Recording], since: str | None, until: str | None
-) -> tuple[int, int | None]:
+) -> tuple[int, int]:
     """Parse `--since` and `--until` into Unix ms. The default is the last play session."""
     span = span_of(sources)
-    since_ms, until_ms = _to_ms(since, span.last_ms), _to_ms(until, span.last_ms)
-    if since_ms is not None and until_ms is not None and since_ms > until_ms:
+    since_ms = span.last_session_ms if since is None else _to_ms(since, span.last_ms)
+    until_ms = TIME_MS_MAX if until is None else _to_ms(until, span.last_ms)
+    if since and until and since_ms > until_ms:
         raise click.UsageError("--since is later than --until")
-    return span.last_session_ms if since_ms is None else since_ms, until_ms
+    return since_ms, until_ms
 
 
-def _to_ms(text: str | None, end_ms: int) -> int | None:
+def _to_ms(text: str, end_ms: int) -> int:
     try:
-        return None if text is None else parse_time(text, end_ms)
+        return parse_time(text, end_ms)
     except (ValueError, OverflowError, OSError):
         raise click.UsageError(
             f"{text!r} is not a time such as 22:14 or 2026-12-24T22:14"

@@ -38,7 +38,7 @@ def test_report_of_recordings_agrees_with_the_trace_of_the_simulator(tmp_path: P
     record_scenario(SCENARIO, tmp_path)
     honest = range(3)
     sources = find_sources([tmp_path / f"node-{slot}" for slot in honest])
-    report = report_of_recordings(sources, None, None)
+    report = report_of_recordings(sources)
     events = report.tables[0].events
 
     for kind in ("final", "view-change", "conviction", "bet", "betting-closed", "roll"):

@@ -8,7 +8,7 @@ import pytest
 
 from node.analysis import run_cache
 from node.analysis.run_summaries import node_reports
-from node.analysis.sources import find_sources
+from node.analysis.sources import Recording, find_sources
 from node.recording import recorder
 from node.recording.run_summary import RunObserver
 from tests.node.analysis.recordings import HEALTHY_SCENARIO, LogCommand, record_scenario
@@ -44,7 +44,8 @@ def test_saved_reports_equal_the_reports_from_a_replay(
     summary = log(faulty_table)
     assert not cache_dir.exists()  # Nothing was replayed.
     sources = find_sources([faulty_table])
-    assert node_reports(sources) == node_reports(sources, force_replay=True)
+    replayed = [Recording(source.data_dir, force_replay=True) for source in sources]
+    assert node_reports(sources) == node_reports(replayed)
     assert log("--replay", faulty_table) == summary
 
 

@@ -64,7 +64,9 @@ async def test_replay_sends_the_frames_that_peers_recorded_as_received(
     for node in nodes:  # The saved reports equal those from a replay.
         source = Recording(node.data_dir.require_current().root)
         assert all(run.recorded.saved_reports() for run in source.runs())
-        assert node_reports([source]) == node_reports([source], force_replay=True)
+        assert node_reports([source]) == node_reports(
+            [Recording(source.data_dir, force_replay=True)]
+        )
         # No addresses are recorded.
         assert not any(HOST.encode() in file.read_bytes() for file in source.files)
     sent: defaultdict[tuple[int, int], list[bytes]] = defaultdict(list)
@@ -98,6 +100,6 @@ async def test_link_down_and_up_in_one_event_loop_turn_are_recorded_in_order(
             mesh._record_link_change(mesh._peers[1], up=up)
         await wait_all_tasks_blocked()
         nursery.cancel_scope.cancel()
-    traffic = read_traffic(Recording(node.data_dir.require_current().root), None, None)
+    traffic = read_traffic(Recording(node.data_dir.require_current().root))
     [(_, closed_ms), (reopened_ms, _)] = traffic.links[1]
     assert reopened_ms == closed_ms
