@@ -13,7 +13,7 @@ from typing import NamedTuple
 from consensus.protocol.messages import DRAFT_BYTES_MAX, VoteKind
 from consensus.protocol.validators import faults_tolerated
 from node.analysis.incidents import Incident, Kind, Table, account_for
-from node.analysis.slow_nodes import split_where
+from node.analysis.periods import split_where
 from node.analysis.traffic import ReceivedBlock, Traffic, ViewId, ViewLog
 from transport.link import IDLE_TIMEOUT_SECONDS, PING_SECONDS
 

@@ -9,6 +9,18 @@ Period: TypeAlias = tuple[int, int]
 _Item = TypeVar("_Item")
 
 
+def split_where(
+    items: Iterable[_Item], is_new: Callable[[list[_Item], _Item], bool]
+) -> list[list[_Item]]:
+    """Split items into groups. `is_new(group, item)` is True if `item` starts the next group."""
+    groups: list[list[_Item]] = []
+    for item in items:
+        if not groups or is_new(groups[-1], item):
+            groups.append([])
+        groups[-1].append(item)
+    return groups
+
+
 def group_overlapping(
     items: Iterable[_Item], period_of: Callable[[_Item], Period]
 ) -> list[list[_Item]]:

@@ -7,16 +7,16 @@ keep skipping the blocks that the node proposes.
 """
 
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from itertools import groupby, permutations
 from statistics import median_low
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 import msgspec
 
 from consensus.protocol.messages import VoteKind
 from node.analysis.incidents import Incident, Kind, Table
-from node.analysis.periods import Period, group_overlapping, overlap_ms
+from node.analysis.periods import Period, group_overlapping, overlap_ms, split_where
 from node.analysis.traffic import Traffic
 from node.recording.entries import TIME_MS_MAX
 from node.time_format import format_duration
@@ -72,7 +72,6 @@ SKIPPED_PROPOSALS_MIN = 5
 A short outage can cause fewer skips than this.
 """
 
-_Item = TypeVar("_Item")
 _Route = tuple[int, int]
 """The slots of a sender and a receiver."""
 _Clocks = tuple[int, int, int, int]
@@ -81,18 +80,6 @@ _Clocks = tuple[int, int, int, int]
 The fields are the sender's slot and clock period, then the receiver's slot and clock period. A
 period (`Stamp.clock`) is a numbered span of time in which a node's clock did not jump.
 """
-
-
-def split_where(
-    items: Iterable[_Item], is_new: Callable[[list[_Item], _Item], bool]
-) -> list[list[_Item]]:
-    """Split items into groups. `is_new(group, item)` is True if `item` starts the next group."""
-    groups: list[list[_Item]] = []
-    for item in items:
-        if not groups or is_new(groups[-1], item):
-            groups.append([])
-        groups[-1].append(item)
-    return groups
 
 
 def find_slow_disks(table: Table) -> Iterator[Incident]:

@@ -4,10 +4,10 @@ A `Recording` takes and returns times on the common timeline of `node/analysis/c
 """
 
 import time
-from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import closing
-from dataclasses import dataclass
 from functools import cached_property
+from itertools import chain
 from pathlib import Path
 from typing import TypeAlias
 
@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from consensus.protocol.messages import FrameType, Message, parse_frame
 from node.analysis.bundle import open_bundle
 from node.analysis.clocks import RunClock, run_clocks
+from node.analysis.periods import Period, split_where
 from node.analysis.run_cache import RecordedRun, map_runs_cached, runs_of
 from node.errors import OperatorError
 from node.recording.clock_log import SteadyClock
@@ -103,9 +104,9 @@ class Recording(msgspec.Struct, frozen=True, dict=True):
         runs = runs_of(self.files)
         saved_by_run = [None if self.force_replay else run.saved_reports() for run in runs]
         unsaved = [run for run, saved in zip(runs, saved_by_run, strict=True) if saved is None]
-        with closing(_replayed_reports(unsaved)) as replayed:
+        with closing(map_runs_cached("report", encode_replayed_reports, unsaved)) as replayed:
             reports = [
-                next(replayed) if saved is None else ReplayedReports(saved, [])
+                _decode_replayed(next(replayed)) if saved is None else ReplayedReports(saved, [])
                 for saved in saved_by_run
             ]
         clocks = run_clocks([each.run_reports for each in reports])
@@ -146,15 +147,15 @@ def _play_session_times(run: RecordedRun) -> list[tuple[int, int]]:
     A play session ends when there is no input for over `PLAY_SESSION_GAP_MS`. The times are those
     of a `SteadyClock`, which never goes back.
     """
-    play_sessions: list[tuple[int, int]] = []
     clock = SteadyClock()
-    for entry in run.read():
-        if isinstance(entry, Input):
-            ms = clock.read(entry.mono_ms, entry.wall_ms)
-            if not play_sessions or ms > play_sessions[-1][1] + PLAY_SESSION_GAP_MS:
-                play_sessions.append((ms, ms))
-            play_sessions[-1] = play_sessions[-1][0], ms
-    return play_sessions
+    inputs = (entry for entry in run.read() if isinstance(entry, Input))
+    times = (clock.read(entry.mono_ms, entry.wall_ms) for entry in inputs)
+    return _join_play_sessions((ms, ms) for ms in times)
+
+
+def _join_play_sessions(periods: Iterable[Period]) -> list[Period]:
+    groups = split_where(periods, lambda group, new: new[0] > group[-1][1] + PLAY_SESSION_GAP_MS)
+    return [(group[0][0], group[-1][1]) for group in groups]
 
 
 def find_sources(paths: Sequence[Path]) -> list[Recording]:
@@ -236,22 +237,15 @@ def span_of(sources: Sequence[Recording]) -> Span:
     To find the start of that session, only recordings that ended within `PLAY_SESSION_GAP_MS` of
     the newest recording are used.
     """
-    spans = []
+    firsts, lasts = [], []
     for source in sources:
-        first_ms = last_session_ms = last_ms = 0
-        for since_ms, until_ms in (times for run in source.runs() for times in run.play_sessions):
-            first_ms = first_ms or since_ms
-            if since_ms > last_ms + PLAY_SESSION_GAP_MS:
-                last_session_ms = since_ms
-            last_ms = until_ms
-        spans.append(Span(first_ms, last_session_ms, last_ms))
-    newest = max(spans, key=lambda span: span.last_ms)
-    last_session_ms = min(
-        span.last_session_ms
-        for span in spans
-        if span.last_ms > newest.last_ms - PLAY_SESSION_GAP_MS
-    )
-    return Span(min(span.first_ms for span in spans), last_session_ms, newest.last_ms)
+        times = (times for run in source.runs() for times in run.play_sessions)
+        sessions = _join_play_sessions(times) or [(0, 0)]
+        firsts.append(sessions[0][0])
+        lasts.append(sessions[-1])
+    last_ms = max(end_ms for _, end_ms in lasts)
+    recent = (start_ms for start_ms, end_ms in lasts if end_ms > last_ms - PLAY_SESSION_GAP_MS)
+    return Span(min(firsts), min(recent), last_ms)
 
 
 def tail_replay(source: Recording) -> Iterator[ReplayItem]:
@@ -293,8 +287,7 @@ def with_corrected_times(
 
 
 def replay_entries(
-    entries: Iterable[Entry | Gap],
-    before_input: Callable[[Playback, Input], None] = lambda _playback, _entry: None,
+    entries: Iterable[Entry | Gap], before_input: Callable[[Input], None] = lambda _entry: None
 ) -> Iterator[ReplayItem]:
     """Replay all runs of a recording. After a gap or divergence, skip to the next run.
 
@@ -302,88 +295,49 @@ def replay_entries(
     """
     playback: Playback | None = None
     messages: list[tuple[FrameType, Message]] = []  # Those parsed during the current input.
-    skipped = _SkippedInputs()
+    skipped_ms: list[int] = []  # The times of the inputs since the replay of this run has stopped.
+    reason = ""  # Why it has stopped, unless a gap has already said so.
 
     def parse(data: bytes) -> tuple[FrameType, Message]:
         messages.append(parse_frame(data))
         return messages[-1]
 
-    for entry in entries:
+    for entry in chain(entries, [None]):
         if not isinstance(entry, Input):
-            yield from skipped.flush()
-        match entry:
-            case Gap():
-                playback = None
-                yield entry
-            case RunStart():
-                try:
-                    playback = Playback(entry, parse)
-                except MemoryError:  # This says nothing about the run, and must not be cached.
-                    raise
-                # Another version or a forged recording can cause any exception.
-                except Exception:  # noqa: BLE001
-                    playback = None
-                    skipped.reason = (
-                        f"this version cannot restore a run of BitCraps {entry.version}"
-                    )
-                else:
-                    yield RunStarted(entry, playback)
-            case Input() if playback is not None:
-                messages = []
-                before_input(playback, entry)
-                try:
-                    effects = playback.play(entry)
-                except MemoryError:  # This says nothing about the run, and must not be cached.
-                    raise
-                # Another version or a forged recording can cause any exception.
-                except Exception as error:  # noqa: BLE001
-                    yield Divergence(entry, error)
-                    playback, skipped.reason = None, "the replay diverged earlier in this run"
-                else:
-                    yield Step(playback, entry, effects, messages)
-            case Input():
-                skipped.add(entry)
-    yield from skipped.flush()
-
-
-@dataclass(slots=True)
-class _SkippedInputs:
-    """Counts consecutive inputs that cannot be replayed."""
-
-    reason: str = ""
-    count: int = 0
-    since_ms: int = 0
-    until_ms: int = 0
-
-    def add(self, entry: Input) -> None:
-        if not self.count:
-            self.since_ms = entry.wall_ms
-        self.count += 1
-        self.until_ms = entry.wall_ms
-
-    def flush(self) -> Iterator[Gap]:
-        """Yield one `Gap` for the inputs that replay has skipped since the last call, if any.
-
-        Nothing is yielded if a gap that was already reported covers those inputs.
-        """
-        if self.count and self.reason:
-            times = f"{format_time(self.since_ms)} to {format_time(self.until_ms)}"
-            yield Gap(times, f"{self.count:,} inputs cannot be replayed: {self.reason}")
-        self.reason, self.count = "", 0
-
-
-def _replayed_reports(runs: Sequence[RecordedRun]) -> Generator[ReplayedReports, None, None]:
-    """Replay each run and yield its reports. Cached reports are used instead, if there are any.
-
-    The inputs of a forged run can lead to a report with values that are out of range. Such a run
-    yields a gap instead of reports.
-    """
-    for encoded in map_runs_cached("report", encode_replayed_reports, runs):
+            if skipped_ms and reason:
+                times = f"{format_time(skipped_ms[0])} to {format_time(skipped_ms[-1])}"
+                yield Gap(times, f"{len(skipped_ms):,} inputs cannot be replayed: {reason}")
+            playback, skipped_ms, reason = None, [], ""
+        elif playback is None:
+            skipped_ms.append(entry.wall_ms)
+        else:
+            before_input(entry)
         try:
-            replayed = decode_reports(encoded, ReplayedReports)
-        except msgspec.DecodeError:
-            replayed = ReplayedReports([], ["a run has impossible times or counts"])
-        yield replayed
+            if isinstance(entry, Gap):
+                yield entry
+            elif isinstance(entry, RunStart):
+                playback = Playback(entry, parse)
+                yield RunStarted(entry, playback)
+            elif entry is not None and playback is not None:
+                messages = []
+                yield Step(playback, entry, playback.play(entry), messages)
+        except MemoryError:  # This says nothing about the run, and must not be cached.
+            raise
+        # Another version or a forged recording can cause any exception.
+        except Exception as error:  # noqa: BLE001
+            if isinstance(entry, RunStart):
+                reason = f"this version cannot restore a run of BitCraps {entry.version}"
+            elif isinstance(entry, Input):
+                yield Divergence(entry, error)
+                playback, reason = None, "the replay diverged earlier in this run"
+
+
+def _decode_replayed(encoded: bytes) -> ReplayedReports:
+    """Decode the reports of a replay, or return a gap if a forged run put a value out of range."""
+    try:
+        return decode_reports(encoded, ReplayedReports)
+    except msgspec.DecodeError:
+        return ReplayedReports([], ["a run has impossible times or counts"])
 
 
 def encode_replayed_reports(run: RecordedRun) -> bytes:
@@ -403,7 +357,7 @@ def replay_reports(
     observer: RunObserver | None = None
     gaps = []
 
-    def sample_stall(_playback: Playback, entry: Input) -> None:
+    def sample_stall(entry: Input) -> None:
         if observer is not None and entry.mono_ms >= observer.next_sample_ms:
             observer.sample_stall(entry.mono_ms)
 
