@@ -259,10 +259,7 @@ def _audit_to_dict(audit: AuditResult) -> dict[str, object]:
         "chips": audit.chips,
         "ended": audit.has_ended,
         "signatures": audit.signatures,
-        "convictions": [
-            {"height": conviction.height, "name": conviction.name, "offence": conviction.offence}
-            for conviction in audit.convictions
-        ],
+        "convictions": msgspec.to_builtins(audit.convictions),
     }
 
 

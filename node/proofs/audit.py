@@ -8,11 +8,11 @@ nothing to a third party.
 
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, contextmanager, nullcontext
+from contextlib import AbstractContextManager, closing, contextmanager, nullcontext
 from pathlib import Path
-from typing import TypeVar
 
 import msgspec
+from msgspec.structs import replace
 
 from consensus.crypto.signing import (
     Domain,
@@ -44,7 +44,6 @@ from node.storage.store import FinalBlock, Store
 from node.storage.table_file import Table, load_table
 
 STANDARD_INPUT = Path("-")
-T = TypeVar("T")
 
 
 class Conviction(msgspec.Struct, frozen=True):
@@ -58,7 +57,7 @@ class Conviction(msgspec.Struct, frozen=True):
     offence: str
 
 
-class AuditResult(msgspec.Struct, frozen=True, kw_only=True):
+class AuditResult(msgspec.Struct):
     """Result of a successful data directory audit: counts of everything that was verified.
 
     `sole_rolls` counts the rolls made while the table had only one validator, which could therefore
@@ -66,16 +65,16 @@ class AuditResult(msgspec.Struct, frozen=True, kw_only=True):
     """
 
     table: Table
-    blocks: int
-    epochs: int
-    actions: int
-    rolls: int
-    sole_rolls: int
-    payouts: int
-    chips: int
-    has_ended: bool
-    signatures: int
-    convictions: tuple[Conviction, ...]
+    blocks: int = 0
+    epochs: int = 0
+    actions: int = 0
+    rolls: int = 0
+    sole_rolls: int = 0
+    payouts: int = 0
+    chips: int = 0
+    has_ended: bool = False
+    signatures: int = 0
+    convictions: tuple[Conviction, ...] = ()
 
 
 def audit_file(path: Path, table_id: bytes | None) -> VerifiedBundle:
@@ -126,7 +125,7 @@ def audit_data_dir(
         table = load_table(table_dir.table)
         _check_table_id(table, table_id)
         store = open_for_reading(table_dir.root)
-    try:
+    with closing(store):
         if store.chain_id != table.chain_id:
             raise RefutedError(
                 f"the store belongs to table {store.chain_id.hex()}, which does not match the "
@@ -137,8 +136,6 @@ def audit_data_dir(
         with _missing_on_error("the store"):
             store.check()
         return result
-    finally:
-        store.close()
 
 
 def chain_context_of(table: Table, verify_signature: Verify = verify) -> ChainContext:
@@ -155,24 +152,19 @@ def chain_context_of(table: Table, verify_signature: Verify = verify) -> ChainCo
 def chain_of_store(store: Store) -> StoredChain:
     """Return a view of a store's chain whose reads raise `MissingError` on corrupt data."""
     with _missing_on_error("the store"):
-        newest = store.final_height()
-        seals = {seal.epoch: seal.certificate for seal in store.load().seals}
-
-    def read_or_raise(item_name: str, read: Callable[[], T]) -> T:
-        with _missing_on_error(item_name):
-            return read()
+        chain = StoredChain.of(store, store.load().seals)
 
     def final(height: int) -> FinalBlock | None:
+        with _missing_on_error(f"block {height}"):
+            stored = store.final(height)
         # A later block is not replayed, so its unverified certificate must prove nothing.
-        block = read_or_raise(f"block {height}", lambda: store.final(height))
-        return block if height <= newest else None
+        return stored if height <= chain.newest else None
 
-    return StoredChain(
-        newest=newest,
-        final=final,
-        block=lambda hash_: read_or_raise(f"block {hash_.hex()[:16]}…", lambda: store.block(hash_)),
-        seals=seals,
-    )
+    def block(block_hash: bytes) -> tuple[bytes, ...] | None:
+        with _missing_on_error(f"block {block_hash.hex()[:16]}…"):
+            return store.block(block_hash)
+
+    return replace(chain, final=final, block=block)
 
 
 def _check_table_id(table: Table, table_id: bytes | None) -> None:
@@ -197,57 +189,43 @@ class _Audit:
     def __init__(self, store: Store, table: Table, chain: StoredChain) -> None:
         self._store, self._table, self._chain = store, table, chain
         self._context = chain_context_of(table, self._verify)
-        self._signatures = 0
+        self._result = AuditResult(table)
         self._rolls: dict[tuple[int, int], tuple[int, bytes]] = {}
-        self._actions = self._payouts = self._sole_rolls = 0
         self._epochs: dict[int, TrustedEpoch] = {}
-        self._convictions: list[Conviction] = []
 
     def run(self) -> AuditResult:
         descriptor = self._table.descriptor
         members, validators = genesis_members(descriptor), descriptor.validators
         with _missing_on_error("the snapshot"):
             snapshot = self._store.snapshot()
-        last: ReplayedBlock | None = None
         for block in replay(self._context, members, validators, self._chain):
             self._check_block(block, snapshot)
-            last = block
-        if last is None:
+        if not self._result.blocks:
             raise MissingError("the chain has no blocks yet, so there is nothing to verify")
         self._check_newest()
         self._compare_rolls()
         self._check_votes()
-        return AuditResult(
-            table=self._table,
-            blocks=self._chain.newest,
-            epochs=len(self._epochs),
-            actions=self._actions,
-            rolls=len(self._rolls),
-            sole_rolls=self._sole_rolls,
-            payouts=self._payouts,
-            chips=last.state.game.minted,
-            has_ended=last.state.membership.has_ended,
-            signatures=self._signatures,
-            convictions=tuple(self._convictions),
-        )
+        return replace(self._result, epochs=len(self._epochs), rolls=len(self._rolls))
 
     def _verify(self, key: PublicKey, message: bytes, signature: bytes, /) -> bool:
-        self._signatures += 1
+        self._result.signatures += 1
         return verify(key, message, signature)
 
     def _check_block(self, block: ReplayedBlock, snapshot: SnapshotLogged | None) -> None:
-        state, height = block.state, block.header.height
+        state, height, audit = block.state, block.header.height, self._result
+        audit.blocks += 1
+        audit.chips, audit.has_ended = state.game.minted, state.membership.has_ended
         self._epochs.setdefault(block.trusted.epoch, block.trusted)
-        self._actions += len(block.body.actions)
+        audit.actions += len(block.body.actions)
         for result, proof in zip(state.result.rolls, state.rolls, strict=True):
-            self._payouts += len(result.bets)
-            self._sole_rolls += block.trusted.validators.n == 1
+            audit.payouts += len(result.bets)
+            audit.sole_rolls += block.trusted.validators.n == 1
             self._rolls[result.serial, result.number] = (height, proof.proof)
         for old, new in zip(
             block.before.membership.members, state.membership.members, strict=False
         ):
             if new.offence and not old.offence:
-                self._convictions.append(Conviction(height, new.nickname, offence_text(new)))
+                audit.convictions += (Conviction(height, new.nickname, offence_text(new)),)
         if snapshot is None or snapshot.height != height:
             return
         if (snapshot.hash, snapshot.state) != (block.final.hash, encode_snapshot(state)):

@@ -34,7 +34,7 @@ from node.proofs.bet_outcome import BetId, BetTracker, ProvedRoll, ProvedSession
 from node.proofs.receipt import OperationPart, ProvedReceipt, named_slots, names_in, read_receipt
 from node.proofs.replay import MissingError, RefutedError
 from node.replica.epoch_change import EpochChange, Leaf, verify_epoch_change
-from node.replica.genesis import Descriptor, chain_id_of
+from node.replica.genesis import Descriptor
 from node.replica.membership import Member
 from node.replica.names import validate_name
 from node.replica.state import StateRoots, chain_digest, decode_chain_leaf
@@ -223,7 +223,6 @@ class _BundleVerifier:
     def __init__(self, bundle: Bundle, verify: Verify) -> None:
         self._bundle = bundle
         self._verify = verify
-        self._chain_id = chain_id_of(bundle.descriptor)
         self._params, self._rules = read_table_params(bundle.descriptor)
         self._times_ms: dict[int, int] = {}
         self._sole_rolls = 0
@@ -321,7 +320,7 @@ class _BundleVerifier:
         if chain_digest(part.chain) != roots.chain or not part.dealings.is_in_tree(roots.beacon):
             raise RefutedError("the dealings do not match the table's state when betting closed")
         _, closed, _ = decode_chain_leaf(part.chain)
-        context = BeaconContext(self._chain_id, trusted.epoch, trusted.validators, self._verify)
+        context = BeaconContext(trusted.chain_id, trusted.epoch, trusted.validators, self._verify)
         rolls = decode_as(part.dealings.content, RollsLeaf)
         if not part.item.content.startswith(b"s") or not part.item.is_in_tree(settle.body_hash):
             raise RefutedError(f"the opened secrets are not in block {settle.height}")
