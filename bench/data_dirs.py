@@ -6,6 +6,7 @@ from pathlib import Path
 
 import trio
 
+from consensus.protocol.effects import BlockLogged, FinalLogged, LogRecord, SealLogged
 from netsim.cluster.genesis import build_signed_table
 from netsim.tiers.process import GAME_PARAMS
 from netsim.tiers.proxies import LOOPBACK
@@ -14,10 +15,11 @@ from node.game.params import GameParams, encode_params
 from node.group.roster import Entry, Roster, save_roster
 from node.group.stored_tables import store_new_table
 from node.network.interfaces import reserve_port
+from node.proofs.replay import StoredChain
 from node.storage.config import DataDir, write_config
 from node.storage.journal import open_for_reading
 from node.storage.keystore import create_keys
-from node.storage.store import STORE_FILE
+from node.storage.store import STORE_FILE, FinalBlock
 from node.storage.table_file import Table
 from transport.base import Address
 
@@ -64,3 +66,23 @@ def _read_height(root: Path) -> int:
         return 0
     with closing(open_for_reading(root)) as store:
         return store.final_height()
+
+
+def chain_of_records(records: Sequence[LogRecord]) -> StoredChain:
+    """Return the chain contained in a list of journal records."""
+    blocks = {
+        record.hash: (record.header, record.body)
+        for record in records
+        if isinstance(record, BlockLogged)
+    }
+    finals = {
+        record.height: FinalBlock(record.hash, *blocks[record.hash], record.certificate)
+        for record in records
+        if isinstance(record, FinalLogged)
+    }
+    seals = {
+        record.epoch: record.certificate for record in records if isinstance(record, SealLogged)
+    }
+    return StoredChain(
+        newest=max(finals, default=0), final=finals.get, block=blocks.get, seals=seals
+    )

@@ -19,13 +19,13 @@ from typing import TypeVar
 
 from bench import print_interpreter
 from bench.craps_cluster import CrapsCluster
+from bench.data_dirs import chain_of_records
 from bench.measures import rounded
 from consensus.crypto.signing import key_id, verify
 from consensus.encoding import decode_as, encode
 from node.game.receipts import ReceiptCode
 from node.proofs.audit import audit_data_dir
 from node.proofs.prover import Prover
-from node.proofs.replay import chain_of_records
 from node.proofs.verifier import MAGIC, Bundle, check_bundle
 from node.replica.membership import EPOCH_MS_MIN, SetVote
 from node.storage.config import TableDir

@@ -19,7 +19,7 @@ from consensus.light_client import (
     trust_genesis,
     trust_next,
 )
-from consensus.protocol.effects import BlockLogged, FinalLogged, LogRecord, SealLogged
+from consensus.protocol.effects import SealLogged
 from consensus.protocol.messages import (
     BODY_BYTES_MAX,
     BlockFlag,
@@ -68,26 +68,6 @@ class StoredChain(msgspec.Struct, frozen=True, kw_only=True):
         """
         proofs = {seal.epoch: seal.certificate for seal in seals}
         return cls(newest=store.final_height(), final=store.final, block=store.block, seals=proofs)
-
-
-def chain_of_records(records: "list[LogRecord]") -> StoredChain:
-    """Return the chain contained in a list of journal records."""
-    blocks = {
-        record.hash: (record.header, record.body)
-        for record in records
-        if isinstance(record, BlockLogged)
-    }
-    finals = {
-        record.height: FinalBlock(record.hash, *blocks[record.hash], record.certificate)
-        for record in records
-        if isinstance(record, FinalLogged)
-    }
-    seals = {
-        record.epoch: record.certificate for record in records if isinstance(record, SealLogged)
-    }
-    return StoredChain(
-        newest=max(finals, default=0), final=finals.get, block=blocks.get, seals=seals
-    )
 
 
 class ReplayedBlock(msgspec.Struct, frozen=True, kw_only=True):

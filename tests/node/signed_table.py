@@ -7,12 +7,13 @@ from pathlib import Path
 from typing import Any
 
 from bench.craps_cluster import CrapsCluster
+from bench.data_dirs import chain_of_records
 from consensus.protocol.effects import LogRecord
 from node.group.stored_tables import store_new_table
 from node.proofs.bet_outcome import BetId
 from node.proofs.prover import PlacedBet, Prover
 from node.proofs.receipt import OperationPart
-from node.proofs.replay import ReplayedBlock, StoredChain, chain_of_records, replay
+from node.proofs.replay import ReplayedBlock, StoredChain, replay
 from node.storage.config import DataDir
 from node.storage.store import NodeStore
 from node.storage.table_file import Table

@@ -15,6 +15,7 @@ from collections.abc import Callable, Mapping, Sequence
 from fractions import Fraction
 
 from bench.craps_cluster import CrapsCluster
+from bench.data_dirs import chain_of_records
 from consensus.encoding import digest
 from consensus.protocol.messages import FrameType
 from netsim.checkers import craps_reference
@@ -22,7 +23,7 @@ from netsim.checkers.invariants import InvariantViolationError
 from node.game.craps.board import POINT
 from node.game.operations import PlaceBet, Roll, Sit
 from node.game.params import KB_PER_MINUTE_MAX, GameParams
-from node.proofs.replay import chain_of_records, finality_of
+from node.proofs.replay import finality_of
 from node.replica.genesis import Descriptor, build_descriptor, chain_id_of
 from node.replica.membership import Membership, genesis_members
 from node.replica.state import ChainContext, genesis_state

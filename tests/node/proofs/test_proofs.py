@@ -13,6 +13,7 @@ from typing import Any, TypeAlias
 import pytest
 from msgspec.structs import replace
 
+from bench.data_dirs import chain_of_records
 from consensus.crypto.signing import verify
 from consensus.encoding import decode_as, encode
 from consensus.protocol.effects import (
@@ -36,7 +37,6 @@ from node.proofs.replay import (
     MissingError,
     RefutedError,
     StoredChain,
-    chain_of_records,
     finality_of,
 )
 from node.proofs.verifier import MAGIC, Bundle, check_bundle

@@ -5,6 +5,7 @@ from collections.abc import Callable, Sequence
 
 from msgspec.structs import replace
 
+from bench.data_dirs import chain_of_records
 from consensus.crypto.signing import Domain, Signer, parse_envelope, sign_envelope, verify
 from consensus.encoding import encode
 from consensus.light_client import FinalHeader
@@ -12,7 +13,7 @@ from consensus.protocol.messages import Certificate, FrameType, Header, VoteKind
 from consensus.protocol.validators import bitmap
 from netsim.byzantine.strategies import adversary_factory
 from node.game.params import GameParams
-from node.proofs.replay import chain_of_records, finality_of
+from node.proofs.replay import finality_of
 from node.replica.state import ChainState, state_roots
 from node.results.evidence import (
     ProvedState,

@@ -11,6 +11,7 @@ import pytest
 from playwright.sync_api import Page
 
 from bench.craps_cluster import CrapsCluster
+from bench.data_dirs import chain_of_records
 from consensus.beacon.block_items import recompute_seed
 from consensus.encoding import decode_as, encode
 from consensus.light_client import FinalHeader
@@ -23,7 +24,7 @@ from consensus.protocol.messages import (
     block_hash,
 )
 from netsim.byzantine.consensus_attacks import read_vote
-from node.proofs.replay import ReplayedBlock, StoredChain, chain_of_records, finality_of, replay
+from node.proofs.replay import ReplayedBlock, StoredChain, finality_of, replay
 from node.replica.epoch_change import build_epoch_change
 from node.replica.membership import EPOCH_MS_MIN, SetVote, genesis_members
 from node.runtime.recent_blocks import KeptBlock, KeptState
