@@ -120,7 +120,7 @@ def _replay_history(
             history.divergence_ms = item.entry.wall_ms
             break
         if isinstance(item, Gap):
-            history.gaps.append(f"{item.location}: {item.reason}")
+            history.gaps.append(item.text)
         if isinstance(item, Step):
             for effect in item.effects:
                 if isinstance(effect, Committed):

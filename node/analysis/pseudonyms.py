@@ -7,26 +7,23 @@ the hashes, because that would require guessing the key too.
 """
 
 import re
-from collections.abc import Generator, Iterable, Iterator, Mapping, Sequence
-from contextlib import closing
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import cached_property, partial
 from hashlib import blake2b, sha256
 from typing import NamedTuple
 
 import msgspec
-from msgspec import DecodeError
 from msgspec.msgpack import decode, encode
 
 from consensus.crypto.signing import SigningKey
 from consensus.encoding import encode as encode_value
-from node.analysis.run_cache import RecordedRun, map_runs_cached
+from node.analysis.run_cache import RecordedRun, map_runs_cached, read_reports
 from node.analysis.sources import replay_entries
 from node.errors import OperatorError
 from node.game.params import PLAYERS_MAX
-from node.recording.entries import INPUT, RUN_REPORT, RUN_START, RunReportEntry
+from node.recording.entries import INPUT, RUN_REPORT, RUN_START
 from node.recording.hash_substitution import observe_hashes, substituting_sha256
 from node.recording.ring_buffer import Gap, RingSegment
-from node.recording.run_summary import RunReport, decode_reports
 from node.replica.names import NAME_CHARS_MAX, name_key, validate_name
 
 # CBOR prefixes of a 32-byte key, a short text and a long text.
@@ -69,6 +66,21 @@ class Pseudonyms(msgspec.Struct, frozen=True, dict=True):
             content = content.replace(original, replacement)
         return content
 
+    def rewrite(self, runs: Sequence[RecordedRun]) -> Iterator[bytes | Gap]:
+        """Yield the segments of one node's runs, with players replaced by pseudonyms.
+
+        The runs are replayed first, to collect the hashes of the data that has the real names. The
+        rewritten recording must include those hashes, because its pseudonyms hash differently and a
+        replay would otherwise diverge.
+        """
+        fingerprint = blake2b(encode(self.replacements), digest_size=8).hexdigest()
+        hashes = list(map_runs_cached(f"hashes-{fingerprint}", partial(hashes_of_run, self), runs))
+        for run, run_hashes in zip(runs, hashes, strict=True):
+            for part in run.parts:
+                content = part if isinstance(part, Gap) else self.rewrite_segment(part, run_hashes)
+                if content is not None:
+                    yield content
+
     def rewrite_segment(self, segment: RingSegment, hashes: bytes) -> bytes | None:
         """Return the content of a recording segment, with its names replaced by pseudonyms.
 
@@ -87,7 +99,7 @@ class Pseudonyms(msgspec.Struct, frozen=True, dict=True):
                 "replaced: use --names to keep the real names"
             )
         if segment.kind == RUN_REPORT:
-            return self._rewrite_reports(segment.content())
+            return self._rewrite_reports(segment)
         entries = decode(self.apply(segment.content()))
         for entry in entries:
             if entry[0] == RUN_START:
@@ -97,11 +109,8 @@ class Pseudonyms(msgspec.Struct, frozen=True, dict=True):
                 entry[-1] = self._redact_error(entry[-1])
         return encode(entries)
 
-    def _rewrite_reports(self, content: bytes) -> bytes | None:
-        try:
-            (entry,) = decode(content, type=tuple[RunReportEntry])
-            run_reports = decode_reports(entry.reports, list[RunReport])
-        except DecodeError:  # Written by another version.
+    def _rewrite_reports(self, segment: RingSegment) -> bytes | None:
+        if (run_reports := read_reports(segment)) is None:
             return None
         for report in (run_report.report for run_report in run_reports):
             mentions_names = (
@@ -126,59 +135,19 @@ class Pseudonyms(msgspec.Struct, frozen=True, dict=True):
         longest_first = sorted(self.names, key=len, reverse=True)
         return re.compile(rf"(?<!\w)(?:{'|'.join(map(re.escape, longest_first)) or '(?!)'})(?!\w)")
 
-    @property
-    def fingerprint(self) -> str:
-        """A short hash of these pseudonyms, which tells them apart from any other set."""
-        return blake2b(encode(self.replacements), digest_size=8).hexdigest()
+
+def original_segments(runs: Sequence[RecordedRun]) -> Iterator[bytes | Gap]:
+    """Yield the unmodified segments of one node's runs."""
+    return (part if isinstance(part, Gap) else part.content() for run in runs for part in run.parts)
 
 
-def original_segments(nodes: Sequence[Sequence[RecordedRun]]) -> Iterator[Iterator[bytes | Gap]]:
-    """Yield the unmodified segments of each node's runs."""
-    for node_runs in nodes:
-        yield (
-            part if isinstance(part, Gap) else part.content()
-            for run in node_runs
-            for part in run.parts
-        )
-
-
-def pseudonyms_for(nodes: Sequence[Sequence[RecordedRun]]) -> Pseudonyms:
-    """Create pseudonyms for all players who appear in the nodes' runs."""
-    runs = [run for node_runs in nodes for run in node_runs]
-    segments = [part for run in runs for part in run.parts if isinstance(part, RingSegment)]
+def pseudonyms_for(runs: Sequence[RecordedRun]) -> Pseudonyms:
+    """Create pseudonyms for all players who appear in the runs."""
     run_reports = (run_report for run in runs for run_report in run.saved_reports() or ())
     return generate_pseudonyms(
-        (segment.content() for segment in segments),
+        (segment.content() for run in runs for segment in run.segments),
         {name for run_report in run_reports for name in run_report.report.names},
     )
-
-
-def with_pseudonyms(
-    nodes: Sequence[Sequence[RecordedRun]], pseudonyms: Pseudonyms
-) -> Generator[Iterator[bytes | Gap], None, None]:
-    """Yield the segments of each node's recording, with players replaced by pseudonyms.
-
-    The runs are replayed first, to collect the hashes of the data that has the real names. The
-    rewritten recording must include those hashes, because its pseudonyms hash differently and a
-    replay would otherwise diverge.
-    """
-    runs = [run for node_runs in nodes for run in node_runs]
-    hashes = map_runs_cached(
-        f"hashes-{pseudonyms.fingerprint}", partial(hashes_of_run, pseudonyms), runs
-    )
-    with closing(hashes):
-        for node_runs in nodes:
-            yield (
-                content
-                for run, run_hashes in zip(node_runs, hashes, strict=False)
-                for part in run.parts
-                if (
-                    content := part
-                    if isinstance(part, Gap)
-                    else pseudonyms.rewrite_segment(part, run_hashes)
-                )
-                is not None
-            )
 
 
 def hashes_of_run(pseudonyms: Pseudonyms, run: RecordedRun) -> bytes:

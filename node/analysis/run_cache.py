@@ -18,6 +18,7 @@ from pathlib import Path
 import msgspec
 import platformdirs
 
+from node.analysis.periods import split_where
 from node.errors import OperatorError
 from node.recording.entries import RUN_REPORT, RUN_START, Entry, RunReportEntry
 from node.recording.ring_buffer import Gap, RingReader, RingSegment
@@ -53,9 +54,14 @@ class RecordedRun(msgspec.Struct, frozen=True):
     parts: tuple[RingSegment | Gap, ...]
 
     @property
+    def segments(self) -> list[RingSegment]:
+        """The parts that are not gaps."""
+        return [part for part in self.parts if isinstance(part, RingSegment)]
+
+    @property
     def size(self) -> int:
         """Total size of the run's segments in bytes."""
-        return sum(part.size for part in self.parts if isinstance(part, RingSegment))
+        return sum(segment.size for segment in self.segments)
 
     def read(self) -> Iterator[Entry | Gap]:
         """Yield the run's entries and gaps in order."""
@@ -70,34 +76,33 @@ class RecordedRun(msgspec.Struct, frozen=True):
 
         Returns None if the run is incomplete or does not end with valid reports.
         """
-        first, last = self.parts[0], self.parts[-1]
-        if (
-            any(isinstance(part, Gap) for part in self.parts)
-            or (isinstance(first, RingSegment) and first.kind != RUN_START)
-            or not (isinstance(last, RingSegment) and last.kind == RUN_REPORT)
-            or last.size > REPORT_BYTES_MAX
-        ):
+        segments = self.segments
+        if len(segments) < len(self.parts) or segments[0].kind != RUN_START:
             return None
-        try:
-            (entry,) = msgspec.msgpack.decode(last.content(), type=tuple[RunReportEntry])
-            reports = decode_reports(entry.reports, list[RunReport])
-        except msgspec.DecodeError:  # Written by another version.
-            return None
-        # A bundle is untrusted input. If a report is invalid, the caller replays the run instead.
-        return (
-            reports if all(is_valid_report(run_report.report) for run_report in reports) else None
-        )
+        return read_reports(segments[-1])
+
+
+def read_reports(segment: RingSegment) -> list[RunReport] | None:
+    """Return the reports in a segment, or None unless it holds only valid reports.
+
+    A bundle is untrusted input. Without valid reports, a reader replays the run instead.
+    """
+    if segment.kind != RUN_REPORT or segment.size > REPORT_BYTES_MAX:
+        return None
+    try:
+        (entry,) = msgspec.msgpack.decode(segment.content(), type=tuple[RunReportEntry])
+        reports = decode_reports(entry.reports, list[RunReport])
+    except msgspec.DecodeError:  # Written by another version.
+        return None
+    return reports if all(is_valid_report(each.report) for each in reports) else None
 
 
 def runs_of(files: Sequence[Path]) -> list[RecordedRun]:
     """Return the runs in a recording's files, oldest first."""
-    runs: list[list[RingSegment | Gap]] = [[]]
-    for item in RingReader(lambda: files).scan():
-        part = item if isinstance(item, Gap) else item[0]
-        if isinstance(part, RingSegment) and part.kind == RUN_START and runs[-1]:
-            runs.append([])
-        runs[-1].append(part)
-    return [RecordedRun(tuple(parts)) for parts in runs if parts]
+    scanned = RingReader(lambda: files).scan()
+    parts = (item if isinstance(item, Gap) else item[0] for item in scanned)
+    runs = split_where(parts, lambda _, part: not isinstance(part, Gap) and part.kind == RUN_START)
+    return [RecordedRun(tuple(run)) for run in runs]
 
 
 def map_runs_cached(
@@ -171,9 +176,7 @@ def _cache_dir() -> Path:
 
 def _cache_key(run: RecordedRun) -> str:
     content = b"".join(
-        part.chain_hash
-        if isinstance(part, RingSegment)
-        else f"{part.location}{part.reason}".encode()
+        part.chain_hash if isinstance(part, RingSegment) else part.text.encode()
         for part in run.parts
     )
     return blake2b(_source_fingerprint() + content, digest_size=16).hexdigest()

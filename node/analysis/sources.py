@@ -374,8 +374,8 @@ def replay_reports(
                 )
             case Divergence(_, error):
                 gaps.append(str(error))
-            case Gap(location, reason):
-                gaps.append(f"{location}: {reason}")
+            case Gap():
+                gaps.append(item.text)
             case _:
                 pass
     run_reports = [] if observer is None else observer.reports()

@@ -101,8 +101,8 @@ class TimelineBuilder:
                 self._recovered_count = len(start.recovered)
                 members = playback.replica.final.membership.members
                 self._convicted = {slot for slot, member in enumerate(members) if member.offence}
-            case Gap(location, reason):
-                yield self._event("gap", f"{location}: {reason}")
+            case Gap():
+                yield self._event("gap", item.text)
             case Divergence(entry, error):
                 self._ms = entry.wall_ms
                 yield self._event("divergence", str(error))

@@ -6,7 +6,7 @@ Exit codes: 0 no problem found, 1 problem found, 2 inconclusive, 64 usage error.
 import json
 import re
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import closing, contextmanager, nullcontext
+from contextlib import contextmanager, nullcontext
 from functools import wraps
 from pathlib import Path
 
@@ -21,7 +21,7 @@ from node.analysis.html_report import render_report
 from node.analysis.incidents import Kind
 from node.analysis.merge import merged_events
 from node.analysis.perfetto import trace_events
-from node.analysis.pseudonyms import original_segments, pseudonyms_for, with_pseudonyms
+from node.analysis.pseudonyms import original_segments, pseudonyms_for
 from node.analysis.recording_report import report_of_recordings
 from node.analysis.sources import Recording, find_sources, span_of
 from node.analysis.summary import summarize_recordings, summary_to_dict
@@ -235,7 +235,7 @@ def show(
     if is_empty:
         runs = (run.recorded for source in sources for run in source.runs(since_ms, until_ms))
         for gap in (part for run in runs for part in run.parts if isinstance(part, Gap)):
-            raise InconclusiveError(f"no readable events match; {gap.location}: {gap.reason}")
+            raise InconclusiveError(f"no readable events match; {gap.text}")
         click.echo("no recorded events match", err=True)
 
 
@@ -302,12 +302,8 @@ def bundle(sources: list[Recording], file: Path, *, names: bool) -> None:
     contains no keys, passphrases, invites or future rolls.
     """
     nodes = [[run.recorded for run in source.runs()] for source in sources]
-    pseudonyms = None if names else pseudonyms_for(nodes)
-    if pseudonyms is None:
-        write_bundle(file, original_segments(nodes))
-    else:
-        with closing(with_pseudonyms(nodes, pseudonyms)) as segments:
-            write_bundle(file, segments)
+    pseudonyms = None if names else pseudonyms_for([run for runs in nodes for run in runs])
+    write_bundle(file, map(original_segments if pseudonyms is None else pseudonyms.rewrite, nodes))
     _print_sanitized(str(file))
     if pseudonyms is None:
         click.echo(REAL_NAMES_WARNING, err=True)

@@ -231,6 +231,11 @@ class Gap(msgspec.Struct, frozen=True):
     location: str
     reason: str
 
+    @property
+    def text(self) -> str:
+        """The location and the reason, for a reader."""
+        return f"{self.location}: {self.reason}"
+
 
 class RingSegment(NamedTuple):
     """Location and chain hash of a batch of entries that were written together."""
