@@ -8,7 +8,6 @@ from node.analysis.event_log import LOST, UNKNOWN, EventLog, TraceEvent
 from node.analysis.html_report import MESSAGES_MAX, Period, Report, TableReport
 from node.analysis.incidents import Incident
 from node.analysis.merge import Transmission, merged_events
-from node.analysis.run_summaries import node_reports
 from node.analysis.sources import Recording
 from node.analysis.stalls import SharedStall
 from node.analysis.summary import (
@@ -21,7 +20,7 @@ from node.analysis.summary import (
 from node.analysis.timeline import EventFilter, TimelineEvent
 from node.recording.entries import TIME_MS_MAX
 from node.time_format import local_time
-from node.views.wording import join_names, name_at
+from node.views.wording import name_at
 
 DELIVERY_MS_MAX = 60_000
 """A message that has not arrived after this long is lost; a link times out much earlier."""
@@ -45,9 +44,7 @@ def report_of_recordings(
         OperatorError: Nothing readable was recorded in that range.
     """
     summary = summarize_recordings(sources, since_ms, until_ms)
-    runs = [
-        (node.me, run) for node in node_reports(sources, since_ms, until_ms) for run in node.runs
-    ]
+    runs = [(node.me, run) for node in summary.table.reports for run in node.runs]
     start_ms = max(min(run.since_ms for _, run in runs), since_ms)
     end_ms = max(run.until_ms for _, run in runs)
     spans: dict[int, tuple[int, int]] = {}
@@ -62,11 +59,9 @@ def report_of_recordings(
     log = converter.finish()
 
     notes = list(summary.notes)
-    if unrecorded := [
-        name_at(summary.names, slot) for slot in sorted(converter.nodes - spans.keys())
-    ]:
+    if unrecorded := summary.table.join(sorted(converter.nodes - spans.keys())):
         notes.append(
-            f"There is no recording of {join_names(unrecorded)}. A dotted line is a message of "
+            f"There is no recording of {unrecorded}. A dotted line is a message of "
             "which only one end was recorded, so its delay is unknown and it may have been lost."
         )
     has_problems, is_complete = summary.has_problems, not summary.gaps
@@ -81,7 +76,7 @@ def report_of_recordings(
         facts=(),
         tables={
             0: TableReport(
-                names=summary.names,
+                names=summary.table.names,
                 events=log.events(),
                 traffic=log.traffic,
                 periods=list(_periods(summary, start_ms, end_ms)),

@@ -1,6 +1,6 @@
 """Short summary of a play session: its faults, its stalls, and their causes."""
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 
 import msgspec
@@ -18,7 +18,7 @@ from node.recording.entries import TIME_MS_MAX
 from node.recording.run_summary import NodeReport
 from node.storage.files import is_locked
 from node.time_format import format_duration, format_time, local_time
-from node.views.wording import join_names, name_at, plural
+from node.views.wording import join_names, plural
 
 LABEL_WIDTH = max(map(len, Kind))
 
@@ -27,8 +27,7 @@ class RecordingSummary(msgspec.Struct, frozen=True):
     """Summary of recordings: a header, incidents, stalls, and notes about the whole period."""
 
     header: tuple[str, ...]
-    names: tuple[str, ...]
-    """The members' nicknames, by slot."""
+    table: Table
     incidents: tuple[Incident, ...]
     """The faults that the recordings show. The one that cost the most time is first."""
     stalls: tuple[SharedStall, ...]
@@ -37,19 +36,14 @@ class RecordingSummary(msgspec.Struct, frozen=True):
     """Lines that describe the parts of the recordings that could not be read."""
     has_problems: bool
     """True if there was a stall, a protocol violation, or a fault other than a clean stop."""
-    unrecorded: tuple[str, ...]
-    """The nicknames of the validators whose recordings were not given."""
 
     @property
     def text(self) -> str:
         """The whole summary as text."""
         lines = [
-            *(
-                _line(each, lost_text(each), each.kind, incident_text(each))
-                for each in self.incidents
-            ),
-            *(_line(stall, "", "stall", stall_text(stall)) for stall in self.stalls),
+            _line(each, lost_text(each), each.kind, incident_text(each)) for each in self.incidents
         ]
+        lines += [_line(stall, "", "stall", stall_text(stall)) for stall in self.stalls]
         all_clear = () if self.has_problems or lines else ("no problems found",)
         if self.gaps and all_clear:
             all_clear = ("no problems found in the readable parts",)
@@ -62,9 +56,10 @@ class RecordingSummary(msgspec.Struct, frozen=True):
     @property
     def hints(self) -> Iterator[str]:
         """Lines that tell the reader how to learn more about the problems, if there are any."""
-        if self.has_problems and self.unrecorded:
+        unrecorded = [slot for slot in self.table.validators if slot not in self.table.recorded]
+        if self.has_problems and unrecorded:
             yield (
-                f"missing   no recording of {join_names(self.unrecorded)}; a partition or a slow "
+                f"missing   no recording of {self.table.join(unrecorded)}; a partition or a slow "
                 "link may show only if you add their data directories"
             )
         for views in [incident.views for incident in self.incidents if any(incident.views)][:1]:
@@ -118,17 +113,12 @@ def summarize_recordings(
         )
     # A recording that is cut off by `until_ms` has not ended abnormally.
     live = [until_ms < TIME_MS_MAX or is_locked(source.data_dir) for source, _ in recorded]
-    # If a member has several recordings, the longest one replaces the others.
-    recorded_by_length = sorted(
-        recorded, key=lambda pair: pair[1].runs[-1].until_ms - pair[1].runs[0].since_ms
-    )
-    source_of = {
-        report.me: source for source, report in recorded_by_length if report.me is not None
-    }
+    table = Table([report for _, report in recorded], live)
     traffic = {
-        slot: read_traffic(source_of[slot], since_ms, until_ms) for slot in sorted(source_of)
+        slot: read_traffic(sources[reports.index(report)], since_ms, until_ms)
+        for slot, report in sorted(table.recorded.items())
     }
-    summary = summarize([report for _, report in recorded], live, traffic)
+    summary = summarize(table.reports, live, traffic)
     return replace(summary, gaps=tuple(f"gap       {gap}" for gap in gaps))
 
 
@@ -147,37 +137,32 @@ def summarize(
     incidents = find_incidents(table, stalls)
     known = [incident for incident in incidents if incident.kind is not Kind.UNKNOWN]
     return RecordingSummary(
-        _header_lines(reports, table.names),
-        table.names,
+        _header_lines(table),
+        table,
         tuple(incidents),
         tuple(
             replace(stall, reason="") if is_explained(table, stall, known) else stall
             for stall in stalls
         ),
-        (*_slow_notes(table, incidents), *_fault_notes(reports, table.names)),
+        (*_slow_notes(table, incidents), *_fault_notes(table)),
         tuple(f"gap       {gap}" for report in reports for gap in report.gaps),
         has_problems=bool(stalls)
         or any(report.faults for report in reports)
         or any(incident.kind not in {Kind.STOP, Kind.UNKNOWN} for incident in incidents),
-        unrecorded=tuple(
-            table.name(slot) for slot in table.validators if slot not in table.recorded
-        ),
     )
 
 
-def _header_lines(reports: Sequence[NodeReport], names: Sequence[str]) -> tuple[str, ...]:
-    newest = max(reports, key=lambda report: report.height)
-    runs = [run for report in reports for run in report.runs]
+def _header_lines(table: Table) -> tuple[str, ...]:
+    runs = [run for report in table.reports for run in report.runs]
     since = local_time(min(run.since_ms for run in runs))
     until = local_time(max(run.until_ms for run in runs))
-    recorded_names = sorted({name_at(names, report.me) for report in reports})
-    validator_names = join_names([name_at(names, slot) for slot in newest.validators])
-    rolls = _count_rolls(reports)
+    recorded_names = sorted({table.name(report.me) for report in table.reports})
     return (
         f"{since:%a %d %b %Y, %H:%M:%S} to {until:%H:%M:%S}, recorded by the "
         f"node{'s' * (len(recorded_names) > 1)} of {join_names(recorded_names)}",
-        f"{rolls:,} roll{'s' * (rolls != 1)}, up to block {newest.height:,}; quorum is "
-        f"{newest.quorum} of {len(newest.validators)} validators: {validator_names}",
+        f"{plural(_count_rolls(table.reports), 'roll')}, up to block {table.newest.height:,}; "
+        f"quorum is {table.quorum} of {len(table.validators)} validators: "
+        f"{table.join(table.validators)}",
     )
 
 
@@ -238,19 +223,17 @@ def _slow_notes(table: Table, incidents: Sequence[Incident]) -> Iterator[str]:
             )
 
 
-def _fault_notes(reports: Sequence[NodeReport], names: Sequence[str]) -> Iterator[str]:
-    counts: Counter[tuple[int, str]] = Counter()
-    for report in reports:
-        counts |= report.faults
-    for slot in sorted({slot for slot, _ in counts}):
-        peer_faults = Counter(
-            {fault: count for (peer, fault), count in counts.items() if peer == slot}
-        )
+def _fault_notes(table: Table) -> Iterator[str]:
+    counts = defaultdict[int, Counter[str]](Counter)
+    for report in table.reports:
+        for (slot, fault), count in report.faults.items():
+            counts[slot][fault] = max(counts[slot][fault], count)
+    for slot, peer_faults in sorted(counts.items()):
         ((commonest, _),) = peer_faults.most_common(1)
         frequency = "once" if peer_faults.total() == 1 else f"{peer_faults.total()} times"
         mostly = "" if len(peer_faults) == 1 else "mostly "
         yield (
-            f"fault     {name_at(names, slot)}'s node violated the protocol {frequency}: "
+            f"fault     {table.name(slot)}'s node violated the protocol {frequency}: "
             f"{mostly}{commonest}"
         )
 
@@ -259,10 +242,10 @@ def summary_to_dict(summary: RecordingSummary) -> Mapping[str, object]:
     """Return the summary as a JSON object."""
     return {
         "header": list(summary.header),
-        "incidents": [_incident_to_dict(incident, summary.names) for incident in summary.incidents],
+        "incidents": [_incident_to_dict(incident, summary.table) for incident in summary.incidents],
         "stalls": [
             {
-                "nodes": [name_at(summary.names, slot) for slot in stall.nodes],
+                "nodes": [summary.table.name(slot) for slot in stall.nodes],
                 "start": stall.start_ms,
                 "end": stall.end_ms,
                 "is_table_wide": stall.is_table_wide,
@@ -275,11 +258,11 @@ def summary_to_dict(summary: RecordingSummary) -> Mapping[str, object]:
     }
 
 
-def _incident_to_dict(incident: Incident, names: Sequence[str]) -> Mapping[str, object]:
-    sides = [[name_at(names, slot) for slot in side] for side in incident.sides]
+def _incident_to_dict(incident: Incident, table: Table) -> Mapping[str, object]:
+    sides = [[table.name(slot) for slot in side] for side in incident.sides]
     return {
         "kind": incident.kind.value,
-        "nodes": [name_at(names, slot) for slot in incident.nodes],
+        "nodes": [table.name(slot) for slot in incident.nodes],
         "slots": list(incident.nodes),
         "start": incident.start_ms,
         "end": incident.end_ms,
