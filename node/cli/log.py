@@ -111,12 +111,8 @@ _since_option = click.option(
 _until_option = click.option("--until", metavar="TIME", help="End time, in the same form.")
 
 
-def _to_range(
-    _context: click.Context, _option: click.Parameter, text: str | None
-) -> tuple[int, int] | None:
+def _to_range(text: str) -> tuple[int, int]:
     """Parse `N` or `N..M` into an inclusive range."""
-    if text is None:
-        return None
     match = re.fullmatch(r"([0-9]{1,20})(?:\.\.([0-9]{1,20}))?", text)
     if match is None or not 1 <= int(match[1]) <= int(match[2] or match[1]):
         raise click.UsageError(f"{text!r} is not a positive number or a range such as 40..45")
@@ -139,18 +135,15 @@ def _reads_recordings(body: Callable[..., int | None]) -> Callable[..., int | No
     return command
 
 
-def _check_kinds(
-    _context: click.Context, _option: click.Parameter, kinds: tuple[str, ...]
-) -> tuple[str, ...]:
-    for kind in kinds:
-        if kind not in EVENT_KINDS:
-            raise click.UsageError(
-                f"{kind!r} is a kind of incident, not of event; pass the views that the summary "
-                "prints for it to --view, or its times to --since and --until"
-                if kind in {*Kind, "stall"}
-                else f"unknown event kind {kind!r}; choose from {', '.join(sorted(EVENT_KINDS))}"
-            )
-    return kinds
+def _to_kind(kind: str) -> str:
+    if kind in EVENT_KINDS:
+        return kind
+    raise click.UsageError(
+        f"{kind!r} is a kind of incident, not of event; pass the views that the summary prints "
+        "for it to --view, or its times to --since and --until"
+        if kind in {*Kind, "stall"}
+        else f"unknown event kind {kind!r}; choose from {', '.join(sorted(EVENT_KINDS))}"
+    )
 
 
 @log.command()
@@ -189,17 +182,17 @@ def summary(
 @click.option(
     "--kind",
     "kinds",
-    callback=_check_kinds,
+    type=_to_kind,
     multiple=True,
     metavar="KIND",
     help="Show only this kind of event (vote, proposal, final, roll, ...); repeatable.",
 )
 @click.option(
-    "--block", "blocks", callback=_to_range, metavar="N[..M]",
+    "--block", "blocks", type=_to_range, metavar="N[..M]",
     help="Show only events for block N, or for blocks N to M.",
 )  # fmt: skip
 @click.option(
-    "--view", "views", callback=_to_range, metavar="N[..M]",
+    "--view", "views", type=_to_range, metavar="N[..M]",
     help="Show only events for view N, or for views N to M.",
 )  # fmt: skip
 @click.option("--follow", is_flag=True, help="Keep printing new events until Ctrl-C.")
@@ -281,7 +274,7 @@ def diff(paths: tuple[Path, ...]) -> int:
 
 
 @log.command()
-@click.argument("bet", metavar="HEIGHT.INDEX", callback=to_bet_id)
+@click.argument("bet", metavar="HEIGHT.INDEX", type=to_bet_id)
 @_reads_recordings
 def explain(sources: list[Recording], bet: BetId) -> None:
     """Trace one bet from submission to payout, and show where it spent its time.

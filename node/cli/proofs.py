@@ -47,22 +47,14 @@ PROGRESS_BLOCKS_MIN = 2_000
 """Chains of this length get a progress bar, because replaying them takes a second or more."""
 
 
-def _to_table_id(
-    _context: click.Context, _parameter: click.Parameter, value: str | None
-) -> bytes | None:
-    if value is None:
-        return None
+def _to_table_id(value: str) -> bytes:
     if not re.fullmatch(r"[0-9a-fA-F]{64}", value):
         raise click.BadParameter(f"a table id has 64 hexadecimal digits, not {value[:70]!r}")
     return bytes.fromhex(value)
 
 
-def to_bet_id(
-    _context: click.Context, _parameter: click.Parameter, value: str | None
-) -> BetId | None:
-    """Click callback that parses a bet or operation id of the form `HEIGHT.INDEX[.PART]`."""
-    if value is None:
-        return None
+def to_bet_id(value: str) -> BetId:
+    """Parse a bet or operation id of the form `HEIGHT.INDEX[.PART]`, as a type for click."""
     match = re.fullmatch(r"([0-9]{1,15})\.([0-9]{1,5})(?:\.([0-9]{1,5}))?", value)
     if match is None:
         raise click.BadParameter(
@@ -77,7 +69,7 @@ def to_bet_id(
 @click.option(
     "--table",
     "table_id",
-    callback=_to_table_id,
+    type=_to_table_id,
     metavar="ID",
     help="Accept only a proof or directory for the table with this id.",
 )
@@ -121,13 +113,13 @@ def verify(path: Path | None, data_dir: DataDir, *, table_id: bytes | None, as_j
 @table_option
 @click.option(
     "--bet",
-    callback=to_bet_id,
+    type=to_bet_id,
     metavar="HEIGHT.INDEX",
     help="Prove the bet with this id (see --list).",
 )
 @click.option(
     "--operation",
-    callback=to_bet_id,
+    type=to_bet_id,
     metavar="HEIGHT.INDEX",
     help="Prove the result of another operation, such as a rebuy (see --list-operations) or a "
     "refused bet.",

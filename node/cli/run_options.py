@@ -95,15 +95,15 @@ no_vote_option = click.option(
 )
 
 
-def _check_bot(_context: click.Context, _option: click.Parameter, bot: str | None) -> str | None:
+def _check_bot(bot: str) -> str:
     """Check that `--bot` names a valid strategy file, or a built-in strategy of any game.
 
     Whether the strategy suits the table's game cannot be checked, because that is not known yet.
     """
-    if bot is not None and is_strategy_file(bot):
+    if is_strategy_file(bot):
         with input_validation():
             check_strategy_file(bot)
-    elif bot is not None and bot not in _STRATEGY_NAMES:
+    elif bot not in _STRATEGY_NAMES:
         raise click.BadParameter(
             f"{bot!r} is not one of {', '.join(_STRATEGY_NAMES)}, or a file that ends in .py"
         )
@@ -115,7 +115,7 @@ def _bot_options(command: Callable[..., R]) -> Callable[..., R]:
 
     @click.option(
         "--bot",
-        callback=_check_bot,
+        type=_check_bot,
         metavar="STRATEGY",
         help="Let a bot play with the strategy in a Python file of your own (FILE.py), or with a "
         f"built-in one: {', '.join(_STRATEGY_NAMES)}.",
