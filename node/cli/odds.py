@@ -2,21 +2,14 @@
 
 import json
 from fractions import Fraction
-from pathlib import Path
 
 import click
 import msgspec
 
-from node.cli.options import data_option, input_validation
-from node.cli.table_options import (
-    game_option,
-    load_or_parse_params,
-    rules_option,
-    table_file_option,
-)
-from node.errors import OperatorError
+from node.cli.table_options import params_options
 from node.game.odds import OddsRow, analyze, analyze_wagers
-from node.storage.config import DataDir
+from node.game.params import GameParams
+from node.game.rules import GameRules
 from node.views.wording import align_columns
 
 FRACTION_CHARS_MAX = 15
@@ -27,10 +20,7 @@ Bets that last a whole hand have fractions with hundreds of digits.
 
 
 @click.command()
-@data_option
-@game_option
-@rules_option
-@table_file_option
+@params_options
 @click.option(
     "--with",
     "wagers",
@@ -41,14 +31,7 @@ Bets that last a whole hand have fractions with hundreds of digits.
 @click.option(
     "--json", "as_json", is_flag=True, help="Print one JSON array, with fractions as strings."
 )
-def odds(  # noqa: PLR0917  # click passes every option by keyword
-    data_dir: DataDir,
-    game: str,
-    rules: tuple[str, ...],
-    table: Path | None,
-    wagers: str | None,
-    as_json: bool,
-) -> None:
+def odds(params: GameParams, rules: GameRules, wagers: str | None, as_json: bool) -> None:
     """Show the exact odds and house edge of every bet.
 
     Each bet is followed through all possible rolls until it is decided; a push counts as decided.
@@ -58,14 +41,12 @@ def odds(  # noqa: PLR0917  # click passes every option by keyword
 
     Without --game, --rule or --table, uses the table in the data directory, if there is one.
     """
-    with input_validation():
-        params, game_rules = load_or_parse_params(data_dir, table, game, rules)
-        if wagers is None:
-            rows: tuple[OddsRow, ...] | str = analyze(game_rules, params.rake_bp)
-        else:
-            rows = analyze_wagers(game_rules, wagers.split(","), params.rake_bp)
-        if isinstance(rows, str):
-            raise OperatorError(rows)
+    if wagers is None:
+        rows: tuple[OddsRow, ...] | str = analyze(rules, params.rake_bp)
+    else:
+        rows = analyze_wagers(rules, wagers.split(","), params.rake_bp)
+    if isinstance(rows, str):
+        raise click.UsageError(rows)
     if as_json:
         click.echo(json.dumps([msgspec.to_builtins(row) for row in rows]))
     else:

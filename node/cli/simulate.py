@@ -4,8 +4,6 @@ import json
 import sys
 from collections.abc import Sequence
 from contextlib import redirect_stdout
-from fractions import Fraction
-from pathlib import Path
 from typing import Any
 
 import click
@@ -13,17 +11,12 @@ import click
 from node.bots.simulation import Result, SimulationPlan, StrategyOutcome, simulate as play
 from node.bots.strategies import STRATEGIES, check_strategy, is_strategy_file
 from node.bots.strategies.user_file import check_strategy_file
-from node.cli.options import data_option, input_validation
-from node.cli.table_options import (
-    game_option,
-    load_or_parse_params,
-    rules_option,
-    table_file_option,
-)
+from node.cli.options import input_validation
+from node.cli.table_options import params_options
 from node.errors import OperatorError
+from node.game.params import GameParams
 from node.game.registry import NUMBERS
 from node.game.rules import GameRules
-from node.storage.config import DataDir
 from node.views.wording import plural
 
 HANDS_MAX = 1_000_000
@@ -36,9 +29,7 @@ BUY_IN = 500
 
 
 @click.command()
-@data_option
-@game_option
-@rules_option
+@params_options
 @click.option(
     "--strategy", "names", required=True, metavar="A,B,...",
     help="Strategies to compare: Python files of your own (FILE.py), or built-in ones. "
@@ -61,18 +52,16 @@ BUY_IN = 500
     help="Seed for the dice and the random strategies.",
 )  # fmt: skip
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object.")
-@table_file_option
-def simulate(  # noqa: PLR0917  # click passes every option by keyword
-    data_dir: DataDir,
-    game: str,
-    rules: tuple[str, ...],
+def simulate(
+    params: GameParams,
+    rules: GameRules,
+    *,
     names: str,
     hands: int,
     session_hands: int,
     buy_in: int,
     seed: int,
     as_json: bool,
-    table: Path | None,
 ) -> None:
     """Compare betting strategies over many simulated hands.
 
@@ -82,9 +71,8 @@ def simulate(  # noqa: PLR0917  # click passes every option by keyword
     """
     # A strategy file may print, and standard output is only for the results.
     with input_validation(), redirect_stdout(sys.stderr):
-        params, game_rules = load_or_parse_params(data_dir, table, game, rules)
         plan = SimulationPlan(
-            params=params, rules=game_rules, names=_parse_strategies(names, game_rules),
+            params=params, rules=rules, names=_parse_strategies(names, rules),
             hands=hands, session_hands=session_hands, buy_in=buy_in, seed=seed,
         )  # fmt: skip
     with redirect_stdout(sys.stderr):
@@ -116,8 +104,8 @@ def _outcome_to_dict(outcome: StrategyOutcome) -> dict[str, Any]:
     quantiles["median"] = quantiles.pop("p50")
     return {
         **quantiles,
-        "mean": float(Fraction(sum(final), len(final))),
-        "ruin": float(Fraction(outcome.ruined, len(final))),
+        "mean": sum(final) / len(final),
+        "ruin": outcome.ruined / len(final),
         "refused": outcome.refused,
     }
 

@@ -12,10 +12,8 @@ from typing import TypeVar
 import click
 from click.core import ParameterSource
 
-from node.errors import OperatorError
-from node.game.params import GameParams
+from node.cli.options import data_option, input_validation
 from node.game.registry import NUMBERS
-from node.game.rules import GameRules
 from node.settings.defaults import BANK_MIN, BUY_IN, BUY_INS_PER_BANK
 from node.settings.table_arguments import TableArguments
 from node.settings.table_rules import parse_params
@@ -40,15 +38,6 @@ rules_option = click.option(
     help="Change a table rule; repeatable. `bitcraps rules` lists the rules.",
 )  # fmt: skip
 """Adds `--rule` to a command, as the parameter `rules`."""
-
-
-table_file_option = click.option(
-    "--table",
-    type=click.Path(path_type=Path, exists=True, dir_okay=False),
-    metavar="FILE",
-    help="Use the game and rules of this `table.bin` file from a data directory.",
-)
-"""Adds `--table FILE` to a command, as the parameter `table`, for `load_or_parse_params`."""
 
 
 def table_options(command: Callable[..., R]) -> Callable[..., R]:
@@ -81,26 +70,42 @@ def table_options(command: Callable[..., R]) -> Callable[..., R]:
     return with_table_args
 
 
-def load_or_parse_params(
-    data_dir: DataDir, table: Path | None, game: str, rules: Sequence[str]
-) -> tuple[GameParams, GameRules]:
-    """Return the parameters and rules for `odds` or `simulate`, from a table file or options.
+def params_options(command: Callable[..., R]) -> Callable[..., R]:
+    """Add the options that choose the rules to analyze, collected in `params` and `rules`.
 
-    `table` is the value of `--table`. If none of `--table`, `--game` and `--rule` is given, the
-    data directory's table is used, if it has one.
-
-    Raises:
-        OperatorError: `--table` is combined with `--game` or `--rule`, or one of them is invalid.
+    If none of `--table`, `--game` and `--rule` is given, the data directory's table is used, if it
+    has one.
     """
-    is_explicit = _given("game", "rules")
-    if table is not None and is_explicit:
-        raise OperatorError("--table already sets the game and rules: leave out --game and --rule")
-    if table is None and not is_explicit and (current := data_dir.current()) is not None:
-        table = current.table
-    if table is None:
-        return parse_params(game, rules)
-    loaded = load_table(table)
-    return params_of(loaded), rules_of(loaded)
+
+    @data_option
+    @game_option
+    @rules_option
+    @click.option(
+        "--table",
+        type=click.Path(path_type=Path, exists=True, dir_okay=False),
+        metavar="FILE",
+        help="Use the game and rules of this `table.bin` file from a data directory.",
+    )
+    @wraps(command)
+    def with_params(
+        data_dir: DataDir, table: Path | None, game: str, rules: Sequence[str], **rest: object
+    ) -> R:
+        is_explicit = _given("game", "rules")
+        if table is not None and is_explicit:
+            raise click.UsageError(
+                "--table already sets the game and rules: leave out --game and --rule"
+            )
+        with input_validation():
+            if table is None and not is_explicit and (current := data_dir.current()) is not None:
+                table = current.table
+            if table is None:
+                params, game_rules = parse_params(game, rules)
+            else:
+                loaded = load_table(table)
+                params, game_rules = params_of(loaded), rules_of(loaded)
+        return command(params=params, rules=game_rules, **rest)
+
+    return with_params
 
 
 def _given(*names: str) -> frozenset[str]:
