@@ -9,7 +9,7 @@ Answers may arrive in any order. The request `Watch` is answered with one line f
 import logging
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping
-from contextlib import asynccontextmanager, suppress
+from contextlib import aclosing, asynccontextmanager, suppress
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -109,18 +109,14 @@ class _ServerConnection:
         self._request_slots = trio.Semaphore(REQUESTS_MAX)
 
     async def run(self) -> None:
-        lines = LineReader(self._stream, LINE_BYTES_MAX)
+        lines = LineReader(self._stream, LINE_BYTES_MAX, "request")
         async with trio.open_nursery() as nursery:
             try:
                 while (line := await lines.next()) is not None:
                     await self._request_slots.acquire()
                     nursery.start_soon(self._serve, line)
-            except LineTooLongError:
-                await self.refuse(
-                    f"the request is longer than {LINE_BYTES_MAX} bytes", ErrorCode.INVALID
-                )
-            except (trio.BrokenResourceError, trio.ClosedResourceError):
-                pass  # The client disconnected, or `_reply` has closed the stream.
+            except OperatorError as error:
+                await self.refuse(str(error), ErrorCode.INVALID)
             nursery.cancel_scope.cancel()
 
     async def refuse(self, message: str, code: ErrorCode) -> None:
@@ -166,45 +162,41 @@ class _ServerConnection:
 
     async def _reply(self, reply: Mapping[str, object]) -> None:
         line = msgspec.json.encode(reply) + b"\n"
-        with trio.move_on_after(WRITE_TIMEOUT_SECONDS) as timeout:
-            async with self._write_lock:
-                try:
+        try:
+            with trio.fail_after(WRITE_TIMEOUT_SECONDS):
+                async with self._write_lock:
                     await self._stream.send_all(line)
-                except (trio.BrokenResourceError, trio.ClosedResourceError):
-                    await trio.aclose_forcefully(self._stream)  # This also ends the reader task.
-        if timeout.cancelled_caught:
-            await trio.aclose_forcefully(self._stream)
-
-
-class LineTooLongError(Exception):
-    """Raised when a line on the control socket exceeds the size limit."""
+        except (trio.BrokenResourceError, trio.ClosedResourceError, trio.TooSlowError):
+            await trio.aclose_forcefully(self._stream)  # This also ends the reader task.
 
 
 class LineReader:
     """Splits a stream into lines of bounded length. `next` can safely be cancelled and retried."""
 
-    def __init__(self, stream: trio.SocketStream, bytes_max: int) -> None:
+    def __init__(self, stream: trio.SocketStream, bytes_max: int, noun: str = "reply") -> None:
         """Create a reader for the lines of `stream`.
 
-        The method `next` raises `LineTooLongError` if a line is longer than `bytes_max` bytes.
+        The method `next` raises `OperatorError` if a line is longer than `bytes_max` bytes. Its
+        message calls the line `noun`.
         """
         self._stream = stream
         self._bytes_max = bytes_max
+        self._too_long = f"the {noun} is longer than {bytes_max} bytes"
         self._buffer = bytearray()
 
     async def next(self) -> bytes | None:
-        """Return the next line without its newline, or None at the end of the stream."""
+        """Return the next line without its newline, or None once the stream has closed."""
         searched = 0
-        while (end := self._buffer.find(b"\n", searched)) < 0:
+        while (end := self._buffer.find(b"\n", searched, self._bytes_max + 1)) < 0:
             searched = len(self._buffer)
             if searched > self._bytes_max:
-                raise LineTooLongError
-            data = await self._stream.receive_some(_READ_BYTES)
+                raise OperatorError(self._too_long)
+            data = b""
+            with suppress(trio.BrokenResourceError, trio.ClosedResourceError):
+                data = await self._stream.receive_some(_READ_BYTES)
             if not data:
                 return None
             self._buffer += data
-        if end > self._bytes_max:
-            raise LineTooLongError
         line = bytes(self._buffer[:end])
         del self._buffer[: end + 1]
         return line
@@ -288,11 +280,9 @@ class ControlClient(NodeAccess, trio.abc.AsyncResource):
     async def watch(self, *types: type[Event]) -> AsyncIterator[EventSource]:
         """Subscribe to events on a separate connection, whose closing ends the subscription."""
         source = _RemoteEvents(self._data_dir, Watch(only=tuple(kind.__name__ for kind in types)))
-        try:
+        async with aclosing(source):
             await source.receive()  # Wait for the confirmation, so that no later event is lost.
             yield source
-        finally:
-            await source.aclose()
 
 
 async def _reconnect(data_dir: Path) -> "_ClientConnection":
@@ -402,7 +392,7 @@ class _ClientConnection:
                 continue
             self._has_reader.set(True)
             try:
-                self._dispatch(await self._read())
+                await self._read_reply()
             finally:
                 self._has_reader.set(False)
         reply = self._replies[request_id].popleft()
@@ -410,21 +400,10 @@ class _ClientConnection:
             raise _error_of(reply)
         return reply
 
-    async def _read(self) -> dict[str, Any]:
-        try:
-            line = await self._lines.next()
-        except (trio.BrokenResourceError, trio.ClosedResourceError):
-            line = None
-        except LineTooLongError:
-            raise OperatorError(
-                f"the node sent a reply longer than {REPLY_BYTES_MAX} bytes"
-            ) from None
-        if line is None:
+    async def _read_reply(self) -> None:
+        if (line := await self._lines.next()) is None:
             raise _DisconnectedError
-        reply: dict[str, Any] = msgspec.json.decode(line)
-        return reply
-
-    def _dispatch(self, reply: dict[str, Any]) -> None:
+        reply = msgspec.json.decode(line)
         queue = self._replies.get(reply["id"])
         if queue is not None:
             queue.append(reply)

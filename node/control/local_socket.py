@@ -15,7 +15,6 @@ import socket
 import stat
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
-from functools import partial
 from pathlib import Path
 
 import trio
@@ -123,33 +122,23 @@ def _publish_port(path: Path, port: int, handler: Handler) -> Handler:
     client_token, server_token = (secrets.token_hex(TOKEN_BYTES).encode() for _ in range(2))
     with atomic_file(path, replace=True) as file:
         file.write(b"%d %b %b\n" % (port, client_token, server_token))
-    return partial(_authenticate, client_token, server_token, [], handler)
+    unauthenticated: list[trio.CancelScope] = []  # One for each connection, oldest first.
 
+    async def authenticate(stream: trio.SocketStream) -> None:
+        if len(unauthenticated) >= UNAUTHENTICATED_MAX:
+            unauthenticated.pop(0).cancel()
+        is_owner = False
+        with trio.CancelScope() as scope, suppress(trio.BrokenResourceError):
+            unauthenticated.append(scope)
+            if await _receive_token(stream, client_token):
+                await stream.send_all(server_token + b"\n")
+                is_owner = True
+        if scope in unauthenticated:
+            unauthenticated.remove(scope)
+        if is_owner:
+            await handler(stream)
 
-async def _authenticate(
-    client_token: bytes,
-    server_token: bytes,
-    unauthenticated: list[trio.CancelScope],
-    handler: Handler,
-    stream: trio.SocketStream,
-) -> None:
-    """Run `handler` if the client sends `client_token`, after replying with `server_token`.
-
-    `unauthenticated` holds the cancel scopes of the connections that have not sent a token yet,
-    oldest first. If it is full, the oldest is cancelled.
-    """
-    if len(unauthenticated) >= UNAUTHENTICATED_MAX:
-        unauthenticated.pop(0).cancel()
-    is_owner = False
-    with trio.CancelScope() as scope, suppress(trio.BrokenResourceError):
-        unauthenticated.append(scope)
-        if await _receive_token(stream, client_token):
-            await stream.send_all(server_token + b"\n")
-            is_owner = True
-    if scope in unauthenticated:
-        unauthenticated.remove(scope)
-    if is_owner:
-        await handler(stream)
+    return authenticate
 
 
 async def _receive_token(stream: trio.SocketStream, token: bytes) -> bool:
