@@ -110,7 +110,9 @@ class Playback:
 
         This is noted for inputs of any kind, because each of them fires the expired timers.
         """
-        self.replica = Replica(setup, recovered, load_block, _signing_floor_of(start))
+        epoch, *view = start.signing_floor
+        floor = SigningFloor(epoch, view[0] if view else None)
+        self.replica = Replica(setup, recovered, load_block, floor)
 
     def play(self, entry: Input) -> list[ReplicaEffect]:
         """Feed the next recorded input to the replica and return its effects.
@@ -161,8 +163,3 @@ class Playback:
 def submission_of(ticket: int, operation: bytes) -> Submission:
     """Decode a recorded operation of the local player; raise `DecodeError` if malformed."""
     return Submission(ticket, decode_as(operation, AnyOperation))  # type: ignore[arg-type]  # a union
-
-
-def _signing_floor_of(start: RunStart) -> SigningFloor:
-    epoch, *view = start.signing_floor
-    return SigningFloor(epoch, view[0] if view else None)

@@ -2,7 +2,6 @@
 
 import logging
 from collections.abc import Callable, Sequence
-from types import TracebackType
 from typing import TypeAlias
 
 import msgspec
@@ -59,7 +58,8 @@ class RecordingTape:
         self._input: tuple[int, int, int, Sequence[tuple[int, bytes]]] = (0, 0, 0, ())
         self.effects: Sequence[ReplicaEffect] = ()
         """The effects of the current input."""
-        self._observer: RunObserver | None = None
+        self.observer: RunObserver | None = None
+        """Summarizes the current run. None if it has failed, or if there is no replica."""
         self._has_started = False
 
     def call(self, _kind: type[ResultT], compute: Callable[[], ResultT]) -> ResultT:
@@ -88,20 +88,12 @@ class RecordingTape:
         """
         self._input = (kind, now.mono_ms, max(0, now.wall_ms), arguments)
         self.effects = ()
-        if self._observer is not None and now.mono_ms >= self._observer.next_sample_ms:
+        if self.observer is not None and now.mono_ms >= self.observer.next_sample_ms:
             self._observe()
         # A replay does not repeat the calls made between inputs, so they must not be counted.
         self._call_count = 0
         self._overrides.clear()
         return self
-
-    @property
-    def observer(self) -> RunObserver | None:
-        """The `RunObserver` that summarizes the current run.
-
-        It is None if the observer has raised an error, or if the replica could not be created.
-        """
-        return self._observer
 
     def encode_reports(self) -> bytes:
         """Return the encoded `RunReport`s of the current run so far.
@@ -109,7 +101,7 @@ class RecordingTape:
         Return b"" if no reports are being collected, because the replica has not been created or
         the `RunObserver` has failed.
         """
-        return b"" if self._observer is None else msgspec.msgpack.encode(self._observer.reports())
+        return b"" if self.observer is None else msgspec.msgpack.encode(self.observer.reports())
 
     def _observe(self, error: str | None = None) -> None:
         """Pass the replica's current input to the observer that builds the summary of this run.
@@ -119,27 +111,22 @@ class RecordingTape:
         processing raised, or "" if there was none. If the observer itself raises, the error is
         logged and the observer is disabled for this run.
         """
-        if self._observer is None:
+        if self.observer is None:
             return
         kind, mono_ms, wall_ms, arguments = self._input
         try:
             if error is None:
-                self._observer.sample_stall(mono_ms)
+                self.observer.sample_stall(mono_ms)
             else:
-                self._observer.observe(kind, mono_ms, wall_ms, arguments, self.effects, error)
+                self.observer.observe(kind, mono_ms, wall_ms, arguments, self.effects, error)
         except Exception:
             log.exception("run summary failed and is disabled for this run; the node keeps running")
-            self._observer = None
+            self.observer = None
 
     def __enter__(self) -> None:
         """Do nothing, because `begin_input` has already started to record the input."""
 
-    def __exit__(
-        self,
-        _error_type: type[BaseException] | None,
-        error: BaseException | None,
-        _traceback: TracebackType | None,
-    ) -> None:
+    def __exit__(self, _type: object, error: BaseException | None, _traceback: object) -> None:
         """Record the replica input just processed and any exception, and update the run summary."""
         self._call_count, error_text = 0, "" if error is None else describe_error(error)
         self._observe(error_text)
@@ -182,7 +169,7 @@ class RecordingTape:
         self._emit(msgspec.to_builtins(entry, builtin_types=(bytes,)))
         # Replace the observer only now: emitting the start entry flushes the previous run, which
         # needs the previous observer's report.
-        self._observer = (
+        self.observer = (
             None if replica is None else RunObserver(replica, same_process=self._has_started)
         )
         self._has_started = True

@@ -265,14 +265,15 @@ class RunObserver:
         self._replica = replica
         self._clock = ClockLog()
         self._same_process = same_process
-        self._linked: dict[int, None] = {}
+        self._linked: set[int] = set()
         self._earlier_reports: list[RunReport] = []
         self._first: tuple[int, int] | None = None
         self._last = (0, 0)  # Monotonic and wall-clock time of the last input.
         self._deadline_ms: int | None = None  # The replica's next timer after the last input.
         self._validators: tuple[int, ...] = ()
         self._lacks_quorum = True  # Fewer than a quorum of validators are connected.
-        self._waiting_since_ms: int | None = None  # Start of the current wait for a block.
+        self.waiting_since_ms: int | None = None
+        """The monotonic time since which pending work has waited for a block, or None if idle."""
         self._has_slept = False  # True if the clock jumped since the last block.
         self._stall: Stall | None = None
         # Frames received for the current and the previous block. They are parsed only if the round
@@ -286,14 +287,9 @@ class RunObserver:
         self.report, self._first = NodeReport(), None
         self._stall = None
 
-    @property
-    def waiting_since_ms(self) -> int | None:
-        """The monotonic time since which pending work has waited for a block, or None if idle."""
-        return self._waiting_since_ms
-
     def sample_stall(self, now_ms: int) -> None:
         """Record why the table is making no progress. Call this at or after `next_sample_ms`."""
-        assert self._waiting_since_ms is not None, "stalls are sampled only while work is pending"
+        assert self.waiting_since_ms is not None, "stalls are sampled only while work is pending"
         self.next_sample_ms = now_ms + STALL_SAMPLE_MS
         self._round_frames.clear()  # This is now a stall rather than a slow round.
         replica, (mono_ms, wall_ms) = self._replica, self._last
@@ -303,7 +299,7 @@ class RunObserver:
         if diagnosis.cause is Cause.PLAYERS:
             return
         if self._stall is None:
-            self._stall = Stall(max(0, wall_ms - (mono_ms - self._waiting_since_ms)))
+            self._stall = Stall(max(0, wall_ms - (mono_ms - self.waiting_since_ms)))
             self.report.stalls.append(self._stall)
         self._stall.reasons[diagnosis.player, bool(diagnosis.slots)] += 1
 
@@ -342,10 +338,10 @@ class RunObserver:
             if type(effect) in _OBSERVED_EFFECTS:
                 self._on_effect(effect, mono_ms, wall_ms)
         if self._lacks_quorum or self._replica.engine.is_active or self._replica.final.closed:
-            if self._waiting_since_ms is None:
-                self._waiting_since_ms, self.next_sample_ms = mono_ms, mono_ms + STALL_MS
+            if self.waiting_since_ms is None:
+                self.waiting_since_ms, self.next_sample_ms = mono_ms, mono_ms + STALL_MS
         else:
-            self._waiting_since_ms, self.next_sample_ms = None, _NEVER_MS
+            self.waiting_since_ms, self.next_sample_ms = None, _NEVER_MS
             self._round_frames.clear()
             self._end_stall(wall_ms)
 
@@ -390,12 +386,10 @@ class RunObserver:
             self.report.freezes.append((last_wall_ms, wall_ms))
 
     def _on_link_change(self, kind: int, arguments: Sequence[tuple[int, bytes]]) -> None:
-        if kind != InputKind.START:
-            ((peer, _),) = arguments
-            if kind == InputKind.PEER_UP:
-                self._linked[peer] = None
-            else:
-                self._linked.pop(peer, None)
+        if kind == InputKind.PEER_UP:
+            self._linked.add(arguments[0][0])
+        elif kind == InputKind.PEER_DOWN:
+            self._linked.discard(arguments[0][0])
         self._update_quorum()
 
     def _update_quorum(self) -> None:
@@ -433,7 +427,7 @@ class RunObserver:
         validators = replica.final.membership.validator_slots
         # Do not blame other members for a round during which this node slept.
         began_ms = (
-            now_ms if self._waiting_since_ms is None or self._has_slept else self._waiting_since_ms
+            now_ms if self.waiting_since_ms is None or self._has_slept else self.waiting_since_ms
         )
         self._has_slept = False
         if SLOW_ROUND_MS <= now_ms - began_ms < STALL_MS:
@@ -452,7 +446,7 @@ class RunObserver:
         timing = replica.engine.timing
         if timing.longest_round_trip_ms >= SLOW_ROUND_TRIP_MS:
             self._record_slow_validators(validators, timing.round_trips_ms())
-        self._waiting_since_ms, self.next_sample_ms = now_ms, now_ms + STALL_MS
+        self.waiting_since_ms, self.next_sample_ms = now_ms, now_ms + STALL_MS
         if validators is not self._validators:
             self._update_quorum()
 
