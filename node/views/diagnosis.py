@@ -150,9 +150,7 @@ def explain(
         or _waiting_for_player(status)
     )
     diagnosis = (
-        _halted(status)
-        or _voting_disabled(status)
-        or _no_signing_floor(status)
+        _cannot_vote(status)
         or _slow_path(status, held_up, waiting)
         or _broken_path(status, stalling, waiting)
         or waiting
@@ -233,43 +231,28 @@ def _with_offenders(status: ReplicaStatus, diagnosis: Diagnosis) -> Diagnosis:
     )
 
 
-def _halted(status: ReplicaStatus) -> Diagnosis | None:
-    if not status.halted:
-        return None
-    return Diagnosis(
-        cause=Cause.HALTED,
-        player=f"this node has halted: {status.halted}",
-        developer=f"halted at height {status.final.height}: {status.halted}",
-    )
+def _cannot_vote(status: ReplicaStatus) -> Diagnosis | None:
+    """Diagnose a node that has halted, has stopped voting, or has no signing floor yet.
 
-
-def _voting_disabled(status: ReplicaStatus) -> Diagnosis | None:
-    if not status.disabled_reason:
-        return None
-    return Diagnosis(
-        cause=Cause.VOTING_DISABLED,
-        player=vote_text(status.disabled_reason, status.floor, len(status.validator_slots)),
-        developer=f"voting disabled: {status.disabled_reason}",
-    )
-
-
-def _no_signing_floor(status: ReplicaStatus) -> Diagnosis | None:
-    """Diagnose a node that cannot vote yet because its journal was lost or copied.
-
-    The node may have cast votes that the journal lacks, so it waits for its peers' reports to learn
-    from which view it can vote safely. Return None if it already knows that view.
+    A node whose journal was lost or copied may have cast votes that the journal lacks, so it waits
+    for its peers' reports to learn from which view it can vote safely.
     """
-    if status.floor is not None:
-        return None
     n = len(status.validator_slots)
-    return Diagnosis(
-        cause=Cause.NO_SIGNING_FLOOR,
-        player=vote_text(status.disabled_reason, status.floor, n),
-        developer=(
+    player = vote_text(status.disabled_reason, status.floor, n)
+    if status.halted:
+        cause, player = Cause.HALTED, f"this node has halted: {status.halted}"
+        developer = f"halted at height {status.final.height}: {status.halted}"
+    elif status.disabled_reason:
+        cause, developer = Cause.VOTING_DISABLED, f"voting disabled: {status.disabled_reason}"
+    elif status.floor is None:
+        cause = Cause.NO_SIGNING_FLOOR
+        developer = (
             f"no signing floor: need Status from {recovery_reports_needed(n)} intact peers in "
             f"views up to {status.progress.view}, the highest view proven locally"
-        ),
-    )
+        )
+    else:
+        return None
+    return Diagnosis(cause=cause, player=player, developer=developer)
 
 
 def _slow_path(
