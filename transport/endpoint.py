@@ -20,6 +20,7 @@ import trio
 from transport.base import (
     PACKED_ADDRESS_BYTES,
     Address,
+    Carrier,
     Counters,
     LinkError,
     LinkFault,
@@ -267,6 +268,7 @@ class LinkListener:
             is_member: Returns True for identity keys that are exempt from `NON_MEMBER_LINKS_MAX`.
                 The number of members is already bounded.
         """
+        self.identity = credentials.identity
         self._credentials, self._prologue, self._roster = credentials, prologue, roster
         self._counters = counters
         self._handler = handler
@@ -316,6 +318,14 @@ class LinkListener:
                     nursery.start_soon(udp_listener.serve)
             await nursery.start(trio.serve_listeners, self._accept_tcp, listeners)
             task_status.started(bound)
+
+    async def open_link(
+        self, carrier: Carrier, roster: Callable[[bytes], bool], *, initiator: bool
+    ) -> Link:
+        """Call `transport.link.open_link` with this listener's keys, prologue and counters."""
+        return await open_link(
+            carrier, self._credentials, self._prologue, roster, self._counters, initiator=initiator
+        )
 
     async def discover_address(self, addresses: Sequence[Address]) -> tuple[Address, ...]:
         """Probe `addresses` over UDP and return this node's address as observed by each.
@@ -382,10 +392,8 @@ class LinkListener:
                 attempts.start_soon(probe, address)
         for udp_listener, sockaddr in responders[:1]:
             if (stream := await udp_listener.dial(sockaddr)) is not None:
-                return await open_link(
-                    StreamCarrier(stream, str(Address(*sockaddr[:2]))), self._credentials,
-                    self._prologue, roster, self._counters, initiator=True,
-                )  # fmt: skip
+                carrier = StreamCarrier(stream, str(Address(*sockaddr[:2])))
+                return await self.open_link(carrier, roster, initiator=True)
         raise LinkRefused(
             LinkFault.BROKEN,
             f"hole punching failed: {' or '.join(map(str, addresses)) or 'no address was given'}",
@@ -450,14 +458,7 @@ class LinkListener:
         with trio.CancelScope() as scope:
             self._half_open[carrier] = _HalfOpen(carrier, network, scope)
             try:
-                return await open_link(
-                    carrier,
-                    self._credentials,
-                    self._prologue,
-                    self._roster,
-                    self._counters,
-                    initiator=False,
-                )
+                return await self.open_link(carrier, self._roster, initiator=False)
             finally:
                 self._half_open.pop(carrier, None)
         return None

@@ -6,7 +6,6 @@ are direct, because a newcomer or a member who missed a game may dial it at any 
 """
 
 import math
-import operator
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
 from functools import partial
@@ -21,11 +20,12 @@ from node.network.nat_traversal import LinkOwner
 from node.network.path_choice import Path
 from node.network.peer import PeerState
 from node.storage.internet import PUBLIC_RELAYS, InternetSettings
-from transport.base import Counters, LinkRefused
+from transport.base import LinkRefused
 from transport.broker.rendezvous import Rendezvous, broker_label
 from transport.broker.session import BrokerError, BrokerUrl, Obstacle
 from transport.broker.stream import ANY_BROKER
-from transport.link import Credentials, Link, open_link
+from transport.endpoint import LinkListener
+from transport.link import Credentials, Link
 from transport.wakeup import wait_for_tick
 
 HTTPS_PORT = 443
@@ -104,20 +104,6 @@ def relay_advice(failures: Mapping[BrokerUrl, BrokerError]) -> str:
     return "check your internet connection; if it works, the host must choose another relay"
 
 
-async def dial_brokered(
-    rendezvous: Rendezvous,
-    identity: bytes,
-    credentials: Credentials,
-    prologue: bytes,
-    counters: Counters,
-) -> Link:
-    """Open a link through a broker to the node with this identity key. Raises `LinkRefused`."""
-    return await open_link(
-        await rendezvous.dial(identity), credentials, prologue, partial(operator.eq, identity),
-        counters, initiator=True,
-    )  # fmt: skip
-
-
 class BrokerLinks:
     """Dials the members of a mesh through a broker while they have no better link."""
 
@@ -126,8 +112,7 @@ class BrokerLinks:
         rendezvous: Rendezvous,
         mesh: LinkOwner,
         group_links: GroupLinks,
-        credentials: Credentials,
-        prologue: bytes,
+        listener: LinkListener,
     ) -> None:
         """Prepare to open links through the MQTT brokers of `rendezvous`.
 
@@ -135,7 +120,7 @@ class BrokerLinks:
         """
         self.rendezvous = rendezvous
         self._mesh, self._group_links = mesh, group_links
-        self._credentials, self._prologue = credentials, prologue
+        self._listener = listener
         self._follower_dials = backoff.Pacer(backoff.BROKERED.turn)
 
     async def keep_linked(self, peer: PeerState) -> None:
@@ -193,7 +178,7 @@ class BrokerLinks:
         return [Path(PathRank.BROKERED, label) for label in labels if label != channel.via]
 
     def _head_start(self, peer: PeerState) -> float:
-        return backoff.BROKERED.head_start(self._credentials.identity, peer.identity)
+        return backoff.BROKERED.head_start(self._listener.identity, peer.identity)
 
     async def dial(
         self, peer: PeerState, via: bytes = ANY_BROKER, within: float = math.inf
@@ -210,9 +195,7 @@ class BrokerLinks:
                 if via == ANY_BROKER:
                     peer.paths.reset_head_start()
                 raise
-            return await open_link(
-                carrier, self._credentials, self._prologue, peer.permit_within(within),
-                self._mesh.counters, initiator=True,
-            )  # fmt: skip
+            permit = peer.permit_within(within)
+            return await self._listener.open_link(carrier, permit, initiator=True)
 
         return await self._mesh.run_link_attempt(peer, open_brokered(), dialed=True)

@@ -1,12 +1,13 @@
 """Open a group link to the sender of an invite (PROTOCOL 15.5)."""
 
+import operator
 from collections.abc import Mapping
 from contextlib import suppress
 from functools import partial
 
 from node.errors import OperatorError
 from node.network.address_book import dialable
-from node.network.broker_links import dial_brokered, relay_outage
+from node.network.broker_links import relay_outage
 from node.network.interfaces import is_in_own_subnet
 from node.network.invite import Invite
 from node.network.mesh import LocalLinkFactory
@@ -14,7 +15,7 @@ from node.storage.keystore import Keys, credentials_of
 from transport.base import Counters, LinkFault, LinkRefused, PortClosed, parse_address
 from transport.broker.rendezvous import Rendezvous
 from transport.endpoint import dial, dial_first
-from transport.link import NO_CHAIN, Link
+from transport.link import NO_CHAIN, Link, open_link
 
 
 async def dial_inviter(
@@ -30,23 +31,21 @@ async def dial_inviter(
     """
     failures: dict[str, LinkRefused] = {}
     credentials, counters = credentials_of(keys), counters or Counters()
+    is_host = partial(operator.eq, invite.host)
 
     async def dial_one(text: str) -> Link:
         try:
-            return await dial(
-                parse_address(text),
-                credentials,
-                invite.group,
-                lambda key: key == invite.host,
-                counters,
-            )
+            return await dial(parse_address(text), credentials, invite.group, is_host, counters)
         except LinkRefused as error:
             failures[text] = error
             raise
 
     async def dial_relayed(rendezvous: Rendezvous) -> Link:
         await rendezvous.tried.wait()  # A slow lookup or proxy must not use up the host's time.
-        return await dial_brokered(rendezvous, invite.host, credentials, invite.group, counters)
+        carrier = await rendezvous.dial(invite.host)
+        return await open_link(
+            carrier, credentials, invite.group, is_host, counters, initiator=True
+        )
 
     attempts = [partial(dial_first, dialable(invite.addresses), dial_one)]
     if rendezvous is not None:

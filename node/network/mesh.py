@@ -210,13 +210,13 @@ class Mesh:
             is_member=self._is_known,
         )  # fmt: skip
         stun_servers = () if internet is None else internet.stun_servers
-        self.nat = NatTraversal(self, self._listener, credentials, self._group, stun_servers)
+        self.nat = NatTraversal(self, self._listener, stun_servers)
         self.broker_links: BrokerLinks | None = None
         if internet is not None:
             rendezvous = Rendezvous(
                 internet.brokers, internet.secret, credentials, is_member=self._is_known
             )
-            self.broker_links = BrokerLinks(rendezvous, self, group_links, credentials, self._group)
+            self.broker_links = BrokerLinks(rendezvous, self, group_links, self._listener)
         self.register(FrameType.PEER_ADDRS, self._receive_announcement)
         self.register(ServiceFrame.OBSERVED_ADDRESSES, self.nat.receive_addresses)
         # Forwarding is charged by the byte instead.

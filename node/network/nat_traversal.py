@@ -27,9 +27,9 @@ from node.network.hole_punching import (
 from node.network.path_choice import Path
 from node.network.peer import PeerState
 from node.storage.internet import InternetSettings
-from transport.base import BROKER_PATH, Address, Counters, parse_address
+from transport.base import BROKER_PATH, Address, parse_address
 from transport.endpoint import LinkListener
-from transport.link import Credentials, Link, open_link
+from transport.link import Link
 
 UNREACHABLE_SECONDS = 2.0
 """A peer counts as unreachable after direct dials have failed for this long.
@@ -68,7 +68,6 @@ Task: TypeAlias = Callable[[], Awaitable[object]]
 class LinkOwner(Protocol):
     """The part of `Mesh` that NAT traversal uses."""
 
-    counters: Counters
     internet: InternetSettings | None
     other_peers: list[PeerState]
     peers_by_identity: dict[bytes, PeerState]
@@ -101,12 +100,7 @@ class NatTraversal:
     """Discovers this node's observed addresses, selects forwarders and punches holes for a mesh."""
 
     def __init__(
-        self,
-        mesh: LinkOwner,
-        listener: LinkListener,
-        credentials: Credentials,
-        prologue: bytes,
-        stun_servers: Sequence[Address],
+        self, mesh: LinkOwner, listener: LinkListener, stun_servers: Sequence[Address]
     ) -> None:
         """Set up NAT traversal for `mesh`, which receives each link that this object opens.
 
@@ -123,8 +117,6 @@ class NatTraversal:
         self._follower_forwarders = backoff.Pacer(backoff.FORWARDED.turn)
         self._brokered_punches = backoff.Pacer(backoff.PUNCHED.turn)
         self._listener = listener
-        self._credentials = credentials
-        self._prologue = prologue
 
     def receive_forwarding(self, peer: PeerState, link: Link, frame: bytes) -> bool:
         """Handle a frame of a forwarded link, and count it against the rate limit of `peer`.
@@ -154,7 +146,7 @@ class NatTraversal:
 
         There is exponential backoff between the rounds of attempts.
         """
-        own, pauses = self._credentials.identity, backoff.FORWARDED.pauses()
+        own, pauses = self._listener.identity, backoff.FORWARDED.pauses()
         if self._mesh.local_links is not None:
             await trio.sleep(BLUETOOTH_GRACE_SECONDS)
         while not peer.is_forgotten:
@@ -228,10 +220,7 @@ class NatTraversal:
         if carrier.path.forwarder == peer.identity:  # It would replace the link that carries it.
             await carrier.aclose()
             return 0.0
-        opening = open_link(
-            carrier, self._credentials, self._prologue, peer.permit_within(within),
-            self._mesh.counters, initiator=initiator,
-        )  # fmt: skip
+        opening = self._listener.open_link(carrier, peer.permit_within(within), initiator=initiator)
         return await self._mesh.run_link_attempt(peer, opening, dialed=initiator)
 
     async def _accept_forwarded(self, identity: bytes, carrier: ForwardedCarrier) -> None:
@@ -262,7 +251,7 @@ class NatTraversal:
         is not tried if this node's link to it has been silent for about as long, because that
         suggests that this node itself is cut off.
         """
-        if self._credentials.identity > peer.identity:
+        if self._listener.identity > peer.identity:
             await trio.sleep(FAILOVER_HEAD_START_SECONDS)
         pause = PROBE_TIMEOUT_SECONDS
         while peer.channel is idle_channel and idle_channel.is_idle:
@@ -292,7 +281,7 @@ class NatTraversal:
             if not self._may_punch(peer):
                 peer.linked_indirectly = trio.Event()
                 await peer.linked_indirectly.wait()
-                await trio.sleep(policy.head_start(self._credentials.identity, peer.identity))
+                await trio.sleep(policy.head_start(self._listener.identity, peer.identity))
                 continue
             peer.addresses_received = trio.Event()
             self._mesh.send_now(

@@ -781,7 +781,7 @@ def _private_address(patcher: Patcher) -> None:
     async def find(self: NatTraversal) -> Any:
         mesh = self._mesh
         assert isinstance(mesh, Mesh), "only a mesh creates a NatTraversal"
-        return tuple(map(parse_address, mesh._book.addresses_of(self._credentials.identity)))
+        return tuple(map(parse_address, mesh._book.addresses_of(self._listener.identity)))
 
     patcher.patch(NatTraversal, "discover_addresses", find)
 
