@@ -28,7 +28,7 @@ from transport.base import (
 from transport.delay_meter import TIMING, DelayMeter
 from transport.framing import FrameReader, join_frames
 from transport.in_transit import InTransit
-from transport.noise import CipherState, Handshake, NoiseError
+from transport.noise import Handshake, NoiseError
 from transport.stream_carrier import StreamCarrier
 from transport.wakeup import Wakeup, wait_for_tick
 
@@ -101,6 +101,14 @@ class DirectReader(msgspec.Struct, frozen=True):
     """Consumes all the frames and returns True, or consumes none and returns False."""
 
 
+class _PeerHello(msgspec.Struct, frozen=True):
+    """What the peer has stated in its authenticated handshake payload."""
+
+    identity: bytes
+    chain_id: bytes
+    version: tuple[int, ...]
+
+
 async def open_link(
     carrier: Carrier,
     credentials: Credentials,
@@ -112,7 +120,7 @@ async def open_link(
 ) -> "Link":
     """Run the Noise handshake over `carrier` and return the established link.
 
-    The handshake times out after 5 s. The carrier is closed if the handshake fails.
+    The handshake times out after 10 s. The carrier is closed if the handshake fails.
 
     Args:
         carrier: An open connection to the peer.
@@ -126,43 +134,35 @@ async def open_link(
         LinkRefused: The handshake failed. The fault has been counted and logged.
     """
     started_at = trio.current_time()
+    handshake = Handshake(
+        initiator=initiator, static=credentials.static, ephemeral=os.urandom(32), prologue=prologue
+    )
     try:
         with trio.fail_after(HANDSHAKE_TIMEOUT_SECONDS):
-            handshake = Handshake(
-                initiator=initiator,
-                static=credentials.static,
-                ephemeral=os.urandom(32),
-                prologue=prologue,
-            )
-            peer, chain_id, version = await _run_handshake(
-                carrier, credentials, handshake, roster, initiator
-            )
+            hello = await _run_handshake(carrier, credentials, handshake, roster, initiator)
     except trio.TooSlowError:
-        raise await _refuse(carrier, counters, LinkRefused(LinkFault.HALF_OPEN)) from None
+        refusal = LinkRefused(LinkFault.HALF_OPEN)
     except NoiseError as error:
         refusal = LinkRefused(LinkFault.HANDSHAKE, str(error))
-        raise await _refuse(carrier, counters, refusal) from None
     except LinkError as error:
         refusal = LinkRefused(error.fault, error.detail)
-        raise await _refuse(carrier, counters, refusal) from None
     except BaseException:  # Usually a cancellation. No other task will close the carrier.
         with trio.CancelScope(shield=True):
             await carrier.aclose()
         raise
-    counters.opened += 1
-    sending, receiving = handshake.split()
-    return Link(
-        carrier, peer, sending, receiving, counters, peer_chain_id=chain_id, peer_version=version,
-        peer_static=handshake.remote_static, started_at=started_at,
-    )  # fmt: skip
+    else:
+        counters.opened += 1
+        return Link(carrier, handshake, hello, counters, started_at)
+    await _close_carrier(carrier, counters, "link refused peer=%s reason=%s", refusal)
+    raise refusal
 
 
-async def _refuse(carrier: Carrier, counters: Counters, refusal: LinkRefused) -> LinkRefused:
-    counters.faults[refusal.fault] += 1
-    level = logging.INFO if refusal.fault in _EXPECTED_FAULTS else logging.WARNING
-    log.log(level, "link refused peer=%s reason=%s", carrier.remote, refusal)
+async def _close_carrier(carrier: Carrier, counters: Counters, line: str, error: LinkError) -> None:
+    """Count `error`, log `line` with the peer and the error, and close `carrier`."""
+    counters.faults[error.fault] += 1
+    level = logging.INFO if error.fault in _EXPECTED_FAULTS else logging.WARNING
+    log.log(level, line, carrier.remote, error)
     await carrier.aclose()
-    return refusal
 
 
 async def _run_handshake(
@@ -171,7 +171,7 @@ async def _run_handshake(
     handshake: Handshake,
     roster: Callable[[bytes], bool],
     initiator: bool,
-) -> tuple[bytes, bytes, tuple[int, ...]]:
+) -> _PeerHello:
     """Return the peer's authenticated identity key, chain id and software version."""
 
     def identity_payload(handshake_hash: bytes) -> bytes:
@@ -184,7 +184,7 @@ async def _run_handshake(
             *credentials.version,
         )
 
-    def authenticate(message: bytes) -> tuple[bytes, bytes, tuple[int, ...]]:
+    def authenticate(message: bytes) -> _PeerHello:
         payload, handshake_hash = handshake.read(message)
         if len(payload) != _PAYLOAD.size or payload[:1] != _PAYLOAD_VERSION:
             raise LinkRefused(LinkFault.IDENTITY, f"malformed payload of {len(payload)} bytes")
@@ -195,7 +195,7 @@ async def _run_handshake(
             raise LinkRefused(LinkFault.SELF if handshake.is_reflected else LinkFault.COPY)
         if not roster(peer):
             raise LinkRefused(LinkFault.NOT_ON_ROSTER, peer[:8].hex())
-        return peer, chain_id, tuple(version)
+        return _PeerHello(peer, chain_id, tuple(version))
 
     if initiator:
         await carrier.send_frames([handshake.write(lambda _: b"")])
@@ -254,24 +254,19 @@ class Link:
     def __init__(
         self,
         carrier: Carrier,
-        peer: bytes,
-        sending: CipherState,
-        receiving: CipherState,
+        handshake: Handshake,
+        hello: _PeerHello,
         counters: Counters,
-        *,
-        peer_chain_id: bytes,
-        peer_version: tuple[int, ...],
-        peer_static: bytes,
         started_at: float,
     ) -> None:
         """Wrap a carrier whose handshake is complete. Use `open_link` to create a link."""
-        self.peer = peer
+        self.peer = hello.identity
         """The peer's authenticated identity key."""
-        self.peer_chain_id = peer_chain_id
+        self.peer_chain_id = hello.chain_id
         """The chain id that the peer stated in the handshake."""
-        self.peer_version = peer_version
+        self.peer_version = hello.version
         """The software version that the peer stated in the handshake."""
-        self.peer_static = peer_static
+        self.peer_static = handshake.remote_static
         """The peer's Noise static key. It is new at each start of a program, so it distinguishes
         two programs that use the same identity key.
         """
@@ -288,7 +283,7 @@ class Link:
         self._carrier = carrier
         self._meter = DelayMeter(trio.current_time()) if carrier.path.via else None
         self._header_bytes = COUNT_BYTES + (TIMING.size if self._meter else 0)
-        self._sending, self._receiving = sending, receiving
+        self._sending, self._receiving = handshake.split()
         self._counters = counters
         self._reader = FrameReader(MESSAGE_BYTES_MAX)
         self._ready: list[bytes] = []
@@ -523,10 +518,8 @@ class Link:
         """Close the link if it is still open, and return the reason for the first close."""
         if self._close_reason is None:
             self._close_reason = reason
-            self._counters.faults[reason.fault] += 1
-            level = logging.INFO if reason.fault in _EXPECTED_FAULTS else logging.WARNING
-            log.log(level, "link ended peer=%s reason=%s", self._carrier.remote, reason)
-            await self._carrier.aclose()
+            line = "link ended peer=%s reason=%s"
+            await _close_carrier(self._carrier, self._counters, line, reason)
         return LinkClosed(self._close_reason.fault, self._close_reason.detail)
 
 
