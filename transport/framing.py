@@ -16,21 +16,16 @@ _LENGTH_PREFIX = struct.Struct(">I")
 
 def join_frames(frames: Sequence[bytes]) -> bytes:
     """Return `frames` concatenated, each preceded by its length prefix."""
-    if len(frames) == 1:
-        return _LENGTH_PREFIX.pack(len(frames[0])) + frames[0]
     return b"".join([part for frame in frames for part in (_LENGTH_PREFIX.pack(len(frame)), frame)])
 
 
 class FrameReader:
     """Incremental parser that splits a byte stream into length-prefixed frames."""
 
-    __slots__ = ("_buffer", "_frame_bytes_max", "_needed_bytes")
-
     def __init__(self, frame_bytes_max: int) -> None:
         """Create a reader that accepts frames of up to `frame_bytes_max` bytes."""
         self._frame_bytes_max = frame_bytes_max
         self._buffer = bytearray()  # The incomplete frame received so far.
-        self._needed_bytes = 0  # Buffer size at which its length prefix or payload is complete.
 
     @property
     def is_mid_frame(self) -> bool:
@@ -43,26 +38,15 @@ class FrameReader:
         Raises:
             LinkClosed: A length prefix exceeds the limit. No memory is allocated for that frame.
         """
-        if self._buffer:
-            self._buffer += data
-            if len(self._buffer) < self._needed_bytes:
-                return []
-            data = bytes(self._buffer)
-            self._buffer.clear()
-        frames, start, available = [], 0, len(data)
-        while start < available:
-            end = payload_start = start + LENGTH_PREFIX_BYTES
-            if payload_start <= available:
-                end += _LENGTH_PREFIX.unpack_from(data, start)[0]
-            if end - payload_start > self._frame_bytes_max:
-                raise LinkClosed(
-                    LinkFault.OVERSIZED,
-                    f"{end - payload_start} bytes announced; the limit is {self._frame_bytes_max}",
-                )
-            if end > available:
-                self._buffer += data[start:]
-                self._needed_bytes = end - start
+        frames, buffer = [], self._buffer
+        buffer += data
+        while len(buffer) >= LENGTH_PREFIX_BYTES:
+            (size,) = _LENGTH_PREFIX.unpack_from(buffer)
+            if size > self._frame_bytes_max:
+                detail = f"{size} bytes announced; the limit is {self._frame_bytes_max}"
+                raise LinkClosed(LinkFault.OVERSIZED, detail)
+            if (end := LENGTH_PREFIX_BYTES + size) > len(buffer):
                 break
-            frames.append(data[payload_start:end])
-            start = end
+            frames.append(bytes(buffer[LENGTH_PREFIX_BYTES:end]))
+            del buffer[:end]
         return frames

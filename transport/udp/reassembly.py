@@ -1,6 +1,5 @@
 """Bounded buffer that puts received stream data back in order (PROTOCOL 14.1)."""
 
-from bisect import bisect_left, bisect_right
 from collections.abc import Sequence
 
 RANGES_MAX = 32
@@ -19,16 +18,11 @@ The window starts small and grows with the bytes received, so a new peer can tie
 class ReassemblyBuffer:
     """Receive buffer that reorders the data of one stream. Byte offsets start at 0."""
 
-    __slots__ = ("_data", "_ends", "_ready", "_ready_bytes", "_starts", "next_offset")
-
     def __init__(self) -> None:
         self.next_offset = 0
         """Offset of the first missing byte. All earlier bytes have been received."""
-        self._ready: list[bytes] = []
-        self._ready_bytes = 0
-        self._starts: list[int] = []
-        self._ends: list[int] = []
-        self._data: list[bytearray] = []
+        self._ready = bytearray()
+        self._early: dict[int, bytearray] = {}  # Out-of-order data by offset. No two ranges touch.
 
     @property
     def window(self) -> int:
@@ -38,7 +32,7 @@ class ReassemblyBuffer:
     @property
     def limit(self) -> int:
         """The flow-control limit: the first stream offset that is not yet accepted."""
-        return self.next_offset - self._ready_bytes + self.window
+        return self.next_offset - len(self._ready) + self.window
 
     @property
     def has_ready(self) -> bool:
@@ -48,13 +42,11 @@ class ReassemblyBuffer:
     @property
     def ranges(self) -> Sequence[tuple[int, int]]:
         """The start and end offsets of each buffered out-of-order byte range."""
-        return tuple(zip(self._starts, self._ends, strict=True)) if self._starts else ()
+        return tuple((start, start + len(data)) for start, data in sorted(self._early.items()))
 
     def read(self) -> bytes:
         """Remove and return all in-order data."""
-        data = self._ready[0] if len(self._ready) == 1 else b"".join(self._ready)
-        self._ready.clear()
-        self._ready_bytes = 0
+        data, self._ready = bytes(self._ready), bytearray()
         return data
 
     def put(self, start: int, data: bytes) -> bool:
@@ -67,42 +59,27 @@ class ReassemblyBuffer:
             return False
         if start > self.next_offset:
             return self._store_out_of_order(start, end, data)
-        self._deliver(data[self.next_offset - start :])
-        while self._starts and self._starts[0] <= self.next_offset:
-            start, end, buffered = self._starts.pop(0), self._ends.pop(0), self._data.pop(0)
-            if end > self.next_offset:
-                self._deliver(bytes(buffered[self.next_offset - start :]))
+        self._deliver(start, data)
+        while self._early and (start := min(self._early)) <= self.next_offset:
+            self._deliver(start, self._early.pop(start))
         return True
 
-    def _deliver(self, data: bytes) -> None:
-        self._ready.append(data)
-        self._ready_bytes += len(data)
-        self.next_offset += len(data)
+    def _deliver(self, start: int, data: bytes | bytearray) -> None:
+        self._ready += data[self.next_offset - start :]
+        self.next_offset = max(self.next_offset, start + len(data))
 
     def _store_out_of_order(self, start: int, end: int, data: bytes) -> bool:
         """Buffer out-of-order data, merging it with the ranges that it overlaps or touches.
 
         Return False if the data is already buffered, or would need more than `RANGES_MAX` ranges.
         """
-        first, last = bisect_left(self._ends, start), bisect_right(self._starts, end)
-        if first == last:
-            if len(self._data) >= RANGES_MAX:
-                return False
-            self._starts.insert(first, start)
-            self._ends.insert(first, end)
-            self._data.insert(first, bytearray(data))
-            return True
-        head_start, tail_end = self._starts[first], self._ends[last - 1]
-        if head_start <= start and end <= self._ends[first]:
+        touched = [(first, last) for first, last in self.ranges if first <= end and start <= last]
+        is_known = any(first <= start and end <= last for first, last in touched)
+        if is_known or len(self._early) - len(touched) >= RANGES_MAX:
             return False
-        merged = self._data[first]
-        if start < head_start:
-            merged = bytearray(data) + (merged[end - head_start :] if last == first + 1 else b"")
-        else:
-            merged += data[self._ends[first] - start :]
-        if last > first + 1 and tail_end > end:
-            merged += self._data[last - 1][end - self._starts[last - 1] :]
-        self._starts[first:last] = [min(start, head_start)]
-        self._ends[first:last] = [max(end, tail_end)]
-        self._data[first:last] = [merged]
+        pieces = [(first, self._early.pop(first)) for first, _ in touched]
+        (base, merged), *others = sorted([*pieces, (start, bytearray(data))])
+        for first, piece in others:
+            merged += piece[base + len(merged) - first :]
+        self._early[base] = merged
         return True

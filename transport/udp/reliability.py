@@ -127,7 +127,7 @@ class ReliableStream:
         self._retransmits = 0
         self._packet_number = self._packet_number_at_receive = 0
         # Packet number and send time of each unacknowledged datagram.
-        self._send_times: deque[tuple[int, float]] = deque()
+        self._send_times: deque[tuple[int, float]] = deque(maxlen=SEND_TIMES_MAX)
         # A probe is answered when this packet number or a later one is acknowledged. 0 means no
         # probe.
         self._probe_number = 0
@@ -252,7 +252,7 @@ class ReliableStream:
 
     def receive(self, datagram: bytes, now: float) -> None:
         """Process a datagram that has this stream's connection ID. Invalid ones are ignored."""
-        if len(datagram) < PREFIX_BYTES + _HEADER.size:
+        if len(datagram) < _OVERHEAD_BYTES:
             return
         (
             number,
@@ -265,7 +265,7 @@ class ReliableStream:
             offset,
             range_count,
         ) = _HEADER.unpack_from(datagram, PREFIX_BYTES)
-        data_start = PREFIX_BYTES + _HEADER.size + range_count * _ACK_RANGE.size
+        data_start = _OVERHEAD_BYTES + range_count * _ACK_RANGE.size
         if (
             largest_acked > self._packet_number
             or acked_offset > self._sent_offset
@@ -278,9 +278,7 @@ class ReliableStream:
         self._peer_limit = max(self._peer_limit, acked_offset + window)
         ack_ranges = [
             (acked_offset + first, acked_offset + end)
-            for first, end in _ACK_RANGE.iter_unpack(
-                datagram[PREFIX_BYTES + _HEADER.size : data_start]
-            )
+            for first, end in _ACK_RANGE.iter_unpack(datagram[_OVERHEAD_BYTES:data_start])
         ]
         self._on_ack(largest_acked, ack_delay_us / 1_000_000, acked_offset, ack_ranges, now)
         self._record_packet_number(number, now)
@@ -489,8 +487,6 @@ class ReliableStream:
         """Build a datagram with stream bytes `start` to `end` and as many ACK ranges as fit."""
         self._packet_number += 1
         self._send_times.append((self._packet_number, now))
-        if len(self._send_times) > SEND_TIMES_MAX:
-            self._send_times.popleft()
         incoming = self._incoming
         ranges = incoming.ranges
         ack_ranges = ranges[: (self._room() - (end - start)) // _ACK_RANGE.size]
@@ -509,15 +505,7 @@ class ReliableStream:
             start,
             len(ack_ranges),
         )
+        for first, last in ack_ranges:
+            header += _ACK_RANGE.pack(first - incoming.next_offset, last - incoming.next_offset)
         base = self._acked_offset
-        return b"".join(
-            (
-                self._prefix,
-                header,
-                *(
-                    _ACK_RANGE.pack(first - incoming.next_offset, last - incoming.next_offset)
-                    for first, last in ack_ranges
-                ),
-                self._send_buffer[start - base : end - base],
-            )
-        )
+        return self._prefix + header + self._send_buffer[start - base : end - base]
