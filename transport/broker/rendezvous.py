@@ -265,14 +265,12 @@ class Rendezvous:
             finally:
                 stream.close()
 
-        def accept(stream: BrokeredStream) -> None:
-            nursery.start_soon(serve, stream)
-
         try:
             async with trio.open_nursery() as nursery:
+                self._nursery, self._serve = nursery, serve
                 nursery.start_soon(self._send)
                 for broker in self._brokers:
-                    nursery.start_soon(self._stay_connected, broker, accept)
+                    nursery.start_soon(self._stay_connected, broker)
         finally:
             for stream in list(self._streams.values()):
                 self._remove(stream)
@@ -337,16 +335,14 @@ class Rendezvous:
                 stream.resend()
         broker.failed_at = trio.current_time()
 
-    async def _stay_connected(
-        self, broker: _Broker, accept: Callable[[BrokeredStream], None]
-    ) -> NoReturn:
+    async def _stay_connected(self, broker: _Broker) -> NoReturn:
         backoff = RECONNECT_SECONDS_MIN
         while True:
             started_at = trio.current_time()
             try:
                 async with self._connect(broker.url) as session:
                     await session.subscribe(self._cipher.topic)
-                    await self._use_session(broker, session, accept)
+                    await self._use_session(broker, session)
                 reason = BrokerError(f"it delivered nothing for {ECHO_TIMEOUT_SECONDS} s")
             except BrokerError as error:
                 reason = error
@@ -363,9 +359,7 @@ class Rendezvous:
                     break
             backoff = min(2 * backoff, RECONNECT_SECONDS_MAX)
 
-    async def _use_session(
-        self, broker: _Broker, session: BrokerSession, accept: Callable[[BrokeredStream], None]
-    ) -> None:
+    async def _use_session(self, broker: _Broker, session: BrokerSession) -> None:
         """Process the messages from one broker until the broker is found to be unresponsive.
 
         A broker is unresponsive if it does not echo this node's own messages back in time. Raises
@@ -383,7 +377,7 @@ class Rendezvous:
             with broker.scope:
                 while True:
                     _, payload = await session.receive()
-                    await limit.pace(1 + self._handle_payload(broker, payload, accept))
+                    await limit.pace(1 + self._handle_payload(broker, payload))
         except trio.Cancelled:  # `run` is ending. Tell the peers, so that they need no timeout.
             for stream in self._streams.values():
                 stream.close()
@@ -395,9 +389,7 @@ class Rendezvous:
             self._fail_over(broker)
             broker.disconnect()
 
-    def _handle_payload(
-        self, broker: _Broker, payload: bytes, accept: Callable[[BrokeredStream], None]
-    ) -> float:
+    def _handle_payload(self, broker: _Broker, payload: bytes) -> float:
         """Process a message from a broker, and return a surcharge for the work that it caused.
 
         The limit `RECEIVED_PER_SECOND` counts every message as 1. The surcharge is added to that,
@@ -416,7 +408,7 @@ class Rendezvous:
             return cost
         if self._cipher.is_authentic(publish):
             for segment in segments.values():
-                self._handle_segment(broker, publish, segment, accept)
+                self._handle_segment(broker, publish, segment)
         return cost + SIGNATURE_COST + len(self._streams) * SEGMENT_COST
 
     def _is_for_me(self, publish: Publish, segment: Segment) -> bool:
@@ -425,13 +417,7 @@ class Rendezvous:
         stream = self._streams.get(segment.destination)
         return stream is not None and stream.peer == publish.sender
 
-    def _handle_segment(
-        self,
-        broker: _Broker,
-        publish: Publish,
-        segment: Segment,
-        accept: Callable[[BrokeredStream], None],
-    ) -> None:
+    def _handle_segment(self, broker: _Broker, publish: Publish, segment: Segment) -> None:
         if segment.flags & OPEN:
             stream = self._stream_for_request(publish.sender, segment)
         else:
@@ -445,7 +431,7 @@ class Rendezvous:
             route.failed_at = self._switched_at = now
         if stream.is_incoming and stream.is_established and not was_established:
             if self._make_room_for(stream):
-                accept(stream)
+                self._nursery.start_soon(self._serve, stream)
             else:
                 self._remove(stream)
 
