@@ -180,12 +180,17 @@ class Address(NamedTuple):
     port: int
 
     @property
+    def ip(self) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:
+        """The host as an IP address, or None if it is not one."""
+        try:
+            return ipaddress.ip_address(self.host)
+        except ValueError:
+            return None
+
+    @property
     def is_loopback(self) -> bool:
         """True if the host is a loopback IP address or "localhost". No DNS lookup is made."""
-        try:
-            return ipaddress.ip_address(self.host).is_loopback
-        except ValueError:
-            return self.host == "localhost"
+        return self.ip.is_loopback if self.ip else self.host == "localhost"
 
     @property
     def is_name(self) -> bool:
@@ -195,10 +200,12 @@ class Address(NamedTuple):
     @property
     def is_wildcard(self) -> bool:
         """True if the host is 0.0.0.0 or ::. Either stands for all IPv4 and IPv6 addresses."""
-        try:
-            return ipaddress.ip_address(self.host).is_unspecified
-        except ValueError:
-            return False
+        return self.ip is not None and self.ip.is_unspecified
+
+    @property
+    def is_unicast(self) -> bool:
+        """True if this could be the address and port of a single host."""
+        return bool(self.port) and not (self.is_wildcard or (self.ip and self.ip.is_multicast))
 
     @property
     def family(self) -> socket.AddressFamily:
@@ -217,10 +224,7 @@ class Address(NamedTuple):
     @property
     def is_routable(self) -> bool:
         """True if the host is a globally routable IP address or a host name."""
-        try:
-            return ipaddress.ip_address(self.host).is_global
-        except ValueError:
-            return True
+        return self.ip is None or self.ip.is_global
 
     @override
     def __str__(self) -> str:
@@ -263,12 +267,8 @@ def parse_address(text: str) -> Address:
 
 
 def _is_ipv6(host: str) -> bool:
-    try:
-        ipaddress.IPv6Address(host)
-    except ValueError:
-        return False
-    # `ipaddress` accepts any characters in the zone ID.
-    return host.isascii() and host.isprintable()
+    ip = Address(host, 0).ip  # `ipaddress` accepts any characters in the zone ID.
+    return isinstance(ip, ipaddress.IPv6Address) and host.isascii() and host.isprintable()
 
 
 def _is_host_name(host: str) -> bool:

@@ -65,17 +65,13 @@ class DialSchedule:
             return []
         networks: dict[str, list[str]] = {}
         for address in addresses:
-            networks.setdefault(_network_of(address), []).append(address)
+            parsed = parse_address(address)
+            # Host names count as one network, because all may resolve to one host.
+            network = network_prefix(parsed.host) if parsed.ip else ""
+            networks.setdefault(network, []).append(address)
         due = [group[self._round % len(group)] for group in networks.values()]
         first_pause = ANNOUNCED_PAUSE_SECONDS if are_announced else UNSIGNED_PAUSE_SECONDS
         self._pause = min(max(2 * self._pause, first_pause), PAUSE_SECONDS_MAX)
         self._due_at = now + self._pause
         self._round += 1
         return due
-
-
-def _network_of(address: str) -> str:
-    try:
-        return network_prefix(parse_address(address).host)
-    except ValueError:  # Host names count as one network, because all may resolve to one host.
-        return ""

@@ -6,7 +6,6 @@ so the frame is padded to the size of all the probes that it triggers. This prev
 attacks.
 """
 
-import ipaddress
 from collections.abc import Sequence
 
 import msgspec
@@ -53,24 +52,10 @@ def parse_observed_addresses(frame: bytes) -> ObservedAddresses | None:
     """Decode an observed-addresses frame, skipping unusable addresses. Return None if malformed."""
     if len(frame) != OBSERVED_ADDRESSES_FRAME_BYTES or frame[1] > 1:
         return None
-    ends = range(
-        2 + PACKED_ADDRESS_BYTES,
-        2 + OBSERVED_ADDRESSES_MAX * PACKED_ADDRESS_BYTES + 1,
-        PACKED_ADDRESS_BYTES,
-    )
-    addresses = (unpack_address(frame[end - PACKED_ADDRESS_BYTES : end]) for end in ends)
-    return ObservedAddresses(
-        tuple(address for address in addresses if _is_unicast(address)), bool(frame[1])
-    )
-
-
-def _is_unicast(address: Address) -> bool:
-    """Return True if the address could belong to a single host.
-
-    This also rejects the all-zero addresses that pad a frame.
-    """
-    ip = ipaddress.ip_address(address.host)
-    return bool(address.port) and not (ip.is_unspecified or ip.is_multicast)
+    starts = (2 + index * PACKED_ADDRESS_BYTES for index in range(OBSERVED_ADDRESSES_MAX))
+    addresses = (unpack_address(frame[start : start + PACKED_ADDRESS_BYTES]) for start in starts)
+    # This also skips the all-zero addresses that pad a frame.
+    return ObservedAddresses(tuple(each for each in addresses if each.is_unicast), bool(frame[1]))
 
 
 def public_first(addresses: Sequence[Address]) -> list[Address]:

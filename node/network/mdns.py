@@ -5,7 +5,6 @@ uninvited. Advertisements from other nodes are unauthenticated, so they are trea
 input.
 """
 
-import ipaddress
 import logging
 import os
 import socket
@@ -107,10 +106,9 @@ def lan_address(listen: Address) -> Address | None:
     if listen.is_wildcard:
         hosts = [str(address.ip) for address in local_addresses() if not address.is_tunnel][:1]
     for host in hosts:
-        with suppress(ValueError):  # a host name instead of an IP address
-            ip = ipaddress.ip_address(host)
-            if (ip.is_private or ip.version == 6) and not ip.is_loopback:
-                return Address(host, listen.port)
+        address = Address(host, listen.port)
+        if (ip := address.ip) and (ip.is_private or ip.version == 6) and not ip.is_loopback:
+            return address
     return None
 
 

@@ -5,7 +5,6 @@ it pauses reading when the broker sends too much. `wsproto` handles the WebSocke
 """
 
 import os
-import socket
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, suppress
 
@@ -27,6 +26,7 @@ from transport.broker.session import (
     BrokerUrl,
 )
 from transport.rate_limit import TokenBucket
+from transport.udp.sockets import local_address_for
 from transport.wakeup import wait_for_tick
 
 PACKET_BYTES_MAX = PAYLOAD_BYTES_MAX + 256
@@ -285,19 +285,14 @@ class _MqttSession:
         TCP would not report this for minutes. The check connects a UDP socket to the broker's
         address, which looks up the route and sends nothing.
         """
-
-        def source_host() -> str:
-            with socket.socket(self._socket.family, socket.SOCK_DGRAM) as probe:
-                probe.connect(self._socket.getpeername())
-                return str(probe.getsockname()[0])
-
         try:
-            first = source_host()
-        except OSError:  # This system does not allow the lookup, so only timeouts reveal a change.
+            route = self._socket.family, self._socket.getpeername()
+        except OSError:  # The connection is lost, which `_read` reports.
             return
-        with suppress(OSError):
-            while source_host() == first:
-                await wait_for_tick(ADDRESS_POLL_SECONDS)
+        if not (first := local_address_for(*route)):
+            return  # This system does not allow the lookup, so only timeouts reveal a change.
+        while local_address_for(*route) == first:
+            await wait_for_tick(ADDRESS_POLL_SECONDS)
         self._fail("this computer's address changed")
 
 

@@ -71,5 +71,5 @@ def _decode_address(value: bytes, mask: bytes) -> Address | None:
     if len(value) != _ADDRESS_VALUE_BYTES.get(value[1:2]):
         return None
     plain = bytes(a ^ b for a, b in zip(value[2:], mask[:2] + mask, strict=False))
-    port, ip = int.from_bytes(plain[:2], "big"), ipaddress.ip_address(plain[2:])
-    return Address(str(ip), port) if port and not (ip.is_unspecified or ip.is_multicast) else None
+    address = Address(str(ipaddress.ip_address(plain[2:])), int.from_bytes(plain[:2], "big"))
+    return address if address.is_unicast else None
