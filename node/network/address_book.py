@@ -128,7 +128,7 @@ class AddressBook:
         self._chain_id = chain_id
         self._path = path
         self._entries: dict[bytes, _Entry] = {}
-        self.members: tuple[tuple[bytes, str], ...] = ()
+        self.members = tuple((member.identity, member.nickname) for member in entries)
         """Identity key and nickname by slot.
 
         Slots beyond those in this node's finalized state are unverified hints.
@@ -146,23 +146,21 @@ class AddressBook:
                 if is_own_file and member.addresses != payload.addresses:
                     entry.addresses, entry.is_overridden = member.addresses, True
             self._entries[member.identity] = entry
-        self.members = tuple((member.identity, member.nickname) for member in entries)
+
+    def _entry(self, identity: bytes) -> _Entry:
+        """Return a member's entry, or an empty one."""
+        return self._entries.get(identity) or _Entry(())
 
     def entries(self) -> tuple[AddressEntry, ...]:
         """Return the entries of all members in slot order, for saving or sending to a newcomer."""
         return tuple(
-            AddressEntry(identity, nickname, entry.addresses, entry.envelope)
-            for (identity, nickname), entry in zip(
-                self.members,
-                (self._entries.get(identity, _Entry(())) for identity, _ in self.members),
-                strict=True,
-            )
+            AddressEntry(key, nickname, self._entry(key).addresses, self._entry(key).envelope)
+            for key, nickname in self.members
         )
 
     def addresses_of(self, identity: bytes) -> tuple[str, ...]:
         """Return a member's addresses, the one most likely to work first."""
-        entry = self._entries.get(identity)
-        return entry.addresses if entry is not None else ()
+        return self._entry(identity).addresses
 
     def verified_address_of(self, identity: bytes) -> str:
         """Return the address at which a member last answered a dial.
@@ -197,19 +195,14 @@ class AddressBook:
         if match := next((address for address in addresses if address.host == source.host), None):
             self.mark_verified(identity, str(match))
 
-    def set_guest_address(self, address: str) -> None:
-        """Set the address of this node's guest server for the next announcement."""
-        self.guest_address = address
-
     def guest_address_of(self, identity: bytes) -> str:
         """Return the address of a member's guest server, or "" if it has announced none."""
-        entry = self._entries.get(identity)
-        return entry.guest_address if entry is not None else ""
+        return self._entry(identity).guest_address
 
     def has_announced(self, identity: bytes) -> bool:
         """Return True if this member has signed the addresses that the book holds for it."""
-        entry = self._entries.get(identity)
-        return entry is not None and bool(entry.envelope) and not entry.is_overridden
+        entry = self._entry(identity)
+        return bool(entry.envelope) and not entry.is_overridden
 
     def set_members(
         self, members: Sequence[tuple[bytes, str]], guests: Iterable[bytes] = ()
@@ -249,7 +242,7 @@ class AddressBook:
             The frame to broadcast, or empty bytes if nothing has changed.
         """
         addresses = self._prepend_addresses(signer.public_key, current)
-        entry = self._entries.get(signer.public_key, _Entry(()))
+        entry = self._entry(signer.public_key)
         if addresses is None and entry.guest_address == self.guest_address:
             return b""
         self.announce(signer, addresses or entry.addresses, now_ms)
@@ -261,7 +254,7 @@ class AddressBook:
         They stay first until the member's latest announcement arrives again, or a newer one.
         """
         if (addresses := self._prepend_addresses(identity, preferred)) is not None:
-            entry = self._entries.get(identity, _Entry(()))
+            entry = self._entry(identity)
             self._entries[identity] = replace(entry, addresses=addresses, is_overridden=True)
             self.save()
 
@@ -272,21 +265,16 @@ class AddressBook:
         stored = self.addresses_of(identity)
         if stored[: len(preferred)] == tuple(preferred):
             return None
-        return (*preferred, *(address for address in stored if address not in preferred))[
-            :ADDRESSES_MAX
-        ]
+        others = (address for address in stored if address not in preferred)
+        return (*preferred, *others)[:ADDRESSES_MAX]
 
     def announce(self, signer: Signer, addresses: Sequence[str], now_ms: int) -> None:
         """Sign and store an announcement of this node's addresses, unless it is unchanged."""
-        entry = self._entries.get(signer.public_key)
+        entry = self._entry(signer.public_key)
         announced = tuple(addresses), self.guest_address
-        if (
-            entry is not None
-            and (entry.addresses, entry.guest_address) == announced
-            and entry.envelope
-        ):
+        if (entry.addresses, entry.guest_address) == announced and entry.envelope:
             return
-        issued_ms = now_ms if entry is None else max(now_ms, entry.issued_ms + 1)
+        issued_ms = max(now_ms, entry.issued_ms + 1)
         payload = encode(PeerAddrs(issued_ms, *announced))
         envelope = sign_envelope(signer, Domain.PEER_ADDRS, self._chain_id, payload)
         self._entries[signer.public_key] = _Entry(*announced, envelope, issued_ms)
@@ -311,7 +299,7 @@ class AddressBook:
         identity = next((key for key, _ in self.members if key_id(key) == parsed.kid), None)
         if identity is None or identity in self._guests:
             return None
-        entry = self._entries.get(identity, _Entry(()))
+        entry = self._entry(identity)
         budget_used_until = max(entry.budget_used_until, now) + ANNOUNCEMENT_INTERVAL_SECONDS
         if (
             payload.issued_ms < entry.issued_ms
@@ -329,12 +317,8 @@ class AddressBook:
 
     def announcements(self) -> list[bytes]:
         """Return the signed announcements of all members as frames, to send over a new link."""
-        entries = (self._entries.get(identity) for identity, _ in self.members)
-        return [
-            frame(FrameType.PEER_ADDRS, entry.envelope)
-            for entry in entries
-            if entry is not None and entry.envelope
-        ]
+        envelopes = (self._entry(identity).envelope for identity, _ in self.members)
+        return [frame(FrameType.PEER_ADDRS, envelope) for envelope in envelopes if envelope]
 
     def save(self) -> None:
         """Write the address book atomically. Raises `OperatorError` if the write fails."""
@@ -387,11 +371,9 @@ def validate_address_entry(chain_id: bytes, entry: AddressEntry) -> str:
     if problem or not entry.announcement:
         return problem or ""
     decoded = _decode_announcement(entry.announcement)
-    return (
-        decoded
-        if isinstance(decoded, str)
-        else _validate_announcement(chain_id, entry.identity, *decoded)
-    )
+    if isinstance(decoded, str):
+        return decoded
+    return _validate_announcement(chain_id, entry.identity, *decoded)
 
 
 def genesis_entries(table: Table) -> tuple[AddressEntry, ...]:

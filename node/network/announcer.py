@@ -42,7 +42,7 @@ class AddressAnnouncer:
 
         Guests of other members can then fail over to this server.
         """
-        self._book.set_guest_address("" if self._mesh.is_relay_only else address)
+        self._book.guest_address = "" if self._mesh.is_relay_only else address
         self._changed.set()
 
     def set_external_address(self, address: Address | None) -> None:

@@ -142,7 +142,7 @@ def test_invalid_address_announcement_returns_an_error_message(
 def test_guest_server_address_is_announced_and_withdrawn_after_a_restart(tmp_path: Path) -> None:
     local_book, remote_book = make_book(tmp_path / "peers.bin"), make_book()
     addresses, guest_address = ("127.0.0.1:7002",), "192.0.2.7:7777"
-    local_book.set_guest_address(guest_address)
+    local_book.guest_address = guest_address
     frame = local_book.update_own_addresses(KEYS[1].identity, addresses, now_ms=5)
     assert local_book.update_own_addresses(KEYS[1].identity, addresses, now_ms=6) == b""
     assert remote_book.receive_announcement(frame[1:], now=0.0) == ANNOUNCER
