@@ -174,15 +174,11 @@ class Channel:
         frame if there are no small ones. A frame is small if it has at most
         `PRIORITY_FRAME_BYTES_MAX` bytes. Forwarding frames always count as small.
         """
-        small, large = self.queued_frames, list[bytes]()
-        if self.sends_small_first:
-            small = []
-            for frame in self.queued_frames:
-                # Forwarded records must stay in order, whatever their size.
-                is_small = (
-                    len(frame) <= PRIORITY_FRAME_BYTES_MAX or frame[0] == ServiceFrame.FORWARDING
-                )
-                (small if is_small else large).append(frame)
+        small, large = list[bytes](), list[bytes]()
+        for frame in self.queued_frames:
+            # Forwarded records must stay in order, whatever their size.
+            is_large = len(frame) > PRIORITY_FRAME_BYTES_MAX and frame[0] != ServiceFrame.FORWARDING
+            (large if is_large and self.sends_small_first else small).append(frame)
         self.queued_frames = large if small else large[1:]
         return small or large[:1]
 

@@ -170,10 +170,7 @@ def _browse() -> tuple[DiscoveredTable, ...]:
     labels = dict[str, None]()
     infos: list[ServiceInfo | None] = []
 
-    def on_service_changed(
-        zeroconf: "Zeroconf", service_type: str, name: str, state_change: ServiceStateChange
-    ) -> None:
-        del zeroconf, service_type
+    def on_service_changed(name: str, state_change: ServiceStateChange, **_: object) -> None:
         if state_change is not ServiceStateChange.Removed and len(labels) < TABLES_MAX:
             labels[name] = None
 

@@ -206,7 +206,7 @@ class Mesh:
         # tasks for `run` to start
         self._spawned, self._to_start = trio.open_memory_channel[Task](math.inf)
         self._listener = LinkListener(
-            credentials, self._group, self._may_connect, self.counters, self._accept,
+            credentials, self._group, self._may_connect, self.counters, self._serve,
             is_member=self._is_known,
         )  # fmt: skip
         stun_servers = () if internet is None else internet.stun_servers
@@ -324,10 +324,11 @@ class Mesh:
     @property
     def has_input(self) -> bool:
         """True if `take` or `take_changes` has something to return."""
-        for peer in self._active_peers:
-            if peer.inbox and peer.index not in self._throttled:
-                return True
-        return bool(self.changes)
+        return bool(self.changes or self._readable_peers())
+
+    def _readable_peers(self) -> list[PeerState]:
+        with_frames = (peer for peer in self._active_peers if peer.inbox)
+        return [peer for peer in with_frames if peer.index not in self._throttled]
 
     def take_changes(self) -> Sequence[tuple[PeerId, bool]]:
         """Return the link changes since the last call, in order, as (peer, is_up) pairs.
@@ -341,9 +342,7 @@ class Mesh:
     def take(self, limit: int) -> list[tuple[PeerId, bytes]]:
         """Return up to `limit` received frames, round-robin across peers and in order per peer."""
         batch: list[tuple[PeerId, bytes]] = []
-        rotation = [
-            peer for peer in self._active_peers if peer.inbox and peer.index not in self._throttled
-        ]
+        rotation = self._readable_peers()
         if len(rotation) > 1:
             self._turn = (self._turn + 1) % len(rotation)
             rotation = rotation[self._turn :] + rotation[: self._turn]
@@ -355,8 +354,7 @@ class Mesh:
             batch.append((peer.index, frame))
             if peer.inbox:
                 rotation.append(peer)  # Give the peer another turn after all the others.
-            if peer.drained is not None:
-                peer.drained.set()
+            peer.drained.set()
         return batch
 
     def send(self, to: PeerId | None, frame: bytes) -> None:
@@ -403,8 +401,6 @@ class Mesh:
         lasted `BACKLOG_SECONDS_MAX` and fills half of the inbox. It may reconnect at once.
         """
         self._throttled = peers
-        if not (peers or self._backlog_since):
-            return
         now = trio.current_time()
         for index in peers:
             self._backlog_since.setdefault(index, now)
@@ -483,11 +479,12 @@ class Mesh:
         """
         return self._group_links is not NO_GROUP_LINKS or identity in self.peers_by_identity
 
-    async def _accept(self, link: Link) -> None:
+    async def _serve(self, link: Link, *, dialed: bool = False) -> None:
+        """Run a link to any node of the group, whether or not it is at this table."""
         if link.peer_chain_id != self._chain_id:
             await self._group_links.serve(link)
         elif (peer := self.peers_by_identity.get(link.peer)) is not None:
-            await self._run_link(peer, link, dialed=False)
+            await self._run_link(peer, link, dialed=dialed)
 
     async def _keep_linked(self, peer: PeerState) -> None:
         """Dial a peer, with backoff, whenever there is no direct link to it.
@@ -558,10 +555,7 @@ class Mesh:
             # Addresses from a join request were approved, and a lossy path needs the full attempt.
             is_trusted = text == verified or not are_announced
             try:
-                return await dial(
-                    parse_address(text), self._credentials, self._group,
-                    partial(operator.eq, peer.identity), self.counters, is_trusted=is_trusted,
-                )  # fmt: skip
+                return await self._dial(peer.identity, parse_address(text), is_trusted=is_trusted)
             except LinkRefused as error:
                 log.debug("dial failed peer=%d address=%s reason=%s", peer.index, text, error)
                 raise
@@ -593,15 +587,15 @@ class Mesh:
         if self.is_relay_only or (peer is not None and peer.is_direct):
             return
         with self._surviving_link_errors(str(address)):
-            link = await dial(
-                address, self._credentials, self._group, partial(operator.eq, identity),
-                self.counters, is_trusted=False,
-            )  # fmt: skip
+            link = await self._dial(identity, address, is_trusted=False)
             async with contextlib.aclosing(link):
-                if link.peer_chain_id != self._chain_id:
-                    await self._group_links.serve(link)
-                elif peer is not None:
-                    await self._run_link(peer, link, dialed=True)
+                await self._serve(link, dialed=True)
+
+    async def _dial(self, identity: bytes, address: Address, *, is_trusted: bool) -> Link:
+        is_peer = partial(operator.eq, identity)
+        return await dial(
+            address, self._credentials, self._group, is_peer, self.counters, is_trusted=is_trusted
+        )
 
     @contextlib.contextmanager
     def _surviving_link_errors(self, peer: int | str) -> Iterator[None]:

@@ -284,10 +284,7 @@ class NatTraversal:
                 await trio.sleep(policy.head_start(self._listener.identity, peer.identity))
                 continue
             peer.addresses_received = trio.Event()
-            self._mesh.send_now(
-                peer.identity,
-                ObservedAddresses(await self.discover_addresses(), is_request=True).to_frame(),
-            )
+            await self._send_addresses(peer, is_request=True)
             with trio.move_on_after(RESPONSE_TIMEOUT_SECONDS):
                 await peer.addresses_received.wait()
             # Each round of probes must be paid for by a padded frame from the peer.
@@ -315,11 +312,12 @@ class NatTraversal:
 
         The outgoing probes open the local NAT, if there is one, for the peer's datagrams.
         """
-        self._mesh.send_now(
-            peer.identity,
-            ObservedAddresses(await self.discover_addresses(), is_request=False).to_frame(),
-        )
+        await self._send_addresses(peer, is_request=False)
         await self._listener.discover_address(peer.observed_addresses)
+
+    async def _send_addresses(self, peer: PeerState, *, is_request: bool) -> None:
+        message = ObservedAddresses(await self.discover_addresses(), is_request)
+        self._mesh.send_now(peer.identity, message.to_frame())
 
     async def discover_addresses(self) -> tuple[Address, ...]:
         """Return the addresses at which STUN servers and peers see this node's UDP port.
@@ -328,12 +326,8 @@ class NatTraversal:
         with a TCP link are queried too, because UDP may also work for them: TCP may merely have
         connected first.
         """
-        channels = (peer.channel for peer in self._mesh.other_peers)
-        links = [
-            channel.link
-            for channel in channels
-            if channel is not None and channel.is_listen_address
-        ]
+        channels = (peer.channel for peer in self._mesh.other_peers if peer.channel is not None)
+        links = [channel.link for channel in channels if channel.is_listen_address]
         links.sort(key=lambda link: link.path.name != "udp")
         targets = [parse_address(link.remote) for link in links]
         targets = public_first(targets)[:DISCOVERY_PEERS_MAX]

@@ -75,13 +75,6 @@ class PeerStatus(msgspec.Struct, frozen=True, kw_only=True):
     counters: PeerCounters
 
 
-def _set_event() -> trio.Event:
-    """Return an event that is already set."""
-    event = trio.Event()
-    event.set()
-    return event
-
-
 @dataclass(slots=True)
 class PeerState:
     """The mesh's state for one other member: current link, inbox, and dialing state."""
@@ -96,9 +89,9 @@ class PeerState:
     channel: Channel | None = None
     inbox: deque[bytes] = field(default_factory=deque)
     inbox_bytes: int = 0
-    drained: trio.Event | None = None
-    """Set when the event loop takes frames from the inbox. None until the inbox first fills up."""
-    unlinked: trio.Event = field(default_factory=_set_event)
+    drained: trio.Event = field(default_factory=trio.Event)
+    """Set when the event loop takes frames from the inbox."""
+    unlinked: trio.Event = field(default_factory=trio.Event)
     unreachable_since: float = math.inf
     """When direct dials began to fail.
 
@@ -218,8 +211,7 @@ class PeerState:
         """Close the link, if there is one, and discard the frames that have not been taken."""
         self.inbox.clear()
         self.inbox_bytes = 0
-        if self.drained is not None:
-            self.drained.set()
+        self.drained.set()
         if self.channel is not None:
             self.channel.close(reason)
 

@@ -49,7 +49,8 @@ async def _check_relay(url: BrokerUrl) -> DiagnosticResult:
 async def _check_stun(servers: Sequence[Address]) -> list[DiagnosticResult]:
     """Query all servers over IPv4 from one port, so that their answers can be compared."""
     bindings: dict[Address, Binding] = {}
-    lookups: dict[Address, str] = {}
+    messages = {server: f"the server {server} did not respond over IPv4" for server in servers}
+    unresolved: list[Address] = []
     try:
         listener = UdpListener(Address("0.0.0.0", 0), lambda stream, _: stream.abort())  # noqa: S104
     except OSError as error:
@@ -59,8 +60,10 @@ async def _check_stun(servers: Sequence[Address]) -> list[DiagnosticResult]:
         try:
             if (binding := await listener.query_stun(server)) is not None:
                 bindings[server] = binding
+                messages[server] = f"the server {server} sees this computer at {binding.mapped}"
         except NameLookupError as error:
-            lookups[server] = str(error)
+            messages[server] = str(error)
+            unresolved.append(server)
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(listener.serve)
@@ -68,17 +71,8 @@ async def _check_stun(servers: Sequence[Address]) -> list[DiagnosticResult]:
             for server in servers:
                 queries.start_soon(query, server)
         nursery.cancel_scope.cancel()
-    results = [
-        DiagnosticResult(
-            "STUN", True, f"the server {server} sees this computer at {bindings[server].mapped}"
-        )
-        if server in bindings
-        else DiagnosticResult(
-            "STUN", False, lookups.get(server, f"the server {server} did not respond over IPv4")
-        )
-        for server in servers
-    ]
-    if len(lookups) == len(servers):  # Nothing was sent, so nothing is known about UDP.
+    results = [DiagnosticResult("STUN", server in bindings, messages[server]) for server in servers]
+    if len(unresolved) == len(servers):  # Nothing was sent, so nothing is known about UDP.
         return results
     return [*results, describe_nat(list(bindings.values()))]
 

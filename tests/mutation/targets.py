@@ -240,7 +240,7 @@ AREAS = {
         {
             "node/network/address_book.py": (),
             "node/network/invite.py": ("_decode_invite", "_decode_body"),
-            "node/network/mesh.py": ("_accept",),
+            "node/network/mesh.py": ("_serve",),
             "node/network/peer.py": ("refuse_new_link",),
             "transport/base.py": (),
             "transport/endpoint.py": ("_handle", "_evict_half_open", "_make_room_for"),

@@ -283,7 +283,7 @@ async def test_peer_with_smaller_key_redials_after_an_accepted_link_closes(
         # This link is up before the peer's own dial succeeds.
         accepted = await connect(second.keys, first)
         await first.until_up(second.index)
-        while first.mesh._peers[second.index].unlinked is unlinked_event:
+        while not unlinked_event.statistics().tasks_waiting:
             await trio.testing.wait_all_tasks_blocked(0.01)
         await nursery.start(second.run)
         await accepted.aclose()
