@@ -10,7 +10,7 @@ import logging
 import operator
 import os
 import time
-from collections import deque
+from collections import defaultdict, deque
 from collections.abc import Callable, Container, Iterable, Sequence
 from functools import partial
 from typing import Protocol, assert_never
@@ -57,11 +57,12 @@ from node.runtime.events import (
     EventDispatcher,
     Halted,
     LinkChanged,
+    PeerBanned,
     StateSynced,
 )
 from node.runtime.guest_actions import GuestActions, Outcome
 from node.runtime.health import HealthMonitor
-from node.runtime.peer_limits import PeerLimits
+from node.runtime.peer_limits import FAULTS_PER_MINUTE_MAX, FaultMeter
 from node.runtime.recent_blocks import RecentBlocks
 from node.runtime.statistics import RuntimeCounters
 from node.runtime.submissions import Callback, PendingSubmissions
@@ -214,7 +215,7 @@ class ProtocolRuntime:
         self._wall_ms = wall_ms
         self.counters = counters or RuntimeCounters()
         self.counters.history.owner = links.credentials.identity.hex()
-        self.peer_limits = PeerLimits(self.mesh, self.events, self.counters)
+        self._fault_meters = defaultdict[int, FaultMeter](FaultMeter)
         self.health = HealthMonitor(self.events)
         self.announcer = AddressAnnouncer(self.book, self.mesh)
         self._written = trio.Event()
@@ -521,7 +522,7 @@ class ProtocolRuntime:
                     assert 0 < size <= ENTROPY_BYTES_MAX, f"invalid entropy request of {size} bytes"
                     follow_up += self.replica.entropy(os.urandom(size), now)
                 case PeerFault(peer, fault):
-                    self.peer_limits.report_fault(peer, fault, now)
+                    self._report_fault(peer, fault, now)
                 case Halt(reason):
                     self._halt(reason)
                 case StateSyncCompleted(height):
@@ -534,6 +535,15 @@ class ProtocolRuntime:
             self._write(self._journal.checkpoint, now)
         if follow_up:
             self._perform(follow_up, now)
+
+    def _report_fault(self, peer: PeerId, fault: str, now: Now) -> None:
+        """Count and log a protocol fault by `peer`, and ban the peer if it has too many."""
+        self.counters.count_fault(fault)
+        log.warning("fault peer=%d reason=%s", peer, fault)
+        if self._fault_meters[peer].record_fault(now.mono_ms):
+            reason = f"{FAULTS_PER_MINUTE_MAX} faults in a minute, last: {fault}"
+            self.mesh.ban_temporarily(peer, reason)
+            self.events.publish(PeerBanned(peer, fault))
 
     def _restart_after_state_sync(self, height: int, now: Now) -> list[ReplicaEffect]:
         """Restart the replica from a downloaded state, which the journal already contains."""

@@ -290,7 +290,7 @@ async def test_peer_faults_are_counted_by_name_and_too_many_cause_a_ban(
 async def test_peer_faults_spread_over_several_minutes_do_not_cause_a_ban(
     autojump_clock: MockClock,
 ) -> None:
-    meter = peer_limits._FaultMeter()
+    meter = peer_limits.FaultMeter()
     for minute in range(5):
         for _ in range(FAULTS_PER_MINUTE_MAX - 1):
             assert not meter.record_fault(minute * 60_000)
