@@ -149,7 +149,7 @@ class Removals:
         deadline = now + PENDING_ROLL_SECONDS
         self._suspends_at = min(self._suspends_at, deadline) if self.must_suspend else math.inf
         is_due = now >= self._suspends_at or not runtime.replica.final.closed
-        runtime.set_suspended(suspended=self.must_suspend and (is_due or runtime.is_suspended))
+        runtime.is_suspended = self.must_suspend and (is_due or runtime.is_suspended)
         unwelcome = [self._membership.members[slot] for slot in self.unwelcome()]
         self.withdraw_warnings(keep={member.identity for member in unwelcome})
         for member in unwelcome:

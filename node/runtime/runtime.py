@@ -42,7 +42,6 @@ from node.replica.effects import (
     PeerId,
     ReplicaEffect,
     StateSyncCompleted,
-    Submission,
     SubmissionResult,
     partition_effects,
 )
@@ -261,10 +260,6 @@ class ProtocolRuntime:
             self._guest_actions.fail_all()
             self.ended.set()
 
-    def set_suspended(self, *, suspended: bool) -> None:
-        """Stop or resume taking part in consensus; see `is_suspended`."""
-        self.is_suspended = suspended
-
     def stop(self) -> None:
         """Request a graceful shutdown of `run`."""
         self._scope.cancel()
@@ -427,13 +422,11 @@ class ProtocolRuntime:
         """Pass all queued inputs to the replica, then perform the resulting effects."""
         replica = self.replica
         now = self.now()
-        effects: list[ReplicaEffect] = []
-        if self.mesh.changes:
-            effects += self._handle_link_changes(now)
+        effects = self._handle_link_changes(now)
         if (frames := self.mesh.take(BATCH_FRAMES_MAX)) and not self.is_suspended:
             effects += self._receive(frames, now)
         if self._can_submit:
-            effects += self._submit(self.submissions.take(), now)
+            effects += replica.submit(self.submissions.take(), now)
         if self._guest_actions.is_due:
             effects += replica.forward(self._guest_actions.take(), now)
         deadline_ms = replica.deadline_ms
@@ -467,10 +460,6 @@ class ProtocolRuntime:
                 effects += self.replica.peer_down(peer, now)
         return effects
 
-    def _submit(self, batch: list[Submission], now: Now) -> list[ReplicaEffect]:
-        self.counters.counts.submitted += len(batch)
-        return self.replica.submit(batch, now)
-
     def _perform(self, effects: Sequence[ReplicaEffect], now: Now) -> None:
         """Perform effects in order, except that all records of a step are committed first.
 
@@ -500,18 +489,10 @@ class ProtocolRuntime:
             match effect:
                 case Send():
                     self.mesh.send(effect.to, effect.frame)
-                case Committed():
-                    envelopes = effect.body.actions
-                    self.counters.count_block(effect)
-                    self.newest_block = effect
-                    self.events.publish(
-                        BlockFinalized(
-                            effect.height,
-                            effect.hash,
-                            effect.header.time_ms,
-                            len(effect.body.actions),
-                        )
-                    )
+                case Committed(height=height, header=header):
+                    self.newest_block, envelopes = effect, effect.body.actions
+                    event = BlockFinalized(height, effect.hash, header.time_ms, len(envelopes))
+                    self.events.publish(event)
                 case BlockExecuted():
                     self._guest_actions.on_block_executed(effect.result, envelopes)
                     self._on_block_executed(effect)

@@ -38,17 +38,10 @@ SAVE_INTERVAL_SECONDS = 20
 """Interval between saves, which bounds the counts that are lost if the node is killed."""
 
 
-class RestoredStatistics(msgspec.Struct, frozen=True):
-    """The counters and recent rolls with which a node starts."""
-
-    counters: RuntimeCounters
-    rolls: tuple[RollResult, ...]
-
-
 def load_statistics(
     data_dir: Path, store: Store, rules: GameRules, replayed: Sequence[BlockResult]
-) -> RestoredStatistics:
-    """Load the saved statistics and bring them up to date from the journal.
+) -> tuple[RuntimeCounters, list[RollResult]]:
+    """Return the saved counters and recent rolls, brought up to date from the journal.
 
     `replayed` holds the results of the blocks re-executed at startup. After a crash, any blocks
     between the saved file and the latest snapshot are missing from the chip counts and from the
@@ -69,14 +62,12 @@ def load_statistics(
     for result in replayed:
         counters.history.add(result)
         if result.height > height:
-            counters.counts.blocks += 1
-            counters.counts.actions += len(result.actions)
             counters.count_result(result)
             rolls.extend(result.rolls)
     meter.add_all(outcomes_above(store, rules, meter_height))
     counters.fairness = meter
     counters.baseline = deepcopy(counters.counts)
-    return RestoredStatistics(counters, tuple(rolls))
+    return counters, rolls
 
 
 def outcomes_above(store: Store, rules: GameRules, height: int) -> list[int]:

@@ -9,7 +9,6 @@ from dataclasses import dataclass, field
 
 import msgspec
 
-from consensus.protocol.effects import Committed
 from node.game.receipts import BlockResult, RollResult
 from node.game.session import GameSession
 from node.game.treasury import BANK, LAYOUT
@@ -172,14 +171,11 @@ class RuntimeCounters:
     records: int = 0
     _scanned_ms: int = -SESSION_SCAN_INTERVAL_MS
 
-    def count_block(self, block: Committed) -> None:
-        """Count a finalized block and its actions."""
-        self.counts.blocks += 1
-        self.counts.actions += len(block.body.actions)
-
     def count_result(self, result: BlockResult) -> None:
-        """Count the operations, rolls and chip movements of an executed block."""
+        """Count an executed block with its actions, operations, rolls and chip movements."""
         counts = self.counts
+        counts.blocks += 1
+        counts.actions += len(result.actions)
         for _player, _seq, receipts in result.actions:
             counts.operations += len(receipts)
         for roll in result.rolls:
@@ -203,8 +199,6 @@ class RuntimeCounters:
         self._scanned_ms = time_ms
         counts, opened = self.counts, self.counts.games
         serials = {session.serial for session in sessions if session is not None}
-        if serials == opened.keys():
-            return
         for serial in serials - opened.keys():
             opened[serial] = time_ms
             counts.games_total += 1

@@ -113,6 +113,7 @@ class PendingSubmissions:
     def take(self) -> list[Submission]:
         """Remove and return the queued submissions, to be passed to the replica."""
         batch, self.queued = self.queued, []
+        self._counters.counts.submitted += len(batch)
         return batch
 
     def answer(self, answers: Sequence[SubmissionResult]) -> None:
