@@ -6,7 +6,7 @@ Stalls are measured by the recorder's `RunObserver`, so that `bitcraps log` give
 
 import logging
 import shutil
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from pathlib import Path
 
 import msgspec
@@ -37,9 +37,6 @@ FREE_BYTES_MIN = 256 << 20
 _NORMAL_CAUSES = frozenset({Cause.PLAYERS, Cause.CONSENSUS})
 """Normal reasons for waiting, which are not stalls: players' input, or consensus in progress."""
 
-LogLine = tuple[int, str, tuple[object, ...]]
-"""The level, format string and arguments of one log line."""
-
 
 class StatusSample(msgspec.Struct, frozen=True):
     """One periodic sample of the node's status. `reason` explains what the table waits for."""
@@ -58,7 +55,7 @@ class StatusSample(msgspec.Struct, frozen=True):
 
 
 class StatusLog:
-    """Compares successive status samples and yields a log line when a condition starts or ends."""
+    """Compares successive status samples and logs a line when a condition starts or ends."""
 
     def __init__(self, first: StatusSample) -> None:
         """Use `first`, taken when the node starts, as the baseline."""
@@ -67,35 +64,30 @@ class StatusLog:
         self._reported_rolls = first.rolls
         self._stalled = self._is_disk_low = False
 
-    def update(self, sample: StatusSample) -> Iterator[LogLine]:
-        """Process a new status sample and yield the log lines that it triggers."""
+    def update(self, sample: StatusSample) -> None:
+        """Process a new status sample and log the lines that it triggers."""
         last, self._last = self._last, sample
         jump_ms = (sample.wall_ms - last.wall_ms) - (sample.mono_ms - last.mono_ms)
         if abs(jump_ms) >= CLOCK_JUMP_MS:
-            yield (
-                logging.WARNING,
-                "clock jumped seconds=%+d reason=the clock was set or the computer slept",
-                (jump_ms // 1000,),
-            )
-        yield from self._stall_lines(last, sample)
+            reason = "the clock was set or the computer slept"
+            log.warning("clock jumped seconds=%+d reason=%s", jump_ms // 1000, reason)
+        self._log_stall(last, sample)
         if sample.mono_ms - self._reported_ms >= PROGRESS_INTERVAL_MS:
-            if sample.rolls > self._reported_rolls:
-                values = sample.height, sample.rolls - self._reported_rolls
-                yield logging.INFO, "progress height=%d rolls=%d", values
+            if (rolls := sample.rolls - self._reported_rolls) > 0:
+                log.info("progress height=%d rolls=%d", sample.height, rolls)
             self._reported_ms, self._reported_rolls = sample.mono_ms, sample.rolls
         is_disk_low = sample.free_bytes < FREE_BYTES_MIN * (2 if self._is_disk_low else 1)
         if is_disk_low and not self._is_disk_low:
-            yield logging.WARNING, "disk nearly full free_mib=%d", (sample.free_bytes >> 20,)
+            log.warning("disk nearly full free_mib=%d", sample.free_bytes >> 20)
         self._is_disk_low = is_disk_low
 
-    def _stall_lines(self, last: StatusSample, sample: StatusSample) -> Iterator[LogLine]:
+    def _log_stall(self, last: StatusSample, sample: StatusSample) -> None:
         since_ms, stall = last.waiting_since_ms, sample.stall
         if self._stalled and since_ms is not None and sample.waiting_since_ms != since_ms:
             self._stalled, length_ms = False, sample.mono_ms - since_ms
             if stall is not None and stall.until_ms is not None:  # Else a new run has just begun.
                 length_ms = stall.until_ms - stall.since_ms
-            values = (length_ms + 500) // 1000, sample.height
-            yield logging.INFO, "stall ended seconds=%d height=%d", values
+            log.info("stall ended seconds=%d height=%d", (length_ms + 500) // 1000, sample.height)
         if (
             not self._stalled
             and sample.waiting_since_ms is not None
@@ -103,7 +95,7 @@ class StatusLog:
             and sample.cause is not Cause.PLAYERS
         ):
             self._stalled = True
-            yield logging.WARNING, "stall height=%d reason=%s", (sample.height, sample.reason)
+            log.warning("stall height=%d reason=%s", sample.height, sample.reason)
 
 
 def is_blocked(runtime: ProtocolRuntime) -> bool:
@@ -118,10 +110,7 @@ async def run_status_log(
     status_log = StatusLog(_take_sample(runtime, diagnose(), tape, data_dir))
     while True:
         await wait_for_tick(POLL_SECONDS)
-        for level, text, values in status_log.update(
-            _take_sample(runtime, diagnose(), tape, data_dir)
-        ):
-            log.log(level, text, *values)
+        status_log.update(_take_sample(runtime, diagnose(), tape, data_dir))
 
 
 def _take_sample(
