@@ -8,7 +8,7 @@ protects these secrets in a copy of the data directory.
 from collections.abc import Callable, Sequence
 from contextlib import closing
 from pathlib import Path
-from typing import TypeAlias, TypeVar
+from typing import TypeVar
 
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESSIV
@@ -27,13 +27,11 @@ from node.storage.journal import NodeJournal
 from node.storage.keystore import Keys
 from node.storage.store import Store
 
-SecretRecord: TypeAlias = EpochKeysLogged | SharesLogged
-Secret = TypeVar("Secret", bound=SecretRecord)
+Logged = TypeVar("Logged", bound=LogRecord)
 _SECRET_FIELDS: dict[type, tuple[str, ...]] = {
     EpochKeysLogged: ("vote_seed", "box_secret"),
     SharesLogged: ("shares",),
 }
-_CANNOT_DECRYPT = "cannot decrypt the secrets in {} with the keys in this data directory"
 
 
 def without_secrets(recovered: Recovered) -> Recovered:
@@ -51,11 +49,7 @@ def read_own_shares(directory: Path, keys: Keys) -> Recovered:
     """
     with closing(Store(directory)) as store:
         seals, shares = store.all_records(SealLogged), store.all_records(SharesLogged)
-    decrypt = AESSIV(keys.storage_secret).decrypt
-    try:
-        return Recovered.of((*seals, *(_transform_secrets(record, decrypt) for record in shares)))
-    except InvalidTag:
-        raise OperatorError(_CANNOT_DECRYPT.format(store.path)) from None
+    return _decrypted(Recovered.of((*seals, *shares)), AESSIV(keys.storage_secret), store.path)
 
 
 class EncryptedJournal:
@@ -71,12 +65,7 @@ class EncryptedJournal:
 
     def append(self, records: Sequence[LogRecord]) -> None:
         """Encrypt the secrets in `records`, and write all records atomically and durably."""
-        self._store.append(
-            [
-                self._encrypt(record) if isinstance(record, SecretRecord) else record
-                for record in records
-            ]
-        )
+        self._store.append([_transform_secrets(record, self._cipher.encrypt) for record in records])
 
     def checkpoint(self) -> None:
         """Move all write-ahead log entries into the database, like `NodeJournal.checkpoint`."""
@@ -84,35 +73,28 @@ class EncryptedJournal:
 
     def load(self) -> Recovered:
         """Return the journal contents that a replica needs to restart, with secrets decrypted."""
-        recovered = self._store.load()
-        try:
-            return replace(
-                recovered,
-                epoch_keys=tuple(map(self._decrypt, recovered.epoch_keys)),
-                shares=tuple(map(self._decrypt, recovered.shares)),
-            )
-        except InvalidTag:
-            raise OperatorError(_CANNOT_DECRYPT.format(self._store.path)) from None
-
-    def _encrypt(self, record: Secret) -> Secret:
-        return _transform_secrets(record, self._cipher.encrypt)
-
-    def _decrypt(self, record: Secret) -> Secret:
-        return _transform_secrets(record, self._cipher.decrypt)
+        return _decrypted(self._store.load(), self._cipher, self._store.path)
 
 
-def _transform_secrets(record: Secret, transform: Callable[[bytes, list[bytes]], bytes]) -> Secret:
-    """Return a copy of `record` with `transform` applied to each of its secret fields.
+def _decrypted(recovered: Recovered, cipher: AESSIV, path: Path) -> Recovered:
+    try:
+        keys = tuple(_transform_secrets(record, cipher.decrypt) for record in recovered.epoch_keys)
+        shares = tuple(_transform_secrets(record, cipher.decrypt) for record in recovered.shares)
+    except InvalidTag:
+        message = f"cannot decrypt the secrets in {path} with the keys in this data directory"
+        raise OperatorError(message) from None
+    return replace(recovered, epoch_keys=keys, shares=shares)
+
+
+def _transform_secrets(record: Logged, transform: Callable[[bytes, list[bytes]], bytes]) -> Logged:
+    """Return `record` with `transform` applied to each of its secret fields, if it has any.
 
     The field name and all public fields are passed as associated data, which binds each ciphertext
     to its row and column.
     """
-    names = _SECRET_FIELDS[type(record)]
+    names = _SECRET_FIELDS.get(type(record), ())
     public = [getattr(record, name) for name in record.__struct_fields__ if name not in names]
-    return replace(
-        record,
-        **{
-            name: transform(getattr(record, name), [name.encode(), encode(public)])
-            for name in names
-        },
-    )
+    for name in names:
+        value = transform(getattr(record, name), [name.encode(), encode(public)])
+        record = replace(record, **{name: value})
+    return record
