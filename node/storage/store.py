@@ -225,21 +225,10 @@ class _Manifest:
     )
     old: dict[str, _Checksum] = field(default_factory=lambda: _empty_checksums(_HISTORY))
 
-    def add(self, table: _Table[LogRecord], height: int, row_hash: bytes) -> None:
-        """Add a row's hash to its SQL table's checksum.
-
-        Rows below `base`, the height of the newest snapshot, go into a separate checksum.
-        """
-        self.position += 1
-        (self.recent if height >= self.base else self.old)[table.name].add(row_hash)
-
     def pack(self) -> bytes:
-        sums = [*self.recent.values(), *self.old.values()]
-        numbers = [
-            number
-            for checksum in sums
-            for number in (checksum.rows, checksum.total >> 64, checksum.total & _LOW_64_BITS)
-        ]
+        numbers: list[int] = []
+        for checksum in (*self.recent.values(), *self.old.values()):
+            numbers += checksum.rows, checksum.total >> 64, checksum.total & _LOW_64_BITS
         return _MANIFEST.pack(self.position, self.base, self.first, self.newest, *numbers)
 
     @classmethod
@@ -391,11 +380,10 @@ class Store:
 
     def _verified_rolls(self) -> Iterator[RollLogged]:
         with self._reading(), self._read_transaction():
-            manifest, checksum = self._read_manifest(), _Checksum()
-            for _, row in self._rows(_ROLLS, "ORDER BY session, number", (), checksum):
+            manifest = self._read_manifest()
+            expected = manifest.recent[_ROLLS.name].plus(manifest.old[_ROLLS.name])
+            for _, row in self._rows(_ROLLS, "ORDER BY session, number", (), expected):
                 yield row
-            rows = manifest.recent[_ROLLS.name].plus(manifest.old[_ROLLS.name])
-            self._verify_checksum(_ROLLS, rows, checksum)
 
     def all_records(self, kind: type[Logged_co]) -> list[Logged_co]:
         """Return all stored records of one type, in the order in which they were written."""
@@ -412,21 +400,17 @@ class Store:
             manifest = self._read_manifest()
             self._read_recent(manifest)
             for table in _HISTORY:
-                checksum = _Checksum()
-                for _ in self._rows(table, "WHERE height < ?", (manifest.base,), checksum):
+                expected = manifest.old[table.name]
+                for _ in self._rows(table, "WHERE height < ?", (manifest.base,), expected):
                     pass
-                self._verify_checksum(table, manifest.old[table.name], checksum)
 
     def _read_recent(self, manifest: _Manifest) -> list[tuple[int, LogRecord]]:
         rows: list[tuple[int, LogRecord]] = []
-        for tables, where, values in (
-            (_WORKING, "", ()),
-            (_HISTORY, "WHERE height >= ?", (manifest.base,)),
-        ):
-            for table in tables:
-                checksum = _Checksum()
-                rows += self._rows(table, where, values, checksum)
-                self._verify_checksum(table, manifest.recent[table.name], checksum)
+        for table in _WORKING:
+            rows += self._rows(table, "", (), manifest.recent[table.name])
+        for table in _HISTORY:
+            expected = manifest.recent[table.name]
+            rows += self._rows(table, "WHERE height >= ?", (manifest.base,), expected)
         return rows
 
     def _first(self, table: _Table[Logged_co], where: str, values: Values) -> Logged_co | None:
@@ -438,12 +422,13 @@ class Store:
         table: _Table[Logged_co],
         where: str,
         values: Values,
-        checksum: _Checksum | None = None,
+        expected: _Checksum | None = None,
     ) -> Iterator[tuple[int, Logged_co]]:
         """Yield the position and record of each matching row, after verifying its hash.
 
-        If `checksum` is given, each row's hash is added to it.
+        After the last row, their checksum must be `expected`, if that is given.
         """
+        checksum = _Checksum()
         for *content, position, row_hash in self._db.execute(f"{table.select} {where}", values):
             if row_hash != _hash(table.name, position, content):
                 self._raise_damaged(f"a row of {table.name} does not match its hash")
@@ -451,9 +436,13 @@ class Store:
                 self._raise_damaged(f"a row of {table.name} has a value of the wrong type")
             if any(type(value) is int and value < 0 for value in content):
                 self._raise_damaged(f"a row of {table.name} has a negative number")
-            if checksum is not None:
-                checksum.add(row_hash)
+            checksum.add(row_hash)
             yield position, table.record(**dict(zip(table.columns, content, strict=True)))
+        if expected is not None and checksum != expected:
+            self._raise_damaged(
+                f"the rows of {table.name} do not match their checksum ({checksum.rows} found, "
+                f"{expected.rows} expected)"
+            )
 
     def _resumable(self, recovered: Recovered) -> Recovered:
         """Return `recovered` without the votes and certificates that a restart does not need.
@@ -470,17 +459,13 @@ class Store:
             final_position = _epoch_and_view(header)
         except ValueError:  # the block is missing or its header is malformed
             self._raise_damaged(f"the final block at height {final.height} cannot be read")
-        return replace(
-            recovered,
-            votes=tuple(
-                record for record in recovered.votes if (record.epoch, record.view) > final_position
-            ),
-            certificates=tuple(
-                record
-                for record in recovered.certificates
-                if (record.epoch, record.view) > final_position
-            ),
-        )
+
+        def is_open(record: VoteLogged | CertificateLogged) -> bool:
+            return (record.epoch, record.view) > final_position
+
+        votes = tuple(filter(is_open, recovered.votes))
+        certificates = tuple(filter(is_open, recovered.certificates))
+        return replace(recovered, votes=votes, certificates=certificates)
 
     def _check_schema(self) -> None:
         (version,) = self._db.execute("PRAGMA user_version").fetchone()
@@ -510,15 +495,6 @@ class Store:
         if len(data) != _MANIFEST.size:
             self._raise_damaged(f"its manifest has {len(data)} bytes, expected {_MANIFEST.size}")
         return _Manifest.unpack(data)
-
-    def _verify_checksum(
-        self, table: _Table[LogRecord], expected: _Checksum, actual: _Checksum
-    ) -> None:
-        if actual != expected:
-            self._raise_damaged(
-                f"the rows of {table.name} do not match their checksum ({actual.rows} found, "
-                f"{expected.rows} expected)"
-            )
 
     @contextmanager
     def _read_transaction(self) -> Iterator[None]:
@@ -579,8 +555,6 @@ class NodeStore(Store):
         path = data_dir / STORE_FILE
         self._failure = ""
         self._watermark = watermark
-        self._actions: dict[bytes, int] = {}
-        self._pending_blocks: dict[bytes, BlockLogged] = {}
         with ExitStack() as resources:
             resources.enter_context(lock_data_dir(data_dir))
             if not path.exists():
@@ -599,7 +573,11 @@ class NodeStore(Store):
                 # Close the writer last, because only it can checkpoint SQLite's log.
                 resources.callback(self._db.close)
                 self._manifest = self._read_manifest()
-            self._cache_pending(self.load())
+            recovered, newest = self.load(), self._manifest.newest
+            # `append` looks up the blocks and the own actions that are not final yet.
+            pending = (block for block in recovered.blocks if block.height > newest)
+            self._pending_blocks = {block.hash: block for block in pending}
+            self._actions = {record.envelope: record.seq for record in recovered.actions}
             self._resources = resources.pop_all()
 
     def append(self, records: Sequence[LogRecord]) -> None:
@@ -642,57 +620,54 @@ class NodeStore(Store):
     def _write(self, records: Sequence[LogRecord]) -> None:
         db, manifest = self._writer, self._manifest
         db.execute("BEGIN IMMEDIATE")
-        erased = False
         for record in records:
-            if isinstance(record, EpochKeysErased):
-                erased = True
-                db.execute("PRAGMA secure_delete = ON")  # overwrite the deleted secrets
-                for table in _EPOCH_SECRETS:
-                    self._delete(table, "epoch < ?", (record.epoch,))
-                self._delete(_EPOCH_KEYS, "epoch < ?", (record.keys,))
-                db.execute("PRAGMA secure_delete = OFF")
-                continue
-            if isinstance(record, FetchEnded):
-                self._delete(_FETCHED, "part >= ?", (0,))
-                continue
-            if isinstance(record, EvidenceErased):
-                self._delete(_EVIDENCE, "slot = ?", (record.slot,))
-                continue
-            if isinstance(record, FloorLogged):  # a higher floor replaces a lower one
-                self._delete(_FLOORS, "epoch = ? AND view < ?", (record.epoch, record.view))
-            if not self._insert(record):
-                continue
             match record:
-                case BlockLogged():
-                    self._pending_blocks[record.hash] = record
-                case FinalLogged():
-                    self._on_final(record)
-                case SnapshotLogged():
-                    self._on_snapshot(record.height)
-                case ActionLogged():
-                    self._actions[record.envelope] = record.seq
+                case EpochKeysErased():
+                    db.execute("PRAGMA secure_delete = ON")  # overwrite the deleted secrets
+                    for table in _EPOCH_SECRETS:
+                        self._delete(table, "epoch < ?", (record.epoch,))
+                    self._delete(_EPOCH_KEYS, "epoch < ?", (record.keys,))
+                    db.execute("PRAGMA secure_delete = OFF")
+                case FetchEnded():
+                    self._delete(_FETCHED, "part >= ?", (0,))
+                case EvidenceErased():
+                    self._delete(_EVIDENCE, "slot = ?", (record.slot,))
+                case FloorLogged():  # a higher floor replaces a lower one
+                    self._delete(_FLOORS, "epoch = ? AND view < ?", (record.epoch, record.view))
+                    self._insert(record)
                 case _:
-                    pass
+                    self._insert(record)
         _put_meta(db, "seal", manifest.pack())
         db.execute("COMMIT")
-        if erased:  # remove the secrets from SQLite's log as well
+        if EpochKeysErased in map(type, records):  # remove the secrets from SQLite's log as well
             db.execute("PRAGMA wal_checkpoint(TRUNCATE)")
 
-    def _insert(self, record: LogRecord) -> bool:
-        """Insert a row for `record`. Return False if a row with its key already exists."""
+    def _insert(self, record: LogRecord) -> None:
+        """Insert a row for `record`, unless a row with its key already exists."""
         db, manifest, table = self._writer, self._manifest, _TABLES[type(record)]
         values = table.values(record)
         row_hash = _hash(table.name, manifest.position, values)
         if db.execute(table.insert, (*values, manifest.position, row_hash)).rowcount == 0:
             matches_stored = table.matches_stored(db, record)
             assert matches_stored, f"{record} conflicts with a stored row of {table.name}"
-            return False
+            return
+        is_old = (
+            isinstance(record, BlockLogged | FinalLogged | RollLogged)
+            and record.height < manifest.base
+        )
+        (manifest.old if is_old else manifest.recent)[table.name].add(row_hash)
+        manifest.position += 1
         match record:
-            case BlockLogged() | FinalLogged() | RollLogged():
-                manifest.add(table, record.height, row_hash)
+            case BlockLogged():
+                self._pending_blocks[record.hash] = record
+            case FinalLogged():
+                self._on_final(record)
+            case SnapshotLogged():
+                self._on_snapshot(record.height)
+            case ActionLogged():
+                self._actions[record.envelope] = record.seq
             case _:
-                manifest.add(table, manifest.base, row_hash)
-        return True
+                pass
 
     def _on_final(self, final: FinalLogged) -> None:
         """Record that a block is final, and delete the rows that are no longer needed.
@@ -745,14 +720,6 @@ class NodeStore(Store):
         query = f"DELETE FROM {table.name} WHERE {where} RETURNING row_hash"  # noqa: S608
         for (row_hash,) in self._writer.execute(query, values):
             self._manifest.recent[table.name].remove(row_hash)
-
-    def _cache_pending(self, recovered: Recovered) -> None:
-        """Cache the non-final blocks and own actions that `append` needs to look up."""
-        newest = max((final.height for final in recovered.finals), default=0)
-        self._pending_blocks = {
-            record.hash: record for record in recovered.blocks if record.height > newest
-        }
-        self._actions = {record.envelope: record.seq for record in recovered.actions}
 
 
 def _create(path: Path, chain_id: bytes, owner: bytes) -> None:

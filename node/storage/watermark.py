@@ -190,11 +190,5 @@ def newest_vote(records: Sequence[LogRecord]) -> tuple[int, int]:
     Both votes and signing floors count. A floor is an upper bound on votes that the journal may
     have lost. The result is (0, 0) if there are neither.
     """
-    return max(
-        (
-            (record.epoch, record.view)
-            for record in records
-            if isinstance(record, VoteLogged | FloorLogged) and record.view
-        ),
-        default=(0, 0),
-    )
+    votes = (record for record in records if isinstance(record, VoteLogged | FloorLogged))
+    return max(((vote.epoch, vote.view) for vote in votes if vote.view), default=(0, 0))
