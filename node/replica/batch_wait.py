@@ -100,8 +100,6 @@ class BatchWait:
         The leader expects the next action of each player who has been acting in every block, or, on
         a slow network, who acted before the last roll. Returns 0 if all of those are in `mempool`.
         """
-        if not self._expected_seqs:
-            return 0
         self._expected_seqs = {
             player: seq
             for player, seq in self._expected_seqs.items()

@@ -148,17 +148,11 @@ class Epoch:
         self.execution.is_replaying = False
         self.beacon: Beacon | None = None
         if keys is not None:
+            validators = (membership.members[each] for each in membership.validator_slots)
+            dealing_keys = [validator.dealing_key for validator in validators]
+            # The context is shared with execution, so that each secret is reconstructed only once.
             self.beacon = Beacon(
-                # shared with execution, so that each secret is reconstructed only once
-                state.beacon.context,
-                self._me,
-                keys.signer,
-                keys.dice,
-                [
-                    membership.members[validator].dealing_key
-                    for validator in membership.validator_slots
-                ],
-                recovered,
+                state.beacon.context, self._me, keys.signer, keys.dice, dealing_keys, recovered
             )
         self.deadline_ms: int | None = None
         """Monotonic time at which `advance` is next due, as of its last call."""
@@ -316,10 +310,8 @@ class Epoch:
         is_action_ready = self.execution.set_clocks(
             now.mono_ms, timing.table_clock(now), timing.delta_ms
         )
-        has_new_input, self._processed_changes = (
-            is_action_ready or changes != self._processed_changes,
-            changes,
-        )
+        has_new_input = is_action_ready or changes != self._processed_changes
+        self._processed_changes = changes
         if timing.slow_mask:
             items = self._system_items(self.execution.state_of(engine.tip.hash))
             timing.expected_bytes = sum(map(len, items))
@@ -335,16 +327,12 @@ class Epoch:
             if beacon_effects:  # the beacon may have produced a system item for the next block
                 effects += beacon_effects
                 effects += engine.advance(now)
-        self.deadline_ms = engine.deadline_ms
-        if beacon is not None and beacon.deadline_ms is not None and engine.sealed is None:
-            self.deadline_ms = earliest(engine.deadline_ms, beacon.deadline_ms)
-        if (eligible_ms := self.execution.eligible_ms()) is not None:
-            self.deadline_ms = earliest(eligible_ms, self.deadline_ms)
+        beacon_ms = beacon.deadline_ms if beacon is not None and engine.sealed is None else None
+        self.deadline_ms = earliest(engine.deadline_ms, beacon_ms, self.execution.eligible_ms())
         if self.evidence.new_records:
             effects.insert(0, Persist(self.evidence.pop_records()))
-        if self._queued_effects:
-            effects += self._queued_effects
-            self._queued_effects = []
+        effects += self._queued_effects
+        self._queued_effects = []
         return [*map(self._with_peer_slot, effects)]
 
     def _with_peer_slot(self, effect: Effect) -> ReplicaEffect:

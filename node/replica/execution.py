@@ -15,6 +15,7 @@ from consensus.beacon.state import BeaconState, SettledRoll
 from consensus.crypto.signing import key_id
 from consensus.encoding import DIGEST_BYTES, Digest
 from consensus.evidence import ITEM_EVIDENCE, OffenceKind, epoch_of, verify_evidence
+from consensus.protocol.effects import RollLogged
 from consensus.protocol.messages import BODY_BYTES_MAX, BlockFlag, BlockHash, Body, Header
 from consensus.protocol.timing import TIMER_MS_MAX
 from consensus.protocol.validators import Validators
@@ -55,7 +56,6 @@ from node.replica.state import (
     BlockPosition,
     ChainContext,
     ChainState,
-    RollRecord,
     assemble_state,
     is_validator_change_due,
     tail_state,
@@ -421,7 +421,7 @@ class _Transition:
         self.game.begin_block(self.height, time_ms, can_close=False)
         self._stage = 0
         self._rolls: list[RollResult] = []
-        self._roll_proofs: list[RollRecord] = []
+        self._roll_proofs: list[RollLogged] = []
         self._actions: list[tuple[int, int, tuple[Receipt, ...]]] = []
         self._member_operations: dict[int, int] = {}
 
@@ -470,7 +470,10 @@ class _Transition:
         for session in self.closed.pop(settled.roll):
             result = self.game.settle(session, settled.seed)
             self._rolls.append(result)
-            self._roll_proofs.append(RollRecord(result.serial, result.number, settled.proof))
+            record = RollLogged(
+                session=result.serial, number=result.number, height=self.height, proof=settled.proof
+            )
+            self._roll_proofs.append(record)
 
     def _finish_removals(self) -> None:
         """Take removed members out of the sessions whose rolls this block has settled.

@@ -14,7 +14,7 @@ from consensus.simplex.engine import Engine
 from node.game.operations import Roll, Tick
 from node.replica.effects import PeerId
 from node.replica.mempool import Action, Mempool
-from node.replica.rebroadcast import RESEND_BYTES_MAX
+from node.replica.rebroadcast import actions_after
 from node.replica.state import ChainState
 
 PERIOD_MS_MIN = 300
@@ -108,12 +108,7 @@ class InclusionList:
         self._view = engine.view
         for entry in self._entries.values():
             entry.views += views
-        for action in self._mempool.next_actions(
-            final.game.seqs(),
-            final.height + 1,
-            RESEND_BYTES_MAX,
-            is_eligible=lambda player: accounts[player].free_ms <= clock_ms,
-        ):
+        for action in actions_after(final, self._mempool, clock_ms):
             self._entries.setdefault((action.player, action.seq), _Entry(action, now.mono_ms))
 
     def _relay(self, tip: ChainState, delta_ms: int) -> list[Send[PeerId]]:

@@ -5,7 +5,7 @@ when a final block contains that action. No other part of the replica tracks sub
 """
 
 from bisect import bisect_right
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from itertools import accumulate
 
 from consensus.crypto.signing import Signer
@@ -36,6 +36,10 @@ QUEUED_MAX = 65_536
 """Maximum number of queued operations. Further submissions are refused."""
 NO_TICKET = -1
 """Ticket of an operation that the node submits by itself. No result is reported for it."""
+
+
+def _refuse(batch: Iterable[Submission], receipt: Receipt) -> list[SubmissionResult]:
+    return [SubmissionResult(submission.ticket, 0, receipt) for submission in batch]
 
 
 class Outbox:
@@ -108,10 +112,7 @@ class Outbox:
         operations would be waiting to become final.
         """
         if player is None:
-            return [
-                SubmissionResult(submission.ticket, 0, Receipt(ReceiptCode.NOT_A_MEMBER, (0,)))
-                for submission in batch
-            ]
+            return _refuse(batch, Receipt(ReceiptCode.NOT_A_MEMBER, (0,)))
         if tip.membership.has_ended and not tip.is_sealed:  # The terminal seal is final.
             self.queued += batch
             return self.refuse_all()
@@ -120,10 +121,7 @@ class Outbox:
         if len(batch) + self._in_flight_count() > PREVIEWED_MAX:
             capacity = max(QUEUED_MAX - len(self.queued), 0)
             self.queued += batch[:capacity]
-            return [
-                SubmissionResult(submission.ticket, 0, Receipt(ReceiptCode.BLOCK_FULL))
-                for submission in batch[capacity:]
-            ]
+            return _refuse(batch[capacity:], Receipt(ReceiptCode.BLOCK_FULL))
         refused = []
         for submission in batch:
             receipt = self._dry_run(player, submission.operation, tip, time_ms)

@@ -4,7 +4,7 @@ from consensus.protocol.effects import Now, Send
 from consensus.protocol.messages import FrameType, frame
 from consensus.protocol.timing import Timing
 from node.replica.effects import PeerId
-from node.replica.mempool import Mempool
+from node.replica.mempool import Action, Mempool
 from node.replica.state import ChainState
 
 RESEND_BYTES_MAX = 256 << 10
@@ -14,6 +14,16 @@ RESEND_DELTAS = 8
 rebroadcast, up to `RESEND_DOUBLINGS_MAX` times.
 """
 RESEND_DOUBLINGS_MAX = 5
+
+
+def actions_after(state: ChainState, mempool: Mempool, clock_ms: int) -> list[Action]:
+    """Return the actions for a block of `RESEND_BYTES_MAX` on `state`, at the time `clock_ms`."""
+    return mempool.next_actions(
+        state.game.seqs(),
+        state.height + 1,
+        RESEND_BYTES_MAX,
+        is_eligible=lambda player: state.game.accounts[player].free_ms <= clock_ms,
+    )
 
 
 class Rebroadcaster:
@@ -36,13 +46,7 @@ class Rebroadcaster:
         send so many that another player's action is left out. If `peer` is None, the messages are
         broadcast.
         """
-        accounts, seqs = tip.game.accounts, tip.game.seqs()
-        actions = self._mempool.next_actions(
-            seqs,
-            tip.height + 1,
-            RESEND_BYTES_MAX,
-            is_eligible=lambda player: accounts[player].free_ms <= clock_ms,
-        )
+        actions = actions_after(tip, self._mempool, clock_ms)
         return [Send(peer, frame(FrameType.ACTION, action.envelope)) for action in actions]
 
     def rebroadcast(

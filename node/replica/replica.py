@@ -39,7 +39,6 @@ from consensus.protocol.effects import (
     Persist,
     Recovered,
     RequestEntropy,
-    RollLogged,
     SealLogged,
     Send,
     SnapshotLogged,
@@ -112,12 +111,6 @@ _DEFERRABLE = frozenset({ActionLogged, CertificateLogged, FinalLogged})
 Losing one in a crash is safe. Either nothing that depends on the record has been confirmed yet, or
 the record follows from the votes that a quorum has stored.
 """
-# Frame types that the replica handles before the epoch does. Enum attribute access is slow.
-_ACTION = FrameType.ACTION
-_STATUS_FRAME_TYPES = frozenset({FrameType.STATUS, FrameType.GET_CERT})
-_STATE_SYNC_FRAME_TYPES = frozenset(
-    {FrameType.GET_ANCHOR, FrameType.GET_STATE, FrameType.ANCHOR, FrameType.STATE_CHUNK}
-)
 
 
 class Setup(msgspec.Struct, frozen=True, kw_only=True):
@@ -313,7 +306,7 @@ class Replica:
         for envelope in envelopes:
             action = self._mempool.verify_and_add(envelope, self.final.membership, trusted=True)
             if isinstance(action, Action):
-                self._effects.append(Send(None, frame(_ACTION, envelope)))
+                self._effects.append(Send(None, frame(FrameType.ACTION, envelope)))
         return self._step(now)
 
     def entropy(self, data: bytes, now: Now) -> list[ReplicaEffect]:
@@ -324,8 +317,7 @@ class Replica:
 
     def handle_deadline(self, now: Now) -> list[ReplicaEffect]:
         """Process expired timers and postponed frames. Call this at `deadline_ms`."""
-        if self.budget.postponed:
-            self._process_frames((), now)
+        self._process_frames((), now)
         return self._step(now)
 
     # Queries.
@@ -466,37 +458,30 @@ class Replica:
     def _dispatch(
         self, sender: PeerId, frame_type: FrameType, message: Message, data: bytes, now: Now
     ) -> str | None:
-        if frame_type is _ACTION and isinstance(message, Envelope):
-            return self._mempool.add_from_peer(message, data[1:], self.final.membership)
-        if self._transfer.sync is not None or frame_type in _STATE_SYNC_FRAME_TYPES:
-            match message:
-                case GetAnchor() | GetState():
-                    response = self._transfer.serve(message, self._epoch.number)
-                    self.budget.charge_state(response)
-                    self._effects.append(Send(sender, response))
-                    return None
-                case Anchor() | StateChunk():
-                    return self._transfer.on_response(sender, message, self.final.height)
-                case Blocks() if self._transfer.is_syncing:
-                    return self._transfer.on_response(sender, message, self.final.height)
-                case Status(ask=ask) if ask and self._transfer.is_syncing:
-                    # Silence would count as absence.
-                    self._effects.append(Send(sender, self.engine.status_frame(now)))
-                    return None
-                case _ if self._transfer.is_syncing:
-                    return None
-                case _:
-                    pass
-        if frame_type in _STATUS_FRAME_TYPES and isinstance(message, Status | GetCert):
-            if isinstance(message, Status):
-                # a STATUS can adjust the table clock, and thus the deadline
-                self.deadline_ms = None
-                if self._transfer.should_start(message.final_height, self.final.height):
-                    self._transfer.begin(self._trusted_epoch())
-            if message.epoch != self._epoch.number:
+        is_syncing = self._transfer.is_syncing
+        if isinstance(message, Status) and not is_syncing:
+            self.deadline_ms = None  # A STATUS can adjust the table clock, and thus the deadline.
+            if self._transfer.should_start(message.final_height, self.final.height):
+                self._transfer.begin(self._trusted_epoch())
+        match message:
+            case Envelope() if frame_type is FrameType.ACTION:
+                return self._mempool.add_from_peer(message, data[1:], self.final.membership)
+            case GetAnchor() | GetState():
+                response = self._transfer.serve(message, self._epoch.number)
+                self.budget.charge_state(response)
+                self._effects.append(Send(sender, response))
+            case Anchor() | StateChunk():
+                return self._transfer.on_response(sender, message, self.final.height)
+            case Blocks() if is_syncing:
+                return self._transfer.on_response(sender, message, self.final.height)
+            case Status() if is_syncing and message.ask:  # Silence would count as absence.
+                self._effects.append(Send(sender, self.engine.status_frame(now)))
+            case _ if is_syncing:
+                pass
+            case Status() | GetCert() if message.epoch != self._epoch.number:
                 self._handle_other_epoch(sender, message.epoch, now)
-                return None
-        self._epoch.receive(sender, frame_type, message, now)
+            case _:
+                self._epoch.receive(sender, frame_type, message, now)
         return None
 
     def _handle_other_epoch(self, peer: PeerId, epoch: int, now: Now) -> None:
@@ -521,8 +506,7 @@ class Replica:
         """Advance all components until none has work left, and return the ordered effects."""
         if self._transfer.is_complete or self._has_nothing_to_do(now):
             # The only input may have been a postponed frame, which still needs a deadline.
-            if self.budget.postponed:
-                self.deadline_ms = earliest(self.deadline_ms, self.budget.deadline_ms)
+            self.deadline_ms = earliest(self.deadline_ms, self.budget.deadline_ms)
             return []
         if self._transfer.sync is not None:
             self._advance_state_sync(now)
@@ -530,8 +514,7 @@ class Replica:
         effects, self._effects = self._effects, []
         if self._records or self._deferred:
             effects = self._with_records(effects, now)
-        if self._transfer.sync is not None or self.budget.postponed:
-            due_ms = earliest(due_ms, self._transfer.deadline_ms, self.budget.deadline_ms)
+        due_ms = earliest(due_ms, self._transfer.deadline_ms, self.budget.deadline_ms)
         self.deadline_ms = earliest(due_ms, self._flush_ms)
         return effects
 
@@ -650,12 +633,7 @@ class Replica:
         for (player, seq, receipts), envelope in actions:
             if player == own_slot:
                 self._effects += self._outbox.on_finalized(block.height, seq, receipts, envelope)
-        for roll in state.rolls:
-            self._records.append(
-                RollLogged(
-                    session=roll.session, number=roll.number, height=block.height, proof=roll.proof
-                )
-            )
+        self._records += state.rolls
         for settled in result.rolls:
             self.early_dice.discard(settled.session)
         if result.closed:
@@ -670,8 +648,7 @@ class Replica:
             )
             if not sealed:
                 self._transfer.server.add_snapshot(snapshot)
-        if self._transfer.server.needs_finalization:
-            self._transfer.server.on_committed(encode(block.header), block.certificate)
+        self._transfer.server.on_committed(encode(block.header), block.certificate)
         if self.on_final is not None:
             seal = self._epoch.seal_proof(BlockHash(block.hash)) if sealed else None
             self.on_final(block, state, seal)

@@ -27,6 +27,7 @@ from consensus.encoding import (
     encode_cached,
     encode_uint,
 )
+from consensus.protocol.effects import RollLogged
 from consensus.protocol.messages import BlockFlag, BlockHash, BlockTimeMs
 from node.game.params import GameParams
 from node.game.receipts import BlockResult, Receipt
@@ -42,15 +43,6 @@ the end of the epoch, and not a session's timer.
 """
 RECEIPTS_PER_LEAF = 64
 """Receipts per leaf of the receipts tree. This keeps proofs small and the number of hashes low."""
-_PLAIN = BlockFlag.PLAIN  # checked in every step, and Enum attribute access is slow
-
-
-class RollRecord(msgspec.Struct, frozen=True):
-    """A settled roll with the encoded beacon proof from which its seed can be recomputed."""
-
-    session: int
-    number: int
-    proof: bytes
 
 
 class BlockPosition(Record, frozen=True):
@@ -80,7 +72,7 @@ class ChainState(msgspec.Struct, frozen=True, kw_only=True):
     root: Digest
     receipts_root: Digest
     result: BlockResult
-    rolls: tuple[RollRecord, ...]
+    rolls: tuple[RollLogged, ...]
 
     @property
     def height(self) -> int:
@@ -95,7 +87,7 @@ class ChainState(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def is_sealed(self) -> bool:
         """True if the epoch has ended, so that only empty blocks may follow in it."""
-        return self.position.flags != _PLAIN
+        return self.position.flags != BlockFlag.PLAIN
 
     def next_due(self) -> tuple[int, int] | None:
         """Return the block time and session slot of the next timer to expire, or None.
@@ -209,7 +201,7 @@ def assemble_state(
     beacon: BeaconState,
     *,
     result: BlockResult | None = None,
-    rolls: tuple[RollRecord, ...] = (),
+    rolls: tuple[RollLogged, ...] = (),
 ) -> ChainState:
     """Build a `ChainState` from its parts, and compute its state root and receipts root.
 

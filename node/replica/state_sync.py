@@ -200,14 +200,6 @@ class StateServer:
             if final.height >= snapshot.height:
                 self.on_committed(headers[final.hash], final.certificate)
 
-    @property
-    def needs_finalization(self) -> bool:
-        """True if the newest snapshot cannot be sent to peers yet, for lack of a finality proof.
-
-        The proof is a finalization certificate for the snapshot's block or for a descendant.
-        """
-        return self._unproven is not None
-
     def on_sealed(self, epoch: int, epoch_change: bytes, block: bytes, state: bytes) -> None:
         """Store the proof that `epoch` ended, and serve the state after its last block."""
         self.epoch_changes[epoch] = epoch_change
@@ -316,7 +308,6 @@ class StateSync:
         """True once state sync is abandoned because no peer offered a snapshot far ahead."""
         self._seals: list[SealLogged] = []
         self._seal: FinalHeader | None = None  # from the last verified epoch change
-        self._anchors: list[Anchor] = []  # the verified epoch changes, one per anchor
         self._parts = 0
         self._new_records: list[LogRecord] = []
         self._target: _Target | None = None
@@ -503,7 +494,6 @@ class StateSync:
                         step=data,
                     )
                 )
-                self._anchors.append(Anchor(epoch, (data,), _NO_BLOCK, b""))
             if anchor.hash == _NO_BLOCK:
                 return ""
             proof = decode_as(anchor.final, FinalHeader) if anchor.final else None
@@ -550,7 +540,8 @@ class StateSync:
         self._trees = [[] for _ in range(SEATS)]
         self._pending_trees = deque(range(SEATS))
         self._parts = 0
-        for anchor in (*self._anchors, Anchor(self._trusted.epoch, (), anchor_hash, encoded_proof)):
+        changes = (Anchor(seal.epoch, (seal.step,), _NO_BLOCK, b"") for seal in self._seals)
+        for anchor in (*changes, Anchor(self._trusted.epoch, (), anchor_hash, encoded_proof)):
             self._log_response(frame(FrameType.ANCHOR, anchor))
         return ""
 
