@@ -5,7 +5,7 @@ Both also use the Merkle leaf proofs defined here (PROTOCOL 4).
 """
 
 from collections.abc import Iterable, Sequence
-from typing import Annotated
+from typing import Annotated, Any
 
 import msgspec
 
@@ -69,12 +69,8 @@ class MemberLeaves(Record, frozen=True):
         return ""
 
 
-class Tail(Record, frozen=True):
-    """The header of an empty block after an epoch's last block, without the derivable fields.
-
-    Such a "tail block" exists only to make the epoch's last block final. The fields that are left
-    out here follow from the header of that last block.
-    """
+class _HeaderFields(Record, frozen=True):
+    """The fields that a verifier cannot derive for any header."""
 
     view: Uint
     height: Uint
@@ -83,13 +79,20 @@ class Tail(Record, frozen=True):
     parent_hash: Bytes32
     body_hash: Bytes32
 
-    @classmethod
-    def of(cls, header: Header) -> "Tail":
-        """Build a `Tail` from the header of an empty block that follows an epoch's last block."""
-        return cls(*(getattr(header, field) for field in cls.__struct_fields__))
+
+def _header_fields(source: Header | _HeaderFields) -> dict[str, Any]:
+    return {name: getattr(source, name) for name in _HeaderFields.__struct_fields__}
 
 
-class EpochChange(Record, frozen=True):
+class Tail(_HeaderFields, frozen=True):
+    """The header of an empty block after an epoch's last block, without the derivable fields.
+
+    Such a "tail block" exists only to make the epoch's last block final. The fields that are left
+    out here follow from the header of that last block.
+    """
+
+
+class EpochChange(_HeaderFields, frozen=True):
     """Proves that an epoch's validators finalized its last block and chose their successors.
 
     The proof contains that block's header, without the fields that a verifier can derive: the chain
@@ -101,12 +104,6 @@ class EpochChange(Record, frozen=True):
     validators did not sign.
     """
 
-    view: Uint
-    height: Uint
-    time_ms: Uint
-    parent_view: Uint
-    parent_hash: Bytes32
-    body_hash: Bytes32
     state_root: Bytes32
     validator_keys: tuple[Bytes32, ...]
     receipt_count: Uint
@@ -130,14 +127,9 @@ class EpochChange(Record, frozen=True):
             version=1,
             chain_id=trusted.chain_id,
             epoch=trusted.epoch,
-            view=self.view,
-            height=self.height,
-            time_ms=self.time_ms,
-            parent_view=self.parent_view,
-            parent_hash=self.parent_hash,
+            **_header_fields(self),
             proposer=trusted.validators.leader(self.view),
             flags=BlockFlag.SEAL,
-            body_hash=self.body_hash,
             state_root=self.state_root,
             receipts_root=root,
         )
@@ -145,7 +137,7 @@ class EpochChange(Record, frozen=True):
         for tail in self.tail:
             header = msgspec.structs.replace(
                 header,
-                **msgspec.structs.asdict(tail),
+                **_header_fields(tail),
                 proposer=trusted.validators.leader(tail.view),
                 flags=BlockFlag.TAIL,
                 receipts_root=block_hash(headers[0]),
@@ -187,17 +179,12 @@ def build_epoch_change(result: BlockResult, seal: FinalHeader) -> EpochChange:
     tails = [decode_as(data, Header) for data in seal.path]
     certificate = decode_as(seal.certificate, Certificate)
     return EpochChange(
-        view=header.view,
-        height=header.height,
-        time_ms=header.time_ms,
-        parent_view=header.parent_view,
-        parent_hash=header.parent_hash,
-        body_hash=header.body_hash,
+        **_header_fields(header),
         state_root=header.state_root,
         validator_keys=result.voters,
         receipt_count=len(leaves),
         path=MerkleTree(leaves).proof(len(leaves) - 1),
-        tail=tuple(Tail.of(tail) for tail in tails),
+        tail=tuple(Tail(**_header_fields(tail)) for tail in tails),
         signers=certificate.signers,
         signatures=certificate.signatures,
     )
