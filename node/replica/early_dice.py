@@ -32,12 +32,9 @@ class EarlyDice:
             for slot in slots:
                 session = final.game.sessions[slot]
                 assert session is not None, "a closed session cannot be finished"
+                number, dice = session.rolls + 1, final.game.dice_for(slot, seed)
                 self.by_session[slot] = DiceRevealed(
-                    roll.height,
-                    slot,
-                    session.serial,
-                    session.rolls + 1,
-                    final.game.dice_for(slot, seed),
+                    roll.height, slot, session.serial, number, dice
                 )
                 revealed.append(self.by_session[slot])
         return revealed

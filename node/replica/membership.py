@@ -29,6 +29,7 @@ from consensus.crypto.signing import (
 from consensus.encoding import Bytes32, DecodeError, Digest, Record, Uint, decode_as, digest, encode
 from consensus.evidence import OffenceKind
 from consensus.protocol.validators import Validators, faults_tolerated, quorum
+from node.game.options import Bit
 from node.game.params import GUESTS_MAX, PLAYERS_MAX, Chips, GameParams, JoinRule
 from node.game.receipts import DONE, Receipt, ReceiptCode
 from node.replica.genesis import Descriptor, Join
@@ -102,7 +103,6 @@ burst lets every validator return at once after an outage. Six members who each 
 their individual limit allows cannot use it up.
 """
 
-Bit = Annotated[int, msgspec.Meta(ge=0, le=1)]
 Slot = Annotated[int, msgspec.Meta(ge=0, lt=PLAYERS_MAX)]
 OptionalSlot = Annotated[tuple[Slot, ...], msgspec.Meta(max_length=1)]
 ValidatorSlots = Annotated[tuple[Slot, ...], msgspec.Meta(max_length=TABLE_VALIDATORS_MAX)]
@@ -933,18 +933,16 @@ class Membership(msgspec.Struct, eq=False):
         previous_slots = self.validator_slots
         self.has_ended = self.is_ending
         next_slots = previous_slots if self.has_ended else self.next_validators()
-        members = []
-        for slot, member in enumerate(self.members):
-            members.append(
-                msgspec.structs.replace(
-                    member,
-                    previous_key=member.consensus_key if slot in previous_slots else b"",
-                    consensus_key=member.next_consensus_key,
-                    dealing_key=member.next_dealing_key,
-                    dropped=int(slot not in next_slots and self.is_inactive(slot)),
-                )
+        self.members = members = tuple(
+            msgspec.structs.replace(
+                member,
+                previous_key=member.consensus_key if slot in previous_slots else b"",
+                consensus_key=member.next_consensus_key,
+                dealing_key=member.next_dealing_key,
+                dropped=int(slot not in next_slots and self.is_inactive(slot)),
             )
-        self.members = tuple(members)
+            for slot, member in enumerate(self.members)
+        )
         self.epoch += 1
         self.start_ms = time_ms
         self.validator_slots = tuple(

@@ -5,14 +5,13 @@ block. All limits are per player, so one player's flood cannot displace another 
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Annotated, Protocol, TypeAlias
+from typing import Annotated, TypeAlias
 
 import msgspec
 
 from consensus.crypto.signing import (
     Domain,
     Envelope,
-    KeyId,
     PublicKey,
     Signer,
     Verify,
@@ -31,7 +30,7 @@ from consensus.encoding import (
 from consensus.protocol.messages import ACTION_BYTES_MAX
 from node.game.operations import Operation, total_weight
 from node.game.players import Account
-from node.replica.membership import MemberOperation
+from node.replica.membership import MemberOperation, Membership
 
 OPERATIONS_PER_ACTION_MAX = 2_800
 """Maximum operations under one signature. At up to 23 bytes each, they fit the action size
@@ -60,18 +59,6 @@ class ActionBody(Record, frozen=True):
     operations: Annotated[
         tuple[AnyOperation, ...], msgspec.Meta(min_length=1, max_length=OPERATIONS_PER_ACTION_MAX)
     ]
-
-
-class Roster(Protocol):
-    """Looks up the members that may sign actions in a given state."""
-
-    def slot_of(self, kid: KeyId) -> int | None:
-        """Return the slot of the member with this key id, or None if there is no such member."""
-        ...
-
-    def identity_of(self, slot: int) -> PublicKey:
-        """Return the public identity key of the member in `slot`."""
-        ...
 
 
 class Action(msgspec.Struct, frozen=True, gc=False):
@@ -119,7 +106,7 @@ class Mempool:
         return len(self._by_envelope)
 
     def verify_and_add(
-        self, envelope: bytes, roster: Roster, *, trusted: bool = False
+        self, envelope: bytes, roster: Membership, *, trusted: bool = False
     ) -> Action | str:
         """Decode and verify an action, and keep it in the mempool if it is new.
 
@@ -137,7 +124,7 @@ class Mempool:
         return action
 
     def verify_action(
-        self, envelope: bytes, roster: Roster, *, trusted: bool = False
+        self, envelope: bytes, roster: Membership, *, trusted: bool = False
     ) -> Action | str:
         """Decode and verify an action like `verify_and_add`, but do not keep it."""
         cached = self._by_envelope.get(envelope)
@@ -154,7 +141,7 @@ class Mempool:
             return "action has an invalid signature"
         return action
 
-    def add_from_peer(self, parsed: Envelope, envelope: bytes, roster: Roster) -> str | None:
+    def add_from_peer(self, parsed: Envelope, envelope: bytes, roster: Membership) -> str | None:
         """Add an action received by gossip. Return an error message if the sender is at fault.
 
         Old, duplicate and far-ahead actions are dropped silently, because honest peers send them
@@ -207,7 +194,7 @@ class Mempool:
             action.player, action.seq
         )
 
-    def _decode(self, parsed: Envelope, envelope: bytes, roster: Roster) -> Action | str:
+    def _decode(self, parsed: Envelope, envelope: bytes, roster: Membership) -> Action | str:
         if len(envelope) > ACTION_BYTES_MAX:
             return f"action has {len(envelope)} bytes; the limit is {ACTION_BYTES_MAX}"
         player = roster.slot_of(parsed.kid)
@@ -232,8 +219,6 @@ class Mempool:
         An action must wait for its player's rate limit, and also until the time in `held_ms` if
         that lists the player. Return None if no player's next action is in the mempool.
         """
-        if not self._by_envelope:
-            return None
         free_ms = [
             max(accounts[player].free_ms, held_ms.get(player, 0))
             for player, pending in self._pending.items()

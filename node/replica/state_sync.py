@@ -14,11 +14,12 @@ proven to be far ahead, and runs again between rounds.
 
 from collections import deque
 from collections.abc import Collection, Sequence
+from functools import cached_property
 
 import msgspec
 
 from consensus.crypto.merkle import EMPTY_ROOT, MerkleTree, verify_proof
-from consensus.encoding import DecodeError, Digest, decode_as, encode
+from consensus.encoding import DecodeError, decode_as, encode
 from consensus.light_client import FinalHeader, TrustedEpoch, check_final
 from consensus.protocol.effects import (
     NOTHING_RECOVERED,
@@ -138,16 +139,14 @@ class ServedState:
         self.hash = block
         self.finality_proof = finality_proof
         self._state = state
-        self._trees: list[tuple[bytes, ...]] = []
         self._merkle_trees: dict[int, MerkleTree] = {}
-        self._roots: tuple[Digest, ...] = ()
+
+    @cached_property
+    def _trees(self) -> list[tuple[bytes, ...]]:
+        return snapshot_to_trees(decode_as(self._state, Snapshot, is_trusted=True))
 
     def chunk(self, request: GetState) -> StateChunk | None:
         """Return the part of the state that starts at the requested leaf; None if out of range."""
-        if not self._trees:
-            self._trees = snapshot_to_trees(decode_as(self._state, Snapshot, is_trusted=True))
-            others = (self._tree(number).root() for number in range(MEMBERS, SEATS))
-            self._roots = (chain_digest(self._trees[CHAIN][0]), *others)
         if request.tree >= len(self._trees):
             return None
         content = self._trees[request.tree]
@@ -163,15 +162,10 @@ class ServedState:
                 break
             leaves.append(content[index])
             paths.append(path)
-        chain, members, accounts, sessions, beacon = self._roots
+        members, accounts, sessions, beacon = (self._tree(n).root() for n in range(MEMBERS, SEATS))
+        roots = chain_digest(self._trees[CHAIN][0]), members, accounts, sessions, beacon
         return StateChunk(
-            self.hash,
-            (chain, members, accounts, sessions, beacon),
-            request.tree,
-            len(content),
-            request.first,
-            tuple(leaves),
-            tuple(paths),
+            self.hash, roots, request.tree, len(content), request.first, tuple(leaves), tuple(paths)
         )
 
     def _tree(self, number: int) -> MerkleTree:

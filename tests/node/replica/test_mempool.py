@@ -4,10 +4,8 @@ import pytest
 
 from consensus.crypto.signing import (
     Domain,
-    KeyId,
     PublicKey,
     SigningKey,
-    key_id,
     parse_envelope,
     sign_envelope,
     verify,
@@ -16,7 +14,7 @@ from consensus.encoding import digest, encode
 from consensus.protocol.messages import ACTION_BYTES_MAX
 from node.game.operations import PlaceBet, PlaceBets, Ready, Roll
 from node.game.players import BURST_ALLOWANCE_MS, Account
-from node.replica.membership import Admit
+from node.replica.membership import Admit, Membership, new_member
 from node.replica.mempool import (
     ACTIONS_AHEAD_MAX,
     OPERATIONS_PER_ACTION_MAX,
@@ -41,18 +39,11 @@ class CountingVerify:
         return verify(key, message, signature)
 
 
-class FourMemberRoster:
-    """A roster of four members."""
-
-    def slot_of(self, kid: KeyId) -> int | None:
-        kids = [key_id(key.public_key) for key in KEYS]
-        return kids.index(kid) if kid in kids else None
-
-    def identity_of(self, slot: int) -> PublicKey:
-        return KEYS[slot].public_key
-
-
-ROSTER = FourMemberRoster()
+MEMBERS = [
+    new_member(key.public_key, f"player {slot}", key.public_key, bytes(32), votes=True)
+    for slot, key in enumerate(KEYS)
+]
+ROSTER = Membership.genesis(MEMBERS, range(len(MEMBERS)))
 
 
 def always_eligible(_player: int) -> bool:
