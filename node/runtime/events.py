@@ -157,17 +157,13 @@ class EventSource(Protocol):
 class Subscription:
     """Bounded first-in, first-out event queue of one subscriber. Only one task may receive."""
 
-    __slots__ = ("_available", "_events", "_types", "_unreported_drops", "is_closed", "lost")
-
     def __init__(self, types: tuple[type[Event], ...]) -> None:
         """Create an empty queue. Use `EventDispatcher.subscribe` instead of calling this."""
-        self.lost = 0
-        """Total number of events dropped from this subscription."""
         self.is_closed = False
         """True once no more events will be added."""
         self._types = types
         self._unreported_drops = 0
-        self._events: deque[Event] = deque()
+        self._events: deque[Event] = deque(maxlen=EVENTS_MAX)
         self._available = trio.Event()
 
     def put(self, event: Event) -> bool:
@@ -178,10 +174,7 @@ class Subscription:
         if self._types and not isinstance(event, self._types):
             return False
         is_full = len(self._events) >= EVENTS_MAX
-        if is_full:
-            self._events.popleft()
-            self._unreported_drops += 1
-            self.lost += 1
+        self._unreported_drops += is_full
         self._events.append(event)
         self._available.set()
         return is_full

@@ -21,7 +21,12 @@ from node.errors import OperatorError
 from node.game.receipts import BlockResult, RollResult
 from node.game.rules import GameRules, derive_roll
 from node.runtime.runtime import ProtocolRuntime
-from node.runtime.statistics import FORMAT_VERSION, RuntimeCounters, SavedStatistics
+from node.runtime.statistics import (
+    FORMAT_VERSION,
+    LatencyHistogram,
+    RuntimeCounters,
+    SavedStatistics,
+)
 from node.storage.config import DataDir
 from node.storage.files import read_if_present, write_file
 from node.storage.store import Store
@@ -56,7 +61,7 @@ def load_statistics(
     if saved is not None:
         counters.counts, height, rolls = saved.counts, saved.height, saved.rolls
         counters.history = saved.history
-        counters.latencies.restore(saved.latencies)
+        counters.latencies = LatencyHistogram(saved.latencies)
         if saved.fairness is not None and meter.restore(saved.fairness):
             meter_height = height
     for result in replayed:
@@ -129,7 +134,7 @@ def _snapshot(runtime: ProtocolRuntime) -> SavedStatistics:
         chain_id=runtime.table.chain_id.hex(),
         height=runtime.replica.final.height,
         counts=counts,
-        latencies=counters.latencies.to_dict(),
+        latencies=counters.latencies.buckets,
         fairness=None if counters.fairness is None else counters.fairness.state(),
         rolls=list(runtime.rolls),
         history=counters.history,

@@ -4,6 +4,7 @@ Counting costs a few additions on the hot path. Rates and averages are computed 
 is requested. `node/runtime/saved_statistics.py` persists the counts across restarts.
 """
 
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
@@ -32,38 +33,28 @@ Scanning after every block would be costly, because a table may have a thousand 
 
 
 class LatencyHistogram:
-    """Fixed-size logarithmic histogram of durations in microseconds."""
+    """Bounded logarithmic histogram of durations in microseconds."""
 
-    __slots__ = ("_counts", "count")
-
-    def __init__(self) -> None:
-        self._counts = [0] * _BUCKETS
-        self.count = 0
+    def __init__(self, saved: Mapping[int, int] | None = None) -> None:
+        """Start with the `buckets` of an earlier histogram, ignoring invalid entries."""
+        self.buckets = Counter[int]()
+        """The count of each non-empty bucket, by index."""
+        for index, count in (saved or {}).items():
+            if 0 <= index < _BUCKETS and count > 0:
+                self.buckets[index] = count
 
     def add(self, us: int, times: int = 1) -> None:
         """Add a non-negative duration of `us` microseconds, `times` times."""
         shift = us.bit_length() - _SUB_BUCKET_BITS - 1
         index = us if shift < 0 else (shift << _SUB_BUCKET_BITS) + (us >> shift)
-        self._counts[index if index < _BUCKETS else -1] += times
-        self.count += times
-
-    def to_dict(self) -> dict[int, int]:
-        """Return the count of each non-empty bucket by index, in the form that `restore` takes."""
-        return {index: count for index, count in enumerate(self._counts) if count}
-
-    def restore(self, buckets: Mapping[int, int]) -> None:
-        """Add bucket counts saved by `to_dict`, ignoring invalid entries."""
-        for index, count in buckets.items():
-            if 0 <= index < _BUCKETS and count > 0:
-                self._counts[index] += count
-                self.count += count
+        self.buckets[min(index, _BUCKETS - 1)] += times
 
     def quantile_us(self, per_mille: int) -> int:
         """Return the `per_mille` quantile in microseconds, at most 6% too high; 0 if empty."""
-        rank = -(-self.count * per_mille // 1000)
-        for index, count in enumerate(self._counts):
+        rank = -(-self.buckets.total() * per_mille // 1000)
+        for index, count in sorted(self.buckets.items()):
             rank -= count
-            if rank <= 0 and count:
+            if rank <= 0:
                 shift = max(0, (index >> _SUB_BUCKET_BITS) - 1)
                 return ((index - (shift << _SUB_BUCKET_BITS) + 1) << shift) - 1
         return 0

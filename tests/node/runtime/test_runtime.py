@@ -435,7 +435,7 @@ async def test_slow_subscriber_loses_the_oldest_events_and_receives_the_count() 
         assert [await slow.receive() for _ in range(EVENTS_MAX)] == list(
             map(link_up_event, range(44, 300))
         )
-        assert (slow.lost, quick.lost) == (44, 0)
+        assert dispatcher.lost == 44
     assert len(dispatcher) == 0
 
 
