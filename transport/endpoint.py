@@ -199,14 +199,12 @@ async def _connect_fastest(address: Address, *, remote: str, is_trusted: bool) -
             async with trio.open_nursery() as attempts:
                 attempts.start_soon(try_tcp)
                 attempts.start_soon(try_udp)
-    except BaseException:  # Usually a cancellation. No other task will close the carriers.
-        for carrier in carriers:
-            await carrier.aclose()
-        raise
-    for redundant in carriers[1:]:
-        await redundant.aclose()
-    if carriers:
-        return carriers[0]
+        if carriers:
+            return carriers.pop(0)
+    finally:  # Also after a cancellation. No other task will close these carriers.
+        with trio.CancelScope(shield=True):
+            for redundant in carriers:
+                await redundant.aclose()
     reason = tcp_errors[0] if tcp_errors else f"no response within {timeout} s"
     # trio reports the attempts at a host's addresses as the cause of one error.
     causes = tcp_errors[0].__cause__ if tcp_errors else None
@@ -235,7 +233,6 @@ async def _open_tcp_listeners(address: Address) -> list[trio.SocketListener]:
 class _HalfOpen(msgspec.Struct, frozen=True):
     """Incoming connection whose handshake has not completed."""
 
-    carrier: StreamCarrier
     network: str
     scope: trio.CancelScope
 
@@ -456,7 +453,7 @@ class LinkListener:
         network = host if is_pseudo or host in self._member_hosts.values() else network_prefix(host)
         self._evict_half_open(network)
         with trio.CancelScope() as scope:
-            self._half_open[carrier] = _HalfOpen(carrier, network, scope)
+            self._half_open[carrier] = _HalfOpen(network, scope)
             try:
                 return await self.open_link(carrier, self._roster, initiator=False)
             finally:
@@ -474,10 +471,9 @@ class LinkListener:
             if counts.total() < HALF_OPEN_MAX:
                 return
             ((network, _),) = counts.most_common(1)
-        candidates = [entry for entry in self._half_open.values() if entry.network == network]
-        victim = min(candidates, key=lambda entry: entry.carrier.bytes_received > 0)
-        del self._half_open[victim.carrier]
-        victim.scope.cancel()
+        candidates = [each for each, entry in self._half_open.items() if entry.network == network]
+        victim = min(candidates, key=lambda carrier: carrier.bytes_received > 0)
+        self._half_open.pop(victim).scope.cancel()
 
     def _make_room_for(self, identity: bytes) -> bool:
         """Return True if `identity` may open a link, evicting another link at the link limit.
