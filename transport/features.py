@@ -21,8 +21,6 @@ IP_PKTINFO = 26 if sys.platform == "darwin" else 8
 
 The `socket` module has this constant only from Python 3.12 on.
 """
-HAS_EPOLL = sys.platform == "linux"
-"""True if `select.epoll` exists. Without it, each link's own task reads its socket."""
 TCP_INFO: int | None = 11 if sys.platform == "linux" else None
 """Socket option of tcp(7) for `struct tcp_info`. Other systems lack it or use another layout."""
 

@@ -11,7 +11,6 @@ import logging
 import os
 import struct
 from collections.abc import Callable, Iterator, Sequence
-from functools import partial
 
 import msgspec
 import trio
@@ -29,8 +28,7 @@ from transport.delay_meter import TIMING, DelayMeter
 from transport.framing import FrameReader, join_frames
 from transport.in_transit import InTransit
 from transport.noise import Handshake, NoiseError
-from transport.stream_carrier import StreamCarrier
-from transport.wakeup import Wakeup, wait_for_tick
+from transport.wakeup import wait_for_tick
 
 log = logging.getLogger(__name__)
 
@@ -91,14 +89,6 @@ class Credentials(msgspec.Struct, frozen=True):
     """The 32-byte id of the table that the node runs or wants to join. The link sends it to the
     peer in the handshake, and does not interpret it.
     """
-
-
-class DirectReader(msgspec.Struct, frozen=True):
-    """Fast path that delivers frames in the event-loop task, without waking the link's task."""
-
-    wakeup: Wakeup
-    on_frames: Callable[[Sequence[bytes]], bool]
-    """Consumes all the frames and returns True, or consumes none and returns False."""
 
 
 class _PeerHello(msgspec.Struct, frozen=True):
@@ -287,7 +277,6 @@ class Link:
         self._counters = counters
         self._reader = FrameReader(MESSAGE_BYTES_MAX)
         self._ready: list[bytes] = []
-        self._pings = 0
         self._send_lock = trio.Lock()
         self._close_reason: LinkClosed | None = None
         self._writing_since: float | None = None
@@ -359,57 +348,27 @@ class Link:
         self._counters.frames_sent += len(frames)
         return not self._needs_flush
 
-    async def receive(self, direct_reader: DirectReader | None = None) -> list[bytes]:
+    async def receive(self) -> list[bytes]:
         """Wait for at least one frame, then return up to 100 received frames in order.
-
-        Args:
-            direct_reader: Optional fast path. Frames that it consumes are not returned and do not
-                wake the calling task.
 
         Raises:
             LinkClosed: The link is closed. The fault has been counted and logged.
         """
-        ready, carrier = self._ready, self._carrier
+        ready = self._ready
         while not ready:
-            self._pings = 0
             try:
-                if direct_reader is not None and isinstance(carrier, StreamCarrier):
-                    await carrier.read_directly(
-                        direct_reader.wakeup,
-                        partial(self._deliver_directly, direct_reader.on_frames),
-                    )
-                else:
-                    self._decrypt_records(await carrier.receive_frames())
+                pings = self._decrypt_records(await self._carrier.receive_frames())
             except LinkClosed as error:
                 ready.clear()  # Do not trust frames that arrived together with a bad record.
                 raise await self._close(error) from None
             # An honest peer does not send pings in bursts, so throttle this one.
-            if self._pings > 1:
-                await trio.sleep(self._pings * PING_PAUSE_SECONDS)
+            if pings > 1:
+                await trio.sleep(pings * PING_PAUSE_SECONDS)
         self.has_received = True
         batch = ready[:BATCH_FRAMES_MAX]
         del ready[:BATCH_FRAMES_MAX]
         self._counters.frames_received += len(batch)
         return batch
-
-    def _deliver_directly(
-        self, on_frames: Callable[[Sequence[bytes]], bool], records: list[bytes]
-    ) -> bool:
-        """Decrypt `records` and offer their frames to `on_frames`.
-
-        Returns:
-            True if direct reading can continue. False if the link's task must take over, because
-            frames were not consumed or the peer must be throttled.
-        """
-        self._decrypt_records(records)
-        ready = self._ready
-        if self._pings > 1:
-            return False
-        if ready and on_frames(ready):
-            self.has_received = True
-            self._counters.frames_received += len(ready)
-            ready.clear()
-        return not ready
 
     async def keep_alive(self) -> None:
         """Send keepalive pings and enforce the idle and write timeouts until the link closes."""
@@ -442,9 +401,9 @@ class Link:
         """Close the link immediately, without waiting for the peer."""
         await self._close(LinkClosed(LinkFault.LOCAL))
 
-    def _decrypt_records(self, records: list[bytes]) -> None:
-        """Decrypt `records`, queue the frames that they complete, and count the pings."""
-        self._pings = 0
+    def _decrypt_records(self, records: list[bytes]) -> int:
+        """Decrypt `records`, queue the frames that they complete, and return the count of pings."""
+        pings = 0
         for record in records:
             try:
                 plaintext = self._receiving.decrypt(b"", record)
@@ -462,11 +421,12 @@ class Link:
                 if frame:
                     self._ready.append(frame)
                 else:
-                    self._pings += 1
+                    pings += 1
             # An honest peer fills every record that completes no frame. Count a shorter one as a
             # ping, so that it is throttled too.
             if not frames and len(plaintext) < self._header_bytes + RECORD_DATA_BYTES_MAX:
-                self._pings += 1
+                pings += 1
+        return pings
 
     def _on_acknowledgement(self, count: int) -> None:
         """Process the peer's acknowledgment that it has received `count` records, modulo 2**32."""

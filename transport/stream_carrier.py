@@ -1,7 +1,6 @@
 """Carrier that sends frames over a TCP, UDP or Bluetooth byte stream (PROTOCOL 14)."""
 
 import contextlib
-import os
 import socket
 import struct
 from collections.abc import Callable, Sequence
@@ -10,9 +9,9 @@ from typing import Protocol
 import trio
 
 from transport.base import RECORD_BYTES_MAX, LinkClosed, LinkFault, MonitoredPath, PathInfo
-from transport.features import HAS_EPOLL, TCP_INFO
+from transport.features import TCP_INFO
 from transport.framing import FrameReader, join_frames
-from transport.wakeup import Wakeup, wait_for_tick
+from transport.wakeup import wait_for_tick
 
 _TCP_INFO_BYTES = 160
 _TCP_ROUND_TRIP = struct.Struct("=68xI28xI52xI")
@@ -28,8 +27,6 @@ This point is usually reached 0.6 s after the first transmission.
 """
 PING_BYTES = 28
 """Size of a direct link's ping in the stream: two length prefixes, an acknowledgment and a tag."""
-RECEIVE_BYTES = 1 << 16
-"""Maximum size of one direct socket read. It equals trio's default."""
 TCP_POLL_SECONDS = 0.22
 """Shortest interval between checks of the kernel's `tcp_info` for an unresponsive peer.
 
@@ -85,7 +82,6 @@ class StreamCarrier:
         self._socket = _system_socket(stream)
         self._reader = FrameReader(RECORD_BYTES_MAX)
         self._ready: list[bytes] = []
-        self._stop_direct_read: Callable[[], None] = lambda: None
         self._unsent = b""
         self._written = trio.Event()  # Set by a write of more than a ping.
         self._remote = remote
@@ -193,69 +189,25 @@ class StreamCarrier:
         """
         while not self._ready:
             try:
-                self._ready = self._parse_frames(bytes(await self._stream.receive_some()))
+                data = bytes(await self._stream.receive_some())
             except trio.ClosedResourceError:
                 raise LinkClosed(LinkFault.LOCAL) from None
             except trio.BrokenResourceError as error:
                 raise LinkClosed(LinkFault.BROKEN, str(error)) from None
+            if not data:
+                is_cut_off = self._reader.is_mid_frame
+                raise LinkClosed(LinkFault.BROKEN if is_cut_off else LinkFault.CLOSED)
+            self.bytes_received += len(data)
+            self._ready = self._reader.feed(data)
         frames, self._ready = self._ready, []
         return frames
-
-    def _parse_frames(self, data: bytes) -> list[bytes]:
-        if not data:
-            raise LinkClosed(LinkFault.BROKEN if self._reader.is_mid_frame else LinkFault.CLOSED)
-        self.bytes_received += len(data)
-        return self._reader.feed(data)
-
-    async def read_directly(self, wakeup: Wakeup, on_frames: Callable[[list[bytes]], bool]) -> None:
-        """Let the task that waits on `wakeup` read this socket, which saves a task switch.
-
-        That task passes received frames to `on_frames`. This method returns when `on_frames`
-        returns False or the carrier is closed. If the socket cannot be read directly, the calling
-        task receives one batch of frames and passes it to `on_frames` itself.
-
-        Raises:
-            LinkClosed: The connection is closed or broken, or `on_frames` raised this error.
-        """
-        if not HAS_EPOLL or self._ready or self._socket is None or self._socket.fileno() < 0:
-            on_frames(await self.receive_frames())
-            return
-        fd, stopped, errors = self._socket.fileno(), trio.Event(), list[Exception]()
-
-        def stop() -> None:
-            if not stopped.is_set():
-                stopped.set()
-                wakeup.unregister(fd)
-
-        def read() -> None:
-            try:
-                frames = self._parse_frames(os.read(fd, RECEIVE_BYTES))
-                if not frames or on_frames(frames):
-                    return
-            except BlockingIOError:
-                return
-            except OSError as error:
-                errors.append(LinkClosed(LinkFault.BROKEN, str(error)))
-            except Exception as error:  # noqa: BLE001  (re-raised in the link's task)
-                errors.append(error)
-            stop()
-
-        wakeup.register(fd, read)
-        self._stop_direct_read = stop
-        try:
-            await stopped.wait()
-        finally:
-            stop()
-        if errors:
-            raise errors.pop()
 
     def unread(self, frames: Sequence[bytes]) -> None:
         """Push `frames` back, so that the next `receive_frames` call returns them first."""
         self._ready = [*frames, *self._ready]
 
     async def aclose(self) -> None:
-        """Close immediately, and interrupt a pending `receive_frames` or `read_directly` call."""
-        self._stop_direct_read()
+        """Close immediately, and interrupt a pending `receive_frames` call."""
         with trio.CancelScope() as scope:
             scope.cancel()
             await self._stream.aclose()

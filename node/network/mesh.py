@@ -48,8 +48,8 @@ from transport.base import (
 )
 from transport.broker.rendezvous import Rendezvous
 from transport.endpoint import LinkListener, dial, dial_first
-from transport.link import MESSAGE_BYTES_MAX, TIMEOUT_POLL_SECONDS, Credentials, DirectReader, Link
-from transport.wakeup import Wakeup, wait_for_tick
+from transport.link import MESSAGE_BYTES_MAX, TIMEOUT_POLL_SECONDS, Credentials, Link
+from transport.wakeup import wait_for_tick
 
 log = logging.getLogger(__name__)
 
@@ -165,8 +165,6 @@ class Mesh:
         book: AddressBook,
         links: LinkSetup,
         wake: Callable[[], None],
-        *,
-        wakeup: Wakeup | None = None,
     ) -> None:
         """Create the mesh. It opens no links until `run` is called.
 
@@ -176,7 +174,6 @@ class Mesh:
             book: The members' addresses.
             links: How this node links to its peers.
             wake: Called from any task, possibly often, when frames or link changes are ready.
-            wakeup: The event loop's wakeup. With it, the event loop reads link sockets directly.
         """
         self.counters = Counters()
         self.changes: list[tuple[PeerId, bool]] = []
@@ -189,7 +186,7 @@ class Mesh:
         self._chain_id, self._group = table.chain_id, table.descriptor.group
         self._book = book
         self._credentials = credentials = replace(links.credentials, chain_id=table.chain_id)
-        self._wake, self._wakeup = wake, wakeup
+        self._wake = wake
         self._handlers: dict[int, tuple[FrameHandler, float]] = {}
         self._link_hooks: list[Callable[[trio.Nursery, Channel], None]] = []
         self._peers: dict[int, PeerState] = {}
@@ -722,13 +719,11 @@ class Mesh:
 
     async def _read_link(self, peer: PeerState, link: Link) -> None:
         """Move frames from a link into the peer's inbox until it closes, applying backpressure."""
-        fast_path = partial(self._receive_fast_path, peer)
-        direct_reader = DirectReader(self._wakeup, fast_path) if self._wakeup else None
         try:
             while True:
-                received = await link.receive(direct_reader)
+                received = await link.receive()
                 frames, cost_seconds = self._dispatch(peer, link, received)
-                peer.add_to_inbox(frames, sum(map(len, frames)))
+                peer.add_to_inbox(frames)
                 self._wake()
                 if frames is not received:
                     await trio.sleep(cost_seconds)
@@ -742,23 +737,6 @@ class Mesh:
             log.info("link down peer=%d name=%s reason=%s", peer.index, peer.name, error)
             if peer.channel is not None and peer.channel.has_stalled(error.fault):
                 peer.stalled_at = (peer.stalled_at[1], trio.current_time())
-
-    def _receive_fast_path(self, peer: PeerState, frames: Sequence[bytes]) -> bool:
-        """Fast path: add frames to a peer's inbox if all are for the replica and there is room.
-
-        Returns:
-            False if the link's reader task has to process the frames instead.
-        """
-        size = 0
-        for frame in frames:
-            if frame[0] in self._handlers:
-                return False
-            size += len(frame)
-        if not peer.has_room(len(frames), size):
-            return False
-        peer.add_to_inbox(frames, size)
-        self._wake()
-        return True
 
     def _dispatch(
         self, peer: PeerState, link: Link, frames: Sequence[bytes]

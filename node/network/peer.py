@@ -215,8 +215,9 @@ class PeerState:
         if self.channel is not None:
             self.channel.close(reason)
 
-    def add_to_inbox(self, frames: Sequence[bytes], size: int) -> None:
-        """Append received frames, `size` bytes in total, to the inbox and count them."""
+    def add_to_inbox(self, frames: Sequence[bytes]) -> None:
+        """Append received frames to the inbox and count them."""
+        size = sum(map(len, frames))
         self.counters.frames_received += len(frames)
         self.counters.bytes_received += size
         self.inbox += frames

@@ -186,7 +186,7 @@ class ProtocolRuntime:
         self._wakeup = Wakeup()
         self.book = book or AddressBook(table.chain_id, genesis_entries(table))
         contacts = [Contact(slot, *member) for slot, member in enumerate(self.book.members)]
-        self.mesh = Mesh(table, contacts, self.book, links, self._wakeup.wake, wakeup=self._wakeup)
+        self.mesh = Mesh(table, contacts, self.book, links, self._wakeup.wake)
         self.events = EventDispatcher() if events is None else events
         self.earlier_players = earlier_players
         self.members_changed = Watched(0)
@@ -379,7 +379,6 @@ class ProtocolRuntime:
             steps = 0
             while self.halted is None and not self.replica.is_done:
                 steps += 1
-                self._wakeup.poll()
                 if not (self.mesh.has_input or self._can_submit or self._guest_actions.is_due):
                     steps = 0
                     await self._wakeup.wait(

@@ -6,7 +6,7 @@ import socket
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from itertools import cycle, islice
-from typing import Any, TypeAlias
+from typing import TypeAlias
 
 from netsim.cluster.genesis import build_signed_table, member_keys
 from node.network.address_book import AddressBook, genesis_entries
@@ -64,9 +64,9 @@ def make_table(
     return table, keys, ports
 
 
-def make_mesh(table: Table, keys: Keys, wake: Callable[[], None], **options: Any) -> Mesh:
+def make_mesh(table: Table, keys: Keys, wake: Callable[[], None]) -> Mesh:
     """Return a member's mesh, initialized with the addresses in the table file."""
     entries = genesis_entries(table)
     contacts = [Contact(slot, entry.identity, entry.nickname) for slot, entry in enumerate(entries)]
     book = AddressBook(table.chain_id, entries)
-    return Mesh(table, contacts, book, LinkSetup(credentials_of(keys)), wake, **options)
+    return Mesh(table, contacts, book, LinkSetup(credentials_of(keys)), wake)

@@ -413,13 +413,6 @@ async def test_tiny_records_that_complete_no_frame_are_rate_limited_like_pings(
     assert trio.current_time() - start >= 1
 
 
-async def test_burst_of_pings_ends_direct_reading_so_that_it_is_rate_limited() -> None:
-    left, right = (await open_link_pair()).links
-    for pings, continues in ((1, True), (2, False)):
-        record = left._sending.encrypt(b"", NO_COUNT + join_frames([b""] * pings))
-        assert right._deliver_directly(lambda _: True, [record]) == continues
-
-
 async def test_closed_link_writes_nothing() -> None:
     pair = await open_link_pair()
     left, _ = pair.links

@@ -29,7 +29,6 @@ from transport.endpoint import dial
 from transport.link import MESSAGE_BYTES_MAX, Link
 from transport.stream_carrier import StreamCarrier
 from transport.udp.connection import DatagramStream
-from transport.wakeup import Wakeup
 
 DISCONNECT_FAULTS = (LinkFault.CLOSED, LinkFault.BROKEN)
 
@@ -53,8 +52,7 @@ class MeshPeer:
     """
 
     def __init__(self, table: Table, keys: Keys, index: int, port: int) -> None:
-        self.wakeup = Wakeup()
-        self.mesh = make_mesh(table, keys, self.wake, wakeup=self.wakeup)
+        self.mesh = make_mesh(table, keys, self.wake)
         self.index, self.keys, self.table = index, keys, table
         self.address = Address(HOST, port)
         self.frames: list[tuple[int, bytes]] = []
@@ -68,7 +66,7 @@ class MeshPeer:
         """Before `run`, replace the mesh with one that has these options and the same addresses."""
         self.mesh = Mesh(
             self.table, contacts_of(self.table), self.mesh._book,
-            LinkSetup(credentials_of(self.keys), **options), self.wake, wakeup=self.wakeup,
+            LinkSetup(credentials_of(self.keys), **options), self.wake,
         )  # fmt: skip
 
     def wake(self) -> None:
@@ -116,8 +114,6 @@ class MeshPeer:
         with self.scope:
             async with trio.open_nursery() as nursery:
                 task_status.started(await nursery.start(self.mesh.run, self.address))
-                while True:
-                    await self.wakeup.wait(None)
 
 
 @contextlib.asynccontextmanager
@@ -693,7 +689,7 @@ async def test_added_member_can_connect_and_is_disconnected_if_its_number_is_rea
         first.mesh = Mesh(
             first.table, contacts[:2],
             AddressBook(first.table.chain_id, genesis_entries(first.table)[:2]),
-            LinkSetup(credentials_of(first.keys)), first.wake, wakeup=first.wakeup,
+            LinkSetup(credentials_of(first.keys)), first.wake,
         )  # fmt: skip
         for peer in peers:
             await nursery.start(peer.run)
