@@ -12,7 +12,6 @@ from typing import Any
 from msgspec.structs import replace
 
 from consensus.beacon.participant import Beacon
-from consensus.protocol.timing import Timing
 from consensus.simplex import engine
 from consensus.simplex.backoff import ViewBackoff
 from consensus.simplex.block_sync import Fetch
@@ -92,8 +91,7 @@ def _long_fetch_abandoned(patcher: Patcher) -> None:
 def _backoff_ends_early(patcher: Patcher) -> None:
     """One final block ends the backoff of the view timeouts.
 
-    A correct node waits until blocks of f + 1 different leaders are final. It also times the votes
-    on its own proposals, which alone defeats this attack, so the bug turns that off too.
+    A correct node waits until blocks of f + 1 different leaders are final.
     """
     on_final = ViewBackoff.on_final
 
@@ -102,7 +100,6 @@ def _backoff_ends_early(patcher: Patcher) -> None:
         self._failed_below_final = 0
 
     patcher.patch(ViewBackoff, "on_final", forget_failures)
-    patcher.patch(Timing, "on_proposed", lambda *_args: None)
 
 
 @bug("old-snapshot-blamed", rule="blame", scenario="false-heights", seeds=3)
@@ -193,6 +190,7 @@ _CHEATERS = '[[byzantine]]\nstrategy = "scripted"\ncount = "f"\n'
 LIVENESS_SCENARIOS = {
     "frame-cheats": Path(__file__).with_name("frame-cheats.toml").read_text(encoding="utf-8"),
     "own-blocks-only": 'duration = "10s"\n[nodes]\ncount = 4\n[liveness]\nwithin = "60s"\n'
+    '[workload]\nkind = "bets-only"\n'  # The inclusion rule would end the attack at a roll.
     '[link]\nlatency = "uniform(1ms,4ms)"\n[[byzantine]]\nstrategy = "scripted"\nnodes = [3]\n'
     '[[fault]]\nkind = "distance"\nat = "0s"\nnodes = [2]\ndelay = "150ms"\n'
     '[[fault]]\nkind = "omit"\nat = "5s"\nfor = "1m"\ndirection = "in"\npeers = [2]\n'
