@@ -101,7 +101,7 @@ def _object(schema: Schema) -> Iterator[str]:
     text, _, attributes = docstring.partition("Attributes:\n")
     meanings = dict(re.findall(r"^ {4}(\w+): (.*(?:\n {8}.*)*)", attributes, re.MULTILINE))
     yield text
-    if "enum" in schema:
+    if "properties" not in schema:
         yield _type(schema)
         return
     rows = ["| Field | Type | Notes |", "|---|---|---|"]

@@ -94,8 +94,8 @@ export function playAgain(_state) {
   const why = reasonLine(game.view.next_game.reason);
   if (!isOwner) return h("div.play-again", why, proposal() || statusLine(NEXT.forGuests));
   // Continuing a game whose time is up would give only one more hand.
-  /** @type {[string?, NextGameRequest?]} */
   const isPlayedOut = game.view.minutes_left === 0 || game.view.match?.is_over;
+  /** @type {[string?, NextGameRequest?]} */
   const keep = isPlayedOut ? ["", { action: "new", keep_stacks: true }] : [];
   /** @type {Choice[]} */
   const choices = [
