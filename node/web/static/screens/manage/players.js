@@ -179,7 +179,7 @@ function tableControls() {
   const isLocked = game.view.locked;
   return [
     mayModerate() && [
-      (isLocked || !app.practice) &&
+      (isLocked || !app?.practice) &&
         control("lock", isLocked ? WORDS.unlock : WORDS.lock, () =>
           submit([op.setLocked(!isLocked)]),
         ),

@@ -25,7 +25,7 @@ let guardTimer;
 
 /** Return true if the player has chosen the simple view, or has it by default. */
 export function showsSimpleView() {
-  const usual = game.view.match || app.practice ? "simple" : "full";
+  const usual = game.view.match || app?.practice ? "simple" : "full";
   return game.hasPuck && !isBigScreen && (localStorage.getItem("view") ?? usual) === "simple";
 }
 
