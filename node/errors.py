@@ -92,6 +92,15 @@ class NodeEndedError(NoTableError):
         )
 
 
+class FolderError(OperatorError):
+    """Raised when a data directory cannot be used at all, so that another one would help."""
+
+    def __init__(self, folder: Path, cause: str) -> None:
+        """Create the error for the data directory `folder`."""
+        super().__init__(cause, hint="choose another folder with --data")
+        self.folder = folder
+
+
 class DirectoryInUseError(OperatorError):
     """Raised when another process holds the lock of a data directory."""
 
@@ -118,12 +127,20 @@ def trying_to(action: str) -> Iterator[None]:
         raise OperatorError(f"cannot {action}: {error.strerror}") from None
 
 
+def is_explained(error: BaseException) -> bool:
+    """Return True for an error that is no bug: an `OperatorError`, or one that names a file.
+
+    Even `Path.exists` raises, for a name that is too long or in another user's directory.
+    """
+    return isinstance(error, OperatorError) or (isinstance(error, OSError) and bool(error.filename))
+
+
 def unwrap_operator_error(error: BaseException) -> BaseException:
-    """Return the first error of an exception group that contains only `OperatorError`s.
+    """Return the first error of an exception group in which each error `is_explained`.
 
     Any other exception or group is returned unchanged.
     """
-    if not isinstance(error, BaseExceptionGroup) or error.split(OperatorError)[1] is not None:
+    if not isinstance(error, BaseExceptionGroup) or error.split(is_explained)[1] is not None:
         return error
     return unwrap_operator_error(error.exceptions[0])
 
@@ -131,7 +148,9 @@ def unwrap_operator_error(error: BaseException) -> BaseException:
 def describe_error(error: BaseException) -> str:
     """Describe any error to the player in one line. The details of a bug belong in the log."""
     error = unwrap_operator_error(error)
-    return printable_line(str(error)) if isinstance(error, OperatorError) else UNEXPECTED_ERROR
+    if isinstance(error, OSError) and is_explained(error):
+        return printable_line(f"cannot use {error.filename}: {error.strerror}")
+    return printable_line(str(error)) if is_explained(error) else UNEXPECTED_ERROR
 
 
 def install_hint(extra: str) -> str:

@@ -14,7 +14,7 @@ import stat
 import sys
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from functools import cache, partial
 from pathlib import Path
 from typing import IO, Any, BinaryIO
@@ -44,6 +44,8 @@ OWN_COMMAND = (sys.executable, "-P", "-m", "node")
 
 Without -P, Python would run a `node.py` in the current directory.
 """
+LOCAL_DISK_DIR = Path("/var/tmp")  # noqa: S108  (see `is_own`)
+"""A folder outside the home disk that survives a restart. On Windows, this is no absolute path."""
 BUSY_RETRIES, BUSY_RETRY_SECONDS = 200, 0.01
 """Number of retries, and the pause before each, when Windows refuses to replace or remove a file.
 
@@ -102,52 +104,39 @@ def make_private_directory(path: Path) -> None:
         path.mkdir(mode=0o700, exist_ok=True)
 
 
-def restrict_directory(path: Path) -> None:
-    """Make an existing directory private.
+def make_private(path: Path) -> None:
+    """Make an existing file or directory private. Some file systems only pretend to.
 
-    On Windows, this also applies to the files that inherit its access control list. A copy of a
-    directory loses its permissions if it is made on Windows, or comes from there.
+    On Windows, this also applies to the files that inherit a directory's access control list.
     """
-    if not privacy_problem(path):
+    if is_private(path):
         return
     if sys.platform == "win32":
-        with _private_attributes(inheritance="OICI") as attributes:
+        with _private_attributes(inheritance="OICI" if path.is_dir() else "") as attributes:
             _set_dacl(path, attributes)
     else:
-        path.chmod(path.stat().st_mode & stat.S_IRWXU)
+        path.chmod(0o700 if path.is_dir() else 0o600)
 
 
-def privacy_problem(path: Path) -> str:
-    """Return "" if a file is private, or else a message that names the command to make it so."""
+def is_private(path: Path) -> bool:
+    """Return True if no other user can access a file or directory."""
     if sys.platform == "win32":
         dacl = _security_text(path, _DACL_INFORMATION)
         others = set(re.findall(r"\(X?A;[^;]*;[^;]+;[^;]*;[^;]*;([^;)]+)", dacl))
         others -= {_user_sid(), *_TRUSTED_ACCOUNTS}
-        if not others and "(" in dacl:  # A file on FAT has no list, so everyone has access.
-            return ""
-        return (
-            f'other users can access {path}: keep it on an NTFS drive, and run `icacls "{path}" '
-            f'/reset` and `icacls "{path}" /inheritance:r /grant:r *{_user_sid()}:F`'
-        )
-    mode = stat.S_IMODE(path.stat().st_mode)
-    if not mode & (stat.S_IRWXG | stat.S_IRWXO):
-        return ""
-    command = f"chmod 600 {quote_path(path)}"
-    return f"{path} has mode {mode:04o}, so other users can access it: run `{command}`"
+        return not others and "(" in dacl  # A file on FAT has no list, so everyone has access.
+    return not path.stat().st_mode & (stat.S_IRWXG | stat.S_IRWXO)
 
 
-def disk_keeps_private(probe: Path, *, by_chmod: bool) -> bool:
-    """Return True if the file system supports private files, which FAT does not.
+def spare_parents() -> list[Path]:
+    """Return the places for a data directory if the usual one fails, best first. Never raises."""
+    home = Path(os.path.expanduser("~"))  # noqa: PTH111  (never raises)
+    return [path for path in (home, LOCAL_DISK_DIR) if path.is_absolute()]
 
-    `probe` is a file that `create_private` has just made on that file system. If `by_chmod` is
-    True, test whether `chmod` can set the file's mode, because `privacy_problem` tells the user to
-    run that command. `by_chmod` has no effect on Windows.
-    """
-    if IS_WINDOWS or not by_chmod:
-        return not privacy_problem(probe)
-    with suppress(OSError):  # Some drivers refuse, and others only pretend.
-        probe.chmod(stat.S_IRWXU)
-    return stat.S_IMODE(probe.stat().st_mode) == stat.S_IRWXU
+
+def is_own(path: Path) -> bool:
+    """Return True if an entry in one of the `spare_parents` belongs to this user."""
+    return sys.platform == "win32" or path.lstat().st_uid == os.geteuid()
 
 
 def is_link(path: Path) -> bool:
@@ -314,6 +303,29 @@ def is_terminal(stream: IO[Any]) -> bool:
             return bool(_kernel32.GetConsoleMode(handle, ctypes.byref(wintypes.DWORD())))
         return False
     return stream.isatty()
+
+
+@contextmanager
+def on_hang_up(stop: Callable[[], None]) -> Iterator[None]:
+    """Call `stop` from a signal handler if the terminal closes, except on Windows or under nohup.
+
+    Later output to the terminal is discarded, because it would fail. Later hang-ups are ignored,
+    because both the shell and the kernel send one.
+    """
+    with ExitStack() as cleanup:
+        if sys.platform != "win32" and signal.getsignal(signal.SIGHUP) == signal.SIG_DFL:
+            terminals = [fd for fd in (1, 2) if os.isatty(fd)]
+
+            def hang_up(*_: object) -> None:
+                signal.signal(signal.SIGHUP, signal.SIG_IGN)
+                cleanup.pop_all()
+                for fd in terminals:
+                    os.dup2(os.open(os.devnull, os.O_WRONLY), fd)
+                stop()
+
+            cleanup.callback(signal.signal, signal.SIGHUP, signal.SIG_DFL)
+            signal.signal(signal.SIGHUP, hang_up)
+        yield
 
 
 def suspend_job() -> None:

@@ -24,6 +24,7 @@ from node.errors import (
     OperatorError,
     describe_error,
     invalid_input,
+    is_explained,
     printable_line,
     unwrap_operator_error,
 )
@@ -164,7 +165,7 @@ class Home(OwnerPage):
         groups: tuple[HomeGroup, ...] = ()
         try:
             groups = await trio.to_thread.run_sync(self._load_groups)
-        except OperatorError as error:
+        except (OperatorError, OSError) as error:
             message = message or self._report(error)
         self._update(
             stage="home", error=message, progress="", practice=False, lobby=None, groups=groups
@@ -173,10 +174,10 @@ class Home(OwnerPage):
     def _report(self, error: BaseException) -> str:
         """Log and print an error, and return a sentence that describes it on the Home screen."""
         log_failure(error)
-        if not isinstance(error, OperatorError):
-            traceback.print_exception(error)
-        else:
+        if isinstance(error, OperatorError):
             self._node.notices.tell(as_sentence(printable_line(error.terminal_text)))
+        elif not is_explained(error):
+            traceback.print_exception(error)
         return as_sentence(describe_error(error))
 
     def _load_groups(self) -> tuple[HomeGroup, ...]:

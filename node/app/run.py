@@ -34,6 +34,7 @@ from node.runtime.events import Event, EventsDropped, GroupChanged, Notice, Stag
 from node.storage.app_settings import load_app_settings
 from node.storage.config import DataDir
 from node.storage.files import is_locked
+from node.storage.folder import check_folder
 from node.storage.internet import InternetOptions
 from node.storage.keystore import Keys
 from node.system import has_desktop, is_terminal
@@ -132,6 +133,7 @@ async def run_node(
     Raises:
         OperatorError: The node has failed. It may be in an exception group.
     """
+    check_folder(data_dir)
     node = Node(data_dir, replace(options.node, confirms=not options.is_interactive), keys)
     console = LobbyConsole(node, qr=options.qr, how_to_start=options.how_to_start)
     async with AsyncExitStack() as stack:
@@ -239,6 +241,7 @@ async def run_app(
     Raises:
         OperatorError: `port` or the data directory cannot be used.
     """
+    check_folder(data_dir)
     bluetooth = load_app_settings(data_dir).bluetooth
     node = Node(data_dir, NodeOptions(has_home=True, bluetooth=bluetooth, internet=internet), keys)
     async with AsyncExitStack() as stack:

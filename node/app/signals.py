@@ -10,7 +10,7 @@ import trio
 
 from node.clock import RunningClock
 from node.errors import unwrap_operator_error
-from node.system import STOP_SIGNAL_NAMES
+from node.system import STOP_SIGNAL_NAMES, on_hang_up
 
 T = TypeVar("T")
 
@@ -28,7 +28,7 @@ def run_until_ended(main: Callable[[], Awaitable[T]], *, exit_on_eof: bool = Fal
             of the pipe thereby takes its nodes down with it, even if it is killed.
 
     Returns:
-        The result of `main`, or None if SIGTERM or the end of standard input stopped it.
+        The result of `main`, or None if SIGTERM, SIGHUP or the end of standard input stopped it.
 
     Raises:
         OperatorError: Raised by `main`, and unwrapped from any exception group.
@@ -61,7 +61,9 @@ async def _run(main: Callable[[], Awaitable[T]], exit_on_eof: bool) -> T | None:
             await nursery.start(watch_signals)
             if exit_on_eof:
                 nursery.start_soon(watch_stdin)
-            result = await main()
+            token = trio.lowlevel.current_trio_token()
+            with on_hang_up(lambda: token.run_sync_soon(nursery.cancel_scope.cancel)):
+                result = await main()
             nursery.cancel_scope.cancel()
     except BaseExceptionGroup as group:
         # The caller must see what `main` raised, such as a usage error, not this nursery's group.

@@ -47,7 +47,7 @@ def ask_for_passphrase(data_dir: DataDir) -> Keys | None:
     Returns None if no passphrase is needed now, or if there is no terminal. The app's Home screen
     then shows any problem with the key file.
     """
-    with suppress(OperatorError):
+    with suppress(OperatorError, OSError):
         if (
             is_terminal(sys.stdin)
             and not (is_locked(data_dir.root) or data_dir.setting_aside.exists())

@@ -17,7 +17,7 @@ from typing_extensions import override
 
 from node import __version__
 from node.cli.broken_pipe import BrokenPipeGroup
-from node.errors import OperatorError, RemovedError, printable_line
+from node.errors import OperatorError, RemovedError, describe_error, printable_line
 
 EXIT_INTERRUPTED = 130
 """Exit code that shells report for a program stopped by Ctrl-C: 128 + SIGINT."""
@@ -118,7 +118,8 @@ def commands() -> None:
 def _run_app() -> object:
     """Run the `app` command, for `bitcraps` without arguments, as started by a double-click.
 
-    If the command fails, its error is also shown in a browser.
+    If the command fails, its error is also shown in a browser. It runs again if the player chooses
+    another folder there.
     """
     try:
         return commands.main(["app"], prog_name="bitcraps", standalone_mode=False)
@@ -128,8 +129,9 @@ def _run_app() -> object:
         from node.app.failure_page import show_failure
         from node.app.signals import run_until_ended
 
-        run_until_ended(partial(show_failure, error))
-        raise
+        if not run_until_ended(partial(show_failure, error)):
+            raise
+    return _run_app()
 
 
 def run_command(arguments: Sequence[str]) -> int:
@@ -153,10 +155,7 @@ def run_command(arguments: Sequence[str]) -> int:
     except OSError as error:
         if error.filename is None:
             raise
-        # Even `Path.exists` raises, for a name that is too long or in another user's directory.
-        click.echo(
-            printable_line(f"bitcraps: cannot use {error.filename}: {error.strerror}"), err=True
-        )
+        click.echo(f"bitcraps: {describe_error(error)}", err=True)
         return 2 if _CHECKING_COMMANDS.intersection(arguments[:1]) else 1
     except (click.Abort, KeyboardInterrupt):
         click.echo(err=True)

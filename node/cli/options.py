@@ -19,7 +19,7 @@ from node.network.adapter import Adapter, bluetooth_notice
 from node.network.invite import INVITE_CHARS_MAX, Invite, OtherRulesError, parse_invite
 from node.network.mdns import DiscoveredTable, browse_tables, distinct_games, lan_address
 from node.storage.config import DataDir, TableDir
-from node.storage.files import REDIRECT_FILE, read_if_present
+from node.storage.folder import find_folder
 from node.storage.internet import InternetOptions
 from node.storage.keystore import Keys
 from node.storage.player import NO_PASSPHRASE, PASSPHRASE_VARIABLE, unlock_keys
@@ -29,14 +29,6 @@ from transport.base import Address
 
 DATA_VARIABLE = "BITCRAPS_HOME"
 DEFAULT_DATA_DIR = platformdirs.user_data_dir("bitcraps", appauthor=False)
-REDIRECTS_MAX = 8
-"""The most redirects that are followed to find the data directory, in case they form a loop.
-
-A redirect is a text file (`REDIRECT_FILE`) in a data directory that names another directory to use
-instead.
-"""
-PATH_BYTES_MAX = 4096
-
 
 R = TypeVar("R")
 
@@ -45,30 +37,14 @@ class NoInviteError(OperatorError):
     """Standard input ended without any text where an invite was expected."""
 
 
-def _follow_redirects(path: Path) -> Path:
-    """Return the data directory to use for `path`, after following any redirects.
-
-    A redirect is a text file (`REDIRECT_FILE`) in a directory that names another directory to use
-    instead.
-    """
-    for _ in range(REDIRECTS_MAX):
-        if not (file := path / REDIRECT_FILE).is_file():
-            return path
-        text = (read_if_present(file, PATH_BYTES_MAX) or b"").decode("utf-8-sig", "replace")
-        path = Path(text.strip().strip('"')).expanduser()  # Windows copies a path with quotes.
-        if not (path.is_absolute() and str(path).isprintable()):
-            raise click.UsageError(f"{file} must hold the full path of a folder, as plain text")
-    raise click.UsageError(f"more than {REDIRECTS_MAX} files {REDIRECT_FILE} lead to {path}")
-
-
 def _to_data_dir(_context: click.Context, _parameter: click.Parameter, value: str) -> DataDir:
+    if not value:
+        raise click.BadParameter(f"{value!r} is not a directory")
     try:
-        path = _follow_redirects(Path(value).expanduser())
+        with input_validation():
+            return DataDir(find_folder(Path(value).expanduser()))
     except RuntimeError:
         raise click.BadParameter(f"the home directory in {value!r} does not exist") from None
-    if not value or (path.exists() and not path.is_dir()):
-        raise click.BadParameter(f"{value!r} is not a directory")
-    return DataDir(path)
 
 
 data_option = click.option(

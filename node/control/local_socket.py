@@ -1,10 +1,11 @@
 """Connections between the processes of one user, addressed by a path in a data directory.
 
-The path is a Unix socket with mode 0600 where that is possible. It is not on Windows, or on macOS
-if the path is long. The server then listens on a loopback port, and the path is a file that only
-its owner can read, with one line: `PORT CLIENT_TOKEN SERVER_TOKEN`. The client sends the first
-token and the server replies with the second, each followed by a newline. The tokens are new at each
-start, so a process that takes over the port after a crash learns nothing of use.
+The path is a Unix socket with mode 0600 where that is possible. It is not on Windows, on some
+network disks, or on macOS if the path is long. The server then listens on a loopback port, and the
+path is a file that only its owner can read, with one line: `PORT CLIENT_TOKEN SERVER_TOKEN`. The
+client sends the first token and the server replies with the second, each followed by a newline. The
+tokens are new at each start, so a process that takes over the port after a crash learns nothing of
+use.
 """
 
 import errno
@@ -84,7 +85,7 @@ def _remove(path: Path) -> None:
 
 def _listen_unix(path: Path) -> trio.SocketListener | None:
     """Listen on a Unix socket with mode 0600, or return None if `path` cannot be one."""
-    with _unix_address(path) as address:
+    with suppress(OSError), _unix_address(path) as address:  # Disks refuse with various errors.
         if address is None or AF_UNIX is None:
             return None
         with socket.socket(AF_UNIX) as unix:
@@ -93,6 +94,7 @@ def _listen_unix(path: Path) -> trio.SocketListener | None:
             path.chmod(stat.S_IRUSR | stat.S_IWUSR)
             unix.listen()
             return trio.SocketListener(trio.socket.from_stdlib_socket(unix.dup()))
+    return None
 
 
 @contextmanager

@@ -22,7 +22,7 @@ from node.results.stored_games import StoredGame, list_games
 from node.runtime.runtime import replica_setup
 from node.storage.config import DataDir
 from node.storage.encryption import read_own_shares, without_secrets
-from node.storage.files import lock_data_dir, make_directory
+from node.storage.files import is_present, lock_data_dir, make_directory
 from node.storage.internet import (
     InternetSettings,
     write_internet,
@@ -31,7 +31,7 @@ from node.storage.journal import open_for_reading
 from node.storage.keystore import Keys
 from node.storage.store import Store
 from node.storage.table_file import Table, load_table, save_table
-from node.storage.watermark import SigningWatermark
+from node.storage.watermark import WATERMARK_FILE, SigningWatermark
 
 log = logging.getLogger(__name__)
 
@@ -179,6 +179,6 @@ def _is_original(data_dir: DataDir) -> bool:
     number, which copying changes.
     """
     current = data_dir.last_used()
-    if current is None:
+    if current is None or not is_present(current.root / WATERMARK_FILE):
         return False
     return SigningWatermark(current.root, bytes.fromhex(current.root.name)).is_original

@@ -52,7 +52,7 @@ from node.results.stored_reports import StoredReports
 from node.runtime.events import EventDispatcher, StageChanged
 from node.runtime.runtime import ProtocolRuntime
 from node.storage.config import Config, DataDir, require_no_links, require_not_exported
-from node.storage.files import LOCK_FILE, lock_data_dir, require_private_disk
+from node.storage.files import LOCK_FILE, lock_data_dir
 from node.storage.internet import NO_OPTIONS, InternetOptions
 from node.storage.keystore import Keys
 from node.storage.player import (
@@ -186,12 +186,11 @@ class Node:
 
         Raises:
             DirectoryInUseError: Another process has locked the data directory.
-            OperatorError: The disk cannot keep files private. Or a lobby or table failed on a node
+            OperatorError: The directory cannot be locked. Or a lobby or table failed on a node
                 that has no Home screen to return to; that error is inside an exception group.
         """
         with lock_data_dir(self.data_dir.root) as lock:
             try:
-                require_private_disk(self.data_dir.root)  # The page's token is a secret too.
                 if self.options.has_home and self.data_dir.setting_aside.exists():
                     self.replace_player()
                 async with self.adapter.running(), trio.open_nursery() as nursery:

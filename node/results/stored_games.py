@@ -22,7 +22,7 @@ from node.storage.config import (
     require_no_links,
     require_not_exported,
 )
-from node.storage.files import LOCK_FILE, lock_data_dir
+from node.storage.files import LOCK_FILE, is_present, lock_data_dir
 from node.storage.journal import open_for_reading
 from node.storage.store import STORE_FILE
 from node.storage.table_file import OtherVersionError, Table, load_table, params_of
@@ -106,7 +106,7 @@ def list_games(data_dir: DataDir, results: ResultStore) -> list[StoredGame]:
             (summary.group, summary.name, summary.time_ms) if summary else (b"", "", 0)
         )
         table, error = None, None
-        if has_files := table_dir.table.exists():
+        if has_files := is_present(table_dir.table):
             time_ms = time_ms or table_dir.table.stat().st_mtime_ns // 1_000_000
             try:
                 table = load_table(table_dir.table)
@@ -123,7 +123,9 @@ def list_games(data_dir: DataDir, results: ResultStore) -> list[StoredGame]:
             )
         )  # fmt: skip
     games.sort(key=lambda game: (game.time_ms, game.chain_id))
-    unmarked = (game for game in games if not data_dir.table_dir(game.chain_id).superseded.exists())
+    unmarked = (
+        game for game in games if not is_present(data_dir.table_dir(game.chain_id).superseded)
+    )
     latest = {game.game: game for game in sorted(unmarked, key=lambda game: game.is_current)}
     return [
         replace(game, is_superseded=not game.has_ended)
@@ -197,7 +199,7 @@ def delete_files(data_dir: DataDir, chain_id: bytes) -> None:
     It does not check that the result is stored or the last roll settled. Raises `OperatorError`.
     """
     table_dir = data_dir.table_dir(chain_id)
-    if not table_dir.table.exists():
+    if not is_present(table_dir.table):
         return
     require_no_links(data_dir)
     require_not_exported(data_dir)

@@ -19,6 +19,7 @@ from node.errors import OperatorError
 from node.replica.genesis import ADDRESSES_MAX
 from node.replica.names import normalize_name, validate_name
 from node.storage.files import (
+    is_present,
     read_if_present,
     read_status_file,
     require_regular,
@@ -151,8 +152,9 @@ class DataDir(msgspec.Struct, frozen=True):
         return TableDir(self.tables_root / chain_id.hex())
 
     def table_ids(self) -> list[bytes]:
-        """Return the sorted chain ids of all table directories, including deleted tables."""
-        names = sorted(path.name for path in self.tables_root.glob("*/"))
+        """Return the sorted chain ids of the tables that this user can read, also deleted ones."""
+        paths = self.tables_root.glob("*/")
+        names = sorted(path.name for path in paths if os.access(path, os.R_OK | os.X_OK))
         return [bytes.fromhex(name) for name in names if CHAIN_ID_HEX.fullmatch(name)]
 
     def tables(self) -> list[TableDir]:
@@ -165,7 +167,7 @@ class DataDir(msgspec.Struct, frozen=True):
         Raises `OperatorError` if the file that names the current table is unreadable or damaged.
         """
         table_dir = self.last_used()
-        return table_dir if table_dir is not None and table_dir.table.exists() else None
+        return table_dir if table_dir is not None and is_present(table_dir.table) else None
 
     def last_used(self) -> TableDir | None:
         """Return the directory of the table that was last made current, or None.

@@ -18,7 +18,7 @@ from filelock import lock_descriptor, unlock_descriptor
 
 from consensus.encoding import DIGEST_BYTES, digest
 from node import system
-from node.errors import DirectoryInUseError, OperatorError, trying_to
+from node.errors import DirectoryInUseError, FolderError, OperatorError, trying_to
 
 LOCK_FILE = "store.lock"
 LOCK_BYTES_MAX = 20
@@ -30,10 +30,8 @@ LOCK_RETRIES, LOCK_RETRY_SECONDS = 100, 0.002
 """Retries for taking the lock. A process that checks whether a node is running holds the lock
 briefly, and that must not prevent a node from starting.
 """
-REDIRECT_FILE = "use-folder.txt"
-"""Name of a text file in a data directory that holds the path of another data directory to use
-instead. It lets a player move the directory without a command-line option.
-"""
+PROBE_BYTES = 4096
+"""The size of the file that tests a disk. A full disk may still have room for less than a block."""
 STATUS_BYTES_MAX = 1 << 16
 PROBE_RETRIES = 10
 """How often a process retries a lock when it only checks whether another process holds it.
@@ -121,31 +119,42 @@ def make_directory(path: Path) -> None:
         raise OperatorError(f"cannot write {path}: {error.strerror}") from None
 
 
-def restrict_directory(path: Path) -> None:
-    """Make one of the node's directories accessible only to this user. Raises `OperatorError`."""
+def make_private(path: Path) -> None:
+    """Make a file or directory accessible only to this user. Raises `OperatorError`."""
     with trying_to(f"make {path} private"):
-        system.restrict_directory(path)
+        system.make_private(path)
+        _require_private(path)
 
 
-def require_private_disk(directory: Path, *, by_chmod: bool = False) -> None:
-    """Raise `OperatorError` if the file system of `directory` cannot keep a file private.
+def _require_private(path: Path) -> None:
+    if not system.is_private(path):
+        problem = "cannot keep keys private, because it ignores file permissions"
+        raise FolderError(path.parent, f"the disk of {path.parent} {problem}")
 
-    The check creates a temporary file there and inspects its permissions. With `by_chmod`, the file
-    system must also obey `chmod`, except on Windows. If the file cannot be created, no error is
-    raised: the caller's own write will report that.
-    """
-    probe = directory / f".probe.{secrets.token_hex(4)}"
-    with suppress(OSError), ExitStack() as cleanup:
-        system.create_private(probe).close()
-        cleanup.callback(system.remove, probe)
-        if not system.disk_keeps_private(probe, by_chmod=by_chmod):
-            raise OperatorError(
-                f"the disk of {directory} cannot keep keys private, because it ignores file "
-                "permissions: choose a folder on another disk, write its full path into a new "
-                f"text file {directory / REDIRECT_FILE}, and start BitCraps again. If you have "
-                "played before, first move your files to that folder",
-                hint="a command can also name the folder with --data",
-            )
+
+def require_usable_disk(directory: Path) -> None:
+    """Create a directory, and raise `OperatorError` unless it can hold a private, locked file."""
+    make_directory(directory)
+    path = directory / f".probe.{secrets.token_hex(4)}"
+    with trying_to(f"write to {directory}"), ExitStack() as cleanup:
+        cleanup.callback(system.remove, path)
+        with system.create_private(path) as probe:
+            _require_private(path)
+            with trying_to(f"lock files in {directory}"):
+                _is_held(probe)
+            probe.write(bytes(PROBE_BYTES))
+
+
+def is_present(path: Path) -> bool:
+    """Like `Path.exists`, but return False if this user may not look there. Never raises."""
+    return os.access(path, os.F_OK)
+
+
+def set_aside(path: Path) -> None:
+    """Durably rename a file to `NAME.old-RANDOM`, if it exists. Raises `OSError`."""
+    with suppress(FileNotFoundError):
+        system.replace(path, path.with_name(f"{path.name}.old-{secrets.token_hex(4)}"))
+        system.sync_directory(path.parent)
 
 
 def write_file(path: Path, data: bytes, *, replace: bool) -> None:

@@ -18,7 +18,7 @@ from consensus.encoding import DecodeError, Record, decode_as, encode
 from node.errors import OperatorError
 from node.replica.genesis import SECRET_BYTES, Bytes16
 from node.storage import release_site
-from node.storage.files import read_checksummed, write_atomic
+from node.storage.files import is_present, read_checksummed, write_atomic
 from transport.base import Address, parse_address
 from transport.broker.session import BROKERS_MAX, BrokerUrl, parse_broker_url
 
@@ -244,7 +244,7 @@ def read_internet(path: Path) -> InternetSettings | None:
     Raises:
         OperatorError: The file is unreadable or damaged.
     """
-    if not path.exists():
+    if not is_present(path):
         return None
     try:
         settings = decode_as(read_checksummed(path, _TAG, SETTINGS_BYTES_MAX), InternetSettings)

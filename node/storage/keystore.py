@@ -26,10 +26,10 @@ from consensus.crypto.signing import (
     verify,
 )
 from consensus.encoding import DecodeError, Record, decode_as, encode
-from node import __version__, system
-from node.errors import OperatorError
+from node import __version__
+from node.errors import OperatorError, trying_to
 from node.replica.genesis import RULES_VERSION
-from node.storage.files import make_directory, read_checksummed, require_private_disk, write_atomic
+from node.storage.files import make_private, read_checksummed, require_usable_disk, write_atomic
 from transport.link import NO_CHAIN, Credentials
 
 VERSION = (RULES_VERSION, *map(int, re.findall(r"\d+", __version__)[:3]))
@@ -122,8 +122,7 @@ def create_keys(path: Path, passphrase: str = "", *, master: bytes = b"") -> Key
             passphrase is too long.
     """
     _check_passphrase(passphrase)
-    make_directory(path.parent)
-    require_private_disk(path.parent)
+    require_usable_disk(path.parent)
     master = master or os.urandom(SECRET_BYTES)
     if passphrase:
         salt, nonce = os.urandom(16), os.urandom(12)
@@ -144,7 +143,7 @@ def load_keys(path: Path, passphrase: str = "") -> Keys:
     """Read the key file at `path`. The passphrase is ignored if the file is not encrypted.
 
     Raises:
-        OperatorError: The file is missing, corrupted or accessible to other users, or the
+        OperatorError: The file is missing or corrupted, it cannot be made private, or the
             passphrase is missing or wrong.
     """
     record = _read_key_file(path)
@@ -163,17 +162,9 @@ def load_keys(path: Path, passphrase: str = "") -> Keys:
 
 
 def _read_key_file(path: Path) -> _KeyFile:
-    try:
-        problem = system.privacy_problem(path)
-    except FileNotFoundError:
-        raise OperatorError(
-            f"{path} does not exist", hint="create an identity with `init`"
-        ) from None
-    except OSError as error:
-        raise OperatorError(f"cannot read {path}: {error.strerror}") from None
-    if problem:
-        require_private_disk(path.resolve().parent, by_chmod=True)
-        raise OperatorError(problem)
+    with trying_to(f"read {path}"):
+        if not path.exists():
+            raise OperatorError(f"{path} does not exist", hint="create an identity with `init`")
     data = read_checksummed(path, _FILE_TAG, KEY_FILE_BYTES_MAX)
     try:
         record = decode_as(data, _KeyFile)
@@ -182,6 +173,7 @@ def _read_key_file(path: Path) -> _KeyFile:
     sizes = (len(record.salt), len(record.nonce), len(record.secret))
     if sizes != ((16, 12, 48) if record.scheme == _SCRYPT else (0, 0, 32)):
         raise OperatorError(f"{path} is not an identity key file: unexpected field sizes {sizes}")
+    make_private(path)  # Only now, because a link could lead to any file.
     return record
 
 

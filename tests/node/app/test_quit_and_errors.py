@@ -233,7 +233,6 @@ def test_bugs_appear_in_the_page_and_in_the_log_that_it_names(
 @pytest.mark.parametrize(
     ("blocker", "reason", "is_logged"),
     [
-        ("<b>anna", "is not a directory", False),
         (f"<b>anna/{APP_LOG_FILE}/file", "must be a regular file", False),
         ("<b>anna/store.lock", "is not a lock file", True),
     ],

@@ -19,7 +19,7 @@ from node.storage.config import (
     read_config,
 )
 from node.storage.keystore import load_keys
-from node.system import privacy_problem
+from node.system import is_private
 from tests.node.processes import (
     ROOT,
     TIMEOUT_SECONDS,
@@ -64,7 +64,7 @@ def anna(tmp_path: Path) -> Path:
 @pytest.mark.process
 def test_init_creates_an_owner_only_key_file_and_a_default_config(anna: Path) -> None:
     data_dir = DataDir(anna)
-    assert privacy_problem(data_dir.identity) == ""
+    assert is_private(data_dir.identity)
     config = read_config(data_dir)
     assert (config.nickname, config.listen, config.public) == ("anna", ("0.0.0.0", 0), ())
 

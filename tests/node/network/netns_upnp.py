@@ -1,13 +1,15 @@
 """Child script: games on a LAN with a UPnP router, and a counter of the packets that leave the LAN.
 
-Run `python -m tests.node.network.netns_upnp wifi|internet DIR` in new network and PID namespaces.
+Run `python -m tests.node.network.netns_upnp CHECK DIR` in new network and PID namespaces.
 The players share one computer. A failed assertion exits with an error.
 """
 
 import os
 import re
+import signal
 import subprocess
 import sys
+from contextlib import suppress
 from pathlib import Path
 
 import trio
@@ -17,6 +19,7 @@ from node.network import upnp
 from node.network.mdns import GROUP
 from node.storage.internet import NO_PUBLIC_SERVERS_VARIABLE
 from tests.node.network.test_upnp import FakeUpnpRouter, running_router
+from tests.node.processes import command
 from tests.node.web.apps import UNTIMED_RULES, App, create_player
 
 LAN_IP = "192.168.1.20"
@@ -79,10 +82,35 @@ def check_internet(root: Path, router: FakeUpnpRouter) -> None:
         assert router.deleted == [mapping[:2] for mapping in router.mappings]
 
 
+def check_hang_up(root: Path, router: FakeUpnpRouter) -> None:
+    """Close the terminal of a node at its prompt. A shell would send further hang-ups."""
+    assert sys.platform == "linux"
+    with start_app(root / "Anna") as anna:
+        anna.open_lobby(internet=True)
+        anna.start_game()
+        wait_for(lambda: len(router.mappings) == 2, "the port mappings")
+        anna.process.send_signal(signal.SIGHUP)
+        assert anna.process.wait() == 0
+    window, terminal = os.openpty()
+    node = subprocess.Popen(
+        ["setsid", "--ctty", *command("play", "--data", anna.data_dir)],
+        stdin=terminal, stdout=terminal, stderr=terminal, env=os.environ | {"TERM": "xterm"},
+    )  # fmt: skip
+    wait_for(lambda: len(router.mappings) == 4, "the port mappings")
+    os.close(window)
+    while node.poll() is None:
+        node.send_signal(signal.SIGHUP)
+        with suppress(subprocess.TimeoutExpired):
+            node.wait(0.001)
+    assert router.deleted == [mapping[:2] for mapping in router.mappings]
+
+
 async def main(check: str, root: Path) -> None:
     async with running_router(router := FakeUpnpRouter("8.8.4.4"), LAN_IP):
         await trio.to_thread.run_sync(
-            {"wifi": check_wifi, "internet": check_internet}[check], root, router
+            {"wifi": check_wifi, "internet": check_internet, "hang-up": check_hang_up}[check],
+            root,
+            router,
         )
 
 

@@ -212,7 +212,7 @@ async def test_router_is_not_contacted_if_the_environment_disables_upnp() -> Non
 
 @pytest.mark.namespace
 @pytest.mark.needs("nat-routers")
-@pytest.mark.parametrize("check", ["wifi", "internet"])
+@pytest.mark.parametrize("check", ["wifi", "internet", "hang-up"])
 def test_only_internet_play_contacts_the_router_and_its_mapping_ends_with_the_table(
     tmp_path: Path, check: str
 ) -> None:

@@ -43,7 +43,7 @@ from node.storage.table_file import (
     sign_accept,
     sign_join,
 )
-from node.system import privacy_problem
+from node.system import is_private
 
 KEYS = member_keys(bytes([i]) * 32 for i in range(3))
 MEMBERS = [member_of(keys, f"player {i}") for i, keys in enumerate(KEYS)]
@@ -67,7 +67,7 @@ def test_key_file_is_private_and_loads_the_keys_that_were_saved(
     tmp_path: Path, passphrase: str
 ) -> None:
     created = create_keys(tmp_path / "identity.key", passphrase)
-    assert privacy_problem(tmp_path / "identity.key") == ""
+    assert is_private(tmp_path / "identity.key")
     assert load_keys(tmp_path / "identity.key", passphrase).master == created.master
 
 
@@ -90,13 +90,13 @@ def test_key_file_overwrite_bad_passphrase_and_damage_are_errors(
 
 
 @pytest.mark.posix("file modes")
-def test_key_file_is_created_with_mode_0600_and_refused_with_a_looser_one(tmp_path: Path) -> None:
+def test_key_file_is_created_with_mode_0600_and_gets_it_back(tmp_path: Path) -> None:
     path = tmp_path / "identity.key"
     create_keys(path)
     assert path.stat().st_mode & 0o777 == 0o600
     path.chmod(0o640)
-    with pytest.raises(OperatorError, match="0640"):
-        load_keys(path)
+    load_keys(path)
+    assert path.stat().st_mode & 0o777 == 0o600
 
 
 def test_table_file_round_trips_and_a_damaged_one_is_rejected(tmp_path: Path) -> None:

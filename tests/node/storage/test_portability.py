@@ -8,10 +8,7 @@ import threading
 from contextlib import closing
 from pathlib import Path
 
-import pytest
-
 from node import system
-from node.errors import OperatorError
 from node.recording.log_setup import LOG_BYTES_MAX, LOG_FILE, logging_to
 from node.storage import files
 from node.storage.config import DataDir, read_config
@@ -36,23 +33,23 @@ def test_every_sqlite_connection_flushes_the_drive_cache_on_macos(tmp_path: Path
         assert db.execute("PRAGMA fullfsync").fetchall() == [(1,)]
 
 
-def test_key_is_private_in_a_shared_directory_and_is_refused_once_shared(tmp_path: Path) -> None:
+def test_key_is_private_in_a_shared_directory_and_is_made_private_again(tmp_path: Path) -> None:
     share(tmp_path)
     key = tmp_path / "identity.key"
     create_keys(key)
     load_keys(key)
     files.make_directory(tmp_path / "tables")
-    assert not system.privacy_problem(tmp_path / "tables")
+    assert system.is_private(tmp_path / "tables")
     share(key)
-    with pytest.raises(OperatorError, match=r"other users can access .* `(chmod|icacls) "):
-        load_keys(key)
+    load_keys(key)
+    assert system.is_private(key)
 
 
 def test_shared_directory_can_be_made_private(tmp_path: Path) -> None:
     share(tmp_path)
-    assert system.privacy_problem(tmp_path)
-    system.restrict_directory(tmp_path)
-    assert not system.privacy_problem(tmp_path)
+    assert not system.is_private(tmp_path)
+    system.make_private(tmp_path)
+    assert system.is_private(tmp_path)
 
 
 def share(path: Path) -> None:

@@ -219,7 +219,7 @@ def test_new_store_is_empty_and_accessible_only_to_its_owner(journal: NodeStore)
     for path in (journal.path.parent, *journal.path.parent.iterdir()):
         # On Windows, SQLite's files inherit the directory's list, which Wine does not implement.
         if not (system.IS_WINDOWS and path.name.endswith(("-wal", "-shm"))):
-            assert not system.privacy_problem(path)
+            assert system.is_private(path)
 
 
 def test_record_appended_twice_is_stored_once(journal: NodeStore) -> None:

@@ -1,0 +1,112 @@
+"""Finds the data directory, checks it at the start, and finds a spare folder if it is unusable.
+
+Nothing can be written into a folder that has failed, so it cannot name its spare. The spare's name
+is derived from the path of the failed folder instead.
+"""
+
+import os
+from contextlib import suppress
+from hashlib import sha256
+from pathlib import Path
+
+from node import system
+from node.errors import FolderError, OperatorError, describe_error
+from node.storage import files
+from node.storage.config import APP_LOG_FILE, DataDir
+
+REDIRECT_FILE = "use-folder.txt"
+"""A text file in a data directory with the path of another one to use instead."""
+SPARE_FILE = "replaces-folder.txt"
+"""Marks a spare folder that the player has chosen. For people, it names the folder that failed."""
+REDIRECTS_MAX = 8
+"""The most redirects that are followed, in case they form a loop."""
+PATH_BYTES_MAX = 4096
+
+
+def find_folder(path: Path) -> Path:
+    """Return the folder to use for `path`, after redirects and spares. Raises `OperatorError`."""
+    for _ in range(REDIRECTS_MAX):
+        if spare := next(filter(_is_chosen, _spares(path)), None):
+            path = spare
+        elif files.is_present(file := path / REDIRECT_FILE):
+            data = files.read_if_present(file, PATH_BYTES_MAX) or b""
+            text = data.decode("utf-8-sig", "replace").strip()
+            path = Path(text.strip('"')).expanduser()  # Windows copies a path with quotes.
+            if not (path.is_absolute() and str(path).isprintable()):
+                raise OperatorError(f"{file} must hold the full path of a folder, as plain text")
+        elif files.is_present(path) and not path.is_dir():
+            raise FolderError(path, f"{path} is not a directory")
+        else:
+            return path
+    raise OperatorError(f"more than {REDIRECTS_MAX} files {REDIRECT_FILE} lead to {path}")
+
+
+def check_folder(data_dir: DataDir) -> None:
+    """Create or repair a data directory for a node, unless one runs there. Raises `FolderError`."""
+    if files.is_locked(data_dir.root):
+        return
+    try:
+        files.require_usable_disk(data_dir.root)
+        _repair_permissions(data_dir)
+    except (OperatorError, OSError) as error:
+        raise FolderError(data_dir.root, describe_error(error)) from None
+
+
+def _repair_permissions(data_dir: DataDir) -> None:
+    """Undo what a restored backup or a start as another user has done, or raise if that fails."""
+    root = data_dir.root
+    for path in (data_dir.identity, data_dir.tables_root, data_dir.results, root / files.LOCK_FILE):
+        if _is_denied(path, os.R_OK if path == data_dir.identity else os.R_OK | os.W_OK):
+            raise OperatorError(
+                f"you have no permission to use {path}, perhaps because BitCraps was once started "
+                "as an administrator"
+            )
+    private, replaceable = [data_dir.app_settings], [data_dir.app_settings, root / APP_LOG_FILE]
+    if data_dir.identity.exists():  # Otherwise, files with these names are not a node's.
+        private += [data_dir.identity, data_dir.tables_root, data_dir.results]
+        replaceable += [data_dir.current_marker, data_dir.lobby, root / "node.log"]
+    for path in replaceable:
+        if _is_denied(path, os.R_OK | os.W_OK):
+            files.set_aside(path)
+    for path in private:
+        if path.exists() and not system.is_link(path):
+            files.make_private(path)
+
+
+def _is_denied(path: Path, mode: int) -> bool:
+    return path.exists() and not os.access(path, mode)
+
+
+def find_spare(folder: Path) -> Path | None:
+    """Return a usable folder that can take the place of `folder`, if there is one."""
+    for spare in _spares(folder):
+        try:
+            with suppress(OperatorError):
+                _prepare(spare)
+                return spare
+        finally:
+            with suppress(OSError):  # It has been used before, or could not be created.
+                spare.rmdir()
+    return None
+
+
+def choose_spare(folder: Path, spare: Path) -> None:
+    """Make `find_folder` lead from `folder` to its `spare`. Raises `OperatorError`."""
+    _prepare(spare)
+    files.write_file(spare / SPARE_FILE, os.fsencode(folder.absolute()), replace=True)
+
+
+def _spares(folder: Path) -> list[Path]:
+    suffix = sha256(os.fsencode(folder.absolute())).hexdigest()[:8]
+    return [parent / f"BitCraps-{suffix}" for parent in system.spare_parents()]
+
+
+def _prepare(spare: Path) -> None:
+    files.require_usable_disk(spare)
+    if not system.is_own(spare):
+        raise OperatorError(f"{spare} belongs to another user")
+
+
+def _is_chosen(spare: Path) -> bool:
+    # Another user can create a folder of this name, with a key that they know.
+    return files.is_present(spare / SPARE_FILE) and system.is_own(spare)
