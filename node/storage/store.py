@@ -43,9 +43,10 @@ from consensus.protocol.effects import (
 from consensus.protocol.messages import Body, Header, VoteKind
 from node import system
 from node.errors import OperatorError
-from node.storage.files import lock_data_dir
+from node.storage.files import lock_data_dir, set_aside
 from node.storage.sqlite_connection import connect, describe_sqlite_error, open_writer
 from node.storage.sqlite_wal import check_log
+from node.storage.wal import WAL_FILE
 from node.storage.watermark import SigningWatermark, newest_vote
 
 STORE_FILE = "store.db"
@@ -728,6 +729,9 @@ def _create(path: Path, chain_id: bytes, owner: bytes) -> None:
     try:
         for suffix in ("", "-journal", "-wal", "-shm"):
             system.remove(temp_path.with_name(f"{temp_path.name}{suffix}"))
+        # The logs of a lost store must not be applied to this one. The watermark covers its votes.
+        for name in (WAL_FILE, f"{STORE_FILE}-wal", f"{STORE_FILE}-shm"):
+            set_aside(path.with_name(name))
         # it will hold secrets, and SQLite's other files inherit this mode
         system.create_private(temp_path).close()
         with closing(connect(temp_path.absolute().as_uri())) as db:

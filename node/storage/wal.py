@@ -39,18 +39,18 @@ class WriteAheadLog:
     """Appends entries to the write-ahead log of a data directory that this process has locked."""
 
     def __init__(self, data_dir: Path) -> None:
-        """Open the log, and initialize it if it is missing, invalid or short. Raises `OSError`."""
+        """Start an empty log, once the store has the entries of the old one. Raises `OSError`.
+
+        No old entry may remain: a store that was restored from a backup repeats its positions.
+        """
         self._fd = system.open_private(data_dir / WAL_FILE, os.O_RDWR | os.O_CREAT)
-        secret = _parse_secret(os.read(self._fd, SECTOR_BYTES))
-        if secret is None or os.fstat(self._fd).st_size < WAL_BYTES:
-            secret = os.urandom(_CHECKSUM_BYTES)
-            header = _FILE_HEADER.pack(_MAGIC, secret, _file_checksum(secret))
-            # An old header stays until the new one replaces it, or a crash would lose the log.
-            system.write_at(self._fd, bytes(WAL_BYTES - SECTOR_BYTES), SECTOR_BYTES)
-            system.write_at(self._fd, header, 0)
-            system.sync(self._fd)
-            system.sync_directory(data_dir)
-        self._secret = secret
+        self._secret = os.urandom(_CHECKSUM_BYTES)
+        header = _FILE_HEADER.pack(_MAGIC, self._secret, _file_checksum(self._secret))
+        # An old header stays until the new one replaces it, or a crash would lose the log.
+        system.write_at(self._fd, bytes(WAL_BYTES - SECTOR_BYTES), SECTOR_BYTES)
+        system.write_at(self._fd, header, 0)
+        system.sync(self._fd)
+        system.sync_directory(data_dir)
         self._position, self._number, self._offset = -1, 0, SECTOR_BYTES
 
     def append(self, position: int, entry: bytes) -> bool:

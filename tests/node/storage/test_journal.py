@@ -315,3 +315,35 @@ def test_checkpoint_makes_log_entries_stale_even_if_they_add_no_new_record(
         journal.append(make_batch(1))
         journal.checkpoint()
         assert list(read_entries(journal.path.parent, journal.position)) == []
+
+
+@pytest.mark.parametrize("is_restored", [False, True])
+def test_log_of_a_lost_store_is_never_applied_to_its_successor(
+    tmp_path: Path, *, is_restored: bool
+) -> None:
+    def vote(view: int) -> list[LogRecord]:
+        return [VoteLogged(kind=1, epoch=0, view=view, digest=bytes(32), envelope=b"")]
+
+    NodeJournal(root := tmp_path / "node", CHAIN_ID, OWNER).close()
+    backup = (root / "store.db").read_bytes()
+    (watermark := SigningWatermark(root, CHAIN_ID)).initialize()
+    with closing(NodeJournal(root, CHAIN_ID, OWNER, watermark)) as journal:
+        journal.append(vote(1))
+        journal.checkpoint()
+        for view in range(50, 55):
+            journal.append(vote(view))
+        old_log = (root / WAL_FILE).read_bytes()
+    (root / WAL_FILE).write_bytes(old_log)
+    (root / "store.db").unlink()
+    if is_restored:
+        (root / "store.db").write_bytes(backup)
+    watermark = SigningWatermark(root, CHAIN_ID)
+    with closing(NodeJournal(root, CHAIN_ID, OWNER, watermark)) as journal:
+        assert (watermark.signing_floor(journal.newest_vote()).view or 0) >= 54
+        journal.append(vote(100))
+        journal.checkpoint()
+        killed = copy_as_if_killed(journal)
+    with closing(NodeJournal(killed, CHAIN_ID, OWNER)) as journal:
+        assert [record.view for record in journal.all_records(VoteLogged)] == [100]
+    kept = [path.read_bytes() for path in root.glob(f"{WAL_FILE}.old-*")]
+    assert kept == ([] if is_restored else [old_log])
