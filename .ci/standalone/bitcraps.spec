@@ -27,7 +27,7 @@ analysis = Analysis(
     hiddenimports=contents.hidden_imports(dependencies),
     excludes=contents.excluded_modules(dependencies),
     datas=[*contents.data_files(), *copy_metadata("bitcraps"), (str(build_id), "node")],
-    runtime_hooks=sys.argv[1:],
+    runtime_hooks=[str(Path(SPECPATH, "keep_copy.py")), *sys.argv[1:]],
 )
 binaries = [entry for entry in analysis.binaries if not entry[0].lower().startswith(WINDOWS_LIBRARIES)]
 # The program reads only versions. Other metadata names the directory in which the build ran.

@@ -7,6 +7,7 @@ runs under Wine, whose drive C: has no Python either.
 import json
 import re
 import shutil
+import signal
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -192,3 +193,20 @@ def test_linux_file_opens_the_browser_with_the_users_own_library_path(tmp_path: 
     with double_click((str(LINUX_FILE),), **variables) as (_, link):
         wait_until(lambda: report.exists() and report.read_text())
     assert report.read_text() == f"{link} /opt/libraries\n"
+
+
+def test_linux_file_can_be_moved_while_it_runs(visit: Visit, tmp_path: Path) -> None:  # noqa: F811
+    file = Path(shutil.copy(LINUX_FILE, tmp_path))
+    variables = {DATA_VARIABLE: str(tmp_path / "data"), "TMPDIR": str(tmp_path)}
+    with double_click((str(file),), SSH_CONNECTION="no browser", **variables) as (app, link):
+        file.rename(tmp_path / "moved")
+        page = visit(link)
+        page.get_by_label("Your name").fill("Anna")
+        page.get_by_role("button", name="Practice with bots").click()
+        table_name = page.locator("#bar .table strong")
+        expect(table_name).to_have_text("Practice", timeout=TIMEOUT_SECONDS * 1000)
+        assert len(list(tmp_path.glob("_MEI*"))) == 1
+        page.close()
+        app.send_signal(signal.Signals["SIGHUP"])
+        assert app.wait(TIMEOUT_SECONDS) == 0
+    assert {path.name for path in tmp_path.iterdir()} == {"data", "moved"}
