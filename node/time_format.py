@@ -16,18 +16,13 @@ def format_exact_time(ms: int) -> str:
     return f"{format_time(ms)}.{ms % 1_000:03}"
 
 
-def utc_time(ms: int) -> datetime:
-    """Convert a Unix time in milliseconds to a `datetime` in UTC.
+def local_time(ms: int) -> datetime:
+    """Convert a Unix time in milliseconds to a `datetime` in this computer's time zone.
 
     The time is clamped to the range from 0 to `SHOWN_MS_MAX`, because a forged result, proof or
     recording can hold a time that the operating system cannot convert.
     """
-    return datetime.fromtimestamp(min(max(ms, 0), SHOWN_MS_MAX) / 1_000, UTC)
-
-
-def local_time(ms: int) -> datetime:
-    """Convert a Unix time in milliseconds to a local `datetime`, clamped as in `utc_time`."""
-    return utc_time(ms).astimezone()
+    return datetime.fromtimestamp(min(max(ms, 0), SHOWN_MS_MAX) / 1_000, UTC).astimezone()
 
 
 def parse_time(text: str, end_ms: int) -> int:

@@ -35,7 +35,7 @@ from node.replica.genesis import Descriptor
 from node.replica.membership import Admit, EndGame, Member, Remove, ReportAbsent, SetLocked, SetVote
 from node.replica.mempool import ActionBody, AnyOperation
 from node.replica.state import ActionReceipts
-from node.time_format import utc_time
+from node.time_format import local_time
 
 
 class OperationPart(Record, frozen=True):
@@ -184,8 +184,8 @@ def outcome_text(proved: ProvedReceipt, names: Mapping[int, str], rules: GameRul
 
 
 def when_text(height: int, time_ms: int) -> str:
-    """Format a block height with its timestamp, to the minute."""
-    return f"in block {height:,} ({utc_time(time_ms):%Y-%m-%d %H:%M} UTC)"
+    """Format a block height with its local time, to the minute, and the offset from UTC."""
+    return f"in block {height:,} ({local_time(time_ms):%Y-%m-%d %H:%M %z})"
 
 
 def operation_text(operation: AnyOperation, rules: GameRules, names: Mapping[int, str]) -> str:

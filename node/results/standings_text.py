@@ -11,7 +11,7 @@ from node.errors import printable_line
 from node.results.people import KEY_CHARS
 from node.results.report import ID_CHARS, StandingsReport
 from node.results.standings import Standings
-from node.time_format import utc_time
+from node.time_format import local_time
 from node.views.wording import plural, signed
 
 _STATUS_TEXTS = {
@@ -129,4 +129,4 @@ def _aligned(rows: Sequence[Sequence[str]]) -> Iterator[str]:
 def _date(time_ms: int) -> str:
     if not time_ms:
         return "not begun "
-    return f"{utc_time(time_ms):%Y-%m-%d}"
+    return f"{local_time(time_ms):%Y-%m-%d}"

@@ -1,5 +1,6 @@
 """Merkle proofs of a played table's receipts, and rejection of forged ones."""
 
+from datetime import UTC, datetime
 from itertools import accumulate, combinations
 
 import msgspec
@@ -150,4 +151,5 @@ def test_outcome_text_names_the_player_the_operation_and_the_time(
     )  # fmt: skip
     [rules] = load_games(b"").values()  # type: ignore[union-attr]
     line = outcome_text(verified, {0: "anna"}, rules)
-    assert line == f"anna asked to {text} in block 1,200 (2026-12-11 14:40 UTC): done"
+    when = datetime(2026, 12, 11, 14, 40, tzinfo=UTC).astimezone()
+    assert line == f"anna asked to {text} in block 1,200 ({when:%Y-%m-%d %H:%M %z}): done"
