@@ -81,9 +81,10 @@ class LobbyConsole:
         return [
             [] if lobby.invite else [rules],
             [people, *notes, lobby_advice(lobby, self._how_to_start, is_asked=is_asked)],
-            *(
-                [f"{request.name} is nearby and wants a seat: type `admit {request.name}`."]
-                for request in lobby.requests
-            ),
+            *([_request_text(request.name, request.note)] for request in lobby.requests),
             [lobby.warning and as_sentence(lobby.warning)],
         ]
+
+
+def _request_text(name: str, note: str) -> str:
+    return f"{name} is nearby and wants a seat{note and f' ({note})'}: type `admit {name}`."

@@ -140,12 +140,15 @@ class DeskRequest(msgspec.Struct, frozen=True, dict=True):
     `applicant` is the proposed member record, with its opening stack or the member that it
     replaces. `envelope` is the signed request, or empty if the request is known only from the
     chain. `approvers` are the member indexes of the validators whose approvals are on the chain.
+    `claims_place` is True for a phone that asks under the name of another phone from the lobby. It
+    counts as uninvited, and only the player can approve it.
     """
 
     applicant: Member
     envelope: bytes = b""
     is_invited: bool = False
     approvers: tuple[int, ...] = ()
+    claims_place: bool = False
 
     @cached_property
     def id(self) -> str:
@@ -158,7 +161,7 @@ class DeskRequest(msgspec.Struct, frozen=True, dict=True):
 
     def standing(self, roster: Roster) -> Standing:
         """Return whether the applicant is already approved (on `roster`), invited, or neither."""
-        if roster.knows(Entry.of(self.applicant)):
+        if roster.knows(Entry.of(self.applicant)) and not self.claims_place:
             return Standing.KNOWN
         return Standing.INVITED if self.is_invited else Standing.UNINVITED
 
@@ -186,12 +189,18 @@ class Desk:
         """
         self.approves = approves
         self._waiting: dict[bytes, _Waiting] = {}
+        self._expected: dict[str, bytes] = {}  # The keys of the lobby's phones, by `name_key`.
         self._clicked: set[str] = set()
         self._declined: set[bytes] = set()
         self._declines_by_source = Counter[str]()
 
-    def clear(self) -> None:
-        """Drop all requests, because they were signed for the previous lobby or table."""
+    def clear(self, roster: Roster) -> None:
+        """Drop all requests, because they were signed for the previous lobby or table.
+
+        The known and invited phones keep their names, so that they have time to ask again.
+        """
+        phones = (request.applicant for request in self.waiting if _is_arrival(roster, request))
+        self._expected = {name_key(phone.nickname): phone.identity for phone in phones}
         for collection in (self._waiting, self._clicked, self._declined):
             collection.clear()
 
@@ -213,7 +222,7 @@ class Desk:
         expired request is dropped only to make room in a full queue. A phone for which the queue
         has no room is answered as if it waited, and gets its place by asking again.
         """
-        request = request_of(signed, venue)
+        request = self.read(venue, signed)
         if isinstance(request, str):
             return Answer(refusal=request)
         identity, membership = request.applicant.identity, venue.membership
@@ -232,10 +241,33 @@ class Desk:
         )
         return Answer(max(approvals, default=0), venue.approvals_needed(request.applicant))
 
+    def read(self, venue: Venue, signed: SignedRequest) -> DeskRequest | str:
+        """Return the result of `request_of`, marked if it claims the place of another phone."""
+        request = request_of(signed, venue)
+        if isinstance(request, str) or not request.applicant.guest or request.applicant.replaces:
+            return request
+        phone = request.applicant
+        if venue.seats:
+            claims = self.lobby_namesake(venue, phone) is not None
+        else:
+            expected = self._expected.get(name_key(phone.nickname), phone.identity)
+            claims = expected != phone.identity and not venue.roster.knows(Entry.of(phone))
+        return replace(request, is_invited=False, claims_place=True) if claims else request
+
+    def lobby_namesake(self, venue: Venue, phone: Member) -> Member | None:
+        """Return the other phone that has a place in the lobby under this phone's name, or None."""
+        own, key = self.request_by(phone.identity), name_key(phone.nickname)
+        has_name = own is not None and name_key(own.applicant.nickname) == key
+        if not venue.seats or (own and has_name and _is_arrival(venue.roster, own)):
+            return None
+        named = (other for other in self.waiting if name_key(other.applicant.nickname) == key)
+        placed = (other.applicant for other in named if _is_arrival(venue.roster, other))
+        return next((other for other in placed if request_id(other) not in self._declined), None)
+
     def _enqueue(self, venue: Venue, new: _Waiting, now_ms: int) -> str:
         """Give a request its place in the queue, if there is one. Return a refusal, or ""."""
         request, applicant = new.request, new.request.applicant
-        is_arrival = _is_arrival(venue, request)
+        is_arrival = _is_arrival(venue.roster, request)
         if is_arrival and self.request_by(applicant.identity) == request:
             self._waiting[applicant.identity].expires_ms = new.expires_ms
             return self._declined_text(venue, applicant)
@@ -290,7 +322,7 @@ class Desk:
         for identity, waiting in list(self._waiting.items()):
             is_over = now_ms >= waiting.expires_ms
             if venue.seats:
-                is_over = is_over and not _is_arrival(venue, waiting.request)
+                is_over = is_over and not _is_arrival(venue.roster, waiting.request)
             elif venue.membership.slot_of(key_id(identity)) is not None:
                 is_over = True
             if is_over:
@@ -316,9 +348,10 @@ class Desk:
             or name_key(other.request.applicant.nickname) == key
             if request_id(other.request.applicant) not in self._declined
             if is_uninvited or other.request.standing(roster) != Standing.UNINVITED
+            if not (request.claims_place and _is_arrival(roster, other.request))
         ]
         if any(Entry.of(other.applicant).has_name(name) for other in rivals):
-            if applicant.replaces:
+            if applicant.replaces or request.claims_place:
                 return f"someone else is asking for {name}'s seat: tell the table that it isn't you"
             return f"another player is named {name}: choose another name"
         computers = 1 + sum(rival.standing(roster) != Standing.UNINVITED for rival in rivals)
@@ -444,10 +477,20 @@ class Desk:
         """
         if approves:
             self._clicked.add(request.id)
+            if request.claims_place:
+                self._hand_over(request.applicant)
             return
         self._declined.add(request_id(request.applicant))
         if (waiting := self._waiting.get(request.applicant.identity)) is not None:
             self._declines_by_source[waiting.source] += 1
+
+    def _hand_over(self, phone: Member) -> None:
+        """Make the request of `phone` the only one under its name."""
+        for identity, waiting in list(self._waiting.items()):
+            if identity == phone.identity:
+                waiting.request = replace(waiting.request, claims_place=False)
+            elif Entry.of(waiting.request.applicant).has_name(phone.nickname):
+                self.withdraw(identity)
 
     def unattended(self, venue: Venue) -> list[Entry]:
         """Return roster entries for the applicants that are admitted without asking the player.
@@ -459,7 +502,7 @@ class Desk:
         """
         if self.approves == Approves.NOBODY:
             return []
-        requests = [request for request in self.requests(venue) if not request.applicant.replaces]
+        requests = [r for r in self.requests(venue) if not (r.applicant.replaces or r.claims_place)]
         known = [
             Entry.of(r.applicant) for r in requests if r.standing(venue.roster) == Standing.KNOWN
         ]
@@ -479,7 +522,7 @@ class Desk:
         applicant, roster = request.applicant, venue.roster
         if roster.is_removed(applicant.identity) or applicant.replaces:
             return False
-        if applicant.opening_stack != venue.expected_stack(applicant):
+        if request.claims_place or applicant.opening_stack != venue.expected_stack(applicant):
             return False
         if roster.knows(Entry.of(applicant)):
             return True
@@ -531,6 +574,7 @@ class Desk:
         """Return the details of a join request, for display to this node's player."""
         applicant, membership = request.applicant, venue.membership
         standing = request.standing(venue.roster)
+        note = stranger_note(Entry.of(applicant), venue.roster, venue.closing_stacks)
         return JoinRequestView(
             id=request.id,
             key=applicant.identity.hex(),
@@ -542,7 +586,7 @@ class Desk:
             approved=venue.me in request.approvers or self._is_approved(venue, request),
             uninvited=standing == Standing.UNINVITED and not request.approvers,
             replaces=applicant.replaces,
-            note=stranger_note(Entry.of(applicant), venue.roster, venue.closing_stacks),
+            note=f"in place of the other {applicant.nickname}" if request.claims_place else note,
         )
 
 
@@ -560,15 +604,15 @@ def stranger_note(entry: Entry, roster: Roster, names: Collection[str]) -> str:
     return "on a new device" if is_taken else ""
 
 
-def _is_arrival(venue: Venue, request: DeskRequest) -> bool:
+def _is_arrival(roster: Roster, request: DeskRequest) -> bool:
     """Return True for a known or invited phone."""
-    is_welcome = request.is_invited or request.standing(venue.roster) == Standing.KNOWN
+    is_welcome = request.is_invited or request.standing(roster) == Standing.KNOWN
     return bool(request.applicant.guest) and is_welcome
 
 
 def _places_for(venue: Venue, request: DeskRequest) -> tuple[tuple[Standing, int], int]:
     """Return the class of places in the queue for which a request competes, and their number."""
-    if _is_arrival(venue, request):
+    if _is_arrival(venue.roster, request):
         return (Standing.INVITED, 1), GUESTS_MAX if venue.seats else ARRIVALS_MAX
     standing = request.standing(venue.roster)
     return (standing, request.applicant.guest), WAITING_MAX[standing]

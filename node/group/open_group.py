@@ -154,7 +154,7 @@ class OpenGroup:
     def enter(self, place: "Place") -> None:
         """Make `place` the node's current one, and drop the join requests for the previous one."""
         self.place = place
-        self.desk.clear()
+        self.desk.clear(self.roster)
 
     @property
     def internet(self) -> InternetSettings | None:

@@ -7,14 +7,7 @@ from weakref import WeakKeyDictionary
 import msgspec
 
 from node.clock import monotonic_ms
-from node.group.desk import (
-    Desk,
-    DeskRequest,
-    Standing,
-    Venue,
-    request_of,
-    verified_applicant,
-)
+from node.group.desk import Desk, DeskRequest, Standing, Venue, verified_applicant
 from node.group.peers import Peer
 from node.group.presence import (
     REFUSAL_CHARS_MAX,
@@ -48,7 +41,8 @@ A page repeats its request every second, so this leaves room for a short loss of
 class NameTaken(msgspec.Struct, frozen=True):
     """Somebody else has the name `name`, and nobody has `free_name`.
 
-    `may_restore` is True if that is a guest at the table, for whose seat a phone can ask.
+    `may_restore` is True if that is a guest at the table or in the lobby, for whose seat a phone
+    can ask.
     """
 
     name: str
@@ -130,18 +124,19 @@ class Reception:
             else desk.receive(venue, signed, source, monotonic_ms(), PHONE_REQUEST_MS)
         )
         slot = venue.membership.slot_named(name)
-        if answer is None or (new_seat and slot is not None):
+        members = venue.membership.members
+        holder = desk.lobby_namesake(venue, applicant) if slot is None else members[slot]
+        if answer is None or (new_seat and holder is not None):
             desk.withdraw(identity)
         if desk.request_by(identity) != before:
             self._wake()
         if answer is None:
             return None
-        if new_seat and slot is not None:
-            holder = venue.membership.members[slot]
+        if new_seat and holder is not None:
             return NameTaken(holder.nickname, desk.free_name(venue, name), bool(holder.guest))
         if new_seat and answer.refusal and (free_name := desk.free_name(venue, name)) != name:
             return NameTaken(name, free_name, may_restore=False)
-        return answer.refusal or request_of(signed, venue)
+        return answer.refusal or desk.read(venue, signed)
 
     def answer(self, peer: Peer, venue: Venue | None) -> Answer | None:
         """Handle a peer's join request, and return the answer, or None if none is needed.

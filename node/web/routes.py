@@ -239,5 +239,5 @@ def _qr_svg(link: str) -> bytes:
     import segno  # Imported here so that the app starts faster.
 
     buffer = BytesIO()
-    segno.make_qr(link).save(buffer, kind="svg", xmldecl=False, border=2, omitsize=True)
+    segno.make_qr(link).save(buffer, "svg", light="#fff", xmldecl=False, border=2, omitsize=True)
     return buffer.getvalue()

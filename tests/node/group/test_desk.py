@@ -650,3 +650,35 @@ def test_conflicting_requests_do_not_make_an_unattended_node_change_its_roster_a
         ann.venue.membership.approve(1, applicant)
     ann.roster = ann.roster.approve(ann.desk.unattended(ann.venue))
     assert (len(ann.roster.entries), ann.desk.unattended(ann.venue)) == (1, [])
+
+
+@pytest.mark.parametrize("is_known", [False, True])
+@pytest.mark.parametrize("approves", [False, True])
+def test_phone_takes_a_place_in_the_lobby_only_by_a_click(
+    ann: Clerk, approves: bool, is_known: bool
+) -> None:
+    def placed() -> list[Entry]:
+        welcome = (r for r in ann.requests if r.standing(ann.roster) != Standing.UNINVITED)
+        return [Entry.of(request.applicant) for request in welcome]
+
+    ann.changes, ann.desk.approves = {"seats": 4, "params": CODE}, Approves.EVERYONE
+    if is_known:
+        ann.know(entry("Gus#2", 1))
+    assert [ann.ask(device, 1) for device in ("Gus", "Gus#2") * 2] == [""] * 4
+    assert "someone else is asking" in ann.ask("Gus#3", 1)
+    assert (placed(), ann.desk.unattended(ann.venue)) == ([entry("Gus", 1)], [])
+    assert not ann.desk.view(ann.venue, ann.requests[1]).approved
+    ann.click(1, approves=approves)
+    for device in ("Gus", "Gus#2"):
+        ann.ask(device, 1)
+        assert placed() == [entry("Gus#2" if approves else "Gus", 1)]
+
+
+def test_faster_phone_does_not_take_a_name_from_the_lobby_at_the_start(ann: Clerk) -> None:
+    ann.changes = {"seats": 4, "params": CODE}
+    ann.ask("Gus", 1)
+    ann.desk.clear(ann.roster)
+    ann.changes = {"params": CODE}
+    assert (ann.ask("Gus#2", 1), ann.desk.due_approvals(ann.venue)) == ("", [])
+    assert ann.ask("Gus", 1) == ""
+    assert [admit.join for admit in ann.desk.due_approvals(ann.venue)] == [signed("Gus", 1)]

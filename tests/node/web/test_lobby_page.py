@@ -170,3 +170,31 @@ def test_pages_tell_the_truth_about_removals(visit: Visit, start_app: Callable[[
     old = ben.call("table")["view"]["chain"]
     ben.call("remove", {"name": "Anna"})  # Nobody can take a player's own game away.
     ben.wait_for_view(lambda view: view["chain"] != old or view["next_game"]["is_possible"])
+
+
+@pytest.mark.parametrize("starts_first", [False, True])
+def test_guest_who_changes_browsers_in_the_lobby_keeps_their_name(
+    visit: Visit, start_app: Callable[[str], App], starts_first: bool
+) -> None:
+    anna = start_app("Anna")
+    link = re.sub(r"//.*?:", "//127.0.0.1:", anna.open_lobby()["lobby"]["link"], count=1)
+    scanner = ask_for_seat(visit(link), "Ben")
+    shows(scanner, "You’re in, Ben.")
+    scanner.close()
+    phone = ask_for_seat(visit(link), "Ben")
+    phone.get_by_role("button", name="It’s me").click()
+    shows(phone, "Waiting for Anna to let you in.")
+    if starts_first:
+        anna.start_game()
+        (request,) = anna.wait_for_view(lambda view: view["join_requests"])["join_requests"]
+        anna.call(f"requests/{request['id']}/approve", {})
+    else:
+        host = visit(anna.link)
+        expect(host.get_by_text("in place of the other Ben?")).to_be_visible()
+        host.get_by_role("button", name="Approve Ben").click()
+        shows(phone, "You’re in, Ben.")
+        shows(host, "2 players are here")
+        anna.start_game()
+    view = anna.wait_for_view(lambda view: len(view["players"]) > 1)
+    assert [player["name"] for player in view["players"]] == ["Anna", "Ben"]
+    expect(phone.locator("#lobby")).to_have_count(0)

@@ -79,3 +79,7 @@ def test_other_methods_are_refused() -> None:
 def test_other_paths_are_not_static(path: str) -> None:
     assert not is_static_path(path)
     assert static_response(request_for(path)) is None
+
+
+def test_page_tells_dark_reader_to_keep_the_colors_of_its_qr_codes() -> None:
+    assert b'<meta name="darkreader-lock" />' in fetch().body

@@ -56,6 +56,7 @@ export async function continueJoining() {
     const [signedFor, reply] = [chain, await guest.join(name)];
     if (signedFor === chain && name === nameToAsk()) {
       if (reply.status !== "moved") status = reply.status ?? status;
+      if (status === "seated") guest.remember("restoring", "");
       namesake = reply.taken;
       problem = namesake?.may_restore ? fill(TEXT.isThisYou, namesake) : (reply.refused ?? "");
       if (problem) guest.remember("asking", "");
