@@ -253,12 +253,12 @@ class Home(OwnerPage):
                 self._update(progress=text)
 
         self._require_home()
+        config = self._config(request.nickname)
         with invalid_input():
             name, params = await trio.to_thread.run_sync(
                 table_settings, request, lambda text: trio.from_thread.run_sync(show_progress, text)
             )
         self._require_home()
-        config = self._config(request.nickname)
         last = find_group(self._games, request.group) if request.group else None
         last_name = last.name_of(self._node.keys.identity.public_key) if last else ""
         plan = NewTable(

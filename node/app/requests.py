@@ -15,7 +15,7 @@ from node.group.seating import HostedLobby
 from node.network.diagnostics import DiagnosticResult, check_local_network
 from node.network.site_link import internet_notice
 from node.recording.log_setup import log_failure
-from node.settings.new_table import TableForm, TableRequest
+from node.settings.new_table import TableForm, TableRequest, parse_form
 from node.storage.internet import InternetOptions
 from node.system import OWN_COMMAND
 from node.views.wording import as_sentence
@@ -53,6 +53,26 @@ class CreateTable(Request, frozen=True):
     async def handle(self, caller: Owner) -> AppState:
         await _home(caller).create_table(self.form)
         return caller.app.value
+
+
+class TableCheck(msgspec.Struct, frozen=True):
+    """The first problem of a New table form, or "". It starts with its field's label, if any."""
+
+    problem: str
+
+
+@ROUTES.add("POST /app/check-table", body="form")
+class CheckTable(Request, frozen=True):
+    """Check a New table form, except for its house edges, without opening a lobby."""
+
+    form: TableRequest
+
+    async def handle(self, _caller: Owner) -> TableCheck:
+        try:
+            parse_form(self.form)
+        except OperatorError as error:
+            return TableCheck(str(error))
+        return TableCheck("")
 
 
 @ROUTES.add("POST /app/join", body=ALL_FIELDS)

@@ -9,7 +9,7 @@ import click
 from node.app import requests  # noqa: F401  (the pages load faster while `main` collects no garbage)
 from node.app.run import run_app
 from node.app.signals import run_until_ended
-from node.cli.options import data_option, input_validation, internet_options, unlock
+from node.cli.options import WholeNumber, data_option, input_validation, internet_options, unlock
 from node.errors import OperatorError
 from node.storage.config import DataDir
 from node.storage.files import is_locked
@@ -21,7 +21,7 @@ from node.system import is_terminal
 @click.command()
 @data_option
 @click.option(
-    "--port", type=click.IntRange(1, 65_535), metavar="PORT",
+    "--port", type=WholeNumber(1, 65_535), metavar="PORT",
     help="Serve the page on this loopback port. Default: the same port as last time.",
 )  # fmt: skip
 @click.option("--no-browser", is_flag=True, help="Only print the link.")

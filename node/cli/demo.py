@@ -21,7 +21,7 @@ from node.app.demo_table import (
 from node.app.run import run_app
 from node.app.signals import run_until_ended
 from node.cli.app import ask_for_passphrase
-from node.cli.options import data_option, input_validation
+from node.cli.options import WholeNumber, data_option, input_validation
 from node.cli.run_options import guests_option
 from node.cli.status import roll_to_dict
 from node.cli.table_options import game_option
@@ -48,11 +48,11 @@ QUICK_RULES = ("betting_min_ms=2000", "betting_max_ms=4000", f"kb_per_minute={KB
 @data_option
 @game_option
 @click.option(
-    "--nodes", type=click.IntRange(1, len(NAMES)), default=DEFAULT_NODES, show_default=True,
+    "--nodes", type=WholeNumber(1, len(NAMES)), default=DEFAULT_NODES, show_default=True,
     help="Number of node processes at the table.",
 )  # fmt: skip
 @click.option(
-    "--rolls", type=click.IntRange(1, ROLLS_MAX), metavar="N",
+    "--rolls", type=WholeNumber(1, ROLLS_MAX), metavar="N",
     help="Let bots play N rolls, then compare the nodes. Default without a terminal: "
     f"{DEFAULT_BOT_ROLLS}.",
 )  # fmt: skip
@@ -61,7 +61,7 @@ QUICK_RULES = ("betting_min_ms=2000", "betting_max_ms=4000", f"kb_per_minute={KB
     help="Create the nodes' data directories in DIR and keep them afterwards.",
 )  # fmt: skip
 @click.option(
-    "--join", "joining", type=click.IntRange(0, len(NAMES) - 1), default=0, metavar="K",
+    "--join", "joining", type=WholeNumber(0, len(NAMES) - 1), default=0, metavar="K",
     help="Add K more nodes as validators while the game is running.",
 )  # fmt: skip
 @guests_option

@@ -43,6 +43,6 @@ def ask_nickname(default: str | None) -> str:
 
     def parse(text: str) -> str:
         with input_validation():
-            return parse_nickname(text.strip())
+            return parse_nickname(text)
 
     return str(click.prompt("Your name at the table", default, value_proc=parse, err=True))

@@ -18,6 +18,7 @@ from node.bots.strategies import check_strategy
 from node.cli.init import ask_nickname
 from node.cli.options import (
     NoInviteError,
+    WholeNumber,
     command_text,
     data_option,
     discover_tables,
@@ -73,7 +74,7 @@ def player_options(command: Callable[..., object]) -> Callable[..., object]:
 @click.option("--name", help="Name of the table, 1 to 24 characters. Default: NICKNAME's table.")
 @click.option("--group", metavar="ID", help="Host for this group, from `standings --groups`.")
 @click.option(
-    "--seats", type=click.IntRange(1, MEMBERS_MAX), default=MEMBERS_MAX, metavar="N",
+    "--seats", type=WholeNumber(1, MEMBERS_MAX), default=MEMBERS_MAX, metavar="N",
     help="Start as soon as N computers, including yours, are in the lobby.",
 )  # fmt: skip
 @click.option(

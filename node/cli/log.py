@@ -4,7 +4,6 @@ Exit codes: 0 no problem found, 1 problem found, 2 inconclusive, 64 usage error.
 """
 
 import json
-import re
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, nullcontext
 from functools import wraps
@@ -30,6 +29,7 @@ from node.cli.broken_pipe import BrokenPipeGroup
 from node.cli.options import data_option
 from node.cli.proofs import to_bet_id
 from node.errors import OperatorError, printable
+from node.game.parsing import parse_amount
 from node.proofs.bet_outcome import BetId
 from node.recording.entries import TIME_MS_MAX
 from node.recording.ring_buffer import Gap
@@ -113,10 +113,11 @@ _until_option = click.option("--until", metavar="TIME", help="End time, in the s
 
 def _to_range(text: str) -> tuple[int, int]:
     """Parse `N` or `N..M` into an inclusive range."""
-    match = re.fullmatch(r"([0-9]{1,20})(?:\.\.([0-9]{1,20}))?", text)
-    if match is None or not 1 <= int(match[1]) <= int(match[2] or match[1]):
+    start, dots, end = text.partition("..")
+    first, last = parse_amount(start), parse_amount(end if dots else start)
+    if not (first and last and first <= last):
         raise click.UsageError(f"{text!r} is not a positive number or a range such as 40..45")
-    return int(match[1]), int(match[2] or match[1])
+    return first, last
 
 
 def _reads_recordings(body: Callable[..., int | None]) -> Callable[..., int | None]:

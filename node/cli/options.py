@@ -6,15 +6,17 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial, wraps
 from pathlib import Path
-from typing import TypeVar
+from typing import Any, TypeVar
 
 import click
 import msgspec
 import platformdirs
 import trio
+from typing_extensions import override
 
 from node import system
 from node.errors import OperatorError, unwrap_operator_error
+from node.game.parsing import parse_amount
 from node.network.adapter import Adapter, bluetooth_notice
 from node.network.invite import INVITE_CHARS_MAX, Invite, OtherRulesError, parse_invite
 from node.network.mdns import DiscoveredTable, browse_tables, distinct_games, lan_address
@@ -31,6 +33,16 @@ DATA_VARIABLE = "BITCRAPS_HOME"
 DEFAULT_DATA_DIR = platformdirs.user_data_dir("bitcraps", appauthor=False)
 
 R = TypeVar("R")
+
+
+class WholeNumber(click.IntRange):
+    """The type of an integer option, which can be written as `parse_amount` allows."""
+
+    @override
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
+        """Return the number. Click handles a sign or a long seed, and words the errors."""
+        number = parse_amount(str(value))
+        return int(super().convert(value if number is None else number, param, ctx))
 
 
 class NoInviteError(OperatorError):
@@ -124,7 +136,7 @@ table_option = click.option(
 
 session_option = click.option(
     "--session",
-    type=click.IntRange(min=0),
+    type=WholeNumber(min=0),
     metavar="SERIAL",
     help="With --roll: the serial number of the game. Default: the newest game.",
 )
@@ -220,13 +232,12 @@ def read_invite(arguments: Sequence[str], nearby: Sequence[DiscoveredTable] = ()
             "no invite: pass it as an argument, or pass `-` to read it from standard input"
         )
     text = ""
-    numbers = [str(number) for number in range(1, len(nearby) + 1)]
 
     def add_line(line: str) -> Invite:
         nonlocal text
-        if line.strip() in numbers:
-            return nearby[int(line) - 1].invite
-        if line.strip().isdecimal():
+        if (number := parse_amount(line)) is not None:
+            if 1 <= number <= len(nearby):
+                return nearby[number - 1].invite
             raise click.UsageError(f"there is no table number {line.strip()}")
         text = f"{text}{line}\n"[-INVITE_CHARS_MAX * 4 :]
         with suppress(OperatorError):

@@ -16,7 +16,7 @@ import msgspec
 from msgspec.structs import replace
 
 from consensus.encoding import DecodeError
-from node.cli.options import data_option, select_table, session_option, table_option
+from node.cli.options import WholeNumber, data_option, select_table, session_option, table_option
 from node.errors import OperatorError, printable_line
 from node.game.operations import Rebuy, SetPaused
 from node.proofs.audit import (
@@ -124,7 +124,7 @@ def verify(path: Path | None, data_dir: DataDir, *, table_id: bytes | None, as_j
     help="Prove the result of another operation, such as a rebuy (see --list-operations) or a "
     "refused bet.",
 )
-@click.option("--roll", type=click.IntRange(min=1), metavar="N", help="Prove roll N.")
+@click.option("--roll", type=WholeNumber(min=1), metavar="N", help="Prove roll N.")
 @session_option
 @click.option("--list", "list_only", is_flag=True, help="List all bets with their ids.")
 @click.option(

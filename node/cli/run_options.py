@@ -12,7 +12,7 @@ from node.app.run import RunOptions
 from node.app.table_services import BotOptions
 from node.bots.strategies import STRATEGIES, is_strategy_file
 from node.bots.strategies.user_file import check_strategy_file
-from node.cli.options import input_validation, internet_options
+from node.cli.options import WholeNumber, input_validation, internet_options
 from node.group.desk import Approves
 from node.lifecycle.node import NodeOptions
 from node.storage.internet import InternetOptions
@@ -64,7 +64,7 @@ def page_options(command: Callable[..., R]) -> Callable[..., R]:
 
     @click.option("--page", is_flag=True, help="Also show the table in your browser.")
     @click.option(
-        "--page-port", type=click.IntRange(1, 65_535), metavar="PORT",
+        "--page-port", type=WholeNumber(1, 65_535), metavar="PORT",
         help="Like --page, but on this loopback port, for example to forward it with `ssh -L`.",
     )  # fmt: skip
     @wraps(command)
@@ -122,7 +122,7 @@ def _bot_options(command: Callable[..., R]) -> Callable[..., R]:
     )
     @click.option(
         "--rolls",
-        type=click.IntRange(min=0),
+        type=WholeNumber(min=0),
         metavar="N",
         help="With --bot: stop betting and rolling after N rolls.",
     )
@@ -165,7 +165,7 @@ def run_options(command: Callable[..., R]) -> Callable[..., R]:
     )
     @click.option(
         "--metrics",
-        type=click.IntRange(0, 65_535),
+        type=WholeNumber(0, 65_535),
         metavar="PORT",
         help="Serve Prometheus /metrics and /health on this loopback port.",
     )

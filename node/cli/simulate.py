@@ -11,7 +11,7 @@ import click
 from node.bots.simulation import Result, SimulationPlan, StrategyOutcome, simulate as play
 from node.bots.strategies import STRATEGIES, check_strategy, is_strategy_file
 from node.bots.strategies.user_file import check_strategy_file
-from node.cli.options import input_validation
+from node.cli.options import WholeNumber, input_validation
 from node.cli.table_options import params_options
 from node.errors import OperatorError
 from node.game.params import GameParams
@@ -36,19 +36,19 @@ BUY_IN = 500
     + "; ".join(f"{game}: {', '.join(STRATEGIES[NUMBERS[game]])}" for game in NUMBERS) + ".",
 )  # fmt: skip
 @click.option(
-    "--hands", type=click.IntRange(1, HANDS_MAX), default=10_000, show_default=True,
+    "--hands", type=WholeNumber(1, HANDS_MAX), default=10_000, show_default=True,
     help="Total number of hands that each strategy plays.",
 )  # fmt: skip
 @click.option(
-    "--session-hands", type=click.IntRange(1, HANDS_MAX), default=SESSION_HANDS, show_default=True,
+    "--session-hands", type=WholeNumber(1, HANDS_MAX), default=SESSION_HANDS, show_default=True,
     help="Hands per session. Each session starts with a fresh buy-in.",
 )  # fmt: skip
 @click.option(
-    "--buy-in", type=click.IntRange(1, 10**9), default=BUY_IN, show_default=True, metavar="CHIPS",
+    "--buy-in", type=WholeNumber(1, 10**9), default=BUY_IN, show_default=True, metavar="CHIPS",
     help="Chips at the start of each session.",
 )  # fmt: skip
 @click.option(
-    "--seed", type=click.IntRange(0, SEED_MAX), default=1, show_default=True,
+    "--seed", type=WholeNumber(0, SEED_MAX), default=1, show_default=True,
     help="Seed for the dice and the random strategies.",
 )  # fmt: skip
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object.")

@@ -10,6 +10,7 @@ import trio
 from consensus.crypto.signing import PublicKey, key_id
 from consensus.protocol.validators import faults_tolerated
 from node.cli.options import (
+    WholeNumber,
     data_option,
     input_validation,
     select_table,
@@ -46,7 +47,7 @@ from transport.base import BROKER_PATH
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object.")
 @click.option(
     "--roll",
-    type=click.IntRange(min=1),
+    type=WholeNumber(min=1),
     metavar="N",
     help="Print the stored proof of roll N, and a Python one-liner that recomputes its dice.",
 )

@@ -12,7 +12,7 @@ from typing import TypeVar
 import click
 from click.core import ParameterSource
 
-from node.cli.options import data_option, input_validation
+from node.cli.options import WholeNumber, data_option, input_validation
 from node.game.registry import NUMBERS
 from node.settings.defaults import BANK_MIN, BUY_IN, BUY_INS_PER_BANK
 from node.settings.table_arguments import TableArguments
@@ -45,11 +45,11 @@ def table_options(command: Callable[..., R]) -> Callable[..., R]:
 
     @game_option
     @click.option(
-        "--buy-in", type=int, default=BUY_IN, show_default=True, metavar="CHIPS",
+        "--buy-in", type=WholeNumber(min=1), default=BUY_IN, show_default=True, metavar="CHIPS",
         help="Chips that every player starts with.",
     )  # fmt: skip
     @click.option(
-        "--bank", type=int, metavar="CHIPS",
+        "--bank", type=WholeNumber(min=0), metavar="CHIPS",
         help=f"Chips that the table's bank starts with. Default: {BANK_MIN:,}, or "
         f"{BUY_INS_PER_BANK:,} buy-ins if that is more.",
     )  # fmt: skip

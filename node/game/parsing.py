@@ -15,16 +15,25 @@ EXAMPLE_STAKES = (
 
 For every bet, at least one of them gives a payout in whole chips.
 """
-_THOUSANDS = re.compile(r"(?<![\w.,])(\$?\d{1,3}(?:,\d{3})+)(?![\w,]|\.\d)")
-_SEPARATORS = re.compile(r"(?<=[^\W_])[-/](?=[^\W_])|[,;:!?]|\.(?=\s|$)")
-"""Punctuation that separates tokens, as in `hop 6-4` or `yo 5!`. The sign of `-5` is kept."""
+_AMOUNT = re.compile(
+    r"\$?(\d+|[1-9]\d{0,2}([,.'_ \xa0\u066c\u2009\u2019\u202f\uff0c])\d{3}(?:\2\d{3})*)"
+)
+"""Plain digits, or groups of three with the same thousands separator between all of them."""
+_SEPARATORS = re.compile(r"(?<=[^\W_])[-/](?=[^\W_])|[;:!?]|(?<!\d),|,(?!\d)|\.(?=\s|$)")
+"""Punctuation that separates tokens, as in `hop 6-4` or `yo 5!`.
+
+The sign of `-5` is kept. So is the comma of `4,50`, which may be meant as a decimal comma.
+"""
+
+
+def _with_ascii_digits(text: str) -> str:
+    return re.sub(r"\d", lambda digit: str(int(digit[0])), text)
 
 
 def tokenize(line: str) -> list[str]:
-    """Split a line into lowercase tokens without punctuation; `$1,000` becomes `$1000`."""
+    """Split a line into lowercase tokens with ASCII digits, and drop punctuation between them."""
     text = line.lower().replace("\N{RIGHT SINGLE QUOTATION MARK}", "'")
-    text = _THOUSANDS.sub(lambda match: match[1].replace(",", ""), text)
-    return _SEPARATORS.sub(" ", text).split()
+    return _SEPARATORS.sub(" ", _with_ascii_digits(text)).split()
 
 
 def invalid_amount_message(text: str) -> str:
@@ -33,10 +42,13 @@ def invalid_amount_message(text: str) -> str:
 
 
 def parse_amount(text: str) -> int | None:
-    """Parse ASCII digits with an optional leading `$`. Return None for any other text."""
-    digits = text.removeprefix("$")
-    is_valid = digits.isascii() and digits.isdigit() and len(digits) <= AMOUNT_DIGITS_MAX
-    return int(digits) if is_valid else None
+    """Parse a whole number that a person has typed, such as `$1,000`, in the digits of any script.
+
+    Return None for any other text, such as `1,5` or `1.5`, and beyond `AMOUNT_DIGITS_MAX` digits.
+    """
+    match = _AMOUNT.fullmatch(_with_ascii_digits(text.strip()))
+    digits = re.sub(r"\D", "", match[0]) if match else ""
+    return int(digits) if 1 <= len(digits) <= AMOUNT_DIGITS_MAX else None
 
 
 def first_accepted_stake(

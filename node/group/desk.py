@@ -30,15 +30,10 @@ from node.replica.membership import (
     Membership,
     needs_one_approval,
     request_id,
+    validate_applicant_name,
     verify_join_request,
 )
-from node.replica.names import (
-    NAME_CHARS_MAX,
-    name_key,
-    normalize_name,
-    table_nickname,
-    validate_name,
-)
+from node.replica.names import name_key, table_nickname, with_suffix
 from node.views.lobby import JoinRequestView
 
 DECLINES_PER_SOURCE = 3
@@ -292,8 +287,7 @@ class Desk:
     def free_name(self, venue: Venue, name: str) -> str:
         """Return `name`, with a number after it if a member or a waiting applicant has it."""
         held = {name_key(request.applicant.nickname) for request in self.waiting}
-        stem = name[: NAME_CHARS_MAX - len(f" {GUESTS_MAX}")]
-        numbered = (normalize_name(f"{stem} {number}") for number in itertools.count(2))
+        numbered = (with_suffix(name, f" {number}") for number in itertools.count(2))
         return next(
             free
             for free in itertools.chain([name], numbered)
@@ -666,6 +660,6 @@ def verified_applicant(envelope: bytes, chain_id: bytes) -> Member | str:
         join = decode_as(parse_envelope(envelope).payload, Join)
     except DecodeError:
         return invalid
-    if problem := validate_name("your name", join.member.nickname):
+    if problem := validate_applicant_name(join):
         return problem
     return verify_join_request(envelope, chain_id, verify) or invalid

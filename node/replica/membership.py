@@ -33,7 +33,7 @@ from node.game.options import Bit
 from node.game.params import GUESTS_MAX, PLAYERS_MAX, Chips, GameParams, JoinRule
 from node.game.receipts import DONE, Receipt, ReceiptCode
 from node.replica.genesis import Descriptor, Join
-from node.replica.names import TABLE_MARK, name_key, validate_name
+from node.replica.names import TABLE_MARK, name_key, validate_name, validate_person_name
 
 TABLE_VALIDATORS_MAX = 64
 """The most validators that a table can have.
@@ -1005,6 +1005,12 @@ def member_to_dict(membership: Membership, slot: int) -> dict[str, object]:
     }
 
 
+def validate_applicant_name(join: Join) -> str | None:
+    """Return why the name in a join request is invalid, or None. Only a computer can be a table."""
+    validate = validate_person_name if join.guest else validate_name
+    return validate("your name", join.member.nickname)
+
+
 def verify_join_request(envelope: bytes, chain_id: bytes, verify: Verify) -> Member | None:
     """Verify a join request signed for this chain, and return the applicant's member record.
 
@@ -1020,7 +1026,7 @@ def verify_join_request(envelope: bytes, chain_id: bytes, verify: Verify) -> Mem
     if (
         not is_acceptable_key(key)
         or not is_acceptable_key(member_keys.consensus_key)
-        or validate_name("nickname", member_keys.nickname)
+        or validate_applicant_name(join)
         or not verify_envelope(verify, key, Domain.JOIN, chain_id, parsed)
     ):
         return None

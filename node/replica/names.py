@@ -26,6 +26,12 @@ _EMOJI_SEQUENCE = re.compile(
     f"\U0001f3f4[\U000e0020-\U000e007e]+\U000e007f|{_EMOJI}(?:\u200d{_EMOJI})*|[0-9#*]\ufe0f\u20e3"
 )
 """Matches an emoji sequence, such as a family or a flag, including its invisible joiners."""
+_JOINING = "[\u0620-\u070e\u0710-\u0dff\u1000-\u109f\u1780-\u17b3\u17b6-\u17ff\u1820-\u18af]"
+"""The scripts whose spelling needs joiners: Arabic to Sinhala, Myanmar, Khmer and Mongolian."""
+_JOINED = re.compile(f"({_JOINING})[\u200c\u200d]")
+_SPACES = re.compile("[\t-\r \x85\xa0\u1680\u2000-\u200a\u2028\u2029\u202f\u205f\u3000]+")
+_PASTED = re.compile("[\xad\u061c\u200b\u200e\u200f\u202a-\u202e\u2060\u2066-\u2069\ufeff]")
+"""Matches the marks for text direction and line breaks that come along with copied text."""
 _INVISIBLE = re.compile(
     "[\0-\x1f\x7f-\xa0\xad\u034f\u0600-\u0605\u061c\u070f\u115f\u1160\u1680\u17b4\u17b5\u180b-\u180f"
     "\u2000-\u200f\u2028-\u202f\u205f-\u206f\u2800\u3000\u3164\ud800-\uf8ff\ufe00-\ufe0f\ufeff\uffa0"
@@ -93,8 +99,8 @@ def _is_mark(char: str) -> bool:
 
 
 def normalize_name(text: str) -> str:
-    """Normalize a typed name to NFC. For example, macOS may enter "ü" as two code points."""
-    return _normalize("NFC", text)
+    """Clean a typed or pasted name: single spaces between words, no direction marks, and NFC."""
+    return _normalize("NFC", _SPACES.sub(" ", _PASTED.sub("", text)).strip(" "))
 
 
 def _normalize(form: Literal["NFC", "NFKD"], text: str) -> str:
@@ -118,10 +124,23 @@ def name_key(name: str) -> str:
     return folded.translate(_TO_ASCII)
 
 
+def with_suffix(name: str, suffix: str) -> str:
+    """Append `suffix` to the longest start of `name` that gives a valid name, or else return ""."""
+    names = (name[:end] + suffix for end in range(NAME_CHARS_MAX, 0, -1))
+    return next((name for name in names if not validate_name("name", name)), "")
+
+
 def table_nickname(owner: str) -> str:
     """Return the nickname of `owner`'s computer as the table, or "" if no start of it is valid."""
-    names = (owner[:end] + TABLE_MARK for end in range(len(owner), 0, -1))
-    return next((name for name in names if not validate_name("nickname", name)), "")
+    return with_suffix(owner, TABLE_MARK)
+
+
+def validate_person_name(label: str, name: str) -> str | None:
+    """Check a name as `validate_name` does, and also that it does not look like a table's."""
+    problem = validate_name(label, name)
+    if not problem and name_key(name).endswith(name_key(TABLE_MARK.strip())):
+        return f"{label} ends in (table), which marks a table's screen; leave that out"
+    return problem
 
 
 def validate_name(label: str, name: str) -> str | None:
@@ -130,25 +149,14 @@ def validate_name(label: str, name: str) -> str | None:
     Return an error message that starts with `label`, such as "nickname", or None if it is valid.
     """
     if not 1 <= len(name) <= NAME_CHARS_MAX:
-        return (
-            f"{label} {name[:40]!r} has {len(name)} characters; it must have 1 to {NAME_CHARS_MAX}"
-        )
-    if invisible := _INVISIBLE.search(_EMOJI_SEQUENCE.sub("", name)):
-        return f"{label} {name!r} contains the unprintable character {invisible[0]!r}"
+        return f"{label} has {len(name)} characters; it must have 1 to {NAME_CHARS_MAX}"
+    unjoined = _JOINED.sub(r"\1", name)
+    if _INVISIBLE.search(_EMOJI_SEQUENCE.sub("", unjoined)):
+        return f"{label} has an unprintable character; delete the name and type it again"
     if normalize_name(name) != name:
-        return f"{label} {name!r} is not in Unicode normal form (NFC)"
-    if " ".join(name.split()) != name:
-        return f"{label} {name!r} has leading, trailing or repeated spaces"
-    for word in name.split(" "):
-        if _is_mark(word[0]):
-            return (
-                f"{label} has the combining mark U+{ord(word[0]):04X} without a visible character "
-                "before it; start each word with a letter, digit or symbol"
-            )
-        marks = max((len([*run]) for is_mark, run in groupby(word, _is_mark) if is_mark), default=0)
-        if marks > STACKED_MARKS_MAX:
-            return (
-                f"{label} has {marks} combining marks on one character, but the limit is "
-                f"{STACKED_MARKS_MAX}; remove some accents"
-            )
+        return f"{label} {name!r} has extra spaces, or is not in Unicode normal form (NFC)"
+    if any(_is_mark(word[0]) for word in name.split(" ")):
+        return f"{label} has an accent without a visible character before it; remove that accent"
+    if any(mark and len([*run]) > STACKED_MARKS_MAX for mark, run in groupby(unjoined, _is_mark)):
+        return f"{label} has more than {STACKED_MARKS_MAX} accents on one character; remove some"
     return None

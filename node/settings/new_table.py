@@ -29,7 +29,7 @@ from node.game.registry import (
 )
 from node.game.rules import GameRules
 from node.replica.genesis import MEMBERS_MAX
-from node.replica.names import NAME_CHARS_MAX, normalize_name, validate_name
+from node.replica.names import normalize_name, validate_name, with_suffix
 from node.settings.defaults import BUY_IN, MAX_BET, MIN_BET, bet_limits, stake_limits
 from node.settings.table_rules import format_rule_value, parse_params
 
@@ -129,7 +129,6 @@ class TableForm(msgspec.Struct, frozen=True):
     presets: tuple[Preset, ...]
     paces: tuple[Pace, ...]
     rules: Mapping[str, tuple[RuleField, ...]]
-    name_chars_max: int = NAME_CHARS_MAX
     name_suffix: str = TABLE_SUFFIX
     internet_notice: str = ""
 
@@ -198,7 +197,7 @@ def _limit_rules(game: str, min_bet: int, max_bet: int) -> dict[str, str]:
 
 def default_table_name(nickname: str) -> str:
     """Return the name of a table whose host has not chosen one."""
-    return f"{nickname[: NAME_CHARS_MAX - len(TABLE_SUFFIX)]}{TABLE_SUFFIX}"
+    return with_suffix(nickname, TABLE_SUFFIX)
 
 
 def table_settings(
@@ -211,6 +210,14 @@ def table_settings(
     Raises:
         OperatorError: A value is invalid. The message names it by its label in the form.
     """
+    name, params, rules = parse_form(request)
+    if problem := validate_edges(params, rules, on_progress):
+        raise OperatorError(_with_labels(problem, rules.name))
+    return name, encode_params(params)
+
+
+def parse_form(request: TableRequest) -> tuple[str, GameParams, GameRules]:
+    """Do the quick part of `table_settings`, which is all but the check of the house edges."""
     name = normalize_name(request.name) or default_table_name(normalize_name(request.nickname))
     if problem := validate_name("table name", name) or _validate_amounts(request):
         raise OperatorError(problem)
@@ -230,10 +237,9 @@ def table_settings(
         )
     except OperatorError as error:
         raise OperatorError(_with_labels(str(error), preset.game)) from None
-    problem = validate_params(params, MEMBERS_MAX) or validate_edges(params, rules, on_progress)
-    if problem:
+    if problem := validate_params(params, MEMBERS_MAX):
         raise OperatorError(_with_labels(problem, preset.game))
-    return name, encode_params(params)
+    return name, params, rules
 
 
 def _validate_amounts(request: TableRequest) -> str | None:

@@ -57,8 +57,6 @@ class TableArguments(msgspec.Struct, frozen=True, kw_only=True):
         Raises:
             OperatorError: An option is invalid. The message names it.
         """
-        if self.buy_in < 1:
-            raise OperatorError(f"--buy-in {self.buy_in}: must be at least 1, or nobody could bet")
         params, _ = self.parse()
         if problem := validate_params(params, players):
             raise OperatorError(problem)

@@ -14,6 +14,7 @@ from consensus.encoding import DecodeError, Record, convert_as
 from node.errors import OperatorError
 from node.game.options import OptionFormat, StakeLimits, format_field_error, rule_help
 from node.game.params import GameParams
+from node.game.parsing import parse_amount
 from node.game.registry import (
     NUMBERS,
     OPTION_FORMATS,
@@ -163,9 +164,9 @@ def _parse_rule(
 
 
 def _parse_number(name: str, text: str) -> int:
-    if not (text.isascii() and text.isdigit() and len(text) <= 16):
-        raise OperatorError(f"rule {name}: {text!r} is not a whole number")
-    return int(text)
+    if (number := parse_amount(text)) is None:
+        raise OperatorError(f"rule {name}: {' '.join(text.split())!r} is not a whole number")
+    return number
 
 
 def house_rules(game: str, assignments: Sequence[str], buy_in: int) -> GameRules:

@@ -17,7 +17,7 @@ import msgspec
 from node import system
 from node.errors import OperatorError
 from node.replica.genesis import ADDRESSES_MAX
-from node.replica.names import normalize_name, validate_name
+from node.replica.names import normalize_name, validate_person_name
 from node.storage.files import (
     is_present,
     read_if_present,
@@ -339,7 +339,7 @@ def parse_config(settings: dict[str, object]) -> Config:
         raise OperatorError('nickname is missing: add a line such as `nickname = "anna"`')
     file = msgspec.convert(settings, _ConfigFile)
     nickname = normalize_name(file.nickname)
-    if error_message := validate_name("nickname", nickname):
+    if error_message := validate_person_name("nickname", nickname):
         raise OperatorError(error_message)
     return Config(
         nickname=nickname,

@@ -75,6 +75,7 @@ def test_character_ranges_are_those_that_names_are_checked_against() -> None:
     for heading, pattern in (
         ("Invisible characters", names._INVISIBLE.pattern),
         ("Emoji sequences", names._EMOJI),
+        ("Joiners", names._JOINING),
         ("Marks", names._NEWER_MARK.pattern),
     ):
         lines = re.findall(r"^    (.*)", section("characters.md", heading), re.MULTILINE)

@@ -30,6 +30,7 @@ def test_time_before_1970_is_shown_as_the_start_of_that_year() -> None:
     assert format_date(-INT_MAX) in {"Wed 31 Dec 1969", "Thu 01 Jan 1970"}  # by time zone
 
 
+@pytest.mark.process
 def test_tables_standings_and_proofs_give_the_same_local_day() -> None:
     script = """
 from node.proofs.receipt import when_text

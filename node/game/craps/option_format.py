@@ -34,8 +34,8 @@ def read_odds(text: str) -> Sequence[int] | str:
     and 2/12. `text` may give one value for all points, the first three values, or all five. With
     three, the last two keep their defaults.
     """
-    parts = re.split(r"[-,]", text.lower().removesuffix("x"))
-    matches = [_MULTIPLE.fullmatch(part) for part in parts]
+    parts = text.lower().removesuffix("x").split("-" if "-" in text else ",")
+    matches = [_MULTIPLE.fullmatch(part.strip()) for part in parts]
     values = [int(match[1]) * MULTIPLE_SCALE + int(match[2] or 0) for match in matches if match]
     if len(values) < len(parts) or len(values) not in {1, 3, 5}:
         return f"{text!r} is not an odds multiple {_EXAMPLES}"

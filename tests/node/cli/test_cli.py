@@ -212,7 +212,7 @@ def test_regular_file_is_refused_as_data_dir(tmp_path: Path) -> None:
     [
         ({}, "nickname is missing: add a line"),
         ({"nickname": 5}, "nickname = 5 must be a string"),
-        ({"nickname": "ben "}, "trailing or repeated spaces"),
+        ({"nickname": "ben (table)"}, "marks a table's screen"),
         ({"nickname": "ben", "lisen": "x"}, "unknown setting 'lisen'; did you mean 'listen'?"),
         ({"nickname": "ben", "zzz": 1}, "the settings are nickname, listen, public"),
         ({"nickname": "ben", "listen": 80}, "listen = 80 must be a string"),

@@ -188,6 +188,7 @@ def test_invalid_request_is_refused_and_never_listed() -> None:
         (sign_join(keys_of("Mal"), CHAIN, join), invalid),
         (signed("Cy", consensus_key=bytes(32)), invalid),
         (signed("Cy", nickname="Cy\u202e"), "unprintable character"),
+        (signed("Cy", 1, nickname="Cy (tabIe)"), "marks a table's screen"),
         (signed("Cy", nickname="BOB"), "already uses this name"),
         (signed("Cy", 1, nickname="Bob"), "already uses this name"),
         (signed("Cy", consensus_key=member_keys("Bob").consensus_key), invalid),
@@ -246,7 +247,7 @@ def test_request_waits_at_an_ended_table_and_is_dropped_at_the_next(ann: Clerk) 
     ann.table.membership.has_ended = True
     ann.know(entry("Cy"))
     assert (ann.ask("Cy"), ann.table.settle()) == ("", [])
-    ann.desk.clear()
+    ann.desk.clear(ann.roster)
     assert ann.listed == []
 
 
@@ -358,7 +359,7 @@ def test_code_of_a_member_without_a_vote_counts_until_it_misses_a_removal() -> N
 def test_free_name_is_that_of_no_member_and_no_applicant(ann: Clerk) -> None:
     assert ann.ask("Ann 2", 1) == ann.ask("x" * 24, 1) == ""
     names = [ann.desk.free_name(ann.venue, name) for name in ("Bob", "ANN", "x" * 24)]
-    assert names == ["Bob", "ANN 3", "x" * 19 + " 2"]
+    assert names == ["Bob", "ANN 3", "x" * 22 + " 2"]
 
 
 def test_invited_phone_may_sleep_in_a_lobby_until_its_place_is_needed(ann: Clerk) -> None:

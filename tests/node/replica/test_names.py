@@ -46,7 +46,7 @@ def test_names_with_accents_emoji_and_non_latin_scripts_are_valid(name: str) -> 
     ],
 )
 def test_name_with_an_invisible_or_control_character_is_rejected(name: str) -> None:
-    assert "unprintable character" in (validate_name("nickname", normalize_name(name)) or "")
+    assert "unprintable character" in (validate_name("nickname", name) or "")
 
 
 def test_names_that_differ_only_in_case_or_unicode_form_have_the_same_key() -> None:
@@ -64,6 +64,7 @@ def test_names_that_differ_only_in_case_or_unicode_form_have_the_same_key() -> N
         ("anna", "\uff41nna"),  # full width
         ("anna", "\U0001d5bann\U0001d5ba"),  # mathematical sans-serif
         ("Bill", "Bi\u217c\u200d\u217c"),  # Roman numerals, which may be joined like emoji
+        ("\u0639\u0631", "\u0639\u200d\u0631"),  # Arabic with a joiner
         ("Alice", "AIice"),
         ("BOB", "B0B"),
         ("O'Neill", "O\u2019Neill"),
@@ -106,7 +107,7 @@ def test_combining_mark_without_a_visible_character_is_rejected(name: str) -> No
 
 def test_every_combining_mark_that_python_knows_can_be_stacked_at_most_four_times() -> None:
     assert validate_name("nickname", "x" + "\u0301" * 4 + "x" + "\u0301" * 4) is None
-    assert "5 combining marks" in (validate_name("nickname", "x" + "\u0301" * 5) or "")
+    assert "more than 4 accents" in (validate_name("nickname", "x" + "\u0301" * 5) or "")
     for mark in map(chr, range(0x20000)):
         if unicodedata.category(mark) in {"Mn", "Me"}:
             assert validate_name("nickname", normalize_name("1" + mark * 5)), hex(ord(mark))

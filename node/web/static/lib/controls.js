@@ -1,7 +1,7 @@
 /** @file The buttons and labels that several screens share. */
 
 import { h } from "./dom.js";
-import { signed } from "./format.js";
+import { sentence, signed } from "./format.js";
 
 /**
  * Return a click handler that ignores the second click of a double click, which would land on
@@ -33,6 +33,22 @@ export function switchButton([label, hint], isOn, onclick) {
   const text = h("span.who", h("b", label), h("small", hint));
   return h("button.setting", properties, text, h("i.switch"));
 }
+
+/**
+ * Return a labeled text field, with the reason for refusing its value below it.
+ *
+ * @param {string} label
+ * @param {Properties & {id: string}} field
+ * @param {string} problem
+ */
+export function checkedField(label, field, problem) {
+  const state = { "aria-invalid": String(!!problem), "aria-describedby": `${field.id}-problem` };
+  return [h("label.input", label, h("input", { ...field, ...state })), refusal(field.id, problem)];
+}
+
+/** Return the line for the refusal of the field `id`. @param {string} id @param {string} text */
+export const refusal = (id, text) =>
+  h("p.refusal", { id: `${id}-problem`, role: "alert" }, sentence(text));
 
 /**
  * Return the text of a row in a list: a title, with details below it.

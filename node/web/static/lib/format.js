@@ -24,6 +24,8 @@ export const chips = (n) => n.toLocaleString("en");
 export const signed = (n) => (n > 0 ? "+" : n < 0 ? "−" : "") + chips(Math.abs(n));
 /** @param {string} text */
 export const capitalize = (text) => text[0].toUpperCase() + text.slice(1);
+/** Make a sentence of a node's message, which may be empty. @param {string} text */
+export const sentence = (text) => text && capitalize(text).replace(/[^.?!]$/, "$&.");
 /**
  * Join items as "a, b and c".
  *

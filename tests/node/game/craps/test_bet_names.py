@@ -74,7 +74,7 @@ def test_odds_command_picks_the_odds_bet_that_matches_the_players_flat_bet() -> 
         ("passs 10", "'passs' is not a bet; `help bets` lists them"),
         ("pass -5", "'-5' is not a valid amount (use a whole number, 1 or more)"),
         ("pass 1.5", "'1.5' is not a valid amount (use a whole number, 1 or more)"),
-        ("pass ٣", "'٣' is not a valid amount (use a whole number, 1 or more)"),
+        ("pass 1,5", "'1,5' is not a valid amount (use a whole number, 1 or more)"),
         (
             "pass 12345678901234567",
             "'12345678901234567' is not a valid amount (use a whole number, 1 or more)",

@@ -3,7 +3,7 @@
 import { request } from "../../lib/api.js";
 import { switchButton } from "../../lib/controls.js";
 import { h, redraw } from "../../lib/dom.js";
-import { capitalize } from "../../lib/format.js";
+import { sentence } from "../../lib/format.js";
 import { HOME } from "./texts.js";
 
 /** True while a request is waiting for its reply. */
@@ -29,7 +29,7 @@ export function showError(place = "", text = "") {
  */
 export function errorLine(place, fallback = "") {
   const text = error.text ? (error.place === place ? error.text : "") : fallback;
-  return h("p.error", { role: "alert" }, text && capitalize(text).replace(/[^.?!]$/, "$&."));
+  return h("p.error", { role: "alert" }, sentence(text));
 }
 
 /**

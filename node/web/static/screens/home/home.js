@@ -1,11 +1,12 @@
 /** @file The home screen: new table, join, practice, and the player's groups. */
 
-import { netChips, primaryButton, rowText } from "../../lib/controls.js";
+import { checkedField, netChips, primaryButton, rowText } from "../../lib/controls.js";
 import { confirm } from "../../lib/dialog.js";
 import { $, h, redraw } from "../../lib/dom.js";
 import { fill, formatNames } from "../../lib/format.js";
 import { die, TOSSED_DICE } from "../../lib/icons.js";
 import { avatar } from "../../lib/player.js";
+import { cleanName, ownNameProblem } from "../../lib/typed.js";
 import { programLinks } from "../manage/program.js";
 import { PROGRAM } from "../manage/texts.js";
 import { counted } from "../results/format.js";
@@ -47,8 +48,8 @@ export function render({ app }) {
  */
 const withName = (nickname, action) => (event) => {
   event.preventDefault();
-  if (nickname.trim()) return action(nickname.trim());
-  showError("start", HOME.needsName);
+  if (!cleanName(nickname)) showError("start", HOME.needsName);
+  else if (!ownNameProblem(nickname)) return action(cleanName(nickname));
   $("nickname").focus();
 };
 
@@ -72,7 +73,7 @@ function welcome(app, nickname) {
       TOSSED_DICE,
       h("h1", HOME.headline),
       h("p.lead", HOME.lead),
-      h("label.input", HOME.name, h("input", field)),
+      checkedField(HOME.name, field, ownNameProblem(nickname)),
       group && primaryButton([HOME.nextGame, group.name], { id: "next-game" }),
       h(
         "div.pair",

@@ -1,9 +1,11 @@
 /** @file The New table form. Its presets, paces and rules come from `GET /api/v1/app/rules`. */
 
-import { primaryButton } from "../../lib/controls.js";
+import { request } from "../../lib/api.js";
+import { checkedField, primaryButton, refusal } from "../../lib/controls.js";
 import { $, h, redraw } from "../../lib/dom.js";
 import { chips, fill } from "../../lib/format.js";
 import { icon } from "../../lib/icons.js";
+import { nameProblem, parseAmount } from "../../lib/typed.js";
 import { bluetoothSwitch, errorLine, isBusy, send, showError } from "./actions.js";
 import { NEW_TABLE as TEXTS } from "./texts.js";
 
@@ -22,6 +24,8 @@ const KEPT_RULES = ["join_rule", "rebuys_max", "minutes"];
 let form;
 /** @type {Values} The form's values, with amounts as typed. Undefined while it is closed. */
 let values;
+/** The first problem that the node has found in the values, or "". */
+let problem = "";
 
 /**
  * Show the form, filled in so that it can be sent as it is. With a `group`, it is for its next game.
@@ -32,9 +36,10 @@ let values;
 export async function openForm(nickname, group) {
   const reply = await send(group ? "games" : "start", `rules?group=${group?.id ?? ""}`);
   if (!reply) return;
-  form = reply;
-  const host = [...nickname].slice(0, form.name_chars_max - form.name_suffix.length).join("");
-  const name = group?.name ?? host + form.name_suffix;
+  [form, problem] = [reply, ""];
+  const host = [...nickname];
+  while (nameProblem(TEXTS.name, host.join("") + form.name_suffix)) host.pop();
+  const name = group?.name ?? host.join("") + form.name_suffix;
   values = /** @type {never} */ ({ ...form.defaults, nickname, name, group: group?.id ?? "" });
   for (const [key] of AMOUNTS) values[key] = chips(form.defaults[key]);
   showError();
@@ -54,36 +59,47 @@ export function closeForm() {
 function update(changes) {
   values = { ...values, ...changes };
   redraw();
+  check();
 }
 
-/**
- * Parse an amount with optional thousands separators. Returns null if it is not a whole number.
- *
- * @param {string} text
- */
-function parseAmount(text) {
-  const isValid = /^(\d{1,15}|\d{1,3}([,. ]\d{3}){1,4})$/.test(text.trim());
-  return isValid ? Number(text.replace(/\D/g, "")) : null;
+/** Return the form's values as the node takes them. An unreadable amount is left out. */
+function requestBody() {
+  const entered = Object.entries(values.rules).map(([key, text]) => [key, text.trim()]);
+  // An empty limit follows the table's. For other rules, empty is a value, such as no buy numbers.
+  /** @param {string[]} entry */
+  const isSet = ([name, text]) => text || !gameRules().find((rule) => rule.name === name)?.is_limit;
+  /** @type {Omit<Values, Amount> & Partial<Record<Amount, string | number>>} */
+  const body = { ...values, rules: Object.fromEntries(entered.filter(isSet)) };
+  for (const [key] of AMOUNTS)
+    body[key] = isAsked(key) ? (parseAmount(values[key]) ?? undefined) : undefined;
+  return body;
+}
+
+/** Have the node check the values, and show its problem. Return false if they changed meanwhile. */
+async function check() {
+  const [checked, reply] = [values, await request("POST", "app/check-table", requestBody())];
+  if (checked !== values) return false;
+  problem = reply.problem ?? "";
+  redraw();
+  return true;
+}
+
+/** Return the node's problem if it is about the field with this label. @param {string} label */
+function problemOf(label) {
+  const [subject] = problem.replace(/^the /, "").split(/:| = | is | has /);
+  return subject.toLowerCase() === label.toLowerCase() ? problem : "";
 }
 
 /** @param {Event} event */
 async function create(event) {
   event.preventDefault();
-  const entered = Object.entries(values.rules).map(([key, text]) => [key, text.replace(/ /g, "")]);
-  // An empty limit follows the table's. For other rules, empty is a value, such as no buy numbers.
-  /** @param {string[]} entry */
-  const isSet = ([name, text]) => text || !gameRules().find((rule) => rule.name === name)?.is_limit;
-  /** @type {Omit<Values, Amount> & Partial<Record<Amount, ?(string | number)>>} */
-  const body = { ...values, rules: Object.fromEntries(entered.filter(isSet)) };
-  for (const [key, label] of AMOUNTS) {
-    body[key] = isAsked(key) ? parseAmount(values[key]) : undefined;
-    if (body[key] !== null) continue;
-    $("more-settings").setAttribute("open", "");
-    $(`table-${key}`).focus();
-    return showError("create", fill(TEXTS.notANumber, { label }));
-  }
+  if (!(await check())) return;
+  const refused = $("new-table").querySelector('[aria-invalid="true"]');
+  refused?.closest("details")?.setAttribute("open", "");
+  refused?.scrollIntoView({ block: "center" });
+  if (refused) return $(refused.id).focus();
   // The app's next state draws the lobby. Whoever cancels that returns to Home, not to the form.
-  if (await send("create", "tables", body)) values = /** @type {never} */ (undefined);
+  if (await send("create", "tables", requestBody())) values = /** @type {never} */ (undefined);
 }
 
 const chosenPreset = () =>
@@ -134,7 +150,7 @@ export function renderForm(app) {
       h(
         "div.scroll",
         h("h1", { id: "new-table-title", tabindex: "-1" }, title),
-        textField("name", TEXTS.name, { maxlength: form.name_chars_max }),
+        textField("name", TEXTS.name, nameProblem(TEXTS.name, values.name)),
         radioGroup("preset", TEXTS.format, presets, choosePreset),
         h(
           "div.reach",
@@ -162,9 +178,10 @@ export function renderForm(app) {
 function moreFields(app) {
   /** @type {Option<string>[]} */
   const paces = form.paces.map((pace) => [pace.id, pace.label, fill(TEXTS.paceTime, timeOf(pace))]);
-  const amounts = AMOUNTS.map(
-    ([key, label]) => isAsked(key) && textField(key, label, { inputmode: "numeric" }),
-  );
+  const amounts = AMOUNTS.map(([key, label]) => {
+    const unreadable = parseAmount(values[key]) === null ? fill(TEXTS.notANumber, { label }) : "";
+    return isAsked(key) && textField(key, label, unreadable, "numeric");
+  });
   const joining = gameRules().filter(({ name }) => name === "join_rule");
   const others = gameRules().filter((rule) => !joining.includes(rule));
   return h(
@@ -198,7 +215,7 @@ function sign() {
         [TEXTS.maximum, amount("max_bet")],
       ];
   const game = ruleValue("crapless") === "1" ? "crapless" : chosenPreset().game;
-  const [odds, minutes] = [ruleValue("odds"), Number(ruleValue("minutes"))];
+  const [odds, minutes] = [ruleValue("odds"), parseAmount(ruleValue("minutes") ?? "") ?? 0];
   const pace = /** @type {Api<"Pace">} */ (form.paces.find(({ id }) => id === values.pace));
   return h(
     "div.sign",
@@ -215,12 +232,12 @@ function sign() {
   );
 }
 
-/** @param {Amount | "name"} key @param {string} label @param {Properties} attributes */
-function textField(key, label, attributes) {
+/** @param {Amount | "name"} key @param {string} label @param {string} ownProblem */
+function textField(key, label, ownProblem, inputmode = "text") {
   /** @param {FieldEvent} event */
   const oninput = (event) => update({ [key]: event.target.value });
   const field = { id: `table-${key}`, value: values[key], autocomplete: "off", oninput };
-  return h("label.input", label, h("input", { ...field, ...attributes }));
+  return h("div", checkedField(label, { ...field, inputmode }, ownProblem || problemOf(label)));
 }
 
 /**
@@ -251,7 +268,8 @@ function ruleField({ name, label, meaning, choices, is_limit: isLimit }) {
   const value = ruleValue(name);
   /** @param {FieldEvent} event */
   const oninput = (event) => update({ rules: { ...values.rules, [name]: event.target.value } });
-  const field = { id, "aria-describedby": `${id}-meaning`, oninput };
+  const [notes, isRefused] = [`${id}-meaning ${id}-problem`, Boolean(problemOf(label))];
+  const field = { id, "aria-describedby": notes, "aria-invalid": String(isRefused), oninput };
   const options = Object.entries(choices).map(([key, text]) =>
     h("option", { value: key, selected: key === value }, text),
   );
@@ -260,5 +278,9 @@ function ruleField({ name, label, meaning, choices, is_limit: isLimit }) {
     ? [h("select", field, options), icon("down")]
     : h("input", { ...field, value, placeholder, autocomplete: "off" });
   const texts = [h("label", { for: id }, label), h("small", { id: `${id}-meaning` }, meaning)];
-  return h("li", h("p.who", texts), h("div.input", control));
+  return h(
+    "li",
+    h("p.who", texts),
+    h("div.value", h("div.input", control), refusal(id, problemOf(label))),
+  );
 }

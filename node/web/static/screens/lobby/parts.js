@@ -1,13 +1,14 @@
 /** @file The parts that the lobby's screens share. */
 
 import { isLinkDamaged } from "../../lib/api.js";
-import { primaryButton, rowText } from "../../lib/controls.js";
-import { h, redraw } from "../../lib/dom.js";
-import { capitalize, fill, formatList, LISTED_MAX } from "../../lib/format.js";
+import { checkedField, primaryButton, rowText } from "../../lib/controls.js";
+import { $, h, redraw } from "../../lib/dom.js";
+import { fill, formatList, LISTED_MAX } from "../../lib/format.js";
 import { icon, TOSSED_DICE } from "../../lib/icons.js";
 import { avatar, initial, playerClass } from "../../lib/player.js";
 import { linkedTable } from "../../lib/site.js";
 import { localStorage } from "../../lib/storage.js";
+import { cleanName, ownNameProblem } from "../../lib/typed.js";
 import { PAGE_ROWS, searchControls } from "../manage/search.js";
 import { howToPlay } from "../table/help.js";
 import { TEXT } from "./texts.js";
@@ -123,13 +124,6 @@ let typedName = localStorage.getItem("name") ?? "";
 let isEdited = false; // The name has been changed since it was sent.
 
 /**
- * Return a typed name as the table stores it.
- *
- * @param {string} text
- */
-const cleanName = (text) => text.normalize("NFC").trim().replace(/\s+/g, " ");
-
-/**
  * Return the form in which a guest enters a name.
  *
  * @param {object} form
@@ -141,29 +135,22 @@ const cleanName = (text) => text.normalize("NFC").trim().replace(/\s+/g, " ");
  */
 export function nameForm({ onName, problem, terms, freeName, remedy }) {
   const offered = !isEdited && freeName;
-  const oninput = () => {
-    isEdited = true;
+  /** @param {FieldEvent} event */
+  const oninput = (event) => {
+    [typedName, isEdited] = [event.target.value, true];
     redraw();
   };
-  /** @param {SubmitEvent & {target: {elements: {name: HTMLInputElement}}}} event */
+  /** @param {Event} event */
   const onsubmit = (event) => {
     event.preventDefault();
-    const input = event.target.elements.name;
-    typedName = (!isEdited && freeName) || cleanName(input.value);
+    if (ownNameProblem(typedName)) return $("name").focus();
+    typedName = (!isEdited && freeName) || cleanName(typedName);
     isEdited = false;
     localStorage.setItem("name", typedName);
-    if (!typedName) input.focus();
+    if (!typedName) $("name").focus();
     onName(typedName);
   };
-  const input = h("input", {
-    id: "name",
-    value: typedName,
-    maxlength: 24,
-    autocomplete: "nickname",
-    enterkeyhint: "go",
-    "aria-describedby": "name-problem",
-    oninput,
-  });
+  const field = { id: "name", value: typedName, autocomplete: "nickname", enterkeyhint: "go" };
   const labels = offered ? [fill(TEXT.joinAs, { name: offered }), TEXT.orRename] : TEXT.takeSeat;
   /** @param {MouseEvent} event The second tap of a double tap must not accept that name. */
   const onclick = (event) => void (offered && event.detail > 1 && event.preventDefault());
@@ -172,8 +159,7 @@ export function nameForm({ onName, problem, terms, freeName, remedy }) {
     { onsubmit },
     h(
       "div.fields",
-      h("label.input", TEXT.name, input),
-      h("p.problem", { id: "name-problem", role: "alert" }, problem && capitalize(problem)),
+      checkedField(TEXT.name, { ...field, oninput }, ownNameProblem(typedName) || problem),
       remedy,
       isLinkDamaged && h("p.problem", TEXT.damagedLink),
       localStorage.isTemporary && h("p.problem", TEXT.notSaved),

@@ -1,0 +1,53 @@
+/** @file Reads typed names and numbers, as `node/replica/names.py` and `parse_amount` do. */
+
+import { LIMITS, LOOK_ALIKES, PATTERNS } from "./typed_codes.js";
+
+/** Return a typed or pasted name as the table stores it. @param {string} text */
+export const cleanName = (text) =>
+  text.replace(PATTERNS.pasted, "").replace(PATTERNS.spaces, " ").trim().normalize("NFC");
+
+/**
+ * Return why a typed name would be refused, or "". The caller decides about an empty one.
+ *
+ * @param {string} label Starts the sentence.
+ * @param {string} text
+ */
+export function nameProblem(label, text) {
+  const { length } = [...cleanName(text)];
+  const unjoined = cleanName(text).replace(PATTERNS.joined, "$1");
+  if (length > LIMITS.chars)
+    return `${label} has ${length} characters; it must have 1 to ${LIMITS.chars}.`;
+  if (unjoined.replace(PATTERNS.emoji, "").match(PATTERNS.invisible))
+    return `${label} has an unprintable character; delete the name and type it again.`;
+  if (/(^| )[\p{Mn}\p{Me}]/u.test(unjoined))
+    return `${label} has an accent without a visible character before it; remove that accent.`;
+  if (unjoined.match(/[\p{Mn}\p{Me}]+/gu)?.some((marks) => [...marks].length > LIMITS.marks))
+    return `${label} has more than ${LIMITS.marks} accents on one character; remove some.`;
+  return "";
+}
+
+/** Return why a player's own name would be refused, or "". @param {string} text */
+export function ownNameProblem(text) {
+  const folded = [...cleanName(text).normalize("NFKD").toLowerCase()];
+  const key = folded.map((char) => LOOK_ALIKES[char] ?? char).join("");
+  if (!key.endsWith("(table)")) return nameProblem("Your name", text);
+  return "Your name ends in (table), which marks a table's screen; leave that out.";
+}
+
+/**
+ * Return the value of a decimal digit. Unicode has each script's digits in a row, from 0 to 9.
+ *
+ * @param {string} digit
+ * @returns {number}
+ */
+function digitValue(digit) {
+  const previous = String.fromCodePoint(Number(digit.codePointAt(0)) - 1);
+  return /\p{Nd}/u.test(previous) ? (digitValue(previous) + 1) % 10 : 0;
+}
+
+/** Return the whole number in a typed text, or null. @param {string} text */
+export function parseAmount(text) {
+  const plain = text.trim().replace(/\p{Nd}/gu, (digit) => String(digitValue(digit)));
+  const digits = plain.replace(/\D/g, "");
+  return plain.match(PATTERNS.amount) && digits.length <= LIMITS.digits ? Number(digits) : null;
+}
