@@ -44,6 +44,7 @@ from node.storage.app_settings import load_app_settings, update_app_settings
 from node.storage.config import Config, DataDir
 from node.storage.internet import InternetOptions, choose_internet
 from node.storage.player import parse_nickname, player_config
+from node.storage.table_file import OtherVersionError
 from node.views.wording import as_sentence
 from node.web.app_state import EarlierGame, HomeGroup
 
@@ -453,6 +454,7 @@ def _describe_group(tables: Sequence[StoredGame], results: ResultStore, me: byte
                 can_resume=table.unfinished_table is not None and not is_removed,
                 has_result=table.summary is not None,
                 has_unsettled_roll=any(other.has_unsettled_roll for other in stored),
+                has_older_rules=isinstance(table.error, OtherVersionError),
             ),
         )
     own_row = next((index for index, row in enumerate(people) if is_me(row)), -1)

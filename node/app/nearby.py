@@ -84,22 +84,24 @@ class NearbyTables:
         entries = (
             NearbyTable(
                 key := _id_of(table), table.name, table.member,
-                parse_address(table.invite.addresses[0]).host if key in on_network else "",
-                started=table.has_started,
+                parse_address(table.invite.addresses[0]).host
+                if table.invite and key in on_network else "",
+                started=table.has_started, update_advice=table.update_advice,
             )
             for table in distinct_games(tables)
         )  # fmt: skip
         return tuple(sorted(entries, key=lambda entry: (entry.table, entry.host, entry.id)))
 
     def invite(self, table_id: str) -> Invite:
-        """Return the invite that a nearby table advertises, or raise `OperatorError` if it left."""
+        """Return the invite that a nearby table advertises. Raises `OperatorError` without one."""
         if table_id not in self._tables:
             raise OperatorError(
                 "that table is no longer nearby: pick another, or paste its link",
                 ErrorCode.NOT_FOUND,
             )
-        return self._tables[table_id].invite
+        return self._tables[table_id].require_invite()
 
 
 def _id_of(table: DiscoveredTable) -> str:
-    return digest("nearby", encode(table.invite))[:16].hex()
+    shown = table.invite or (table.name, table.member, table.update_advice)
+    return digest("nearby", encode(shown))[:16].hex()

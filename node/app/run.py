@@ -37,6 +37,7 @@ from node.storage.files import is_locked
 from node.storage.folder import check_folder
 from node.storage.internet import InternetOptions
 from node.storage.keystore import Keys
+from node.storage.version_mark import require_no_other_version
 from node.system import has_desktop, is_terminal
 from node.terminal.console import Keyboard, keyboard, print_guest_link, run_terminal, tell
 from node.terminal.status_text import QUIT_STOPS_NODE, QuitTexts
@@ -281,6 +282,7 @@ async def _ask_for_link(data_dir: DataDir) -> str:
         while is_locked(data_dir.root):
             if links := await query_node(data_dir.root, GetLinks()):
                 return links.owner
+            require_no_other_version(data_dir)
             await trio.sleep(RECONNECT_POLL_SECONDS)  # The node is starting or stopping.
         return ""
     raise OperatorError(f"another command is using {data_dir.root}: wait until it has ended")

@@ -131,6 +131,8 @@ class Links(msgspec.Struct, frozen=True):
 class GetLinks(Request, frozen=True):
     """Get the link to the node's web page, and start the page's server if it is not running.
 
+    Later versions send this request too, so it and its reply must keep their fields.
+
     Attributes:
         port: The port on which to start the server. 0 selects the port of the previous run if that
             is free, and otherwise any free port.

@@ -26,6 +26,7 @@ from node.storage.internet import InternetOptions
 from node.storage.keystore import Keys
 from node.storage.player import NO_PASSPHRASE, PASSPHRASE_VARIABLE, unlock_keys
 from node.storage.table_file import Table, load_table
+from node.storage.version_mark import require_no_other_version, require_not_newer
 from node.system import is_terminal
 from transport.base import Address
 
@@ -49,12 +50,16 @@ class NoInviteError(OperatorError):
     """Standard input ended without any text where an invite was expected."""
 
 
-def _to_data_dir(_context: click.Context, _parameter: click.Parameter, value: str) -> DataDir:
+def _to_data_dir(context: click.Context, _parameter: click.Parameter, value: str) -> DataDir:
     if not value:
         raise click.BadParameter(f"{value!r} is not a directory")
     try:
         with input_validation():
-            return DataDir(find_folder(Path(value).expanduser()))
+            data_dir = DataDir(find_folder(Path(value).expanduser()))
+            require_not_newer(data_dir)
+            if context.command.name != "app":  # The app opens the other version's page instead.
+                require_no_other_version(data_dir)
+            return data_dir
     except RuntimeError:
         raise click.BadParameter(f"the home directory in {value!r} does not exist") from None
 
@@ -193,7 +198,8 @@ def discover_tables(listen: Address, *, bluetooth: bool) -> tuple[DiscoveredTabl
         advice = "Some networks isolate their devices; if so, ask for an invite."
         click.echo(f"No tables found. {bluetooth_notice() if bluetooth else advice}", err=True)
     for number, table in enumerate(unique_tables, 1):
-        click.echo(f"{number:3}  {table.name}, with {table.member}", err=True)
+        advice = table.update_advice and f" ({table.update_advice})"
+        click.echo(f"{number:3}  {table.name}, with {table.member}{advice}", err=True)
     return unique_tables
 
 
@@ -227,7 +233,7 @@ def read_invite(arguments: Sequence[str], nearby: Sequence[DiscoveredTable] = ()
         return parse_invite(" ".join(arguments))
     if not arguments and not is_terminal(sys.stdin):
         if len(nearby) == 1:
-            return nearby[0].invite
+            return nearby[0].require_invite()
         raise OperatorError(
             "no invite: pass it as an argument, or pass `-` to read it from standard input"
         )
@@ -237,7 +243,7 @@ def read_invite(arguments: Sequence[str], nearby: Sequence[DiscoveredTable] = ()
         nonlocal text
         if (number := parse_amount(line)) is not None:
             if 1 <= number <= len(nearby):
-                return nearby[number - 1].invite
+                return nearby[number - 1].require_invite()
             raise click.UsageError(f"there is no table number {line.strip()}")
         text = f"{text}{line}\n"[-INVITE_CHARS_MAX * 4 :]
         with suppress(OperatorError):

@@ -133,12 +133,9 @@ class OtherTables:
                 and mdns.lan_address(runtime.bound_addresses[0]) is not None
             ):
                 with suppress(OperatorError):
-                    for invite in (found.invite for found in await mdns.browse_tables()):
-                        if (
-                            invite.group == runtime.table.descriptor.group
-                            and self._known_name(invite.host)
-                            and invite.host not in {own_identity, *self._peers.heard()}
-                        ):
+                    for invite in await mdns.browse_invites(runtime.table.descriptor.group):
+                        is_linked = invite.host in {own_identity, *self._peers.heard()}
+                        if self._known_name(invite.host) and not is_linked:
                             address = parse_address(invite.addresses[0])
                             nursery.start_soon(runtime.mesh.dial_group_member, invite.host, address)
             is_stalled = not (

@@ -15,14 +15,14 @@ import msgspec
 from msgspec.structs import replace
 
 from consensus.crypto.signing import key_id
-from consensus.encoding import Bytes32, DecodeError, Record, decode_as, encode
+from consensus.encoding import Bytes32, Record, encode
 from node.errors import OperatorError
 from node.game.options import Bit
 from node.game.params import PLAYERS_MAX, BarredId
 from node.replica.genesis import SECRET_BYTES, MemberKeys, Text
 from node.replica.membership import Member
 from node.replica.names import name_key
-from node.storage.files import make_directory, read_checksummed, write_atomic
+from node.storage.files import make_directory, read_record, write_atomic
 
 ENTRIES_MAX = PLAYERS_MAX
 """The most approved devices on a roster.
@@ -156,8 +156,8 @@ def load_roster(path: Path) -> Roster:
     if not path.exists():
         return Roster()
     try:
-        return decode_as(read_checksummed(path, _TAG, _FILE_BYTES_MAX), Roster)
-    except (DecodeError, OperatorError):
+        return read_record(path, _TAG, _FILE_BYTES_MAX, Roster)
+    except OperatorError:
         raise OperatorError(
             f"the list of this group's people is damaged: delete {path}, then approve or remove "
             "them again"

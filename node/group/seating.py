@@ -427,9 +427,8 @@ class Joiner(Place):
             with suppress(OperatorError):
                 return [
                     invite
-                    for invite in (found.invite for found in await mdns.browse_tables())
-                    if invite.group == self.group.id
-                    and (invite.host == self._invite.host or self.knows(invite.host))
+                    for invite in await mdns.browse_invites(self.group.id)
+                    if invite.host == self._invite.host or self.knows(invite.host)
                 ]
         return []
 

@@ -15,6 +15,7 @@ from node.network.address_book import (
     genesis_entries,
     validate_address_entry,
 )
+from node.replica.genesis import RULES_VERSION
 from node.replica.replica import Replica
 from node.results.result_keeper import ResultKeeper, is_stored
 from node.results.result_store import ResultStore
@@ -100,12 +101,13 @@ def recover_results(
     for message in results.damaged:
         log.warning("result skipped reason=%s", message)
     for chain_id in data_dir.table_ids():
-        table_dir = data_dir.table_dir(chain_id)
-        if chain_id == running or not table_dir.table.exists():
+        table_dir, stored = data_dir.table_dir(chain_id), results.own(chain_id)
+        has_other_rules = stored is not None and stored.summary.rules_version != RULES_VERSION
+        if chain_id == running or has_other_rules or not table_dir.table.exists():
             continue
         try:
             with closing(open_for_reading(table_dir.root)) as store:
-                height, stored = store.final_height(), results.own(chain_id)
+                height = store.final_height()
                 is_behind = stored is not None and stored.summary.height > height
                 if not (is_behind or is_stored(results, chain_id, height)):
                     _write_result(results, load_table(table_dir.table), store, data_dir, keys)

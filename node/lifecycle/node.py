@@ -63,6 +63,7 @@ from node.storage.player import (
     unlock_keys,
 )
 from node.storage.table_file import Table
+from node.storage.version_mark import write_mark
 from node.views.lobby import LobbyView
 from node.watched import Watched
 
@@ -186,11 +187,12 @@ class Node:
 
         Raises:
             DirectoryInUseError: Another process has locked the data directory.
-            OperatorError: The directory cannot be locked. Or a lobby or table failed on a node
+            OperatorError: The directory cannot be used. Or a lobby or table failed on a node
                 that has no Home screen to return to; that error is inside an exception group.
         """
         with lock_data_dir(self.data_dir.root) as lock:
             try:
+                write_mark(self.data_dir)
                 if self.options.has_home and self.data_dir.setting_aside.exists():
                     self.replace_player()
                 async with self.adapter.running(), trio.open_nursery() as nursery:
@@ -199,6 +201,8 @@ class Node:
                     nursery.cancel_scope.cancel()
             finally:
                 if not self.data_dir.table_ids():  # Leave the directory as it was.
+                    if not self.data_dir.results.exists():
+                        system.remove(self.data_dir.version_mark)
                     system.remove_locked(lock, self.data_dir.root / LOCK_FILE)
 
     # Transitions.

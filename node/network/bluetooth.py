@@ -50,7 +50,8 @@ async def scan_tables(bluetooth: Bluetooth) -> tuple[DiscoveredTable, ...]:
     tables: list[DiscoveredTable] = []
     for advertisement in await bluetooth.scan_tables():
         with suppress(UnicodeDecodeError, ValueError):
-            invite, name, member, started = advertisement.decode().split("\n")
+            # Another version may send fewer or more lines.
+            invite, name, member, started, *_ = *advertisement.decode().split("\n"), ""
             tables += parse_advertisement(invite, name, member, started)
     return tuple(tables)
 
@@ -155,7 +156,7 @@ class BleLinks:
         """
         info = b""
         if table := advertise(str(announced_addresses(listen, ())[0])):
-            fields = format_invite(table.invite), table.name, table.member
+            fields = format_invite(table.require_invite()), table.name, table.member
             info = "\n".join((*fields, "yes" if table.has_started else "")).encode()
         fits = len(info) <= TABLE_INFO_BYTES_MAX
         self._bluetooth.set_table_info(self._name, info if fits else b"")

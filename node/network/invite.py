@@ -132,6 +132,11 @@ def parse_invite(text: str) -> Invite:
     )
 
 
+def rules_version_of(text: str) -> int | None:
+    """Return the rules version in the prefix of any version's invite, or None if there is none."""
+    return int(match[1]) if (match := _ANY_PREFIX.match(text)) else None
+
+
 def _decode_invite(version: int, text: str) -> Invite:
     """Decode and validate the invite at the start of `text`, ignoring anything after it."""
     if version == RULES_VERSION:

@@ -20,7 +20,8 @@ import trio
 
 from node.errors import OperatorError
 from node.network.interfaces import local_addresses
-from node.network.invite import Invite, format_invite, parse_invite
+from node.network.invite import Invite, format_invite, parse_invite, rules_version_of
+from node.replica.genesis import RULES_VERSION
 from node.replica.names import validate_name
 from transport.base import Address
 from transport.features import share_port
@@ -47,12 +48,22 @@ LAN_POLL_SECONDS = 5
 
 
 class DiscoveredTable(msgspec.Struct, frozen=True):
-    """A table advertised nearby: its name, the advertising member's nickname, and an invite."""
+    """A table advertised nearby: its name, the advertising member's nickname, and an invite.
+
+    A table with another rules version has no invite. Its `update_advice` says who has to update.
+    """
 
     name: str
     member: str
-    invite: Invite
+    invite: Invite | None
     has_started: bool = False
+    update_advice: str = ""
+
+    def require_invite(self) -> Invite:
+        """Return the invite. Raises `OperatorError` if the table has another rules version."""
+        if self.invite is None:
+            raise OperatorError(self.update_advice)
+        return self.invite
 
 
 Advertise: TypeAlias = Callable[[str], DiscoveredTable | None]
@@ -72,7 +83,8 @@ def distinct_games(tables: Iterable[DiscoveredTable]) -> tuple[DiscoveredTable, 
     """
     games: dict[object, DiscoveredTable] = {}
     for table in tables:
-        key = (table.invite.group, table.name) if table.has_started else table.invite
+        invite = table.invite
+        key = (invite.group, table.name) if invite and table.has_started else invite or table
         games.setdefault(key, table)
     return tuple(games.values())
 
@@ -131,8 +143,8 @@ async def register_service(address: Address, table: DiscoveredTable) -> None:
             f"{label}.{SERVICE}",
             port=address.port,
             properties={
-                "invite": format_invite(table.invite), "table": table.name, "member": table.member,
-                "started": "yes" if table.has_started else "",
+                "invite": format_invite(table.require_invite()), "table": table.name,
+                "member": table.member, "started": "yes" if table.has_started else "",
             },
             parsed_addresses=[address.host],
             server=f"{label}.local.",
@@ -162,6 +174,12 @@ async def browse_tables() -> tuple[DiscoveredTable, ...]:
         OperatorError: There is no network, or a firewall blocks multicast.
     """
     return await trio.to_thread.run_sync(_browse, abandon_on_cancel=True)
+
+
+async def browse_invites(group: bytes) -> list[Invite]:
+    """Return the advertised invites to a group. Raises `OperatorError` as `browse_tables` does."""
+    invites = (table.invite for table in await browse_tables())
+    return [invite for invite in invites if invite and invite.group == group]
 
 
 def _browse() -> tuple[DiscoveredTable, ...]:
@@ -197,7 +215,8 @@ def _browse() -> tuple[DiscoveredTable, ...]:
     finally:
         client.close()
     # Anyone can copy a group's id, so an advertisement must not replace one that leads elsewhere.
-    tables = {table.invite: table for info in infos if info for table in _parse_service(info)}
+    found = (table for info in infos if info for table in _parse_service(info))
+    tables = {table.invite or table: table for table in found}
     if not tables and not multicast_works():
         raise OperatorError(
             f"a firewall on this computer blocks table discovery (multicast, UDP port {PORT})"
@@ -218,6 +237,12 @@ def parse_advertisement(
     invite: str, name: str, member: str, started: str
 ) -> Iterator[DiscoveredTable]:
     """Yield the table described by an advertisement's fields, or nothing if they are invalid."""
+    if (version := rules_version_of(invite)) and version != RULES_VERSION:
+        # Another version may allow names that this one must not show.
+        name, member = ("?" if validate_name("name", text) else text for text in (name, member))
+        who = f"{member} needs" if version < RULES_VERSION else "You need"
+        yield DiscoveredTable(name, member, None, update_advice=f"{who} to update BitCraps")
+        return
     if validate_name("table name", name) or validate_name("nickname", member):
         return
     with suppress(OperatorError):

@@ -1,7 +1,8 @@
 """Write this node's result of its table to the result store (PROTOCOL 16.4).
 
-The result is written at start-up, every minute if it has changed, as soon as the table ends or
-stalls, and when the node stops.
+The result is written at start-up, after each roll or buy-in, every minute if it has changed, as
+soon as the table ends or stalls, and when the node stops. It follows the journal closely, because
+a program with other rules cannot recompute it after a crash.
 """
 
 import logging
@@ -36,6 +37,8 @@ from transport.wakeup import wait_for_tick
 log = logging.getLogger(__name__)
 
 WRITE_INTERVAL_SECONDS = 60
+PAUSE_SECONDS_PER_MEMBER = 0.02
+"""The least time from one write to that for the next roll. A crowd's result is slow to compute."""
 
 
 def is_stored(results: ResultStore, chain_id: bytes, height: int) -> bool:
@@ -49,6 +52,11 @@ def is_stored(results: ResultStore, chain_id: bytes, height: int) -> bool:
         and own.summary.height == height
         and own.summary.status != Status.ROLL_PENDING
     )
+
+
+def _rolls_and_buy_ins(state: ChainState) -> tuple[list[int], list[int]]:
+    rolls = [session.rolls for session in state.game.sessions if session]
+    return rolls, [account.bought_in for account in state.game.accounts]
 
 
 class _Draft(msgspec.Struct, frozen=True):
@@ -119,7 +127,7 @@ class ResultKeeper:
         return best.summary
 
     async def run(self, exchange: ResultExchange, is_blocked: Callable[[], bool]) -> None:
-        """Save the table's game result periodically, and whenever play stalls, until cancelled.
+        """Save the table's game result whenever it is due, until cancelled.
 
         Write errors are only logged.
 
@@ -128,14 +136,17 @@ class ResultKeeper:
             is_blocked: Returns True if the table has ended, or waits for something other than its
                 players and the normal course of consensus.
         """
-        height, due = self._replica().final.height, trio.current_time() + WRITE_INTERVAL_SECONDS
+        final, written_at = self._replica().final, trio.current_time()
+        height, written = final.height, _rolls_and_buy_ins(final)
         while True:
             await wait_for_tick()
             final = self._replica().final
             is_stalled = final.height == height and (bool(final.closed) or is_blocked())
-            height = final.height
+            height, played = final.height, _rolls_and_buy_ins(final)
+            pause = PAUSE_SECONDS_PER_MEMBER * len(final.game.accounts)
+            due = written_at + (WRITE_INTERVAL_SECONDS if played == written else pause)
             if is_stalled or trio.current_time() >= due:
-                due = trio.current_time() + WRITE_INTERVAL_SECONDS
+                written, written_at = played, trio.current_time()
                 await self._write_in_background()
                 exchange.announce()
 

@@ -15,7 +15,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from consensus.encoding import INT_MAX, DecodeError, convert_as, decode, decode_as, encode
+from consensus.encoding import INT_MAX, encode
 from node import system
 from node.errors import ErrorCode, OperatorError
 from node.replica.genesis import Descriptor
@@ -34,7 +34,7 @@ from node.results.standings import (
     table_order,
 )
 from node.results.summary import ENTRIES_MAX, EVIDENCE_BYTES_MAX, Result, summary_id
-from node.storage.files import read_checksummed, write_atomic
+from node.storage.files import read_record, write_atomic
 from node.views.table import Carried
 
 __all__ = ["ResultStore", "Source"]
@@ -91,11 +91,9 @@ class ResultStore:
         self.damaged: list[str] = []
         for path in sorted(directory.glob(f"*{SUFFIX}")):
             try:
-                held = decode_as(read_checksummed(path, _TAG, FILE_BYTES_MAX), HeldResult)
+                held = read_record(path, _TAG, FILE_BYTES_MAX, HeldResult)
             except OperatorError as error:
                 self.damaged.append(str(error))
-            except DecodeError:
-                self.damaged.append(f"{path} has the format of another version of BitCraps")
             else:
                 self._tables.setdefault(held.summary.chain_id, []).append(held)
         self._tables = {chain_id: merge(held) for chain_id, held in self._tables.items()}
@@ -105,10 +103,8 @@ class ResultStore:
         self.labels = Labels()
         if (path := directory / LABELS_FILE).exists():
             try:
-                data = read_checksummed(path, _LABELS_TAG, LABELS_BYTES_MAX)
-                # Unlike `decode_as`, this accepts a file that lacks the last fields.
-                self.labels = convert_as(decode(data, is_trusted=True), Labels)
-            except (OperatorError, DecodeError):
+                self.labels = read_record(path, _LABELS_TAG, LABELS_BYTES_MAX, Labels)
+            except OperatorError:
                 self.damaged.append(f"{path} is damaged")
 
     def groups(self) -> list[bytes]:

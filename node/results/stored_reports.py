@@ -13,6 +13,7 @@ from node.results.result_store import ResultStore
 from node.runtime.saved_statistics import read_history
 from node.storage.config import DataDir
 from node.storage.files import lock_data_dir
+from node.storage.table_file import OtherVersionError
 
 
 class StoredReports:
@@ -73,6 +74,8 @@ class StoredReports:
         try:
             table_dir = self._data_dir.current()
             current = None if table_dir is None else read_result_summary(table_dir)
+        except OtherVersionError:
+            pass  # Its stored result counts.
         except OperatorError as error:
             problems.append(f"the current table cannot be read: {error}")
         if problems and current is None and not store.groups():

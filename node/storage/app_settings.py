@@ -7,10 +7,10 @@ from typing import Annotated
 
 import msgspec
 
-from consensus.encoding import DecodeError, Record, convert_as, decode_as, encode
+from consensus.encoding import Record, encode
 from node.errors import OperatorError
 from node.storage.config import DataDir
-from node.storage.files import read_checksummed, write_atomic
+from node.storage.files import read_record, write_atomic
 
 SETTINGS_BYTES_MAX = 1024
 _TAG = "app-settings"
@@ -51,9 +51,8 @@ def load_app_settings(data_dir: DataDir) -> AppSettings:
     Losing the settings does little harm: the player only has to open the app's new URL.
     """
     try:
-        data = read_checksummed(data_dir.app_settings, _TAG, SETTINGS_BYTES_MAX)
-        return convert_as(decode_as(data, tuple), AppSettings)  # A newer field has its default.
-    except (OperatorError, DecodeError):
+        return read_record(data_dir.app_settings, _TAG, SETTINGS_BYTES_MAX, AppSettings)
+    except OperatorError:
         return AppSettings()
 
 

@@ -39,7 +39,7 @@ NODE_FILES = (
 NODE_DIRS = ("tables", "results", "bitcraps-setting-aside")
 """The subdirectories of a data directory that a node writes or deletes."""
 APP_LOG_FILE = "bitcraps-app.log"
-APP_FILES = ("bitcraps-app.bin", APP_LOG_FILE, "control.sock")
+APP_FILES = ("bitcraps-app.bin", APP_LOG_FILE, "bitcraps-version.txt", "control.sock")
 """The files that the app keeps in a data directory. They may exist before it has a player."""
 TABLE_FILES = (
     "table.bin", "peers.bin", "store.db", "store.db-wal", "store.db-shm", "store.db-journal",
@@ -146,6 +146,11 @@ class DataDir(msgspec.Struct, frozen=True):
     def app_settings(self) -> Path:
         """The path of the private file with the app's ports and its web page's access token."""
         return self.root / "bitcraps-app.bin"
+
+    @property
+    def version_mark(self) -> Path:
+        """The path of the file that names the version of BitCraps that last ran a node here."""
+        return self.root / "bitcraps-version.txt"
 
     def table_dir(self, chain_id: bytes) -> TableDir:
         """Return the directory for the table with this chain id. The directory need not exist."""

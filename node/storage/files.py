@@ -12,13 +12,15 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from io import BufferedReader
 from pathlib import Path
-from typing import IO
+from typing import IO, TypeVar
 
 from filelock import lock_descriptor, unlock_descriptor
 
-from consensus.encoding import DIGEST_BYTES, digest
+from consensus.encoding import DIGEST_BYTES, DecodeError, convert_as, decode_as, digest
 from node import system
 from node.errors import DirectoryInUseError, FolderError, OperatorError, trying_to
+
+T = TypeVar("T")
 
 LOCK_FILE = "store.lock"
 LOCK_BYTES_MAX = 20
@@ -205,6 +207,21 @@ def read_checksummed(path: Path, tag: str, bytes_max: int) -> bytes:
     if digest(tag, data) != checksum:
         raise OperatorError(f"{path} is damaged: checksum mismatch")
     return data
+
+
+def read_record(path: Path, tag: str, bytes_max: int, schema: type[T]) -> T:
+    """Read a record that this or an older version has written with `write_atomic`.
+
+    Fields that were appended to a record since then get their defaults, at any depth.
+
+    Raises:
+        OperatorError: As for `read_checksummed`, or the file holds no such record.
+    """
+    data = read_checksummed(path, tag, bytes_max)
+    try:
+        return convert_as(decode_as(data, tuple, is_trusted=True), schema)
+    except DecodeError:
+        raise OperatorError(f"{path} has the format of another version of BitCraps") from None
 
 
 def lock_data_dir(data_dir: Path) -> IO[bytes]:

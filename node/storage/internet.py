@@ -14,11 +14,11 @@ from urllib.parse import urlsplit
 
 import msgspec
 
-from consensus.encoding import DecodeError, Record, decode_as, encode
+from consensus.encoding import Record, encode
 from node.errors import OperatorError
 from node.replica.genesis import SECRET_BYTES, Bytes16
 from node.storage import release_site
-from node.storage.files import is_present, read_checksummed, write_atomic
+from node.storage.files import is_present, read_record, write_atomic
 from transport.base import Address, parse_address
 from transport.broker.session import BROKERS_MAX, BrokerUrl, parse_broker_url
 
@@ -247,9 +247,9 @@ def read_internet(path: Path) -> InternetSettings | None:
     if not is_present(path):
         return None
     try:
-        settings = decode_as(read_checksummed(path, _TAG, SETTINGS_BYTES_MAX), InternetSettings)
+        settings = read_record(path, _TAG, SETTINGS_BYTES_MAX, InternetSettings)
         InternetOptions(relays=settings.relays, stun=settings.stun, site=settings.site).validated()
-    except (DecodeError, OperatorError) as error:
+    except OperatorError as error:
         raise OperatorError(
             f"the internet settings cannot be used ({error}): delete {path}, then join with a "
             "new invite"

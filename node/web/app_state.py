@@ -11,6 +11,7 @@ from node.views.crowd import RAIL_PLAYERS
 from node.watched import Watched
 from node.web.feed import BATCH_SECONDS, HEARTBEAT_SECONDS
 from node.web.lobby import LobbyState, NearbyTable
+from node.web.static_files import build_id
 from transport.wakeup import wait_for_tick
 
 
@@ -29,6 +30,7 @@ class EarlierGame(msgspec.Struct, frozen=True, kw_only=True):
             table has not removed this player.
         has_result: True if a result is stored.
         has_unsettled_roll: True if a roll is pending. Deleting the game then needs `force`.
+        has_older_rules: True if the game was played before an update that changed the rules.
     """
 
     id: str
@@ -40,6 +42,7 @@ class EarlierGame(msgspec.Struct, frozen=True, kw_only=True):
     can_resume: bool
     has_result: bool
     has_unsettled_roll: bool
+    has_older_rules: bool = False
 
 
 class HomeGroup(msgspec.Struct, frozen=True, kw_only=True):
@@ -67,6 +70,7 @@ class AppState(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         stage: The screen. `joining` covers every wait for a lobby or a table.
+        build: The id of the page that this server serves. A page with another id reloads itself.
         has_home: True if the server is the app, and so can open other tables.
         has_quit: True once the player has pressed Quit. The server then stops.
         log_file: For the owner, the absolute path of the log file that errors are written to.
@@ -91,6 +95,7 @@ class AppState(msgspec.Struct, frozen=True, kw_only=True):
     """
 
     stage: Literal["home", "joining", "lobby", "table"] = "table"
+    build: str = msgspec.field(default_factory=build_id)
     has_home: bool = False
     has_quit: bool = False
     log_file: str = ""

@@ -92,6 +92,7 @@ class NearbyTable(msgspec.Struct, frozen=True):
         host: The nickname of the player who advertises it.
         address: The host name or IP address that joining would dial, or "" for Bluetooth.
         started: Whether the game is already running.
+        update_advice: If the table has other rules, a sentence on who has to update, or else "".
     """
 
     id: str
@@ -99,6 +100,7 @@ class NearbyTable(msgspec.Struct, frozen=True):
     host: str
     address: str
     started: bool
+    update_advice: str = ""
 
 
 def public_lobby(lobby: LobbyView, group: OpenGroup) -> LobbyState:

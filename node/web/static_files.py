@@ -1,7 +1,7 @@
 """The files of the web UI in `static/`, served compressed and with revalidation.
 
 A browser may store a file, but must ask whether it has changed before each use (RFC 9111 5.2.2.4).
-It therefore never runs an old page against a new node, and a reload transfers only headers.
+A reload thus transfers only what has changed. An open page learns of an update from `build_id`.
 
 The first request reads all files together, so that they are of one version. Each file is compressed
 when it is first requested. Both results stay in memory.
@@ -16,6 +16,8 @@ from importlib import resources
 from importlib.resources.abc import Traversable
 from pathlib import PurePosixPath
 
+from consensus.encoding import encode
+from node.replica.genesis import RULES_VERSION
 from node.web.http import HttpRequest, Response
 
 CONTENT_TYPES = {
@@ -58,7 +60,19 @@ def is_static_path(path: str) -> bool:
 @cache
 def read_static_files() -> Mapping[str, bytes]:
     """Return the content of each static file by its relative name, such as `lib/dom.js`."""
-    return dict(_read_directory(resources.files("node.web") / "static", ""))
+    files, body = dict(_source_files()), f'<body data-build="{build_id()}">'
+    return files | {"index.html": files["index.html"].replace(b"<body>", body.encode())}
+
+
+@cache
+def build_id() -> str:
+    """Return the id of this version of the page: the rules version, "-" and a hash of its files."""
+    return f"{RULES_VERSION}-{sha256(encode(_source_files())).hexdigest()[:16]}"
+
+
+@cache
+def _source_files() -> list[tuple[str, bytes]]:
+    return sorted(_read_directory(resources.files("node.web") / "static", ""))
 
 
 def _read_directory(directory: Traversable, prefix: str) -> Iterator[tuple[str, bytes]]:

@@ -105,8 +105,9 @@ KINDS_WITHOUT_BROWSER = {
 """The kinds of tests that form one job, by the job's name."""
 PROOF_TESTS = "tests/proof"
 ENGINE_TESTS = "tests/e2e/test_engines.py"
-IGNORE_OWN_STEPS = ("--ignore", PROOF_TESTS, "--ignore", ENGINE_TESTS)
-"""These tests belong to the steps `proof` and `browsers`, so the other steps leave them out."""
+UPDATE_TESTS = "tests/e2e/test_update.py"
+IGNORE_OWN_STEPS = ("--ignore", PROOF_TESTS, "--ignore", ENGINE_TESTS, "--ignore", UPDATE_TESTS)
+"""These tests belong to the steps `proof`, `browsers` and `update`, so others leave them out."""
 
 MODULE = ("{python}", "-m")
 PYTEST = (*MODULE, "pytest", "-q", "--require-programs")
@@ -265,7 +266,7 @@ def pytest_job(name: str, marks: str, *arguments: str, workers: str = "auto") ->
 
 
 def extended_jobs() -> list[Job]:
-    """Return the `extended` tests, except for those of the steps `proof` and `browsers`."""
+    """Return the `extended` tests, except for those that have a step of their own."""
     return [
         pytest_job(name, f"extended and not long and ({kinds})", *IGNORE_OWN_STEPS)
         for name, kinds in KINDS_WITHOUT_BROWSER.items()
@@ -290,7 +291,7 @@ def browser_jobs() -> list[Job]:
     """Return the tests of the page in all three engines."""
     return [
         Job("firefox-and-webkit", (*PYTEST, ENGINE_TESTS)),
-        pytest_job("chromium", "browser and not long"),
+        pytest_job("chromium", "browser and not long", "--ignore", UPDATE_TESTS),
         pytest_job("chromium-long", "browser and long", workers="logical"),
     ]
 
@@ -417,6 +418,8 @@ STEPS = (
          summarize_make_test, (NEWEST_PYTHON,)),
     Step("extended", "Tests marked `extended`", extended_jobs(), count_tests, TEST_PROGRAMS),
     Step("browsers", "Chromium, Firefox and WebKitGTK", browser_jobs(), count_tests, TEST_PROGRAMS),
+    Step("update", "An update to other rules, and the frozen data directories",
+         [Job("all", (*PYTEST, UPDATE_TESTS))], count_tests, ("chromium",)),
     Step("long", "Tests marked `long`, and property tests", long_test_jobs(), count_tests,
          TEST_PROGRAMS),
     Step("proof", "The safety proof, and the search for an unsafe run", _PROOF_JOBS, count_tests,

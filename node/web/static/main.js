@@ -43,8 +43,27 @@ function draw() {
   keepAwake(!ended && app.stage !== "home" && !game?.view.ended);
 }
 
+/**
+ * Return true if this page can show a node with this build id. Otherwise reload the page, or if
+ * that has not helped, say who has to update. A static site serves all nodes of its rules version.
+ *
+ * @param {string} [build]
+ */
+function checkBuild(build) {
+  const own = document.body.dataset.build;
+  if (!own || !build) return true;
+  const [ownRules, rules] = [own, build].map((id) => Number.parseInt(id, 10));
+  if (isOnSite ? rules === ownRules : build === own) return true;
+  const [load] = performance.getEntriesByType("navigation");
+  if (app || /** @type {PerformanceNavigationTiming} */ (load)?.type !== "reload")
+    location.reload();
+  else showGreeting(rules < ownRules ? "olderHost" : "olderPage");
+  return false;
+}
+
 /** @param {App} next */
 function onApp(next) {
+  if (!checkBuild(next.build)) return;
   const wasAtTable = app?.stage === "table";
   // A guest keeps the result until the host opens another table.
   if (game?.view.ended && !isOwner && ["home", "joining"].includes(next.stage)) return;
@@ -80,11 +99,16 @@ async function start() {
   const isSupported = isBrowserSupported() && (!linkedTable || (await isLinkSupported()));
   if (isSupported && !isOnSite) return followApp();
   const key = !isSupported ? "unsupported" : linkedTable ? "searching" : "noLink";
+  showGreeting(key);
+  if (key === "searching") followApp();
+}
+
+/** @param {Parameters<typeof greeting>[0]} key */
+function showGreeting(key) {
   const relays = formatList(linkedTable?.relayHosts ?? []);
   patch($("screen"), guestScreen("", greeting(key, { relays })));
-  $("advice").remove();
+  $("advice")?.remove();
   $("table").hidden = true;
-  if (key === "searching") followApp();
 }
 
 /** Add the history entry that Back removes. Browsers skip one that was added before any click. */

@@ -108,7 +108,7 @@ def test_damaged_result_is_reported_and_the_others_are_shown(tmp_path: Path, run
     assert "+1,400" in run()
 
 
-def test_result_of_the_previous_format_is_skipped_and_kept(
+def test_result_of_version_0_1_0_counts_and_one_of_an_unknown_format_is_kept(
     tmp_path: Path, store: ResultStore, run: Run
 ) -> None:
     (held,) = (held for held in store.all() if held.summary.name == "monday")
@@ -116,7 +116,10 @@ def test_result_of_the_previous_format_is_skipped_and_kept(
     fields: Any = decode(read_checksummed(path, "result-file", FILE_BYTES_MAX))
     key, ((*summary, players, _continues), evidence), *others, _floor = fields
     old = (key, ((*summary, [player[:6] for player in players]), evidence), *others)
+    before = run()
     write_atomic(path, "result-file", encode(old), replace=True)
+    assert run() == before
+    write_atomic(path, "result-file", encode([*fields, 0]), replace=True)
     content = path.read_bytes()
     lines = run().splitlines()
     assert lines[0] == f"bitcraps: skipped: {path} has the format of another version of BitCraps"

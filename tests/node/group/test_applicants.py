@@ -162,10 +162,12 @@ async def test_nearby_player_sees_nothing_until_approved_and_cannot_claim_an_inv
         place.reception.open_to_nearby()
         found = place.advertisement("Friday", invite.addresses[0])
         assert found is not None
-        assert (found.invite.secret, found.has_started) == (b"", has_started)
+        assert (found.require_invite().secret, found.has_started) == (b"", has_started)
         old, new = [await visit(group.nursery, invite, "Bob") for _ in range(2)]
         for peer in (old, new):
-            assert not await peer.ask(found.invite, replace(peer.request(invite), is_invited=1))
+            assert not await peer.ask(
+                found.require_invite(), replace(peer.request(invite), is_invited=1)
+            )
             assert_has_seen_nothing(peer)
         await old.link.aclose()
         (request,) = place.reception.join_requests()

@@ -72,7 +72,9 @@ async def test_player_in_range_discovers_and_joins_a_lobby_without_a_network(
             discovered = await scan_tables(second)
         (table,) = discovered
         assert (table.name, table.member) == ("friday", "anna")
-        unreachable_invite = msgspec.structs.replace(table.invite, addresses=("127.0.0.1:1",))
+        unreachable_invite = msgspec.structs.replace(
+            table.require_invite(), addresses=("127.0.0.1:1",)
+        )
         ben.join(format_invite(unreachable_invite))
         (request,) = (await anna.lobby(lambda lobby: lobby.requests)).requests
         await anna.control.call(DecideRequest(request.id, "approve"))

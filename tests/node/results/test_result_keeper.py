@@ -121,7 +121,7 @@ def keeper_of(table: ResultTable, results: ResultStore, store: NodeStore) -> Res
 
 
 @pytest.mark.simulation
-async def test_result_is_written_every_minute_and_as_soon_as_the_table_is_blocked(
+async def test_result_is_written_after_a_roll_every_minute_and_when_the_table_is_blocked(
     tmp_path: Path, mock_clock: MockClock
 ) -> None:
     table, is_blocked = ResultTable(2), False
@@ -130,7 +130,12 @@ async def test_result_is_written_every_minute_and_as_soon_as_the_table_is_blocke
 
     async def is_written_after(rolls: int, seconds: int) -> bool:
         stored = len(table.records)
-        table.play(rolls, 120_000)
+        if rolls:
+            table.play(rolls, 120_000)
+        else:
+            height = table.replicas[0].final.height
+            table.submit(0, PlaceBet(0, CrapsBet.FIELD, 0, 10))
+            table.run_until(lambda: table.replicas[0].final.height > height)
         table.network.perform(0, table.replicas[0].flush())
         store.append(table.records[stored:])
         for _ in range(seconds):
@@ -149,10 +154,12 @@ async def test_result_is_written_every_minute_and_as_soon_as_the_table_is_blocke
         assert keeper.write_now().height == 0
         async with trio.open_nursery() as nursery:
             nursery.start_soon(keeper.run, exchange, lambda: is_blocked)
-            assert not await is_written_after(1, WRITE_INTERVAL_SECONDS - 5)
-            assert await is_written_after(1, 10)
+            await wait_all_tasks_blocked()
+            assert await is_written_after(1, 2)
+            assert not await is_written_after(0, WRITE_INTERVAL_SECONDS - 5)
+            assert await is_written_after(0, 10)
             is_blocked = True
-            assert await is_written_after(2, 3)
+            assert await is_written_after(0, 3)
             nursery.cancel_scope.cancel()
 
 

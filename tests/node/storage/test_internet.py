@@ -151,7 +151,7 @@ async def test_advertisements_neither_reveal_nor_name_a_relay(tmp_path: Path) ->
         assert parse_invite(await anna.host(plan)).relays == CLOSED_RELAYS
         table = (await anna.node.place()).advertisement("friday", "10.0.0.1:7700")
     assert table is not None
-    advertised = table.invite
+    advertised = table.require_invite()
     assert advertised.secret == b""
     assert (advertised.relays, advertised.stun, advertised.rendezvous) == ((), (), b"")
     hostile = format_invite(LAN_INVITE.with_internet(PRIVATE))

@@ -18,8 +18,10 @@ from bench.servers import LOOPBACK, Authority, Server
 from node.errors import OperatorError
 from node.network.invite import format_invite, parse_invite
 from node.network.site_link import site_link
+from node.replica.genesis import RULES_VERSION
 from node.storage.internet import InternetSettings
 from node.web.site import write_site
+from node.web.static_files import build_id
 from tests.node.web.accessibility import assert_accessible
 from tests.node.web.apps import TIMEOUT_SECONDS, running_app
 from tests.node.web.conftest import PHONE, Visit, play_one_roll
@@ -126,6 +128,20 @@ def test_each_host_has_its_own_storage_of_limited_size(phone: Page, site: str) -
     other_host.goto(link.replace(INVITE.host.hex(), "ab" * 32))
     shows(other_host, "Looking for the table…")
     assert other_host.evaluate(read) == [None, None]
+
+
+def test_site_with_other_rules_says_who_has_to_update(
+    phone: Page, site: str, mosquitto: Server, tmp_path: Path
+) -> None:
+    (index,) = (tmp_path / "www").rglob("v1/index.html")
+    page = index.read_text()
+    with running_app(tmp_path / "Anna", "--relay", mosquitto.url, "--site", site) as anna:
+        link = anna.open_lobby(internet=True)["lobby"]["link"]
+        for step, text in (1, "The host needs to update"), (-1, "out of date"), (0, "Take a seat"):
+            other = index.with_name(f"{step}.html")
+            other.write_text(page.replace(build_id(), f"{RULES_VERSION + step}-other"))
+            phone.goto(link.replace("/#", f"/{other.name}#"))
+            phone.get_by_text(text).first.wait_for()
 
 
 def test_phone_with_an_old_link_waits_for_an_approval(

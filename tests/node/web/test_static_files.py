@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from node.web.http import HttpRequest, Response
-from node.web.static_files import is_static_path, static_response
+from node.web.static_files import build_id, is_static_path, static_response
 
 STATIC = Path(__file__).parents[3] / "node/web/static"
 TRANSFERRED_BYTES_MAX = 220_000
@@ -24,12 +24,16 @@ def fetch(path: str = "/", method: str = "GET", accepts: str = "", stored: str =
     return response
 
 
+def served(file: Path) -> bytes:
+    return file.read_bytes().replace(b"<body>", f'<body data-build="{build_id()}">'.encode())
+
+
 def test_static_files_fit_in_the_size_budget() -> None:
     files = [file for file in STATIC.rglob("*.*") if not file.name.startswith(".")]
     bodies = [
         fetch(f"/{file.relative_to(STATIC).as_posix()}", "GET", "gzip").body for file in files
     ]
-    assert list(map(gzip.decompress, bodies)) == [file.read_bytes() for file in files]
+    assert list(map(gzip.decompress, bodies)) == list(map(served, files))
     assert 0 < sum(map(len, bodies)) <= TRANSFERRED_BYTES_MAX
 
 
@@ -44,7 +48,7 @@ def test_file_is_compressed_only_if_gzip_is_accepted(accepts: str, *, is_compres
     response = fetch(accepts=accepts)
     assert dict(response.headers).get("Content-Encoding") == ("gzip" if is_compressed else None)
     body = gzip.decompress(response.body) if is_compressed else response.body
-    assert body == (STATIC / "index.html").read_bytes()
+    assert body == served(STATIC / "index.html")
     assert response.content_type == "text/html; charset=utf-8"
 
 

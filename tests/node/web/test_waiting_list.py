@@ -6,8 +6,9 @@ from msgspec.structs import replace
 from node.app.nearby import NearbyTables
 from node.errors import OperatorError
 from node.network.invite import Invite, format_invite, parse_invite
-from node.network.mdns import DiscoveredTable
+from node.network.mdns import DiscoveredTable, parse_advertisement
 from node.network.site_link import guest_link
+from node.replica.genesis import RULES_VERSION
 from node.storage.keystore import Keys
 
 INVITE = Invite(bytes(16), Keys(bytes(32)).identity.public_key, bytes(16), ("10.0.0.1:1",))
@@ -52,3 +53,19 @@ def test_lobby_that_is_found_both_ways_is_listed_once() -> None:
     for is_bluetooth in False, True:
         nearby.update([DiscoveredTable("Friday", "Anna", INVITE)], is_bluetooth=is_bluetooth)
     assert [table.address for table in nearby.listing()] == ["10.0.0.1"]
+
+
+@pytest.mark.parametrize(
+    ("step", "member", "who"),
+    [(-1, "Ben", "Ben needs"), (-1, "\x1b", "? needs"), (1, "Ben", "You need")],
+)
+def test_table_with_other_rules_is_listed_with_who_has_to_update(
+    step: int, member: str, who: str
+) -> None:
+    nearby = NearbyTables(lambda: None)
+    invite = f"bitcraps{RULES_VERSION + step}:in any format"
+    nearby.update(parse_advertisement(invite, "Friday", member, "yes"))
+    (entry,) = nearby.listing()
+    assert (entry.table, entry.update_advice) == ("Friday", f"{who} to update BitCraps")
+    with pytest.raises(OperatorError, match="to update BitCraps"):
+        nearby.invite(entry.id)

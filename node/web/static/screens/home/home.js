@@ -129,7 +129,8 @@ const rowButton = (text, label, name, onclick) =>
 
 /** @param {App} app @param {string} nickname */
 function nearbyTables(app, nickname) {
-  const rows = app.nearby.map(({ id, table, host, address, started }) => {
+  const rows = app.nearby.map(({ id, table, host, address, started, update_advice: advice }) => {
+    if (advice) return row(`nearby-${id}`, table, [advice]);
     const join = withName(nickname, (name) => send("join", "join", { nickname: name, nearby: id }));
     const details = [
       host && fill(started ? HOME.through : HOME.hostedBy, { name: host }),
@@ -214,6 +215,7 @@ function gameRow(game, canDelete) {
     [
       dateMs && `${date}, ${time}`,
       players === 1 ? HOME.onePlayer : fill(HOME.players, { players }),
+      game.has_older_rules && HOME.olderRules,
     ],
     netChips(game.net),
     game.has_result && rowButton(HOME.results, HOME.resultsNamed, name, () => openResult(id)),

@@ -60,6 +60,8 @@ export const TEXT = {
       "Connecting through {relays}. If this takes long, check your internet connection, and ask your host whether the table is open.",
     ],
     noLink: ["Open your host’s link.", "Ask for the whole link, or scan the table’s QR code."],
+    olderHost: ["The host needs to update BitCraps.", "Then open their link again."],
+    olderPage: ["This page is out of date.", "Ask the host to update the site that it comes from."],
     unsupported: ["This browser is too old.", "Update it, or open the link in another browser."],
   },
   siteNote:

@@ -1,0 +1,62 @@
+"""The version mark, which says which version of BitCraps last ran a node in a data directory.
+
+Programs of all versions read it, so its format is fixed (`docs/reference/versions.md`).
+"""
+
+import re
+from contextlib import suppress
+
+from node.errors import OperatorError
+from node.storage.config import DataDir
+from node.storage.files import is_locked, read_if_present, read_status_file, write_file
+from node.storage.keystore import VERSION
+
+MARK_BYTES_MAX = 256
+"""What is read of the mark. A later version may append to its first line."""
+_FORMAT = "rules {}, release {}.{}.{}"
+_APP_LOCK_FILE = "bitcraps-app.lock"
+"""The only file that the app of version 0.1.0 locks while it shows Home."""
+
+
+def _read_mark(data_dir: DataDir) -> tuple[int, ...]:
+    """Return the marked version, or () if there is no readable mark."""
+    with suppress(OperatorError):
+        mark = read_if_present(data_dir.version_mark, MARK_BYTES_MAX) or b""
+        if match := re.match(rb"rules (\d+), release (\d+)\.(\d+)\.(\d+)", mark):
+            return tuple(map(int, match.groups()))
+    return ()
+
+
+def require_not_newer(data_dir: DataDir) -> None:
+    """Raise `OperatorError` if a newer version has used a directory, apart from a patch release."""
+    if (marked := _read_mark(data_dir))[:3] > VERSION[:3]:
+        raise OperatorError(
+            f"your games in {data_dir.root} were saved by a newer version of BitCraps "
+            f"({_FORMAT.format(*marked)}): update BitCraps to open them"
+        )
+
+
+def require_no_other_version(data_dir: DataDir, *, has_lock: bool = False) -> None:
+    """Raise `OperatorError` if a node of another version is running in a directory.
+
+    `has_lock` says that the caller itself holds the directory's lock.
+    """
+    root = data_dir.root
+    # A node writes its mark before it opens its socket. Other commands only take the lock.
+    is_other = not has_lock and _read_mark(data_dir) != VERSION and any(root.glob("*.sock"))
+    if (is_other and is_locked(root)) or read_status_file(root / _APP_LOCK_FILE):
+        raise OperatorError(
+            f"another version of BitCraps is running in {root}: quit it, then start this one again"
+        )
+
+
+def write_mark(data_dir: DataDir) -> None:
+    """Mark a directory as this version's. The caller holds its lock, and has not changed it yet.
+
+    Raises:
+        OperatorError: This version must not use the directory, or writing fails.
+    """
+    require_not_newer(data_dir)
+    require_no_other_version(data_dir, has_lock=True)
+    if _read_mark(data_dir) != VERSION:
+        write_file(data_dir.version_mark, f"{_FORMAT.format(*VERSION)}\n".encode(), replace=True)

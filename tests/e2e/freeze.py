@@ -1,0 +1,71 @@
+"""Freeze a data directory that all later versions must read: `python -m tests.e2e.freeze`."""
+
+import json
+import shutil
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from node import __version__
+from node.group.roster import load_roster
+from node.storage.config import DataDir
+from node.storage.keystore import load_keys
+from tests.node.processes import ROOT
+from tests.node.web.apps import UNTIMED_RULES, App, State, roll_once, running_app
+
+FROZEN = ROOT / "tests/data/frozen"
+EXPECTED_FILE = "expected.json"
+LOCAL_FILES = ("*.log", "*.lock", "*.sock", "*-shm", "recorder", "peers.bin", "bitcraps-app.bin")
+"""The files that can name this machine's paths, addresses or processes."""
+
+
+def start_game(host: App, friend: App, **settings: object) -> None:
+    link = host.open_lobby("Anna", rules=UNTIMED_RULES, **settings)["lobby"]["link"]
+    friend.join_lobby("Ben", link)
+    host.wait_for(lambda state: not state["lobby"]["agreement"]["waiting_for"])
+    host.start_game()
+    friend.wait_for_stage("table")
+
+
+def play_two_games(host: App, friend: App) -> None:
+    """Finish a game, and stay at the group's next one after its first roll."""
+    bets = {host: {"field": 100}, friend: {"field": 30}}
+    start_game(host, friend)
+    roll_once(bets)
+    for app in bets:
+        app.call("operations", {"op": "end_game"})
+    for app in bets:
+        app.wait_for_view(lambda view: view["ended"])
+    friend.call("app/home", {})
+    (group,) = host.call("app/home", {})["groups"]
+    start_game(host, friend, group=group["id"])
+    roll_once(bets)
+
+
+def lasting_facts(root: Path, standings: State) -> State:
+    """Return what must survive an update. Its shape is that of the frozen files, so it is fixed."""
+    data_dir, group = DataDir(root), standings["group"]
+    roster = load_roster(data_dir.roster(bytes.fromhex(group["id"])))
+    return {
+        "identity": load_keys(data_dir.identity).identity.public_key.hex(),
+        "roster": {entry.identity.hex(): entry.name for entry in roster.entries},
+        "group": [group["id"], group["name"], group["games"]],
+        "stacks": {row["name"]: row["stack"] for row in standings["game"]["players"]},
+        "nets": {row["name"]: row["net"] for row in standings["history"]["players"]},
+    }
+
+
+def freeze(target: Path) -> None:
+    """Play two games, and copy the host's data directory to `target`, which must not exist."""
+    with TemporaryDirectory() as temporary:
+        root = Path(temporary)
+        with running_app(root / "Anna") as anna, running_app(root / "Ben") as ben:
+            play_two_games(anna, ben)
+            facts = lasting_facts(anna.data_dir, anna.call("standings"))
+            anna.call("app/home", {})
+        shutil.copytree(anna.data_dir, target, ignore=shutil.ignore_patterns(*LOCAL_FILES))
+    (target / EXPECTED_FILE).write_text(json.dumps(facts, indent=2) + "\n", encoding="utf-8")
+
+
+if __name__ == "__main__":
+    freeze(FROZEN / __version__)
+    print(f"Commit {FROZEN / __version__}, and never change it.")
