@@ -86,10 +86,8 @@ function controls(choices) {
 
 /**
  * Return the Play again control for the results of the current game, or null if there is none.
- *
- * @param {State} _state
  */
-export function playAgain(_state) {
+export function playAgain() {
   if (!isConnectedMember() || !game.view.ended) return null;
   const why = reasonLine(game.view.next_game.reason);
   if (!isOwner) return h("div.play-again", why, proposal() || statusLine(NEXT.forGuests));

@@ -282,7 +282,7 @@ export function render(state) {
         state.app.has_home && h("button.secondary", { onclick: goHome }, TEXT.home),
         report.data && h("button.secondary", { onclick: openDetails }, TEXT.details),
         pictureButton(report),
-        playAgain(state),
+        playAgain(),
       ),
   );
 }

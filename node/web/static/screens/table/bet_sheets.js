@@ -17,7 +17,7 @@ import {
   roundStake,
   totalStake,
 } from "./amounts.js";
-import { callBets, chip, pending, placeBet, selectChip, takeDown } from "./betting.js";
+import { callBets, chip, placeBet, takeDown } from "./betting.js";
 import { bettors, chipTray } from "./chips.js";
 import { combinationProperties, moreBetGroups } from "./felt.js";
 import { blockedReason, closedReason, describeBet } from "./next_step.js";
@@ -39,18 +39,18 @@ function combinationButton(combination) {
   const cost = fill(TEXT.placeBet, { n: totalStake(combinationStakes(combination, chip)) });
   const wins = TEXT.combinations[name] ?? rule.replace("place ", "");
   const texts = [h("b", title), " ", h("span", cost), " ", h("small", wins)];
-  return h("button", combinationProperties(game, combination), texts);
+  return h("button", combinationProperties(combination), texts);
 }
 
 export function moreBetsSheet() {
   return [
     TEXT.moreBets[0],
-    h("div.chip-picker", h("span", TEXT.chipValue), chipTray(chip, selectChip, false, "chip2")),
+    h("div.chip-picker", h("span", TEXT.chipValue), chipTray(false, "chip2")),
     game.combinations.length > 0 && [
       h("h3", TEXT.groups.combinations),
       h("div.combinations", game.combinations.map(combinationButton)),
     ],
-    moreBetGroups(game, pending),
+    moreBetGroups(),
   ];
 }
 
@@ -105,7 +105,7 @@ function betSheet(name, offer) {
   if (!area) return [title, h("p", TEXT.odds.decided)];
   const reason = closedReason(game, name);
   const stake = game.displayedBets[name];
-  const others = bettors(game)
+  const others = bettors()
     .filter((player) => !player.me && player.stakes[name])
     .map((player) => `${player.name} ${formatChips(player.stakes[name])}`);
   const n = offer || area.min_bet;

@@ -6,6 +6,7 @@ import { fill, chips as formatChips } from "../../lib/format.js";
 import { colorOf, initial, playerClass } from "../../lib/player.js";
 import { game } from "../../lib/store.js";
 import { trayChips } from "./amounts.js";
+import { pending, selectChip, chip as selectedChip } from "./betting.js";
 import { highlightedIndex } from "./players.js";
 import { TEXT } from "./texts.js";
 
@@ -38,10 +39,10 @@ const EVERYONE = { name: TEXT.crowd.everyone, index: Infinity, me: false };
 /**
  * Return the players whose chips the felt shows. The viewer's stakes include the pending changes.
  *
- * @param {Game} game
  * @returns {(Stake["player"] & {stakes: Stakes})[]}
  */
-export function bettors({ players, isCrowd, displayedBets, totals }) {
+export function bettors() {
+  const { players, isCrowd, displayedBets, totals } = game;
   const shown = players
     .filter(({ me, index }) => !isCrowd || me || index === highlightedIndex)
     .map((player) => (player.me ? { ...player, stakes: displayedBets } : player));
@@ -51,13 +52,11 @@ export function bettors({ players, isCrowd, displayedBets, totals }) {
 /**
  * Return every player's stake on the bet `name`, with the bet `oddsName` as its odds.
  *
- * @param {Game} game
- * @param {Pending} pending
  * @param {string} name
  * @returns {Stake[]}
  */
-export function stakesOn(game, pending, name, oddsName = "") {
-  return bettors(game)
+export function stakesOn(name, oddsName = "") {
+  return bettors()
     .filter((player) => player.stakes[name])
     .map((player) => {
       const { [name]: chips, [oddsName]: odds } = player.stakes;
@@ -155,18 +154,12 @@ export const describeStakes = (stakes) =>
 
 const MATCH_COLORS = [5, 25, 100]; // A match's chips look like the chips with these values.
 
-/**
- * Return the chip selector. `onSelect` is called with the value of the tapped chip.
- *
- * @param {number} selected
- * @param {(chip: number) => void} onSelect
- * @param {boolean} isDisabled
- */
-export function chipTray(selected, onSelect, isDisabled, name = "chip") {
+/** Return the chip selector. @param {boolean} isDisabled */
+export function chipTray(isDisabled, name = "chip") {
   /** @param {number} n @param {number} index */
   const chipOption = (n, index) => {
-    const radio = { type: "radio", name, value: n, checked: n === selected };
-    const input = h("input", { ...radio, onchange: () => onSelect(n) });
+    const radio = { type: "radio", name, value: n, checked: n === selectedChip };
+    const input = h("input", { ...radio, onchange: () => selectChip(n) });
     return h(`label.chip c${game.view.match ? MATCH_COLORS[index] : n}`, input, h("span", n));
   };
   const options = trayChips(game).map(chipOption);

@@ -4,7 +4,8 @@ import { isBigScreen } from "../../lib/api.js";
 import { $, h, patch } from "../../lib/dom.js";
 import { capitalize, fill, signed } from "../../lib/format.js";
 import { die } from "../../lib/icons.js";
-import { placeCombination } from "./betting.js";
+import { game } from "../../lib/store.js";
+import { pending, placeCombination } from "./betting.js";
 import { bettors, chipRow, describeStakes, stakesOn } from "./chips.js";
 import { areaOf, BOX_NUMBERS, lineOddsBet } from "./model.js";
 import { blockedReason, closedReason, describeBet } from "./next_step.js";
@@ -73,13 +74,11 @@ const winBadge = (won) =>
 /**
  * Return the button for a betting area, or null if the table does not offer the bet.
  *
- * @param {Game} game
- * @param {Pending} pending
  * @param {string} name
  * @param {Child} [label]
  * @param {Child} [extra]
  */
-function betButton(game, pending, name, label, extra) {
+function betButton(name, label, extra) {
   const area = game.areas.get(name);
   if (!area) return null;
   const [title] = describeBet(game, name);
@@ -89,7 +88,7 @@ function betButton(game, pending, name, label, extra) {
   const payout = area.pays.split(/[ ,]/)[0];
   // The felt has one area for line odds. The other side's odds lie with their line bet.
   const oddsName = { pass: "odds", dont: "lay" }[name];
-  const stakes = stakesOn(game, pending, name, oddsName === lineOddsBet(game) ? "" : oddsName);
+  const stakes = stakesOn(name, oddsName === lineOddsBet(game) ? "" : oddsName);
   const kind = name === "lay" ? "odds" : name.split(" ")[0];
   const hasMyChips = Object.keys(game.displayedBets).some((bet) => areaOf(bet) === name);
   return control(
@@ -110,7 +109,7 @@ function betButton(game, pending, name, label, extra) {
     h("span.name", label ?? title),
     extra,
     payout &&
-      h(won && kind === "place" ? "span.pay covered" : "span.pay", payoutLabel(game, area, payout)),
+      h(won && kind === "place" ? "span.pay covered" : "span.pay", payoutLabel(area, payout)),
     chipRow(stakes, roomOn(kind)),
     winBadge(won),
   );
@@ -119,12 +118,11 @@ function betButton(game, pending, name, label, extra) {
 /**
  * Return the payout printed on a betting area, with the barred total or the field's bonuses.
  *
- * @param {Game} game
  * @param {BettingArea} area
  * @param {string} payout
  */
-function payoutLabel({ bar }, { name, pays: allPayouts }, payout) {
-  if (BARRED_BETS.includes(name)) return fill(TEXT.paysBarred, { bar, payout });
+function payoutLabel({ name, pays: allPayouts }, payout) {
+  if (BARRED_BETS.includes(name)) return fill(TEXT.paysBarred, { bar: game.bar, payout });
   if (!BETS_WITH_PAYS_LABEL.includes(name)) return payout;
   if (name !== "field") return fill(TEXT.pays, { payout });
   const [two, twelve] = [2, 12].map(
@@ -136,13 +134,11 @@ function payoutLabel({ bar }, { name, pays: allPayouts }, payout) {
 /**
  * Return a number's box: the Place bet, and below it the lane to which Come bets travel.
  *
- * @param {Game} game
- * @param {Pending} pending
  * @param {number} n
  */
-function numberBox(game, pending, n) {
+function numberBox(n) {
   const stakes = Object.entries(LANE_BETS).flatMap(([flat, odds]) =>
-    stakesOn(game, pending, `${flat} ${n}`, `${odds} ${n}`),
+    stakesOn(`${flat} ${n}`, `${odds} ${n}`),
   );
   const hasMyChips = stakes.some(({ player }) => player.me);
   // A chip with odds is as wide as two without.
@@ -161,7 +157,7 @@ function numberBox(game, pending, n) {
   const isPoint = n === game.point;
   return h(
     isPoint ? "div.box point" : "div.box",
-    betButton(game, pending, `place ${n}`, n),
+    betButton(`place ${n}`, n),
     Object.keys(LANE_BETS).some((bet) => game.areas.has(bet) || game.areas.has(`${bet} ${n}`)) &&
       lane,
     isPoint && h("span.puck", { "aria-hidden": "true" }, TEXT.on),
@@ -176,54 +172,42 @@ const FIELD_NUMBERS_ROW = h(
 /**
  * Return the main felt of a craps table. A crapless table has ten numbers and no Don't bets.
  *
- * @param {Game} game
- * @param {Pending} pending
  * @param {OnClick} onMoreBets
  */
-function crapsLayout(game, pending, onMoreBets) {
-  /** @param {string} name @param {Child} [extra] */
-  const bet = (name, extra) => betButton(game, pending, name, null, extra);
-  const [come, dontCome, dont] = [bet("come"), bet("dontcome"), bet("dont")];
-  const field = bet("field", FIELD_NUMBERS_ROW);
-  const line = [bet("pass"), bet(lineOddsBet(game))];
+function crapsLayout(onMoreBets) {
+  const [come, dontCome, dont] = [betButton("come"), betButton("dontcome"), betButton("dont")];
+  const field = betButton("field", null, FIELD_NUMBERS_ROW);
+  const line = [betButton("pass"), betButton(lineOddsBet(game))];
   let rows;
   if (isBigScreen) {
-    const others = otherBetsInAction(game).slice(0, BIG_SCREEN_OTHER_BETS);
-    rows = [[come, dontCome, field], line, [dont, ...others.map((name) => bet(name))]];
+    const others = otherBetsInAction().slice(0, BIG_SCREEN_OTHER_BETS);
+    rows = [[come, dontCome, field], line, [dont, ...others.map((name) => betButton(name))]];
   } else {
-    const drawn = mainFeltBets(game);
+    const drawn = mainFeltBets();
     const hasMore = game.betting_areas.some(({ name, flat }) => !flat && !drawn.has(name));
-    const more = hasMore && moreBetsButton(game, pending, onMoreBets);
+    const more = hasMore && moreBetsButton(onMoreBets);
     rows = dont ? [[come, dontCome], [field], line, [dont, more]] : [[come, more], [field], line];
   }
   return h(
     "div.layout",
     h(
       game.pointNumbers.length > 6 ? "div.numbers ten" : "div.numbers",
-      game.pointNumbers.map((n) => numberBox(game, pending, n)),
+      game.pointNumbers.map((n) => numberBox(n)),
     ),
     rows.filter((row) => row.some(Boolean)).map((row) => h("div", row)),
   );
 }
 
-/**
- * Return the names of the bets on the main felt. All others are under "More bets".
- *
- * @param {Game} game
- */
-const mainFeltBets = (game) =>
+/** Return the names of the bets on the main felt. All others are under "More bets". */
+const mainFeltBets = () =>
   new Set([...game.pointNumbers.map((n) => `place ${n}`), ...MAIN_BETS, lineOddsBet(game)]);
 
-/**
- * Return the names of the bets that have chips but no area on the main felt, largest first.
- *
- * @param {Game} game
- */
-function otherBetsInAction(game) {
-  const drawn = mainFeltBets(game).add("odds").add("lay");
+/** Return the names of the bets that have chips but no area on the main felt, largest first. */
+function otherBetsInAction() {
+  const drawn = mainFeltBets().add("odds").add("lay");
   /** @type {Map<string, number>} */
   const totals = new Map();
-  for (const player of bettors(game))
+  for (const player of bettors())
     for (const [name, chips] of Object.entries(player.stakes))
       if (!drawn.has(areaOf(name))) totals.set(name, (totals.get(name) ?? 0) + chips);
   return [...totals].sort(([, a], [, b]) => b - a).map(([name]) => name);
@@ -232,12 +216,10 @@ function otherBetsInAction(game) {
 /**
  * Return the "More bets" button, with each player's total on the bets that only it leads to.
  *
- * @param {Game} game
- * @param {Pending} pending
  * @param {OnClick} onclick
  */
-function moreBetsButton(game, pending, onclick) {
-  const drawn = mainFeltBets(game).add("odds").add("lay");
+function moreBetsButton(onclick) {
+  const drawn = mainFeltBets().add("odds").add("lay");
   if (wideScreen.matches)
     for (const name of [...HARD_NUMBERS.map((n) => `hard ${n}`), ...ONE_ROLL_BETS]) drawn.add(name);
   /** @param {string} name */
@@ -246,7 +228,7 @@ function moreBetsButton(game, pending, onclick) {
   const sum = (amounts) =>
     Object.entries(amounts).reduce((total, [name, n]) => total + (isHidden(name) ? n : 0), 0);
   const isPending = Object.keys(pending).some(isHidden);
-  const stakes = bettors(game)
+  const stakes = bettors()
     .map((player) => ({
       player,
       chips: sum(player.stakes),
@@ -269,22 +251,21 @@ const HOP_BETS = [1, 2, 3, 4, 5, 6].flatMap((a) =>
   [1, 2, 3, 4, 5, 6].filter((b) => b >= a).map((b) => `hop ${a} ${b}`),
 );
 
-/** @param {(name: string, label?: Child) => ?VNode} bet */
-const hardways = (bet) => HARD_NUMBERS.map((n) => bet(`hard ${n}`, [die(n / 2), die(n / 2)]));
+const oneRollBets = () => ONE_ROLL_BETS.map((name) => betButton(name));
+const hardways = () => HARD_NUMBERS.map((n) => betButton(`hard ${n}`, [die(n / 2), die(n / 2)]));
 
 /**
- * Return the common craps side bets, grouped as on a casino layout. `bet` creates a button.
+ * Return the common craps side bets, grouped as on a casino layout.
  *
- * @param {(name: string, label?: Child) => ?VNode} bet
  * @returns {Record<string, (?VNode)[]>}
  */
-const standardGroups = (bet) => ({
-  hard: hardways(bet),
-  "one-roll": ONE_ROLL_BETS.map((name) => bet(name)),
-  hop: HOP_BETS.map((name) => bet(name, [die(+name[4]), die(+name[6])])),
-  buy: BOX_NUMBERS.map((n) => bet(`buy ${n}`, n)),
-  lay: BOX_NUMBERS.map((n) => bet(`lay ${n}`, n)),
-  bonus: ["fire", "small", "tall", "all"].map((name) => bet(name)),
+const standardGroups = () => ({
+  hard: hardways(),
+  "one-roll": oneRollBets(),
+  hop: HOP_BETS.map((name) => betButton(name, [die(+name[4]), die(+name[6])])),
+  buy: BOX_NUMBERS.map((n) => betButton(`buy ${n}`, n)),
+  lay: BOX_NUMBERS.map((n) => betButton(`lay ${n}`, n)),
+  bonus: ["fire", "small", "tall", "all"].map((name) => betButton(name)),
 });
 
 /**
@@ -305,17 +286,10 @@ function labelInGroup(name) {
   return length ? numbers.map((n) => Array.from({ length }, () => die(+n))) : numbers.join(" ");
 }
 
-/**
- * Return a section for each group of bets that are not on the main felt.
- *
- * @param {Game} game
- * @param {Pending} pending
- */
-export function moreBetGroups(game, pending, heading = "h3") {
-  /** @param {string} name @param {Child} [label] */
-  const bet = (name, label) => betButton(game, pending, name, label);
-  const displayed = mainFeltBets(game);
-  const groups = game.hasPuck ? standardGroups(bet) : {};
+/** Return a section for each group of bets that are not on the main felt. */
+export function moreBetGroups(heading = "h3") {
+  const displayed = mainFeltBets();
+  const groups = game.hasPuck ? standardGroups() : {};
   for (const button of Object.values(groups).flat())
     if (button) displayed.add(String(button.properties["data-bet"]));
   const standardKeys = Object.keys(groups);
@@ -325,8 +299,8 @@ export function moreBetGroups(game, pending, heading = "h3") {
     if (!displayed.has(name)) remaining.set(group, [...(remaining.get(group) ?? []), name]);
   const miscKey = game.hasPuck ? "misc" : "simple";
   for (const [group, names] of remaining) {
-    if (names.length === 1) (groups[miscKey] ??= []).push(bet(names[0]));
-    else groups[group] = names.map((name) => bet(name, labelInGroup(name)));
+    if (names.length === 1) (groups[miscKey] ??= []).push(betButton(names[0]));
+    else groups[group] = names.map((name) => betButton(name, labelInGroup(name)));
   }
   return Object.entries(groups).map(([key, buttons]) => {
     const style = standardKeys.includes(key) ? key : "";
@@ -344,64 +318,47 @@ const groupSection = (key, buttons, heading = "h2", style = key) =>
   buttons.some(Boolean) &&
   h(`section.group ${style}`, h(heading, TEXT.groups[key] ?? capitalize(key)), h("div", buttons));
 
-/** @param {Game} game @param {Combination} combination */
-export const combinationProperties = (game, combination) => ({
+/** @param {Combination} combination */
+export const combinationProperties = (combination) => ({
   onclick: () => placeCombination(combination),
   "aria-disabled": combination.closed_reason || blockedReason(game) ? "true" : null,
 });
 
-/**
- * Return the hardways and the one-roll bets, which a computer shows beside the felt.
- *
- * @param {Game} game
- * @param {Pending} pending
- */
-function sideGroups(game, pending) {
+/** Return the hardways and the one-roll bets, which a computer shows beside the felt. */
+function sideGroups() {
   /** @param {Combination} combination */
   const combinationButton = (combination) =>
     h(
       "button.bet",
-      combinationProperties(game, combination),
+      combinationProperties(combination),
       h("span.name", combination.title),
       h("span.pay", TEXT.combinationNumbers[combination.name]),
     );
-  /** @param {string} name @param {Child} [label] */
-  const bet = (name, label) => betButton(game, pending, name, label);
   const combinations = game.combinations.filter(({ name }) => SIDE_COMBINATIONS.includes(name));
-  const oneRoll = [
-    ...ONE_ROLL_BETS.map((name) => bet(name)),
-    ...combinations.map(combinationButton),
-  ];
-  return [groupSection("hard", hardways(bet)), groupSection("one-roll", oneRoll)];
+  const oneRoll = [...oneRollBets(), ...combinations.map(combinationButton)];
+  return [groupSection("hard", hardways()), groupSection("one-roll", oneRoll)];
 }
 
-/**
- * Return the felt of a game without a puck. The big screen cannot scroll, so it selects bets.
- *
- * @param {Game} game
- * @param {Pending} pending
- */
-function groupLayout(game, pending) {
-  if (!isBigScreen) return h("div.groups", moreBetGroups(game, pending, "h2"));
+/** Return the felt of a game without a puck. The big screen cannot scroll, so it selects bets. */
+function groupLayout() {
+  if (!isBigScreen) return h("div.groups", moreBetGroups("h2"));
   const names = [...game.areas.keys()];
-  const preferred = [...new Set([...otherBetsInAction(game), ...names])];
+  const preferred = [...new Set([...otherBetsInAction(), ...names])];
   const shown = names.filter((name) => preferred.indexOf(name) < BIG_SCREEN_GROUP_BETS);
-  const buttons = shown.map((name) => betButton(game, pending, name));
+  const buttons = shown.map((name) => betButton(name));
   return h("div.group", h("div", buttons));
 }
 
 /**
  * Draw the betting areas.
  *
- * @param {Game} game
- * @param {Pending} pending
  * @param {OnClick} onMoreBets
  */
-export function drawFelt(game, pending, onMoreBets) {
+export function drawFelt(onMoreBets) {
   patch(
     $("felt"),
-    (game.hasPuck ? crapsLayout : groupLayout)(game, pending, onMoreBets),
+    (game.hasPuck ? crapsLayout : groupLayout)(onMoreBets),
     game.hasPuck && !isBigScreen && [outlookStrip(game), game.view.match && standingLine(game)],
   );
-  patch($("side"), game.hasPuck && wideScreen.matches && !isBigScreen && sideGroups(game, pending));
+  patch($("side"), game.hasPuck && wideScreen.matches && !isBigScreen && sideGroups());
 }

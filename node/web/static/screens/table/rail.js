@@ -14,7 +14,6 @@ import {
   onToolButton,
   placeBet,
   repeatBets,
-  selectChip,
   selectTool,
   tool,
 } from "./betting.js";
@@ -137,7 +136,7 @@ export function drawRail() {
     $("rail"),
     isBroke && h("div", h("h2", TEXT.broke[0]), h("p", TEXT.broke[1])),
     !isBroke && [
-      h("div.stack", stack, chipTray(chip, selectChip, isBlocked)),
+      h("div.stack", stack, chipTray(isBlocked)),
       h("div.tools", toolButtons(isBlocked)),
     ],
     h(

@@ -8,7 +8,7 @@ import { fill, formatList } from "../../lib/format.js";
 import { localStorage } from "../../lib/storage.js";
 import { app, game } from "../../lib/store.js";
 import { affordableStake, profit, suggestedStake } from "./amounts.js";
-import { chip, pending, placeBet, selectTool } from "./betting.js";
+import { chip, placeBet, selectTool } from "./betting.js";
 import { total } from "./calls.js";
 import { chipRow, stakesOn } from "./chips.js";
 import { lineOddsBet } from "./model.js";
@@ -72,7 +72,7 @@ function card(area) {
   const refusal = blockedReason(game) || (n ? "" : advice);
   const isGuarded = Boolean(guardTimer);
   const wins = fill(area.win ? TEXT.odds.wins : PLAIN.winsAtLeast, { n: profit(area, n) || n });
-  const mine = stakesOn(game, pending, name).filter(({ player }) => player.me);
+  const mine = stakesOn(name).filter(({ player }) => player.me);
   return h(
     "button.offer-card",
     {

@@ -64,7 +64,7 @@ export function drawTable() {
   if (!hidesResult(game) && !(isBigScreen && game.view.match)) {
     $("table").classList.toggle("simple", game.isSimple);
     if (game.isSimple) drawSimpleView();
-    else drawFelt(game, betting.pending, () => openSheet(moreBetsSheet));
+    else drawFelt(() => openSheet(moreBetsSheet));
   }
   if (!isBigScreen) drawRail();
   else if (!hidesResult(game)) drawBigScreen();
