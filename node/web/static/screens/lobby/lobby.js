@@ -14,6 +14,7 @@ import { linkReach, networkSwitch } from "../manage/invite.js";
 import { removedList } from "../manage/players.js";
 import { programLinks } from "../manage/program.js";
 import { howToPlay } from "../table/help.js";
+import { TAP_GUARD_MS } from "../table/next_step.js";
 import { agreementControls } from "./agreement.js";
 import { openDoctor } from "./doctor.js";
 import { renderJoining } from "./joining.js";
@@ -21,7 +22,6 @@ import { arrivals, guestScreen, statusText, welcome } from "./parts.js";
 import { DOCTOR, TEXT } from "./texts.js";
 
 const QR_MARGIN = 4; // In modules, as ISO/IEC 18004 requires.
-const TAP_GUARD_MS = 500;
 
 /** True if the owner has waited in a lobby on this page, and so wants a seat at the start. */
 export let hasShownLobby = false;

@@ -39,10 +39,7 @@ export function statusText(key, values = {}) {
  * @param {LobbyState} lobby
  * @param {(player: Pick<Api<"LobbyPlayer">, "name" | "request">) => Child} [decline]
  */
-export function arrivals(
-  { players, you, is_table: isTable, is_host: isHost },
-  decline = (_player) => null,
-) {
+export function arrivals({ players, you, is_table: isTable, is_host: isHost }, decline) {
   /** @param {[number, Api<"LobbyPlayer">]} entry */
   const row = ([index, { name, kind, request, note }]) =>
     h(
@@ -51,7 +48,7 @@ export function arrivals(
       rowText((isHost ? index === 0 : name === you) ? fill(TEXT.you, { name }) : name, "", note),
       index === 0 && h("em.tag", TEXT.hostTag),
       h("small.device", icon(kind === "phone" ? "phone" : "laptop"), TEXT.kind[kind]),
-      decline({ name, request }),
+      decline?.({ name, request }),
     );
   const entries = [...players.entries()].slice(Number(isTable));
   const count = playerCount(entries.length);

@@ -84,7 +84,7 @@ function trustSheet() {
   const [title, text] = TEXT.trust[level].map((template) => fill(template, values));
   const origin = { name: game.host, pageHost, site: location.host };
   const guestSection = !isOwner && [
-    h("p", fill(isOnSite ? TEXT.site.trust : TEXT.trust.guest, origin)),
+    h("p", fill(isOnSite ? TEXT.siteTrust : TEXT.trust.guest, origin)),
     failoverNotice && h("p.warning", failoverNotice),
   ];
   return [

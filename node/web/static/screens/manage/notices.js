@@ -125,9 +125,7 @@ export function announceNotices() {
   if (urgent.some(({ key }) => !announced.has(key))) cue("request");
   announced = new Set(urgent.map(({ key }) => key));
   const [text] = urgent.map((notice) => `${notice.subject} ${notice.text}`);
-  const title = text
-    ? fill(WORDS.title, { n: urgent.length, text, title: PAGE_TITLE })
-    : PAGE_TITLE;
+  const title = (text ? fill(WORDS.title, { n: urgent.length, text }) : "") + PAGE_TITLE;
   if (document.title !== title) document.title = title;
 }
 

@@ -98,7 +98,7 @@ function playerRow(player, index, rank = 0) {
   const role =
     index === view.shooter ? WORDS.shooter : !player.seated && !player.is_table && WORDS.away;
   const path = view.connections[index];
-  const connection = path && (WORDS.connections[path] ?? capitalize(path));
+  const connection = path === "relay" ? WORDS.viaRelay : path && capitalize(path);
   const state = problem || [rank && ordinal(rank), role, connection].filter(Boolean).join(" · ");
   // Such as the computer that is used as the table, whose owner plays by phone.
   const plays = player.seated || net || player.bets.length || (isMe && !player.is_table);

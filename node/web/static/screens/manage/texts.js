@@ -55,7 +55,7 @@ export const TEXT = {
   offline: "No connection to the table. Try again in a moment.",
   count: "{approvals} of {needed}",
   notices: {
-    title: "({n}) {text} · {title}",
+    title: "({n}) {text} · ",
     phone: "wants to join from a phone",
     computer: "wants to join from a computer",
     newPlayer: "Start as a new player",
@@ -82,12 +82,7 @@ export const TEXT = {
     you: "{name} (you)",
     computer: "Computer",
     phone: "Phone",
-    /** @type {Record<string, string>} */
-    connections: {
-      direct: "Direct",
-      bluetooth: "Bluetooth",
-      relay: "Via relay",
-    },
+    viaRelay: "Via relay",
     shooter: "Shooter",
     offline: "Offline",
     away: "Not seated",

@@ -29,10 +29,7 @@ export const date = (ms) =>
   new Date(ms).toLocaleString("en", { dateStyle: "medium", timeStyle: "short" });
 
 /** Return a name such as "friday-night.csv". @param {string} title @param {string} extension */
-export const fileName = (title, extension) =>
-  `${
-    title
-      .toLowerCase()
-      .match(/[\p{L}\p{N}]+/gu)
-      ?.join("-") ?? "standings"
-  }.${extension}`;
+export function fileName(title, extension) {
+  const words = title.toLowerCase().match(/[\p{L}\p{N}]+/gu) ?? ["standings"];
+  return `${words.join("-")}.${extension}`;
+}

@@ -3,9 +3,7 @@
  *
  * The node supplies each bet's limits. A valid amount is `min_bet` plus a multiple of `step`.
  */
-
-/** @param {number[]} values */
-const sum = (values) => values.reduce((a, b) => a + b, 0);
+import { total } from "./calls.js";
 
 /**
  * Return the values of the chips in the tray. In a match, they are one to three stakes.
@@ -22,7 +20,7 @@ export function trayChips({ view: { match }, isSimple }) {
  *
  * @param {Game} game
  */
-export const chipsInPlay = (game) => sum(Object.values(game.displayedBets));
+export const chipsInPlay = (game) => total(Object.values(game.displayedBets));
 
 /**
  * Return the viewer's chips that are not on the layout, with the pending changes.
@@ -30,7 +28,7 @@ export const chipsInPlay = (game) => sum(Object.values(game.displayedBets));
  * @param {Game} game
  */
 export const availableChips = (game) =>
-  game.stack + sum(Object.values(game.myBets)) - chipsInPlay(game);
+  game.stack + total(Object.values(game.myBets)) - chipsInPlay(game);
 
 /** @param {BettingArea} area @param {number} n @param {(n: number) => number} round */
 const roundTo = ({ min_bet: min, step }, n, round) => min + round((n - min) / step) * step;
@@ -154,13 +152,13 @@ export const profit = ({ win, step }, n) => Math.floor((n * win) / step);
  * @returns {[string, number][]} The name and the chips of each part.
  */
 export function combinationStakes({ parts, min_units: min, max_units: max }, chip) {
-  const unit = sum(parts.map((part) => part.chips));
+  const unit = total(parts.map((part) => part.chips));
   const units = Math.max(min, Math.min(max, Math.floor(chip / unit)));
   return parts.map((part) => [part.name, part.chips * units]);
 }
 
 /** @param {[string, number][]} stakes */
-export const totalStake = (stakes) => sum(stakes.map(([, n]) => n));
+export const totalStake = (stakes) => total(stakes.map(([, n]) => n));
 
 /**
  * Return [name, stake] for the viewer's last resolved bets that they can make again together.

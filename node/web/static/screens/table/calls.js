@@ -36,8 +36,8 @@ const NUMBER_WORDS = `zero one two three four five six seven eight nine ten elev
  * @typedef {"natural" | "craps" | "pointSet" | "made" | "sevenOut" | "number"} Outcome
  */
 
-/** @param {number[]} dice */
-export const total = (dice) => dice.reduce((a, b) => a + b, 0);
+/** @param {number[]} values */
+export const total = (values) => values.reduce((a, b) => a + b, 0);
 
 /**
  * Return the outcome of each of a game's most recent rolls.

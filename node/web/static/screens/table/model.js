@@ -107,7 +107,7 @@ export function qrSource({ guest_address: address, guest_invite: invite, site_li
 }
 
 /**
- * Return a key of `TEXT.playerStatus`, which is also the player's CSS class.
+ * Return the status that is shown beside a name, which is also the player's CSS class.
  *
  * @param {TableView} view
  * @param {number} index
@@ -189,10 +189,9 @@ function lastResolvedBets(view) {
     payout.name === areaOf(payout.name);
   const lastRoll = view.recent_rolls.findLast((roll) => roll.payouts.some(isResolved));
   const onLayout = new Set(view.players[view.me]?.bets.map((bet) => bet.name));
-  const resolved = (lastRoll?.payouts ?? [])
-    .filter(isResolved)
-    .filter(({ name }) => !onLayout.has(name));
-  const roll = lastRoll?.number ?? 0;
+  if (!lastRoll) return {};
+  const resolved = lastRoll.payouts.filter((each) => isResolved(each) && !onLayout.has(each.name));
+  const roll = lastRoll.number;
   return Object.fromEntries(resolved.map((payout) => [payout.name, { ...payout, roll }]));
 }
 

@@ -5,7 +5,7 @@ import { netClass } from "../../lib/controls.js";
 import { $, h, patch, redraw } from "../../lib/dom.js";
 import { chips, fill, ordinal, signed } from "../../lib/format.js";
 import { die } from "../../lib/icons.js";
-import { avatar, colorOf, playerClass } from "../../lib/player.js";
+import { avatar, playerClass } from "../../lib/player.js";
 import { openPlayers } from "../manage/players.js";
 import { topWins } from "./history.js";
 import { TEXT } from "./texts.js";
@@ -57,11 +57,11 @@ function crowdSummary({ totals, rank, recentRolls }) {
 }
 
 /** @param {Player} player */
-function playerItem({ name, index, me, status, bought_in: boughtIn, net }) {
+function playerItem({ name, index, color, me, status, bought_in: boughtIn, net }) {
   const shownName = me ? TEXT.you : name;
-  const statusText = (me && TEXT.myStatus[status]) || TEXT.playerStatus[status];
+  const statusText = status === "sitting-out" ? TEXT.sitsOut[me ? "me" : "other"] : status;
   const content = [
-    avatar(name, colorOf(index)),
+    avatar(name, color),
     h(
       "span.player-name",
       h("b", shownName),
@@ -77,9 +77,9 @@ function playerItem({ name, index, me, status, bought_in: boughtIn, net }) {
     onclick: () => toggleHighlight(index),
   };
   // The stripes of a repeated color would be behind the text, so only the avatar has them.
-  const [color] = playerClass(colorOf(index)).split(" ");
+  const [plainColor] = playerClass(color).split(" ");
   return h(
-    `li.${color} ${status}${me ? " me" : ""}`,
+    `li.${plainColor} ${status}${me ? " me" : ""}`,
     { "data-seat": index },
     isBigScreen ? h("div", content) : h("button", button, content),
   );

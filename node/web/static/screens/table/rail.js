@@ -115,12 +115,11 @@ export function drawRail() {
   const mayThrow = THROW_STEPS.includes(step) || THROW_STEPS.includes(secondaryStep);
   $("table").classList.toggle("may-throw", mayThrow);
   const isBlocked = Boolean(blockedReason(game));
-  /** @param {string} id @param {Step} key */
-  const stepProperties = (id, key) => ({
-    id,
-    "aria-disabled": ariaDisabled,
-    onclick: () => onStepButton(key),
-  });
+  /** @param {string} id @param {Step} key @param {string} style @param {...Child} content */
+  const stepButton = (id, key, style, ...content) => {
+    const onclick = () => onStepButton(key);
+    return h(`button.${id} ${style}`, { id, "aria-disabled": ariaDisabled, onclick }, content);
+  };
   if (!hidesResult(game)) myChips = { available: availableChips(game), inPlay: chipsInPlay(game) };
   const { available, inPlay } = myChips;
   const stackNote = inPlay ? fill(TEXT.inPlay, { n: inPlay }) : TEXT.chips;
@@ -131,6 +130,8 @@ export function drawRail() {
   const ring =
     countdown &&
     h("i.ring", { "aria-hidden": "true", "data-seconds": countdown.seconds }, dial(countdown));
+  const style = `${step in PROMPTED_ACTIONS ? "" : "passive"}${ring ? " timed" : ""}`;
+  const hint = THROW_STEPS.includes(step) && touchScreen.matches ? TEXT.swipe : caption;
   $("rail").className = isBroke ? "broke" : "";
   patch(
     $("rail"),
@@ -144,20 +145,8 @@ export function drawRail() {
       game.isSeated &&
         !(isBroke || game.isSimple) &&
         h("button.secondary", { id: "my-bets", onclick: openMyBets }, TEXT.myBets.title),
-      secondaryStep &&
-        h(
-          "button.secondary",
-          stepProperties("secondary", secondaryStep),
-          TEXT.step[secondaryStep][0],
-        ),
-      h(
-        `button.primary${step in PROMPTED_ACTIONS ? "" : " passive"}${ring ? " timed" : ""}`,
-        stepProperties("primary", step),
-        h("strong", label),
-        caption &&
-          h("span", THROW_STEPS.includes(step) && touchScreen.matches ? TEXT.swipe : caption),
-        ring,
-      ),
+      secondaryStep && stepButton("secondary", secondaryStep, "", TEXT.step[secondaryStep][0]),
+      stepButton("primary", step, style, h("strong", label), caption && h("span", hint), ring),
     ),
   );
 }

@@ -17,7 +17,7 @@ const AFTER_LANDING_MS = 800; // The dice are shown and put away while the chips
 const SPIN_MS = 1800;
 const SPIN_DEGREES = [1440, 1080, 360]; // Around x, y and z. Whole turns, so that the spin repeats.
 /**
- * The rotation around x and y that turns each face of the cube in roll.css to the viewer.
+ * The rotation around x and y that turns each face of a cube to the viewer.
  *
  * @type {Record<number, number[]>}
  */
@@ -97,6 +97,10 @@ export function tumble(count, aim) {
   const faces = [1, 2, 3, 4, 5, 6].map((n) => h("i", die(n)));
   const size = Number.parseFloat(getComputedStyle($("thrown")).fontSize);
   tumbling = spawn("thrown", Array(count).fill(h("div.cube", faces))).map((element, index) => {
+    element.querySelectorAll("i").forEach((face, side) => {
+      const [x, y] = FACE_DEGREES[side + 1];
+      face.style.transform = `rotateX(${-x}deg) rotateY(${-y}deg) translateZ(0.49em)`;
+    });
     const place = index - (count - 1) / 2;
     const scatter = Math.random() / 8;
     /** @param {number} across @param {number} down @param {number} spread @param {number} scale */

@@ -19,7 +19,7 @@ const AUTO_ROLL_SECONDS = 10; // The automatic roll is counted down only in its 
  */
 export function statusOf(game) {
   const amounts = game.rolling || game.connectionError ? [] : Object.values(game.winnings);
-  const net = amounts.reduce((a, b) => a + b, 0);
+  const net = total(amounts);
   const resultText = TEXT.hint[net > 0 ? "won" : net ? "lost" : "even"];
   const result = amounts.length ? fill(resultText, { n: Math.abs(net) }) : "";
   const key = noticeKey(game);

@@ -147,7 +147,7 @@ function onState(state) {
   }
   betting.dropConfirmedChanges();
   if (hasControls && before && before.host !== game.host) {
-    const text = isOnSite ? TEXT.site.failedOver : TEXT.seat.failedOver;
+    const text = isOnSite ? TEXT.failedOver : `${TEXT.failedOver} ${TEXT.doNotReload}`;
     failoverNotice = hasFailedOver() ? fill(text, { previous: before.host, name: game.host }) : "";
     if (failoverNotice) toast(failoverNotice);
   }

@@ -115,16 +115,7 @@ export const TEXT = {
     down: "Tap a bet to take it down",
     explain: "Tap a bet to see how it works",
   },
-  playerStatus: {
-    shooter: "shooter",
-    ready: "ready",
-    betting: "betting",
-    "sitting-out": "sits out",
-    offline: "offline",
-    watching: "watching",
-  },
-  /** @type {Record<string, string>} */
-  myStatus: { "sitting-out": "sit out" },
+  sitsOut: { me: "sit out", other: "sits out" },
   crowd: {
     players: "{n} players",
     rank: "You are {rank} of {n}",
@@ -344,15 +335,10 @@ export const TEXT = {
     noRolls: "No rolls yet.",
   },
   // For a page that came from a static site.
-  site: {
-    trust:
-      "You’re playing as {name}’s guest, so their computer shows you the table. This browser signs the bets that you tap, and checks that the table signed each roll. The page came from {site}, so you’re trusting that site with your key. Your host can’t take the key without controlling the site.",
-    failedOver: "{previous}’s computer went offline. You’re now connected to {name}’s.",
-  },
-  seat: {
-    failedOver:
-      "{previous}’s computer went offline. You’re now connected to {name}’s. Don’t reload this page.",
-  },
+  siteTrust:
+    "You’re playing as {name}’s guest, so their computer shows you the table. This browser signs the bets that you tap, and checks that the table signed each roll. The page came from {site}, so you’re trusting that site with your key. Your host can’t take the key without controlling the site.",
+  failedOver: "{previous}’s computer went offline. You’re now connected to {name}’s.",
+  doNotReload: "Don’t reload this page.",
   rollSheet: {
     title: "Roll {n}: {dice}, total {total}",
     shortTitle: "Roll {n}",
