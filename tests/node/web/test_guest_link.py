@@ -19,7 +19,6 @@ from playwright.sync_api import Browser, Page
 from bench.servers import Authority, running_mosquitto, running_nats
 from node.control.control_socket import open_control
 from node.control.requests import DecideRequest
-from node.network.site_link import guest_secret
 from node.replica.genesis import Join
 from node.storage.config import DataDir
 from node.storage.internet import InternetSettings, write_internet
@@ -40,7 +39,7 @@ SET_UP_JS = """async () => {
   for (const name of ["lib/noise", "lib/link", "lib/patches", "verify/proof"])
     Object.assign(window, await import(`/${name}.js`));
   window.linkTo = (relays, group, node) => {
-    const secret = guestSecret(fromHex(group));
+    const secret = digest("guest-link", fromHex(group)).slice(0, 16);
     window.link = new GuestLink({ relays, secret, node: fromHex(node) });
   };
   window.call = async (path, body) => {
@@ -125,8 +124,6 @@ def test_handshake_reproduces_the_transcript_of_an_independent_implementation(ph
     fields = ("ciphertext", "payload") * 3
     expected = [message[field] for message, field in zip(VECTOR["messages"], fields, strict=True)]
     assert phone.evaluate(TRANSCRIPT_JS, VECTOR) == ["", VECTOR["handshake_hash"], expected]
-    derived = phone.evaluate("(secret) => toHex(guestSecret(fromHex(secret)))", SECRET.hex())
-    assert derived == guest_secret(SECRET).hex()
 
 
 def test_guest_is_approved_and_then_switches_relay_and_node(

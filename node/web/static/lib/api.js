@@ -206,7 +206,6 @@ async function hasLiveTable(url, chain) {
   const timeout = new AbortController();
   setTimeout(() => timeout.abort(), HOST_CHECK_MS);
   try {
-    /** @type {Decoded} */
     /** @type {PageState} */
     const state = await readJson(await fetchFrom(url, "table", { signal: timeout.signal }));
     const isCurrent = state.chain === chain || (state.group === group && !state.view.ended);
@@ -233,21 +232,16 @@ function withKnownServers(state) {
  * @param {RequestInit} [options]
  */
 function apiFetch(path, options) {
-  /** @type {RequestInit} */
-  const defaults = { headers: AUTH_HEADERS, redirect: "error" };
-  return fetchFrom(server.url, path, {
-    ...defaults,
-    ...options,
-    signal: options?.signal ?? timeoutSignal(),
-  });
+  const signal = options?.signal ?? timeoutSignal();
+  return fetchFrom(server.url, path, { ...FETCH_DEFAULTS, ...options, signal });
 }
 
 /** Return a signal that aborts a request when it takes too long, or the page switches servers. */
-function timeoutSignal(ms = isOwner ? OWNER_TIMEOUT_MS : GUEST_TIMEOUT_MS) {
+function timeoutSignal() {
   const attempt = new AbortController();
   const { signal } = attempt;
   server.requests.signal.addEventListener("abort", () => attempt.abort(), { signal });
-  watchdog(attempt)(ms);
+  watchdog(attempt)(isOwner ? OWNER_TIMEOUT_MS : GUEST_TIMEOUT_MS);
   return signal;
 }
 
@@ -257,6 +251,8 @@ function timeoutSignal(ms = isOwner ? OWNER_TIMEOUT_MS : GUEST_TIMEOUT_MS) {
  * @type {Record<string, string>}
  */
 const AUTH_HEADERS = isOwner ? { Authorization: `Bearer ${secret}` } : {};
+/** @type {RequestInit} */
+const FETCH_DEFAULTS = { headers: AUTH_HEADERS, redirect: "error" };
 const STREAM_HEADERS = { ...AUTH_HEADERS, Accept: "text/event-stream" };
 
 /**
@@ -323,8 +319,7 @@ export async function postSigned(path, body, source) {
   for (let failures = 0; ; failures++) {
     if (isAbandoned(source)) return [null, false, source];
     try {
-      const signal = timeoutSignal(GUEST_TIMEOUT_MS);
-      const response = await apiFetch(path, { method: "POST", body, signal });
+      const response = await apiFetch(path, { method: "POST", body });
       if (![429, 503].includes(response.status))
         return [await readJson(response), !failures, server];
     } catch {

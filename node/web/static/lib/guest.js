@@ -10,8 +10,8 @@
 import { TEXT } from "../screens/table/texts.js";
 import { encode } from "../verify/cbor.js";
 import { publicKey, sign } from "../verify/ed25519.js";
+import { headerOf, signedBytes } from "../verify/finality.js";
 import { digest, fromHex, toHex } from "../verify/proof.js";
-import { sha256 } from "../verify/sha2.js";
 import {
   guestInvite,
   hasFailedOver,
@@ -25,9 +25,7 @@ import { useSeatKey } from "./link.js";
 import { rememberLink } from "./site.js";
 import { localStorage } from "./storage.js";
 
-const PROTOCOL = new TextEncoder().encode("bitcraps/1");
 const [ACTION, JOIN] = [2, 6]; // Signature domains.
-const HEADER = Uint8Array.of(0xa2, 0x01, 0x27, 0x04, 0x48);
 const IS_GUEST = 1;
 const NO_PROOF = new Uint8Array(); // Only a computer proves that it holds its consensus key.
 
@@ -127,9 +125,8 @@ export function changedTerms(game) {
  * @param {Bytes} payload
  */
 function signEnvelope(domain, payload) {
-  const header = Uint8Array.of(...HEADER, ...sha256(key).slice(0, 8));
-  const context = Uint8Array.of(...PROTOCOL, domain, ...fromHex(chain));
-  const signature = sign(secret, encode(["Signature1", header, context, payload]));
+  const header = headerOf(key);
+  const signature = sign(secret, signedBytes(key, domain, fromHex(chain), payload));
   return Uint8Array.of(0x84, ...encode(header), 0xa0, ...encode(payload), ...encode(signature));
 }
 

@@ -5,7 +5,7 @@
  */
 
 import { publicKey, sign, verify } from "../verify/ed25519.js";
-import { digest, toHex } from "../verify/proof.js";
+import { digest, toHex, utf8 } from "../verify/proof.js";
 import { connectBroker } from "./mqtt.js";
 import { concat, generateKeyPair, initiate } from "./noise.js";
 
@@ -18,7 +18,7 @@ import { concat, generateKeyPair, initiate } from "./noise.js";
  * @property {(status: number, body: Bytes) => void} receive
  */
 
-const SIGNATURE_PREFIX = new TextEncoder().encode("bitcraps/1\x09"); // The domain LINK.
+const SIGNATURE_PREFIX = utf8("bitcraps/1\x09"); // The domain LINK.
 const [PING, GET, POST, STREAM, CANCEL, SEAT] = [0, 1, 2, 3, 4, 5]; // Frames to the node.
 const [EVENT, END] = [0, 1]; // Frames from the node. Any other kind is an HTTP status.
 const LINK_ID_BYTES = 8;
@@ -35,13 +35,6 @@ const TICK_MS = 500;
 const REPLY_WAIT_MS = 1_500; // Silence after which a link with an open request sends a ping.
 const IDLE_MS = 7_000; // The same for any link. The node drops a link that is silent for 30 s.
 const PING_TIMEOUT_MS = 3_000;
-
-/**
- * Return the secret of a group's guest links, given its rendezvous secret.
- *
- * @param {Bytes} secret
- */
-export const guestSecret = (secret) => digest("guest-link", secret).slice(0, 16);
 
 /** Resolve to true if the browser has everything that a link needs. */
 export const isLinkSupported = () =>
@@ -73,10 +66,7 @@ const seatPasses = new Map();
  */
 export function seatPass(address) {
   if (!seatPasses.has(address))
-    seatPasses.set(
-      address,
-      toHex(proveSeat(digest("seat-pass", new TextEncoder().encode(address)))),
-    );
+    seatPasses.set(address, toHex(proveSeat(digest("seat-pass", utf8(address)))));
   return seatPasses.get(address);
 }
 
@@ -95,7 +85,7 @@ const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
 
 /** @param {Bytes} body The JSON of an event, or nothing for a heartbeat. */
 const serverSentEvent = (body) =>
-  new TextEncoder().encode(body.length ? `data: ${new TextDecoder().decode(body)}\n\n` : ":\n\n");
+  utf8(body.length ? `data: ${new TextDecoder().decode(body)}\n\n` : ":\n\n");
 
 /** Sends API requests to one node. It connects on the first request, and again after a failure. */
 export class GuestLink {
@@ -109,7 +99,7 @@ export class GuestLink {
 
   /**
    * @param {{relays: string[], secret: Bytes, node: Bytes}} target The relays' URLs, the
-   *   result of `guestSecret`, and the node's identity key.
+   *   secret of the group's guest links, and the node's identity key.
    */
   constructor({ relays, secret, node }) {
     const topic = `bitcraps/${toHex(digest("guest-link/topic", concat(secret, node)).slice(0, 16))}`;
@@ -127,9 +117,7 @@ export class GuestLink {
   async fetch(path, { method, body, headers, signal } = {}) {
     const wantsEvents = new Headers(headers).get("Accept") === "text/event-stream";
     const kind = method === "POST" ? POST : wantsEvents ? STREAM : GET;
-    const content = /** @type {ByteList} */ (
-      typeof body === "string" ? new TextEncoder().encode(body) : (body ?? [])
-    );
+    const content = /** @type {ByteList} */ (typeof body === "string" ? utf8(body) : (body ?? []));
     signal?.throwIfAborted();
     const connecting = (this.#session ??= this.#connect());
     /** @type {Session} */
@@ -138,7 +126,7 @@ export class GuestLink {
       signal?.addEventListener("abort", onAbort);
       connecting.then(resolve, reject).finally(() => signal?.removeEventListener("abort", onAbort));
     });
-    return session.request(kind, concat(new TextEncoder().encode(`${path}\n`), content), signal);
+    return session.request(kind, concat(utf8(`${path}\n`), content), signal);
   }
 
   /** Disconnect, and fail the open requests. A later request connects again. */

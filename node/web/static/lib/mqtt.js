@@ -1,6 +1,6 @@
 /** @file MQTT 3.1.1 client over WebSocket: one subscription, QoS 0, no stored session. */
 
-import { toHex } from "../verify/proof.js";
+import { toHex, utf8 } from "../verify/proof.js";
 import { concat } from "./noise.js";
 
 const [CONNECT, CONNACK, PUBLISH, SUBSCRIBE, SUBACK] = [1, 2, 3, 8, 9]; // Packet types.
@@ -11,7 +11,7 @@ const PACKET_BYTES_MAX = 1 << 17; // Twice the largest Noise message.
 
 /** @param {string} text */
 function encodeString(text) {
-  const bytes = new TextEncoder().encode(text);
+  const bytes = utf8(text);
   return concat([bytes.length >> 8, bytes.length & 0xff], bytes);
 }
 

@@ -20,6 +20,20 @@ const bytesEqual = (a, b) => toHex(a) === toHex(b);
 /** @param {Bytes} key */
 const keyId = (key) => sha256(key).slice(0, 8);
 
+/** Return the protected header of this key's envelopes. @param {Bytes} key */
+export const headerOf = (key) => Uint8Array.of(0xa2, 1, 0x27, 4, 0x48, ...keyId(key));
+
+/**
+ * Return what a key signs for a payload in one domain at a table (PROTOCOL 3).
+ *
+ * @param {Bytes} key
+ * @param {number} domain
+ * @param {Bytes} table
+ * @param {Bytes} payload
+ */
+export const signedBytes = (key, domain, table, payload) =>
+  encode(["Signature1", headerOf(key), Uint8Array.of(...PROTOCOL, domain, ...table), payload]);
+
 /** @param {unknown} condition @param {string} message */
 function ensure(condition, message) {
   if (!condition) throw new Error(message);
@@ -137,11 +151,9 @@ function verifyCertificate(validators, certificate, view, hash) {
     signerIndexes.length >= quorum,
     `certificate has ${signerIndexes.length} votes; quorum is ${quorum} of ${n}`,
   );
-  const context = Uint8Array.of(...PROTOCOL, VOTE, ...validators.table);
   signerIndexes.forEach((index, i) => {
     const key = validators.keys[index]; // An index out of range throws on the next line.
-    const headers = Uint8Array.of(0xa2, 1, 0x27, 4, 0x48, ...keyId(key));
-    const signed = encode(["Signature1", headers, context, vote]);
+    const signed = signedBytes(key, VOTE, validators.table, vote);
     ensure(verify(key, signed, signatures[i]), "invalid vote signature");
   });
 }

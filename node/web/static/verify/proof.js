@@ -6,6 +6,9 @@ import { sha256 } from "./sha2.js";
 /** @param {string} text */
 export const fromHex = (text) =>
   Uint8Array.from(text.match(/../g) ?? [], (pair) => parseInt(pair, 16));
+/** @param {string} text */
+export const utf8 = (text) => new TextEncoder().encode(text);
+
 /** @param {ByteList} bytes */
 export const toHex = (bytes) => [...bytes].map((x) => x.toString(16).padStart(2, "0")).join("");
 
@@ -16,7 +19,7 @@ export const toHex = (bytes) => [...bytes].map((x) => x.toString(16).padStart(2,
  * @param {ByteList} data
  */
 export function digest(tag, data) {
-  const name = new TextEncoder().encode(tag);
+  const name = utf8(tag);
   return sha256(Uint8Array.of(name.length, ...name, ...data));
 }
 
@@ -50,20 +53,14 @@ export function diceFromProof(proof, { serial, number, dice: { length }, game })
 }
 
 /**
- * Return the epoch in which a proof's roll was made.
- *
- * @param {Bytes} proof
- * @returns {number}
- */
-export const epochFromProof = (proof) => decode(proof)[1];
-
-/**
- * Return [[dealer, secret], ...] from a proof. A dealer is a validator index in the proof's epoch.
+ * Return a proof's epoch and each [dealer, secret]. A dealer is a validator index in that epoch.
  * An empty secret means that the dealer had none.
  *
  * @param {Bytes} proof
- * @returns {[number, Bytes][]}
+ * @returns {{epoch: number, secrets: [number, Bytes][]}}
  */
-export function secretsFromProof(proof) {
-  return decode(proof)[4].map((/** @type {Decoded[]} */ [dealer, , , secret]) => [dealer, secret]);
+export function readProof(proof) {
+  /** @type {[unknown, number, unknown, unknown, Decoded[][]]} */
+  const [, epoch, , , dealings] = decode(proof);
+  return { epoch, secrets: dealings.map(([dealer, , , secret]) => [dealer, secret]) };
 }

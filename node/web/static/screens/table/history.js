@@ -8,13 +8,7 @@ import { fill, formatList, signed } from "../../lib/format.js";
 import { dice as drawDice } from "../../lib/icons.js";
 import { colorOf, initial, playerClass } from "../../lib/player.js";
 import { game } from "../../lib/store.js";
-import {
-  diceFromProof,
-  epochFromProof,
-  fromHex,
-  secretsFromProof,
-  toHex,
-} from "../../verify/proof.js";
+import { diceFromProof, fromHex, readProof, toHex } from "../../verify/proof.js";
 import { verifyRoll } from "../../verify/verify.js";
 import { rollCall, total } from "./calls.js";
 import { describeBet } from "./next_step.js";
@@ -124,10 +118,8 @@ function loadProof(chain, serial, number, refresh) {
     proofCache.set(key, entry);
     request("GET", path).then((reply) => {
       if (reply.error === undefined) {
-        entry.proof = fromHex(reply.proof);
-        entry.dice = reply.dice;
-        entry.epoch = epochFromProof(entry.proof);
-        entry.secrets = secretsFromProof(entry.proof);
+        const proof = fromHex(reply.proof);
+        Object.assign(entry, { proof, dice: reply.dice }, readProof(proof));
       } else {
         entry.message = reply.error || TEXT.blocked.disconnected;
         proofCache.delete(key); // Retry the next time the roll is displayed.
