@@ -250,8 +250,8 @@ class GuestServer(BaseServer):
     def _announce(self, address: str) -> None:
         """Publish the server's address to the pages and to the other members."""
         self.address.set(address)
-        networks = local_networks() if address else {}
-        self._feed.show_guest_server(address, networks)
+        self._feed.guest_address = address
+        self._feed.guest_networks = local_networks() if address else {}
         self._node.events.publish(GroupChanged())
         if (table := self._node.table) is not None:
             table.runtime.announcer.set_guest_address(address)

@@ -394,8 +394,7 @@ class _Connection:
     async def _next_event(self, scope: trio.CancelScope) -> object:
         while (event := self._http.next_event()) is h11.NEED_DATA:
             if self._http.they_are_waiting_for_100_continue:
-                interim = h11.InformationalResponse(status_code=100, headers=[])
-                await self._send(self._http.send(interim))
+                await self._send(h11.InformationalResponse(status_code=100, headers=[]))
             data = await self._stream.receive_some(SMALL_REQUEST_BYTES)
             request_deadline = trio.current_time() + REQUEST_TIMEOUT_SECONDS
             scope.deadline = min(scope.deadline, request_deadline)
@@ -408,26 +407,20 @@ class _Connection:
 
     async def _send_response(self, response: Response) -> None:
         head = _head(response.status, response.headers, response.content_type, len(response.body))
-        parts = [self._http.send(head)]
-        if response.body and not self._omits_body:
-            parts.append(self._http.send(h11.Data(data=response.body)))
-        parts.append(self._http.send(h11.EndOfMessage()))
-        await self._send(b"".join(part or b"" for part in parts))
+        body = [h11.Data(data=response.body)] if response.body and not self._omits_body else []
+        await self._send(head, *body, h11.EndOfMessage())
 
     async def _stream_events(self, response: EventStream) -> None:
         """Send events until the stream ends or the client disconnects."""
-        headers = [
-            ("Content-Type", "text/event-stream"),
-            ("Connection", "close"),
-            *_with_default_headers(response.headers),
-        ]
-        await self._send(self._http.send(h11.Response(status_code=200, headers=headers)))
+        headers = (("Content-Type", "text/event-stream"), ("Connection", "close"))
+        all_headers = [*headers, *_with_default_headers(response.headers)]
+        await self._send(h11.Response(status_code=200, headers=all_headers))
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._cancel_on_disconnect, nursery.cancel_scope)
             async with aclosing(response.events) as stream:
                 async for event in stream:
                     data = h11.Data(data=b"data: " + event + b"\n\n" if event else b":\n\n")
-                    await self._send(self._http.send(data))
+                    await self._send(data)
             nursery.cancel_scope.cancel()
 
     async def _cancel_on_disconnect(self, scope: trio.CancelScope) -> None:
@@ -436,9 +429,9 @@ class _Connection:
             await self._stream.receive_some(1)
         scope.cancel()
 
-    async def _send(self, data: bytes | None) -> None:
+    async def _send(self, *events: h11.Event) -> None:
         self.scope.relative_deadline = WRITE_TIMEOUT_SECONDS
-        await self._stream.send_all(data or b"")
+        await self._stream.send_all(b"".join(self._http.send(event) or b"" for event in events))
         self.scope.deadline = math.inf
 
 
