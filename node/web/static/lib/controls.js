@@ -31,7 +31,7 @@ export const primaryButton = ([label, caption], properties = {}) =>
 export function switchButton([label, hint], isOn, onclick) {
   const properties = { type: "button", role: "switch", "aria-checked": String(isOn), onclick };
   const text = h("span.who", h("b", label), h("small", hint));
-  return h("button.setting", properties, text, h("i.switch"));
+  return h("button.setting hbox", properties, text, h("i.switch"));
 }
 
 /**

@@ -33,5 +33,5 @@ export const playerClass = (color) =>
 export function avatar(name, color, extraClass = "") {
   keepUntranslated(name);
   const style = color < 0 ? "new" : playerClass(color);
-  return h(`b.avatar ${style} ${extraClass}`, { "aria-hidden": "true" }, initial(name));
+  return h(`b.avatar centered ${style} ${extraClass}`, { "aria-hidden": "true" }, initial(name));
 }

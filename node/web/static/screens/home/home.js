@@ -66,7 +66,7 @@ function welcome(app, nickname) {
   const field = { id: "nickname", value: nickname, autocomplete: "nickname", oninput };
   return h(
     "section.cloth",
-    h("header", h("p.brand", die(5), HOME.brand), programLinks()),
+    h("header", h("p.brand hbox", die(5), HOME.brand), programLinks()),
     h(
       "form.middle",
       { onsubmit: withName(nickname, (name) => openForm(name, group)) },
@@ -140,7 +140,7 @@ function nearbyTables(app, nickname) {
     return row(`nearby-${id}`, table, details, rowButton(HOME.join, HOME.joinNamed, table, join));
   });
   return [
-    h("h3", h("i.dot"), HOME.nearby),
+    h("h3.hbox", h("i.dot"), HOME.nearby),
     rows.length ? h("ul.list", rows) : h("p.note", HOME.noneNearby),
     bluetoothSwitch(app),
     h("p.note", app.bluetooth_notice),
@@ -175,7 +175,7 @@ function groupCard(group, nickname) {
   const person = ({ name, color, wins }, index) =>
     (index < PEOPLE_SHOWN || index === group.me) &&
     h(
-      "li",
+      "li.hbox",
       avatar(name, color),
       index === group.me ? HOME.you : name,
       h("b.net", counted(wins, "win")),
@@ -184,8 +184,8 @@ function groupCard(group, nickname) {
   return h(
     "div.group",
     { id: `group-${id}`, role: "group", "aria-label": name },
-    h("header", h("h3", name), rowButton(HOME.nextGame, HOME.nextGameNamed, name, nextGame)),
-    h("ul.people", { "aria-label": HOME.standings }, people.map(person)),
+    h("header", h("h3.hbox", name), rowButton(HOME.nextGame, HOME.nextGameNamed, name, nextGame)),
+    h("ul.people wrapping", { "aria-label": HOME.standings }, people.map(person)),
     group.results_waiting > 0 &&
       h("p.note", fill(HOME.resultsWaiting, { n: group.results_waiting })),
     h("ul.list", rows),

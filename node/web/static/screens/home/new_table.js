@@ -136,7 +136,7 @@ function choosePreset(preset) {
  */
 export function renderForm(app) {
   if (!values) return null;
-  const back = h("button.back", { onclick: closeForm }, icon("back"), TEXTS.back);
+  const back = h("button.back hbox", { onclick: closeForm }, icon("back"), TEXTS.back);
   /** @type {Option<string>[]} */
   const presets = form.presets.map(({ id, label, summary }) => [id, label, summary]);
   const title = values.group ? TEXTS.nextTitle : TEXTS.title;

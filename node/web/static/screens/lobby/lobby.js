@@ -55,7 +55,7 @@ function phonesOption() {
   const onchange = () => post("app/phones", { allows: !checked });
   const text = h("span", TEXT.servePhones, h("small", TEXT.servePhonesHint));
   const box = h("input", { type: "checkbox", checked, onchange });
-  return checked !== null && h("label.option", box, text);
+  return checked !== null && h("label.option hbox", box, text);
 }
 
 /** @param {LobbyState} lobby @param {App} app */
@@ -101,7 +101,7 @@ function renderLobby(lobby, { progress, bluetooth_notice: bluetoothNotice }) {
         lobby.is_host && (lobby.qr.length > 0 || lobby.is_table) && tableScreenOption(lobby),
         progress && h("p.awaiting", { role: "status" }, progress),
         phonesOption(),
-        !progress && h("div.choices", startControls(lobby)),
+        !progress && h("div.choices wrapping", startControls(lobby)),
       ),
     ),
   );
@@ -142,7 +142,7 @@ const linkAndCode = ({ address, link, networks, qr, internet_notice: notice }) =
   statusText(qr.length ? "host" : "hostWithoutPhones"),
   qr.length > 0 && qrCode(qr),
   h(
-    "div.address",
+    "div.address hbox wrapping",
     networkSwitch(networks, address),
     address && h("p", h("small", TEXT.typeAddress), h("b", address)),
     h("button.secondary", { onclick: () => copyText("lobby-link") }, icon("link"), TEXT.copyLink),
@@ -209,7 +209,7 @@ function requestList(requests) {
       return h(`button.compact ${className}`, { "aria-label": `${label} ${name}`, onclick }, label);
     };
     return h(
-      "li.request",
+      "li.request hbox",
       avatar(name, -1),
       rowText(name, fill(TEXT.wantsToJoin, { kind: guest ? "phone" : "computer" }), note),
       button("decline", "plain", () => true),

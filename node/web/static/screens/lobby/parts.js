@@ -92,7 +92,7 @@ export const greeting = (key, values, players = [], count = players.length) => [
   statusText(key, values),
   players.length > 0 &&
     h(
-      "p.faces",
+      "p.faces hbox",
       players.slice(0, FACES_SHOWN).map(([name, color]) => avatar(name, color)),
       h("span", playerCount(count)),
     ),
@@ -107,7 +107,7 @@ export const greeting = (key, values, players = [], count = players.length) => [
  */
 export const guestScreen = (table, middle, ...below) =>
   h(
-    "main.guest",
+    "main.guest vbox",
     { id: "lobby" },
     h("header", h("strong.title", table)),
     h("div.middle", middle),

@@ -105,7 +105,7 @@ export async function remove(player) {
   const box = h("input", { id: "reset-link", type: "checkbox" });
   const option = player.guest
     ? h("p", TEXT.confirm.newCode)
-    : h("label.option", box, fill(TEXT.confirm.alsoReset, { name }));
+    : h("label.option hbox", box, fill(TEXT.confirm.alsoReset, { name }));
   if (!(await ask(isNeeded(player) ? "removeAndContinue" : "remove", values, option))) return;
   if (!player.guest && $("reset-link").checked) await post("invite/reset");
   await post("remove", { name });

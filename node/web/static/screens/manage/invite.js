@@ -73,10 +73,11 @@ function qrFigure() {
 /** Return the QR code for phones, unless none can join. @param {string} title */
 export function joinCode(title) {
   const src = qrSource(game);
+  if (!src || game.view.locked) return null;
   const networks =
     isTableScreen && !game.site_link && networkSwitch(game.guest_networks, game.guest_address);
   const caption = h("figcaption", h("b", title), game.guest_address, networks);
-  return src && !game.view.locked && h("figure.join-code", h("img", { src, alt: "" }), caption);
+  return h("figure.join-code hbox", h("img", { src, alt: "" }), caption);
 }
 
 function qrCode() {

@@ -37,7 +37,7 @@ export function render({ app, game }) {
   const playersLabel = waiting ? fill(BAR.waiting, { n: waiting }) : BAR.players;
   return [
     h(
-      "button.table",
+      "button.table hbox",
       { onclick: openInvite, "aria-label": tableLabel },
       h("strong.title", game.view.table, clockLine(game)),
       h("span", invite),
@@ -46,7 +46,7 @@ export function render({ app, game }) {
     (!(game.connectionError || game.isInOtherTab || app.practice) || game.verificationFailed) &&
       h(
         "button",
-        { id: "trust", class: `trust ${level}`, onclick: () => openSheet(trustSheet) },
+        { id: "trust", class: `trust hbox ${level}`, onclick: () => openSheet(trustSheet) },
         h("i.dot"),
         h("span.on-wide", long),
         h("span.on-narrow", short),

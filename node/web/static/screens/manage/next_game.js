@@ -111,12 +111,12 @@ function computers() {
     const state = isOffline ? h("small.down", STALLED.offline) : h("small", STALLED.online);
     return votes && h("li", face, h("b", name), state);
   };
-  return h("ul.computers", game.view.players.map(item));
+  return h("ul.computers wrapping", game.view.players.map(item));
 }
 
 function stalledSheet() {
   const { next_game: next, offer, offline, quorum_shortfall: shortfall } = game.view;
-  const choices = () => h("div.choices", controls([STALLED.continue]));
+  const choices = () => h("div.choices wrapping", controls([STALLED.continue]));
   if (isOwner && offer) return [STALLED.movedTitle, choices()];
   const online = game.validators.filter((name) => !offline.includes(name));
   const isRemoval =

@@ -141,7 +141,7 @@ function noticeRow({ key, subject, text, seat, count, accept, refuse }) {
   const button = (style, [label, action]) =>
     h(`button.compact ${style}`, { onclick: singleClick(action) }, label);
   return h(
-    "div.request",
+    "div.request hbox",
     { role: "group", "aria-label": `${subject} ${text}`.trim() },
     seat !== undefined && avatar(game.view.players[seat]?.name ?? subject, colorOf(seat)),
     h("p", h("b", subject), ` ${text} `, count && h("span.tag", count)),

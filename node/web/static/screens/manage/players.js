@@ -122,16 +122,17 @@ function playerRow(player, index, rank = 0) {
     ],
   ];
   if (isMe || !mayModerate())
-    return h("li", h("div.member", summary, mayModerate() && h("i.icon")));
+    return h("li", h("div.member hbox", summary, mayModerate() && h("i.icon")));
   const isOpen = index === expanded;
   const toggle = () => {
     expanded = isOpen ? -1 : index;
     redraw();
   };
+  const button = { "aria-expanded": String(isOpen), onclick: toggle };
   return h(
     "li",
     { class: isOpen ? "open" : null },
-    h("button.member", { "aria-expanded": String(isOpen), onclick: toggle }, summary, icon("down")),
+    h("button.member hbox", button, summary, icon("down")),
     isOpen && h("div.member-controls", playerControls(player, index)),
   );
 }
@@ -168,7 +169,7 @@ const endControl = () => control("flag", withCount(WORDS.end, END_GAME), endGame
 /** Return the controls that the table screen shows all the time. */
 export const screenControls = () =>
   h(
-    "div.table-controls",
+    "div.table-controls wrapping",
     control("people", WORDS.title, openPlayers, true),
     control("link", BAR.invite, openInvite, true),
     mayModerate() && [pauseControl(), endControl()],
@@ -208,7 +209,7 @@ function playersSheet() {
     h("ul.roster", rows),
     removedList(game.view.removed_names.filter((name) => !isUnderVote(name))),
     h(
-      "div.table-controls",
+      "div.table-controls wrapping",
       mayRebuy && h("button.rebuy", { onclick: rebuy }, fill(WORDS.rebuy, { n: game.rebuy })),
       (isOwner || game.isMember) && tableControls(),
     ),

@@ -99,7 +99,7 @@ function playerTable(label, ranking, columns, onHold, omitted) {
   const players = ranking.map((player) => {
     const { name, color, isMe } = player;
     const mark = omitted ? h("small", `${player.place}.`) : avatar(name, color);
-    const title = h("div", mark, h("span", name, isMe && TEXT.youMark));
+    const title = h("div.hbox", mark, h("span", name, isMe && TEXT.youMark));
     const amounts = columns.map(([, field]) => chips(player[field] ?? 0));
     return row(title, [...amounts, netChips(player.net)], isMe);
   });
@@ -121,7 +121,7 @@ function playerTable(label, ranking, columns, onHold, omitted) {
 }
 
 /** @param {string} title @param {Child} [hint] */
-const heading = (title, hint) => h("div.heading", h("h2", title), h("small", hint));
+const heading = (title, hint) => h("div.heading wrapping", h("h2", title), h("small", hint));
 
 /**
  * @param {Line[]} ranking
@@ -247,7 +247,7 @@ export function decision(result, onDecide) {
   const button = (choice) =>
     h("button.secondary", { onclick: () => onDecide(result.id, choice) }, TEXT[choice]);
   return h(
-    "section.panel decision",
+    "section.panel decision hbox wrapping",
     h("p", { role: "status" }, result.trust),
     isOwner && ["waiting", "rejected"].includes(result.state) && button("confirm"),
     isOwner && result.state !== "rejected" && button("reject"),

@@ -43,7 +43,7 @@ export function podium(ranking) {
     const faces = players.map(({ name, color }) => avatar(name, color));
     const labels = names.map((name) => h("strong", name));
     const block = h("p", h("b", ordinal(place)), netChips(net));
-    return h(`li.place-${place}`, h("div", faces), labels, block);
+    return h(`li.place-${place} vbox`, h("div", faces), labels, block);
   });
   return h("ol.podium", { "aria-label": TEXT.podium }, steps);
 }
@@ -58,7 +58,7 @@ const awardsOf = ({ charts, standings }) =>
 /** @param {Api<"ReportReply">} report */
 export function awards(report) {
   const items = awardsOf(report).map(({ title, name, feat }) =>
-    h("li.panel", h("h2", title), h("strong", name), h("small", feat)),
+    h("li.panel vbox", h("h2", title), h("strong", name), h("small", feat)),
   );
   return items.length > 0 && h("ul.awards", items);
 }

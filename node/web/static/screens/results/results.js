@@ -105,7 +105,7 @@ function drawEnding(report) {
   return [
     drawSummary(report, me),
     h(
-      "div.ending",
+      "div.ending hbox wrapping",
       hasPodium(report) && h("div.honors", podium(standings.game.players), awards(report)),
       h(
         "div",
@@ -198,7 +198,7 @@ function downloadButton({ data }) {
     const text = encodeURIComponent(`\ufeff${data.csv}`);
     saveAs(fileName(data.standings.result.name, "csv"), `data:text/csv;charset=utf-8,${text}`);
   };
-  return h("button.secondary download", { onclick }, icon("download"), TEXT.download);
+  return h("button.secondary download hbox", { onclick }, icon("download"), TEXT.download);
 }
 
 /** @param {Report} report */
@@ -272,7 +272,7 @@ export function render(state) {
   const openDetails = () => openReport(TEXT.details, report);
   const saved = isOwner ? TEXT.saved : fill(TEXT.savedAtHost, { host: game.host });
   return h(
-    "div",
+    "div.vbox",
     { id: "results" },
     h("main.result", report.data ? drawEnding(report.data) : drawLastState(report.error)),
     hasControls &&

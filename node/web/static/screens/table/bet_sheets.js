@@ -45,7 +45,7 @@ function combinationButton(combination) {
 export function moreBetsSheet() {
   return [
     TEXT.moreBets[0],
-    h("div.chip-picker", h("span", TEXT.chipValue), chipTray(false, "chip2")),
+    h("div.chip-picker hbox", h("span", TEXT.chipValue), chipTray(false, "chip2")),
     game.combinations.length > 0 && [
       h("h3", TEXT.groups.combinations),
       h("div.combinations", game.combinations.map(combinationButton)),

@@ -48,12 +48,7 @@ export function arrangeBigScreen() {
   /** @param {string} tag @param {string} id */
   const create = (tag, id) => Object.assign(document.createElement(tag), { id });
   const aside = create("aside", "standings");
-  aside.append(
-    create("header", "table-name"),
-    $("crowd"),
-    $("players"),
-    create("div", "join-code"),
-  );
+  aside.append(create("div", "table-name"), $("crowd"), $("players"), create("div", "join-code"));
   if (isTableScreen) aside.append(create("nav", "screen-controls"));
   $("status").append(create("ul", "winners"));
   $("stage").append(Object.assign(create("div", "countdown"), { role: "timer" }));
@@ -76,11 +71,12 @@ export function drawBigScreen() {
   const lastRoll = game.recentRolls.at(-1);
   const showsRoll = lastRoll && !game.rolling && $("status").className === "call";
   /** @param {number[]} entry */
-  const winner = ([index, net]) => h("li", avatar(game.names[index], colorOf(index)), signed(net));
+  const winner = ([index, net]) =>
+    h("li.hbox", avatar(game.names[index], colorOf(index)), signed(net));
   const wins = showsRoll ? netsOf(lastRoll).filter(([, net]) => net > 0) : [];
   const largest = showsRoll ? lastRoll.top_wins : [];
   for (const { name } of largest) keepUntranslated(name);
-  const named = largest.map(({ name, chips }) => h("li", h("span", name), signed(chips)));
+  const named = largest.map(({ name, chips }) => h("li.hbox", h("span", name), signed(chips)));
   patch($("winners"), game.isCrowd ? named : wins.map(winner));
   const shooter = game.shooter && !game.view.shooter_tentative && game.shooter.name;
   const values = { name: shooter, n: game.view.rolls + 1 };
@@ -100,11 +96,11 @@ function matchBoard(match) {
   const hint = rows.length ? words[game.isCrowd ? "leadersNeed" : "needs"] : words.noBets;
   const showsRanking = !match.is_over && (game.decision === "sevenOut" || !rows.length);
   return h(
-    "div.match-board",
+    "div.match-board vbox",
     h("header", h("h2", fill(words.hand, match)), !match.is_over && h("p", hint)),
     showsRanking &&
       (ranking.some(({ net }) => net) ? podium(ranking) : !rows.length && TOSSED_DICE),
-    rows.length > 0 && h("ul.needs", rows),
+    rows.length > 0 && h("ul.needs vbox", rows),
   );
 }
 

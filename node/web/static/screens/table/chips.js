@@ -91,11 +91,11 @@ export function chipRow(stakes, room) {
     const tags = sorted.slice(0, 2 * room).map(tag);
     const chips =
       isCrowded || stakes[0]?.player.index === EVERYONE.index ? tags : sorted.map(largeChip);
-    return h("span.chips", chips, stakes.length > 2 * room && DOTS);
+    return h("span.chips hbox", chips, stakes.length > 2 * room && DOTS);
   }
   const shown = isCrowded ? sorted.slice(0, Math.max(1, room - 1)) : sorted;
   return h(
-    "span.chips",
+    "span.chips hbox",
     shown.map((stake) => (stake.player.me ? largeChip(stake) : tag(stake))),
     isCrowded && (room > 1 ? DOTS : h("b.folded corner", "···")),
   );
@@ -121,7 +121,7 @@ function largeChip({ player, chips, odds, areOddsOff, mark, isPending, offersOdd
   const chip = h(`b.${style}`, label && h("i", label), shortAmount(chips));
   if (!odds && !offersOdds) return chip;
   return h(
-    `span.with-odds ${odds ? "" : "offer "}${colorClass(player)}`,
+    `span.with-odds hbox ${odds ? "" : "offer "}${colorClass(player)}`,
     chip,
     odds ? h("span", areOddsOff && h("i", TEXT.off), `+${shortAmount(odds)}`) : TEXT.oddsOffer,
   );
@@ -160,7 +160,8 @@ export function chipTray(isDisabled, name = "chip") {
   const chipOption = (n, index) => {
     const radio = { type: "radio", name, value: n, checked: n === selectedChip };
     const input = h("input", { ...radio, onchange: () => selectChip(n) });
-    return h(`label.chip c${game.view.match ? MATCH_COLORS[index] : n}`, input, h("span", n));
+    const color = game.view.match ? MATCH_COLORS[index] : n;
+    return h(`label.chip c${color}`, input, h("span.centered", n));
   };
   const options = trayChips(game).map(chipOption);
   return h("fieldset.tray", { inert: isDisabled, "aria-label": TEXT.chipValue }, options);

@@ -160,13 +160,13 @@ function numberBox(n) {
     betButton(`place ${n}`, n),
     Object.keys(LANE_BETS).some((bet) => game.areas.has(bet) || game.areas.has(`${bet} ${n}`)) &&
       lane,
-    isPoint && h("span.puck", { "aria-hidden": "true" }, TEXT.on),
+    isPoint && h("span.puck centered", { "aria-hidden": "true" }, TEXT.on),
   );
 }
 
 const FIELD_NUMBERS_ROW = h(
-  "span.field-numbers",
-  FIELD_NUMBERS.map((n) => h(n === 2 || n === 12 ? "span.double" : "span", n)),
+  "span.field-numbers hbox",
+  FIELD_NUMBERS.map((n) => h(n === 2 || n === 12 ? "span.centered double" : "span.centered", n)),
 );
 
 /**
@@ -189,7 +189,7 @@ function crapsLayout(onMoreBets) {
     rows = dont ? [[come, dontCome], [field], line, [dont, more]] : [[come, more], [field], line];
   }
   return h(
-    "div.layout",
+    "div.layout vbox",
     h(
       game.pointNumbers.length > 6 ? "div.numbers ten" : "div.numbers",
       game.pointNumbers.map((n) => numberBox(n)),

@@ -53,7 +53,7 @@ export function drawHistory(game) {
     const validity = game.rollValidity.get(rollKey(roll));
     const mark = validity === true ? " verified" : validity === null ? " unchecked" : "";
     const attributes = {
-      class: outcome + mark,
+      class: `centered ${outcome}${mark}`,
       title: checkText(game, validity),
       onclick: !isBigScreen && (() => selectRoll(number)),
     };
@@ -185,7 +185,8 @@ export function fairnessSection(game, number, refresh) {
   return [
     h("h3", TEXT.fairness.title),
     h("p", fill(TEXT.fairness[source], { name: house })),
-    dice && h("div.secrets", h("ul", entry.secrets.map(secretItem)), h("div.dice", drawDice(dice))),
+    dice &&
+      h("div.secrets hbox", h("ul", entry.secrets.map(secretItem)), h("div.dice", drawDice(dice))),
     entry.proof && primaryButton([TEXT.fairness.verify], { onclick: verify }),
     h("p.verify-result", { role: "status" }, entry.message),
   ];
@@ -250,7 +251,7 @@ function rollList() {
   const rollItem = (roll) => {
     const onclick = () => selectRoll(roll.number);
     const attributes = { onclick, "aria-current": roll.number === selectedRoll && "true" };
-    const texts = [h("span", rollCall(roll)), h("span.chips", netsOf(roll).map(result))];
+    const texts = [h("span", rollCall(roll)), h("span.chips hbox", netsOf(roll).map(result))];
     return h("li", h("button", attributes, smallDice(roll.dice), texts));
   };
   return [h("h3", TEXT.history), h("ol.roll-list", game.recentRolls.map(rollItem).reverse())];

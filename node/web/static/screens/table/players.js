@@ -63,7 +63,7 @@ function playerItem({ name, index, color, me, status, bought_in: boughtIn, net }
   const content = [
     avatar(name, color),
     h(
-      "span.player-name",
+      "span.player-name hbox",
       h("b", shownName),
       status === "shooter" && die(5),
       h("small", statusText),

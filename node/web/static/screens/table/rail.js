@@ -137,8 +137,8 @@ export function drawRail() {
     $("rail"),
     isBroke && h("div", h("h2", TEXT.broke[0]), h("p", TEXT.broke[1])),
     !isBroke && [
-      h("div.stack", stack, chipTray(isBlocked)),
-      h("div.tools", toolButtons(isBlocked)),
+      h("div.stack hbox", stack, chipTray(isBlocked)),
+      h("div.tools wrapping", toolButtons(isBlocked)),
     ],
     h(
       "div.actions",

@@ -202,7 +202,7 @@ function drawOutcome(game) {
   patch(
     $("puck"),
     game.hasPuck && [
-      h("b", game.point ? TEXT.on : TEXT.off),
+      h("b.centered", game.point ? TEXT.on : TEXT.off),
       h("span", game.point ? `${TEXT.point} ${game.point}` : TEXT.noPoint),
     ],
   );
