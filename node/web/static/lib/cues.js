@@ -69,17 +69,12 @@ function startAudio() {
 
 for (const type of ["click", "keydown"]) addEventListener(type, startAudio, { capture: true });
 
-/** @type {AudioBuffer | undefined} */
-let noiseBuffer;
-
 /** @param {BaseAudioContext} context */
 function noiseSource(context) {
-  if (!noiseBuffer) {
-    noiseBuffer = context.createBuffer(1, context.sampleRate / 4, context.sampleRate);
-    const samples = noiseBuffer.getChannelData(0);
-    for (let i = 0; i < samples.length; i++) samples[i] = Math.random() * 2 - 1;
-  }
-  return new AudioBufferSourceNode(context, { buffer: noiseBuffer });
+  const buffer = context.createBuffer(1, context.sampleRate / 4, context.sampleRate);
+  const samples = buffer.getChannelData(0);
+  for (let i = 0; i < samples.length; i++) samples[i] = Math.random() * 2 - 1;
+  return new AudioBufferSourceNode(context, { buffer });
 }
 
 /**

@@ -26,8 +26,6 @@ class Report {
   error = "";
   /** @type {?(string | number)} */
   #version = null;
-  /** @type {{key: string, nodes: Child}} */
-  #drawn = { key: "", nodes: null };
 
   /** @param {string} id The id of a result or of its table. A guest always gets the current game. */
   constructor(id) {
@@ -51,7 +49,6 @@ class Report {
         results?.some((each) => each.height >= height && [each.id, each.chain].includes(this.id))
       ) {
         this.data = /** @type {Api<"ReportReply">} */ (reply);
-        this.#drawn.key = "";
         return redraw();
       }
       this.error = results ? "" : reply.error || TEXT.unreachable;
@@ -59,20 +56,6 @@ class Report {
       await retryDelay();
     }
     if (version === this.#version) this.#version = null; // The next redraw tries again.
-  }
-
-  /**
-   * Return the report's panels. They are built again only if the data or the layout changes.
-   *
-   * @param {Api<"ReportReply">} data This report's.
-   */
-  draw(data) {
-    const { standings, owner } = data;
-    const isAtTable = standings.tables.some(({ result }) => result.chain === game?.chain);
-    const me = isBigScreen ? "" : isAtTable ? ownKey() : owner;
-    const key = `${me} ${innerWidth}`;
-    if (key !== this.#drawn.key) this.#drawn = { key, nodes: drawReport(data, me) };
-    return this.#drawn.nodes;
   }
 }
 
@@ -118,9 +101,11 @@ function drawEnding(report) {
   ];
 }
 
-/** @param {Api<"ReportReply">} report @param {string} me */
-function drawReport(report, me) {
-  const { standings, charts } = report;
+/** @param {Api<"ReportReply">} report */
+function drawReport(report) {
+  const { standings, charts, owner } = report;
+  const isAtTable = standings.tables.some(({ result }) => result.chain === game?.chain);
+  const me = isBigScreen ? "" : isAtTable ? ownKey() : owner;
   const { on_hold: onHold, omitted } = standings.game;
   const ranking = panels.rankingOf(standings.game, me);
   const chartWidth = innerWidth >= WIDE_MIN_WIDTH ? 652 : Math.min(innerWidth, 640) - 48;
@@ -214,7 +199,7 @@ function openReport(title, report, load) {
   openSheet(() => {
     load?.();
     const body = report.data
-      ? report.draw(report.data)
+      ? drawReport(report.data)
       : h("p", { role: "status" }, report.error || TEXT.loading);
     const files = h("div.pair", pictureButton(report), downloadButton(report));
     return [title, h("div.result", body, files)];
