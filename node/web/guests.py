@@ -100,14 +100,15 @@ class GuestServer(BaseServer):
     It serves them until the node returns to the app's Home screen.
 
     Attributes:
+        feed: The feed of the node's table.
         address: The `host:port` that guests open, or "" while the server is closed.
         is_backup: True if the server opened by itself, for the guests of another member.
     """
 
     def __init__(self, feed: TableFeed, routes: Sequence[Route], group: OpenGroup) -> None:
         """Create the server for the feed's node, without listening yet."""
-        super().__init__(routes, Callers.GUESTS)
-        self._feed, self._node, self._group = feed, feed.node, group
+        super().__init__(routes, Callers.GUESTS, lambda: feed)
+        self.feed, self._node, self._group = feed, feed.node, group
         self.address = Watched("")
         self.is_backup = False
         has_lobby = isinstance(self._node.stage.value, Joining | Hosting)
@@ -121,12 +122,6 @@ class GuestServer(BaseServer):
         self.report = SharedReport()
         self._slow_request_lock = trio.Lock()
         self._address_locks: WeakValueDictionary[str, trio.Lock] = WeakValueDictionary()
-
-    @property
-    @override
-    def feed(self) -> TableFeed:
-        """The feed of the node's table."""
-        return self._feed
 
     async def run(self) -> None:
         """Serve remote guests if the group has internet play, and local ones after `open`."""
@@ -250,8 +245,8 @@ class GuestServer(BaseServer):
     def _announce(self, address: str) -> None:
         """Publish the server's address to the pages and to the other members."""
         self.address.set(address)
-        self._feed.guest_address = address
-        self._feed.guest_networks = local_networks() if address else {}
+        self.feed.guest_address = address
+        self.feed.guest_networks = local_networks() if address else {}
         self._node.events.publish(GroupChanged())
         if (table := self._node.table) is not None:
             table.runtime.announcer.set_guest_address(address)
@@ -289,11 +284,11 @@ class GuestServer(BaseServer):
         while self._group.may_open_guest_port:
             with suppress(OperatorError):  # The network is down.
                 address = f"{self._lan_host()}:{self._port}"
-                if address != self.address.value and not self._feed.site_link:
+                if address != self.address.value and not self.feed.site_link:
                     self._node.notices.warn(
                         "This computer's address has changed, so guests need the new QR code."
                     )
-                if (address, local_networks()) != (self.address.value, self._feed.guest_networks):
+                if (address, local_networks()) != (self.address.value, self.feed.guest_networks):
                     self._announce(address)
             await wait_for_tick(ADDRESS_POLL_SECONDS)
 
@@ -354,7 +349,7 @@ class GuestServer(BaseServer):
                 "the game has not started: wait for the host", ErrorCode.UNAVAILABLE
             )
         return Guest(
-            self._node, self._rate, feed=self._feed, app=self._app, app_viewers=Watched(0),
+            self._node, self._rate, feed=self.feed, app=self._app, app_viewers=Watched(0),
             server=self, address=request.address,
         )  # fmt: skip
 

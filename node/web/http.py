@@ -353,10 +353,7 @@ class _Connection:
                 return
             if request is None:
                 return
-            if isinstance(request, Response):
-                response: Response | EventStream = request
-            else:
-                response = await self._handler(self, request)
+            response = await self._handler(self, request)
             if isinstance(response, EventStream):
                 await self._stream_events(response)
                 return
@@ -367,8 +364,8 @@ class _Connection:
             self._request_bytes = 0
             self._omits_body = False
 
-    async def _next_request(self) -> HttpRequest | Response | None:
-        """Return the next request, a 413 response if it is too large, or None to disconnect."""
+    async def _next_request(self) -> HttpRequest | None:
+        """Return the next request, or None to disconnect. One that is too large gets a 413."""
         with trio.move_on_after(IDLE_TIMEOUT_SECONDS) as timeout:
             head = await self._next_event(timeout)
             if not isinstance(head, h11.Request):
@@ -378,7 +375,9 @@ class _Connection:
             while isinstance(data := await self._next_event(timeout), h11.Data):
                 body += data.data
                 if len(body) > BODY_BYTES_MAX:
-                    return Response(413, f"request body exceeds {BODY_BYTES_MAX} bytes\n".encode())
+                    text = f"request body exceeds {BODY_BYTES_MAX} bytes\n"
+                    await self._send_response(Response(413, text.encode()))
+                    return None
             if not isinstance(data, h11.EndOfMessage):
                 return None
             path, _, query = head.target.decode("ascii").partition("?")

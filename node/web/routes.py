@@ -6,7 +6,7 @@ same-origin or come from an allowed origin, which keeps out other sites' scripts
 
 import secrets
 from abc import ABC, abstractmethod
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
 from functools import cache, lru_cache
 from io import BytesIO
@@ -75,18 +75,16 @@ class Visitor(Caller, frozen=True, kw_only=True):
 class BaseServer(ABC):
     """Base class of the owner's and the guests' web servers. Subclasses identify the caller."""
 
-    def __init__(self, routes: Sequence[Route], role: Callers) -> None:
+    def __init__(
+        self, routes: Sequence[Route], role: Callers, feed: Callable[[], TableFeed]
+    ) -> None:
         """Create a server for the `routes` that have an HTTP method.
 
         All callers of this server have `role`. A route that does not allow that role is refused.
+        `feed` returns the feed of the table that the server shows.
         """
         self._routes = [route for route in routes if route.method]
-        self._role = role
-
-    @property
-    @abstractmethod
-    def feed(self) -> TableFeed:
-        """The feed of the table that this server shows."""
+        self._role, self._current_feed = role, feed
 
     @abstractmethod
     def visitor(self, request: HttpRequest) -> Visitor:
@@ -171,7 +169,7 @@ class BaseServer(ABC):
         Anyone can request the QR code. The link therefore includes the invite secret only if the
         request's `query` shows that the caller already knows it.
         """
-        feed, invite = self.feed, query.get("invite", "")
+        feed, invite = self._current_feed(), query.get("invite", "")
         if link := query.get("link"):
             return link if secrets.compare_digest(link.encode(), feed.site_link.encode()) else ""
         is_known = secrets.compare_digest(invite.encode(), feed.guest_invite.encode())

@@ -18,7 +18,6 @@ from node.errors import UNEXPECTED_ERROR, ErrorCode, OperatorError
 from node.recording.log_setup import log_failure
 from node.storage.app_settings import load_app_settings, update_app_settings
 from node.storage.config import DataDir
-from node.web.feed import TableFeed
 from node.web.http import EventStream, HttpRequest, HttpServer, Response, error_response
 from node.web.routes import BaseServer, Visitor
 from node.web.static_files import is_static_path
@@ -86,14 +85,8 @@ class OwnerServer(BaseServer):
 
         `owner` returns the `Visitor` that handles that player's requests at the displayed table.
         """
-        super().__init__(routes, Callers.OWNER)
+        super().__init__(routes, Callers.OWNER, lambda: owner().feed)
         self._secret, self._owner = token, owner
-
-    @property
-    @override
-    def feed(self) -> TableFeed:
-        """The feed of the table that the page shows."""
-        return self._owner().feed
 
     async def run(self, listener: trio.SocketListener) -> None:
         """Serve on a listener from `listen_on_loopback` until cancelled."""
