@@ -22,8 +22,8 @@ from typing import NamedTuple, TypeAlias
 
 import msgspec
 
+from node.game.craps.rules import RULES_CACHE_SIZE
 from node.game.odds import components_of, eliminate
-from node.game.position_cache import CACHES_MAX
 from node.game.rules import Bet, BetKey, Bets, Board, GameRules, Settlement
 from node.game.session import GameSession, Phase
 from node.game.shared_state import SharedState
@@ -120,7 +120,7 @@ def bet_value(rules: GameRules, rake_bp: int, board: Board, key: BetKey, bet: Be
     """Return the whole chips for which one bet is cashed out, after vig and rake."""
     state = _BetState(rules.visible_board(board, (key,)), key, bet.working)
     expected = _expected_chips(rules, rake_bp, state, bet.stake, bet.vig)
-    return expected if rules.is_contract(board, key) else max(expected, bet.stake + bet.vig)
+    return expected if rules.is_contract(board, key) else max(expected, bet.chips)
 
 
 class _BetState(NamedTuple):
@@ -244,6 +244,6 @@ class _DecisionSolver:
             self._solved[state] = dict(zip(decisions, row[len(component) :], strict=True))
 
 
-@lru_cache(CACHES_MAX)
+@lru_cache(RULES_CACHE_SIZE)
 def _solver(rules: GameRules) -> _DecisionSolver:
     return _DecisionSolver(rules)

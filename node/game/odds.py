@@ -213,7 +213,7 @@ def entry_statistics(rules: GameRules, entry: CatalogEntry, rake_bp: int = 0) ->
 
     The entry's bets are made on `entry.board`, and are evaluated together until all are decided.
     """
-    paid = sum(bet.stake + bet.vig for _, bet in entry.bets)
+    paid = sum(bet.chips for _, bet in entry.bets)
     chain = _ChainBuilder(rules, rake_bp)
     transitions = chain.explore(_State(entry.board, entry.bets, (), -paid, paid))
     assert transitions is not None, f"{entry.name} alone has over {STATES_MAX} states"

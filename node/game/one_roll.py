@@ -72,7 +72,6 @@ class OneRollRules:
     """`GameRules` for a game defined by tables of outcomes and payouts."""
 
     shooter_requirement = "a bet"
-    history_dependent_bets: AbstractSet[BetKey] = frozenset()
 
     def __init__(
         self,
@@ -136,10 +135,6 @@ class OneRollRules:
     def board_labels(self, board: Board) -> tuple[str, ...]:
         """Return no labels, because the board is always empty."""
         return ()
-
-    def board_key(self, board: Board) -> Board:
-        """Return the cache key of the game state, which is always empty in a one-roll game."""
-        return board
 
     def outcome(self, seed: bytes) -> tuple[int, tuple[int, ...]]:
         """Derive the outcome index and the dice from a 32-byte seed."""

@@ -1,7 +1,7 @@
 """Wire format of the game operations that a player can submit (PROTOCOL 11)."""
 
 from collections.abc import Sequence
-from typing import Annotated, TypeAlias, TypeVar, final
+from typing import Annotated, TypeAlias, TypeVar
 
 import msgspec
 from msgspec.structs import replace
@@ -67,7 +67,6 @@ class Reduce(Record, frozen=True, tag=5):
     roll: RollNumber = 0
 
 
-@final
 class TakeDown(Record, frozen=True, tag=6):
     """Take down a whole bet and return its chips to the stack."""
 
@@ -169,8 +168,6 @@ Operation: TypeAlias = (
     | Rebuy
     | SetPaused
 )
-StakeOperation: TypeAlias = PlaceBet | Reduce | TakeDown
-"""An operation that changes the stake of one bet. At a busy table, most operations are these."""
 
 
 def weight(operation: object) -> int:

@@ -16,7 +16,7 @@ the stake. A session can therefore update its total exposure by adding and subtr
 per bet.
 """
 
-from collections.abc import Collection, Hashable, Mapping, Sequence, Set as AbstractSet
+from collections.abc import Collection, Hashable, Mapping, Sequence
 from enum import IntEnum
 from functools import lru_cache
 from typing import NamedTuple, Protocol, Self, TypeAlias, final
@@ -71,6 +71,11 @@ class Bet(Record, frozen=True):
     id: int
     working: int = 0
     vig: int = 0
+
+    @property
+    def chips(self) -> int:
+        """The chips that the bet has on the layout: its stake and its vig."""
+        return self.stake + self.vig
 
 
 Bets: TypeAlias = Mapping[BetKey, Bet]
@@ -241,14 +246,6 @@ class GameRules(Hashable, Protocol):
         ...
 
     @property
-    def history_dependent_bets(self) -> AbstractSet[BetKey]:
-        """The bets whose result depends on earlier rolls, such as a bet on a series of wins.
-
-        Their results are not cached, because the cache key (`board_key`) omits that history.
-        """
-        ...
-
-    @property
     def bet_help(self) -> Sequence[tuple[str, str]]:
         """The help table: the syntax of each bet command, and its payout and description."""
         ...
@@ -259,15 +256,6 @@ class GameRules(Hashable, Protocol):
 
     def board_labels(self, board: Board) -> tuple[str, ...]:
         """Return display strings for the board, most important first; may be empty."""
-        ...
-
-    def board_key(self, board: Board) -> Hashable:
-        """Return a cache key holding the part of the board that ordinary bets depend on.
-
-        For a seat without `history_dependent_bets`, the methods `check_bet`, `check_reduce` and
-        `settle` must give the same results on all boards with the same key. Their results are
-        cached under it.
-        """
         ...
 
     def is_valid(self, board: Board, bets: Bets) -> bool:

@@ -33,12 +33,12 @@ from consensus.encoding import (
     decode_as,
     encode_items,
 )
+from node.game.options import Bit
 from node.game.packed_vector import max_entry, unpack
 from node.game.params import GameParams
 from node.game.receipts import ReceiptCode
 from node.game.rules import Bet, BetKey, Board, GameRules, Refusal
-from node.game.seat import Bit, Seat, parse_seat
-from node.game.stakes import StakeChange
+from node.game.seat import Seat, parse_seat
 from node.game.state_machine import StateMachine, Transition, Transitions
 
 NOBODY = -1
@@ -384,20 +384,17 @@ class GameSession(msgspec.Struct, gc=False):
             self.seat_of = {**self.seat_of, player: index}
         return index
 
-    def vacate(self, index: int, time_ms: int) -> list[Bet]:
-        """Remove a seat's player from the session and return the bets to refund (R30).
+    def vacate(self, index: int, time_ms: int) -> None:
+        """Remove a seat's player from the session. The seat's bets stay up (R30).
 
-        Contract bets stay up. If the seat has the dice, they go to the next seat (R5).
+        If the seat has the dice, they go to the next seat (R5).
         """
         seat = self.writable_seat(index)
         if self.dice == index:
             self.end_hand()
-        removable = [key for key in seat.bets if not self.rules.is_contract(self.board, key)]
-        refunded = [self.remove(seat, key) for key in removable]
         seat.riding, seat.ready, seat.stays_ready, seat.sitting_out = True, False, False, False
         self.idle_ms = time_ms
         self.free_if_done(index)
-        return refunded
 
     def free_if_done(self, index: int) -> None:
         """Free the seat if its player has left and it has no bets."""
@@ -504,10 +501,9 @@ class GameSession(msgspec.Struct, gc=False):
     def bet_exposure(self, key: BetKey, working: int, stake: int) -> int:
         """Return what the bank must pay on `stake` chips of a bet, for each outcome of the roll.
 
-        The amounts are packed into one integer. A negative `stake` gives the change when chips are
-        removed. Where the bet loses, the amount is negative only for a contract bet (one that
-        cannot be taken down). For any other bet it is 0, because the player could remove the bet
-        before the roll.
+        The amounts are packed into one integer. Where the bet loses, the amount is negative only
+        for a contract bet (one that cannot be taken down). For any other bet it is 0, because the
+        player could remove the bet before the roll.
         """
         exposure = self.rules.exposure(self.board, key, working)
         packed = (
@@ -532,35 +528,27 @@ class GameSession(msgspec.Struct, gc=False):
         """Return the amount by which a bet's top prize exceeds its stake, or 0."""
         return max(self.rules.prize(key, stake) - stake, 0)
 
-    def remove(self, seat: Seat, key: BetKey) -> Bet:
-        """Remove a bet from a writable seat and return it. The caller refunds the chips."""
-        bet = seat.bets.pop(key)
-        seat.position = seat.reserved = None
+    def set_bet(self, seat: Seat, key: BetKey, bet: Bet | None) -> None:
+        """Set a writable seat's bet at `key`, or remove it. The caller moves the chips."""
         if self.exposure_cache is not None:
-            self.set_exposure(self.exposure + self.bet_exposure(key, bet.working, -bet.stake))
-        self.prizes -= self.rules.prize(key, bet.stake)
-        self.layout -= bet.stake + bet.vig
-        return bet
+            self.set_exposure(self.exposure_with(seat, key, bet))
+        seat.reserved = None
+        if old := seat.bets.get(key):
+            self.layout -= old.chips
+            self.prizes -= self.rules.prize(key, old.stake)
+        if bet is None:
+            del seat.bets[key]
+        else:
+            seat.bets[key] = bet
+            self.layout += bet.chips
+            self.prizes += self.rules.prize(key, bet.stake)
 
-    def exposure_after_stake_change(self, seat: Seat, change: StakeChange) -> int:
-        """Return what each roll outcome would cost the bank if `change` were applied to `seat`.
-
-        The costs are packed into one integer (see `packed_vector`).
-        """
-        exposure = self.exposure
-        for key in change.removed or (change.key,):
-            bet = seat.bets.get(key) or Bet(0, 0)
-            exposure += self.bet_exposure(key, bet.working, change.stake - bet.stake)
-        return exposure
-
-    def exposure_after_working_call(self, key: BetKey, bet: Bet, working: int) -> int:
-        """Return the bank's liability for each outcome of the roll if `bet` were turned on or off.
-
-        `working` is the bet's new setting. The result is one integer that packs all the amounts
-        (see `packed_vector`).
-        """
-        before, after = (self.bet_exposure(key, call, bet.stake) for call in (bet.working, working))
-        return self.exposure + after - before
+    def exposure_with(self, seat: Seat, key: BetKey, bet: Bet | None) -> int:
+        """Return what `exposure` would be after `set_bet` with the same arguments."""
+        old = seat.bets.get(key)
+        removed = self.bet_exposure(key, old.working, old.stake) if old else 0
+        added = self.bet_exposure(key, bet.working, bet.stake) if bet else 0
+        return self.exposure - removed + added
 
     def worst_case_of(self, exposure: int) -> int:
         """Return the most that any outcome of the next roll would cost the bank, and at least 0.
@@ -581,7 +569,7 @@ class GameSession(msgspec.Struct, gc=False):
     def recompute_totals(self) -> None:
         """Recompute `layout` and `prizes` from the seats' bets."""
         bets = [item for seat in self.seats if seat is not None for item in seat.bets.items()]
-        self.layout = sum(bet.stake + bet.vig for _, bet in bets)
+        self.layout = sum(bet.chips for _, bet in bets)
         self.prizes = sum(self.rules.prize(key, bet.stake) for key, bet in bets)
 
     def _compute_exposure(self) -> tuple[int, int]:
@@ -637,7 +625,7 @@ class GameSession(msgspec.Struct, gc=False):
             if seat is not None and seat.bets:
                 removed += [(seat.player, key, bet) for key, bet in sorted(seat.bets.items())]
                 writable = self.writable_seat(index)
-                writable.bets, writable.position, writable.reserved = {}, None, None
+                writable.bets, writable.reserved = {}, None
         self.board, self.exposure_cache = self.rules.opening_board(), (0, 0)
         self.layout = self.prizes = 0
         return removed

@@ -21,7 +21,6 @@ from node.game.match import rules_in_hand, stake_in_hand
 from node.game.params import CHIPS_MAX, PLAYERS_MAX, Chips, GameParams
 from node.game.pause import Pause
 from node.game.players import Account, parse_account
-from node.game.position_cache import PositionCache, position_cache_for
 from node.game.registry import GAMES, GameFactory, load_games, validate_params
 from node.game.rules import GameRules, Refusal
 from node.game.session import (
@@ -43,9 +42,7 @@ class SharedState(msgspec.Struct, eq=False):
     """
 
     params: GameParams
-    _games: Mapping[int, PositionCache]
-    _hands: Mapping[int, PositionCache]
-    """In a match, the game with the limits of each hand, by the hand's number."""
+    _games: Mapping[int, GameRules]
     accounts: list[Account]
     treasury: TreasuryManager
     sessions: list[GameSession | None] = []
@@ -79,7 +76,7 @@ class SharedState(msgspec.Struct, eq=False):
         error = validate_params(params, players)
         assert error is None, error
         treasury = TreasuryManager(params.bank, params.bank, params.reserve_bp)
-        state = cls(params, *_load_position_caches(params, games), [], treasury)
+        state = cls(params, _valid_games(params, games), [], treasury)
         for stack in stacks or [params.buy_in] * players:
             state.admit(stack)
         assert len(state.accounts) == players, f"stacks {stacks} do not fit {players} players"
@@ -94,16 +91,6 @@ class SharedState(msgspec.Struct, eq=False):
         clone.failures, clone._operation_counts = [], {}
         clone._touched_accounts, clone._touched_sessions = {}, {}
         return clone
-
-    def use_private_caches(self) -> None:
-        """Give this state its own caches of bet results, so that another thread can use the state.
-
-        By default, all states in a process share the same `PositionCache` objects.
-        """
-        self._games, self._hands = (
-            {key: PositionCache(cache.rules, self.params.rake_bp) for key, cache in caches.items()}
-            for caches in (self._games, self._hands)
-        )
 
     @property
     def bank(self) -> int:
@@ -164,7 +151,7 @@ class SharedState(msgspec.Struct, eq=False):
             if session is not None and player in session.seat_of:
                 seat = session.seats[session.seat_of[player]]
                 assert seat is not None, f"player {player} has an empty seat"
-                chips += sum(bet.stake + bet.vig for bet in seat.bets.values())
+                chips += sum(bet.chips for bet in seat.bets.values())
         return chips
 
     def has_bets(self) -> bool:
@@ -229,8 +216,13 @@ class SharedState(msgspec.Struct, eq=False):
 
     def stake(self, hand: int) -> int:
         """Return the smallest line bet in `hand` of a match, or 0 if the game has no such hand."""
-        (game,) = self._games.values()
-        return stake_in_hand(game.rules, hand) if hand in self._hands else 0
+        (rules,) = self._games.values()
+        return stake_in_hand(rules, hand) if 1 <= hand <= self.params.hands else 0
+
+    def _current_rules(self, session: GameSession) -> GameRules:
+        """Return a session's rules with the limits that apply to a change of a bet now."""
+        hand = self.clock.hand(self.params)
+        return rules_in_hand(session.rules, hand) if hand else session.rules
 
     def _is_clock_running(self) -> bool:
         if not self.params.minutes or self.pause.is_paused or self.clock.is_over(self.params):
@@ -386,11 +378,8 @@ class SharedState(msgspec.Struct, eq=False):
             leaves.treasury, tuple[Uint, Uint, Chips, Chips, Uint, Uint, Pause, GameClock]
         )
         treasury = TreasuryManager(bank, minted, params.reserve_bp, vig=vig, rake=rake)
-        loaded, hands = _load_position_caches(params, games)
-        rules = {number: game.rules for number, game in loaded.items()}
-        state = cls(
-            params, loaded, hands, [parse_account(leaf) for leaf in leaves.accounts], treasury
-        )
+        rules = _valid_games(params, games)
+        state = cls(params, rules, [parse_account(leaf) for leaf in leaves.accounts], treasury)
         state.height, state.time_ms, state.pause, state.clock = height, time_ms, pause, clock
         state._touched_accounts = dict.fromkeys(range(len(state.accounts)))
         for slot, (leaf, seats) in enumerate(leaves.sessions):
@@ -411,15 +400,7 @@ class SharedState(msgspec.Struct, eq=False):
         return state
 
 
-def _load_position_caches(
-    params: GameParams, games: Mapping[int, GameFactory]
-) -> tuple[dict[int, PositionCache], dict[int, PositionCache]]:
-    """Return `SharedState._games` and `SharedState._hands`."""
+def _valid_games(params: GameParams, games: Mapping[int, GameFactory]) -> Mapping[int, GameRules]:
     rules = load_games(params.rules, games)
     assert not isinstance(rules, str), rules
-    ((number, game),) = rules.items()
-    hands = {
-        hand: position_cache_for(rules_in_hand(game, hand), params.rake_bp)
-        for hand in range(1, params.hands + 1)
-    }
-    return {number: position_cache_for(game, params.rake_bp)}, hands
+    return rules

@@ -5,9 +5,8 @@ came too late for its roll still counts as activity, so its player stops sitting
 automatic pause ends.
 """
 
-from collections.abc import Callable, Mapping, Sequence
-from operator import attrgetter
-from typing import Any, ClassVar, TypeAlias, get_args
+from collections.abc import Callable, Mapping
+from typing import Any, ClassVar, TypeAlias
 
 from msgspec.structs import replace
 
@@ -24,11 +23,10 @@ from node.game.receipts import (
     ReturnedBet,
     RollResult,
 )
-from node.game.rules import Bet, BetKey, Refusal, derive_roll, intern_key, ordinal
+from node.game.rules import Bet, BetKey, derive_roll, intern_key, ordinal
 from node.game.seat import Seat
 from node.game.session import NOBODY, GameSession, Phase, SessionEvent
 from node.game.shared_state import SharedState
-from node.game.stakes import StakeChange, settle_seat
 from node.game.treasury import FIRST_STACK, LAYOUT, Payment
 
 INDEX_MAX = 0xFFFF
@@ -39,12 +37,6 @@ BANK_SHARES_MIN = 2
 One player's bets may reserve at most one share. A player who is seated alone thus gets half of the
 bank, so that the next player to sit down can bet too.
 """
-
-# Enum member lookup is slow, and these members are read for every bet.
-_OPEN, _CLOSING, _CLOSED = Phase.OPEN, Phase.CLOSING, Phase.CLOSED
-_BET, _EMPTIED = SessionEvent.BET, SessionEvent.EMPTIED
-_STAKE_OPERATIONS = frozenset(get_args(op.StakeOperation))
-_ROLL_OF = attrgetter("roll")
 
 _NOT_SEATED = Receipt(ReceiptCode.NOT_SEATED)
 _NO_MORE_BETS = Receipt(ReceiptCode.NO_MORE_BETS)
@@ -99,32 +91,6 @@ class GameState(SharedState):
             self._end_automatic_pause()
         return receipt
 
-    def apply_batch(
-        self, player: int, operations: Sequence[Any], first: int
-    ) -> list[Receipt] | None:
-        """Apply a member's stake operations like `apply`, but in about half the time.
-
-        Args:
-            player: The member who submitted the operations.
-            operations: The operations, in block order.
-            first: The index in the block of the first operation.
-
-        Returns:
-            One receipt per operation. None, with nothing applied, if the caller must use `apply`
-            instead: an operation is not a `StakeOperation` or is valid for only one roll, a block
-            limit would be exceeded, or the last roll was automatic.
-        """
-        if self.pause.automatic_rolls:
-            return None
-        count = self._operation_counts.get(player, 0) + len(operations)
-        fits = count <= self.params.operations_per_block and first + len(operations) <= INDEX_MAX
-        if not (fits and _STAKE_OPERATIONS.issuperset(map(type, operations))):
-            return None
-        if any(map(_ROLL_OF, operations)):
-            return None
-        self._operation_counts[player] = count
-        return self._change_stakes(player, operations, first)
-
     def end_block(self) -> tuple[int, ...]:
         """Close betting in each session whose roll was requested in this block.
 
@@ -137,7 +103,7 @@ class GameState(SharedState):
             if session is not None:
                 layouts += session.layout
                 prizes += session.prizes
-                if session.phase == _CLOSING:
+                if session.phase == Phase.CLOSING:
                     closed.append(slot)
         for slot in closed:
             self._force(slot, SessionEvent.BLOCK_END)
@@ -167,7 +133,7 @@ class GameState(SharedState):
         seat = None if index is None else session.seats[index]
         if seat is None or index is None or seat.riding:
             return _NOT_SEATED
-        if session.phase >= _CLOSED:
+        if session.phase >= Phase.CLOSED:
             return _NO_MORE_BETS
         return _OWN_ROLL if session.caller == index else (session, index, seat)
 
@@ -178,7 +144,9 @@ class GameState(SharedState):
         ends the player's sitting out, so that the table waits for their bets again (PROTOCOL 12.4).
         """
         session = self._session(operation.session)
-        if session is None or (operation.roll == session.rolls + 1 and session.phase < _CLOSED):
+        if session is None or (
+            operation.roll == session.rolls + 1 and session.phase < Phase.CLOSED
+        ):
             return False
         index = session.seat_of.get(player)
         if index is not None and session.is_seated(index):
@@ -194,8 +162,8 @@ class GameState(SharedState):
     # Sessions and seats.
 
     def _create_session(self, player: int, operation: op.CreateSession, index: int) -> Receipt:
-        game = self._games.get(operation.game)
-        if game is None:
+        rules = self._games.get(operation.game)
+        if rules is None:
             return Receipt(ReceiptCode.NO_GAME, (max(operation.game, 0),))
         open_count = sum(s is not None and s.creator == player for s in self.sessions)
         if open_count >= self.params.sessions_per_player:
@@ -204,7 +172,7 @@ class GameState(SharedState):
         if slot is None:
             return Receipt(ReceiptCode.TOO_MANY_SESSIONS, (self.params.max_sessions,))
         serial = ordinal(self.height, index)
-        session = GameSession.create(game.rules, operation.game, serial, player, self.time_ms)
+        session = GameSession.create(rules, operation.game, serial, player, self.time_ms)
         self._put_session(slot, session)
         return Receipt(ReceiptCode.DONE, (slot,))
 
@@ -275,21 +243,13 @@ class GameState(SharedState):
     def _vacate(self, slot: int, index: int) -> int:
         """Remove a seat's player, and return the number of chips refunded to their stack (R30)."""
         session = self._writable_session(slot)
-        player = session.player_at(index)
-        prizes = session.prizes
-        refunded = session.vacate(index, self.time_ms)
-        chips = sum(bet.stake + bet.vig for bet in refunded)
-        if refunded:
-            self._refund(player, chips, len(refunded))
-            self.treasury.prizes += session.prizes - prizes
-            if session.layout == 0 and session.phase != _OPEN:
-                self._force(slot, SessionEvent.EMPTIED)
-        return chips
-
-    def _refund(self, player: int, chips: int, bets: int) -> None:
-        account = self._writable_account(player)
-        self.treasury.unstake(account, chips)
-        account.open_bets -= bets
+        seat = session.writable_seat(index)
+        removable = [key for key in seat.bets if not session.rules.is_contract(session.board, key)]
+        refund = sum(self._set_bet(session, seat, key, None) for key in removable)
+        session.vacate(index, self.time_ms)
+        if removable and not session.layout and session.phase != Phase.OPEN:
+            self._force(slot, SessionEvent.EMPTIED)
+        return refund
 
     def _refund_uncovered_wins(
         self, slot: int, won: Mapping[tuple[int, BetKey], None], before: GameSession
@@ -309,95 +269,81 @@ class GameState(SharedState):
             index, key = candidate
             seat = session.writable_seat(index)
             for refund_key in (key, *session.rules.dependents(seat.bets, key)):
-                prizes = session.prizes
-                bet = session.remove(seat, refund_key)
-                chips = bet.stake + bet.vig
-                self.treasury.prizes += session.prizes - prizes
-                self._refund(seat.player, chips, 1)
+                chips = self._set_bet(session, seat, refund_key, None)
                 returned.append(ReturnedBet(slot, seat.player, *refund_key, chips))
             session.free_if_done(index)
         return returned
 
     # Bets.
 
-    def _change_stake(self, player: int, operation: op.StakeOperation, index: int) -> Receipt:
-        return self._change_stakes(player, (operation,), index)[0]
+    def _set_bet(self, session: GameSession, seat: Seat, key: BetKey, bet: Bet | None) -> int:
+        """Set or remove a bet of a writable seat, and return the chips that the stack gains."""
+        layout, prizes, count = session.layout, session.prizes, len(seat.bets)
+        session.set_bet(seat, key, bet)
+        account = self._writable_account(seat.player)
+        self.treasury.stake(account, session.layout - layout, session.prizes - prizes)
+        account.open_bets += len(seat.bets) - count
+        return layout - session.layout
 
-    def _change_stakes(
-        self, player: int, operations: Sequence[op.StakeOperation], first: int
-    ) -> list[Receipt]:
-        """Apply a player's operations that raise, reduce or take down bets.
+    def _change_bets(self, slot: int, index: int, changes: Mapping[BetKey, Bet | None]) -> int:
+        """Make the changes that a seat's player asked for, and return what the stack gains."""
+        session = self._writable_session(slot)
+        seat = session.writable_seat(index)
+        self._mark_active(seat)
+        refund = sum(self._set_bet(session, seat, key, bet) for key, bet in changes.items())
+        if (session.phase == Phase.OPEN) == bool(session.layout):  # The first or the last bet.
+            self._force(slot, SessionEvent.BET if session.layout else SessionEvent.EMPTIED)
+        return refund
 
-        `first` is the index in the block of the first of `operations`.
-
-        Only a raise is checked against what the bank can pay. Reducing a bet needs no such check,
-        because the bank never counts on winning a removable bet in order to pay another bet.
-
-        For speed, the player's right to bet in a game session is checked only until their first
-        change in that session. That is safe because none of these operations closes the betting.
-        """
-        treasury, account, receipts = self.treasury, self.accounts[player], []
-        share = treasury.spare_capacity(0) // len(self.accounts)
-        hand = self._hands.get(self.clock.hand(self.params))
-        open_count: dict[int, tuple[GameSession, int, Seat]] = {}
-        for now, operation in enumerate(operations, ordinal(self.height, first)):
-            slot = operation.session
-            seat_or_refusal = open_count.get(slot) or self._seat_for_change(player, slot)
-            if type(seat_or_refusal) is Receipt:
-                receipts.append(seat_or_refusal)
-                continue
-            session, index, seat = seat_or_refusal
-            change = (hand or self._games[session.game]).stake_change(
-                seat.bets, seat.position, session.board, operation
-            )
-            if type(change) is Refusal:
-                receipts.append(Receipt(change.code, change.values))
-                continue
-            if type(operation) is op.PlaceBet and (
-                refusal := self._check_affordable(session, seat, change, share)
-            ):
-                receipts.append(refusal)
-                continue
-            if slot not in open_count:
-                account = account if open_count else self._writable_account(player)
-                session = self._writable_session(slot)
-                seat = session.writable_seat(index)
-                open_count[slot] = session, index, seat
-                self._mark_active(seat)
-            if session.exposure_cache is not None:
-                session.set_exposure(session.exposure_after_stake_change(seat, change))
-            treasury.stake(account, change.chips, change.prize)
-            account.open_bets += change.bets
-            session.layout += change.chips
-            session.prizes += change.prize
-            change.apply(seat.bets, now)
-            seat.position, seat.reserved = change.after, None
-            if session.phase is _OPEN or not session.layout:
-                self._force(slot, _BET if session.layout else _EMPTIED)
-            receipts.append(change.receipt)
-        return receipts
-
-    def _check_affordable(
-        self, session: GameSession, seat: Seat, change: StakeChange, share: int
-    ) -> Receipt | None:
-        """Return a refusal if a new or increased bet exceeds a limit, otherwise None.
-
-        The limits are the number of bets per seat, the player's chips, the bank's reserve, and the
-        share of the bank that one player's bets may reserve. `share` is a lower bound on that
-        share, in chips. The last two checks are skipped if `share` covers the prizes of all bets at
-        the table, including this one.
-        """
-        if change.bets and len(seat.bets) >= self.params.bets_per_seat:
+    def _place_bet(self, player: int, operation: op.PlaceBet, index: int) -> Receipt:
+        seat_or_refusal = self._seat_for_change(player, operation.session)
+        if type(seat_or_refusal) is Receipt:
+            return seat_or_refusal
+        session, seat_index, seat = seat_or_refusal
+        key, amount = intern_key(operation.kind, operation.number), operation.amount
+        if not 0 < amount <= CHIPS_MAX:
+            return Receipt(ReceiptCode.INVALID_AMOUNT, (max(amount, 0), CHIPS_MAX))
+        rules = self._current_rules(session)
+        if refusal := rules.check_bet(session.board, seat.bets, key, amount):
+            return Receipt(refusal.code, refusal.values)
+        if key not in seat.bets and len(seat.bets) >= self.params.bets_per_seat:
             return Receipt(ReceiptCode.TOO_MANY_BETS, (self.params.bets_per_seat,))
-        chips = self.accounts[seat.player].chips
-        if change.chips > chips:
-            return Receipt(ReceiptCode.NOT_ENOUGH_CHIPS, (change.chips, chips))
-        if self.treasury.prizes + change.prize <= share:
-            return None  # A single share covers all prizes, so the exact checks cannot fail.
-        uncovered = self._check_bank_reserve(
-            session, session.exposure_after_stake_change(seat, change)
-        )
-        return uncovered or self._check_bank_share(session, seat, change)
+        old = seat.bets.get(key) or Bet(0, ordinal(self.height, index))
+        bet = replace(old, stake=old.stake + amount, vig=rules.vig(key, old.stake + amount))
+        cost, stack = bet.chips - old.chips, self.accounts[player].chips
+        if cost > stack:
+            return Receipt(ReceiptCode.NOT_ENOUGH_CHIPS, (cost, stack))
+        if refused := self._check_bank_reserve(session, seat, key, bet):
+            return refused
+        added_reserve = session.excess_prize(key, bet.stake) - session.excess_prize(key, old.stake)
+        if refused := self._check_bank_share(session, player, added_reserve):
+            return refused
+        self._change_bets(operation.session, seat_index, {key: bet})
+        return DONE
+
+    def _reduce(self, player: int, operation: op.Reduce | op.TakeDown, _index: int) -> Receipt:
+        """Take chips off a bet. Taking down a whole bet also removes the bets that depend on it.
+
+        The bank needs no check: it never counts on winning a removable bet to pay another one.
+        """
+        seat_or_refusal = self._seat_for_change(player, operation.session)
+        if type(seat_or_refusal) is Receipt:
+            return seat_or_refusal
+        session, index, seat = seat_or_refusal
+        key, rules = intern_key(operation.kind, operation.number), self._current_rules(session)
+        if (bet := seat.bets.get(key)) is None:
+            return _NO_BET
+        amount = operation.amount if isinstance(operation, op.Reduce) else bet.stake
+        if not 0 < amount <= bet.stake:
+            return Receipt(ReceiptCode.EXCEEDS_STAKE, (max(amount, 0), bet.stake))
+        if refusal := rules.check_reduce(session.board, seat.bets, key, amount):
+            return Receipt(refusal.code, refusal.values)
+        changes: dict[BetKey, Bet | None]
+        if stake := bet.stake - amount:
+            changes = {key: replace(bet, stake=stake, vig=rules.vig(key, stake))}
+        else:
+            changes = dict.fromkeys((key, *rules.dependents(seat.bets, key)))
+        return Receipt(ReceiptCode.DONE, (self._change_bets(operation.session, index, changes),))
 
     def _place_bets(self, player: int, operation: op.PlaceBets, index: int) -> Receipt:
         """Place several bets atomically. If one is refused, roll back the earlier ones."""
@@ -413,7 +359,7 @@ class GameState(SharedState):
         # The per-block operation limit bounds work, so each part counts as one operation.
         self._operation_counts[player] += len(operation.parts) - 1
         for part in op.bets_of(operation):
-            receipt = self._change_stake(player, part, index)
+            receipt = self._place_bet(player, part, index)
             if receipt.code:
                 chips = self.accounts[player].chips
                 self.accounts[player], self.sessions[slot], session.seats[seat_index] = before
@@ -421,20 +367,12 @@ class GameState(SharedState):
                 return _combined_refusal(receipt, operation, before[0].chips, chips)
         return DONE
 
-    def _check_bank_share(
-        self, session: GameSession, seat: Seat, change: StakeChange
-    ) -> Receipt | None:
-        """Return a refusal if `change` would let one player tie up too much of the bank (R29).
-
-        The limit for each player is `bank_share`.
-        """
-        player, key = seat.player, change.key
-        before = 0 if change.bets else seat.bets[key].stake
-        added_reserve = session.excess_prize(key, change.stake) - session.excess_prize(key, before)
+    def _check_bank_share(self, session: GameSession, player: int, added: int) -> Receipt | None:
+        """Return a refusal if reserving `added` more chips would exceed `bank_share` (R29)."""
         members = len(self.accounts)
-        if not added_reserve or members == 1:
+        if not added or members == 1:
             return None
-        reserved = added_reserve + self.reserved_by(player)
+        reserved = added + self.reserved_by(player)
         if reserved <= self.treasury.spare_capacity(0) // members:
             return None  # It fits the smallest possible share, so the players need not be counted.
         share = self.bank_share(session)
@@ -482,13 +420,13 @@ class GameState(SharedState):
         exposed = treasury.prizes if treasury.covers(2 * treasury.prizes) else self.total_exposure()
         return treasury.spare_capacity(exposed)
 
-    def _check_bank_reserve(self, session: GameSession, exposure: int) -> Receipt | None:
-        """Return a refusal if the bank could not cover all bets after a change in `session` (R29).
-
-        `exposure` is what each outcome of that session's next roll would then cost the bank, packed
-        into one integer.
-        """
-        exposed = self.total_exposure()
+    def _check_bank_reserve(
+        self, session: GameSession, seat: Seat, key: BetKey, bet: Bet
+    ) -> Receipt | None:
+        """Return a refusal if the bank could not cover all bets with `bet` at `key` (R29)."""
+        if self.treasury.covers(self.treasury.prizes + session.rules.prize(key, bet.stake)):
+            return None  # The exact check cannot fail.
+        exposed, exposure = self.total_exposure(), session.exposure_with(seat, key, bet)
         added_exposure = session.worst_case_of(exposure) - session.worst_case
         if self.treasury.covers(exposed + added_exposure):
             return None
@@ -512,17 +450,10 @@ class GameState(SharedState):
         refusal = session.rules.check_working(session.board, seat.bets, key, working)
         if refusal is not None:
             return Receipt(refusal.code, refusal.values)
-        covers_all_prizes, exposure = self.treasury.covers(self.treasury.prizes), None
-        if not covers_all_prizes or session.exposure_cache is not None:
-            exposure = session.exposure_after_working_call(key, bet, working)
-            if not covers_all_prizes and (refused := self._check_bank_reserve(session, exposure)):
-                return refused
-        session = self._writable_session(slot)
-        seat = session.writable_seat(index)
-        self._mark_active(seat)
-        seat.bets[key], seat.position = Bet(bet.stake, bet.id, working, bet.vig), None
-        if exposure is not None:
-            session.set_exposure(exposure)
+        bet = replace(bet, working=working)
+        if refused := self._check_bank_reserve(session, seat, key, bet):
+            return refused
+        self._change_bets(slot, index, {key: bet})
         return DONE
 
     # The dice.
@@ -689,10 +620,10 @@ class GameState(SharedState):
         op.CreateSession: _create_session,
         op.Sit: _sit,
         op.Leave: _leave,
-        op.PlaceBet: _change_stake,
+        op.PlaceBet: _place_bet,
         op.PlaceBets: _place_bets,
-        op.Reduce: _change_stake,
-        op.TakeDown: _change_stake,
+        op.Reduce: _reduce,
+        op.TakeDown: _reduce,
         op.Working: _set_working,
         op.Ready: _ready,
         op.Roll: _roll,
@@ -746,9 +677,10 @@ class GameState(SharedState):
         rules, board = session.rules, session.board
         number, (seed, outcome, dice) = session.rolls + 1, dice_roll
         shooter = (session.player_at(session.dice),) if session.has_shooter() else ()
-        now = ordinal(self.height)
-        payment = Payment(self.treasury, self.params.rake_bp, now)
-        self._pay(session, outcome, payment, now)
+        payment = Payment(self.treasury, self.params.rake_bp, ordinal(self.height))
+        for index, seat in enumerate(session.seats):
+            if seat and seat.bets and (rows := rules.settle(board, seat.bets, outcome)):
+                payment.pay_seat(session, index, self._writable_account(seat.player), rows)
         session.rolls = number
         session.board, ended = rules.advance(board, outcome)
         session.exposure_cache = None
@@ -785,8 +717,10 @@ class GameState(SharedState):
         self.treasury.prizes -= session.prizes
         returned = []
         for player, key, bet in session.remove_all_bets():
-            self._refund(player, bet.stake + bet.vig, 1)
-            returned.append(ReturnedBet(slot, player, *key, bet.stake + bet.vig))
+            account = self._writable_account(player)
+            self.treasury.stake(account, -bet.chips, 0)
+            account.open_bets -= 1
+            returned.append(ReturnedBet(slot, player, *key, bet.chips))
         self._force(slot, SessionEvent.EMPTIED)
         self.failures.append(f"{session.rules.name} session={slot} roll={session.rolls}: {error!r}")
         return RollResult(
@@ -808,25 +742,6 @@ class GameState(SharedState):
             seed=seed,
             failure=RULES_FAILED,
         )
-
-    def _pay(self, session: GameSession, outcome: int, payment: Payment, now: int) -> None:
-        """Settle the bets of every seat for an outcome, using cached settlements if possible."""
-        game, rules, board = self._games[session.game], session.rules, session.board
-        cached = game.cached_settlements(board, outcome)
-        for index, seat in enumerate(session.seats):
-            if seat is None or not seat.bets:
-                continue
-            position = seat.position
-            settlement = cached.get(position)
-            if settlement is None:
-                rows = rules.settle(board, seat.bets, outcome)
-                if position is not None:
-                    settlement = game.cache_settlement(position, board, outcome, rows)
-                if settlement is None and rows:
-                    bets = session.writable_seat(index).bets
-                    settlement = settle_seat(rules, self.params.rake_bp, bets, rows, now)
-            if settlement is not None and settlement.rows:
-                payment.pay_seat(session, index, self._writable_account(seat.player), settlement)
 
 
 def _roll_dice(session: GameSession, seed: bytes) -> DiceRoll:

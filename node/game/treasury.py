@@ -24,6 +24,7 @@ All other prizes were reserved before the roll, so no contract bet is ever refun
 bets that are refunded are those that depend on a refunded bet, such as its odds.
 """
 
+from collections.abc import Sequence
 from typing import Final
 
 import msgspec
@@ -33,13 +34,12 @@ from node.game.players import Account
 from node.game.receipts import BetResult, Posting
 from node.game.rules import BetKey, Settlement
 from node.game.session import GameSession
-from node.game.stakes import SeatSettlement, apply_settlement, rake_of
+from node.game.stakes import apply_settlement, rake_of
 
 BANK: Final = 0
 LAYOUT: Final = 1
 FIRST_STACK: Final = 2
 """In a `Posting`, the stack of player p is account `FIRST_STACK + p`."""
-_COLLECTED = (LAYOUT, BANK)
 
 
 class TreasuryManager(msgspec.Struct, eq=False, gc=False):
@@ -81,11 +81,6 @@ class TreasuryManager(msgspec.Struct, eq=False, gc=False):
         self.layout += chips
         self.prizes += prize
 
-    def unstake(self, account: Account, chips: int) -> None:
-        """Move chips from the layout to a player, or the other way if `chips` is negative."""
-        self.layout -= chips
-        account.chips += chips
-
     def pay(self, account: Account, collected: int, stakes: int, won: int) -> None:
         """Move the chips for one seat's settlement.
 
@@ -122,7 +117,7 @@ class TreasuryManager(msgspec.Struct, eq=False, gc=False):
 
 def bet_result(player: int, row: Settlement, rake_bp: int) -> BetResult:
     """Convert a player's `Settlement` to the `BetResult` in a block's result, with the rake."""
-    rake = rake_of(row, rake_bp) if rake_bp else 0
+    rake = rake_of(row, rake_bp)
     (kind, number), (new_kind, new_number) = row.before, row.key
     return BetResult(
         player,
@@ -143,8 +138,6 @@ def bet_result(player: int, row: Settlement, rake_bp: int) -> BetResult:
 class Payment:
     """Pays out one roll: moves each seat's chips, and records the bet results and transfers."""
 
-    __slots__ = ("_now", "_rake_bp", "_transfers", "_treasury", "bets", "won")
-
     def __init__(self, treasury: TreasuryManager, rake_bp: int, now: int) -> None:
         self._treasury, self._now = treasury, now
         self._rake_bp = rake_bp
@@ -154,42 +147,48 @@ class Payment:
         """The seat index and key of every bet that won and remains on the layout."""
 
     def pay_seat(
-        self, session: GameSession, index: int, account: Account, settlement: SeatSettlement
+        self, session: GameSession, index: int, account: Account, rows: Sequence[Settlement]
     ) -> None:
-        """Apply a seat's settlement to its bets, its session, its account and the bank."""
-        seat, treasury, rake_bp = session.writable_seat(index), self._treasury, self._rake_bp
-        player = seat.player
-        won, collected, stakes = settlement.won, settlement.collected, settlement.stakes
-        results, transfers = self.bets, self._transfers
-        for row in settlement.rows:
-            results.append(bet_result(player, row, rake_bp))
-            if row.left and row.profit:
-                self.won[index, row.key] = None
-        for row in settlement.moves:
+        """Apply a seat's settlements to its bets, its session, its account and the bank.
+
+        The caller must recompute the session's exposure, because a roll can change that even for
+        bets that it does not settle.
+        """
+        seat, treasury, prize = session.writable_seat(index), self._treasury, session.rules.prize
+        bets_before, seat.reserved = len(seat.bets), None
+        collected = stakes = won = prizes = 0
+        for row in rows:
+            bet, result = seat.bets[row.before], bet_result(seat.player, row, self._rake_bp)
+            after = row.returned + row.lost + row.vig + row.left + row.left_vig
+            assert bet.chips + row.profit == after, f"{row} turns {bet.chips} chips into {after}"
+            self.bets.append(result)
+            collected += row.lost + row.vig
+            stakes += row.returned - row.profit  # Negative if the win pays the bet's next vig.
+            won += row.profit - result.rake
+            treasury.vig += row.vig
+            treasury.rake += result.rake
             apply_settlement(seat.bets, row, self._now)
-        seat.position, seat.reserved = settlement.after, None
-        session.layout += settlement.chips
-        session.prizes += settlement.prizes
-        treasury.prizes += settlement.prizes
-        treasury.vig += settlement.vig
-        treasury.rake += settlement.rake
-        account.open_bets += settlement.bets
+            prizes -= prize(row.before, bet.stake)
+            if row.left:
+                merged_stake = seat.bets[row.key].stake
+                prizes += prize(row.key, merged_stake) - prize(row.key, merged_stake - row.left)
+                if row.profit:
+                    self.won[index, row.key] = None
+        session.layout -= collected + stakes
+        session.prizes += prizes
+        treasury.prizes += prizes
+        account.open_bets += len(seat.bets) - bets_before
         treasury.pay(account, collected, stakes, won)
-        stack = FIRST_STACK + player
-        if collected:
-            transfers[_COLLECTED] = transfers.get(_COLLECTED, 0) + collected
-        if stakes > 0:
-            transfers[LAYOUT, stack] = stakes
-        elif stakes:
-            transfers[stack, LAYOUT] = -stakes
-        if won:
-            transfers[BANK, stack] = won
+        self.post(LAYOUT, BANK, collected)
+        self.post(LAYOUT, FIRST_STACK + seat.player, stakes)
+        self.post(BANK, FIRST_STACK + seat.player, won)
         account.record_roll(session.serial, session.rolls + 1, won, collected)
 
     def post(self, debit: int, credit: int, amount: int) -> None:
-        """Record a transfer of `amount` chips from account `debit` to account `credit`."""
-        key = (debit, credit)
-        self._transfers[key] = self._transfers.get(key, 0) + amount
+        """Record that `amount` chips go from account `debit` to `credit`, or back if negative."""
+        if amount:
+            key = (debit, credit) if amount > 0 else (credit, debit)
+            self._transfers[key] = self._transfers.get(key, 0) + abs(amount)
 
     def postings(self) -> tuple[Posting, ...]:
         """Return one `Posting` per pair of accounts, in the order of their first transfer."""

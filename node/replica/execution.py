@@ -518,11 +518,8 @@ class _Transition:
     def _apply(self, action: Action, first: int) -> tuple[Receipt, ...]:
         """Apply an action's operations. `first` is the index of its first one in the block."""
         game, player, operations = self.game, action.player, action.operations
-        is_removed = self.membership.is_removed(player)
-        receipts = None if is_removed else game.apply_batch(player, operations, first)
-        if receipts is None:
-            numbered = enumerate(operations, first)
-            receipts = [self._apply_one(player, operation, index) for index, operation in numbered]
+        numbered = enumerate(operations, first)
+        receipts = [self._apply_one(player, operation, index) for index, operation in numbered]
         cost_ms = action_cost_ms(len(action.envelope), action.weight, game.params)
         game.accounts[player].charge(cost_ms, self.time_ms)  # `next_seq` has copied this account.
         return tuple(receipts)

@@ -340,7 +340,6 @@ def settle_offline(proved: ProvedState) -> tuple[ChainState, tuple[RollResult, .
     if not items:
         return state, ()
     game, beacon, closed = state.game.fork(), state.beacon.fork(), dict(state.closed)
-    game.use_private_caches()
     game.begin_block(state.height + 1, state.time_ms + 1, can_close=False)
     beacon.bind(block_hash(proved.evidence.block[0].header))
     rolls: list[RollResult] = []

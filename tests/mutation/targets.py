@@ -96,6 +96,7 @@ AREAS = {
             "node/game/shared_state.py": (),
             "node/game/stakes.py": (),
             "node/game/state.py": (),
+            "node/game/treasury.py": ("Payment.pay_seat",),
         },
         (
             "tests/node/game/test_dice.py",

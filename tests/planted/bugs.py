@@ -57,6 +57,7 @@ from node.game.craps import resolution
 from node.game.craps.bets import CrapsBet
 from node.game.craps.board import POINT
 from node.game.craps.rules import CrapsRules
+from node.game.operations import bets_of
 from node.game.players import Account
 from node.game.rules import Odds
 from node.game.session import GameSession
@@ -443,15 +444,16 @@ def _free_chip(patcher: Patcher) -> None:
 @bug("bet-on-credit", rule="conservation", scenario="overspender", seeds=5)
 def _on_credit(patcher: Patcher) -> None:
     """A bet may exceed the player's stack."""
-    restake = GameState._change_stakes
+    apply = GameState.apply
 
-    def bet_with_credit(self: GameState, player: int, operations: Any, first: int) -> Any:
-        self._writable_account(player).chips += 100_000
-        receipts = restake(self, player, operations, first)
-        self._writable_account(player).chips -= 100_000
-        return receipts
+    def apply_with_credit(self: GameState, player: int, operation: Any, index: int) -> Any:
+        credit = 100_000 if bets_of(operation) else 0
+        self._writable_account(player).chips += credit
+        receipt = apply(self, player, operation, index)
+        self._writable_account(player).chips -= credit
+        return receipt
 
-    patcher.patch(GameState, "_change_stakes", bet_with_credit)
+    patcher.patch(GameState, "apply", apply_with_credit)
 
 
 @bug("uncovered-bet", rule="cover", scenario="small-bank", seeds=20)

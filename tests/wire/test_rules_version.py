@@ -29,8 +29,8 @@ from node.replica.genesis import RULES_VERSION
 ROOT = Path(__file__).parents[2]
 GOLDEN = ROOT / "tests/data/wire/rules.json"
 REPLICA_MODULES = ("execution", "genesis", "membership", "names", "state")
-LOCAL_MODULES = re.compile(r"\.(bet_\w+|felt|odds|packed_vector|parsing|position_cache)$")
-"""The modules of `node.game` that only display, parse, analyze or cache."""
+LOCAL_MODULES = re.compile(r"\.(bet_\w+|felt|odds|packed_vector|parsing)$")
+"""The modules of `node.game` that only display, parse, analyze or compute."""
 NOT_RULES = ("RULES_VERSION", "RULES_CACHE_SIZE", "VALUES_CACHED_MAX", "NO_YES")
 ROLLS = 4
 """Each bet is followed for this many rolls. Longer bets are covered by their pay tables."""

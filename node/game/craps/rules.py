@@ -175,7 +175,6 @@ class CrapsRules:
         }
         self._line_minimum = params.line.minimum
         self.bet_keys = ALL_KEYS.keys()
-        self.history_dependent_bets = self._board_caps.keys()
         self._prizes = {key: _top_payout(params, key) for key in ALL_KEYS}
         self._rows: dict[tuple[Board | int, BetKey, int], _Row] = {}
         # Verdict cache, by point and outcome, for uncalled bets that depend only on the puck.
@@ -199,13 +198,6 @@ class CrapsRules:
         with the current one in brackets.
         """
         return bet_names.puck_labels(self.params, board[POINT])
-
-    def board_key(self, board: Board) -> int:
-        """Return the point, which is the only part of the board that most bets depend on.
-
-        Results are cached under this value; see `GameRules.board_key`.
-        """
-        return board[POINT]
 
     def is_valid(self, board: Board, bets: Bets) -> bool:
         """Return True if the board is in range, and each bet is offered and pays in whole chips."""

@@ -4,8 +4,6 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import TypeAlias
 
-from msgspec.structs import replace
-
 from consensus.crypto.merkle import merkle_root
 from consensus.encoding import Digest, decode_as, digest
 from node.game.game_clock import GameClock
@@ -188,10 +186,6 @@ class GameHarness:
                 session.prizes,
                 session.layout,
             )
-            for seat in session.seats:
-                if seat is not None and seat.position is not None:
-                    bets_without_ids = {k: replace(bet, id=0) for k, bet in seat.bets.items()}
-                    assert seat.position.bets == bets_without_ids
             assert rebuilt_session.worst_case <= rebuilt_session.prizes
             assert rebuilt_session.seat_of == session.seat_of
             assert rebuilt_session.due_ms(state.params) == session.due_ms(state.params)

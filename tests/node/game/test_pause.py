@@ -15,7 +15,7 @@ from node.game.operations import (
     place,
 )
 from node.game.pause import OUTAGE_OVERDUE_MS, TICK_LATE_MS_MAX
-from node.game.receipts import DONE, ReceiptCode
+from node.game.receipts import ReceiptCode
 from tests.node.game.tables import SHORT_TIMERS, GameHarness
 from tests.node.game.tiny import FIELD, GAME, RIDE
 
@@ -152,12 +152,6 @@ def test_roll_ends_an_automatic_pause(game: GameHarness) -> None:
     game.expect_ok((0, Roll(0)), ms=HOUR_MS)
     game.run_block(outcomes=[(0, 2)])
     assert game.state.due() == (game.state.time_ms + MAX_MS, 0)
-
-
-def test_batch_of_bets_is_left_to_the_path_that_ends_an_automatic_pause(game: GameHarness) -> None:
-    assert game.state.fork().apply_batch(1, [FIELD_BET], 0) == [DONE]
-    roll_automatically(game, 2)
-    assert game.state.fork().apply_batch(1, [FIELD_BET], 0) is None
 
 
 def test_gap_of_an_idle_table_is_no_outage(game: GameHarness) -> None:

@@ -78,10 +78,6 @@ def test_dice_are_not_passed_for_an_earlier_roll(game: GameHarness) -> None:
     game.expect_ok((1, PassDice(0, 3)))
 
 
-def test_batch_of_bets_cannot_bypass_the_roll_number(game: GameHarness) -> None:
-    assert game.state.fork().apply_batch(0, [BET, for_roll(BET, 1)], 0) is None
-
-
 def test_bet_is_in_time_until_the_end_of_the_block_that_calls_its_roll(game: GameHarness) -> None:
     game.expect_ok((0, Roll(0)), (1, for_roll(BET, 2)), ms=FULL_MS)
     assert game.run_block((1, for_roll(BET, 2))) == [TOO_LATE]

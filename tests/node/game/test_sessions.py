@@ -19,10 +19,12 @@ from node.game.operations import (
     Working,
 )
 from node.game.params import GameParams
+from node.game.players import Account
 from node.game.receipts import ReceiptCode
 from node.game.rules import Bet, BetKey, Settlement, ordinal
-from node.game.session import Phase
-from node.game.stakes import apply_settlement, settle_seat
+from node.game.session import GameSession, Phase
+from node.game.stakes import apply_settlement
+from node.game.treasury import Payment, TreasuryManager
 from tests.node.game.tables import SHORT_TIMERS, GameHarness, roots
 from tests.node.game.tiny import FIELD, GAME, LAY, MOVE, RIDE, SIDE, STAY, TinyGame
 
@@ -345,7 +347,6 @@ def test_raising_or_reducing_a_bet_keeps_its_original_id() -> None:
 
 
 def test_bet_that_wins_and_stays_up_gets_a_new_id_and_other_bets_keep_theirs() -> None:
-    """Roll four times, so that the later results come from the `PositionCache`."""
     game = GameHarness().open_session(0)
     game.bet(0, RIDE, 10)
     game.bet(0, STAY, 6, 4)
@@ -397,20 +398,28 @@ def test_bet_turned_on_stays_on_after_a_win_but_resets_when_it_moves_to_a_number
     assert bets[moved] == Bet(6, 99, 0, 0)
 
 
+def pay(bets: dict[BetKey, Bet], row: Settlement) -> tuple[int, int, int]:
+    """Settle one of `bets`, and return the change in the layout, the open bets and the prizes."""
+    session, account = GameSession.create(TinyGame(), GAME, 1, 0, 0), Account(0)
+    session.writable_seat(session.sit(0, 0)).bets = bets
+    Payment(TreasuryManager(100, 100, 10_000), 0, 99).pay_seat(session, 0, account, [row])
+    return session.layout, account.open_bets, session.prizes
+
+
 def test_bet_that_moves_to_a_number_is_merged_with_the_bet_already_there() -> None:
     stay, lay = BetKey(STAY, 4), BetKey(LAY, 0)
     bets = {stay: Bet(6, 70, 1), lay: Bet(20, 71, 2, 1)}
-    settled = settle_seat(TinyGame(), 0, bets, [Settlement(lay, 0, 0, 0, 0, stay, 20, 1)], 99)
+    changes = pay(bets, Settlement(lay, 0, 0, 0, 0, stay, 20, 1))
     assert bets == {stay: Bet(26, 70, 1, 1)}
     # The prizes were 10 for the LAY and 7 for the STAY. The merged stake of 26 has four whole units
     # of 6, so its prize is 28.
-    assert (settled.chips, settled.bets, settled.prizes) == (0, -1, 28 - 10 - 7)
+    assert changes == (0, -1, 28 - 10 - 7)
 
 
 def test_settlement_that_does_not_conserve_chips_fails_an_assertion() -> None:
     key = BetKey(FIELD, 0)
     with pytest.raises(AssertionError, match="turns 5 chips into 6"):
-        settle_seat(TinyGame(), 0, {key: Bet(5, 70)}, [Settlement(key, 0, 0, 0, 6, key, 0, 0)], 99)
+        pay({key: Bet(5, 70)}, Settlement(key, 0, 0, 0, 6, key, 0, 0))
 
 
 def test_copied_state_shares_unchanged_seats_and_accounts_with_its_parent() -> None:

@@ -41,7 +41,6 @@ class TinyGame:
     options = NoOptions()
     allows_unsound = False
     shooter_requirement = "a ride bet"
-    history_dependent_bets = frozenset[BetKey]()
     outcome_names = ("1", "2", "3", "4", "5", "6")
     outcome_weights = (1,) * 6
     kind_names: Mapping[int, str] = {
@@ -61,9 +60,6 @@ class TinyGame:
 
     def is_valid(self, board: Board, bets: Bets) -> bool:
         return len(board) == 2 and all(key in self.bet_keys for key in bets)
-
-    def board_key(self, board: Board) -> bool:
-        return board[0] > 0
 
     def outcome(self, seed: bytes) -> tuple[int, tuple[int, ...]]:
         face = next(byte for byte in seed if byte < 252) % 6

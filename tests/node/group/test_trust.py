@@ -79,7 +79,6 @@ async def test_key_planted_in_a_forged_result_gains_nothing(tmp_path: Path) -> N
             keys.identity, "Eve", keys.consensus_key, keys.dealing_key, votes=True, stack=1_000
         )
         membership.approve(membership.validator_slots[0], planted)
-        game.use_private_caches()
         game.begin_block(state.height + 1, state.time_ms + 1, can_close=False)
         game.admit(1_000)
         game.end_block()

@@ -166,7 +166,6 @@ def invent_loss(victim: OpenTable, stack: int, bought_in: int) -> Result:
     table, state = victim.runtime.table, victim.runtime.replica.final
     slot, game = table.slot_of(identity("Carla")), state.game.fork()
     assert slot is not None
-    game.use_private_caches()
     game.begin_block(state.height + 1, state.time_ms + 1, can_close=False)
     game.treasury.minted += bought_in - BUY_IN
     account = game._writable_account(slot)
