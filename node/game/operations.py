@@ -177,7 +177,7 @@ def weight(operation: object) -> int:
 
 def total_weight(operations: Sequence[object]) -> int:
     """Return the total `weight` of the operations."""
-    return sum(map(weight, operations)) if PlaceBets in map(type, operations) else len(operations)
+    return sum(map(weight, operations))
 
 
 def for_roll(operation: _AnyRecord, roll: int) -> _AnyRecord:

@@ -80,13 +80,10 @@ class Account(msgspec.Struct, gc=False):
 
     def record_roll(self, session: int, number: int, won: int, lost: int) -> None:
         """Add a settled roll to the totals and the history, keeping the last `HISTORY_ROLLS`."""
-        rolls, total_won, total_lost = self.rolls + 1, self.won + won, self.lost + lost
-        if rolls | total_won | total_lost > INT_MAX:
-            rolls, total_won, total_lost = (min(n, INT_MAX) for n in (rolls, total_won, total_lost))
-        self.rolls, self.won, self.lost = rolls, total_won, total_lost
-        self.history = self.history[-_OLDER_HISTORY_BYTES:] + _ENTRY.pack(
-            session, number, won, lost
-        )
+        self.rolls = min(self.rolls + 1, INT_MAX)
+        self.won, self.lost = min(self.won + won, INT_MAX), min(self.lost + lost, INT_MAX)
+        entry = _ENTRY.pack(session, number, won, lost)
+        self.history = self.history[-_OLDER_HISTORY_BYTES:] + entry
 
     def roll_history(self) -> tuple[RollHistoryEntry, ...]:
         """Return the player's most recent settled rolls, oldest first."""

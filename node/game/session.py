@@ -18,21 +18,14 @@ Timers use block time, and run only while there are bets on the layout and the t
 
 import enum
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from itertools import chain
 from typing import TypeAlias
 
 import msgspec
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from consensus.crypto.merkle import MerkleTree
-from consensus.encoding import (
-    Bytes32,
-    DecodeError,
-    Record,
-    Uint,
-    array_head,
-    decode_as,
-    encode_items,
-)
+from consensus.encoding import Bytes32, DecodeError, Record, Uint, decode_as, encode_values
 from node.game.options import Bit
 from node.game.packed_vector import max_entry, unpack
 from node.game.params import GameParams
@@ -70,10 +63,6 @@ class Phase(enum.IntEnum):
     """The session has ended and its slot is free."""
 
 
-# Enum member lookup is slow, and these members are read in every block.
-_BETTING, _WITHIN_BLOCK = Phase.BETTING, (Phase.CLOSING, Phase.SETTLING)
-
-
 class SessionEvent(enum.Enum):
     """An event that drives a session's state machine."""
 
@@ -87,9 +76,6 @@ class SessionEvent(enum.Enum):
     PAID = "paid"
     FINISH = "finish"
 
-    # Enum's default hash is slow, and events are hashed on every roll. Identity is equivalent.
-    __hash__ = object.__hash__
-
 
 SessionEffect: TypeAlias = Callable[["GameSession", "GuardContext"], None]
 """A method of `GameSession` that is performed as part of a phase transition."""
@@ -98,8 +84,7 @@ SessionEffect: TypeAlias = Callable[["GameSession", "GuardContext"], None]
 class GuardContext(msgspec.Struct, frozen=True, gc=False):
     """The input to the conditions and actions of a session's state machine.
 
-    `seat` is the seat that caused the event, or NOBODY. This is a `msgspec.Struct` because one is
-    created for every event, and that is the cheapest kind of record to build.
+    `seat` is the seat that caused the event, or NOBODY.
     """
 
     session: "GameSession"
@@ -189,10 +174,6 @@ class _SessionLeaf(Record, frozen=True):
     held: Bit
 
 
-_LEAF_HEAD = array_head(len(_SessionLeaf.__struct_fields__))
-_ROOT_HEAD = b"\x58\x20"  # CBOR header of a 32-byte string
-
-
 class GameSession(msgspec.Struct, gc=False):
     """The state of one session: its phase, board, seats and timers.
 
@@ -269,17 +250,12 @@ class GameSession(msgspec.Struct, gc=False):
         This session must have no seat changes since the last call to `leaf`.
         """
         assert not self.touched, "session copied with unhashed seat changes"
-        clone = replace(self)
-        clone.seats = self.seats.copy()
-        clone.touched = {}
-        return clone
+        return replace(self, seats=self.seats.copy(), touched={})
 
     def snapshot(self) -> "GameSession":
         """Return a copy with its own seats and bets, unaffected by changes to this session."""
-        clone = replace(self)
-        clone.seats = [seat and replace(seat, bets=dict(seat.bets)) for seat in self.seats]
-        clone.touched = dict.fromkeys(range(len(self.seats)))
-        return clone
+        seats = [seat and replace(seat, bets=dict(seat.bets)) for seat in self.seats]
+        return replace(self, seats=seats, touched=dict.fromkeys(range(len(seats))))
 
     # Events.
 
@@ -360,9 +336,7 @@ class GameSession(msgspec.Struct, gc=False):
         assert seat is not None, f"seat {index} is free"
         if index not in self.touched:
             self.touched[index] = None
-            seat = replace(seat)
-            seat.bets = seat.bets.copy()
-            self.seats[index] = seat
+            seat = self.seats[index] = replace(seat, bets=seat.bets.copy())
         return seat
 
     def sit(self, player: int, time_ms: int) -> int:
@@ -415,6 +389,11 @@ class GameSession(msgspec.Struct, gc=False):
         seat = self.seats[index]
         return seat is not None and not seat.riding
 
+    def seated_at(self, player: int) -> int | None:
+        """Return a player's seat index, or None if they have no seat or have left it."""
+        index = self.seat_of.get(player)
+        return index if index is not None and self.is_seated(index) else None
+
     def sits_out(self, index: int) -> bool:
         """Return True if the seat's player is sitting out (PROTOCOL 12.4)."""
         seat = self.seats[index]
@@ -447,17 +426,14 @@ class GameSession(msgspec.Struct, gc=False):
         out rank after all others.
         """
         dice, seats = self.dice, self.seats
-        may_shoot, board = self.rules.may_shoot, self.board
-        seat = seats[dice] if dice < len(seats) else None
-        is_active = seat is not None and not (seat.riding or seat.sitting_out)
-        if seat is not None and is_active and (self.held or may_shoot(board, seat.bets)):
-            return dice  # common case: the dice stay with the same seat
+        if self.held and self.has_shooter() and not self.sits_out(dice):
+            return dice
         shooter, best_rank = NOBODY, (False, False)
-        for index in (*range(dice, len(seats)), *range(min(dice, len(seats)))):
+        for index in chain(range(dice, len(seats)), range(min(dice, len(seats)))):
             seat = seats[index]
             if seat is None or seat.riding:
                 continue
-            rank = not seat.sitting_out, may_shoot(board, seat.bets)
+            rank = not seat.sitting_out, self.rules.may_shoot(self.board, seat.bets)
             if shooter == NOBODY or rank > best_rank:
                 shooter, best_rank = index, rank
             if all(rank):
@@ -649,7 +625,7 @@ class GameSession(msgspec.Struct, gc=False):
 
     def window_over_ms(self, params: GameParams) -> int | None:
         """Return the block time of the automatic roll, or None if no timers are running."""
-        return self.since_ms + params.betting_max_ms if self.phase == _BETTING else None
+        return self.since_ms + params.betting_max_ms if self.phase == Phase.BETTING else None
 
     def restart_timers(self, time_ms: int, *, with_window: bool) -> None:
         """Restart at `time_ms` the timers that mark idle players as absent.
@@ -659,7 +635,7 @@ class GameSession(msgspec.Struct, gc=False):
         betting was open for the minimum time (PROTOCOL 12.5).
         """
         self.active_ms = time_ms
-        if with_window and self.phase == _BETTING:
+        if with_window and self.phase == Phase.BETTING:
             self.since_ms = time_ms
 
     def _absent_ms(self, last_ms: int, params: GameParams) -> int:
@@ -671,7 +647,7 @@ class GameSession(msgspec.Struct, gc=False):
 
         Returns None if betting is not open, or if no player is seated.
         """
-        if self.phase != _BETTING:
+        if self.phase != Phase.BETTING:
             return None
         last_ms = [seat.last_ms for seat in self.seats if seat is not None and not seat.riding]
         return self._absent_ms(min(last_ms), params) if last_ms else None
@@ -691,15 +667,10 @@ class GameSession(msgspec.Struct, gc=False):
     def due_ms(self, params: GameParams) -> int | None:
         """Return the block time at which the next timer expires, or None if none is running."""
         if not self.is_due_cached:
-            self.is_due_cached, self.due_cache = True, self._find_due_ms(params)
+            timers = self.window_over_ms(params), self.first_absent_ms(params)
+            self.due_cache = min((ms for ms in timers if ms is not None), default=None)
+            self.is_due_cached = True
         return self.due_cache
-
-    def _find_due_ms(self, params: GameParams) -> int | None:
-        due = self.window_over_ms(params)
-        if due is None:
-            return None
-        absent = self.first_absent_ms(params)
-        return due if absent is None else min(due, absent)
 
     def is_idle(self, time_ms: int, params: GameParams) -> bool:
         """Return True if the session has no bets and no activity for `params.absent_ms`."""
@@ -710,24 +681,16 @@ class GameSession(msgspec.Struct, gc=False):
 
     def leaf(self) -> bytes:
         """Update the seats tree, and encode the session as a `_SessionLeaf`."""
-        assert self.phase not in _WITHIN_BLOCK, self.phase
+        assert self.phase not in {Phase.CLOSING, Phase.SETTLING}, self.phase
         if self.touched:
             self.tree = self.tree.updated(
                 {at: seat.leaf() if (seat := self.seats[at]) else b"" for at in self.touched}
             )
             self.touched = {}
-        return b"".join(
-            (
-                _LEAF_HEAD,
-                encode_items(self.game, self.serial, self.creator),
-                array_head(len(self.board)),
-                encode_items(*self.board, self.phase, self.rolls, self.dice),
-                encode_items(self.since_ms, self.active_ms, self.idle_ms),
-                _ROOT_HEAD,
-                self.tree.root(),
-                encode_items(self.held),
-            )
-        )
+        origin = self.game, self.serial, self.creator
+        play = self.board, int(self.phase), self.rolls, self.dice
+        times = self.since_ms, self.active_ms, self.idle_ms
+        return encode_values((*origin, *play, *times, self.tree.root(), int(self.held)))
 
     def seat_leaves(self) -> tuple[bytes, ...]:
         """Return the Merkle leaf of each seat; a free seat has an empty leaf."""
@@ -801,22 +764,10 @@ def parse_session(
     fields = decode_as(leaf, _SessionLeaf)
     if fields.game not in rules or not Phase.OPEN <= fields.phase <= Phase.CLOSED:
         raise DecodeError(f"invalid session of game {fields.game} in phase {fields.phase}")
+    values = asdict(fields) | {"phase": Phase(fields.phase), "held": bool(fields.held)}
+    del values["seats_root"]
     session = GameSession(
-        rules[fields.game],
-        fields.game,
-        fields.serial,
-        fields.creator,
-        fields.board,
-        Phase(fields.phase),
-        fields.rolls,
-        fields.dice,
-        bool(fields.held),
-        NOBODY,
-        fields.since_ms,
-        fields.active_ms,
-        fields.idle_ms,
-        seats=[parse_seat(seat) for seat in seats],
-        tree=MerkleTree(seats),
+        rules[fields.game], **values, seats=[*map(parse_seat, seats)], tree=MerkleTree(seats)
     )
     session.seat_of = {
         seat.player: index for index, seat in enumerate(session.seats) if seat is not None

@@ -122,8 +122,7 @@ class SharedState(msgspec.Struct, eq=False):
     def seated_in(self, player: int) -> int | None:
         """Return the lowest session slot in which the player is seated, or None."""
         for slot, session in enumerate(self.sessions):
-            index = None if session is None else session.seat_of.get(player)
-            if session is not None and index is not None and session.is_seated(index):
+            if session is not None and session.seated_at(player) is not None:
                 return slot
         return None
 
@@ -201,10 +200,15 @@ class SharedState(msgspec.Struct, eq=False):
         bank = self.treasury.bank
         return self.treasury.prizes <= bank or self.total_exposure() <= bank
 
-    def shooter(self, slot: int) -> int | None:
-        """Return the player who is the shooter in a session, or None if nobody is seated."""
+    def session_in(self, slot: int) -> GameSession:
+        """Return the session in `slot`, which must not be free."""
         session = self.sessions[slot]
         assert session is not None, f"no session {slot}"
+        return session
+
+    def shooter(self, slot: int) -> int | None:
+        """Return the player who is the shooter in a session, or None if nobody is seated."""
+        session = self.session_in(slot)
         seat_index = session.shooter_seat()
         return None if seat_index == NOBODY else session.player_at(seat_index)
 
@@ -255,16 +259,13 @@ class SharedState(msgspec.Struct, eq=False):
     # Copy-on-write access.
 
     def _writable_account(self, player: int) -> Account:
-        account = self.accounts[player]
         if player not in self._touched_accounts:
             self._touched_accounts[player] = None
-            account = replace(account)
-            self.accounts[player] = account
-        return account
+            self.accounts[player] = replace(self.accounts[player])
+        return self.accounts[player]
 
     def _writable_session(self, slot: int) -> GameSession:
-        session = self.sessions[slot]
-        assert session is not None, f"no session {slot}"
+        session = self.session_in(slot)
         if slot not in self._touched_sessions:
             self._touched_sessions[slot] = None
             session = session.copy()
@@ -286,8 +287,7 @@ class SharedState(msgspec.Struct, eq=False):
 
         A refused event copies and changes nothing.
         """
-        session = self.sessions[slot]
-        assert session is not None, f"no session {slot}"
+        session = self.session_in(slot)
         context = GuardContext(session, seat, self.time_ms, self.can_close, self.params)
         transition = MACHINE.fire(session.phase, event, context)
         if type(transition) is Refusal:
@@ -300,12 +300,9 @@ class SharedState(msgspec.Struct, eq=False):
 
         The event must be one that the session cannot refuse.
         """
-        session = self._writable_session(slot)
-        context = GuardContext(session, NOBODY, self.time_ms, self.can_close, self.params)
-        transition = MACHINE.fire(session.phase, event, context)
-        assert type(transition) is not Refusal, transition
-        session.perform(transition, context)
-        return session
+        refusal = self._fire(slot, event)
+        assert refusal is None, refusal
+        return self._writable_session(slot)
 
     # Roots and leaves.
 

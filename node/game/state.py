@@ -97,22 +97,15 @@ class GameState(SharedState):
         Returns the indexes of those sessions. Also asserts that the ledger balances and that the
         bank is solvent.
         """
-        layouts = prizes = 0
-        closed = []
-        for slot, session in enumerate(self.sessions):
-            if session is not None:
-                layouts += session.layout
-                prizes += session.prizes
-                if session.phase == Phase.CLOSING:
-                    closed.append(slot)
+        closed = [slot for slot, s in enumerate(self.sessions) if s and s.phase == Phase.CLOSING]
         for slot in closed:
             self._force(slot, SessionEvent.BLOCK_END)
         if closed and self.pause.pausers:
             self._renew_pauses()
-        stacks, minted = 0, self.params.bank
-        for account in self.accounts:
-            stacks += account.chips
-            minted += account.bought_in
+        stacks = sum(account.chips for account in self.accounts)
+        layouts = sum(session.layout for session in self.sessions if session)
+        prizes = sum(session.prizes for session in self.sessions if session)
+        minted = self.params.bank + sum(account.bought_in for account in self.accounts)
         assert minted == self.minted, f"{self.minted} chips were minted, but {minted} bought in"
         self.treasury.check(stacks, layouts, prizes)
         assert self.is_solvent(), (
@@ -125,8 +118,7 @@ class GameState(SharedState):
 
         Otherwise return the receipt that refuses the change.
         """
-        sessions = self.sessions
-        session = sessions[slot] if 0 <= slot < len(sessions) else None
+        session = self._session(slot)
         if session is None:
             return Receipt(ReceiptCode.NO_SESSION, (max(slot, 0),))
         index = session.seat_of.get(player)
@@ -148,8 +140,7 @@ class GameState(SharedState):
             operation.roll == session.rolls + 1 and session.phase < Phase.CLOSED
         ):
             return False
-        index = session.seat_of.get(player)
-        if index is not None and session.is_seated(index):
+        if (index := session.seated_at(player)) is not None:
             seat = self._writable_session(operation.session).writable_seat(index)
             seat.sitting_out, seat.last_ms = False, self.time_ms
         return True
@@ -213,8 +204,7 @@ class GameState(SharedState):
         session = self._session(slot)
         if session is None:
             return Receipt(ReceiptCode.NO_SESSION, (max(slot, 0),))
-        seat = session.seat_of.get(player)
-        if seat is not None and session.is_seated(seat):
+        if session.seated_at(player) is not None:
             return Receipt(ReceiptCode.ALREADY_SEATED)
         return Receipt(ReceiptCode.DONE, (self._writable_session(slot).sit(player, self.time_ms),))
 
@@ -482,8 +472,7 @@ class GameState(SharedState):
         session = self._session(slot)
         if session is None:
             return Receipt(ReceiptCode.NO_SESSION, (max(slot, 0),))
-        index = session.seat_of.get(player)
-        if index is None or not session.is_seated(index):
+        if (index := session.seated_at(player)) is None:
             return _NOT_SEATED
         if event is SessionEvent.ROLL and self.pause.manual:
             return _PAUSED
@@ -636,8 +625,7 @@ class GameState(SharedState):
 
     def dice_for(self, slot: int, seed: bytes) -> tuple[int, ...]:
         """Return the dice that `settle` would roll, or () if the game's rules raise an error."""
-        session = self.sessions[slot]
-        assert session is not None, f"no session {slot}"
+        session = self.session_in(slot)
         try:
             return _roll_dice(session, seed)[2]
         except Exception:  # noqa: BLE001  (game rules may be third-party code)
@@ -652,9 +640,8 @@ class GameState(SharedState):
         If the game's rules raise an exception, the state is rolled back and all bets of this
         session are refunded. Other sessions are not affected.
         """
-        session, accounts, touched = self.sessions[slot], self.accounts, self._touched_accounts
-        assert session is not None, f"no session {slot}"
-        before, treasury = session.snapshot(), self.treasury.fork()
+        accounts, touched = self.accounts, self._touched_accounts
+        before, treasury = self.session_in(slot).snapshot(), self.treasury.fork()
         # Reset the touched set, so that accounts are copied on write and can be rolled back.
         self.accounts, self._touched_accounts = list(accounts), {}
         dice_roll: DiceRoll = (seed, 0, ())

@@ -72,9 +72,7 @@ def replicated_player(state: GameState, membership: Membership, slot: int) -> Re
     sessions = [
         number
         for number, session in enumerate(state.sessions)
-        if session is not None
-        and (index := session.seat_of.get(slot)) is not None
-        and session.is_seated(index)
+        if session is not None and session.seated_at(slot) is not None
     ]
     return ReplicatedPlayer(
         slot=slot,

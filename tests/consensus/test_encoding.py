@@ -26,7 +26,6 @@ from consensus.encoding import (
     digest,
     encode,
     encode_array,
-    encode_items,
 )
 
 values: st.SearchStrategy[Value] = st.recursive(
@@ -315,13 +314,6 @@ def test_digest_depends_on_its_domain_separation_tag() -> None:
 def test_encode_array_of_encoded_items_equals_encoding_the_whole_array(size: int) -> None:
     items: list[Value] = [[i, b"x" * (i % 30)] for i in range(size)]
     assert encode_array([encode(item) for item in items]) == encode(items)
-
-
-@pytest.mark.parametrize("first", [1, True])
-def test_encode_items_cache_gives_the_same_bytes_for_true_and_1(first: int) -> None:
-    """`True == 1` as a cache key, so both must produce the same encoding."""
-    encode_items.cache_clear()
-    assert encode_items(first, 300) == encode_items(1, 300) == encode((1, 300))[1:]
 
 
 @pytest.mark.process
