@@ -103,10 +103,6 @@ def _fold_mirrored(board: Board) -> Board:
         high = len(roll_counts) - 1 - low
         if roll_counts[low] < roll_counts[high]:
             roll_counts[low], roll_counts[high] = roll_counts[high], roll_counts[low]
-    return (
-        point,
-        *board[1 : POINTS_MADE.start],
-        *made,
-        *board[POINTS_MADE.stop : TIMES_ROLLED.start],
-        *roll_counts,
-    )
+    folded = list(board)
+    folded[POINT], folded[POINTS_MADE], folded[TIMES_ROLLED] = point, made, roll_counts
+    return tuple(folded)

@@ -110,13 +110,9 @@ def _phrase_keys(params: CrapsParams, phrase: Phrase, board: Board, bets: Bets) 
         return _hop(numbers)
     if word == "odds":
         return [_odds_key(number, board, bets) for number in numbers or (0,)]
-    if numbers:
-        return (
-            [bet_key(NUMBERED_BETS[word], number) for number in numbers]
-            if word in NUMBERED_BETS
-            else []
-        )
-    return [SINGLE_WORD_BETS[word]] if word in SINGLE_WORD_BETS else []
+    if numbers and word in NUMBERED_BETS:
+        return [bet_key(NUMBERED_BETS[word], number) for number in numbers]
+    return [SINGLE_WORD_BETS[word]] if word in SINGLE_WORD_BETS and not numbers else []
 
 
 def _hop(dice: Sequence[int]) -> list[BetKey]:
@@ -173,10 +169,7 @@ def _assign_stakes(
             nearest = [str(n * count) for n in (per_part, per_part + 1) if n]
             return f"{chips} chips do not split into {count} parts; try {' or '.join(nearest)}"
         chips = per_part
-    amounts = dict.fromkeys(keys, 0)
-    for key in keys:
-        amounts[key] += chips
-    return list(amounts.items())
+    return [(key, chips * keys.count(key)) for key in dict.fromkeys(keys)]
 
 
 def _parse_spread(rules: ParserRules, phrase: Phrase, board: Board, bets: Bets) -> ParseResult:

@@ -164,6 +164,11 @@ ALL_KEYS: Mapping[BetKey, CrapsBet] = {
 """The kind of every valid bet key under any house options, in key order."""
 
 
+def flat_key(odds: BetKey) -> BetKey:
+    """Return the key of the flat bet to which an odds bet is added (R17)."""
+    return bet_key(FLAT_OF[ALL_KEYS[odds]], odds.number)
+
+
 def has_traveled(key: BetKey) -> bool:
     """Return True for a bet that a roll has moved to a number, such as a come bet on the 6."""
     return key.number != 0 and key.kind in TRAVELING_KINDS

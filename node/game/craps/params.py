@@ -222,18 +222,13 @@ class CrapsParams(Record, frozen=True):
         kind, number = CrapsBet(key.kind), key.number
         if kind in self.closed or FLAT_OF.get(kind) in self.closed:
             return False
-        match kind:
-            case (
-                CrapsBet.DONT_PASS
-                | CrapsBet.DONT_PASS_ODDS
-                | CrapsBet.DONT_COME
-                | CrapsBet.DONT_COME_ODDS
-            ):
+        match FLAT_OF.get(kind, kind):  # Odds are offered wherever their flat bet is.
+            case CrapsBet.DONT_PASS | CrapsBet.DONT_COME:
                 return not self.crapless
             case CrapsBet.FIRE | CrapsBet.RIDE_LINE | CrapsBet.REPLAY | CrapsBet.MUGGSY:
                 # Their payouts assume six point numbers, and 11 and craps on the come-out.
                 return not self.crapless
-            case CrapsBet.COME | CrapsBet.COME_ODDS:
+            case CrapsBet.COME:
                 return number == 0 or number in self.points
             case CrapsBet.PLACE:
                 return number in self.points
@@ -243,7 +238,7 @@ class CrapsParams(Record, frozen=True):
                 return number in self.buy_numbers
             case CrapsBet.LAY:
                 return number in self.lay_numbers
-            case CrapsBet.PUT | CrapsBet.PUT_ODDS:
+            case CrapsBet.PUT:
                 return number in self.put_numbers
             case _:
                 return True
@@ -255,11 +250,8 @@ class CrapsParams(Record, frozen=True):
         """
         if self.bar not in {2, 12}:
             return f"bar is {self.bar}; don't pass can bar 2 or 12"
-        for name, numbers in (
-            ("buy_numbers", self.buy_numbers),
-            ("lay_numbers", self.lay_numbers),
-            ("put_numbers", self.put_numbers),
-        ):
+        for name in ("buy_numbers", "lay_numbers", "put_numbers"):
+            numbers: tuple[int, ...] = getattr(self, name)
             if list(numbers) != sorted(dict.fromkeys(numbers)):
                 return f"{name} is {list(numbers)}; list each number once, in ascending order"
             if non_points := [n for n in numbers if n not in self.points]:

@@ -13,6 +13,7 @@ from node.game.craps.bets import (
     FLAT_OF,
     HARD_NUMBERS,
     LAID_ODDS,
+    ODDS_OF,
     POINTS,
     SMALL_NUMBERS,
     TALL_NUMBERS,
@@ -211,11 +212,7 @@ def _travel(kind: CrapsBet, total: int) -> BetVerdict:
     A come or don't come bet moves to that number. A pass or don't pass bet stays where it is.
     """
     # Pass and don't pass do not move, because the puck marks their number.
-    return (
-        NOTHING
-        if kind in {CrapsBet.PASS, CrapsBet.DONT_PASS}
-        else BetVerdict(BetEffect.MOVE, number=total)
-    )
+    return NOTHING if kind in _POINT_BETS else BetVerdict(BetEffect.MOVE, number=total)
 
 
 def _come(params: CrapsParams, kind: CrapsBet, total: int) -> BetVerdict:
@@ -319,14 +316,7 @@ def prizes(params: CrapsParams, key: BetKey, point: int) -> tuple[tuple[str, Odd
     """
     kind, number = CrapsBet(key.kind), key.number or point
     match kind:
-        case (
-            CrapsBet.PASS
-            | CrapsBet.COME
-            | CrapsBet.PUT
-            | CrapsBet.DONT_PASS
-            | CrapsBet.DONT_COME
-            | CrapsBet.BIG
-        ):
+        case _ if kind in ODDS_OF or kind == CrapsBet.BIG:  # The flat bets, and big 6 and 8.
             return (("", payouts.EVEN),)
         case CrapsBet.PASS_ODDS | CrapsBet.COME_ODDS | CrapsBet.PUT_ODDS | CrapsBet.BUY:
             return (("", payouts.TRUE_ODDS[number]),)

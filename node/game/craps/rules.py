@@ -1,14 +1,13 @@
 """`GameRules` for craps: validate bets, settle rolls and report the bank's exposure.
 
-Everything that depends only on the house options is computed in the constructor. A bet's verdicts
-for the 21 outcomes are computed with `decide` on first use for each board state, and then cached.
+A bet's verdicts for the 21 outcomes are computed with `decide` on first use for each board state,
+and then cached.
 """
 
 from collections.abc import Mapping, Sequence
 from fractions import Fraction
 from functools import lru_cache
 from math import lcm
-from operator import attrgetter
 from typing import NamedTuple
 
 from node.game.craps import bet_catalog, bet_names, bet_parser, dice
@@ -22,6 +21,7 @@ from node.game.craps.bets import (
     CrapsBet,
     LimitClass,
     bet_key,
+    flat_key,
     has_traveled,
 )
 from node.game.craps.board import (
@@ -66,8 +66,6 @@ from node.game.rules import (
 GAME_NAME = "craps"
 SHOOTER_REQUIREMENT = "a pass or don't pass bet"
 
-_BEFORE = attrgetter("before")
-_WIN_AND_STAY = BetEffect.WIN_AND_STAY  # Enum member lookup is slow
 _PASS, _DONT_PASS = bet_key(CrapsBet.PASS), bet_key(CrapsBet.DONT_PASS)
 
 # The times at which a bet can be made.
@@ -80,17 +78,8 @@ _WINDOWS: Mapping[int, int] = {
     CrapsBet.DONT_COME: _PUCK_ON,
     CrapsBet.PUT: _PUCK_ON,
     **dict.fromkeys((CrapsBet.FIRE, CrapsBet.RIDE_LINE, CrapsBet.REPLAY), _NEW_HAND),
-    **dict.fromkeys(
-        (
-            CrapsBet.SMALL,
-            CrapsBet.TALL,
-            CrapsBet.ALL,
-            CrapsBet.REPEAT,
-            CrapsBet.HOT_ROLLER,
-            CrapsBet.DOUBLES,
-        ),
-        _AFTER_SEVEN,
-    ),
+    **dict.fromkeys((CrapsBet.SMALL, CrapsBet.TALL, CrapsBet.ALL), _AFTER_SEVEN),
+    **dict.fromkeys((CrapsBet.REPEAT, CrapsBet.HOT_ROLLER, CrapsBet.DOUBLES), _AFTER_SEVEN),
 }
 
 # These bets become contract bets once the given board entry is nonzero.
@@ -116,19 +105,6 @@ class _BetLimits(NamedTuple):
     minimum: int
     maximum: int
     vig_minimum_stake: int = 0
-
-
-class _OddsLimit(NamedTuple):
-    """The largest odds bet on one number, as a function of the flat bet's stake `flat`.
-
-    The limit is `flat * times // per + up`, rounded down to a multiple of `unit`. `up` is `unit -
-    1` if the house rounds the limit up, and 0 otherwise.
-    """
-
-    times: int
-    per: int
-    up: int
-    unit: int
 
 
 class _Row(NamedTuple):
@@ -160,27 +136,12 @@ class CrapsRules:
         self.outcome_weights = dice.WEIGHTS
         self.kind_names = KIND_NAMES
         self._limits = {key: _bet_limits(params, key) for key in ALL_KEYS if params.allows(key)}
-        self._flats = {
-            key: bet_key(FLAT_OF[kind], key.number)
-            for key, kind in ALL_KEYS.items()
-            if kind in FLAT_OF
-        }
-        self._odds_limits = {
-            (kind.value, number): _odds_limit(params, kind, number)
-            for kind in FLAT_OF
-            for number in params.points
-        }
         self._board_caps = {
             key: caps for key in ALL_KEYS if any((caps := board_caps(key))[POINT + 1 :])
         }
-        self._line_minimum = params.line.minimum
         self.bet_keys = ALL_KEYS.keys()
         self._prizes = {key: _top_payout(params, key) for key in ALL_KEYS}
         self._rows: dict[tuple[Board | int, BetKey, int], _Row] = {}
-        # Verdict cache, by point and outcome, for uncalled bets that depend only on the puck.
-        self._verdict_cache: Mapping[int, Sequence[dict[BetKey, BetVerdict]]] = {
-            point: [{} for _ in dice.PAIRS] for point in (0, *params.points)
-        }
 
     @property
     def bet_help(self) -> Sequence[tuple[str, str]]:
@@ -203,9 +164,9 @@ class CrapsRules:
         """Return True if the board is in range, and each bet is offered and pays in whole chips."""
         if len(board) != len(HIGHEST) or project_board(board, HIGHEST) != board:
             return False
-        return board[POINT] in self._verdict_cache and all(
+        return board[POINT] in (0, *self.params.points) and all(
             key in self._limits
-            and (key.number or board[POINT] or key not in self._flats)  # Odds need a number.
+            and (key.number or board[POINT] or key.kind not in FLAT_OF)  # Odds need a number.
             and bet.stake >= self._limits[key].vig_minimum_stake
             and not bet.stake % (self._limits[key].unit or 1)
             and not bet.stake % self.exposure(board, key, bet.working).unit
@@ -234,10 +195,20 @@ class CrapsRules:
         if entry.window and (refusal := self._check_window(board, key, entry.window)):
             return refusal
         bet = bets.get(key)
-        total = amount if bet is None else bet.stake + amount
-        if not entry.unit:
+        return self._check_total(board, bets, key, amount if bet is None else bet.stake + amount)
+
+    def _check_total(self, board: Board, bets: Bets, key: BetKey, total: int) -> Refusal | None:
+        """Check a bet's total stake against its limits, its vig and its unit (R10, R22, R23)."""
+        if key.kind in FLAT_OF:
             return self._check_odds(board, bets, key, total)
-        return _check_stake(entry, key, total)
+        limits = self._limits[key]
+        if total < limits.minimum:
+            return Refusal(CrapsRefusal.UNDER_LIMIT, (*key, total, limits.minimum))
+        if total > limits.maximum:
+            return Refusal(CrapsRefusal.OVER_LIMIT, (*key, total, limits.maximum))
+        if total < limits.vig_minimum_stake:
+            return Refusal(CrapsRefusal.VIG_TOO_HIGH, (*key, total, limits.vig_minimum_stake))
+        return _inexact(key, total, limits.unit) if total % limits.unit else None
 
     def _check_window(self, board: Board, key: BetKey, window: int) -> Refusal | None:
         point = board[POINT]
@@ -259,20 +230,18 @@ class CrapsRules:
         The player must have the matching flat bet, such as a pass bet. `total` must be within the
         limit that this flat bet allows, and must pay in whole chips (R17, R18).
         """
-        kind, number = key
-        number = number or board[POINT]
-        flat = bets.get(self._flats[key])
-        if flat is None or not number:
+        number = key.number or board[POINT]
+        if flat_key(key) not in bets or not number:
             return Refusal(CrapsRefusal.NO_FLAT_BET, tuple(key))
-        maximum = self._odds_limit_for(kind, number, flat.stake)
+        maximum = self.max_odds(board, bets, key)
         if total > maximum:
             return Refusal(CrapsRefusal.OVER_ODDS_LIMIT, (*key, total, maximum))
-        unit = self._odds_limits[kind, number].unit
+        unit = _odds_payout(key.kind, number).per
         return _inexact(key, total, unit) if total % unit else None
 
     def max_odds(self, board: Board, bets: Bets, key: BetKey) -> int:
         """Return the maximum total for odds bet `key`, or 0 if it has no flat bet yet (R18)."""
-        flat, number = bets.get(self._flats[key]), key.number or board[POINT]
+        flat, number = bets.get(flat_key(key)), key.number or board[POINT]
         return self._odds_limit_for(key.kind, number, flat.stake) if flat and number else 0
 
     def _odds_limit_for(self, kind: int, number: int, flat: int) -> int:
@@ -281,8 +250,10 @@ class CrapsRules:
         For don't pass and don't come odds, the table limits the win. The result is then the stake
         that corresponds to that limit.
         """
-        times, per, up, unit = self._odds_limits[kind, number]
-        return (flat * times // per + up) // unit * unit
+        win, unit = _odds_payout(kind, number)
+        tenths = flat * self.params.odds_multiple(number)
+        limit = (tenths * unit // win if kind in LAID_ODDS else tenths) // MULTIPLE_SCALE
+        return (-(-limit // unit) if self.params.odds_round_up else limit // unit) * unit
 
     def check_reduce(self, board: Board, bets: Bets, key: BetKey, amount: int) -> Refusal | None:
         """Return a `Refusal` if `amount` chips cannot be taken off a bet (R11 to R13, R23)."""
@@ -298,12 +269,7 @@ class CrapsRules:
         remaining = bet.stake - amount
         if remaining == 0:
             return None
-        entry = self._limits[key]
-        if entry.unit:
-            refusal = _check_stake(entry, key, remaining)
-        else:
-            refusal = self._check_odds(board, bets, key, remaining)
-        if refusal is not None:
+        if refusal := self._check_total(board, bets, key, remaining):
             return refusal
         for other in self.dependents(bets, key):
             number = key.number or board[POINT]
@@ -339,14 +305,8 @@ class CrapsRules:
 
     def may_shoot(self, board: Board, bets: Bets) -> bool:
         """Return True if the seat may roll. Only a come-out roll needs a line bet (R2, R5)."""
-        if board[POINT]:
-            return True
-        minimum = self._line_minimum
-        bet = bets.get(_PASS)
-        if bet is not None and bet.stake >= minimum:
-            return True
-        bet = bets.get(_DONT_PASS)
-        return bet is not None and bet.stake >= minimum
+        stakes = (bets[key].stake for key in (_PASS, _DONT_PASS) if key in bets)
+        return board[POINT] != 0 or max(stakes, default=0) >= self.params.line.minimum
 
     def may_pass_dice(self, board: Board) -> bool:
         """Return True if the puck is off, the only time the shooter may pass the dice (R5)."""
@@ -357,23 +317,15 @@ class CrapsRules:
 
         A side bet can be taken down for as long as it could still be made.
         """
-        kind, number = key
-        return (
-            board[_CONTRACT_WHEN_SET[kind]] != 0
-            if kind in _CONTRACT_WHEN_SET
-            else number != 0 and kind in _CONTRACT_ON_NUMBER
-        )
+        if key.kind in _CONTRACT_WHEN_SET:
+            return board[_CONTRACT_WHEN_SET[key.kind]] != 0
+        return key.number != 0 and key.kind in _CONTRACT_ON_NUMBER
 
     def exposure(self, board: Board, key: BetKey, working: int) -> Exposure:
         """Return the chips that the bank must hold to cover a bet, per unit of stake (R29).
 
         The result has one amount for each outcome of the next roll.
         """
-        if key not in self._board_caps:
-            # Fast path for the common case: the cache lookup of `_row`, inlined.
-            row = self._rows.get((board[POINT], key, working))
-            if row is not None:
-                return row.exposure
         return self._row(board, key, working).exposure
 
     def prize(self, key: BetKey, stake: int) -> int:
@@ -390,15 +342,11 @@ class CrapsRules:
         return row
 
     def _compute_row(self, board: Board, key: BetKey, working: int) -> _Row:
-        verdicts = tuple(
-            decide(
-                self.params,
-                key,
-                working,
-                CrapsRoll(board, advance(board, outcome, self.params.points)[0], low, high),
-            )
-            for outcome, (low, high) in enumerate(dice.PAIRS)
+        rolls = (
+            CrapsRoll(board, self.advance(board, outcome)[0], *pair)
+            for outcome, pair in enumerate(dice.PAIRS)
         )
+        verdicts = tuple(decide(self.params, key, working, roll) for roll in rolls)
         pays = [odds for _, odds in prizes(self.params, key, board[POINT])]
         unit = lcm(*(odds.per for odds in pays))
         top_prize = max(odds.profit(unit) for odds in pays)
@@ -424,13 +372,8 @@ class CrapsRules:
         """
         rows: list[Settlement] = []
         moved: list[Settlement] = []
-        cached_verdicts = self._verdict_cache[board[POINT]][outcome]
-        for key, bet in bets.items():
-            verdict = None if bet.working else cached_verdicts.get(key)
-            if verdict is None:
-                verdict = self._row(board, key, bet.working).verdicts[outcome]
-                if not bet.working and key not in self._board_caps:
-                    cached_verdicts[key] = verdict
+        for key, bet in sorted(bets.items()):
+            verdict = self._row(board, key, bet.working).verdicts[outcome]
             if verdict is NOTHING:
                 continue
             stake, vig = bet.stake, bet.vig
@@ -443,21 +386,14 @@ class CrapsRules:
                 moved.append(Settlement(key, 0, 0, 0, 0, new_key, stake, vig))
             else:
                 rows.append(self._settle_win(key, bet, verdict))
-        if len(rows) > 1:
-            rows.sort(key=_BEFORE)
-        if moved:
-            rows += sorted(moved, key=_BEFORE)
-        return tuple(rows)
+        return (*rows, *moved)
 
     def _settle_win(self, key: BetKey, bet: Bet, verdict: BetVerdict) -> Settlement:
         """Settle a winning bet, collecting any vig from the layout or from the win (R22)."""
         stake, vig = bet.stake, bet.vig
-        profit, stays = verdict.odds.profit(stake), verdict.effect is _WIN_AND_STAY
-        if key.kind not in VIG_KINDS:
-            if stays:
-                return Settlement(key, 0, profit, 0, profit, key, stake, 0)
-            return Settlement(key, 0, profit, 0, stake + profit, key, 0, 0)
-        vig_collected = vig_due(self.params, key, stake) if self.params.vig_on_win else vig
+        profit, stays = verdict.odds.profit(stake), verdict.effect is BetEffect.WIN_AND_STAY
+        is_due_now = self.params.vig_on_win and key.kind in VIG_KINDS
+        vig_collected = vig_due(self.params, key, stake) if is_due_now else vig
         # A bet that stays up also pays its next vig from the win.
         left, left_vig = (stake, vig) if stays else (0, 0)
         returned = stake + vig + profit - vig_collected - left - left_vig
@@ -535,18 +471,6 @@ def _bet_limits(params: CrapsParams, key: BetKey) -> _BetLimits:
     )
 
 
-def _check_stake(entry: _BetLimits, key: BetKey, total: int) -> Refusal | None:
-    """Check a bet's total stake against its limits, its vig and its unit (R10, R22, R23)."""
-    _, unit, minimum, maximum, vig_minimum_stake = entry
-    if total < minimum:
-        return Refusal(CrapsRefusal.UNDER_LIMIT, (*key, total, minimum))
-    if total > maximum:
-        return Refusal(CrapsRefusal.OVER_LIMIT, (*key, total, maximum))
-    if total < vig_minimum_stake:
-        return Refusal(CrapsRefusal.VIG_TOO_HIGH, (*key, total, vig_minimum_stake))
-    return _inexact(key, total, unit) if total % unit else None
-
-
 def _top_payout(params: CrapsParams, key: BetKey) -> Odds:
     """Return a bet's highest payout ratio over all points."""
     points = params.points if key.kind in FLAT_OF else (0, *params.points)
@@ -554,12 +478,8 @@ def _top_payout(params: CrapsParams, key: BetKey) -> Odds:
     return max(pays, key=lambda odds: Fraction(odds.win, odds.per))
 
 
-def _odds_limit(params: CrapsParams, kind: CrapsBet, number: int) -> _OddsLimit:
-    times, per, pays = params.odds_multiple(number), MULTIPLE_SCALE, TRUE_ODDS[number]
-    if kind in LAID_ODDS:
-        pays = LAY_ODDS[number]
-        times, per = times * pays.per, per * pays.win
-    return _OddsLimit(times, per, (pays.per - 1) * params.odds_round_up, pays.per)
+def _odds_payout(kind: int, number: int) -> Odds:
+    return (LAY_ODDS if kind in LAID_ODDS else TRUE_ODDS)[number]
 
 
 def _missing_bet(key: BetKey) -> Refusal:
