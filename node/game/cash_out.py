@@ -55,52 +55,34 @@ class CashOut(msgspec.Struct, frozen=True):
     on_hold: int
 
 
-class _Outcome(NamedTuple):
-    """The chips that a session's bets are worth to each player and to the bank.
-
-    If betting has closed for a roll that is not yet settled, there is one instance for each way the
-    dice could fall. Otherwise one instance values the bets as they stand.
-    """
-
-    players: Mapping[int, int]
-    bank: int
-
-
 def cash_out(game: SharedState) -> CashOut:
     """Return each player's chips as if the game stopped now, with open bets valued in chips.
 
     `game` must be a state between two blocks, and is not modified.
     """
-    params = game.params
-    sessions = [session for session in game.sessions if session is not None and session.layout]
-    outcomes = [_outcomes(session, params.rake_bp) for session in sessions]
-    bank = game.bank + sum(min(case.bank for case in cases) for cases in outcomes)
-    stacks = [account.chips for account in game.accounts]
+    stacks, bank = [account.chips for account in game.accounts], game.bank
     # Sessions roll independently, so an account's worst case is the sum of its worst cases.
-    for cases in outcomes:
-        for player in cases[0].players:
-            stacks[player] += min(case.players[player] for case in cases)
+    for session in (session for session in game.sessions if session and session.layout):
+        cases = _outcomes(session, game.params.rake_bp)
+        bank += session.layout - max(sum(case.values()) for case in cases)
+        for player in cases[0]:
+            stacks[player] += min(case[player] for case in cases)
     return CashOut(tuple(stacks), bank, game.minted - sum(stacks) - bank)
 
 
-def _outcomes(session: GameSession, rake_bp: int) -> list[_Outcome]:
-    """Return the cash-out value of a session's bets for each outcome of the pending roll.
+def _outcomes(session: GameSession, rake_bp: int) -> list[dict[int, int]]:
+    """Return the cash-out value of each player's bets for each outcome of the pending roll.
 
     If betting has not closed for a roll, return one entry with their current value.
     """
     rules, board = session.rules, session.board
     seats = {seat.player: seat.bets for seat in session.seats if seat is not None and seat.bets}
-    if session.phase == Phase.CLOSED:
-        cases = [
-            {
-                player: _value_after(rules, rake_bp, board, bets, outcome)
-                for player, bets in seats.items()
-            }
-            for outcome in range(len(rules.outcome_weights))
-        ]
-    else:
-        cases = [{player: _value(rules, rake_bp, board, bets) for player, bets in seats.items()}]
-    return [_Outcome(players, session.layout - sum(players.values())) for players in cases]
+    if session.phase != Phase.CLOSED:
+        return [{player: _value(rules, rake_bp, board, bets) for player, bets in seats.items()}]
+    return [
+        {player: _value_after(rules, rake_bp, board, seats[player], outcome) for player in seats}
+        for outcome in range(len(rules.outcome_weights))
+    ]
 
 
 def _value_after(rules: GameRules, rake_bp: int, board: Board, bets: Bets, outcome: int) -> int:

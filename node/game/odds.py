@@ -9,7 +9,7 @@ Expected visit counts are solved for one strongly connected component at a time,
 order.
 """
 
-from collections.abc import Hashable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from fractions import Fraction
 from math import isqrt
 from typing import NamedTuple, TypeAlias, TypeVar
@@ -321,14 +321,9 @@ class _ChainBuilder:
         pending = tuple(still_pending)
         if pending and not bets and not self._can_place_later(state.board, pending):
             pending = ()
-        return self._canonical(
-            _State(state.board, tuple(sorted(bets.items())), pending, net, wagered)
-        )
-
-    def _canonical(self, state: _State) -> _State:
-        """Reduce the board in `state` to the parts that its placed and pending bets depend on."""
-        keys = [key for key, _ in (*state.layout, *state.pending)]
-        return state._replace(board=self._rules.visible_board(state.board, keys))
+        layout = tuple(sorted(bets.items()))
+        board = self._rules.visible_board(state.board, [key for key, _ in (*layout, *pending)])
+        return _State(board, layout, pending, net, wagered)
 
     def _accepts(self, board: Board, bets: Mapping[BetKey, Bet], key: BetKey, stake: int) -> bool:
         refusal = self._rules.check_bet(board, bets, key, stake)
@@ -371,19 +366,18 @@ def _chain_statistics(transitions: _Transitions, total_weight: int) -> BetStatis
     """Compute the bet statistics from the expected number of visits to each state."""
     visits = _expected_visits(transitions, total_weight)
     rolls = sum((visits[state] for state in transitions if state.layout), Fraction(0))
-    final_states = [
-        (state.net, state.wagered, visits[state]) for state in transitions if not transitions[state]
-    ]
-    assert sum(probability for _, _, probability in final_states) == 1
-    mean = sum((net * probability for net, _, probability in final_states), Fraction(0))
-    wagered = sum((chips * probability for _, chips, probability in final_states), Fraction(0))
-    mean_square = sum(
-        (net * net * probability for net, _, probability in final_states), Fraction(0)
-    )
+    final_states = [state for state in transitions if not transitions[state]]
+    assert sum(visits[state] for state in final_states) == 1
+
+    def expected(value: Callable[[_State], int]) -> Fraction:
+        return sum((value(state) * visits[state] for state in final_states), Fraction(0))
+
+    mean, wagered = expected(lambda state: state.net), expected(lambda state: state.wagered)
+    mean_square = expected(lambda state: state.net * state.net)
     return BetStatistics(
-        win=sum((probability for net, _, probability in final_states if net > 0), Fraction(0)),
-        lose=sum((probability for net, _, probability in final_states if net < 0), Fraction(0)),
-        push=sum((probability for net, _, probability in final_states if net == 0), Fraction(0)),
+        win=expected(lambda state: state.net > 0),
+        lose=expected(lambda state: state.net < 0),
+        push=expected(lambda state: state.net == 0),
         edge=Fraction(-mean, wagered),
         rolls=rolls,
         variance=Fraction(mean_square - mean * mean, wagered * wagered),
@@ -396,35 +390,22 @@ def _expected_visits(transitions: _Transitions, total_weight: int) -> dict[_Stat
     inflow[next(iter(transitions))] = Fraction(1)
     visits: dict[_State, Fraction] = {}
     for component in reversed(components_of(transitions)):
-        visits.update(_solve(transitions, total_weight, component, inflow))
-        members = dict.fromkeys(component)
-        for state in component:
+        # The visits to a state are its inflow, plus the moves to it within its component.
+        rows = [
+            [
+                int(source is state) - Fraction(transitions[source].get(state, 0), total_weight)
+                for source in component
+            ]
+            + [inflow[state]]
+            for state in component
+        ]
+        eliminate(rows)
+        for state, row in zip(component, rows, strict=True):
+            visits[state] = row[-1]
             for after, weight in transitions[state].items():
-                if after not in members:
+                if after not in visits:
                     inflow[after] += visits[state] * Fraction(weight, total_weight)
     return visits
-
-
-def _solve(
-    transitions: _Transitions,
-    total_weight: int,
-    component: Sequence[_State],
-    inflow: Mapping[_State, Fraction],
-) -> Iterator[tuple[_State, Fraction]]:
-    """Yield the expected visits to each state of one strongly connected component."""
-    size = len(component)
-    index_of = {state: index for index, state in enumerate(component)}
-    rows = [
-        [Fraction(int(i == j)) for j in range(size)] + [inflow[state]]
-        for i, state in enumerate(component)
-    ]
-    for state in component:
-        for after, weight in transitions[state].items():
-            if after in index_of:
-                rows[index_of[after]][index_of[state]] -= Fraction(weight, total_weight)
-    eliminate(rows)
-    for state, row in zip(component, rows, strict=True):
-        yield state, row[size]
 
 
 def eliminate(rows: list[list[Fraction]]) -> None:
@@ -448,35 +429,28 @@ def eliminate(rows: list[list[Fraction]]) -> None:
 def components_of(transitions: Mapping[_Vertex, Mapping[_Vertex, int]]) -> list[list[_Vertex]]:
     """Return the strongly connected components in reverse topological order (Tarjan)."""
     order: dict[_Vertex, int] = {}
-    low: dict[_Vertex, int] = {}
+    low: dict[_Vertex, int] = {}  # Only for the vertices on `path`.
     path: list[_Vertex] = []
-    on_path: dict[_Vertex, None] = {}
     components: list[list[_Vertex]] = []
+    call_stack: list[tuple[_Vertex, Iterator[_Vertex]]] = []
+
+    def visit(vertex: _Vertex) -> None:
+        order[vertex] = low[vertex] = len(order)
+        path.append(vertex)
+        call_stack.append((vertex, iter(transitions[vertex])))
+
     for root in transitions:
-        if root in order:
-            continue
-        order[root] = low[root] = len(order)
-        path.append(root)
-        on_path[root] = None
-        call_stack = [(root, iter(transitions[root]))]
+        if root not in order:
+            visit(root)
         while call_stack:
             state, successors = call_stack[-1]
-            successor = next(successors, None)
-            if successor is None:
-                call_stack.pop()
-                if call_stack:
-                    low[call_stack[-1][0]] = min(low[call_stack[-1][0]], low[state])
-                if low[state] == order[state]:
-                    start = path.index(state)
-                    components.append(path[start:])
-                    del path[start:]
-                    for member in components[-1]:
-                        del on_path[member]
-            elif successor not in order:
-                order[successor] = low[successor] = len(order)
-                path.append(successor)
-                on_path[successor] = None
-                call_stack.append((successor, iter(transitions[successor])))
-            elif successor in on_path:
-                low[state] = min(low[state], order[successor])
+            if (unseen := next((s for s in successors if s not in order), None)) is not None:
+                visit(unseen)
+                continue
+            call_stack.pop()
+            low[state] = min(low[s] for s in (state, *transitions[state]) if s in low)
+            if low[state] == order[state]:
+                components.append(path[path.index(state) :])
+                for _ in components[-1]:
+                    del low[path.pop()]
     return components
