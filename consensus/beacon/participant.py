@@ -642,12 +642,9 @@ class Beacon:
         assert state is not None, "dealings are dropped only after a finalized state"
         next_batch = state.next_batch(dealer)
         first = next_batch if oldest is None else oldest
-        for key in [key for key in self._held if key[0] == dealer and key[1] < first]:
-            del self._held[key]
-        for key in [key for key in self._stored if key[0] == dealer and key[1] < first]:
-            del self._stored[key]
-        for key in [key for key in self._deals if key[0] == dealer and key[1] < first]:
-            del self._deals[key]
+        for batches in (self._held, self._stored, self._deals):
+            for key in [key for key in batches if key[0] == dealer and key[1] < first]:
+                del batches[key]
         for key in [key for key in self._certificates if key[0] == dealer]:
             if key[1] < next_batch or state.is_faulty(dealer):
                 del self._certificates[key]

@@ -72,19 +72,6 @@ class KnownShares(Record, frozen=True):
 class _Secret:
     """The shares collected for one secret of a roll."""
 
-    __slots__ = (
-        "context",
-        "dealing",
-        "has_invalid_share",
-        "lacking",
-        "opening",
-        "outer",
-        "position",
-        "proven",
-        "root",
-        "unproven",
-    )
-
     def __init__(
         self,
         context: BeaconContext,

@@ -6,6 +6,7 @@ item removes the roll, and its secrets are never reused.
 """
 
 from collections.abc import Sequence
+from copy import copy
 from typing import Annotated
 
 import msgspec
@@ -159,18 +160,6 @@ class BeaconState:
     A method that returns an error message leaves the state unchanged.
     """
 
-    __slots__ = (
-        "_context",
-        "_cursors",
-        "_has_enough_dealers",
-        "_next_roll",
-        "_root",
-        "_slots",
-        "_stale",
-        "_tree",
-        "pending",
-    )
-
     def __init__(
         self, context: BeaconContext, slots: tuple[_DealerState, ...], rolls: RollsLeaf
     ) -> None:
@@ -180,7 +169,8 @@ class BeaconState:
         self._cursors = tuple(
             tuple(entry.cursor for entry in entries) for entries in rolls.dealings
         )
-        self._next_roll = rolls.next_roll
+        self.next_roll = rolls.next_roll
+        """The number that the next roll will get when betting closes for it."""
         self.pending: tuple[PendingRoll, ...] = rolls.pending
         """The rolls for which betting has closed but which are not settled yet, oldest first."""
         self._tree: MerkleTree | None = None
@@ -224,12 +214,7 @@ class BeaconState:
 
     def fork(self) -> "BeaconState":
         """Return an independent copy of the state."""
-        copy: BeaconState = BeaconState.__new__(BeaconState)
-        copy._context, copy._slots, copy._cursors = self._context, self._slots, self._cursors
-        copy._next_roll, copy.pending = self._next_roll, self.pending
-        copy._tree, copy._root, copy._stale = self._tree, self._root, self._stale
-        copy._has_enough_dealers = self._has_enough_dealers
-        return copy
+        return copy(self)
 
     def leaves(self) -> tuple[bytes, ...]:
         """Return the encoded Merkle leaves: one for each dealer, then the rolls leaf."""
@@ -258,7 +243,7 @@ class BeaconState:
             )
             for slot, cursors in zip(self._slots, self._cursors, strict=True)
         )
-        return encode(RollsLeaf(self._next_roll, dealings, self.pending))
+        return encode(RollsLeaf(self.next_roll, dealings, self.pending))
 
     # Dealings.
 
@@ -310,11 +295,6 @@ class BeaconState:
     def context(self) -> BeaconContext:
         """The beacon parameters of the epoch. All forks of a state share it and its caches."""
         return self._context
-
-    @property
-    def next_roll(self) -> int:
-        """The number that the next roll will get when betting closes for it."""
-        return self._next_roll
 
     def dealings(self, dealer: int) -> tuple[CertifiedDealing, ...]:
         """Return a dealer's batches that have an unused secret, or one that a pending roll uses."""
@@ -369,7 +349,7 @@ class BeaconState:
         """
         assert self.can_close(), "close needs t usable dealers"
         assert all(roll.height < height for roll in self.pending), f"two closes at height {height}"
-        roll = self._next_roll
+        roll = self.next_roll
         cursors = list(self._cursors)
         positions = []
         for dealer in self._dealers(roll):
@@ -382,7 +362,7 @@ class BeaconState:
                 cursor + (i == index) for i, cursor in enumerate(cursors[dealer])
             )
         self._cursors = tuple(cursors)
-        self._next_roll = roll + 1
+        self.next_roll = roll + 1
         self.pending = (*self.pending, PendingRoll(roll, height, b"", tuple(positions)))
         self._mark_stale(len(self._slots))
         return roll
@@ -414,14 +394,12 @@ class BeaconState:
         slot = self._slots[dealer]
         if slot.faulty:
             return None
-        best = None
-        for index, (dealing, cursor) in enumerate(
-            zip(slot.dealings, self._cursors[dealer], strict=True)
-        ):
-            if cursor < dealing.size:
-                rank = (len(dealing.published.holders), dealing.batch, index)
-                best = rank if best is None else min(best, rank)
-        return None if best is None else best[2]
+        unused = [
+            (len(dealing.published.holders), dealing.batch, index)
+            for index, dealing in enumerate(slot.dealings)
+            if self._cursors[dealer][index] < dealing.size
+        ]
+        return min(unused)[2] if unused else None
 
     def settle(self, item: bytes) -> SettledRoll | str:
         """Verify a roll's settlement and remove the pending roll. Return the result or an error."""

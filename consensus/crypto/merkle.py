@@ -13,11 +13,9 @@ from consensus.encoding import Digest, digest, domain_prefix
 Row = Sequence[bytes]
 """The values at one position in each tree of a `MerkleBatch`."""
 
-_LEAF, _NODE, _ROOT = (
-    domain_prefix("merkle/leaf"),
-    domain_prefix("merkle/node"),
-    domain_prefix("merkle/root"),
-)
+_LEAF = domain_prefix("merkle/leaf")
+_NODE = domain_prefix("merkle/node")
+_ROOT = domain_prefix("merkle/root")
 EMPTY_ROOT = digest("merkle/root", bytes(8))
 """Root of a tree without leaves."""
 
@@ -57,29 +55,20 @@ class MerkleTree:
         below, indices = self._layers[0].copy(), sorted(leaves)
         count = len(below)
         for position in indices:
-            if position < count:
-                below[position] = sha256(_LEAF + leaves[position]).digest()
-            else:
-                assert position == len(below), (
-                    f"leaf {position} would leave a gap after {len(below)} leaves"
-                )
-                below.append(sha256(_LEAF + leaves[position]).digest())
+            assert position <= len(below), (
+                f"leaf {position} would leave a gap after {len(below)} leaves"
+            )
+            below[position : position + 1] = [leaf_digest(leaves[position])]
         if len(below) > count:
             tree._layers = _build_layers(below)
             return tree
         tree._layers = [below]
         for layer in self._layers[1:]:
-            above, parents, parent, last = layer.copy(), [], -1, len(below) - 1
-            for position in indices:
-                if position >> 1 != parent:
-                    parents.append(parent := position >> 1)
-                    above[parent] = (
-                        below[position]
-                        if position | 1 > last
-                        else sha256(_NODE + below[position & ~1] + below[position | 1]).digest()
-                    )
-            tree._layers.append(above)
-            below, indices = above, parents
+            above, indices = layer.copy(), list(dict.fromkeys(index // 2 for index in indices))
+            for parent in indices:
+                children = below[2 * parent : 2 * parent + 2]
+                above[parent] = _node(*children) if len(children) == 2 else children[0]
+            tree._layers.append(below := above)
         return tree
 
     def root(self) -> Digest:
@@ -102,10 +91,7 @@ class MerkleTree:
 def _build_layers(below: list[bytes]) -> list[list[bytes]]:
     layers = [below]
     while len(below) > 1:
-        above = [
-            sha256(_NODE + below[position - 1] + below[position]).digest()
-            for position in range(1, len(below), 2)
-        ]
+        above = list(map(_node, below[::2], below[1::2]))
         if len(below) & 1:  # an unpaired last node moves up unchanged, as in RFC 9162
             above.append(below[-1])
         layers.append(below := above)
@@ -114,9 +100,7 @@ def _build_layers(below: list[bytes]) -> list[list[bytes]]:
 
 def merkle_root(leaves: Sequence[bytes]) -> Digest:
     """Return the Merkle root over the leaf contents."""
-    return (
-        _root_digest(len(leaves), _build_layers(_leaf_row(leaves))[-1][0]) if leaves else EMPTY_ROOT
-    )
+    return MerkleTree(leaves).root()
 
 
 class MerkleBatch:
@@ -173,10 +157,7 @@ def _leaf_row(row: Iterable[bytes]) -> list[bytes]:
 
 
 def _node_row(left: Row, right: Row) -> list[bytes]:
-    return [
-        sha256(_NODE + left_hash + right_hash).digest()
-        for left_hash, right_hash in zip(left, right, strict=True)
-    ]
+    return [_node(*pair) for pair in zip(left, right, strict=True)]
 
 
 def _root_row(count: int, tops: Row) -> list[Digest]:

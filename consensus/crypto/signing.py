@@ -154,9 +154,7 @@ def _layout(size: int) -> tuple[Struct, bytes]:
 
 def build_envelope(kid: KeyId, payload: bytes, signature: bytes) -> bytes:
     """Return the encoded COSE_Sign1 envelope for a key id, payload and signature."""
-    return b"".join(
-        (_PREFIX, kid, _NO_HEADERS, bstr_head(len(payload)), payload, _SIGNATURE_PREFIX, signature)
-    )
+    return _PREFIX + kid + _NO_HEADERS + encode_bytes(payload) + _SIGNATURE_PREFIX + signature
 
 
 def signed_bytes(kid: KeyId, domain: Domain, chain_id: bytes, payload: bytes) -> bytes:
@@ -186,15 +184,7 @@ def sig_structure(protected: bytes, external_aad: bytes, payload: bytes) -> byte
 
 
 def _sig_head(protected: bytes, external_aad: bytes) -> bytes:
-    return b"".join(
-        (
-            _SIG_STRUCTURE,
-            bstr_head(len(protected)),
-            protected,
-            bstr_head(len(external_aad)),
-            external_aad,
-        )
-    )
+    return _SIG_STRUCTURE + encode_bytes(protected) + encode_bytes(external_aad)
 
 
 def sign_envelope(signer: Signer, domain: Domain, chain_id: bytes, payload: bytes) -> bytes:

@@ -7,19 +7,12 @@ authenticates.
 
 import enum
 import functools
-from collections.abc import Sequence
 from typing import Annotated, NewType, TypeAlias
 
 import msgspec
 
 from consensus.crypto.merkle import merkle_root
-from consensus.crypto.signing import (
-    SIGNATURE_BYTES,
-    Envelope,
-    bstr_head,
-    encode_bytes,
-    parse_envelope,
-)
+from consensus.crypto.signing import Envelope, parse_envelope
 from consensus.encoding import (
     INT_MAX,
     Bytes32,
@@ -27,12 +20,9 @@ from consensus.encoding import (
     Digest,
     Record,
     Uint,
-    array_head,
     decode_as,
     digest,
     encode,
-    encode_array,
-    encode_uint,
 )
 
 BlockHash = NewType("BlockHash", Digest)
@@ -471,9 +461,8 @@ def body_leaves(body: Body) -> list[bytes]:
     The first leaf holds the certificates of the parent and of skipped views. One leaf for each
     system item follows, and then one for each action.
     """
-    skips = encode_array([*map(encode_bytes, body.skips)])
     return [
-        b"j" + encode_array((encode_bytes(body.parent_cert), skips)),
+        b"j" + encode((body.parent_cert, body.skips)),
         *[b"s" + item for item in body.system],
         *[b"a" + action for action in body.actions],
     ]
@@ -481,18 +470,12 @@ def body_leaves(body: Body) -> list[bytes]:
 
 VOTE_KINDS = {int(kind): kind for kind in VoteKind}
 """Vote kinds by wire value. This lookup runs for every vote and is faster than `VoteKind(n)`."""
-_VOTE_HEAD = b"\x84"
-"""CBOR header of an array of four items."""
-_CERTIFICATE_HEAD = b"\x86"
-"""CBOR header of an array of six items."""
-_DIGEST_HEAD, _SIGNATURE_HEAD = bstr_head(32), bstr_head(SIGNATURE_BYTES)
 
 
 @functools.lru_cache(VOTE_CACHE_SIZE)
 def vote_payload(kind: VoteKind, epoch: int, view: int, block_digest: bytes) -> bytes:
     """Return the encoded `VotePayload` that a validator signs for this vote."""
-    kind_epoch_view = encode_uint(kind) + encode_uint(epoch) + encode_uint(view)
-    return _VOTE_HEAD + kind_epoch_view + _DIGEST_HEAD + block_digest
+    return encode(VotePayload(kind, epoch, view, block_digest))
 
 
 @functools.lru_cache(VOTE_CACHE_SIZE)
@@ -503,10 +486,3 @@ def parse_vote(payload: bytes) -> VotePayload:
         DecodeError: The payload is not a canonical `VotePayload`.
     """
     return decode_as(payload, VotePayload)
-
-
-def certificate_bytes(payload: bytes, signers: bytes, signatures: Sequence[bytes]) -> bytes:
-    """Return an encoded `Certificate` from a vote payload, signer bitmap and signatures."""
-    statement = payload[len(_VOTE_HEAD) :]
-    signed = _SIGNATURE_HEAD.join((array_head(len(signatures)), *signatures))
-    return b"".join((_CERTIFICATE_HEAD, statement, bstr_head(len(signers)), signers, signed))

@@ -60,8 +60,6 @@ def transfer_ms(size: int) -> int:
 
 def backed_off(base_ms: int, steps: int) -> int:
     """Return `base_ms` multiplied by 1.5 for each step, capped at `TIMER_MS_MAX`."""
-    if steps == 0:
-        return min(base_ms, TIMER_MS_MAX)
     steps = min(steps, BACKOFF_STEPS_MAX)
     delay_ms: int = base_ms * 3**steps // 2**steps
     return min(delay_ms, TIMER_MS_MAX)

@@ -5,7 +5,6 @@ application holds a state for each executed one. Recently finalized blocks stay 
 peers can fetch them.
 """
 
-from collections import deque
 from collections.abc import Callable
 from typing import Protocol, TypeAlias
 
@@ -98,17 +97,6 @@ class Block:
     finalization. It is empty if the block is not final or became final through a descendant.
     """
 
-    __slots__ = (
-        "body",
-        "body_bytes",
-        "certificate",
-        "hash",
-        "header",
-        "header_bytes",
-        "logged",
-        "parent",
-    )
-
     def __init__(
         self, hash_: BlockHash, header: Header, body: Body, header_bytes: bytes, body_bytes: bytes
     ) -> None:
@@ -167,8 +155,7 @@ class Chain:
         self._executed: dict[bytes, Tip] = {base.hash: base}
         self._parents: dict[bytes, BlockHash] = {}
         self._open: dict[bytes, Block] = {}
-        self._recent: dict[bytes, Block] = {}
-        self._recent_order: deque[Block] = deque()
+        self._recent: dict[bytes, Block] = {}  # oldest first
         self._recent_bytes = 0
 
     def tip_of(self, hash_: bytes) -> Tip | None:
@@ -313,9 +300,7 @@ class Chain:
 
     def _cache_finalized(self, block: Block) -> None:
         self._recent[block.hash] = block
-        self._recent_order.append(block)
         self._recent_bytes += len(block.body_bytes)
-        while len(self._recent_order) > FINAL_BLOCKS_MAX or self._recent_bytes > FINAL_BYTES_MAX:
-            old = self._recent_order.popleft()
-            self._recent_bytes -= len(old.body_bytes)
-            del self._recent[old.hash]
+        while len(self._recent) > FINAL_BLOCKS_MAX or self._recent_bytes > FINAL_BYTES_MAX:
+            oldest = self._recent.pop(next(iter(self._recent)))
+            self._recent_bytes -= len(oldest.body_bytes)

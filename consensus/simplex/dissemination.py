@@ -331,28 +331,14 @@ class Dissemination:
             self.peers.expire()
             self._request_status(None, now)
 
-    def deadline_ms(self, *, active: bool, needs_certificate: bool) -> int | None:
-        """Return the monotonic time at which to call `send_due`, or None without peers.
+    def timers(self, *, active: bool, needs_certificate: bool) -> dict[str, int | None]:
+        """Return the monotonic time at which each timer expires, by name; None if it is off.
+
+        Call `send_due` at the earliest of these times.
 
         Args:
             active: True if the engine's view timers are running.
             needs_certificate: True if the engine must request the certificate of a view.
-        """
-        if len(self.peers) == 1:
-            return None
-        return earliest(
-            self._round_ms,
-            self._retry_ms if active else None,
-            self._request_ms if needs_certificate else None,
-            self._forward_ms,
-            self._forward_all_ms,
-            self.fetcher.deadline_ms,
-        )
-
-    def timers(self, *, active: bool, needs_certificate: bool) -> dict[str, int | None]:
-        """Return the monotonic time at which each timer expires, by name; None if it is off.
-
-        `active` and `needs_certificate` have the same meaning as in `deadline_ms`.
         """
         if len(self.peers) == 1:
             return {}

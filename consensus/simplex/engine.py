@@ -87,8 +87,6 @@ It is measured from `Timing.latest_clock`, the latest time that any honest valid
 current.
 """
 
-_VOTE = FrameType.VOTE  # most messages are votes, and Enum attribute access is slow
-
 
 class Engine:
     """Applies the Simplex rules R0 to R9 for one validator or follower in one epoch.
@@ -230,7 +228,7 @@ class Engine:
         peer = dissemination.peers[sender]
         dissemination.peers.mark_present(peer)
         match message:
-            case Envelope() if frame_type is _VOTE:
+            case Envelope() if frame_type is FrameType.VOTE:
                 self._on_vote(sender, peer, message)
             case Proposal() | Draft():
                 block = self._views.add_proposal(sender, message)
@@ -654,8 +652,7 @@ class Engine:
     @property
     def _leader_is_trusted(self) -> bool:
         """True unless the current view's leader is known to be faulty."""
-        views = self._views
-        return not views.faulty_mask or views.is_trusted(self._validators.leader(views.view))
+        return self._views.is_trusted(self._validators.leader(self._views.view))
 
     def _check_proposal(self, header: Header, body: Body) -> str:
         """R2: check a proposal without executing it.
@@ -910,10 +907,10 @@ class Engine:
             self._rules_ms = start_ms
         self._rules_delta_ms = self.timing.delta_ms
         needs_certificate = self._unsettled is not None
-        send_ms = self._dissemination.deadline_ms(
+        send_timers = self._dissemination.timers(
             active=start_ms is not None, needs_certificate=needs_certificate
         )
-        first = earliest(self._rules_ms, self._early_ms, send_ms)
+        first = earliest(self._rules_ms, self._early_ms, *send_timers.values())
         assert first is None or first > now_ms, f"a deadline of {now_ms - (first or 0)} ms ago"
         return first
 

@@ -13,7 +13,6 @@ SILENT_ROUNDS_MAX = 3
 """Number of status intervals (`STATUS_IDLE_MS`) without a message after which a follower counts as
 absent. A running follower sends a `Status` in each interval.
 """
-_FINALIZE = VoteKind.FINALIZE
 
 
 class VoteReport(NamedTuple):
@@ -35,19 +34,6 @@ class VoteReport(NamedTuple):
 class Peer:
     """The progress of one peer, inferred from the messages that it sent."""
 
-    __slots__ = (
-        "claims_lost_votes",
-        "final_view",
-        "is_linked",
-        "is_present",
-        "is_unresponsive",
-        "next_catch_up_ms",
-        "report",
-        "sent_status",
-        "silent_rounds",
-        "view",
-    )
-
     def __init__(self) -> None:
         self.is_linked = True  # assumed until `Engine.peer_down` is called
         self.is_present = False  # it is in `Peers.others`
@@ -67,7 +53,7 @@ class Peer:
 
         A finalize vote for a view implies that the peer has moved on to the next view.
         """
-        if kind is _FINALIZE:
+        if kind is VoteKind.FINALIZE:
             self.final_view = max(self.final_view, view)
             view += 1
         self.view = max(self.view, view)

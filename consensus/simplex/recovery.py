@@ -85,19 +85,14 @@ def _restore_vote(chain: Chain, views: Views, record: VoteLogged, me: ValidatorI
     view_state = views.get_or_create(record.view)
     kind = VoteKind(record.kind)
     vote = OwnVote(Digest(record.digest), frame(FrameType.VOTE, record.envelope))
-    match kind:
-        case VoteKind.NOTARIZE:
-            view_state.notarize = vote
-            block = chain.get(record.digest)
-            if block is None:
-                raise DecodeError(f"the journal lacks the block voted for in view {record.view}")
-            view_state.proposal = block
-            if block.header.proposer == me:
-                proposal = Proposal(block.header_bytes, block.body_bytes, record.envelope)
-                view_state.proposal_frame = frame(FrameType.PROPOSAL, proposal)
-        case VoteKind.NULLIFY:
-            view_state.nullify = vote
-        case VoteKind.FINALIZE:
-            view_state.finalize = vote
+    view_state.record_own_vote(kind, vote)
+    if kind is VoteKind.NOTARIZE:
+        block = chain.get(record.digest)
+        if block is None:
+            raise DecodeError(f"the journal lacks the block voted for in view {record.view}")
+        view_state.proposal = block
+        if block.header.proposer == me:
+            proposal = Proposal(block.header_bytes, block.body_bytes, record.envelope)
+            view_state.proposal_frame = frame(FrameType.PROPOSAL, proposal)
     views.count_own(kind, record.view, vote.digest, parse_envelope(record.envelope))
     views.view = max(views.view, record.view)

@@ -327,12 +327,9 @@ class Views:
         """Count a vote cast by this node."""
         self._count(kind, view, block_digest, envelope, self._me, sender=None)
 
-    def certify_quorums(self) -> bool:
-        """Build a certificate for each quorum of valid matching votes. Return True if any."""
-        if not self._with_quorum:
-            return False
+    def certify_quorums(self) -> None:
+        """Build a certificate for each quorum of valid matching votes."""
         statements, self._with_quorum = self._with_quorum, []
-        previous_count = len(self.new_certificates)
         for statement in statements:
             view_state = self._states.get(statement.view)
             if view_state is None or statement.view <= self.final.view:
@@ -341,7 +338,6 @@ class Views:
                 view_state.tally, statement, self._validators.q
             ):
                 self._store_certificate(view_state, view_state.tally.certify(statement))
-        return len(self.new_certificates) > previous_count
 
     def _confirm(self, tally: Tally, statement: Statement, required: int) -> bool:
         for signer in tally.verify_votes(statement, required):
@@ -442,15 +438,8 @@ class Views:
         expected = (FINALIZE, self.final.hash)
         if self.finalization is not None or (certificate.kind, certificate.digest) != expected:
             return True
-        payload = self._verifier.payload(FINALIZE, self.final.view, self.final.hash)
-        view_state = self._states.get(self.final.view)
-        tally = (
-            view_state.tally if view_state is not None else Tally(self._verifier, self.final.view)
-        )
-        statement = tally.accept(certificate, payload)
-        if statement is None:
+        if not self._verify_certificate(certificate):
             return False
-        self._collect_evidence(tally, statement)
         self.finalization = QuorumCertificate(
             FINALIZE, self.final.view, self.final.hash, data or encode(certificate)
         )
@@ -657,7 +646,12 @@ class Views:
             view_state is None or _certificate_of(view_state, kind) is None
         ):
             return self.add_certificate(certificate, data)
-        payload = self._verifier.payload(kind, view, block_digest)
+        return self._verify_certificate(certificate)
+
+    def _verify_certificate(self, certificate: Certificate) -> bool:
+        """Return True if a certificate is valid, and collect evidence. It is not stored."""
+        view, view_state = certificate.view, self._states.get(certificate.view)
+        payload = self._verifier.payload(VOTE_KINDS[certificate.kind], view, certificate.digest)
         tally = view_state.tally if view_state is not None else Tally(self._verifier, view)
         statement = tally.accept(certificate, payload)
         if statement is None:

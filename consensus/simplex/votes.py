@@ -8,15 +8,9 @@ is counted, so an attacker cannot displace an honest vote with an invalid signat
 import msgspec
 
 from consensus.crypto.signing import Domain, Verify, bstr_head, signing_prefix
-from consensus.encoding import Digest
-from consensus.protocol.messages import (
-    VOTE_KINDS,
-    Certificate,
-    VoteKind,
-    certificate_bytes,
-    vote_payload,
-)
-from consensus.protocol.validators import ValidatorIndex, Validators
+from consensus.encoding import Digest, encode
+from consensus.protocol.messages import VOTE_KINDS, Certificate, VoteKind, vote_payload
+from consensus.protocol.validators import ValidatorIndex, Validators, bitmap
 
 NOTARIZE, NULLIFY, FINALIZE = VoteKind.NOTARIZE, VoteKind.NULLIFY, VoteKind.FINALIZE
 VOTE = Domain.VOTE
@@ -109,17 +103,12 @@ class Tally:
         Return None and ignore the vote if it is a duplicate, or if its signer already has two votes
         of this kind.
         """
-        bit = 1 << signer
-        statement = self.statements.get(payload)
-        if statement is not None and statement.signers & bit:
+        if not self.would_count(kind, payload, signer):
             return None
-        if self._voted[kind] & bit:
-            if self._voted_twice[kind] & bit:
-                return None
-            self._voted_twice[kind] |= bit
+        bit = 1 << signer
+        self._voted_twice[kind] |= self._voted[kind] & bit
         self._voted[kind] |= bit
-        if statement is None:
-            statement = self._new_statement(kind, block_digest, payload)
+        statement = self.statements.get(payload) or self._new_statement(kind, block_digest, payload)
         statement.signers |= bit
         statement.signatures[signer] = signature
         if verified:
@@ -174,12 +163,11 @@ class Tally:
     def verify_votes(self, statement: Statement, required: int) -> list[ValidatorIndex]:
         """Verify votes until `required` are valid. Drop invalid votes and return their signers."""
         invalid_signers = []
-        unverified = statement.signers & ~statement.verified
-        while unverified and statement.verified.bit_count() < required:
-            bit = unverified & -unverified
-            unverified ^= bit
-            if not self.verify_one(statement, signer := bit.bit_length() - 1):
-                invalid_signers.append(ValidatorIndex(signer))
+        for signer in mask_indices(statement.signers & ~statement.verified):
+            if statement.verified.bit_count() >= required:
+                break
+            if not self.verify_one(statement, signer):
+                invalid_signers.append(signer)
         return invalid_signers
 
     def verify_one(self, statement: Statement, signer: int) -> bool:
@@ -205,17 +193,11 @@ class Tally:
     def certify(self, statement: Statement) -> QuorumCertificate:
         """Build the certificate of a statement that has a quorum of verified votes."""
         validators = self._verifier.validators
-        signatures = []
-        chosen = 0
-        remaining = statement.verified
-        for _ in range(validators.q):
-            bit = remaining & -remaining
-            remaining ^= bit
-            chosen |= bit
-            signatures.append(statement.signatures[bit.bit_length() - 1])
-        assert chosen.bit_count() == validators.q, "too few votes for a certificate"
-        signers = chosen.to_bytes((validators.n + 7) // 8, "little")
-        data = certificate_bytes(statement.payload, signers, signatures)
+        chosen = mask_indices(statement.verified)[: validators.q]
+        assert len(chosen) == validators.q, "too few votes for a certificate"
+        vote = statement.kind, self._verifier.epoch, self.view, statement.digest
+        signatures = tuple(statement.signatures[signer] for signer in chosen)
+        data = encode(Certificate(*vote, bitmap(chosen, validators.n), signatures))
         return QuorumCertificate(statement.kind, self.view, statement.digest, data)
 
     def accept(self, certificate: Certificate, payload: bytes) -> Statement | None:
@@ -267,9 +249,4 @@ class Tally:
 
 def mask_indices(mask: int) -> list[ValidatorIndex]:
     """Return the validator indices in a bit mask, in ascending order."""
-    indices = []
-    while mask:
-        bit = mask & -mask
-        mask ^= bit
-        indices.append(ValidatorIndex(bit.bit_length() - 1))
-    return indices
+    return [ValidatorIndex(index) for index in range(mask.bit_length()) if mask >> index & 1]

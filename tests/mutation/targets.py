@@ -392,9 +392,6 @@ REASONS: Mapping[str, str] = {
     "consensus/simplex/views.py Views.must_nullify: statement.count > f": (
         "an optimization: the code after it verifies the same number of votes individually"
     ),
-    "consensus/simplex/views.py Views.certify_quorums: not self._with_quorum": (
-        "an optimization: it skips an empty list"
-    ),
     "node/game/session.py GameSession.has_shooter: self.dice < len(self.seats)": (
         "if any player has a bet, some seat holds the dice"
     ),

@@ -25,7 +25,7 @@ GROWTH_MAX = 60
 """Limit on new objects per `FRAMES` frames. Each retained frame would add at least three."""
 EXCLUDED_ATTRIBUTES = frozenset({
     "setup", "_load_block", "_chain_context", "_verify", "app", "_app",
-    "final", "_states", "_due_cache", "_recent", "_recent_order",
+    "final", "_states", "_due_cache", "_recent",
 })  # fmt: skip
 """Attributes that are not counted: the environment, agreed states and recent blocks."""
 
