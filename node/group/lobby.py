@@ -186,6 +186,12 @@ class Lobby:
         self._draft: Descriptor | None = None
         self._since_ms: int | None = None  # When everyone on the list had clicked.
 
+    @property
+    def last_click(self) -> Click:
+        """`click`, for code that runs only after the player has agreed."""
+        assert self.click is not None, "only a click lists computers and has a draft"
+        return self.click
+
     def screen(self, shown: str) -> Screen | None:
         """Return the recent `Screen` with the id `shown`, or None if it is not stored.
 
@@ -303,9 +309,8 @@ class Lobby:
         The table's other founders are added, and so are the phones that the player approved when
         agreeing to the table. The devices that the table bans are removed.
         """
-        assert self.click is not None, "the table is the result of a click"
         founders = (m for m in table.descriptor.members if m.identity != self._identity)
-        approved = roster.approve((*self.click.screen.phones, *map(Entry.of, founders)))
+        approved = roster.approve((*self.last_click.screen.phones, *map(Entry.of, founders)))
         return approved.forget(decode_params(table.descriptor.params).barred)
 
     # Who founds the table.
@@ -346,8 +351,7 @@ class Lobby:
         return dict(sorted(listed.items())[:MEMBERS_MAX])
 
     def _may_add(self, identity: bytes, name: str, situation: Situation) -> bool:
-        assert self.click is not None, "only a click lists computers"
-        is_left_out = identity in self.click.consent.left_out
+        is_left_out = identity in self.last_click.consent.left_out
         return situation.roster.knows(Entry(identity, name)) and not is_left_out
 
     def _host(self, situation: Situation) -> bytes:
@@ -355,14 +359,12 @@ class Lobby:
 
     def _missing(self, situation: Situation) -> list[bytes]:
         """Return the keys of the next table's computers that have not agreed to its terms."""
-        assert self.click is not None, "only a click lists computers"
-        consents = _consents(situation, self.click.consent.terms)
+        consents = _consents(situation, self.last_click.consent.terms)
         return [key for key in self._listed if key != self._identity and key not in consents]
 
     def _unsigned(self, draft: Descriptor, situation: Situation) -> list[bytes]:
         """Return the founders who have not signed `draft`, except the host and this node."""
-        assert self.click is not None, "only a click has a draft"
-        consents = _consents(situation, self.click.consent.terms)
+        consents = _consents(situation, self.last_click.consent.terms)
         return [
             member.identity
             for member in draft.members
@@ -377,8 +379,7 @@ class Lobby:
         self, situation: Situation, consents: Mapping[bytes, Consent]
     ) -> Descriptor | None:
         """Return a new table's descriptor for the expected founders, or None if it is invalid."""
-        assert self.click is not None, "only a click has a draft"
-        terms = self.click.consent.terms
+        terms = self.last_click.consent.terms
         peers = [situation.peers[key] for key in self._listed if key != self._identity]
         computers = sorted(self._listed.values(), key=lambda computer: not computer.votes)
         nonces = {key: consent.nonce for key, consent in consents.items()}
@@ -389,7 +390,7 @@ class Lobby:
         if params is None:
             return None
         draft = build_descriptor(
-            terms.name, self.click.consent.nonce, [computer.member for computer in computers],
+            terms.name, self.last_click.consent.nonce, [computer.member for computer in computers],
             encode_params(params), sum(computer.votes for computer in computers) or None,
             group=self._group, stacks=stacks, keeps_stacks=bool(terms.keeps_stacks),
             continues=terms.continues, people=situation.people, nonces=nonces,
@@ -411,8 +412,7 @@ class Lobby:
         `draft` is the host's proposed descriptor of a new table. Only the mandatory conditions are
         checked here. `_differences` finds the deviations that the player may choose to accept.
         """
-        assert self.click is not None, "only a click has a draft"
-        consent, own = self.click.consent, situation.own
+        consent, own = self.last_click.consent, situation.own
         terms = consent.terms
         if (own.member, consent.nonce) not in zip(draft.members, draft.nonces, strict=False):
             return None
@@ -439,8 +439,7 @@ class Lobby:
         `draft` is the host's proposed table descriptor. It must have passed `_acceptable_params`,
         which returns `params`.
         """
-        assert self.click is not None, "only a click has a draft"
-        screen, terms = self.click.screen, self.click.consent.terms
+        screen, terms = self.last_click.screen, self.last_click.consent.terms
         shown = {computer.member: computer for computer in screen.computers}
         stacks = dict(screen.stacks)
         texts = [
@@ -551,12 +550,11 @@ class Lobby:
                 for slot, member in enumerate(draft.members)
             ]
             stacks = zip((member.identity for member in draft.members), draft.stacks, strict=True)
-            assert self.click is not None, "only a click has a draft"
             return Screen(
-                terms=self.click.consent.terms, computers=_sorted(founders), phones=present.phones,
+                terms=self.last_click.consent.terms, computers=_sorted(founders),
                 barred=_entries_among(roster, params.barred), stacks=tuple(stacks),
                 rebuys=params.rebuys_used, length_played=params.length_played,
-                offered_by=present.offered_by,
+                phones=present.phones, offered_by=present.offered_by,
             ), differences  # fmt: skip
         computers = {computer.identity: computer for computer in present.computers}
         if self.click is not None and situation.host in {b"", self._identity}:
@@ -624,7 +622,7 @@ class Lobby:
         if self._draft is None or not self.click.consent.accept:
             return [host]
         # If a founder is not linked, or works on another draft, the host may be the cause.
-        consents = _consents(situation, self.click.consent.terms)
+        consents = _consents(situation, self.last_click.consent.terms)
         idle = (key for key in self._unsigned(self._draft, situation) if key in self._listed)
         return [key for key in idle if not (consents[key].draft or consents[key].accept)] or [host]
 
@@ -824,17 +822,11 @@ def stack_notes(screen: Screen, situation: Situation) -> list[str]:
     """
     if (terms := screen.terms) is None or not screen.stacks:
         return []
-    stacks = dict(screen.stacks)
-    expected = {
-        computer.member.nickname: situation.expected_stack(terms, computer.member.nickname)
-        for computer in screen.computers
-    }
-    wrong = [
-        f"{name} {expected[name]:,} instead of {stacks[computer.identity]:,}"
-        for computer in screen.computers
-        if expected[name := computer.member.nickname]
-        != stacks.get(computer.identity, expected[name])
-    ]
+    stacks, wrong = dict(screen.stacks), []
+    for member in (computer.member for computer in screen.computers):
+        expected = situation.expected_stack(terms, member.nickname)
+        if (stack := stacks.get(member.identity, expected)) != expected:
+            wrong.append(f"{member.nickname} {expected:,} instead of {stack:,}")
     if wrong and terms.keeps_stacks and not situation.closing_stacks:
         return ["You have no results of this group, so you cannot check the stacks."]
     return [f"By your own results, the stacks should be {', '.join(wrong)}."] if wrong else []
@@ -878,16 +870,10 @@ def _entries_among(roster: Roster, key_ids: Collection[bytes]) -> tuple[Entry, .
 
 def _clashing(computers: Collection[Computer]) -> list[bytes]:
     """Return the computers that share a name or a key with another one (PROTOCOL 15)."""
-    values = {
-        c.identity: (
-            name_key(m.nickname),
-            key_id(m.identity),
-            key_id(m.consensus_key),
-            m.dealing_key,
-        )
-        for c in computers
-        for m in (c.member,)
-    }
+    values = {}
+    for member in (computer.member for computer in computers):
+        keys = key_id(member.identity), key_id(member.consensus_key), member.dealing_key
+        values[member.identity] = name_key(member.nickname), *keys
     uses = Counter(value for own in values.values() for value in own)
     return [key for key, own in values.items() if any(uses[value] > 1 for value in own)]
 

@@ -614,8 +614,7 @@ class Place(ABC):
         """Store a table that the lobby has agreed on, and the approval of its founders."""
         group = self.group
         group.set_roster(self._lobby.roster_after(table, group.roster))
-        assert self._lobby.click is not None, "the table is the result of a click"
-        self._recognize(self._lobby.click.screen.new)
+        self._recognize(self._lobby.last_click.screen.new)
         store_new_table(group.player.data_dir, table, internet=self._inherited)
         if table.descriptor.continues:
             marker = group.player.data_dir.table_dir(self._chain_id).superseded

@@ -304,9 +304,8 @@ class Peers:
         turns = self._strangers_turns if peer.is_stranger else self._known_turns
         while True:
             for frame in await peer.link.receive():
-                if (
-                    frame[0] == ServiceFrame.RESULT
-                ):  # The peer may know this node, and not be known.
+                if frame[0] == ServiceFrame.RESULT:
+                    # The peer may know this node, and not be known.
                     is_valid = session is None or session.receive(frame)
                 else:
                     receive = partial(self._receive, peer, frame)

@@ -62,15 +62,14 @@ class SeatRequest:
         try:
             self._wake()
             while not self._has_seat() and self._asking is asking:
-                changed, heard = self._stepped.changed, self._peers.heard().get(asking[0])
-                for answer in heard[1].answer if heard else ():
-                    assert heard is not None, "it has an answer"
+                changed, presence = self._stepped.changed, self._peers.presences().get(asking[0])
+                if presence is not None and presence.answer:
+                    (answer,), name = presence.answer, presence.sender.member.nickname
                     if answer.refusal:
-                        name = heard[1].sender.member.nickname
                         refusal = printable_line(answer.refusal)
                         raise OperatorError(f"{name}'s computer refused: {refusal}")
                     if answer.members:
-                        await self._take_seat(heard[1], answer.members)
+                        await self._take_seat(presence, answer.members)
                 await changed.wait()
         finally:
             if self._asking is asking:

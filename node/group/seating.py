@@ -207,8 +207,7 @@ class HostedLobby(Place):
 
         Each of these is used only if it is enabled. Raises `OperatorError` if listening fails.
         """
-        group, internet, player = self.group, self.internet, self.group.player
-        is_hidden = internet is not None and bool(internet.relay_only)
+        group, is_hidden, player = self.group, self.group.is_hidden, self.group.player
         if is_advertised := self._plan.advertises and not is_hidden:
             self.reception.open_to_nearby()
         advertise = partial(self.advertisement, self._plan.name)

@@ -428,9 +428,7 @@ class TablePlace(Place):
             return
         is_alone = len(click.screen.computers) == 1 and click.consent.terms == self._same_terms
         is_moot = has_rolled or not (self._is_stopped or click.consent.accept)
-        if is_moot or (
-            is_alone and self._other_tables.offers()
-        ):  # The player wanted to play with the others.
+        if is_moot or (is_alone and self._other_tables.offers()):
             self._lobby.cancel()
 
     @override
