@@ -182,15 +182,12 @@ def chi_square_tail(statistic: Fraction, degrees: int) -> float:
     Uses the closed form for integer degrees of freedom (Abramowitz and Stegun 26.4.4 and 26.4.5).
     """
     half = float(statistic) / 2
-    if degrees % 2:
-        total = math.erfc(math.sqrt(half))
-        steps, first = (degrees - 1) // 2, 0.5
-    else:
-        total, steps, first = 0.0, degrees // 2, 0.0
     if half == 0:
         return 1.0
+    steps, is_odd = divmod(degrees, 2)
+    total = math.erfc(math.sqrt(half)) if is_odd else 0.0
     for step in range(steps):
-        power = step + first
+        power = step + is_odd / 2
         total += math.exp(power * math.log(half) - half - math.lgamma(power + 1))
     return min(total, 1.0)
 
