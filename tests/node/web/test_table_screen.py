@@ -67,6 +67,9 @@ def test_table_screen_runs_the_game_and_is_in_no_result(
     late = ask_for_seat(visit(link.partition("#")[0]), "Gus")
     screen.get_by_role("button", name="Approve").click()
     wait_for_seat(late)
+    late.locator("#bet-field").click()  # Somebody who has only watched is in no result.
+    expect(late.locator("#bet-field .my-chip")).to_be_visible()
+    play_one_roll(anna.link, phone, late)
     screen.get_by_role("button", name="Pause").click()
     expect(phone.locator("#primary")).to_contain_text("Paused")
     screen.locator("#screen-controls").get_by_role("button", name="Resume").click()
