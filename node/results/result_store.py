@@ -186,7 +186,8 @@ class ResultStore:
             tables = sorted(earlier, key=table_order)
             rows = standings([*map(self.people(descriptor.group).named, tables)]).players
             totals = {device: (row.bought_in, row.net) for row in rows for device in row.devices}
-            players = (p for table in tables for p in table.players if p.has_played)
+            listed = (p for table in tables for p in table.players if p.has_played)
+            players = (p for p in listed if p.identity.hex() in totals)
             self._carried[chain_id] = {name_key(p.name): totals[p.identity.hex()] for p in players}
         return self._carried[chain_id]
 

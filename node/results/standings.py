@@ -305,20 +305,36 @@ class Standings(msgspec.Struct, frozen=True, kw_only=True):
     omitted: Omitted | None = None
 
 
+def _bettors(summaries: Sequence[Summary]) -> set[tuple[bytes, str]]:
+    """Return the game and the `name_key` of each person whom a summary shows to have bet.
+
+    Only a table that has ended after some play tells a spectator from a player who broke even.
+    """
+    bettors: set[tuple[bytes, str]] = set()
+    for summary in summaries:
+        is_marked = summary.status == Status.ENDED and any(p.net for p in summary.players)
+        players = (p for p in summary.players if p.net or (is_marked and p.has_played))
+        bettors.update((summary.game, name_key(player.name)) for player in players)
+    return bettors
+
+
 def standings(summaries: Sequence[Summary]) -> Standings:
     """Add up the results of several tables for each person, who is identified by name.
 
     Names that `name_key` treats as equal belong to one person. A table does not count for a member
-    who has not played at it. `summaries` come from `People.named`, in the order of play.
+    who has not played at it, nor an ended game for its spectators. `summaries` come from
+    `People.named`, in the order of play.
     """
     rows: dict[str, PlayerStanding] = {}
     previous: dict[tuple[bytes, str], PlayerResult] = {}  # A person's last entry in each game.
+    bettors, statuses = _bettors(summaries), {each.game: each.status for each in summaries}
+    ended = {game for game, _ in sorted(bettors) if statuses[game] == Status.ENDED}
     for summary in summaries:
         for player in summary.players:
-            if not player.has_played:
+            name, key = player.name, name_key(player.name)
+            has_watched = summary.game in ended and (summary.game, key) not in bettors
+            if has_watched or not player.has_played:
                 continue
-            name = player.name
-            key = name_key(name)
             row = rows.get(key, PlayerStanding(name=name))
             before, previous[summary.game, key] = previous.get((summary.game, key)), player
             bought_in = row.bought_in + max(0, player.bought_in - (before.stack if before else 0))
@@ -349,15 +365,15 @@ def winners(games: Sequence[Sequence[Summary]]) -> list[tuple[str, ...]]:
     """Return the names of those who took first place, for each of a group's games.
 
     `games` and their tables are in the order of play. A game has winners once it has ended or
-    another has followed it, unless everybody broke even or chips on hold could change the lead.
+    another has followed it, if at least two have bet, and chips on hold cannot change the lead.
     """
     names = []
     for tables in games:
-        totals = standings(tables)
-        rows = totals.players
+        totals, bettors = standings(tables), _bettors(tables)
+        rows = [row for row in totals.players if (tables[0].game, name_key(row.name)) in bettors]
         close = tuple(row.name for row in rows if row.net + totals.on_hold >= rows[0].net)
         is_over = tables[-1].status == Status.ENDED or tables is not games[-1]
-        is_decided = any(row.net for row in rows) and (len(close) == 1 or not totals.on_hold)
+        is_decided = len(rows) > 1 and (len(close) == 1 or not totals.on_hold)
         names.append(close if is_over and is_decided else ())
     return names
 

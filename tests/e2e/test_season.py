@@ -73,7 +73,7 @@ class Tally:
         self.close_table()
         players = self.games - self._earlier_games
         nets = {name: self.nets[name] - self._earlier_nets[name] for name in players}
-        if any(nets.values()):
+        if len(nets) > 1 and any(nets.values()):
             self.wins.update(name for name, net in nets.items() if net == max(nets.values()))
         self._earlier_nets, self._earlier_games = self.nets.copy(), self.games.copy()
 

@@ -164,6 +164,12 @@ def test_phone_saves_the_picture_and_a_newcomer_gets_into_the_next_game(
     shows(newcomer, "Waiting for the next game.")
     host.get_by_role("button", name="Play again").click()
     newcomer.locator("#players .me:not(.watching)").wait_for()
+    while not all(player["net"] for player in anna.call("table")["view"]["players"][1:]):
+        play_one_roll(anna.link, phone, newcomer)
+    anna.call("operations", {"op": "end_game"})
+    winner = host.locator("#results .place-1").inner_text()
     anna.call("app/home", {})
-    expect(host.get_by_text("Ben won")).to_be_visible()
-    expect(host.locator(".people li").first).to_contain_text("Ben1 win")
+    expect(host.get_by_text(re.compile("(Ben|Gus) won"))).to_have_count(1)  # Alone, nobody wins.
+    for name in "Ben", "Gus":
+        row = host.locator(".people li", has_text=name)
+        expect(row).to_contain_text(f"{name}{int(name in winner)} win")
