@@ -200,7 +200,7 @@ class NatTraversal:
         The result is 0 if no link opens. `within` is as for `PeerState.permit_within`.
         """
         member = self._mesh.peers_by_identity.get(via)
-        if member is None or member.channel is None or peer.discharged:
+        if member is None or member.channel is None or member.discharged or peer.discharged:
             return 0.0
         carrier = self.forwarding.open(member.channel.link, member.name, peer.identity)
         return await self._link_via(peer, carrier, within, initiator=True)
@@ -303,7 +303,7 @@ class NatTraversal:
         A link that starts over Bluetooth does not count unless STUN servers are configured, because
         the players may have no IP network.
         """
-        if peer.channel is None or peer.rank > PathRank.FORWARDED:
+        if peer.channel is None or peer.rank > PathRank.FORWARDED or peer.discharged:
             return False
         return bool(self.stun_servers) or not peer.channel.link.path.starts_over_bluetooth
 
@@ -357,7 +357,7 @@ class NatTraversal:
         now = trio.current_time()
         if (
             message.is_request
-            and not peer.is_direct
+            and not (peer.is_direct or peer.discharged)
             and now >= peer.probed_at + PROBE_INTERVAL_SECONDS
         ):
             peer.probed_at = now

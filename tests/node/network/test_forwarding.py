@@ -14,6 +14,7 @@ from node.network import backoff, nat_traversal
 from node.network.channel import PathRank
 from node.network.forwarding import QUEUE_BYTES_MAX, Direction, Forwarding, forwarding_frame
 from node.network.frames import ServiceFrame
+from node.network.hole_punching import ObservedAddresses
 from node.network.mesh import Mesh
 from node.network.nat_traversal import NatTraversal
 from node.runtime.reporting import table_view
@@ -80,6 +81,22 @@ async def test_small_frames_overtake_large_ones_on_a_forwarded_link_and_are_dedu
         await peers[2].until(lambda: (0, large[2]) in peers[2].frames)
         frames = [frame for _, frame in peers[2].frames]
         assert frames == [block, b"vote", b"another", b"last", *large]
+
+
+async def test_removed_member_is_not_asked_to_forward_and_gets_no_punched_hole() -> None:
+    async with running_meshes(3, start=[]) as (peers, nursery):
+        block_direct_paths(peers, (0, 2))
+        for peer in peers:
+            await nursery.start(peer.run)
+        await peers[0].until_up(2)
+        nat, (near, far) = peers[0].mesh.nat, peers[0].mesh.other_peers
+        near.discharged = True
+        assert await nat.dial(far, near.identity) == 0
+        assert (far.counters.links, nat._may_punch(far)) == (1, True)
+        far.discharged, probed_at = True, far.probed_at
+        request = ObservedAddresses((), is_request=True).to_frame()
+        assert nat.receive_addresses(far, channel_of(peers[0], 2).link, request)
+        assert (far.probed_at, nat._may_punch(far)) == (probed_at, False)
 
 
 class IdleBluetooth:
