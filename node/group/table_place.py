@@ -324,6 +324,13 @@ class TablePlace(Place):
 
     # Play again and Continue.
 
+    @property
+    def _terms_to_play_on(self) -> Terms:
+        """The terms of Continue. After the last hand it is a new game, so that the winner stays."""
+        game, terms = self._runtime.replica.final.game, self._same_terms
+        is_over = game.clock.is_over(game.params)
+        return replace(terms, keeps_stacks=1, continues=b"") if is_over else terms
+
     async def continue_game(self, offer: str, shown: str, without: Collection[str]) -> None:
         """Agree to continue a stopped game at a new table.
 
@@ -349,7 +356,7 @@ class TablePlace(Place):
             self._seat_request.begin(inviter)
             self.step()
         else:
-            await self.press(shown, self._same_terms, without=without, is_proposal=True)
+            await self.press(shown, self._terms_to_play_on, without=without, is_proposal=True)
 
     async def new_game(
         self, rules: Sequence[str], shown: str, without: Collection[str], *, keeps_stacks: bool
@@ -455,7 +462,7 @@ class TablePlace(Place):
             if not (peer.is_member or presence.room) and self.knows(identity)
         }
         linked = (elsewhere | present).items()
-        peers = {key: with_valid_terms(peer, self._same_terms) for key, peer in linked}
+        peers = {key: with_valid_terms(peer, self._terms_to_play_on) for key, peer in linked}
         situation = Situation(
             own=own, roster=group.roster, peers=peers, present=Screen(computers=(own,))
         )
@@ -529,7 +536,8 @@ class TablePlace(Place):
             self._continues_when_suspended = False
             # The player has not seen this screen, and the removed one may have let anyone in.
             if not self.agreement.notes:
-                self._press(replace(self._screen(), phones=()), self._same_terms, is_proposal=True)
+                screen = replace(self._screen(), phones=())
+                self._press(screen, self._terms_to_play_on, is_proposal=True)
                 return  # `agreement` lacks this click until the next step.
         self.removals.warn_if_removed(
             key_id(self.group.identity), self.group.peers, self._known_name

@@ -116,6 +116,22 @@ async def test_continue_carries_the_hand_and_play_again_starts_over(tmp_path: Pa
         assert (await play_again(bob, ann)).match == first
 
 
+async def test_continue_after_the_last_hand_is_a_new_game_with_the_stacks(tmp_path: Path) -> None:
+    async with party(tmp_path) as group:
+        ann, bob = await group.player("Ann"), await group.player("Bob")
+        params = encode_params(replace(PARAMS, hands=2, max_sessions=1))
+        bob.join(await ann.host(NewTable(name="Friday", params=params)))
+        await start(ann, bob)
+        rules, first = valid_rules(PARAMS.rules), (await ann.control.view()).match
+        await ann.control.submit((Sit(0),))
+        while not (old := await ann.control.wait_for_view(lambda v: v.betting or v.ended)).ended:
+            await ann.control.submit(operations_of(("pass 4", "roll"), old, rules))
+        await ann.control.call(NextGame())
+        await bob.agree()
+        new = await together(ann, bob, after=old.chain)
+        assert (new.match, new.own.stack, new.own.net) == (first, old.own.stack, 0)
+
+
 async def test_continue_carries_the_whole_minutes_and_play_again_has_all(tmp_path: Path) -> None:
     async with party(tmp_path) as group:
         ann, bob = await group.player("Ann"), await group.player("Bob")

@@ -30,7 +30,7 @@ const isConnectedMember = () =>
 /** Return true if the game has not ended, but the players may continue at a new table. */
 export const isStalled = () =>
   Boolean(isConnectedMember()) &&
-  !game.view.ended &&
+  !(game.view.ended || game.view.next_game.removed_by.length) &&
   (game.waitingFor.length > 0 || game.view.next_game.is_possible);
 
 /**
@@ -91,15 +91,8 @@ export function playAgain() {
   if (!isConnectedMember() || !game.view.ended) return null;
   const why = reasonLine(game.view.next_game.reason);
   if (!isOwner) return h("div.play-again", why, proposal() || statusLine(NEXT.forGuests));
-  // Continuing a game whose time is up would give only one more hand.
-  const isPlayedOut = game.view.minutes_left === 0 || game.view.match?.is_over;
-  /** @type {[string?, NextGameRequest?]} */
-  const keep = isPlayedOut ? ["", { action: "new", keep_stacks: true }] : [];
   /** @type {Choice[]} */
-  const choices = [
-    [...NEXT.playAgain, { action: "new" }],
-    [NEXT.keepStacks, ...keep],
-  ];
+  const choices = [[...NEXT.playAgain, { action: "new" }], [NEXT.keepStacks]];
   return h("div.play-again", why, controls(choices));
 }
 
