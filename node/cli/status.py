@@ -34,7 +34,7 @@ from node.runtime.saved_statistics import outcomes_above
 from node.settings.table_rules import describe_params
 from node.storage.config import DataDir, TableDir
 from node.storage.table_file import Table, load_table, params_of, rules_of
-from node.terminal.status_text import waiting_text
+from node.terminal.status_text import removed_text, waiting_text
 from node.views.diagnosis import diagnosis_to_dict, pause_text
 from node.views.fairness import FairnessMeter, fairness_to_dict, verdict_text
 from node.views.wording import as_sentence, fault_tolerance_text
@@ -206,7 +206,9 @@ def _node_text(live: dict[str, Any] | None) -> str:
     if live is None:
         return "not running at this table"
     texts = []
-    if live["quorum_shortfall"]:
+    if removers := live["next_game"]["removed_by"]:
+        texts.append(removed_text(removers))
+    elif live["quorum_shortfall"]:
         texts.append(waiting_text(live["quorum_shortfall"], live["offline"]))
     if live["clock"]:
         texts.append(as_sentence(live["clock"]))

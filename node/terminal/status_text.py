@@ -171,6 +171,11 @@ def motion_text(motion: MotionView, view: TableView) -> str:
     return f"{text}: type `{command}` to agree." if may_agree else f"{text}."
 
 
+def removed_text(removers: Sequence[str]) -> str:
+    """Return the sentence that tells the player who has removed them."""
+    return f"{join_names(removers)} removed you from the group."
+
+
 def waiting_text(waits_for: int, away: Sequence[str]) -> str:
     """Return the message that the table waits for `waits_for` more validators (PROTOCOL 5).
 

@@ -10,7 +10,8 @@ from netsim.model.environment import deterministic_environment
 from netsim.scenario.resolve import resolve
 from netsim.scenario.schema import parse_scenario
 from netsim.tiers.node import NodeTierRun
-from node.control.requests import GetView
+from node.cli.status import _node_text
+from node.control.requests import GetStatus, GetView
 from node.terminal.table_text import turn_text
 from transport.base import LinkFault
 
@@ -49,6 +50,7 @@ def test_removed_computer_is_told_so_and_is_not_offered_continue(
             if nodes == 4:  # Only this table can vote a computer out.
                 return removed.screen.error
             view = await removed.call(GetView())
+            assert "removed you" in _node_text(await removed.call(GetStatus()))
         assert not view.next_game.is_possible, view.next_game.text
         return turn_text(view)
 

@@ -159,7 +159,7 @@ export function rollWaitText(game) {
  */
 function noticeKey(game) {
   if (game.isInOtherTab) return "otherTab";
-  if (game.view.next_game.removed_by.length) return "removedBy";
+  if (game.view.next_game.removed_by.length) return game.isRemoved ? "removedBy" : "hostRemoved";
   if (game.isRemoved) return game.isReplaced ? "replaced" : "removed";
   if (game.view.ended) return game.view.minutes_left === 0 ? "timeUp" : "ended";
   if (game.connectionError) return outageOf(game);

@@ -20,6 +20,7 @@ export const TEXT = {
     ],
     ended: ["Game over.", "The players with computers can continue or start a new game."],
     timeUp: ["That’s the game!", "Time is up."],
+    hostRemoved: ["{name} removed your host.", "Ask {name} for a new invite."],
     removedBy: ["{name} removed you.", "Your result stays in the standings."],
     removed: ["The other players have removed you.", "Your result stays in the standings."],
     replaced: ["Your seat has moved to another device.", "Keep playing there, with your stack."],
