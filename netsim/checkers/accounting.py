@@ -338,6 +338,8 @@ class AccountingChecker:
         if all(p in session.sitting_out or session.stays_ready.get(p) for p in waiting):
             last_ms = max([session.since_ms, *(session.last_ms[p] for p in waiting)])
             needed_ms = min(needed_ms, last_ms - session.since_ms + SHORT_WINDOW_MS)
+        if self._params.hands and not session.rolls:
+            needed_ms = self._params.betting_min_ms
         if caller is None:
             needed_ms = self._params.betting_max_ms
         if (open_ms := self._time_ms - session.since_ms) < needed_ms:

@@ -45,7 +45,7 @@ def next_moves(
     if rolls_at_last_bet < view.rolls:
         moves = _with_shooter_bet(strategy(view), view, rules)
         return (*(_for_match(moves, view, rules) if view.match else moves), "ready")
-    if view.shooter != view.me or view.paused_by:
+    if view.shooter != view.me or view.paused_by or view.awaits_arrivals:
         return ()
     not_ready = [player for player in view.players if player.seated and not player.ready]
     may_roll = not not_ready or (

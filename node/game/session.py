@@ -118,7 +118,7 @@ def guard_min_betting_time(context: GuardContext) -> Refusal | None:
     """Refuse the roll until the other players have had time to bet, or are all ready (R7)."""
     session = context.session
     wait_ms = session.roll_allowed_ms(context.seat, context.params) - context.time_ms
-    if wait_ms <= 0 or not session.seats_not_ready(context.seat):
+    if wait_ms <= 0 or session.is_everyone_ready(context.seat, context.params):
         return None
     return Refusal(ReceiptCode.TOO_EARLY, (wait_ms,))
 
@@ -416,6 +416,17 @@ class GameSession(msgspec.Struct, gc=False):
             if not (seat is None or seat.riding or seat.ready or index == shooter)
         ]
 
+    def awaits_arrivals(self, params: GameParams) -> bool:
+        """Return True before a match's first roll, whose time to bet nobody can shorten (R33).
+
+        Otherwise those who sit down first could use up the hands before the others have a seat.
+        """
+        return params.hands > 0 and not self.rolls
+
+    def is_everyone_ready(self, shooter: int, params: GameParams) -> bool:
+        """Return True if the seat `shooter` has nobody to wait for."""
+        return not (self.awaits_arrivals(params) or self.seats_not_ready(shooter))
+
     # Dice.
 
     def shooter_seat(self) -> int:
@@ -617,7 +628,7 @@ class GameSession(msgspec.Struct, gc=False):
         is later.
         """
         full_ms = self.since_ms + params.betting_min_ms
-        others = self.seats_not_ready(shooter)
+        others = [] if self.awaits_arrivals(params) else self.seats_not_ready(shooter)
         if not (others and all(seat.sitting_out or seat.stays_ready for seat in others)):
             return full_ms
         last_ms = max(self.since_ms, *(seat.last_ms for seat in others))

@@ -237,7 +237,7 @@ class Execution:
             assert session is not None, "a session exists until its roll is paid"
             # Until the automatic roll is due, only the shooter can close betting.
             is_called = state.time_ms < session.since_ms + self.context.params.betting_max_ms
-            if not is_called or session.seats_not_ready(session.dice):
+            if not (is_called and session.is_everyone_ready(session.dice, self.context.params)):
                 times_ms[slot] = self.close_ms(session, state.time_ms)
         return times_ms
 

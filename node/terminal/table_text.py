@@ -15,6 +15,7 @@ from node.replica.membership import conviction_text
 from node.terminal.status_text import (
     GAME_OVER,
     QUIT_DETACHES,
+    removed_text,
     session_changes,
     table_notices,
     waiting_changes,
@@ -141,7 +142,7 @@ def turn_text(view: TableView) -> str:
     if view.own.removed:
         return "The other players have removed you from the table."
     if removers := view.next_game.removed_by:
-        return f"{join_names(removers)} removed you from the group."
+        return removed_text(removers)
     if view.ended:
         return GAME_OVER
     if view.quorum_shortfall:
@@ -188,6 +189,8 @@ def turn_text(view: TableView) -> str:
             return "Place a bet, then type `roll`."
         if not view.may_shoot:
             return f"You're the shooter, but you need {view.shooter_requirement} to roll."
+        if view.awaits_arrivals:
+            return "You're the shooter. Others may sit down: type `roll` after the time to bet."
         return "You're the shooter and everyone is ready: type `roll`."
     if view.own.sits_out:
         return "You're sitting out. Bet or type `ready` to rejoin."

@@ -1,12 +1,23 @@
 """A table with a length ends by itself, in the same way on every replica (PROTOCOL 12.4)."""
 
+from pathlib import Path
+
 import pytest
 
 from bench.craps_cluster import CrapsCluster
+from consensus.crypto.signing import verify
+from node.bots.bot import next_moves, operations_of
+from node.bots.strategies import STRATEGIES
 from node.game.craps.bets import CrapsBet
 from node.game.game_clock import CLOCK_STEP_MS_MAX, MINUTE_MS
 from node.game.operations import PlaceBet, Sit, TakeDown
 from node.game.params import GameParams
+from node.game.registry import CRAPS, valid_rules
+from node.proofs.audit import audit_data_dir
+from node.proofs.verifier import check_bundle
+from node.views.table import build_view
+from tests.node.game.test_match import MATCH
+from tests.node.signed_table import SignedTable
 
 pytestmark = [pytest.mark.simulation, pytest.mark.slow]
 
@@ -56,3 +67,24 @@ def test_last_roll_is_a_seven_out() -> None:
     assert ended_after(table, 1_000) == {True}
     *earlier, last = table.rolls
     assert (any(roll.hand_ended for roll in earlier), last.hand_ended) == (False, 1)
+
+
+def test_bots_play_a_whole_match_that_can_be_audited_and_proved(tmp_path: Path) -> None:
+    table, rules = SignedTable(2, params=MATCH), valid_rules(MATCH.rules)
+    strategy, last_bets = STRATEGIES[CRAPS]["pass"](rules, 0), [-1, -1]
+    while ended_after(table, 1_000) != {True}:
+        assert table.network.now_ms < 10 * MINUTE_MS
+        for me, replica in enumerate(table.replicas):
+            clock_ms = replica.engine.timing.table_clock(table.network.clock(me))
+            view = build_view(
+                replica.final.game, (), table="t", names=("Ann", "Ben"), me=me,
+                state_root=replica.final.root, clock_ms=clock_ms,
+            )  # fmt: skip
+            moves = next_moves(strategy, view, rules, last_bets[me])
+            last_bets[me] = view.rolls if "ready" in moves else last_bets[me]
+            table.submit(me, *operations_of(moves, view, rules))
+    assert not any(answer.receipt.code for answer in (*table.answers[0], *table.answers[1]))
+    assert sum(roll.hand_ended for roll in table.rolls) == MATCH.hands
+    assert audit_data_dir(table.write(tmp_path), table.chain_id).rolls == len(table.rolls)
+    for bet in table.bets[0], table.bets[-1]:
+        assert check_bundle(table.prove(bet), verify).rolls

@@ -23,8 +23,9 @@ FOUR, SEVEN = outcome_of(1, 3), outcome_of(3, 4)
 OFF = 2
 
 
-def start(**changes: Any) -> GameHarness:
-    return GameHarness(2, replace(MATCH, **changes), GAMES).open_session(0, 1, game=CRAPS)
+def start(betting_min_ms: int = 0, **changes: Any) -> GameHarness:
+    params = replace(MATCH, betting_min_ms=betting_min_ms, **changes)
+    return GameHarness(2, params, GAMES).open_session(0, 1, game=CRAPS)
 
 
 def hand(game: GameHarness) -> int:
@@ -50,6 +51,27 @@ def test_bets_are_one_to_three_stakes_until_the_last_seven_out() -> None:
         game.bet(1, FIELD, 3 * stake)
         lose_hand(game, stake)
     assert (hand(game), is_over(game)) == (5, True)
+
+
+@pytest.mark.parametrize("accomplice", [op.Leave(0), op.Ready(0), op.Ready(0, op.STAY_READY)])
+def test_only_the_first_roll_waits_for_players_without_a_seat(accomplice: op.Operation) -> None:
+    game = start(betting_min_ms=15_000, length_played=2)
+    game.expect_ok((0, op.PlaceBet(0, PASS, 0, 40)), (1, accomplice))
+    assert game.run_block((0, op.Roll(0)), ms=14_999)[0].code == ReceiptCode.TOO_EARLY
+    game.roll(FOUR, ms=1)
+    game.roll(SEVEN, ms=1)
+
+
+def test_combining_reducing_and_odds_do_not_evade_the_limits() -> None:
+    game = start(length_played=2)
+    game.bet(0, PASS, 120)
+    game.bet(0, FIELD, 40)
+    assert game.expect_refusal(0, op.Reduce(0, FIELD, 0, 1)).code == CrapsRefusal.UNDER_LIMIT
+    twice = op.PlaceBets(0, ((FIELD, 0, 41), (FIELD, 0, 40)))
+    assert game.expect_refusal(0, twice).code == CrapsRefusal.OVER_LIMIT
+    game.roll(FOUR)
+    odds = op.PlaceBet(0, CrapsBet.PASS_ODDS, 0, 121)
+    assert game.expect_refusal(0, odds).code == CrapsRefusal.OVER_ODDS_LIMIT
 
 
 def test_longest_match_stays_within_the_table_maximum() -> None:
@@ -112,7 +134,7 @@ def test_player_below_the_stake_may_rebuy_beyond_the_limit(lost: int, code: int)
 
 @pytest.mark.slow
 def test_bank_covers_a_full_table_with_every_bet_at_the_last_maximum() -> None:
-    params = replace(MATCH, length_played=4)
+    params = replace(MATCH, length_played=4, betting_min_ms=0)
     state = GameState.genesis(params, GUESTS_MAX, stacks=[10_000] * GUESTS_MAX)
 
     def everyone(*operations: op.Operation) -> None:

@@ -28,6 +28,7 @@ export function buildGame(state) {
   };
   const { game, point, betting_areas: areas, totals } = state;
   const isCrowd = totals.players > LISTED_MAX;
+  const awaitsArrivals = view.match && !view.rolls; // R33
   const me = view.players[view.me];
   const players = view.players
     .map((player, index) => ({
@@ -65,7 +66,7 @@ export function buildGame(state) {
     isReady: Boolean(me?.ready || me?.stays_ready),
     staysReady: Boolean(me?.stays_ready),
     sitsOut: Boolean(me?.sits_out),
-    isRemoved: Boolean(me?.removed) || next.removed_by.length > 0,
+    isRemoved: Boolean(me?.removed) || (isOwner && next.removed_by.length > 0),
     isReplaced: view.players.some((player) => player.replaces.includes(view.me)),
     hasPuck,
     rolling: view.session >= 0 && !view.betting && !view.ended,
@@ -77,7 +78,7 @@ export function buildGame(state) {
     players,
     isCrowd,
     playerCount: isCrowd ? totals.players : members.filter((member) => !member.is_table).length,
-    areOthersReady: totals.betting <= Number(Boolean(me?.seated && !me.ready)),
+    areOthersReady: !awaitsArrivals && totals.betting <= Number(Boolean(me?.seated && !me.ready)),
     waitingFor: view.quorum_shortfall > 0 && !view.ended ? view.offline : [],
     areas: new Map(areas.map((area) => [area.name, area])),
     betControls: new Map(state.bet_controls.map((control) => [control.name, control])),
