@@ -11,7 +11,7 @@ from node.group.lobby import Situation
 from node.group.other_tables import OtherTables
 from node.group.seating import Joiner
 from node.group.table_place import TablePlace
-from node.results import report
+from node.results import standings
 from node.results.result_exchange import ResultExchange
 from node.web.app_state import AppState
 from node.web.feed import TableFeed, Viewer
@@ -77,8 +77,8 @@ def _later_result_ignored(patcher: Patcher) -> None:
 @bug("first-table-uncounted", rule="standings", scenario=NIGHT, seeds=3)
 def _first_table_uncounted(patcher: Patcher) -> None:
     """Every node's standings omit the first of several tables."""
-    standings = vars(report)["standings"]
-    patcher.patch(report, "standings", lambda tables: standings(tables[1:] or tables))
+    add_up = standings.standings
+    patcher.patch(standings, "standings", lambda tables: add_up(tables[1:] or tables))
 
 
 @bug("guest-sees-owner", rule="phone", scenario=NIGHT, seeds=1)

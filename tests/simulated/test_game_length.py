@@ -87,4 +87,4 @@ def test_bots_play_a_whole_match_that_can_be_audited_and_proved(tmp_path: Path) 
     assert sum(roll.hand_ended for roll in table.rolls) == MATCH.hands
     assert audit_data_dir(table.write(tmp_path), table.chain_id).rolls == len(table.rolls)
     for bet in table.bets[0], table.bets[-1]:
-        assert check_bundle(table.prove(bet), verify).rolls
+        assert check_bundle(table.prove(bet.id), verify).rolls
