@@ -580,7 +580,7 @@ class Desk:
             approved=venue.me in request.approvers or self._is_approved(venue, request),
             uninvited=standing == Standing.UNINVITED and not request.approvers,
             replaces=applicant.replaces,
-            note=f"in place of the other {applicant.nickname}" if request.claims_place else note,
+            note=f"{applicant.nickname} in another browser" if request.claims_place else note,
         )
 
 

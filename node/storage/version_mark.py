@@ -32,7 +32,7 @@ def require_not_newer(data_dir: DataDir) -> None:
     if (marked := _read_mark(data_dir))[:3] > VERSION[:3]:
         raise OperatorError(
             f"your games in {data_dir.root} were saved by a newer version of BitCraps "
-            f"({_FORMAT.format(*marked)}): update BitCraps to open them"
+            f"({_FORMAT.format(*marked)}): open them with that version or a later one"
         )
 
 

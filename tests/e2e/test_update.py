@@ -122,7 +122,7 @@ def test_two_versions_never_share_a_directory(newer: Path, tmp_path: Path) -> No
         new.start_game()
     files = read_files(old.data_dir)
     for command in "app", "host", "standings":
-        assert usage_error(command, *data).endswith("update BitCraps to open them")
+        assert usage_error(command, *data).endswith("with that version or a later one")
     assert read_files(old.data_dir) == files
 
 

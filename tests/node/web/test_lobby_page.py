@@ -190,7 +190,7 @@ def test_guest_who_changes_browsers_in_the_lobby_keeps_their_name(
         anna.call(f"requests/{request['id']}/approve", {})
     else:
         host = visit(anna.link)
-        expect(host.get_by_text("in place of the other Ben?")).to_be_visible()
+        expect(host.get_by_text("Ben in another browser?")).to_be_visible()
         host.get_by_role("button", name="Approve Ben").click()
         shows(phone, "You’re in, Ben.")
         shows(host, "2 players are here")

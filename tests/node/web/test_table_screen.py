@@ -160,3 +160,21 @@ def test_table_stays_one_after_continue_and_is_listed_once_it_bets(
     roll_once({anna: {"field": 100}})
     assert anna.call("table")["totals"]["players"] == 1
     assert {row["name"] for row in end_game(anna)["people"]} == {"Annabella Maria (table)", "Ben"}
+
+
+@pytest.mark.process
+def test_phone_that_waits_in_a_lobby_with_other_rules_is_seated_at_start(
+    visit: Visit, start_app: Callable[[str], App]
+) -> None:
+    anna = start_app("Anna")
+    phone = ask_for_seat(visit(phone_link(anna.open_lobby(rules=UNTIMED_RULES))), "Ben")
+    shows(phone, "You’re in, Ben.")
+    anna.start_game()
+    wait_for_seat(phone)
+    link = phone_link(anna.open_lobby(buy_in=2_000, group=end_game(anna)["id"]))
+    phone.goto("about:blank")
+    phone.goto(link)
+    shows(phone, "You’re in, Ben.")
+    expect(phone.locator("#lobby")).to_contain_text("Buy-in 2,000")
+    anna.start_game()
+    expect(phone.locator("#rail .stack strong")).to_have_text("2,000")

@@ -45,7 +45,7 @@ export const HOME = {
   won: "{names} won",
   onePlayer: "1\u00a0player",
   players: "{players}\u00a0players",
-  olderRules: "Played with an older version",
+  olderRules: "Played with an older version, can’t be resumed",
   resume: "Resume",
   resumeNamed: "Resume {name}",
   results: "Results",

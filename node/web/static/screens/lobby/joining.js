@@ -129,9 +129,10 @@ function renderLobby({ lobby, isOffline = false }) {
   if (!you) return screen("form", form(lobby.terms));
   if (status !== "seated" || !(isCrowd || lobby.players.some(({ name }) => name === you)))
     return screen(status === "waiting" ? "waiting" : "sending", h("footer.wood", LEAVE_BUTTON));
+  guest.remember("asking", you); // The guest sees the rules here, so Start needs no further tap.
   const awaiting = h("p.awaiting", fill(TEXT.waitingForStart, lobby));
   const others = isCrowd ? h("h2", playerCount(lobby.count - tables)) : arrivals({ ...lobby, you });
-  const footer = h("footer.wood", others, awaiting, LEAVE_BUTTON);
+  const footer = h("footer.wood", others, h("small", lobby.terms), awaiting, LEAVE_BUTTON);
   return guestScreen(lobby.table, welcome({ ...lobby, you }), footer);
 }
 

@@ -163,7 +163,7 @@ export const TEXT = {
     ],
     quit: [
       "Quit during the game?",
-      "You keep your seat, but the others may have to wait until you start BitCraps again. To let them play on, choose Leave instead. {guests}",
+      "You keep your seat, but the others may have to wait until you start BitCraps again. To let other computers play on, choose Leave instead. {guests}",
       "Quit",
     ],
     quitLobby: ["Quit and close the table?", "The players who have joined are sent away.", "Quit"],
