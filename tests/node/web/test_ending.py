@@ -68,6 +68,16 @@ def test_big_screen_shows_who_needs_which_number_and_the_ranking_after_a_hand(sh
     assert_accessible(page)
 
 
+def test_big_screen_of_a_match_uses_plain_words(show: Open) -> None:
+    level = (player("Anna", 0, {}), player("Ben", 0, {}))
+    page = show(replace(NEW_HAND, players=level), query=BIG)
+    expect(page.locator("#meaning")).to_have_text("7 first: the shooter loses")
+    expect(page.get_by_role("list", name="How to play")).to_be_in_viewport(ratio=1)
+    assert_accessible(page)
+    send(page, replace(NEW_HAND, match=replace(THIRD_HAND, is_over=True)))
+    expect(page.locator("#headline")).to_contain_text("the match!")
+
+
 def match_of(size: int) -> TableView:
     view = table_of(size, me=0)
     players = (replace(one, bets=MATCH.players[n % 3].bets) for n, one in enumerate(view.players))

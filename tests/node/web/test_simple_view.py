@@ -116,11 +116,13 @@ def test_no_button_picks_a_bet_and_the_view_is_remembered(show: Open) -> None:
         ):
             send(page, view, RULES)
             expect(page.locator("#primary strong")).to_have_text(label)
-            expect(page.locator(".standing span")).to_have_text("Hand 3 of 5, stake 40")
+            expect(page.locator(".standing span")).to_have_text("Hand 3 of 5, stakes 40")
     page = show(TARGET, RULES)
     expect(page.locator(".layout")).to_be_visible()
     expect(page.locator(".tray label")).to_have_text(["40", "80", "120"])
     expect(page.locator("#more, .lane")).to_have_count(0)
+    page.get_by_role("button", name="Simple view").click()
+    expect(show(FULL_TABLE).locator(".layout")).to_be_visible()  # Casino keeps its own default.
 
 
 def test_phone_has_at_most_16_controls_and_shows_them_all(show: Open) -> None:

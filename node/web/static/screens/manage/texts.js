@@ -201,11 +201,11 @@ export const TEXT = {
   },
   next: {
     /** @type {[string, string]} */
-    playAgain: ["Play again", "Everyone starts with the buy-in"],
+    playAgain: ["Play again", "Everyone starts level"],
     keepStacks: "Keep stacks and continue",
     proposedSame: "{name} chose to continue with the same stacks.",
     proposed: "{name} proposed the next game: {terms}.",
-    forGuests: "The players with computers can start the next game. You’ll join it from this page.",
+    forGuests: "Keep this page open to join the next game.",
     moved: "{name} continued without you. Your stack there is {n}.",
     house: "Only {name}’s computer votes there, so {name} is the house.",
     rejoin: "Rejoin the game",

@@ -138,8 +138,9 @@ export function dropConfirmedChanges() {
  *
  * @param {string} name
  * @param {number} [amount]
+ * @param {string} [title] What a screen reader calls the bet.
  */
-export function placeBet(name, amount) {
+export function placeBet(name, amount, title = describeBet(game, name)[0]) {
   const reason = closedReason(game, name);
   if (reason) return toast(reason);
   const area = /** @type {BettingArea} */ (game.areas.get(name));
@@ -147,8 +148,7 @@ export function placeBet(name, amount) {
   const n = amount ?? roundStake(game, name, chip);
   if (n > roomOn(game, name)) return toast(fill(TEXT.maxBet, { n: area.max_bet }));
   if (n > availableChips(game)) return toast(TEXT.notEnoughChips);
-  if (n === (amount ?? chip))
-    toast(fill(TEXT.placed, { n: stake + n, bet: describeBet(game, name)[0] }), true);
+  if (n === (amount ?? chip)) toast(fill(TEXT.placed, { n: stake + n, bet: title }), true);
   else toast(fill(TEXT.rounded, { n }));
   return changeStakes([[name, n]], op.bet(name, n));
 }

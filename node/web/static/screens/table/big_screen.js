@@ -9,17 +9,18 @@ import { BIG_SCREEN_QUERY, isTableScreen } from "../../lib/api.js";
 import { netChips } from "../../lib/controls.js";
 import { $, h, keepUntranslated, patch } from "../../lib/dom.js";
 import { fill, signed } from "../../lib/format.js";
-import { icon, TOSSED_DICE } from "../../lib/icons.js";
+import { icon } from "../../lib/icons.js";
 import { avatar, colorOf, playerClass } from "../../lib/player.js";
 import { isOnSite } from "../../lib/site.js";
 import { game } from "../../lib/store.js";
 import { joinCode } from "../manage/invite.js";
 import { screenControls } from "../manage/players.js";
 import { podium } from "../results/podium.js";
+import { howToPlay } from "./help.js";
 import { netsOf } from "./history.js";
 import { dial, LAST_SECONDS } from "./stage.js";
 import { clockText, countdownOf } from "./stickman.js";
-import { TEXT } from "./texts.js";
+import { PLAIN, TEXT } from "./texts.js";
 
 // The size for which big_screen.css is written.
 const WIDTH_PX = 1280;
@@ -93,13 +94,13 @@ function matchBoard(match) {
   const words = TEXT.bigScreen;
   const rows = needRows();
   const ranking = [...game.players].sort((a, b) => b.net - a.net);
-  const hint = rows.length ? words[game.isCrowd ? "leadersNeed" : "needs"] : words.noBets;
+  const hint = rows.length ? words[game.isCrowd ? "leadersNeed" : "needs"] : words.goal;
+  const help = !rows.length && howToPlay(game.pointNumbers.includes(11));
   const showsRanking = !match.is_over && (game.decision === "sevenOut" || !rows.length);
   return h(
     "div.match-board vbox",
-    h("header", h("h2", fill(words.hand, match)), !match.is_over && h("p", hint)),
-    showsRanking &&
-      (ranking.some(({ net }) => net) ? podium(ranking) : !rows.length && TOSSED_DICE),
+    h("header", h("h2", fill(PLAIN.hand, match)), !match.is_over && h("p", hint)),
+    showsRanking && (ranking.some(({ net }) => net) ? podium(ranking) : help),
     rows.length > 0 && h("ul.needs vbox", rows),
   );
 }

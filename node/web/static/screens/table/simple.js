@@ -23,14 +23,18 @@ let shown = { prices: {}, chip: 0 };
 /** @type {Timer} Runs while the cards ignore taps. */
 let guardTimer;
 
+const usualView = () => (game.view.match || app?.practice ? "simple" : "full");
+// Each default has its own stored choice, so a switch in a match does not change a Casino table.
+const viewKey = () => `view-for-${usualView()}`;
+
 /** Return true if the player has chosen the simple view, or has it by default. */
 export function showsSimpleView() {
-  const usual = game.view.match || app?.practice ? "simple" : "full";
-  return game.hasPuck && !isBigScreen && (localStorage.getItem("view") ?? usual) === "simple";
+  const view = localStorage.getItem(viewKey()) ?? usualView();
+  return game.hasPuck && !isBigScreen && view === "simple";
 }
 
 export function switchView() {
-  localStorage.setItem("view", game.isSimple ? "full" : "simple");
+  localStorage.setItem(viewKey(), game.isSimple ? "full" : "simple");
   selectTool(null);
 }
 
@@ -78,7 +82,7 @@ function card(area) {
     {
       id: `bet-${name.replace(" ", "-")}`,
       "aria-disabled": refusal || isGuarded ? "true" : null,
-      onclick: () => isGuarded || (refusal ? toast(refusal) : placeBet(name, n)),
+      onclick: () => isGuarded || (refusal ? toast(refusal) : placeBet(name, n, titleOf(name))),
     },
     h("span.what", h("b", titleOf(name)), " ", h("small", plainBet(name)?.[1])),
     chipRow(mine, 1),

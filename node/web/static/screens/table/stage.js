@@ -17,7 +17,7 @@ import {
   stopTumbling,
   tumble,
 } from "./roll.js";
-import { countdownOf, meaningOf, statusOf } from "./stickman.js";
+import { countdownOf, meaningOf, statusOf, usesPlainWords } from "./stickman.js";
 import { TEXT } from "./texts.js";
 
 /** @typedef {ReturnType<typeof statusOf>} Status */
@@ -148,7 +148,7 @@ function drawStatus(game, { headline, result, hint, net, isCall }, isNewRoll) {
   // Screen readers must announce a new roll even if the text is unchanged.
   if (isNewRoll) for (const id of ["headline", "hint"]) patch($(id));
   if (!hasControls) document.title = headline;
-  patch($("meaning"), game.isSimple && isCall && meaningOf(game));
+  patch($("meaning"), usesPlainWords(game) && isCall && meaningOf(game));
   patch($("headline"), headline);
   patch($("hint"), h("b", { class: net < 0 && "down" }, result), ` ${hint}`);
 }

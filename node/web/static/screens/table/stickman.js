@@ -57,6 +57,9 @@ function isLastCall({ view: { minutes_left: minutesLeft, rolls }, rolling, chain
   return lastCall.rolls === rolls;
 }
 
+/** Return true if the screen is for people who know no craps. @param {Game} game */
+export const usesPlainWords = (game) => game.isSimple || (isBigScreen && Boolean(game.view.match));
+
 /**
  * Return what the dice on the stage mean in plain words, or "" while they are out.
  *
@@ -96,15 +99,14 @@ function hintOf(game, result) {
     const { reason, previous } = game.shooterChange;
     return fill(TEXT.shooterChange[reason], { previous: previous.me ? TEXT.you : previous.name });
   }
-  if (game.point && !game.isSimple) {
+  if (game.point && !usesPlainWords(game)) {
     const lineBet = game.myBets.pass ? "pass" : game.myBets.dont && "dontPass";
     if (lineBet && !result) return fill(TEXT.hint[lineBet], values);
     if (game.recentRolls.at(-1)?.outcome !== "pointSet") return fill(TEXT.hint.point, values);
   }
   if (!shooter) return TEXT.hint.placeBets;
-  if (game.isSimple) return fill(PLAIN.shooter[shooter.me ? "me" : "other"], values);
-  const verb = game.decision && game.decision !== "sevenOut" ? "keepsDice" : "hasDice";
-  return fill(TEXT.hint[shooter.me ? /** @type {const} */ (`${verb}Me`) : verb], values);
+  if (usesPlainWords(game)) return fill(PLAIN.shooter[shooter.me ? "me" : "other"], values);
+  return fill(TEXT.hint[shooter.me ? "hasDiceMe" : "hasDice"], values);
 }
 
 /**
@@ -161,6 +163,7 @@ function noticeKey(game) {
   if (game.isInOtherTab) return "otherTab";
   if (game.view.next_game.removed_by.length) return game.isRemoved ? "removedBy" : "hostRemoved";
   if (game.isRemoved) return game.isReplaced ? "replaced" : "removed";
+  if (game.view.match?.is_over) return "matchOver";
   if (game.view.ended) return game.view.minutes_left === 0 ? "timeUp" : "ended";
   if (game.connectionError) return outageOf(game);
   if (!game.isMember && !isBigScreen) return "syncing";
