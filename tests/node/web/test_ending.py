@@ -78,6 +78,13 @@ def test_big_screen_of_a_match_uses_plain_words(show: Open) -> None:
     expect(page.locator("#headline")).to_contain_text("the match!")
 
 
+def test_big_screen_on_a_small_projector_gives_each_player_a_row(show: Open) -> None:
+    page = show(MATCH, query=BIG)
+    page.set_viewport_size({"width": 1024, "height": 768})
+    tops = page.locator("#players li").evaluate_all("(rows) => rows.map((row) => row.offsetTop)")
+    assert len(set(tops)) == len(MATCH.players)
+
+
 def match_of(size: int) -> TableView:
     view = table_of(size, me=0)
     players = (replace(one, bets=MATCH.players[n % 3].bets) for n, one in enumerate(view.players))

@@ -205,7 +205,7 @@ export const TEXT = {
     keepStacks: "Keep stacks and continue",
     proposedSame: "{name} chose to continue with the same stacks.",
     proposed: "{name} proposed the next game: {terms}.",
-    forGuests: "Keep this page open to join the next game.",
+    forGuests: "Stay here to join the next game.",
     moved: "{name} continued without you. Your stack there is {n}.",
     house: "Only {name}’s computer votes there, so {name} is the house.",
     rejoin: "Rejoin the game",

@@ -74,7 +74,8 @@ export function summary(name, charts, ranking, phase, onHold, omitted = 0) {
     "div.summary",
     { role: "status" },
     h("div", h("p.rules", facts.filter(Boolean).join(" · ")), h("h1", title)),
-    me && h("p.mine", h("span", fill(placeText, { place, count })), me.net !== 0 && netChips(me.net)),
+    me &&
+      h("p.mine", h("span", fill(placeText, { place, count })), me.net !== 0 && netChips(me.net)),
   );
 }
 
