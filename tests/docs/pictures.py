@@ -1,19 +1,19 @@
-"""`make screenshots`: make the README's pictures from a real game and from its commands' output.
+"""`make screenshots`: make the README's pictures from real games and from its commands' output.
 
-`roll.webp` is Anna's page during one roll. Two nodes of that game are then suspended, and
+`roll.webp` is a match on the big screen and a phone. Two nodes of another game are suspended, and
 `stall.png` is what `bitcraps log` says about it. `report.png` is the report of a simulation.
 """
 
 import io
 import os
+import re
 import signal
 import subprocess
 import sys
 import sysconfig
 import tempfile
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from functools import partial
 from html import escape
 from pathlib import Path
 
@@ -28,13 +28,17 @@ from node.game.craps.bets import CrapsBet
 from node.game.operations import PlaceBet
 from tests.docs.markdown import find_commands
 from tests.node.processes import ROOT
-from tests.node.web.screenshots import Players, open_game
+from tests.node.web.apps import UNTIMED_RULES, App, State
+from tests.node.web.screenshots import open_game
+from tests.node.web.test_lobby_page import ask_for_seat
 
 COMMANDS = find_commands((ROOT / "README.md").read_text("utf-8"))
-FRAME_MS = 40
+FRAME_MS = 50
+GAP_PX = 14
+TAP_GUARD_MS = 600
+SIDES = {"Anna": "pass", "Ben": "dont", "Carla": "pass"}
 STALL_SECONDS = 12
 RULES = ("betting_min_ms=0", "betting_max_ms=600000", "absent_ms=3600000")
-"""These show no countdown. It would race, because the nodes' clocks run on between the frames."""
 STEP_ANIMATIONS = """(ms) => {
   const running = document.getAnimations().filter((each) => each.playState === "running");
   for (const each of running) each.currentTime += ms;
@@ -59,67 +63,121 @@ def open_page(width: int, height: int, scale: float = 1) -> Iterator[Page]:
 
 
 class Film:
-    """Records a page frame by frame. It stops the page's clocks, so no frame is dropped."""
+    """Records pages side by side. It steps their clocks, so no frame is dropped."""
 
-    def __init__(self, page: Page) -> None:
-        self._page = page
-        self._frames: list[bytes] = []
-        self._durations_ms: list[int] = []
-        page.context.new_cdp_session(page).send("Animation.setPlaybackRate", {"playbackRate": 0})
-        page.clock.pause_at(page.evaluate("Date.now()") / 1000 + 1)
+    def __init__(self, *pages: Page) -> None:
+        self._pages = pages
+        self.frames: list[tuple[Image.Image, int]] = []
+        """Each picture with its duration in milliseconds."""
 
-    def restart(self) -> None:
-        """Skip the page's animations, and discard the frames so far."""
-        while self._page.evaluate(STEP_ANIMATIONS, 1000):
-            self._page.wait_for_timeout(100)
-        self._page.clock.run_for(1000)
-        self._frames, self._durations_ms = [], []
+    @contextmanager
+    def scene(self) -> Iterator[None]:
+        """Turn the pages' animations on, and let their time pass only in `record`."""
+        sessions = {page: page.context.new_cdp_session(page) for page in self._pages}
+        for page, session in sessions.items():
+            session.send("Animation.setPlaybackRate", {"playbackRate": 0})
+            page.clock.pause_at(page.evaluate("Date.now()") / 1000 + 2)
+            page.emulate_media(reduced_motion="no-preference")
+        yield
+        for page, session in sessions.items():
+            page.emulate_media(reduced_motion="reduce")
+            session.send("Animation.setPlaybackRate", {"playbackRate": 1})
+            page.clock.resume()
 
     def record(self, hold_ms: int) -> None:
         """Record until no animation runs, and show the last frame for `hold_ms`."""
-        is_moving = True
-        while is_moving:
-            self._frames.append(self._page.screenshot())
-            is_moving = self._page.evaluate(STEP_ANIMATIONS, FRAME_MS) > 0
-            self._durations_ms.append(FRAME_MS if is_moving else hold_ms)
-            self._page.clock.run_for(self._durations_ms[-1])
+        self._pages[0].wait_for_timeout(700)  # Until the pages have the table's state.
+        running = 1
+        while running:
+            left, right = (Image.open(io.BytesIO(page.screenshot())) for page in self._pages)
+            frame = Image.new("RGB", (left.width + GAP_PX + right.width, left.height), "white")
+            frame.paste(left)
+            frame.paste(right, (left.width + GAP_PX, 0))
+            running = sum(page.evaluate(STEP_ANIMATIONS, FRAME_MS) for page in self._pages)
+            self.frames.append((frame, FRAME_MS if running else hold_ms))
+            for page in self._pages:
+                page.clock.run_for(self.frames[-1][1])
 
     def save(self, path: Path) -> None:
         """Write the frames as an animation that repeats."""
-        first, *rest = (Image.open(io.BytesIO(frame)) for frame in self._frames)
-        first.save(
-            path, save_all=True, append_images=rest, duration=self._durations_ms, loop=0, quality=75
+        (first, *rest), durations = zip(*self.frames, strict=True)
+        first.save(path, save_all=True, append_images=rest, duration=durations, loop=0, quality=60)
+
+
+def tap(phone: Page, bet: str) -> None:
+    """Tap a card of the simple view, and wait until the table has taken the bet."""
+    strip = phone.locator(".outlook")
+    card = phone.locator(f"#bet-{bet}:not([aria-disabled])")
+    card.wait_for()
+    before = strip.text_content() or ""
+    card.dispatch_event("click")
+    expect(strip).not_to_have_text(before)
+
+
+def roll(app: App, phones: Mapping[str, Page]) -> State:
+    """Tap everyone's gold button, the shooter's last. Return the view after the roll."""
+    view = app.call("table")["view"]
+    shooter = phones[view["players"][view["shooter"]]["name"]]
+    for phone in sorted(phones.values(), key=lambda phone: phone is shooter):
+        button = phone.locator(
+            "#primary", has_text=re.compile("^Roll") if phone is shooter else None
         )
+        button.wait_for()
+        phone.clock.run_for(TAP_GUARD_MS)
+        button.dispatch_event("click")
+    return app.wait_for_view(lambda after: after["rolls"] > view["rolls"])
 
 
-def record_roll(path: Path, address: str, players: Players) -> None:
-    """Record bets and a roll, again until Anna wins without a seven. Runs in a worker thread."""
-    with open_page(1216, 760) as page:
-        page.clock.install()
-        page.goto(address)
-        page.locator("#players .me").wait_for()
-        film = Film(page)
-        while True:
-            trio.from_thread.run(partial(players.play_until, has_point=True))
-            trio.from_thread.run(players.bet)
-            page.wait_for_timeout(1000)
-            film.restart()
-            film.record(600)
-            for bet in ("#bet-field", "#bet-place-5"):
-                chip = page.locator(f"{bet} .my-chip")
-                before = chip.all_inner_texts()
-                page.locator(bet).dispatch_event("click")
-                expect(chip).not_to_have_text(before)
-                page.wait_for_timeout(1000)  # Until the bet is final.
-                film.record(450)
-            view = trio.from_thread.run(players.roll)
-            roll = view.recent_rolls[-1]
-            net = sum(payout.chips for payout in roll.payouts if payout.player == view.me)
-            if net > 0 and sum(roll.dice) != 7:
-                break
-        page.wait_for_timeout(1000)  # Until the page has the result.
-        film.record(2200)
-        film.save(path)
+def film_match(app: App, screen: Page, phones: Mapping[str, Page]) -> Film:
+    """Play the match. Record a bet that Anna wins with a target set, and then the podium."""
+    film, view = Film(screen, phones["Anna"]), app.call("table")["view"]
+    while not (view["ended"] or view["match"]["is_over"]):
+        if not view["board"][0]:
+            for name, phone in phones.items():
+                if not any(one["name"] == name and one["bets"] for one in view["players"]):
+                    tap(phone, SIDES[name])
+        if film.frames or not view["board"][0]:
+            view = roll(app, phones)
+            continue
+        with film.scene():
+            film.record(1500)
+            del film.frames[:-1]  # They may show the end of an earlier roll.
+            tap(phones["Anna"], "field")
+            film.record(1800)
+            view = roll(app, phones)
+            if sum(view["recent_rolls"][-1]["dice"]) in range(5, 9):
+                film.frames.clear()
+            else:
+                film.record(2800)
+    assert film.frames, "Anna won no bet in this match; run the script again"
+    for page in (screen, phones["Anna"]):
+        page.locator("#results .podium").wait_for()
+    with film.scene():
+        film.record(3500)
+    return film
+
+
+def record_match(path: Path, directory: Path) -> None:
+    """Film a short match of three phones at one computer, which has its data in `directory`."""
+    with App(directory) as app, open_page(1280, 720) as screen:
+        rules = UNTIMED_RULES | {"hands": "3"}
+        link = app.open_lobby(preset="match", rules=rules)["lobby"]["link"]
+        browser = screen.context.browser
+        assert browser
+        phones = {name: browser.new_page(viewport={"width": 370, "height": 720}) for name in SIDES}
+        for page in (screen, *phones.values()):
+            page.emulate_media(reduced_motion="reduce", color_scheme="light")
+            page.clock.install()
+        screen.goto(app.link)
+        screen.get_by_role("switch", name="Use this screen").click()
+        screen.get_by_text("To play, scan the code").wait_for()
+        for name, phone in phones.items():
+            phone.goto(link)
+            ask_for_seat(phone, name)
+        screen.get_by_text("3 players are here").wait_for()
+        app.start_game()
+        phones["Carla"].get_by_role("radio", name="20").check()
+        film_match(app, screen, phones).save(path)
 
 
 async def stall(processes: Sequence[NodeProcess]) -> None:
@@ -134,10 +192,10 @@ async def stall(processes: Sequence[NodeProcess]) -> None:
             process.send_signal(signal.Signals["SIGCONT"])
 
 
-async def play(target: Path, directory: Path) -> None:
+async def play(directory: Path) -> None:
     """Play the game in `directory`, and leave each node's data under its name in lower case."""
-    async with open_game(directory, RULES) as (address, players, processes):
-        await trio.to_thread.run_sync(record_roll, target / "roll.webp", address, players)
+    async with open_game(directory, RULES) as (_, players, processes):
+        await players.play_until(has_point=True)
         await stall(processes)
         await players.bet()
         await players.roll()
@@ -177,5 +235,6 @@ if __name__ == "__main__":
     pictures = Path(sys.argv[1])
     pictures.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(prefix="bitcraps-") as temp_dir:
-        trio.run(play, pictures, Path(temp_dir))
+        record_match(pictures / "roll.webp", Path(temp_dir) / "match")
+        trio.run(play, Path(temp_dir))
         capture_commands(pictures, Path(temp_dir))
