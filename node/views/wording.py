@@ -43,7 +43,7 @@ def fault_tolerance_text(members: int, tolerated: int, validators: int | None = 
             return f"{voters}: the game pauses if any of them goes offline."
         return f"{voters}: the game continues with up to {tolerated} of them offline."
     if members == 1:
-        return "You are alone at this table, so the game never waits for anyone else."
+        return "Yours is the only computer at this table, so the game never waits for another."
     if tolerated == 0:
         return f"With {members} players, the game pauses if anyone goes offline."
     count = plural(tolerated, "player")

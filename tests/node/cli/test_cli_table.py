@@ -293,7 +293,7 @@ def test_players_found_a_table_at_their_terminals_and_one_is_left_out_admitted_a
     anna.type("let back ben")
     anna.read_until("ben may ask to join again")
     ben.type("continue")
-    ben.read_until("You are alone at this table")
+    ben.read_until("Yours is the only computer")
 
 
 @pytest.mark.slow
@@ -541,7 +541,7 @@ def test_demo_is_playable_at_a_terminal(tmp_path: Path) -> None:
 @pytest.mark.process
 def test_single_player_hosts_and_plays_in_one_terminal(data_dirs: list[Path]) -> None:
     terminal = PseudoTerminal("host", "--data", data_dirs[0], "--name", "solo", "--seats", 1)
-    assert INVITE_PREFIX not in terminal.read_until(r"You are alone at this table")
+    assert INVITE_PREFIX not in terminal.read_until(r"Yours is the only computer")
     terminal.type("sit")
     terminal.read_until(r"you take a seat")
     terminal.type("pass 10")

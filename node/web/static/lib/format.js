@@ -10,7 +10,7 @@
 export function fill(text, values = {}) {
   return text
     .replace(/\{(\w+)\}/g, (_, name) => (Reflect.get(values, name) ?? "").toLocaleString("en"))
-    .replace(/ \(table\)(?=[’']s (computer|table|guest))/g, "")
+    .replace(/ \(table\)(?=[’']s (computer|table|guest)| to let | can merge )/g, "")
     .replace(/\ba (?=8\b|11\b)/g, "an ");
 }
 

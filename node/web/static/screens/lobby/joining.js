@@ -115,6 +115,8 @@ const isDeclined = () => problem.includes(" declined your request");
 function renderLobby({ lobby, isOffline = false }) {
   if (!lobby) return guestScreen("", greeting("connecting"));
   guest.usePlace(lobby);
+  const isFreed = lobby.is_table && namesake?.name === lobby.host && !namesake.may_restore;
+  if (isFreed) [problem, namesake] = ["", undefined]; // The host's computer has become the table.
   continueJoining();
   const isCrowd = lobby.count > lobby.players.length;
   const tables = Number(lobby.is_table);
