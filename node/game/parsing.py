@@ -24,6 +24,8 @@ _SEPARATORS = re.compile(r"(?<=[^\W_])[-/](?=[^\W_])|[;:!?]|(?<!\d),|,(?!\d)|\.(
 
 The sign of `-5` is kept. So is the comma of `4,50`, which may be meant as a decimal comma.
 """
+_LIST = re.compile(r"(?<!\S)\d\d?(,\d\d?)+(?= +(for +)?\$?\d)")
+"""Numbers to bet on, as in `place 6,8 12`. They are not a decimal, because the amount follows."""
 
 
 def _with_ascii_digits(text: str) -> str:
@@ -33,12 +35,14 @@ def _with_ascii_digits(text: str) -> str:
 def tokenize(line: str) -> list[str]:
     """Split a line into lowercase tokens with ASCII digits, and drop punctuation between them."""
     text = line.lower().replace("\N{RIGHT SINGLE QUOTATION MARK}", "'")
+    text = _LIST.sub(lambda numbers: numbers[0].replace(",", " "), text)
     return _SEPARATORS.sub(" ", _with_ascii_digits(text)).split()
 
 
 def invalid_amount_message(text: str) -> str:
     """Return the error message for a token that is not a valid amount of chips."""
-    return f"{text!r} is not a valid amount (use a whole number, 1 or more)"
+    advice = "; in a list, put a space after each comma" if "," in text else ""
+    return f"{text!r} is not a valid amount (use a whole number, 1 or more{advice})"
 
 
 def parse_amount(text: str) -> int | None:

@@ -5,6 +5,7 @@ ace-deuce 5`. A phrase has one bet keyword, numbers and an amount in any order, 
 Any other word is reported as an error, so that no input is silently ignored.
 """
 
+import re
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
@@ -68,8 +69,8 @@ class Phrase(NamedTuple):
 
 
 def normalize_tokens(raw_tokens: Sequence[str]) -> list[str]:
-    """Drop articles and apostrophes, and replace each alternative bet name by its keyword."""
-    words = [word.replace("'", "") for word in raw_tokens if word not in _ARTICLES]
+    """Drop articles and the apostrophes of words, and replace each bet name by its keyword."""
+    words = [re.sub(r"'(?!\d)", "", word) for word in raw_tokens if word not in _ARTICLES]
     tokens = []
     while words:
         for count in (3, 2, 1):

@@ -9,6 +9,7 @@ from node.game.craps.dice import PAIRS
 from node.game.craps.params import CrapsParams
 from node.game.craps.resolution import BetEffect, CrapsRoll, decide, prizes
 from node.game.craps.rules import CrapsRules
+from node.game.parsing import tokenize
 from node.game.rules import Bet, BetKey
 from tests.node.game.craps.table import RULES, board_at
 
@@ -16,13 +17,16 @@ BOARD = board_at(6)
 
 
 def parse(line: str, *existing: BetKey) -> Sequence[tuple[BetKey, int]] | str:
-    return RULES.parse_bet(line.split(), BOARD, {key: Bet(10, 1) for key in existing})
+    return RULES.parse_bet(tokenize(line), BOARD, {key: Bet(10, 1) for key in existing})
 
 
 @pytest.mark.parametrize(
     ("line", "standard_line"),
     [
         ("don't 10", "dont 10"),
+        ("place 6,8 12", "place 6 8 12"),
+        ("place 5,6,10 for $30", "place 5 6 10 30"),
+        ("field 1'000", "field 1000"),
         ("seven 1", "any7 1"),
         ("midnight 1", "boxcars 1"),
         ("hop 3 2 5", "hop 2 3 5"),
@@ -74,7 +78,7 @@ def test_odds_command_picks_the_odds_bet_that_matches_the_players_flat_bet() -> 
         ("passs 10", "'passs' is not a bet; `help bets` lists them"),
         ("pass -5", "'-5' is not a valid amount (use a whole number, 1 or more)"),
         ("pass 1.5", "'1.5' is not a valid amount (use a whole number, 1 or more)"),
-        ("pass 1,5", "'1,5' is not a valid amount (use a whole number, 1 or more)"),
+        ("pass 1'5", '"1\'5" is not a valid amount (use a whole number, 1 or more)'),
         (
             "pass 12345678901234567",
             "'12345678901234567' is not a valid amount (use a whole number, 1 or more)",
@@ -99,6 +103,11 @@ def test_odds_command_picks_the_odds_bet_that_matches_the_players_flat_bet() -> 
 )
 def test_invalid_bet_command_returns_an_error_message(line: str, message: str) -> None:
     assert parse(line) == message
+
+
+@pytest.mark.parametrize("line", ["pass 1,5", "place 6 4,50", "place $4,5 6", "4,5 on the 6"])
+def test_comma_that_may_be_decimal_is_refused_with_advice(line: str) -> None:
+    assert "put a space after each comma" in parse(line)
 
 
 def test_name_of_each_bet_parses_back_to_that_bet() -> None:
