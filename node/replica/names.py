@@ -91,6 +91,11 @@ is short on purpose: the complete one in Unicode Technical Standard 39 has thous
 changes every year.
 """
 _TO_ASCII = {ord(char): plain for plain, chars in _LOOK_ALIKES.items() for char in chars}
+_TO_PARTS = {
+    0x06D5: "\u0647", 0x09CE: "\u09a4\u09cd", 0x0D7A: "\u0d23\u0d4d", 0x0D7B: "\u0d28\u0d4d",
+    0x0D7C: "\u0d30\u0d4d", 0x0D7D: "\u0d32\u0d4d", 0x0D7E: "\u0d33\u0d4d", 0x0D7F: "\u0d15\u0d4d",
+}  # fmt: skip
+"""The Arabic, Bengali and Malayalam letters that look the same as these parts and a joiner."""
 
 
 def _is_mark(char: str) -> bool:
@@ -117,11 +122,11 @@ def name_key(name: str) -> str:
     """Return a comparison key that is equal for names that are easily mistaken for each other.
 
     It ignores case, invisible characters, compatibility forms such as full-width letters, and the
-    differences in `_LOOK_ALIKES`. It keeps accents.
+    differences in `_LOOK_ALIKES` and `_TO_PARTS`. It keeps accents.
     """
     visible = _normalize("NFKD", _INVISIBLE.sub("", name))
     folded = "".join(c.casefold() if frozen.category(c) != "Cn" else c for c in visible)
-    return folded.translate(_TO_ASCII)
+    return folded.translate(_TO_ASCII).translate(_TO_PARTS)
 
 
 def with_suffix(name: str, suffix: str) -> str:

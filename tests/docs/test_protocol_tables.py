@@ -90,3 +90,7 @@ def test_look_alikes_are_those_that_names_are_compared_with() -> None:
     rows = table("characters.md", "Look-alikes")
     listed = {int(code, 16): plain for plain, codes in rows for code in codes.split()}
     assert listed == names._TO_ASCII
+    assert {
+        int(letter, 16): "".join(chr(int(code, 16)) for code in parts.split())
+        for letter, parts in table("characters.md", "Joined letters")
+    } == names._TO_PARTS

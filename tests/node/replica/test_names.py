@@ -65,6 +65,9 @@ def test_names_that_differ_only_in_case_or_unicode_form_have_the_same_key() -> N
         ("anna", "\U0001d5bann\U0001d5ba"),  # mathematical sans-serif
         ("Bill", "Bi\u217c\u200d\u217c"),  # Roman numerals, which may be joined like emoji
         ("\u0639\u0631", "\u0639\u200d\u0631"),  # Arabic with a joiner
+        ("\u0628\u06d5\u0631", "\u0628\u0647\u200c\u0631"),  # Kurdish, in both spellings
+        ("\u09b6\u09b0\u09ce", "\u09b6\u09b0\u09a4\u09cd\u200d"),  # Bengali
+        ("\u0d30\u0d3e\u0d2e\u0d7b", "\u0d30\u0d3e\u0d2e\u0d28\u0d4d\u200d"),  # Malayalam
         ("Alice", "AIice"),
         ("BOB", "B0B"),
         ("O'Neill", "O\u2019Neill"),
