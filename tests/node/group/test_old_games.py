@@ -277,11 +277,24 @@ def test_backup_is_recognized_although_its_current_table_was_deleted(
     delete_files(anna, add_table(anna).chain_id)
     if is_backup:
         anna = DataDir(shutil.copytree(anna.root, tmp_path / "copy"))
+    assert floor_after_admission(anna) == (None if is_backup else 0)
+
+
+def test_backup_is_recognized_without_the_name_of_its_current_table(
+    anna: DataDir, tmp_path: Path
+) -> None:
+    add_table(anna)
+    anna = DataDir(shutil.copytree(anna.root, tmp_path / "copy"))
+    anna.current_marker.unlink()
+    assert floor_after_admission(anna) is None
+
+
+def floor_after_admission(anna: DataDir) -> int | None:
     table = build_signed_table(member_keys([bytes(32)]), PARAMS)
     own = Computer(member_of(keys_of(anna), "anna"), (f"{HOST}:1",))
     members = (*genesis_entries(table), AddressEntry(own.identity, "anna", ()))
     store_admitted(anna, table, members, own)
-    assert watermark_of(anna, table).signing_floor((0, 0)).view == (None if is_backup else 0)
+    return watermark_of(anna, table).signing_floor((0, 0)).view
 
 
 # Home.
