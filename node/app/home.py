@@ -38,7 +38,7 @@ from node.recording.log_setup import log_failure
 from node.replica.names import TABLE_MARK, name_key, table_nickname
 from node.results.result_store import ResultStore
 from node.results.standings import PlayerStanding, group_standings, standings, winners
-from node.results.stored_games import StoredGame, find_group, previous_params
+from node.results.stored_games import StoredGame, find_group, hides_address, previous_params
 from node.settings.new_table import TableForm, TableRequest, request_for, table_form, table_settings
 from node.storage.app_settings import load_app_settings, update_app_settings
 from node.storage.config import Config, DataDir
@@ -285,7 +285,8 @@ class Home(OwnerPage):
         try:
             invite = self._nearby.invite(nearby) if nearby else _parse_link(link)
         except OtherRulesError as error:
-            is_hidden = bool(self._node.options.internet.over(config.internet).relay_only)
+            group, options = error.invite.group, self._node.options.internet
+            is_hidden = hides_address(self._data_dir, self._games, group, options, config.internet)
             self._leave_home(
                 partial(_refuse_version, config.nickname, error, is_hidden=is_hidden), ""
             )

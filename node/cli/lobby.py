@@ -39,7 +39,7 @@ from node.network.invite import Invite, OtherRulesError
 from node.replica.genesis import MEMBERS_MAX
 from node.replica.names import normalize_name, validate_name
 from node.results.result_store import ResultStore
-from node.results.stored_games import StoredGame
+from node.results.stored_games import StoredGame, hides_address
 from node.settings.new_table import default_table_name
 from node.settings.table_arguments import TableArguments
 from node.storage.config import Config, DataDir
@@ -213,7 +213,13 @@ def join(
     _, games = _read_games(data_dir, keys)
     with input_validation():
         current = next((game.unfinished_table for game in games if game.is_current), None)
-        target = _choose_table(invite, None if new_game else current, config, options.node)
+        try:
+            target = _choose_table(invite, None if new_game else current, config, options.node)
+        except OtherRulesError as error:
+            group = error.invite.group
+            if not hides_address(data_dir, games, group, options.node.internet, config.internet):
+                trio.run(report_version, config.nickname, error.invite)
+            raise
 
     def begin(node: Node) -> None:
         if isinstance(target, Table):
@@ -240,7 +246,3 @@ def _choose_table(
         if current is None:
             raise
         return current
-    except OtherRulesError as error:
-        if not options.internet.over(config.internet).relay_only:
-            trio.run(report_version, config.nickname, error.invite)
-        raise

@@ -43,7 +43,7 @@ from node.network.invite_dialing import dial_inviter
 from node.replica.genesis import MEMBERS_MAX, RULES_VERSION, Descriptor, chain_id_of, lobby_id_of
 from node.replica.membership import Membership, new_member
 from node.replica.names import TABLE_MARK, name_key, table_nickname, validate_name
-from node.results.stored_games import latest_game, list_games
+from node.results.stored_games import hides_address, latest_game, list_games
 from node.storage import keystore
 from node.storage.app_settings import load_app_settings, update_app_settings
 from node.storage.config import Config, DataDir, load_internet
@@ -721,8 +721,9 @@ def _host_internet(player: LocalPlayer, plan: NewTable) -> InternetSettings | No
 
     Raises `OperatorError` as `choose_internet` does.
     """
-    known = load_internet(player.data_dir.table_dir(plan.previous)) if plan.previous else None
     options = plan.internet.over(player.internet)
+    inherits = plan.previous and options.enabled is not False
+    known = load_internet(player.data_dir.table_dir(plan.previous)) if inherits else None
     return choose_internet(options, player.config.internet, known, is_new_table=True)
 
 
@@ -734,9 +735,7 @@ def _joiner_internet(invite: Invite, group: OpenGroup) -> InternetSettings | Non
     """
     player, saved = group.player, group.player.config.internet
     games = list_games(player.data_dir, group.results)
-    last = latest_game(game for game in games if game.group == group.id)
-    known = None if last is None else load_internet(player.data_dir.table_dir(last.chain_id))
-    if known is not None and known.relay_only:
+    if hides_address(player.data_dir, games, group.id, player.internet, saved):
         saved = replace(saved, relay_only=True)
     options = player.internet.over(saved)
     if options.relay_only and not invite.relays:

@@ -12,6 +12,7 @@ from node import system
 from node.errors import ErrorCode, OperatorError, trying_to
 from node.game.params import GameParams, decode_params
 from node.recording.ring_buffer import RING_DIR
+from node.replica.genesis import RULES_VERSION
 from node.results.evidence import ResultEvidence
 from node.results.result_store import ResultStore, Source
 from node.results.standings import table_order
@@ -19,10 +20,12 @@ from node.results.summary import Status, Summary
 from node.storage.config import (
     TABLE_FILES,
     DataDir,
+    load_internet,
     require_no_links,
     require_not_exported,
 )
 from node.storage.files import LOCK_FILE, is_present, lock_data_dir
+from node.storage.internet import InternetOptions
 from node.storage.journal import open_for_reading
 from node.storage.store import STORE_FILE
 from node.storage.table_file import OtherVersionError, Table, load_table, params_of
@@ -144,6 +147,25 @@ def latest_game(games: Iterable[StoredGame]) -> StoredGame | None:
     return max(known, key=lambda game: (game.is_current, game.time_ms), default=None)
 
 
+def hides_address(
+    data_dir: DataDir,
+    games: Iterable[StoredGame],
+    group: bytes,
+    options: InternetOptions,
+    saved: InternetOptions,
+) -> bool:
+    """Return True if the player is relay-only when following an invite to a group (PROTOCOL 15.2).
+
+    The command line (`options`) overrides the configuration file (`saved`) and the group's last
+    table. Raises `OperatorError` if the answer depends on a table that cannot be read.
+    """
+    if options.relay_only is not None or saved.relay_only:
+        return bool(options.over(saved).relay_only)
+    last = latest_game(game for game in games if game.group == group)
+    known = None if last is None else load_internet(data_dir.table_dir(last.chain_id))
+    return bool(known and known.relay_only)
+
+
 def find_group(games: Sequence[StoredGame], group: str) -> StoredGame:
     """Return the `latest_game` of the group whose hexadecimal id starts with `group`.
 
@@ -164,11 +186,11 @@ def find_group(games: Sequence[StoredGame], group: str) -> StoredGame:
 def previous_params(game: StoredGame, results: ResultStore) -> GameParams | None:
     """Return the parameters of a stored game, read from its table file or else its result.
 
-    Return None if neither is stored in a form that this version can read.
+    Return None if neither can be read. Under other rules, the same bytes may mean something else.
     """
     if game.table is not None:
         return params_of(game.table)
-    if (result := results.get(game.chain_id)) is not None:
+    if (result := results.get(game.chain_id)) and result.summary.rules_version == RULES_VERSION:
         with suppress(DecodeError):
             return decode_params(decode_as(result.evidence, ResultEvidence).descriptor.params)
     return None

@@ -18,7 +18,7 @@ from consensus.encoding import Record, encode
 from node.errors import OperatorError
 from node.replica.genesis import SECRET_BYTES, Bytes16
 from node.storage import release_site
-from node.storage.files import is_present, read_record, write_atomic
+from node.storage.files import read_if_present, read_record, write_atomic
 from transport.base import Address, parse_address
 from transport.broker.session import BROKERS_MAX, BrokerUrl, parse_broker_url
 
@@ -244,8 +244,14 @@ def read_internet(path: Path) -> InternetSettings | None:
     Raises:
         OperatorError: The file is unreadable or damaged.
     """
-    if not is_present(path):
-        return None
+    try:
+        if read_if_present(path, 1) is None:
+            return None
+    except OperatorError as error:
+        raise OperatorError(
+            f"it is unknown whether you hide your IP address from this group ({error}): to play "
+            f"without hiding it, rename the folder {path.parent}"
+        ) from None
     try:
         settings = read_record(path, _TAG, SETTINGS_BYTES_MAX, InternetSettings)
         InternetOptions(relays=settings.relays, stun=settings.stun, site=settings.site).validated()

@@ -1,0 +1,71 @@
+"""What a group's next game takes from a table that is unreadable or has other rules."""
+
+import socket
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from netsim.cluster.genesis import build_signed_table
+from node.game.params import GameParams, encode_params
+from node.group.seating import NewTable
+from node.group.stored_tables import store_new_table
+from node.network.invite import INVITE_PREFIX, Invite, format_invite
+from node.replica.genesis import RULES_VERSION
+from node.results.result_store import ResultStore, Source
+from node.results.stored_games import list_games, previous_params
+from node.storage.config import DataDir
+from node.storage.internet import InternetOptions, InternetSettings
+from node.storage.keystore import load_keys
+from node.storage.player import create_player
+from tests.node.group.groups import party
+from tests.node.processes import usage_error
+from tests.node.tables import HOST, LOOPBACK_CONFIG
+
+PARAMS = encode_params(GameParams())
+
+
+@pytest.mark.posix("Windows reports a path below a file as missing")
+async def test_unreadable_table_is_not_taken_as_consent_to_show_the_address(tmp_path: Path) -> None:
+    async with party(tmp_path) as friends:
+        (anna,) = await friends.table("anna")
+        await anna.go_home()
+        (game,) = list_games(anna.data_dir, anna.node.results)
+        (root := anna.data_dir.require_current().root).rename(tmp_path / "moved")
+        root.touch()  # Unlike a mode, this also stops the superuser.
+        plan = NewTable(name="Friday", params=PARAMS, group=game.group, previous=game.chain_id)
+        anna.node.join(anna.config, Invite(game.group, bytes(32), b"", (f"{HOST}:1",)))
+        assert f"rename the folder {root}" in await anna.error()
+        anna.node.host(anna.config, plan)
+        assert f"rename the folder {root}" in await anna.error()
+        assert await anna.host(replace(plan, internet=InternetOptions(enabled=False)))
+
+
+@pytest.mark.process
+def test_hidden_player_does_not_dial_a_host_who_has_updated(tmp_path: Path) -> None:
+    create_player(anna := DataDir(tmp_path), LOOPBACK_CONFIG)
+    table = build_signed_table([keys := load_keys(anna.identity)], PARAMS)
+    hidden = InternetSettings((f"ws://{HOST}:1",), (), "", bytes(16), relay_only=1)
+    store_new_table(anna, table, internet=hidden)
+    with socket.create_server((HOST, 0)) as host:
+        addresses = (f"{HOST}:{host.getsockname()[1]}",)
+        invite = Invite(table.descriptor.group, keys.identity.public_key, b"", addresses)
+        link = format_invite(invite).replace(INVITE_PREFIX, f"bitcraps{RULES_VERSION + 1}:")
+        assert "you need to update" in usage_error("join", "--data", tmp_path, link)
+        host.settimeout(0)
+        with pytest.raises(BlockingIOError):
+            host.accept()
+
+
+async def test_parameters_are_inherited_only_under_the_same_rules(tmp_path: Path) -> None:
+    async with party(tmp_path) as friends:
+        (anna,) = await friends.table("anna")
+        await anna.go_home()
+        (game,) = list_games(anna.data_dir, results := anna.node.results)
+    game, result = replace(game, table=None), results.get(game.chain_id)
+    assert result is not None
+    assert previous_params(game, results) is not None
+    summary = replace(result.summary, rules_version=RULES_VERSION - 1)
+    older = ResultStore(tmp_path / "older", anna.keys.identity.public_key)
+    assert older.add(replace(result, summary=summary), Source.OWN)
+    assert previous_params(game, older) is None
