@@ -126,13 +126,14 @@ class _Session:
     removed: list[int] = field(default_factory=list)
     """Players removed from the table, who keep their seat until the requested roll is paid."""
 
+    def bets(self) -> list[tuple[int, Key, _Bet]]:
+        """Return each open bet, with its player and its key."""
+        return [(player, *entry) for player, bets in self.seats.items() for entry in bets.items()]
+
     def not_ready(self, caller: int | None) -> list[int]:
         """Return the players at the table, other than `caller`, who are not ready for the roll."""
-        return [
-            player
-            for player in self.seats
-            if player != caller and player not in self.departed and player not in self.ready
-        ]
+        present = (player for player in self.seats if player not in self.departed)
+        return [player for player in present if player != caller and player not in self.ready]
 
 
 @dataclass(slots=True)
@@ -284,13 +285,14 @@ class AccountingChecker:
         """Take the time of a new block, and restart the timers if it ends an outage."""
         gap_ms, self._time_ms = time_ms - self._time_ms, time_ms
         overdue_ms = time_ms - self._params.betting_max_ms - OUTAGE_OVERDUE_MS
-        is_overdue = any(
-            self._resumed_ms < session.since_ms < overdue_ms
-            for session in self._sessions.values()
-            if any(session.seats.values()) and not session.is_called
-        )
+        is_overdue = any(self._resumed_ms < ms < overdue_ms for ms in self._window_starts_ms())
         if gap_ms > OUTAGE_GAP_MS and is_overdue and not self._pauses.is_paused():
             self._restart_timers(was_manual=False)
+
+    def _window_starts_ms(self) -> list[int]:
+        """Return when betting opened in each session that has bets and no requested roll."""
+        uncalled = (session for session in self._sessions.values() if not session.is_called)
+        return [session.since_ms for session in uncalled if any(session.seats.values())]
 
     def _run_clock(self, time_ms: int) -> None:
         """In a game with a time limit, count the playing time up to a new block (PROTOCOL 12.4).
@@ -327,11 +329,7 @@ class AccountingChecker:
         Also record which players did nothing while it was open (PROTOCOL 12.4). `caller` is the
         shooter, or None for an automatic roll.
         """
-        is_oldest = all(
-            other.since_ms >= session.since_ms
-            for other in self._sessions.values()
-            if any(other.seats.values()) and not other.is_called
-        )
+        is_oldest = all(ms >= session.since_ms for ms in self._window_starts_ms())
         self._pauses.on_roll(is_counted=caller is None and is_oldest)
         waiting = session.not_ready(caller)
         needed_ms = self._params.betting_min_ms if waiting else 0
@@ -382,13 +380,8 @@ class AccountingChecker:
         session.sitting_out |= session.idle
         session.sitting_out |= {p: None for p in roll.shooter if p in session.could_roll}
         # Only players who acted in this window are certain not to be sitting out.
-        active = [
-            player
-            for player, last_ms in session.last_ms.items()
-            if last_ms >= session.since_ms
-            and player not in session.departed
-            and player not in session.sitting_out
-        ]
+        acted = (player for player, ms in session.last_ms.items() if ms >= session.since_ms)
+        active = [p for p in acted if p not in session.departed and p not in session.sitting_out]
         if active and any(player in session.sitting_out for player in roll.next_shooter):
             raise InvariantViolationError(
                 f"dice: the next shooter {roll.next_shooter} is sitting out, while "
@@ -413,12 +406,8 @@ class AccountingChecker:
         return list(operations)
 
     def _check_conservation(self) -> None:
-        layout = sum(
-            bet.stake + bet.vig
-            for session in self._sessions.values()
-            for bets in session.seats.values()
-            for bet in bets.values()
-        )
+        bets = (bet for session in self._sessions.values() for _, _, bet in session.bets())
+        layout = sum(bet.stake + bet.vig for bet in bets)
         minted = self._params.bank + sum(self.bought_in)
         if min(self.chips) < 0 or self.bank < 0:
             raise InvariantViolationError(
@@ -453,13 +442,12 @@ class AccountingChecker:
         Only losing contract bets, which cannot be taken down, are subtracted from the payouts.
         """
         cost = 0
-        for bets in session.seats.values():
-            for key, bet in bets.items():
-                resolution = self._game.resolve_bet(*key, bet.working, session.point, dice)
-                if resolution.outcome == "wins":
-                    cost += bet.stake * resolution.win // resolution.per
-                elif resolution.outcome == "loses" and self._game.is_contract(*key, session.point):
-                    cost -= bet.stake
+        for _, key, bet in session.bets():
+            resolution = self._game.resolve_bet(*key, bet.working, session.point, dice)
+            if resolution.outcome == "wins":
+                cost += bet.stake * resolution.win // resolution.per
+            elif resolution.outcome == "loses" and self._game.is_contract(*key, session.point):
+                cost -= bet.stake
         return cost
 
     def compare_state(self, host: int, state: ChainState) -> None:
@@ -475,13 +463,10 @@ class AccountingChecker:
         self.lifecycle.compare(
             host, removed, is_locked=membership.is_locked, ended=membership.has_ended
         )
-        self.compare(host, [account.chips for account in state.game.accounts], state.game.bank)
-
-    def compare(self, host: int, chips: Sequence[int], bank: int) -> None:
-        """Check the stacks and the bank that a host reports for the current height."""
-        if list(chips) != self.chips or bank != self.bank:
+        chips, bank = [account.chips for account in state.game.accounts], state.game.bank
+        if chips != self.chips or bank != self.bank:
             raise InvariantViolationError(
-                f"conservation: host {host} has stacks {list(chips)} and bank {bank} at "
+                f"conservation: host {host} has stacks {chips} and bank {bank} at "
                 f"height {self.height}, but the checker has {self.chips} and {self.bank}"
             )
 
@@ -538,11 +523,9 @@ class AccountingChecker:
     def _closing_stacks(self) -> list[int]:
         stacks, rake_bp = list(self.chips), self._params.rake_bp
         for session in self._sessions.values():
-            for player, bets in session.seats.items():
-                stacks[player] += sum(
-                    floor(self._game.fair_value(*key, session.point, bet.stake, rake_bp)) + bet.vig
-                    for key, bet in bets.items()
-                )
+            for player, key, bet in session.bets():
+                value = self._game.fair_value(*key, session.point, bet.stake, rake_bp)
+                stacks[player] += floor(value) + bet.vig
         return stacks
 
     # Operations.
@@ -748,11 +731,8 @@ class AccountingChecker:
 
     def chips_of(self, player: int) -> int:
         """Return all chips of a player: the stack, plus the stake and vig of each open bet."""
-        return self.chips[player] + sum(
-            bet.stake + bet.vig
-            for session in self._sessions.values()
-            for bet in session.seats.get(player, {}).values()
-        )
+        seats = (session.seats.get(player, {}).values() for session in self._sessions.values())
+        return self.chips[player] + sum(bet.stake + bet.vig for bets in seats for bet in bets)
 
     def _earlier_rebuys(self, nickname: str) -> int:
         """Return how many rebuys this player has made at the tables that this one continues.
@@ -864,25 +844,24 @@ class AccountingChecker:
         if not self._params.rules:  # The expected gains are those of standard craps.
             self._update_edge_sums(session, dice)
         rows = {(row.player, row.kind, row.number): row for row in roll.bets}
-        for player, bets in session.seats.items():
-            for key, bet in bets.items():
-                resolution = self._game.resolve_bet(*key, bet.working, point, dice)
-                row = rows.pop((player, *key), None)
-                if (row is None) != (resolution.outcome == "stays"):
-                    raise InvariantViolationError(
-                        f"payout: bet {key} of player {player} {resolution.outcome} on "
-                        f"{dice}, but the roll result disagrees"
-                    )
-                if row is None:
-                    continue
-                is_win = resolution.outcome == "wins"
-                profit = bet.stake * resolution.win // resolution.per if is_win else 0
-                if row.profit != profit or (bet.stake * resolution.win) % resolution.per:
-                    raise InvariantViolationError(
-                        f"payout: {bet.stake} on {key} paid {row.profit} on {dice} with "
-                        f"point {point}; the correct payout is {profit}"
-                    )
-                self.tally.bets_settled += resolution.outcome != "moves"
+        for player, key, bet in session.bets():
+            resolution = self._game.resolve_bet(*key, bet.working, point, dice)
+            row = rows.pop((player, *key), None)
+            if (row is None) != (resolution.outcome == "stays"):
+                raise InvariantViolationError(
+                    f"payout: bet {key} of player {player} {resolution.outcome} on "
+                    f"{dice}, but the roll result disagrees"
+                )
+            if row is None:
+                continue
+            is_win = resolution.outcome == "wins"
+            profit = bet.stake * resolution.win // resolution.per if is_win else 0
+            if row.profit != profit or (bet.stake * resolution.win) % resolution.per:
+                raise InvariantViolationError(
+                    f"payout: {bet.stake} on {key} paid {row.profit} on {dice} with "
+                    f"point {point}; the correct payout is {profit}"
+                )
+            self.tally.bets_settled += resolution.outcome != "moves"
         if rows:
             raise InvariantViolationError(
                 f"payout: roll {roll.number} settles bets that do not exist: {list(rows)}"
@@ -967,9 +946,10 @@ class AccountingChecker:
                 f"dice: roll {roll.number} used dealers {dealers}, but closing block "
                 f"{height} fixed {self._dealers_at[height]}"
             )
+        is_last = sum(other.closed_at == height for other in self._sessions.values()) == 1
         for dealer, batch, index, _ in secrets:
             secret_id = (epoch, dealer, batch, index)
-            if self._sessions_closed_at(height) == 1 and secret_id in self._used_secret_ids:
+            if is_last and secret_id in self._used_secret_ids:
                 raise InvariantViolationError(
                     f"dice: secret {index} of dealer {dealer} is used twice"
                 )
@@ -978,9 +958,6 @@ class AccountingChecker:
             raise InvariantViolationError(
                 f"dice: roll {roll.number} reports {roll.dice}, but its proof yields different dice"
             )
-
-    def _sessions_closed_at(self, height: int) -> int:
-        return sum(session.closed_at == height for session in self._sessions.values())
 
 
 def _decode(data: bytes) -> Any:  # noqa: ANN401  (decodes without a schema)
