@@ -253,7 +253,7 @@ class ResultStore:
                 return False
             # The player is at that table again, so it must not be deleted again unexamined.
             empty = tuple(other for other in self.labels.empty if other != summary.chain_id)
-            self._set_labels(replace(self.labels, empty=empty))
+            self._set_labels(empty=empty)
         if source == Source.UNVERIFIED:
             result = replace(result, evidence=b"")
         old = self._tables.get(summary.chain_id, [])
@@ -272,39 +272,25 @@ class ResultStore:
         """Delete a table's results."""
         self._replace(chain_id, [])
 
-    def confirm(self, chain_id: bytes, result_id: bytes | None = None) -> None:
-        """Record that the player accepts a game result from a peer, so it counts in the standings.
+    def decide(self, result: str, *, counts: bool) -> str:
+        """Record whether the player wants a game result to count in the standings.
 
-        A different result for the same table is not covered by this confirmation.
+        `result` is the result's id as a report shows it. A confirmation covers no other result of
+        the same table. Rejecting a verified result also rejects the later results of its table.
 
-        Args:
-            chain_id: The result's table.
-            result_id: The `summary_id` that the player saw. By default, the table's best result.
+        Returns `result` if that result is still stored afterwards, and otherwise the id of the best
+        remaining result of the same table.
 
         Raises:
             OperatorError: There is no such result, it is this node's own, or writing fails.
         """
-        self._decide(chain_id, result_id, Decision.CONFIRMED)
-
-    def reject(self, chain_id: bytes, result_id: bytes | None = None) -> None:
-        """Exclude a result from the standings, and stop asking the player to confirm it.
-
-        Arguments and errors are those of `confirm`. Rejecting a verified result also rejects the
-        later results of its table.
-        """
-        self._decide(chain_id, result_id, Decision.REJECTED)
-
-    def decide(self, result: str, *, counts: bool) -> str:
-        """Record whether the player wants a game result to count in the standings.
-
-        `result` is the result's id as a report shows it. Raises `OperatorError` on failure.
-
-        Returns `result` if that result is still stored afterwards, and otherwise the id of the best
-        remaining result of the same table.
-        """
         held = find_result(self.all(), result)
-        (self.confirm if counts else self.reject)(held.summary.chain_id, held.id)
-        kept = [entry.id for entry in self._tables[held.summary.chain_id]]
+        if held.source == Source.OWN:
+            raise OperatorError("you played in that game, so its result always counts")
+        chain_id = held.summary.chain_id
+        decided = replace(held, decision=Decision.CONFIRMED if counts else Decision.REJECTED)
+        self._replace(chain_id, merge([*self._tables[chain_id], decided]))
+        kept = [entry.id for entry in self._tables[chain_id]]
         return result if held.id in kept else kept[0].hex()[:ID_CHARS]
 
     def set_alias(self, device: str, name: str, seated: Collection[bytes] = ()) -> None:
@@ -330,9 +316,7 @@ class ResultStore:
                 hint="use an id that `bitcraps standings --devices` lists",
             )
         aliases = dict(self.labels.aliases) | {matches[0]: name}
-        self._set_labels(
-            replace(self.labels, aliases=tuple(pair for pair in aliases.items() if pair[1]))
-        )
+        self._set_labels(aliases=tuple(pair for pair in aliases.items() if pair[1]))
 
     def recognize(
         self, group: bytes, devices: Collection[tuple[bytes, str]], time_ms: int, table: bytes = b""
@@ -346,16 +330,16 @@ class ResultStore:
             games = {held.summary.chain_id: held.summary.game for held in self.held(group)}
             earlier = sorted({game for game in games.values() if game != games.get(table)})
             click = Recognition(group, tuple(devices), tuple(earlier), time_ms)
-            self._set_labels(replace(self.labels, recognitions=(*self.labels.recognitions, click)))
+            self._set_labels(recognitions=(*self.labels.recognitions, click))
 
     def mark_hosted(self, group: bytes) -> None:
         """Record that the player has hosted a lobby of a group. Raises `OperatorError`."""
         if group not in self.labels.hosted:
-            self._set_labels(replace(self.labels, hosted=(*self.labels.hosted, group)))
+            self._set_labels(hosted=(*self.labels.hosted, group))
 
     def mark_empty(self, chain_ids: Sequence[bytes]) -> None:
         """Durably label these tables as having ended without a roll. Raises `OperatorError`."""
-        self._set_labels(replace(self.labels, empty=(*self.labels.empty, *chain_ids)))
+        self._set_labels(empty=(*self.labels.empty, *chain_ids))
 
     def delete_group(self, group: bytes) -> None:
         """Delete the game results of a group of players, and the local notes on it.
@@ -371,12 +355,13 @@ class ResultStore:
         aliases = tuple(pair for pair in self.labels.aliases if pair[0] in devices)
         hosted = tuple(other for other in self.labels.hosted if other != group)
         clicks = tuple(click for click in self.labels.recognitions if click.group != group)
-        self._set_labels(replace(self.labels, aliases=aliases, hosted=hosted, recognitions=clicks))
+        self._set_labels(aliases=aliases, hosted=hosted, recognitions=clicks)
         for held in sorted(self.held(group), key=lambda held: held.source):
             table = self._tables[chain_id := held.summary.chain_id]
             self._replace(chain_id, [other for other in table if other.summary.group != group])
 
-    def _set_labels(self, labels: Labels) -> None:
+    def _set_labels(self, **changes: object) -> None:
+        labels = replace(self.labels, **changes)
         write_atomic(self._directory / LABELS_FILE, _LABELS_TAG, encode(labels), replace=True)
         self.labels = labels
         self._clear_caches()
@@ -384,17 +369,6 @@ class ResultStore:
     def _clear_caches(self) -> None:
         for cache in (self._counted, self._people, self._carried, self._stacks):
             cache.clear()
-
-    def _decide(self, chain_id: bytes, result_id: bytes | None, decision: Decision) -> None:
-        old = self._tables.get(chain_id, [])
-        held = next((held for held in old if result_id in {None, held.id}), None)
-        if held is None:
-            raise OperatorError(
-                "this node no longer has that result; list the results again", ErrorCode.NOT_FOUND
-            )
-        if held.source == Source.OWN:
-            raise OperatorError("you played in that game, so its result always counts")
-        self._replace(chain_id, merge([*old, replace(held, decision=decision)]))
 
     def _counts(self, group: bytes) -> list[HeldResult]:
         if group not in self._counted:

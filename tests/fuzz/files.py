@@ -35,6 +35,7 @@ from node.replica.epoch_change import Leaf
 from node.replica.genesis import RULES_VERSION
 from node.replica.state import StateRoots, chain_digest, decode_snapshot
 from node.results.evidence import ResultEvidence, build_evidence, read_evidence, result_of
+from node.results.report import ID_CHARS
 from node.results.result_exchange import ResultExchange
 from node.results.result_store import ResultStore
 from node.results.summary import Result
@@ -183,7 +184,7 @@ def _feed_result(data: bytes, sandbox: Sandbox) -> bool:
     make_directory(data_dir.results)
     sandbox.run_async(partial(exchange.accept, bytes(32), game.chain_id, data))
     for held in store.all():
-        store.confirm(game.chain_id, held.id)
+        store.decide(held.id.hex()[:ID_CHARS], counts=True)
         for options in ((), ("--json",), ("--csv",), ("--groups",), ("--results",)):
             assert _run_command("standings", "--data", data_dir.root, *options) == 0
     return bool(store.all())

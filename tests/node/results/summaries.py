@@ -3,6 +3,8 @@
 from collections.abc import Mapping
 
 from consensus.encoding import digest
+from node.results.report import ID_CHARS
+from node.results.result_store import ResultStore
 from node.results.summary import PlayerResult, Result, Status, Summary
 
 GROUP = bytes(range(16))
@@ -11,6 +13,13 @@ BANK = 1_000_000
 
 def key_of(name: str) -> bytes:
     return digest("test", name.encode())
+
+
+def decide_best(store: ResultStore, table: str, *, counts: bool) -> None:
+    """Confirm or reject the best stored result of a table."""
+    best = store.best(key_of(table))
+    assert best is not None
+    store.decide(best.id.hex()[:ID_CHARS], counts=counts)
 
 
 def result_of(

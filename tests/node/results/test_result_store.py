@@ -10,11 +10,12 @@ from consensus.encoding import decode_as
 from node.errors import OperatorError
 from node.replica.names import name_key
 from node.results import result_store
+from node.results.report import ID_CHARS
 from node.results.result_keeper import is_stored
 from node.results.result_store import RESULT_BYTES_MIN, ResultStore, Source
 from node.results.standings import Decision, HeldResult, counted, merge
 from node.results.summary import EVIDENCE_BYTES_MAX, Result, Status, Summary, summary_id
-from tests.node.results.summaries import GROUP, key_of, result_of
+from tests.node.results.summaries import GROUP, decide_best, key_of, result_of
 
 ME, BOB, EVE = map(key_of, ("me", "bob", "eve"))
 OWN, VERIFIED, UNVERIFIED = Source.OWN, Source.VERIFIED, Source.UNVERIFIED
@@ -76,10 +77,10 @@ def test_confirmation_applies_to_one_unverified_summary(store: ResultStore, tmp_
     assert store.add(honest, UNVERIFIED, BOB)
     assert store.add(forged, UNVERIFIED, EVE)
     assert store.results(GROUP) == [FIRST]
-    store.confirm(key_of("old"), summary_id(honest.summary))
+    store.decide(summary_id(honest.summary).hex()[:ID_CHARS], counts=True)
     assert store.add(result_of("old", {"eve": 901}, height=4), UNVERIFIED, EVE)
     assert counted_after_restart(store, tmp_path) == [FIRST, honest]
-    store.confirm(key_of("old"), summary_id(forged.summary))
+    store.decide(summary_id(forged.summary).hex()[:ID_CHARS], counts=True)
     assert counted_after_restart(store, tmp_path) == [FIRST, forged]
 
 
@@ -88,7 +89,7 @@ def test_later_block_of_a_table_with_one_computer_needs_its_own_confirmation(
 ) -> None:
     modest, huge = (result_of("solo", {"eve": net}, height=net) for net in (5, 48_000))
     store.add(modest, VERIFIED, EVE)
-    store.confirm(key_of("solo"))
+    decide_best(store, "solo", counts=True)
     store.add(huge, VERIFIED, EVE)
     assert store.results(GROUP) == [FIRST, modest]
 
@@ -160,19 +161,19 @@ def test_rejected_table_stays_rejected_until_the_player_confirms_it(
 ) -> None:
     early, late = (result_of("second", {"bob": 1, "eve": 1}, height=height) for height in (2, 3))
     store.add(early, VERIFIED, EVE)
-    store.reject(key_of("second"))
+    decide_best(store, "second", counts=False)
     assert not store.add(early, VERIFIED, EVE)
     store.add(late, VERIFIED, EVE)
     assert counted_after_restart(store, tmp_path) == [FIRST]
-    store.confirm(key_of("second"))
+    decide_best(store, "second", counts=True)
     assert counted_after_restart(store, tmp_path) == [FIRST, late]
 
 
 def test_own_and_unknown_results_cannot_be_rejected(store: ResultStore) -> None:
     with pytest.raises(OperatorError, match="always counts"):
-        store.reject(key_of("first"))
-    with pytest.raises(OperatorError, match="no longer has"):
-        store.reject(key_of("first"), bytes(32))
+        decide_best(store, "first", counts=False)
+    with pytest.raises(OperatorError, match="there is no result"):
+        store.decide("0" * ID_CHARS, counts=False)
 
 
 def with_summary(result: Result, **changes: object) -> Result:
@@ -213,7 +214,7 @@ def test_flood_of_results_fills_only_its_senders_share(
 
     assert [flood("eve"), flood("bob"), flood("dan")] == [3, 2, 0]
     assert store.add(result_of("mine", {"me": 1}), OWN)
-    store.reject(key_of("eve 0"))
+    decide_best(store, "eve 0", counts=False)
     assert [flood("eve"), flood("dan")] == [0, 1]
     assert len(list(tmp_path.iterdir())) == 8
 

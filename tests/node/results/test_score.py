@@ -12,7 +12,7 @@ from node.results.result_store import ResultStore, Source
 from node.results.standings_text import standings_csv, standings_text
 from node.results.summary import NO_COLOR
 from node.views.history import GameHistory, Hand
-from tests.node.results.summaries import GROUP, key_of, result_of
+from tests.node.results.summaries import GROUP, decide_best, key_of, result_of
 
 ANN, BEN = key_of("Ann"), key_of("Ben")
 FIRST = result_of("first", {"Ann": -1_000, "Ben": 50, "Cy": 20}, buy_ins={"Ann": 2_000})
@@ -120,7 +120,7 @@ def test_missed_game_that_charges_the_players_key_or_name_waits(
     assert store.add(missed, Source.VERIFIED, BEN)
     assert (nets_of(store)["Ann"], states_of(store)) == (5, ["played", "waiting"])
     assert "it says that you played" in report_of(store).results[1].trust
-    store.confirm(key_of("week 2"))
+    decide_best(store, "week 2", counts=True)
     store.set_alias(key_of(device).hex(), "Ann")
     assert min(nets_of(store).values()) == -895
 
@@ -137,11 +137,11 @@ def test_later_result_counts_only_if_it_takes_no_more_than_the_players_bets(
     assert store.add(later, Source.VERIFIED, key_of("Mal"))
     for loaded in (store, ResultStore(tmp_path, ANN)):
         assert nets_of(loaded)["Ann"] == (net if counts else 49)
-    store.reject(key_of("friday"))
+    decide_best(store, "friday", counts=False)
     assert (nets_of(store)["Ann"], states_of(store)) == (49, ["played", "rejected"])
     store.add(result_of("friday", {"Ann": 60, "Mal": 0}, height=10**10), Source.VERIFIED, BEN)
     assert nets_of(store)["Ann"] == 49
-    store.confirm(key_of("friday"))
+    decide_best(store, "friday", counts=True)
     assert nets_of(store)["Ann"] == 60
 
 
