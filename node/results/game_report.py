@@ -3,6 +3,7 @@
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from itertools import product
+from math import ceil
 from typing import Literal
 
 import msgspec
@@ -102,11 +103,8 @@ def build_game_report(
     course = _Course(len(standings.game.players))
     for table, history in zip(standings.tables, histories, strict=True):
         course.add(table, history or GameHistory())
-    positions = list(course.nets)
-    positions = [
-        *positions[: -1 : -(-len(positions) // (SAMPLES_MAX + 1))][:SAMPLES_MAX],
-        course.rolls,
-    ]
+    stride = ceil(len(course.nets) / (SAMPLES_MAX + 1))
+    positions = [*list(course.nets)[:-1:stride][:SAMPLES_MAX], course.rolls]
     started_ms = min((history.started_ms for history in seen if history.rolls), default=0)
     ended_ms = max(table.result.time_ms for table in standings.tables)
     charts = GameCharts(
@@ -214,11 +212,8 @@ class _Course:
         self.rebuys += [(rows[slot], start + at) for slot, at in history.rebuys if slot in rows]
         self.gaps += [start + position for position in history.gaps]
         if (hand := history.longest) is not None and hand.shooter in rows:
-            self.hands.append(
-                replace(
-                    hand, shooter=rows[hand.shooter], start=start + hand.start, end=start + hand.end
-                )
-            )
+            shifted = replace(hand, start=start + hand.start, end=start + hand.end)
+            self.hands.append(replace(shifted, shooter=rows[hand.shooter]))
 
 
 def _sole_record(amounts: Sequence[int]) -> tuple[int, int] | None:
@@ -231,9 +226,5 @@ def _dice_totals(histories: Sequence[GameHistory]) -> tuple[DiceTotal, ...]:
     dice = max(history.dice for history in histories)
     ways = Counter(map(sum, product(range(1, SIDES + 1), repeat=dice)))
     counts = sum((Counter(history.totals) for history in histories), Counter[int]())
-    return tuple(
-        DiceTotal(
-            total=total, count=counts[total], expected=counts.total() * ways[total] / ways.total()
-        )
-        for total in sorted(ways)
-    )
+    expected = {total: counts.total() * ways[total] / ways.total() for total in sorted(ways)}
+    return tuple(DiceTotal(total=n, count=counts[n], expected=mean) for n, mean in expected.items())

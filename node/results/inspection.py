@@ -153,11 +153,8 @@ def read_diagnosis(table_dir: TableDir) -> Diagnosis:
     table = load_table(table_dir.table)
     with open_store(table_dir) as store:
         recovered = without_secrets(store.load())
-        replica = Replica(
-            replica_setup(table, Keys(_PLACEHOLDER_SECRET)),
-            replace(recovered, votes=()),
-            store.block,
-        )
+        setup = replica_setup(table, Keys(_PLACEHOLDER_SECRET))
+        replica = Replica(setup, replace(recovered, votes=()), store.block)
         return explain_offline(replica.status(), recovered.votes)
 
 
@@ -232,9 +229,9 @@ def find_inconsistency(summaries: Mapping[str, NodeSummary], rolls: int) -> str 
     for name, summary in summaries.items():
         if height not in summary.roots:
             return f"{name} is at block {summary.height}, {slowest} at block {height}"
-    (first_name, first_summary), *others = summaries.items()
-    for name, other in others:
-        if difference := _difference(first_name, first_summary, name, other, height):
+    first, *others = summaries
+    for other in others:
+        if difference := _difference(summaries, first, other):
             return difference
     roll_count = len(_rolls_up_to(summaries[slowest], height))
     if roll_count < rolls:
@@ -245,29 +242,17 @@ def find_inconsistency(summaries: Mapping[str, NodeSummary], rolls: int) -> str 
     return None
 
 
-def _difference(
-    first_name: str, first_summary: NodeSummary, name: str, other: NodeSummary, height: int
-) -> str | None:
-    first_rolls, other_rolls = _rolls_up_to(first_summary, height), _rolls_up_to(other, height)
-    for first_roll, other_roll in zip(first_rolls, other_rolls, strict=False):
-        if first_roll != other_roll:
-            return (
-                f"roll {first_roll.number} of session {first_roll.session} is "
-                f"{_describe_roll(first_roll)} at {first_name}, "
-                f"roll {other_roll.number} of session {other_roll.session} is "
-                f"{_describe_roll(other_roll)} at {name}"
-            )
-    if len(first_rolls) != len(other_rolls):
-        return (
-            f"at block {height} {first_name} has {len(first_rolls)} settled rolls, "
-            f"{name} {len(other_rolls)}"
-        )
-    if first_summary.roots[height] != other.roots[height]:
-        return (
-            f"at block {height} {first_name} has state root {first_summary.roots[height]}, "
-            f"{name} {other.roots[height]}"
-        )
-    return None
+def _difference(summaries: Mapping[str, NodeSummary], first: str, other: str) -> str | None:
+    height = common_height(summaries)
+    rolls, other_rolls = (_rolls_up_to(summaries[name], height) for name in (first, other))
+    for roll, other_roll in zip(rolls, other_rolls, strict=False):
+        if roll != other_roll:
+            return f"{_describe_roll(roll)} at {first}, {_describe_roll(other_roll)} at {other}"
+    prefix = f"at block {height} {first} has"
+    if len(rolls) != len(other_rolls):
+        return f"{prefix} {len(rolls)} settled rolls, {other} {len(other_rolls)}"
+    root, other_root = summaries[first].roots[height], summaries[other].roots[height]
+    return None if root == other_root else f"{prefix} state root {root}, {other} {other_root}"
 
 
 def _rolls_up_to(summary: NodeSummary, height: int) -> list[SettledRoll]:
@@ -275,4 +260,6 @@ def _rolls_up_to(summary: NodeSummary, height: int) -> list[SettledRoll]:
 
 
 def _describe_roll(roll: SettledRoll) -> str:
-    return f"{' '.join(map(str, roll.dice))} (block {roll.height}, proof {roll.proof[:4].hex()}…)"
+    dice = " ".join(map(str, roll.dice))
+    source = f"block {roll.height}, proof {roll.proof[:4].hex()}…"
+    return f"roll {roll.number} of session {roll.session} is {dice} ({source})"

@@ -161,7 +161,8 @@ def build_report(
     by_group: dict[bytes, list[HeldResult]] = {}
     for entry in held:
         by_group.setdefault(entry.summary.group, []).append(entry)
-    counts = {key: counted(entries, own_identity(held)) for key, entries in by_group.items()}
+    me = own_identity(held)
+    counts = {key: counted(entries, me) for key, entries in by_group.items()}
     # The current table ranks as the latest one, even if another has a later block.
     tables = sorted(
         (entry for entries in counts.values() for entry in entries),
@@ -175,6 +176,7 @@ def build_report(
         find_result(held, result) if result else _latest_table(tables, latest, group)
     )
     group_id = shown.summary.group
+    counting = counts[group_id]
 
     def group_view(summary: Summary) -> GroupView:
         name = latest[summary.group].summary.name if summary.group in latest else summary.name
@@ -182,37 +184,30 @@ def build_report(
             id=summary.group.hex(), name=name, games=len(games_of(counts[summary.group]))
         )
 
-    views = _result_views(
-        by_group[group_id], counts[group_id], latest.get(group_id), own_identity(held)
-    )
-    games = games_of(counts[group_id])
-    others = (
-        entry for entry in counts[group_id] if entry.summary.chain_id != shown.summary.chain_id
-    )
+    views = _result_views(by_group[group_id], counting, latest.get(group_id), me)
+    games = games_of(counting)
+    others = (entry for entry in counting if entry.summary.chain_id != shown.summary.chain_id)
     game = games_of([*others, shown])[-1]
     own = (entry for entry in by_group[group_id] if entry.source == Source.OWN)
-    people = People([*own, *counts[group_id]], labels, group_id)
-    named = {entry.id: people.named(entry.summary) for entry in (*counts[group_id], shown)}
+    people = People([*own, *counting], labels, group_id)
+    named = {entry.id: people.named(entry.summary) for entry in (*counting, shown)}
     totals = standings([named[entry.id] for entry in game])
     aliases = dict(labels.aliases)
     new_devices = (
         NewDevice(player.identity.hex(), player.name, row.name)
-        for entry in reversed(counts[group_id])
+        for entry in reversed(counting)
         for player, row in zip(entry.summary.players, named[entry.id].players, strict=True)
         if player.has_played and row.name != player.name and player.identity not in aliases
     )
     listed = {tables[-1].id for tables in games}
+    listed |= {key for key, view in views.items() if view.state in {"waiting", "rejected"}}
     return StandingsReport(
         group=group_view(shown.summary),
         result=views[game[-1].id],
         game=totals,
         tables=tuple(_game_table(named[entry.id], views[entry.id], totals) for entry in game),
         history=group_standings([[named[entry.id] for entry in tables] for tables in games]),
-        results=tuple(
-            view
-            for key, view in views.items()
-            if key in listed or view.state in {"waiting", "rejected"}
-        ),
+        results=tuple(view for key, view in views.items() if key in listed),
         groups=tuple(group_view(entry.summary) for entry in latest.values()),
         damaged=tuple(damaged),
         new_devices=tuple(dict.fromkeys(new_devices)),
@@ -251,14 +246,8 @@ def _with_current(stored: Sequence[HeldResult], current: Summary) -> list[HeldRe
     same_table = [entry for entry in stored if entry.summary.chain_id == current.chain_id]
     others = [entry for entry in stored if entry.summary.chain_id != current.chain_id]
     floor = next((entry.floor for entry in same_table if entry.source == Source.OWN), 0)
-    live = HeldResult(
-        summary_id(current),
-        Result(current, b""),
-        Source.OWN,
-        Decision.NONE,
-        own_identity(stored),
-        floor,
-    )
+    result, me = Result(current, b""), own_identity(stored)
+    live = HeldResult(summary_id(current), result, Source.OWN, Decision.NONE, me, floor)
     return [*others, *merge([*same_table, live])]
 
 
@@ -316,6 +305,7 @@ def _result_views(
         else:
             doubt = _dice_doubt(held, state)
         sender = names.get(held.sender) or "another player"
+        origin = "" if state == "played" else f"From {sender}; {doubt}. "
         is_superseded = summary.status == Status.OPEN and held.id in counting and held is not latest
         views[held.id] = ResultView(
             id=held.id.hex()[:ID_CHARS],
@@ -325,9 +315,7 @@ def _result_views(
             time_ms=summary.time_ms,
             status="superseded" if is_superseded else summary.status.name.lower(),
             state=state,
-            trust=_VERDICTS[state]
-            if state == "played"
-            else f"From {sender}; {doubt}. {_VERDICTS[state]}",
+            trust=origin + _VERDICTS[state],
         )
     return views
 

@@ -102,6 +102,7 @@ class ResultChunk(Record, frozen=True, tag=2):
 
 
 ResultMessage: TypeAlias = ResultOffers | GetResult | ResultChunk
+_SendMessage: TypeAlias = Callable[[ResultMessage], Awaitable[None]]
 
 
 def result_frame(message: ResultMessage) -> bytes:
@@ -340,7 +341,7 @@ class ResultSession:
             for task in (self._offer, self._upload, self._download):
                 nursery.start_soon(task, send_message)
 
-    async def _offer(self, send: Callable[[ResultMessage], Awaitable[None]]) -> None:
+    async def _offer(self, send: _SendMessage) -> None:
         exchange = self._exchange
         offered: dict[bytes, Result] = {}
         while True:
@@ -359,7 +360,7 @@ class ResultSession:
                 await send(ResultOffers(tuple(offers)))
             await wait_for_tick(RESCAN_SECONDS, unless=changed)
 
-    async def _upload(self, send: Callable[[ResultMessage], Awaitable[None]]) -> None:
+    async def _upload(self, send: _SendMessage) -> None:
         data = b""  # kept during a transfer, because the stored result can change
         async for request in self._requests:
             cost_bytes = CHUNK_BYTES
@@ -374,7 +375,7 @@ class ResultSession:
             await send(ResultChunk(chunk))
             await trio.sleep(cost_bytes / UPLOAD_BYTES_PER_SECOND)
 
-    async def _download(self, send: Callable[[ResultMessage], Awaitable[None]]) -> None:
+    async def _download(self, send: _SendMessage) -> None:
         while True:
             await self._offered.wait()
             self._offered = trio.Event()
@@ -384,9 +385,7 @@ class ResultSession:
                     data = await self._fetch(send, offer.chain_id)
                     await self._exchange.accept(self._peer, offer.chain_id, data)
 
-    async def _fetch(
-        self, send: Callable[[ResultMessage], Awaitable[None]], chain_id: bytes
-    ) -> bytes:
+    async def _fetch(self, send: _SendMessage, chain_id: bytes) -> bytes:
         """Download a table's encoded result from the peer. Return `b""` if it is too large."""
         data = bytearray()
         while len(data) <= FILE_BYTES_MAX:

@@ -227,10 +227,8 @@ def counted(results: Sequence[HeldResult], me: bytes) -> list[HeldResult]:
                 known_founders[founded.id] = known_founders.get(founded.id, 0) + 1
                 if known_founders[founded.id] == KNOWN_FOUNDERS_MIN:
                     counts.append(founded)
-    best = {
-        held.summary.chain_id: held
-        for held in sorted([*counts, *later], key=lambda held: held.rank)
-    }
+    ranked = sorted([*counts, *later], key=lambda held: held.rank)
+    best = {held.summary.chain_id: held for held in ranked}
     return sorted(best.values(), key=lambda held: (held.summary.time_ms, held.id))
 
 

@@ -172,9 +172,8 @@ def find_group(games: Sequence[StoredGame], group: str) -> StoredGame:
     Raises `OperatorError` unless exactly one group matches.
     """
     matches = [game for game in games if game.group and game.group.hex().startswith(group.lower())]
-    if (count := len({game.group for game in matches})) != 1 or (
-        last := latest_game(matches)
-    ) is None:
+    count, last = len({game.group for game in matches}), latest_game(matches)
+    if count != 1 or last is None:
         raise OperatorError(
             f"{group[:40]!r} names {count} of your groups",
             ErrorCode.NOT_FOUND,
