@@ -242,10 +242,8 @@ async def practice_table(plan: DemoPlan) -> AsyncIterator[Node]:
     node = Node(own.data_dir, NodeOptions())
     params = encode_params(parse_params(plan.game, plan.rules)[0])
     async with node.running() as nursery:
-        node.host(
-            read_config(own.data_dir),
-            NewTable(name=plan.table, params=params, seats=len(plan.names)),
-        )
+        table = NewTable(name=plan.table, params=params, seats=len(plan.names))
+        node.host(read_config(own.data_dir), table)
         await nursery.start(serve_control, own.data_dir.root, ROUTES, partial(Caller, node))
         stage = await node.stage.wait_for(lambda stage: not isinstance(stage, Joining))
         invite = stage.lobby.invite if isinstance(stage, Hosting) else ""
@@ -362,7 +360,7 @@ async def play_rolls(
                 nursery.start_soon(_add_validators, genesis_nodes, newcomers)
             await _show_rolls(genesis_nodes, plan.rolls, show)
         seconds = trio.current_time() - started
-        latencies = await _wait_for_equal_heights(nodes)
+        statuses = await _wait_for_equal_heights(nodes)
     summaries: dict[str, NodeSummary] = {}
     difference = None
     for node in nodes:
@@ -374,8 +372,8 @@ async def play_rolls(
         difference=difference or find_inconsistency(summaries, plan.rolls),
         summaries=summaries,
         seconds=seconds,
-        p50_ms=median(p50 for p50, _ in latencies),
-        p99_ms=max(p99 for _, p99 in latencies),
+        p50_ms=median([status["latency_p50_us"] / 1000 for status in statuses] or [0.0]),
+        p99_ms=max((status["latency_p99_us"] / 1000 for status in statuses), default=0.0),
     )
 
 
@@ -410,22 +408,14 @@ async def _wait_for_roll_after(nodes: Sequence[NodeProcess], rolls: int) -> Tabl
         await trio.sleep(POLL_SECONDS)
 
 
-async def _wait_for_equal_heights(nodes: Sequence[NodeProcess]) -> list[tuple[float, float]]:
-    """Wait up to 10 s for all nodes to reach the same block height, and return their latencies.
-
-    The result has each node's median and 99th percentile in milliseconds, measured from submission
-    to finalization.
-    """
+async def _wait_for_equal_heights(nodes: Sequence[NodeProcess]) -> list[Mapping[str, Any]]:
+    """Wait up to 10 s for all nodes to reach the same block height, and return their statuses."""
     statuses: list[Mapping[str, Any]] = []
     with trio.move_on_after(SYNC_TIMEOUT_SECONDS):
-        heights: set[int] = set()
-        while len(heights) != 1 or len(statuses) < len(nodes):
+        while len({status["height"] for status in statuses}) != 1 or len(statuses) < len(nodes):
             await trio.sleep(POLL_SECONDS)
             statuses = [status for node in nodes if (status := await _status(node))]
-            heights = {status["height"] for status in statuses}
-    return [
-        (status["latency_p50_us"] / 1000, status["latency_p99_us"] / 1000) for status in statuses
-    ] or [(0.0, 0.0)]
+    return statuses
 
 
 async def _describe_node(node: NodeProcess) -> str:

@@ -438,25 +438,22 @@ def _describe_group(tables: Sequence[StoredGame], results: ResultStore, me: byte
     games: dict[tuple[bytes, bytes], EarlierGame] = {}
     for table in sorted(tables, key=lambda table: table.unfinished_table is None):
         stored = [other for other in tables if other.game == table.game and other.has_files]
-        if not stored:
+        if not stored or table.game in games:
             continue
         rows = standings(summaries.get(table.game, ())).players
         players = () if table.summary is None else table.summary.players
         is_removed = any(player.identity == me and player.removed for player in players)
-        games.setdefault(
-            table.game,
-            EarlierGame(
-                id=table.chain_id.hex(),
-                name=table.name,
-                date_ms=table.time_ms,
-                players=len(rows) or (len(table.table.descriptor.members) if table.table else 0),
-                winners=won_by.get(table.game, ()),
-                net=sum(row.net for row in rows if is_me(row)),
-                can_resume=table.unfinished_table is not None and not is_removed,
-                has_result=table.summary is not None,
-                has_unsettled_roll=any(other.has_unsettled_roll for other in stored),
-                has_older_rules=isinstance(table.error, OtherVersionError),
-            ),
+        games[table.game] = EarlierGame(
+            id=table.chain_id.hex(),
+            name=table.name,
+            date_ms=table.time_ms,
+            players=len(rows) or (len(table.table.descriptor.members) if table.table else 0),
+            winners=won_by.get(table.game, ()),
+            net=sum(row.net for row in rows if is_me(row)),
+            can_resume=table.unfinished_table is not None and not is_removed,
+            has_result=table.summary is not None,
+            has_unsettled_roll=any(other.has_unsettled_roll for other in stored),
+            has_older_rules=isinstance(table.error, OtherVersionError),
         )
     own_row = next((index for index, row in enumerate(people) if is_me(row)), -1)
     return HomeGroup(

@@ -42,12 +42,8 @@ class Servers:
 
         Raises `OperatorError` if the socket cannot be opened.
         """
-        await self._nursery.start(
-            serve_control,
-            self._node.data_dir.root,
-            ROUTES,
-            lambda: LocalCaller(self._node, servers=self),
-        )
+        caller = partial(LocalCaller, self._node, servers=self)
+        await self._nursery.start(serve_control, self._node.data_dir.root, ROUTES, caller)
 
     @cached_property
     def page(self) -> "OwnerPage":
