@@ -21,8 +21,6 @@ FRAME_COST_BYTES = 128
 class InTransit:
     """The frames that are queued for one link, or sent on it but not acknowledged."""
 
-    __slots__ = ("_frames", "_sent", "_sent_bytes")
-
     def __init__(self) -> None:
         self._frames: set[bytes] = set()
         # Pairs of a record count and a sent frame. Acknowledging that count delivers the frame.

@@ -28,8 +28,6 @@ class NoiseError(Exception):
 class CipherState:
     """Cipher key and implicit nonce for one direction of a link (Noise spec, section 5.1)."""
 
-    __slots__ = ("_cipher", "nonce")
-
     def __init__(self, key: bytes) -> None:
         """Initialize the cipher with `key` and nonce 0."""
         self._cipher = ChaCha20Poly1305(key)

@@ -60,8 +60,6 @@ RETRY_MS_MAX = 60_000
 class Backoff:
     """Retransmission timer. The interval starts at 4 one-way delays and grows by a factor 1.6."""
 
-    __slots__ = ("_interval_ms", "due_ms")
-
     def __init__(self, now: Now, delta_ms: int) -> None:
         """Create a timer that is due immediately. `delta_ms` is the estimated one-way delay."""
         self.due_ms = now.mono_ms

@@ -26,7 +26,7 @@ PROTOCOL_NAME = b"bitcraps/1"
 KID_BYTES = 8
 SIGNATURE_BYTES = 64
 KEY_CACHE_SIZE = 1_024
-"""Size of the caches for key ids and signing prefixes. It is enough for a few full tables."""
+"""Size of the cache of key ids. It is enough for a few full tables."""
 _SIG_STRUCTURE = b"\x84\x6aSignature1"  # header of a four-item array, then the context string
 _HEADER = bytes.fromhex("a201270448")  # {1: -8 (EdDSA), 4: kid}; the key id follows
 _PREFIX = bytes((0x84, 0x40 + len(_HEADER) + KID_BYTES)) + _HEADER
@@ -159,14 +159,7 @@ def build_envelope(kid: KeyId, payload: bytes, signature: bytes) -> bytes:
 
 def signed_bytes(kid: KeyId, domain: Domain, chain_id: bytes, payload: bytes) -> bytes:
     """Return the bytes that a signature covers: the COSE Sig_structure for this payload."""
-    return signing_prefix(kid, domain, chain_id) + bstr_head(len(payload)) + payload
-
-
-@functools.lru_cache(KEY_CACHE_SIZE)
-def signing_prefix(kid: KeyId, domain: Domain, chain_id: bytes) -> bytes:
-    """Return the part of `signed_bytes` that precedes the payload."""
-    aad = PROTOCOL_NAME + bytes((domain,)) + chain_id
-    return _sig_head(_HEADER + kid, aad)
+    return sig_structure(_HEADER + kid, PROTOCOL_NAME + bytes((domain,)) + chain_id, payload)
 
 
 def domain_and_payload(message: bytes) -> bytes:
@@ -180,11 +173,7 @@ def domain_and_payload(message: bytes) -> bytes:
 
 def sig_structure(protected: bytes, external_aad: bytes, payload: bytes) -> bytes:
     """Return the Sig_structure of a COSE_Sign1 (RFC 9052 section 4.4)."""
-    return _sig_head(protected, external_aad) + bstr_head(len(payload)) + payload
-
-
-def _sig_head(protected: bytes, external_aad: bytes) -> bytes:
-    return _SIG_STRUCTURE + encode_bytes(protected) + encode_bytes(external_aad)
+    return _SIG_STRUCTURE + b"".join(map(encode_bytes, (protected, external_aad, payload)))
 
 
 def sign_envelope(signer: Signer, domain: Domain, chain_id: bytes, payload: bytes) -> bytes:
@@ -228,7 +217,8 @@ def bstr_head(size: int) -> bytes:
 
 
 _EMPTY_BYTES = len(build_envelope(KeyId(bytes(KID_BYTES)), b"", bytes(SIGNATURE_BYTES)))
-_PAYLOAD_OFFSET = len(signing_prefix(KeyId(bytes(KID_BYTES)), Domain.VOTE, bytes(DIGEST_BYTES)))
+_WITHOUT_PAYLOAD = signed_bytes(KeyId(bytes(KID_BYTES)), Domain.VOTE, bytes(DIGEST_BYTES), b"")
+_PAYLOAD_OFFSET = len(_WITHOUT_PAYLOAD) - len(encode_bytes(b""))
 """Offset of the payload in the signed bytes. It is constant, because key ids and chain ids have a
 fixed size.
 """

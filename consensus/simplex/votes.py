@@ -7,7 +7,7 @@ is counted, so an attacker cannot displace an honest vote with an invalid signat
 
 import msgspec
 
-from consensus.crypto.signing import Domain, Verify, bstr_head, signing_prefix
+from consensus.crypto.signing import Domain, Verify, signed_bytes
 from consensus.encoding import Digest, encode
 from consensus.protocol.messages import VOTE_KINDS, Certificate, VoteKind, vote_payload
 from consensus.protocol.validators import ValidatorIndex, Validators, bitmap
@@ -19,15 +19,11 @@ VOTE = Domain.VOTE
 class VoteVerifier:
     """Builds vote payloads and verifies vote signatures for one epoch of one chain."""
 
-    __slots__ = ("_prefixes", "_verify", "chain_id", "epoch", "validators")
-
     def __init__(self, validators: Validators, chain_id: bytes, epoch: int, verify: Verify) -> None:
-        """Precompute the signing prefix of each validator."""
         self.validators = validators
         self.chain_id = chain_id
         self.epoch = epoch
         self._verify = verify
-        self._prefixes = tuple(signing_prefix(kid, VOTE, chain_id) for kid in validators.kids)
 
     def payload(self, kind: VoteKind, view: int, block_digest: bytes) -> bytes:
         """Return the encoded payload of a vote in this epoch."""
@@ -35,7 +31,7 @@ class VoteVerifier:
 
     def signed_bytes(self, signer: int, payload: bytes) -> bytes:
         """Return the bytes that validator `signer` signs for a vote with this payload."""
-        return self._prefixes[signer] + bstr_head(len(payload)) + payload
+        return signed_bytes(self.validators.kids[signer], VOTE, self.chain_id, payload)
 
     def check(self, signer: int, payload: bytes, signature: bytes) -> bool:
         """Return True if `signature` is validator `signer`'s signature on the vote payload."""
@@ -75,8 +71,6 @@ class Tally:
 
     At most two votes of each kind are counted per validator. The second proves equivocation.
     """
-
-    __slots__ = ("_verifier", "_voted", "_voted_twice", "nullify", "statements", "view")
 
     def __init__(self, verifier: VoteVerifier, view: int) -> None:
         self._verifier = verifier

@@ -27,8 +27,6 @@ class PluginFile:
     `read_plugin` alone, so that opening a stranger's scenario or token never executes anything.
     """
 
-    __slots__ = ("name", "source")
-
     def __init__(self, name: str, source: str | None = None) -> None:
         """Store the name and source. Raises `ValueError` unless `name` is a plain `.py` name."""
         if not re.fullmatch(NAME_PATTERN, name, re.ASCII):

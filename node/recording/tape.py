@@ -112,8 +112,6 @@ class TapedStopwatch(Stopwatch):
     if it exceeds that estimate. Otherwise the estimate is used, both live and in a replay.
     """
 
-    __slots__ = ("_expect", "_measure_us")
-
     def __init__(self, stopwatch: Stopwatch, tape: Tape) -> None:
         """Wrap `stopwatch` so that its measurements are recorded, or replayed from a recording."""
         super().__init__(stopwatch.read_ns)

@@ -54,8 +54,6 @@ making further blocks for their bets.
 class BatchWait:
     """Tracks players who act in every block, so the leader can wait for their next actions."""
 
-    __slots__ = ("_expected_seqs", "_next_seqs", "_streaks", "_until_ms")
-
     def __init__(self) -> None:
         # player -> (height of its last action, streak length)
         self._streaks: dict[int, tuple[int, int]] = {}

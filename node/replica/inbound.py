@@ -18,8 +18,6 @@ Parse: TypeAlias = Callable[[bytes], tuple[FrameType, Message]]
 class MessageProcessor:
     """Decodes frames into messages, and counts the valid frames by type and the malformed ones."""
 
-    __slots__ = ("_parse", "malformed", "received")
-
     def __init__(self, parse: Parse = parse_frame) -> None:
         """Create a processor that decodes with `parse` and has all counters at zero."""
         self._parse = parse

@@ -83,8 +83,6 @@ Frames: TypeAlias = Sequence[tuple[PeerId, bytes]]
 class Stopwatch:
     """Measures the time spent on a message, with its estimated cost as the lower bound."""
 
-    __slots__ = ("read_ns",)
-
     def __init__(self, read_ns: Callable[[], int] = lambda: 0) -> None:
         """Use `read_ns` as the clock. With the default, only the estimated costs are charged."""
         self.read_ns = read_ns
