@@ -237,11 +237,11 @@ function apiFetch(path, options) {
 }
 
 /** Return a signal that aborts a request when it takes too long, or the page switches servers. */
-function timeoutSignal() {
+function timeoutSignal(ms = isOwner ? OWNER_TIMEOUT_MS : GUEST_TIMEOUT_MS) {
   const attempt = new AbortController();
   const { signal } = attempt;
   server.requests.signal.addEventListener("abort", () => attempt.abort(), { signal });
-  watchdog(attempt)(isOwner ? OWNER_TIMEOUT_MS : GUEST_TIMEOUT_MS);
+  watchdog(attempt)(ms);
   return signal;
 }
 
@@ -319,7 +319,8 @@ export async function postSigned(path, body, source) {
   for (let failures = 0; ; failures++) {
     if (isAbandoned(source)) return [null, false, source];
     try {
-      const response = await apiFetch(path, { method: "POST", body });
+      const signal = timeoutSignal(GUEST_TIMEOUT_MS);
+      const response = await apiFetch(path, { method: "POST", body, signal });
       if (![429, 503].includes(response.status))
         return [await readJson(response), !failures, server];
     } catch {
