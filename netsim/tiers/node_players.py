@@ -219,7 +219,7 @@ class Player:
         screen = self.computer.screen
         assert screen is not None, "a player runs only beside the app"
         if screen.stage == "table":
-            return await self._choose_at_table(screen)
+            return await self._choose_at_table()
         self.link = screen.lobby.link if screen.lobby else ""
         if screen.lobby is not None:
             return self._choose_in_lobby(screen.lobby)
@@ -267,10 +267,8 @@ class Player:
             return _Press("Start now", start, "start_clicks", click)
         return None
 
-    async def _choose_at_table(self, screen: AppState) -> _Press | None:
+    async def _choose_at_table(self) -> _Press | None:
         call = self.computer.call
-        if screen.warnings:  # One of them may ask for the confirmation of results.
-            await self.standings()
         self.link = (await call(control.GetInvite())).invite
         if self.computer.index in self._scenario.table.guests and self.qr_code.value is None:
             guests = await call(app.HostGuests())

@@ -85,8 +85,7 @@ def test_player_continues_alone_and_the_other_returns_by_the_offer() -> None:
     outcome.assert_ok()
     assert texts(events, "table", -1)[1:] == ["table 2 continues a game: player 0"]
     assert texts(events, "press", 0)[0] == "Continue"
-    # The new table's result and its offer arrive on the same link, in either order.
-    assert sorted(texts(events, "press", 1)[:2]) == ["Confirm a result", "Rejoin"]
+    assert texts(events, "press", 1) == ["Rejoin"]
 
 
 @pytest.mark.slow
