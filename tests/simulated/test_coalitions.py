@@ -44,9 +44,9 @@ def test_fork_by_coalition_within_fault_limit_is_reported_as_safety_violation(
 @pytest.mark.slow
 def test_twin_replicas_with_one_key_equivocate_without_violating_invariants() -> None:
     """Twins equivocate rarely, and only in votes: the same key yields the same dealings."""
-    outcome, _ = simulate(load_scenario("twins"), 0)
-    assert outcome.verdict == "ok"
-    assert outcome.counters.get("equivocations", 0) + outcome.counters.get("evidence", 0) >= 1
+    outcomes = [simulate(load_scenario("twins"), seed)[0] for seed in range(6)]
+    assert all(outcome.verdict == "ok" for outcome in outcomes)
+    assert any(outcome.counters.get("equivocations") for outcome in outcomes)
 
 
 def executed_actions(offender: int, scenario: Scenario) -> list[tuple[int, list[int]]]:

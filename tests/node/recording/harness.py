@@ -6,9 +6,9 @@ from hashlib import blake2b
 
 import pytest
 
-from bench.scripted_network import ScriptedNetwork
 from consensus.encoding import decode_as, encode_array, encode_values
 from consensus.protocol.effects import Persist
+from netsim.cluster.event_loop import Network
 from node.recording.entries import BareInput, Entry, Input, RunStart, redact_secrets
 from node.recording.playback import Playback
 from node.recording.recorder import EntryValues
@@ -23,17 +23,15 @@ class RecordedCluster:
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         self.entries: defaultdict[int, list[bytes]] = defaultdict(list)
         self.live_hashes: defaultdict[int, list[bytes]] = defaultdict(list)
-        perform = ScriptedNetwork.perform
+        perform = Network.perform
 
-        def perform_and_hash(
-            network: ScriptedNetwork, host: int, effects: Sequence[object]
-        ) -> None:
+        def perform_and_hash(network: Network, host: int, effects: Sequence[object]) -> None:
             if host in self.entries:
                 setup = getattr(network.hosts[host].node, "_untaped", None)
                 self.live_hashes[host].append(hash_effects(effects, setup))
             perform(network, host, effects)
 
-        monkeypatch.setattr(ScriptedNetwork, "perform", perform_and_hash)
+        monkeypatch.setattr(Network, "perform", perform_and_hash)
 
     def append(self, host: int, entry: EntryValues) -> None:
         self.entries[host].append(encode_values(entry))

@@ -23,11 +23,11 @@ CLOSES_TABLE = "^(GoHome|LeaveTable|Quit)$"
 """The routes after which no other would reach the table. The test at Home includes all but Quit."""
 CONFIG = """
 # A JSON schema cannot state what these routes also require: the name of one of the
-# table's bets, a printable nickname, an invite, or rules that fit together.
+# table's bets, a printable nickname, an invite, a site, or rules that fit together.
 [[operations]]
 include-operation-id = [
     "SubmitOperations", "JoinTable", "Practice", "CreateTable", "NextGame",
-    "SetAlias",
+    "SetAlias", "SetSite",
     # These bodies must be signed. tests/fuzz/guests.py sends such requests.
     "JoinAsGuest", "ForwardAction",
 ]
