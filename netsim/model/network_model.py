@@ -239,7 +239,7 @@ class NetworkModel:
             stream must resubmit the payload before any later data, so that it has no gap.
         """
         pair = (a, b)
-        if pair in self.blocked:
+        if pair in self.blocked or b >= self.nodes:  # A member can announce any address.
             return ()
         route_us, hops = self.topology.route(now_us, a, b)
         if not hops:
