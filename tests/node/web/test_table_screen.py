@@ -168,9 +168,11 @@ def test_phone_that_waits_in_a_lobby_with_other_rules_is_seated_at_start(
 ) -> None:
     anna = start_app("Anna")
     phone = ask_for_seat(visit(phone_link(anna.open_lobby(rules=UNTIMED_RULES))), "Ben")
+    anna.call("app/use-as-table", {"on": True})
     shows(phone, "You’re in, Ben.")
     anna.start_game()
     wait_for_seat(phone)
+    play_one_roll(anna.link, phone)
     link = phone_link(anna.open_lobby(buy_in=2_000, group=end_game(anna)["id"]))
     phone.goto("about:blank")
     phone.goto(link)
