@@ -22,13 +22,14 @@ from typing import NamedTuple, TypeAlias
 
 import msgspec
 
-from node.game.craps.rules import RULES_CACHE_SIZE
 from node.game.odds import components_of, eliminate
 from node.game.rules import Bet, BetKey, Bets, Board, GameRules, Settlement
 from node.game.session import GameSession, Phase
 from node.game.shared_state import SharedState
 from node.game.stakes import apply_settlement, rake_of
 
+RULES_CACHE_SIZE = 8
+"""The most sets of house rules whose solvers are cached."""
 VALUES_CACHED_MAX = 1 << 14
 """The most entries in the cache of bets' expected values. A full cache takes a few MiB."""
 REFERENCE_UNITS = 10_000

@@ -2,7 +2,7 @@
 
 A table plays one game, possibly in several sessions at once. `GameParams.rules` selects the game
 and its house options. It is empty for the first game with default options, and an encoded
-`GameChoice` otherwise.
+`GameChoice` otherwise. Shared code reaches what only one game has, such as matches, through here.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -12,10 +12,11 @@ import msgspec
 
 from consensus.encoding import DecodeError, Record, decode_as, encode
 from node.game.craps.board import POINT
+from node.game.craps.match import rules_in_hand as rules_in_hand, stake_in_hand as stake_in_hand
 from node.game.craps.option_format import OPTION_FORMATS as CRAPS_FORMATS
+from node.game.craps.outlook import outlook as outlook
 from node.game.craps.params import CrapsParams
 from node.game.craps.rules import GAME_NAME as CRAPS_NAME, load_rules as load_craps
-from node.game.match import stake_in_hand
 from node.game.odds import validate_house_edge
 from node.game.options import OptionFormat, StakeLimits, parse_options
 from node.game.params import CHIPS_MAX, PLAYERS_MAX, GameParams, decode_params
@@ -74,12 +75,18 @@ PRESETS = (
 """The choices in the app's New table form."""
 
 
+def variant_of(rules: GameRules) -> str:
+    """Return the name of a game, or "crapless" for that variant of craps."""
+    options = rules.options
+    return "crapless" if isinstance(options, CrapsParams) and options.crapless else rules.name
+
+
 def game_title(rules: GameRules) -> str:
     """Return a game's name for players, such as `Craps · 3-4-5x odds`."""
     options = rules.options
     if isinstance(options, CrapsParams):
         odds = CRAPS_FORMATS["odds"].show(options.odds)
-        return f"{'Crapless' if options.crapless else 'Craps'} · {odds} odds"
+        return f"{variant_of(rules).capitalize()} · {odds} odds"
     return next(preset.label for preset in PRESETS if preset.game == rules.name)
 
 

@@ -17,11 +17,17 @@ from msgspec.structs import astuple, replace
 from consensus.crypto.merkle import MerkleTree
 from consensus.encoding import DecodeError, Digest, Uint, decode_as, encode_values
 from node.game.game_clock import CLOCK_STEP_MS_MAX, CLOCK_TICK_MS, GameClock
-from node.game.match import rules_in_hand, stake_in_hand
 from node.game.params import CHIPS_MAX, PLAYERS_MAX, Chips, GameParams
 from node.game.pause import Pause
 from node.game.players import Account, parse_account
-from node.game.registry import GAMES, GameFactory, load_games, validate_params
+from node.game.registry import (
+    GAMES,
+    GameFactory,
+    load_games,
+    rules_in_hand,
+    stake_in_hand,
+    validate_params,
+)
 from node.game.rules import GameRules, Refusal
 from node.game.session import (
     MACHINE,
@@ -219,7 +225,7 @@ class SharedState(msgspec.Struct, eq=False):
     # The game clock (R32, R33).
 
     def stake(self, hand: int) -> int:
-        """Return the smallest line bet in `hand` of a match, or 0 if the game has no such hand."""
+        """Return the smallest main bet in `hand` of a match, or 0 if the game has no such hand."""
         (rules,) = self._games.values()
         return stake_in_hand(rules, hand) if 1 <= hand <= self.params.hands else 0
 

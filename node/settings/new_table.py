@@ -12,7 +12,6 @@ from functools import cache
 import msgspec
 
 from node.errors import OperatorError
-from node.game.match import stake_in_hand
 from node.game.options import StakeLimits, rule_help
 from node.game.params import GameParams, dice_text, encode_params
 from node.game.registry import (
@@ -23,6 +22,7 @@ from node.game.registry import (
     OnProgress,
     Preset,
     game_title,
+    stake_in_hand,
     valid_rules,
     validate_edges,
     validate_params,

@@ -4,7 +4,7 @@ from functools import lru_cache
 
 from msgspec.structs import replace
 
-from node.game.outlook import outlook
+from node.game.registry import outlook
 from node.game.rules import Bet, BetKey, Board, GameRules
 from node.views.crowd import RAIL_PLAYERS, Ranking
 from node.views.table import TableView

@@ -6,9 +6,8 @@ import msgspec
 from msgspec.structs import replace
 
 from consensus.protocol.validators import faults_tolerated
-from node.game.craps.rules import CrapsRules
 from node.game.params import JoinRule, decode_params
-from node.game.registry import valid_rules
+from node.game.registry import valid_rules, variant_of
 from node.game.rules import GameRules
 from node.group.open_group import OpenGroup
 from node.network.adapter import hosting_warning
@@ -38,8 +37,7 @@ class LobbyState(msgspec.Struct, frozen=True, kw_only=True):
         is_host: Whether the viewer is the host. Only the host gets `link`, `address`, `qr` and
             `requests`.
         terms: The table's main rules in one line.
-        game: The name of the game.
-        is_crapless: Whether it is craps in which every total but 7 becomes the point.
+        game: The name of the game or of its variant, which selects the help that the page shows.
         players: The host and then the others, in order of arrival, which gives their colors. A
             phone gets only the first `RAIL_PLAYERS`.
         count: The length of the whole list of `players`.
@@ -65,8 +63,7 @@ class LobbyState(msgspec.Struct, frozen=True, kw_only=True):
     you: str = ""
     is_host: bool = False
     terms: str
-    game: str = "craps"
-    is_crapless: bool = False
+    game: str = ""
     players: tuple[LobbyPlayer, ...]
     count: int
     tolerated: int
@@ -108,8 +105,7 @@ def public_lobby(lobby: LobbyView, group: OpenGroup) -> LobbyState:
     is_table = lobby.players[0].name.endswith(TABLE_MARK)
     rules = _rules(lobby.params)
     return LobbyState(
-        game=rules.name,
-        is_crapless=isinstance(rules, CrapsRules) and bool(rules.params.crapless),
+        game=variant_of(rules),
         table=lobby.table,
         group=group.id.hex(),
         chain=lobby_id_of(group.id).hex(),

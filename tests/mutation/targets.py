@@ -91,12 +91,11 @@ AREAS = {
     "game": Area(
         {
             "node/game/game_clock.py": (),
-            "node/game/match.py": (),
+            "node/game/craps/match.py": (),
             "node/game/session.py": (),
             "node/game/shared_state.py": (),
             "node/game/stakes.py": (),
             "node/game/state.py": (),
-            "node/game/treasury.py": ("Payment.pay_seat",),
         },
         (
             "tests/node/game/test_dice.py",

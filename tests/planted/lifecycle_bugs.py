@@ -7,8 +7,8 @@ from msgspec.structs import replace
 from consensus.encoding import digest
 from netsim.runner.patcher import Patcher
 from node.game import cash_out, shared_state
+from node.game.craps.match import rules_in_hand
 from node.game.game_clock import GameClock
-from node.game.match import rules_in_hand
 from node.game.operations import Rebuy
 from node.game.state import GameState
 from node.replica import membership

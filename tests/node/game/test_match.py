@@ -8,8 +8,8 @@ from msgspec.structs import replace
 from node.game import operations as op
 from node.game.craps.bets import CrapsBet
 from node.game.craps.dice import outcome_of
+from node.game.craps.match import STAKE_FACTORS
 from node.game.craps.refusals import CrapsRefusal
-from node.game.match import STAKE_FACTORS
 from node.game.params import GUESTS_MAX, HANDS_MAX, decode_params
 from node.game.receipts import ReceiptCode
 from node.game.registry import CRAPS, GAMES, SICBO, encode_choice, validate_params

@@ -90,7 +90,7 @@ function renderLobby(lobby, { progress, bluetooth_notice: bluetoothNotice }) {
         arrivals(lobby, lobby.is_host ? declineButton : undefined),
         removedList(lobby.removed_names),
         requestList(lobby.requests),
-        lobby.is_host && lobby.game === "craps" && howToPlay(lobby.is_crapless),
+        lobby.is_host && lobby.game !== "sicbo" && howToPlay(lobby.game === "crapless"),
       ),
       h(
         "footer",

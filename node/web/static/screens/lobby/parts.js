@@ -66,16 +66,13 @@ export function arrivals({ players, you, is_table: isTable, is_host: isHost }, d
  * @param {LobbyState} lobby
  * @param {StatusKey} [key]
  */
-export function welcome(
-  { players, host, you: name, game, is_crapless: isCrapless },
-  key = "joined",
-) {
+export function welcome({ players, host, you: name, game }, key = "joined") {
   const found = players.findIndex((player) => player.name === name);
   const index = found < 0 ? players.length : found; // A phone gets only the start of a long list.
   return [
     h(`b.hero ${playerClass(index)}`, { "aria-hidden": "true" }, initial(name)),
     statusText(key, { name, host }),
-    game === "craps" && howToPlay(isCrapless),
+    game !== "sicbo" && howToPlay(game === "crapless"),
   ];
 }
 

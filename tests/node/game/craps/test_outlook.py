@@ -5,10 +5,10 @@ from msgspec.structs import replace
 
 from node.game.craps.bets import CrapsBet
 from node.game.craps.dice import SUMS
+from node.game.craps.outlook import outlook
 from node.game.craps.params import CrapsParams
 from node.game.craps.rules import CrapsRules
 from node.game.operations import PlaceBet, Roll
-from node.game.outlook import outlook
 from node.game.registry import CRAPS, GAMES, encode_choice
 from node.game.rules import Bet, BetKey
 from node.game.state import GameState
