@@ -505,6 +505,7 @@ async def test_peer_that_does_not_read_fills_only_its_own_send_queue() -> None:
         for count in range(1, 31):
             peer.send(None, bytes((count,)) * MESSAGE_BYTES_MAX)
             await reader.until_frames(count)
+        await trio.testing.wait_all_tasks_blocked()  # A frame can arrive before it is counted.
         status = peer.mesh.statistics()
         assert status[2].queued_bytes <= OUTBOX_BYTES_MAX
         assert status[2].counters.dropped_queue_full > 10

@@ -157,7 +157,7 @@ def test_init_keeps_another_file_with_the_name_of_its_settings(tmp_path: Path) -
     ("arguments", "code"),
     [
         (["status", "--data", "~no-such-user/anna"], 2),
-        (["status", "--data", "x" * 300], 2),
+        (["status", "--data", "x" * 300], LONG_NAME_CODE),
         (["demo", "--keep", "x" * 300], LONG_NAME_CODE),
         (["verify", "x" * 300], 2),
         (["log", "x" * 300], 2),
