@@ -89,9 +89,9 @@ def check_hang_up(root: Path, router: FakeUpnpRouter) -> None:
         anna.open_lobby(internet=True)
         anna.start_game()
         wait_for(lambda: len(router.mappings) == 2, "the port mappings")
-        anna.process.send_signal(signal.SIGHUP)
+        anna.process.send_signal(signal.Signals["SIGHUP"])
         assert anna.process.wait() == 0
-    window, terminal = os.openpty()
+    window, terminal = os.openpty()  # type: ignore[attr-defined, unused-ignore]
     node = subprocess.Popen(
         ["setsid", "--ctty", *command("play", "--data", anna.data_dir)],
         stdin=terminal, stdout=terminal, stderr=terminal, env=os.environ | {"TERM": "xterm"},
@@ -99,7 +99,7 @@ def check_hang_up(root: Path, router: FakeUpnpRouter) -> None:
     wait_for(lambda: len(router.mappings) == 4, "the port mappings")
     os.close(window)
     while node.poll() is None:
-        node.send_signal(signal.SIGHUP)
+        node.send_signal(signal.Signals["SIGHUP"])
         with suppress(subprocess.TimeoutExpired):
             node.wait(0.001)
     assert router.deleted == [mapping[:2] for mapping in router.mappings]
