@@ -306,17 +306,17 @@ def is_terminal(stream: IO[Any]) -> bool:
 
 
 @contextmanager
-def on_hang_up(stop: Callable[[], None]) -> Iterator[None]:
+def on_sighup(stop: Callable[[], None]) -> Iterator[None]:
     """Call `stop` from a signal handler if the terminal closes, except on Windows or under nohup.
 
-    Later output to the terminal is discarded, because it would fail. Later hang-ups are ignored,
+    Later output to the terminal is discarded, because it would fail. Later SIGHUPs are ignored,
     because both the shell and the kernel send one.
     """
     with ExitStack() as cleanup:
         if sys.platform != "win32" and signal.getsignal(signal.SIGHUP) == signal.SIG_DFL:
             terminals = [fd for fd in (1, 2) if os.isatty(fd)]
 
-            def hang_up(*_: object) -> None:
+            def handle_sighup(*_: object) -> None:
                 signal.signal(signal.SIGHUP, signal.SIG_IGN)
                 cleanup.pop_all()
                 for fd in terminals:
@@ -324,7 +324,7 @@ def on_hang_up(stop: Callable[[], None]) -> Iterator[None]:
                 stop()
 
             cleanup.callback(signal.signal, signal.SIGHUP, signal.SIG_DFL)
-            signal.signal(signal.SIGHUP, hang_up)
+            signal.signal(signal.SIGHUP, handle_sighup)
         yield
 
 

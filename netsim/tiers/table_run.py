@@ -82,7 +82,7 @@ class TableRun(ABC):
         self.is_done = True
 
     def _draw_down_hosts(self, rng: random.Random) -> tuple[int, ...]:
-        """Choose the healthy hosts that crash for good at the time of healing."""
+        """Choose the healthy hosts that crash permanently when the faults end."""
         healthy = [host for host in range(self.scenario.table_size) if host not in self.faulty]
         count = self.scenario.resolve_count(self.scenario.liveness.down)
         return tuple(rng.sample(healthy, min(count, len(healthy))))

@@ -10,7 +10,7 @@ import trio
 
 from node.clock import RunningClock
 from node.errors import unwrap_operator_error
-from node.system import STOP_SIGNAL_NAMES, on_hang_up
+from node.system import STOP_SIGNAL_NAMES, on_sighup
 
 T = TypeVar("T")
 
@@ -62,7 +62,7 @@ async def _run(main: Callable[[], Awaitable[T]], exit_on_eof: bool) -> T | None:
             if exit_on_eof:
                 nursery.start_soon(watch_stdin)
             token = trio.lowlevel.current_trio_token()
-            with on_hang_up(lambda: token.run_sync_soon(nursery.cancel_scope.cancel)):
+            with on_sighup(lambda: token.run_sync_soon(nursery.cancel_scope.cancel)):
                 result = await main()
             nursery.cancel_scope.cancel()
     except BaseExceptionGroup as group:

@@ -304,7 +304,7 @@ class Standings(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def _bettors(summaries: Sequence[Summary]) -> set[tuple[bytes, str]]:
-    """Return the game and the `name_key` of each person whom a summary shows to have bet.
+    """Return the game and the `name_key` of each person that has placed a bet in it.
 
     Only a table that has ended after some play tells a spectator from a player who broke even.
     """

@@ -75,7 +75,7 @@ class StoredReports:
             table_dir = self._data_dir.current()
             current = None if table_dir is None else read_result_summary(table_dir)
         except OtherVersionError:
-            pass  # Its stored result counts.
+            pass  # A table with other rules cannot be replayed, so its stored result is used.
         except OperatorError as error:
             problems.append(f"the current table cannot be read: {error}")
         if problems and current is None and not store.groups():

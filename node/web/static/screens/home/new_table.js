@@ -85,7 +85,7 @@ async function check() {
 }
 
 /** Return the node's problem if it is about the field with this label. @param {string} label */
-function problemOf(label) {
+function errorFor(label) {
   const [subject] = problem.replace(/^the /, "").split(/:| = | is | has /);
   return subject.toLowerCase() === label.toLowerCase() ? problem : "";
 }
@@ -237,7 +237,7 @@ function textField(key, label, ownProblem, inputmode = "text") {
   /** @param {FieldEvent} event */
   const oninput = (event) => update({ [key]: event.target.value });
   const field = { id: `table-${key}`, value: values[key], autocomplete: "off", oninput };
-  return h("div", checkedField(label, { ...field, inputmode }, ownProblem || problemOf(label)));
+  return h("div", checkedField(label, { ...field, inputmode }, ownProblem || errorFor(label)));
 }
 
 /**
@@ -268,7 +268,7 @@ function ruleField({ name, label, meaning, choices, is_limit: isLimit }) {
   const value = ruleValue(name);
   /** @param {FieldEvent} event */
   const oninput = (event) => update({ rules: { ...values.rules, [name]: event.target.value } });
-  const [notes, isRefused] = [`${id}-meaning ${id}-problem`, Boolean(problemOf(label))];
+  const [notes, isRefused] = [`${id}-meaning ${id}-problem`, Boolean(errorFor(label))];
   const field = { id, "aria-describedby": notes, "aria-invalid": String(isRefused), oninput };
   const options = Object.entries(choices).map(([key, text]) =>
     h("option", { value: key, selected: key === value }, text),
@@ -281,6 +281,6 @@ function ruleField({ name, label, meaning, choices, is_limit: isLimit }) {
   return h(
     "li",
     h("p.who", texts),
-    h("div.value", h("div.input", control), refusal(id, problemOf(label))),
+    h("div.value", h("div.input", control), refusal(id, errorFor(label))),
   );
 }

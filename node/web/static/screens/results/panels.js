@@ -52,7 +52,7 @@ export function headline(ranking, phase, omitted = 0) {
  * @param {Phase} phase
  * @param {number} onHold The most that an unsettled roll can add to anyone's net. A winner or a
  *   place that it could change is not named.
- * @param {number} omitted The number of players whom `ranking` lacks, in a crowd.
+ * @param {number} omitted The number of players left out of `ranking`, in a crowd.
  */
 export function summary(name, charts, ranking, phase, onHold, omitted = 0) {
   const me = ranking.find((player) => player.isMe);

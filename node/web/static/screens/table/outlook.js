@@ -1,4 +1,4 @@
-/** @file Where the viewer stands, and what the next roll can change. Both views show these. */
+/** @file The viewer's rank, and what the next roll wins or loses. Both views show these. */
 
 import { h } from "../../lib/dom.js";
 import { fill, ordinal, signed } from "../../lib/format.js";
