@@ -1,4 +1,4 @@
-"""Schema of scenario files, with strict TOML parsing, validation and formatting.
+"""Schema of scenario files, with strict TOML parsing and validation.
 
 Unknown keys, invalid values and too many faulty hosts are rejected with the line number and the
 reason. A scenario may leave times and nodes to chance. `netsim.scenario.resolve` makes those

@@ -148,7 +148,7 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
     skipped: tuple[str, ...] = ()
     """Optional faults and attacks that were drawn for this run, but did not happen.
 
-    They are optional because the scenario lets a seed omit them. They do not affect the verdict.
+    The scenario lets a seed omit them. If no fault happened at all, they are in `missing` instead.
     """
     faults: tuple[FaultRecord, ...] = ()
     """The faults and attacks that happened, in the order of their start."""

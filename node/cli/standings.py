@@ -53,7 +53,7 @@ def standings(
 ) -> None:
     """Show who is winning, in this game and in all games.
 
-    People are counted by name, whichever devices they use, and a continued game is one game.
+    People are counted by name, on the devices that you accept, and a continued game is one game.
 
     A player's net is their stack minus their buy-ins. Bets that are up count at their cash-out
     value. The nets, the bank's result and any chips on hold add up to zero. Your node does not need

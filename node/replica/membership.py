@@ -337,7 +337,7 @@ class _EpochLeaf(Record, frozen=True):
     `start_ms` is the block time at which the epoch started. `vote_owed_ms` is the state of
     `TABLE_VOTE_REQUESTS`, which limits how often members may ask to become validators. The table
     ends if it has fewer validators than `validators_min`. `must_end` is 1 once a majority has
-    approved `EndGame` or the game's time is over, and `ended` is 1 after the table's last block.
+    approved `EndGame` or the game is over, and `ended` is 1 after the table's last block.
     `must_renew` is 1 once a validator has asked for a new epoch.
     """
 
@@ -779,7 +779,7 @@ class Membership(msgspec.Struct, eq=False):
         self.approvals = (*others, Approval(slot, motion, time_ms))
 
     def end(self) -> None:
-        """Mark the table as due to end, after a majority vote or when its playing time is up."""
+        """Mark the table as due to end, after a majority vote or after the game's last hand."""
         self._must_end, self._root = True, None
         self._drop_approvals(EndGame())
 

@@ -5,7 +5,7 @@ own connection to each broker, so guests cannot use up the publishes that consen
 
 A broker hides IP addresses, so limits apply to a *caller*. Each guest who proves the key of a seat
 is one caller. All other links together are the caller `NEWCOMERS`. A thousand links thus get no
-more than one IP address gets from the guest server.
+more than one guest.
 """
 
 import enum
