@@ -28,6 +28,7 @@ from tests.node.web.apps import TIMEOUT_SECONDS
 from tests.node.web.guest_host import GuestHost, hosting_lobby
 from tests.node.web.test_guest_failover import bet_on_field
 from tests.node.web.test_lobby_page import ask_for_seat, shows
+from tests.node.web.test_receipts import VERIFIED
 from tests.node.web.test_site import phone, site  # noqa: F401  (fixtures)
 
 pytestmark = pytest.mark.extended
@@ -231,6 +232,13 @@ def test_tap_signs_once_what_the_screen_showed(liar: Liar) -> None:
     assert liar.requests.empty()
 
 
+def roll_once(page: Page) -> None:
+    """Bet on Pass, roll, and wait until the page has verified the roll."""
+    page.locator("#primary", has_text="on Pass").click()
+    page.locator("#primary", has_text="Roll the dice").click()
+    expect(page.locator("#history li")).to_have_attribute("title", re.compile(r"^Rolled by"))
+
+
 def test_page_shows_only_the_rolls_and_validators_that_it_has_verified(liar: Liar) -> None:
     def change_dice(state: Any) -> None:
         roll = state["view"]["recent_rolls"][-1]
@@ -238,9 +246,7 @@ def test_page_shows_only_the_rolls_and_validators_that_it_has_verified(liar: Lia
 
     page = liar.page
     bet_on_field(page, 5)
-    page.locator("#primary", has_text="on Pass").click()
-    page.locator("#primary", has_text="Roll the dice").click()
-    expect(page.locator("#history li")).to_have_attribute("title", re.compile(r"^Rolled by"))
+    roll_once(page)
 
     liar.replies["proofs"] = {"error": "", "newestSet": {"epoch": 1, "names": ["Carl", "Dora"]}}
     liar.tell(lambda state: state["view"].update(epoch=1))
@@ -269,9 +275,64 @@ def test_roll_whose_numbers_are_partly_text_fails_verification(liar: Liar, lie: 
         roll[lie] = lies[lie]
 
     page = liar.page
-    page.locator("#primary", has_text="on Pass").click()
-    page.locator("#primary", has_text="Roll the dice").click()
-    expect(page.locator("#history li")).to_have_attribute("title", re.compile(r"^Rolled by"))
+    roll_once(page)
     liar.tell(forge)
     expect(page.locator(".trust")).to_contain_text("Verification failed")
     expect(page.locator("#history li[title]")).to_have_count(0)
+
+
+def test_proof_of_an_earlier_tap_does_not_verify_an_equal_one(liar: Liar) -> None:
+    page = liar.page
+    bet_on_field(page, 5)
+    bet_on_field(page, 10)
+    # The next tap gets the first one's sequence number, so the node repeats that result.
+    liar.tell(lambda state: state["view"].update(seq=state["view"]["seq"] - 2))
+    page.locator("#bet-field").click()
+    page.locator(".trust").click()
+    expect(page.locator("#sheet .body")).to_contain_text("did not send the signatures")
+    expect(page.locator("#sheet")).not_to_contain_text(VERIFIED)
+
+
+def test_amounts_shown_for_a_verified_roll_add_up_to_the_signed_result(liar: Liar) -> None:
+    def adding(*rows: dict[str, object]) -> Forge:
+        def forge(state: Any) -> None:
+            own = {"player": state["view"]["me"], "name": "field", "stake": 5, "vig": 0}
+            state["view"]["recent_rolls"][-1]["payouts"] += [own | row for row in rows]
+
+        return forge
+
+    page = liar.page
+    roll_once(page)
+    page.locator("#history button").click()
+    liar.tell(adding({"chips": 500}, {"chips": -500, "name": "__proto__", "moved_to": "come 6"}))
+    expect(page.locator("#hint b")).not_to_contain_text(re.compile(r"\d{3}"))
+    expect(page.locator("#sheet .payouts")).to_contain_text("−500")
+    expect(page.locator("#history li")).to_have_attribute("title", re.compile(r"^Rolled by"))
+
+    def hide_in_rounding(state: Any) -> None:
+        amounts = [2**52] * 4 + [1] * 9 + [-(2**52)] * 4
+        state["view"]["recent_rolls"][-1]["payouts"][:0] = [
+            {"player": state["view"]["me"], "name": "pass" if n == 1 else "field", "chips": n}
+            for n in amounts
+        ]
+
+    liar.tell(hide_in_rounding)
+    expect(page.locator(".trust")).to_contain_text("Verification failed")
+
+
+def test_result_of_verify_does_not_outlast_the_roll_that_it_checked(liar: Liar) -> None:
+    page = liar.page
+    roll_once(page)
+    page.locator("#history button").click()
+    page.get_by_role("button", name="Verify this roll").click()
+    expect(page.locator(".verify-result")).to_contain_text("This device also gets")
+
+    def forge(state: Any) -> None:
+        won = {"player": state["view"]["me"], "name": "field", "chips": 500}
+        state["view"]["recent_rolls"][-1]["payouts"] = [won]
+        state["proof"] = None
+
+    liar.replies["proofs"] = {}
+    liar.tell(forge)
+    expect(page.locator("#sheet")).to_contain_text("Not verified")
+    expect(page.locator(".verify-result")).to_be_empty()

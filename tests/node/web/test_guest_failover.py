@@ -126,7 +126,9 @@ def test_guest_fails_over_when_serving_node_is_killed(
     )
     bet_on_field(phone, 10)
     play_one_roll(four_nodes.guest_urls["Carl"], phone)
-    expect(phone.locator("#history li").last).to_have_class(re.compile("verified"))
+    last_roll = phone.locator("#history li").last
+    expect(last_roll).to_have_class(re.compile("verified"))
+    expect(last_roll).to_have_attribute("title", re.compile(r"your net result of [+−]?\d+$"))
     phone.locator(".trust").click()
     expect(phone.locator("#sheet")).to_contain_text(re.compile("as (Carl|Dora|Emil)’s guest"))
     expect(phone.locator("#sheet")).to_contain_text("this page came from Anna’s computer")

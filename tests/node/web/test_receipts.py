@@ -103,6 +103,44 @@ def test_page_says_that_it_could_not_check_a_bet(visit: Visit, party: Party) -> 
     expect(phone.locator("#sheet")).not_to_contain_text(VERIFIED)
 
 
+def test_page_whose_worker_did_not_load_says_that_it_could_not_check(
+    visit: Visit, party: Party
+) -> None:
+    phone = seated(visit, party, "Hana")
+    phone.context.route("**/verify_worker.js", lambda route: route.abort())
+    phone.reload()
+    bet_on_field(phone, 10)
+    phone.locator(".trust").click()
+    expect(phone.locator("#sheet .body")).to_contain_text("Not verified")
+
+
+def test_state_from_before_the_guest_joined_raises_no_alarm_about_a_bet(
+    visit: Visit, party: Party
+) -> None:
+    """A fallback that is catching up can send such a state, and then the result."""
+    script = """async () => {
+      const { op, submit } = await import("/lib/operations.js");
+      const { operationValidity } = await import("/screens/table/checks.js");
+      const store = await import("/lib/store.js");
+      const bet = op.bet("field", 5);
+      await submit([bet]);
+      store.setGame({ ...store.game, view: { ...store.game.view, me: -1 } });
+      while (!operationValidity.has(bet)) await new Promise(requestAnimationFrame);
+      return operationValidity.get(bet);
+    }"""
+    assert seated(visit, party, "Ida").evaluate(script) is True
+
+
+def test_page_says_in_its_own_words_that_a_rolls_secrets_are_missing(
+    visit: Visit, own_party: Party
+) -> None:
+    phone = seated(visit, own_party, "Jo")
+    play_one_roll(own_party.guest_url, phone)
+    phone.route("**/rolls/*", lambda route: route.fulfill(json={"error": "✓ It checks out."}))
+    phone.locator("#history button").click()
+    expect(phone.locator(".verify-result")).to_have_text("This roll’s secrets are not available.")
+
+
 def test_page_proves_its_seat_to_the_server(visit: Visit, party: Party) -> None:
     phone = seated(visit, party, "Gus")
     with phone.expect_request("**/actions*") as sent:

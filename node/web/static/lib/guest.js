@@ -29,7 +29,7 @@ const [ACTION, JOIN] = [2, 6]; // Signature domains.
 const IS_GUEST = 1;
 const NO_PROOF = new Uint8Array(); // Only a computer proves that it holds its consensus key.
 
-const SEED_BYTES = 32;
+const randomSeed = () => crypto.getRandomValues(new Uint8Array(32));
 /** @type {string} The guest's master secret in hexadecimal. */
 let seed;
 /** @type {Bytes} The same in bytes. */
@@ -69,8 +69,7 @@ export function remember(item, value) {
 export function usePlace(place) {
   const unsaved = place.group === group ? seed : "";
   ({ chain, group } = place);
-  const next =
-    recall("seat") || unsaved || toHex(crypto.getRandomValues(new Uint8Array(SEED_BYTES)));
+  const next = recall("seat") || unsaved || toHex(randomSeed());
   if (next === seed) return;
   seed = next;
   secret = fromHex(seed);
@@ -123,10 +122,11 @@ export function changedTerms(game) {
  *
  * @param {number} domain
  * @param {Bytes} payload
+ * @param {Bytes} [salt]
  */
-function signEnvelope(domain, payload) {
+function signEnvelope(domain, payload, salt) {
   const header = headerOf(key);
-  const signature = sign(secret, signedBytes(key, domain, fromHex(chain), payload));
+  const signature = sign(secret, signedBytes(key, domain, fromHex(chain), payload), salt);
   return Uint8Array.of(0x84, ...encode(header), 0xa0, ...encode(payload), ...encode(signature));
 }
 
@@ -193,7 +193,8 @@ function nextSeq({ server, view }) {
 export async function submit(game, operations) {
   if (chain !== game.chain) return { reply: { error: TEXT.status.ended[0] } };
   const action = { table: chain, server: game.server, seq: nextSeq(game) };
-  const envelope = signEnvelope(ACTION, encode([action.seq, operations]));
+  // Without a salt, a node could name a used sequence number and replay the proof of an equal tap.
+  const envelope = signEnvelope(ACTION, encode([action.seq, operations]), randomSeed());
   actions.add(action);
   /** @param {Parameters<typeof postSigned>[0]} path */
   const post = async (path) => {

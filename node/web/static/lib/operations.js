@@ -128,13 +128,13 @@ async function flushOutbox() {
     const batch = outbox;
     outbox = [];
     const operations = batch.flatMap((entry) => entry.operations);
-    const { chain } = game;
+    const state = game;
     const submitted = isOwner
       ? await submitAsOwner(operations)
       : await guest.submit(game, operations.map(toProtocol));
     // One request at a time waits for results, because a browser has only six connections.
     const turn = answered.at(-1) ?? Promise.resolve();
-    answered.push(turn.then(() => answer(batch, chain, submitted)).catch(reportError));
+    answered.push(turn.then(() => answer(batch, state, submitted)).catch(reportError));
     if (answered.length === ACTIONS_AHEAD_MAX) await answered.shift();
   }
   isSending = false;
@@ -158,10 +158,10 @@ async function submitAsOwner(operations) {
  * Wait for a batch's results, and give each tap its own.
  *
  * @param {typeof outbox} batch
- * @param {string} chain The id of the table to which it was submitted.
+ * @param {Game} state The game model when it was submitted.
  * @param {Submitted} submitted
  */
-async function answer(batch, chain, { reply: first, askAgain, envelope }) {
+async function answer(batch, state, { reply: first, askAgain, envelope }) {
   const reply = askAgain && Array.isArray(first) && !first.length ? await askAgain() : first;
   let offset = 0;
   for (const { operations, resolve } of batch) {
@@ -175,7 +175,7 @@ async function answer(batch, chain, { reply: first, askAgain, envelope }) {
   const operations = batch.flatMap((entry) => entry.operations);
   // One at a time, so that the proof of the seat is requested only once.
   if (envelope && Array.isArray(reply))
-    resultChecks = resultChecks.finally(() => verifyResults(chain, envelope, operations, reply));
+    resultChecks = resultChecks.finally(() => verifyResults(state, envelope, operations, reply));
 }
 
 /** Drop the operations that have not been sent yet. */

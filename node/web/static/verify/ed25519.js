@@ -146,10 +146,11 @@ export function publicKey(seed) {
  *
  * @param {Bytes} seed
  * @param {Bytes} message
+ * @param {Bytes} [salt] Random bytes for the nonce, with which each signature is a different one.
  */
-export function sign(seed, message) {
+export function sign(seed, message, salt = new Uint8Array()) {
   const [secret, prefix, key] = expand(seed);
-  const nonce = hashToScalar(prefix, message);
+  const nonce = hashToScalar(prefix, salt, message);
   const commitment = encodePoint(multiScalarMultiply([nonce, BASE]));
   const response = (nonce + hashToScalar(commitment, key, message) * secret) % L;
   return Uint8Array.of(...commitment, ...toLittleEndian(response));

@@ -2,9 +2,12 @@
 
 import { request } from "../lib/api.js";
 import { identity } from "../lib/guest.js";
+import { total } from "../screens/table/calls.js";
 import { diceFromProof, digest, fromHex, toHex } from "./proof.js";
 
 const worker = new Worker(new URL("verify_worker.js", import.meta.url), { type: "module" });
+/** Resolves if the worker's files could not be loaded. */
+const workerFailure = new Promise((resolve) => (worker.onerror = resolve));
 /** @type {Map<number, (result: Verdict) => void>} By request id. */
 const resolvers = new Map();
 let lastRequestId = 0;
@@ -28,6 +31,7 @@ export async function verifyClaim({ chain, descriptor, view: { me: slot } }, cla
   const ask = (seatProof) =>
     new Promise((resolve) => {
       resolvers.set(++lastRequestId, resolve);
+      workerFailure.then(() => resolve({ needsSeatProof: true }));
       worker.postMessage([lastRequestId, viewer, claim, seatProof]);
     });
   const verdict = await ask({});
@@ -83,14 +87,15 @@ export async function verifyRoll(state, roll) {
   const { needsSeatProof, rolls, house } = await verifyClaim(state, parts);
   const signed = rolls?.find((settled) => settled.serial === serial && settled.number === number);
   if (needsSeatProof || signed?.chips === null) return { isValid: null };
-  const own = payouts.filter((payout) => payout.player === slot);
+  const own = payouts.filter((payout) => payout.player === slot).map(({ chips }) => chips);
   // The comparisons below would take "1" for 1, but the page would show the dice 1 and "1" as 11.
   const numbers = [...dice, ...payouts.flatMap((payout) => [payout.player, payout.chips])];
   const isValid =
     numbers.every(Number.isSafeInteger) &&
+    Number.isSafeInteger(total(own.map(Math.abs))) && // Or else a sum would depend on its order.
     signed?.seed === toHex(digest("roll", parts.secrets)) &&
     String(signed.dice) === String(dice) &&
     String(diceFromProof(parts.secrets, roll)) === String(dice) &&
-    signed.chips === own.reduce((net, payout) => net + payout.chips, 0);
+    signed.chips === total(own);
   return { isValid, house, secrets: parts.secrets };
 }

@@ -2,7 +2,7 @@
 
 import { isOwner } from "../../lib/api.js";
 import { muteButton } from "../../lib/cues.js";
-import { closeSheet, openSheet, refreshSheet, setDialogNotices } from "../../lib/dialog.js";
+import { closeSheet, openSheet, setDialogNotices } from "../../lib/dialog.js";
 import { h } from "../../lib/dom.js";
 import { fill, formatList } from "../../lib/format.js";
 import { icon } from "../../lib/icons.js";
@@ -91,9 +91,7 @@ function trustSheet() {
     title,
     h("p", text),
     guestSection,
-    game.view.rolls
-      ? fairnessSection(game, game.view.rolls, refreshSheet)
-      : h("p", TEXT.fairness.noRolls),
+    game.view.rolls ? fairnessSection(game, game.view.rolls) : h("p", TEXT.fairness.noRolls),
     receipt && [
       h("h3", TEXT.trust.receiptTitle),
       h("p", fill(TEXT.trust.receipt, { ...receipt, bet: describeBet(game, receipt.name)[0] })),

@@ -153,16 +153,16 @@ export const operationValidity = new WeakMap();
 /**
  * Verify that a block has accepted the operations of a guest's action that the node says it has.
  *
- * @param {string} chain The id of the table for which the action was signed.
+ * @param {Game} state The game model when the action was signed. A later one may lack the seat.
  * @param {Bytes} envelope The signed action.
  * @param {Operation[]} operations Its operations, in their named form.
  * @param {Api<"OperationResult">[]} results The node's result for each of them.
  */
-export async function verifyResults(chain, envelope, operations, results) {
+export async function verifyResults(state, envelope, operations, results) {
   const positions = [...operations.keys()].filter((position) => !results[position]?.refused);
-  if (!positions.length || chain !== game.chain) return;
-  const isAccepted = await verifyAccepted(game, results[0] ?? {}, envelope, positions);
-  if (chain !== game.chain) return;
+  if (!positions.length || state.chain !== game.chain) return;
+  const isAccepted = await verifyAccepted(state, results[0] ?? {}, envelope, positions);
+  if (state.chain !== game.chain) return;
   if (isAccepted === false) reportVerificationFailure();
   if (isAccepted === null) toast(fill(TEXT.trust.receiptUnchecked, { name: game.host }));
   for (const position of positions) operationValidity.set(operations[position], isAccepted);

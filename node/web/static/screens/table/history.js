@@ -33,11 +33,13 @@ export const rollKey = ({ serial, number, dice, payouts } = {}) =>
  * Return what the page has checked about a roll, or that it could not check.
  *
  * @param {Game} game
+ * @param {Roll} roll
  * @param {Validity} [validity]
  */
-function checkText(game, validity) {
+function checkText(game, roll, validity) {
+  const net = signed(new Map(netsOf(roll)).get(game.view.me) ?? 0);
   if (validity === null) return fill(TEXT.notVerified, { name: game.host });
-  if (validity === true) return game.view.me < 0 ? TEXT.verifiedDice : TEXT.verified;
+  if (validity === true) return game.view.me < 0 ? TEXT.verifiedDice : fill(TEXT.verified, { net });
   return validity && rolledBy(validity.house);
 }
 
@@ -54,7 +56,7 @@ export function drawHistory(game) {
     const mark = validity === true ? " verified" : validity === null ? " unchecked" : "";
     const attributes = {
       class: `centered ${outcome}${mark}`,
-      title: checkText(game, validity),
+      title: checkText(game, roll, validity),
       onclick: !isBigScreen && (() => selectRoll(number)),
     };
     if (isBigScreen) return h("li", attributes, smallDice(dice), total(dice));
@@ -98,33 +100,28 @@ export const topWins = (roll) =>
  * @property {number} [epoch]
  */
 
-/** @type {Map<string, ProofEntry>} Keyed by table id and request path. */
+/** @type {Map<string, ProofEntry>} A key includes `rollKey`, so a changed roll loses its message. */
 const proofCache = new Map();
 
 /**
- * Return the cache entry for a roll's proof. `refresh` is called once a new entry has loaded.
+ * Return the cache entry for a roll's proof. The sheet is redrawn once a new entry has loaded.
  *
- * @param {string} chain
+ * @param {string} key
  * @param {number} serial
  * @param {number} number
- * @param {() => void} refresh
  */
-function loadProof(chain, serial, number, refresh) {
-  const path = /** @type {const} */ (`rolls/${number}?session=${serial}`);
-  const key = `${chain} ${path}`;
+function loadProof(key, serial, number) {
   if (!proofCache.has(key)) {
     /** @type {ProofEntry} */
     const entry = { dice: null, secrets: [], message: "" };
     proofCache.set(key, entry);
-    request("GET", path).then((reply) => {
+    request("GET", `rolls/${number}?session=${serial}`).then((reply) => {
       if (reply.error === undefined) {
         const proof = fromHex(reply.proof);
         Object.assign(entry, { proof, dice: reply.dice }, readProof(proof));
-      } else {
-        entry.message = reply.error || TEXT.blocked.disconnected;
-        proofCache.delete(key); // Retry the next time the roll is displayed.
-      }
-      refresh();
+      } else entry.message = TEXT.fairness.unavailable; // The node's words could pose as a verdict.
+      refreshSheet();
+      if (!entry.proof) proofCache.delete(key); // Retry the next time the roll is displayed.
     });
   }
   return /** @type {ProofEntry} */ (proofCache.get(key));
@@ -135,13 +132,12 @@ function loadProof(chain, serial, number, refresh) {
  *
  * @param {Game} game
  * @param {number} number
- * @param {() => void} refresh
  */
-export function fairnessSection(game, number, refresh) {
+export function fairnessSection(game, number) {
   if (!game.recentRolls.length) return null; // The rolls can be gone while the sheet is open.
   const { serial, game: gameName } = game.recentRolls[game.recentRolls.length - 1];
-  const entry = loadProof(game.chain, serial, number, refresh);
   const roll = game.recentRolls.find((recent) => recent.number === number);
+  const entry = loadProof(`${game.chain} ${serial} ${number} ${rollKey(roll)}`, serial, number);
   const dice = roll?.dice ?? entry.dice;
   // The page knows only the current validators, so it cannot name those of an earlier epoch.
   const { epoch, names } = game.validatorSet;
@@ -161,7 +157,7 @@ export function fairnessSection(game, number, refresh) {
     );
   const verify = async () => {
     entry.message = TEXT.fairness.verifying;
-    refresh();
+    refreshSheet();
     /** @type {Partial<Awaited<ReturnType<typeof verifyRoll>>>} */
     const { isValid, house, secrets } = roll ? await verifyRoll(game, roll) : {};
     const { proof } = entry;
@@ -173,7 +169,7 @@ export function fairnessSection(game, number, refresh) {
       const result = matches ? (isValid ? valid : "unsigned") : "invalid";
       entry.message = fill(TEXT.fairness[result], { dice: formatList(dice) });
     }
-    refresh();
+    refreshSheet();
   };
   // A set never shrinks to one validator, but it may have grown since the roll.
   const house =
@@ -206,7 +202,7 @@ function payoutSection(game, number) {
   /** @param {Api<"PayoutView">} payout */
   const payoutText = ({ name, chips, moved_to: movedTo }) => {
     const [bet] = describeBet(game, name);
-    if (movedTo) return fill(TEXT.rollSheet.moved, { bet, n: movedTo.split(" ").pop() });
+    if (movedTo && !chips) return fill(TEXT.rollSheet.moved, { bet, n: movedTo.split(" ").pop() });
     return chips ? `${bet} ${signed(chips)}` : fill(TEXT.rollSheet.returned, { bet });
   };
   /** @param {number} player */
@@ -221,8 +217,8 @@ function payoutSection(game, number) {
   return [
     fill(TEXT.rollSheet.title, values),
     players.length ? h("ul.payouts", players.map(playerItem)) : h("p", noDecision),
-    validity && h("p", `${validity === true ? "✓ " : ""}${checkText(game, validity)}.`),
-    validity === null && h("p.warning", checkText(game, validity)),
+    validity && h("p", `${validity === true ? "✓ " : ""}${checkText(game, roll, validity)}.`),
+    validity === null && h("p.warning", checkText(game, roll, validity)),
     wins && [h("h3", TEXT.crowd.topWins), h("p", wins)],
   ];
 }
@@ -268,7 +264,7 @@ function rollSheet() {
   return [
     ...payoutSection(game, selectedRoll),
     rollList(),
-    fairnessSection(game, selectedRoll, refreshSheet),
+    fairnessSection(game, selectedRoll),
     h("div.row", navButton("earlier", -1), navButton("later", 1)),
   ];
 }

@@ -155,7 +155,7 @@ export function detectShooterChange(game, before) {
  */
 function winningsByArea(roll, player) {
   /** @type {Stakes} */
-  const winnings = {};
+  const winnings = Object.create(null); // A node could hide a loss under the name "__proto__".
   for (const payout of roll.payouts) {
     if (payout.player === player && payout.chips)
       winnings[areaOf(payout.name)] = (winnings[areaOf(payout.name)] ?? 0) + payout.chips;

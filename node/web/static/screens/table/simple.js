@@ -110,11 +110,12 @@ function reasonFor({ dice, outcome }, { name, chips }) {
  * @param {Roll} roll
  */
 function resultLines(roll) {
-  const mine = roll.payouts.filter((each) => each.player === game.view.me && !each.moved_to);
+  const own = roll.payouts.filter((payout) => payout.player === game.view.me);
+  const decided = own.filter((payout) => payout.chips || !payout.moved_to);
   /** @param {Api<"PayoutView">} payout */
   const groupOf = (payout) => `${payout.chips > 0} ${reasonFor(roll, payout)}`;
-  return [...new Set(mine.map(groupOf))].map((group) => {
-    const payouts = mine.filter((payout) => groupOf(payout) === group);
+  return [...new Set(decided.map(groupOf))].map((group) => {
+    const payouts = decided.filter((payout) => groupOf(payout) === group);
     const titles = formatList(payouts.map(({ name }) => titleOf(name)));
     const reason = fill(PLAIN.reasons[reasonFor(roll, payouts[0])], { n: total(roll.dice) });
     const net = total(payouts.map(({ chips }) => chips));

@@ -114,8 +114,6 @@ export async function connect(onDisconnect) {
   const onFailure = (message) => {
     shouldSit = !isOwner;
     onDisconnect();
-    // Proofs that were unavailable may be available after reconnecting, so retry those rolls.
-    checks.resetRollValidity((isValid) => isValid !== null);
     if (game) {
       game.connectionError = message || TEXT.blocked.disconnected;
       game.disconnectedAt = Math.min(game.disconnectedAt, performance.now());
@@ -151,8 +149,8 @@ function onState(state) {
     failoverNotice = hasFailedOver() ? fill(text, { previous: before.host, name: game.host }) : "";
     if (failoverNotice) toast(failoverNotice);
   }
-  if (before?.view.session !== view.session || before.view.rolls > view.rolls)
-    checks.resetRollValidity();
+  // Proofs that were unavailable may be available after reconnecting, so retry those rolls.
+  if (before?.connectionError) checks.resetRollValidity((isValid) => isValid !== null);
   game.rollValidity = checks.rollValidity;
   if (before && before.view.rolls !== view.rolls) betting.startBettingRound();
   if (before?.isMember && game.boughtIn > before.boughtIn) betting.noteRebuy();
