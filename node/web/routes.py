@@ -36,6 +36,8 @@ from node.web.static_files import CONTENT_TYPES, static_response
 
 API = f"/api/{API_VERSION}"
 EVENT_STREAM = "text/event-stream"
+_BLANK_SVG = b'<svg xmlns="http://www.w3.org/2000/svg"/>'
+"""Stands in for the QR code of a link that ended after the page had asked for its picture."""
 
 
 class Visitor(Caller, frozen=True, kw_only=True):
@@ -159,8 +161,9 @@ class BaseServer(ABC):
             return Response(405, headers=(("Allow", "GET, HEAD"),))
         if request.path.startswith("/%23"):  # A messenger has percent-encoded the link's `#`.
             return Response(302, headers=(("Location", request.path.replace("%23", "#", 1)),))
-        if request.path == "/guests.svg" and (link := self._qr_link(query_parameters(request))):
-            return Response(200, _qr_svg(link), CONTENT_TYPES[".svg"])
+        if request.path == "/guests.svg":
+            link = self._qr_link(query_parameters(request))
+            return Response(200, _qr_svg(link) if link else _BLANK_SVG, CONTENT_TYPES[".svg"])
         return static_response(request) or Response(404, b"not found\n")
 
     def _qr_link(self, query: dict[str, str]) -> str:

@@ -43,6 +43,12 @@ def test_guest_server_reveals_the_invite_to_nobody(party: Party) -> None:
     assert qr_code("") == qr_code("%C3%A4") == qr_code(invite[:-1]) != qr_code(invite)
 
 
+@pytest.mark.process
+def test_qr_code_of_a_link_that_has_ended_is_blank(party: Party) -> None:
+    with urlopen(f"{party.guest_url}guests.svg?link=https://example.org/earlier") as response:
+        assert response.read() == b'<svg xmlns="http://www.w3.org/2000/svg"/>'
+
+
 def test_guest_without_the_invite_waits_until_the_host_approves(
     visit: Visit, private_party: Party
 ) -> None:
