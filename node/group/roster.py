@@ -99,10 +99,6 @@ class Roster(Record, frozen=True, dict=True, gc=True):
         known = self._by_key.get(entry.identity)
         return known is not None and known.guest == entry.guest and known.has_name(entry.name)
 
-    def has_computer(self, identity: bytes) -> bool:
-        """Return True if the player has approved this key as a computer."""
-        return identity in self._by_key and not self._by_key[identity].guest
-
     def is_removed(self, identity: bytes) -> bool:
         """Return True if the player has removed this key, and has not let it back in."""
         return any(entry.identity == identity for entry in self.removed)

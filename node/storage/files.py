@@ -288,12 +288,6 @@ def _is_held(stream: IO[bytes]) -> bool:
     return False
 
 
-def lock_holder(data_dir: Path) -> int:
-    """Return the id of the process that last locked a directory, or 0. Raises `OSError`."""
-    with open_regular(data_dir / LOCK_FILE) as lock:
-        return int(_read_locked(lock) or 0)
-
-
 def is_locked(data_dir: Path) -> bool:
     """Return True if a process currently holds the lock on the data directory."""
     try:

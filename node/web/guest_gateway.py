@@ -300,11 +300,6 @@ class Gateway:
         self._callers: dict[str, _Caller] = {}
         self._turns = 0
 
-    @property
-    def link_count(self) -> int:
-        """The number of links, including those whose handshake the guest has not finished."""
-        return len(self._links)
-
     async def run(self) -> None:
         """Stay connected to all brokers and serve guests, until cancelled."""
         async with trio.open_nursery() as nursery:

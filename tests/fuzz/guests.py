@@ -180,7 +180,7 @@ def _feed_gateway(requests: list[GuestRequest], sandbox: Sandbox) -> bool:
                 session.publish(TOPIC, GUEST_HEADER.pack(head, HANDSHAKE) + body)
                 client.send(kind, head + b"\n" + GUEST.sign(body))  # type: ignore[arg-type]
                 await trio.sleep(REQUEST_SECONDS)
-            return gateway.link_count == 1
+            return len(gateway._links) == 1
 
     return sandbox.run_async(main)
 

@@ -128,7 +128,8 @@ class _Node:
         )  # fmt: skip
 
     def _friends(self) -> Mapping[bytes, Presence]:
-        return {key: peer for key, peer in self.heard.items() if self.roster.has_computer(key)}
+        approved = {entry.identity for entry in self.roster.entries if not entry.guest}
+        return {key: peer for key, peer in self.heard.items() if key in approved}
 
     def _situation(self) -> Situation:
         if self.role == "host":

@@ -163,7 +163,6 @@ AREAS = {
             "node/group/peers.py": ("add", "_add", "serve", "_read", "_receive"),
             "node/group/roster.py": (
                 "knows",
-                "has_computer",
                 "is_removed",
                 "approve",
                 "forget",

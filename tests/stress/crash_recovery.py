@@ -42,7 +42,7 @@ from node.game.craps.bets import CrapsBet
 from node.game.operations import PlaceBet
 from node.recording.ring_buffer import RING_DIR, ring_files
 from node.replica.mempool import ActionBody
-from node.storage.files import is_locked, lock_holder
+from node.storage.files import LOCK_FILE, is_locked, read_status_file
 from node.storage.journal import open_for_reading
 from node.storage.store import STORE_FILE
 from node.storage.wal import WAL_FILE
@@ -449,8 +449,8 @@ def _find_running_pid(node: ManagedNode) -> int:
     """
     root, parent = node.process.data_dir.root, node.process.process
     with suppress(ProcessLookupError, ValueError, OSError):
-        pid = lock_holder(root)
-        if parent is not None and is_locked(root) and os.getpgid(pid) == parent.pid:  # type: ignore[attr-defined, unused-ignore]
+        pid = int(read_status_file(root / LOCK_FILE))
+        if parent is not None and os.getpgid(pid) == parent.pid:  # type: ignore[attr-defined, unused-ignore]
             return pid
     return 0
 

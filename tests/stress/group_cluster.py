@@ -183,7 +183,8 @@ class GroupNode:
             asking = [request.applicant for request in self.desk.requests(venue)]
             return hosting_situation(own, roster, FRESH_TERMS, asking, heard, closing_stacks=stacks)
         terms = continuing_terms(self.table.descriptor, self.table.chain_id)
-        known = {key: peer for key, peer in heard.items() if roster.has_computer(key)}
+        approved = {entry.identity for entry in roster.entries if not entry.guest}
+        known = {key: peer for key, peer in heard.items() if key in approved}
         peers = {key: with_valid_terms(p, terms) for key, p in {**known, **venue.members}.items()}
         present = Screen(computers=(own, *(peer.sender for peer in venue.members.values())))
         return Situation(

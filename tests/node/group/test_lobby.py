@@ -287,7 +287,8 @@ def test_host_who_missed_a_removal_is_told_and_bars_the_key() -> None:
     cy.press(without=["Mal"])
     settle(*nodes)
     assert params_of(founded(cy, ann)).barred == (key_id(mal.identity),)
-    assert (cy.roster.has_computer(mal.identity), cy.roster.removed) == (False, ())
+    assert mal.identity not in {entry.identity for entry in cy.roster.entries}
+    assert cy.roster.removed == ()
 
 
 def test_click_on_a_screen_from_before_a_removal_does_not_wait_for_that_person() -> None:

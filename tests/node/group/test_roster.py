@@ -30,7 +30,6 @@ BOB, GINA = device(1, "Bob"), device(2, "Gina", guest=1)
 def test_an_approval_is_for_one_key_name_and_role(entry: Entry, is_known: bool) -> None:
     roster = Roster().approve([BOB, GINA])
     assert roster.knows(entry) == is_known
-    assert (roster.has_computer(BOB.identity), roster.has_computer(GINA.identity)) == (True, False)
 
 
 @pytest.mark.parametrize(

@@ -82,7 +82,7 @@ def test_locked_files_can_be_read_by_others(tmp_path: Path) -> None:
         set_status("waiting for Zo\u00eb\n")
         assert files.read_status_file(path) == "waiting for Zo\u00eb\n"
         assert files.is_locked(tmp_path)
-        assert files.lock_holder(tmp_path) == os.getpid()
+        assert int(files.read_status_file(tmp_path / files.LOCK_FILE)) == os.getpid()
     assert not files.is_locked(tmp_path)
     assert not path.exists()
 

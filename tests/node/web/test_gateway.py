@@ -164,11 +164,11 @@ async def test_stranger_can_neither_open_nor_disturb_nor_replay_a_link(
         await trio.sleep(1)
         guest.send(FrameKind.GET)
         assert await guest.receive()
-        assert (len(host.requests), host.gateway.link_count) == (2, 1)
+        assert (len(host.requests), len(host.gateway._links)) == (2, 1)
         await trio.sleep(2 * limits.IDLE_TIMEOUT_SECONDS)
         stranger.publish(TOPIC, guest.hello)
         await trio.sleep(1)
-        assert (host.gateway.link_count, len(host.publish_times())) == (0, 3)
+        assert (len(host.gateway._links), len(host.publish_times())) == (0, 3)
 
 
 async def test_lost_record_closes_the_link_and_the_guest_is_told(autojump_clock: MockClock) -> None:
@@ -177,7 +177,7 @@ async def test_lost_record_closes_the_link_and_the_guest_is_told(autojump_clock:
         guest.sent += 1
         guest.send(FrameKind.POST)
         assert await guest.receive() is None
-        assert (host.requests, host.gateway.link_count) == ([], 0)
+        assert (host.requests, len(host.gateway._links)) == ([], 0)
 
 
 async def test_frame_without_a_header_closes_the_link_and_later_frames_are_ignored(
@@ -196,7 +196,7 @@ async def test_replayed_handshake_is_answered_only_a_few_times(autojump_clock: M
         stranger, hello = await host.session(), LinkClient().hello
         stranger.publish(TOPIC, hello[:8] + bytes(4) + hello[12:])  # Not marked as a handshake.
         await trio.sleep(1)
-        assert host.gateway.link_count == 0
+        assert len(host.gateway._links) == 0
         for _ in range(2 * limits.HELLO_REPLIES_MAX):
             stranger.publish(TOPIC, hello)
             await trio.sleep(1)
@@ -263,7 +263,7 @@ async def test_seated_guest_has_a_limited_number_of_links_and_streams(
         for _ in range(limits.STREAMS_MAX + 2):
             guest.send(FrameKind.STREAM)
         await trio.sleep(1)
-        assert host.gateway.link_count == limits.SEAT_LINKS_MAX
+        assert len(host.gateway._links) == limits.SEAT_LINKS_MAX
         assert len(host.requests) == limits.STREAMS_MAX
 
 
@@ -283,6 +283,6 @@ async def test_thousand_links_neither_bloat_the_node_nor_delay_a_seated_guest(
                 seated = await host.connect(LinkClient(SEATED))
                 seated.send(FrameKind.GET)
                 assert await seated.receive()
-            assert host.gateway.link_count <= limits.NEWCOMER_LINKS_MAX + limits.SEAT_LINKS_MAX
+            assert len(host.gateway._links) <= limits.NEWCOMER_LINKS_MAX + limits.SEAT_LINKS_MAX
         times = host.publish_times()
         assert all(later - earlier > 1 for earlier, later in zip(times, times[24:], strict=False))

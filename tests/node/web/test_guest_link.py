@@ -208,7 +208,7 @@ def test_page_gets_exact_events_and_only_from_the_node_with_the_identity_key(
         pool.submit(trio.run, run, impostor, gateway(second.url, genuine, "genuine"))
         stack.callback(is_done.set)
         target = [[first.url, second.url], SECRET.hex(), genuine.identity.hex()]
-        while not impostor.link_count:  # It may not have subscribed yet.
+        while not impostor._links:  # It may not have subscribed yet.
             phone.evaluate("(args) => void linkTo(...args)", target)
             assert phone.evaluate("call('table')") == "genuine"
         text = phone.evaluate(
