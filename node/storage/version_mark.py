@@ -8,7 +8,7 @@ from contextlib import suppress
 
 from node.errors import OperatorError
 from node.storage.config import DataDir
-from node.storage.files import is_locked, read_if_present, read_status_file, write_file
+from node.storage.files import is_locked, is_present, read_if_present, read_status_file, write_file
 from node.storage.keystore import VERSION
 
 MARK_BYTES_MAX = 256
@@ -19,12 +19,21 @@ _APP_LOCK_FILE = "bitcraps-app.lock"
 
 
 def _read_mark(data_dir: DataDir) -> tuple[int, ...]:
-    """Return the marked version, or () if there is no readable mark."""
+    """Return the marked version, or () without a mark.
+
+    Raises `OperatorError` if the mark is unreadable, because it may be that of a newer version.
+    """
     with suppress(OperatorError):
-        mark = read_if_present(data_dir.version_mark, MARK_BYTES_MAX) or b""
+        if (mark := read_if_present(data_dir.version_mark, MARK_BYTES_MAX)) is None:
+            return ()
         if match := re.match(rb"rules (\d+), release (\d+)\.(\d+)\.(\d+)", mark):
             return tuple(map(int, match.groups()))
-    return ()
+    if not is_present(data_dir.version_mark):  # The directory is unusable, which others report.
+        return ()
+    raise OperatorError(
+        f"it is unknown which version saved your games, because {data_dir.version_mark} is "
+        "unreadable: delete that file, then start the newest BitCraps that you have used"
+    )
 
 
 def require_not_newer(data_dir: DataDir) -> None:

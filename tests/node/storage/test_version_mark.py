@@ -26,11 +26,24 @@ def test_newer_mark_is_refused_and_kept(tmp_path: Path, raised: int) -> None:
     assert path.read_text() == mark
 
 
-@pytest.mark.parametrize("mark", [mark_of(9, 0, 2, 0), mark_of(*VERSION[:3], 99), "", "damaged"])
+@pytest.mark.parametrize("mark", [mark_of(9, 0, 2, 0), mark_of(*VERSION[:3], 99)])
 def test_any_other_mark_is_replaced(tmp_path: Path, mark: str) -> None:
     (path := tmp_path / "bitcraps-version.txt").write_text(mark)
     write_mark(DataDir(tmp_path))
     assert path.read_text() == mark_of(*VERSION)
+
+
+@pytest.mark.parametrize("mark", ["", "damaged", None])
+def test_unreadable_mark_is_refused_because_it_may_be_newer(
+    tmp_path: Path, mark: str | None
+) -> None:
+    path = tmp_path / "bitcraps-version.txt"
+    if mark is None:
+        path.mkdir()
+    else:
+        path.write_text(mark)
+    with pytest.raises(OperatorError, match="it is unknown which version"):
+        write_mark(DataDir(tmp_path))
 
 
 def test_versions_without_a_mark_are_refused_only_while_they_run(tmp_path: Path) -> None:
