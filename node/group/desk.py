@@ -192,10 +192,11 @@ class Desk:
     def clear(self, roster: Roster) -> None:
         """Drop all requests, because they were signed for the previous lobby or table.
 
-        The known and invited phones keep their names, so that they have time to ask again.
+        The known and invited phones keep their names, so that they have time to ask again. One that
+        asked for a guest's seat has no name of its own to keep.
         """
         phones = (request.applicant for request in self.waiting if _is_arrival(roster, request))
-        self._expected = {name_key(phone.nickname): phone.identity for phone in phones}
+        self._expected = {name_key(p.nickname): p.identity for p in phones if not p.replaces}
         for collection in (self._waiting, self._clicked, self._declined):
             collection.clear()
 
@@ -433,13 +434,16 @@ class Desk:
     def requests(self, venue: Venue) -> list[DeskRequest]:
         """Return the join requests that the player can approve.
 
-        Those already on the chain come first, then known, invited and uninvited applicants.
+        Those already on the chain come first, then known, invited and uninvited applicants. A
+        validator can propose to restore any seat, but the player is shown only the applicant's
+        name. The seat must therefore have that name.
         """
         return [
             request
             for request in self._all_requests(venue)
             if not self._declined_text(venue, request.applicant)
             and not _table_refusal(venue, request.applicant)
+            and request.applicant.replaces == _seat_named(venue, request.applicant)
         ]
 
     def _all_requests(self, venue: Venue) -> list[DeskRequest]:
@@ -636,6 +640,12 @@ def _table_refusal(venue: Venue, applicant: Member) -> str:
     return "" if receipt is None else describe(receipt)
 
 
+def _seat_named(venue: Venue, applicant: Member) -> tuple[int, ...]:
+    """Return the slot of the guest under whose name a phone applies, if there is one."""
+    slot = venue.membership.slot_named(applicant.nickname) if applicant.guest else None
+    return (slot,) if slot is not None and venue.membership.members[slot].guest else ()
+
+
 def request_of(signed: SignedRequest, venue: Venue) -> DeskRequest | str:
     """Verify a join request. Return it as a `DeskRequest`, or return why it is invalid.
 
@@ -645,8 +655,7 @@ def request_of(signed: SignedRequest, venue: Venue) -> DeskRequest | str:
     applicant = verified_applicant(signed.envelope, venue.chain_id)
     if isinstance(applicant, str):
         return applicant
-    slot = venue.membership.slot_named(applicant.nickname) if applicant.guest else None
-    replaces = (slot,) if slot is not None and venue.membership.members[slot].guest else ()
+    replaces = _seat_named(venue, applicant)
     stack = 0 if replaces else venue.expected_stack(applicant)
     applicant = replace(applicant, opening_stack=stack, replaces=replaces)
     return DeskRequest(applicant, signed.envelope, bool(signed.is_invited))

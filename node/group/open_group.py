@@ -304,6 +304,8 @@ class Place(ABC):
         self._earlier_members = _last_members(group.results, group.id, before=chain_id)
         # The devices that count as invited, whichever secret they have.
         self._invited = {(entry.identity, 1) for entry in self._earlier_members if entry.guest}
+        summaries = (result.summary for result in group.results.results(group.id))
+        self._revoked = {p.identity for summary in summaries for p in summary.players if p.removed}
         group.enter(self)
 
     # What differs between places.
@@ -448,8 +450,13 @@ class Place(ABC):
         self.group.results.recognize(self.group.id, pairs, wall_clock_ms(), table)
 
     def _invites_phone(self, identity: bytes, secret: bytes) -> bool:
-        """Return True if a phone has the current invite, or needs none."""
-        return (identity, 1) in self._invited or self.group.is_secret(secret)
+        """Return True if a phone has the current invite, or needs none.
+
+        No invite covers a key that has lost its seat. It may be stolen, and it would get its
+        person's row and stack.
+        """
+        has_invite = self.group.is_secret(secret) and identity not in self._revoked
+        return has_invite or (identity, 1) in self._invited
 
     def _may_watch(self, peer: Peer) -> bool:
         """Return True if a peer may receive this node's status.

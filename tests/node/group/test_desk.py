@@ -683,3 +683,22 @@ def test_faster_phone_does_not_take_a_name_from_the_lobby_at_the_start(ann: Cler
     assert (ann.ask("Gus#2", 1), ann.desk.due_approvals(ann.venue)) == ("", [])
     assert ann.ask("Gus", 1) == ""
     assert [admit.join for admit in ann.desk.due_approvals(ann.venue)] == [signed("Gus", 1)]
+
+
+def test_request_for_a_guests_seat_holds_no_name_at_the_next_table(ann: Clerk) -> None:
+    ann.table.seat_phone("Gus")
+    assert ann.ask("Gus#2", 1) == ""
+    ann.desk.clear(ann.roster)
+    ann.table = Table("Ann", params=CODE)
+    assert ann.ask("Gus", 1) == ""
+    assert [admit.join for admit in ann.desk.due_approvals(ann.venue)] == [signed("Gus", 1)]
+
+
+@pytest.mark.parametrize(("device", "listed"), [("Gus", []), ("GINA", ["GINA"])])
+def test_validator_cannot_offer_a_guests_seat_under_another_name(
+    device: str, listed: list[str]
+) -> None:
+    table = Table("Ann", "Mal")
+    table.seat_phone("Gina")
+    table.execute(1, Admit(signed(device, 1), 0, (2,)))
+    assert table.clerks[0].listed == listed

@@ -124,6 +124,27 @@ async def test_removal_of_a_phone_ends_the_code_of_every_computer(
         await scan(dee, 3, new_code)
 
 
+@pytest.mark.parametrize("games", [1, 2])
+async def test_key_that_has_lost_its_seat_needs_a_click_in_later_games(
+    tmp_path: Path, games: int
+) -> None:
+    async with party(tmp_path) as group:
+        (ann,) = await group.table("Ann")
+        await scan(ann, 0, await code_of(ann))
+        await ann.ask_as_phone(phone(1), "guest 0")
+        await ann.approve("guest 0")
+        await ann.view(lambda view: view.players[1].removed)
+        for _ in range(games):
+            ended = await end_game(ann)
+            await ann.control.call(NextGame("new", keep_stacks=True))
+            await together(ann, after=ended)
+        await ann.ask_as_phone(phone(0), "guest 0", await code_of(ann))
+        requests = (await ann.node.place()).reception.join_requests()
+        assert [request.approved for request in requests] == [False]
+        await ann.approve("guest 0")
+        await scan(ann, 0, b"")
+
+
 async def report(player: Player, sender: int, removed: bytes) -> bool:
     """Let a member say that it has removed a key id. Return True if that ends the player's code."""
     place, code = (await player.node.at_table()).place, await code_of(player)
