@@ -53,10 +53,7 @@ class ReceiptCode(RefusalCode):
     INVALID_CALL = 18, "{} is not a valid call: use 1 (on), 2 (off) or 0 (table default)"
     NOT_SHOOTER = 19, "player {} is the shooter: wait for your turn"
     SHOOTER_NEEDS_BET = 20, "you can't roll yet: the shooter needs {needs} first"
-    TOO_EARLY = (
-        21,
-        "the other players have {wait} left to bet: roll after that, or once everyone is ready",
-    )
+    TOO_EARLY = 21, "the other players have {wait} left to bet: roll after that"
     NO_DICE = 22, "the dice are not ready yet: roll again in a moment"
     NO_BETS_PLACED = 23, "there are no bets on the table: place a bet to roll"
     ROLL_CALLED = 24, "the roll has already been called: wait for the dice"

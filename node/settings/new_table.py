@@ -26,6 +26,7 @@ from node.game.registry import (
     valid_rules,
     validate_edges,
     validate_params,
+    variant_of,
 )
 from node.game.rules import GameRules
 from node.replica.genesis import MEMBERS_MAX
@@ -266,8 +267,9 @@ def table_summary(params: GameParams, rules: GameRules) -> str:
     limits = next(iter(stake_limits(rules.options).values()))
     bets = f"Bets {limits.minimum:,}-{limits.maximum:,}"
     length = f"{params.minutes} min" if params.minutes else ""
+    title = variant_of(rules).capitalize() if params.hands else game_title(rules)
     if params.hands:
         bets = f"Stakes {stake_in_hand(rules, 1):,}-{stake_in_hand(rules, params.hands):,}"
         length = f"{params.hands}-hand match"
-    terms = game_title(rules), bets, f"Buy-in {params.buy_in:,}", length, dice_text(params)
+    terms = title, bets, f"Buy-in {params.buy_in:,}", length, dice_text(params)
     return " · ".join(filter(None, terms))

@@ -182,7 +182,9 @@ def test_game_with_a_length_calls_the_last_shooter_and_ends_with_that_hand(
         pass
     assert sum(view["recent_rolls"][-1]["dice"]) == 7
     for page in pages:
-        expect(page.locator("#results h1")).to_have_text(re.compile("Anna wins|breaks even"))
+        expect(page.locator("#results h1")).to_have_text(
+            re.compile("Anna played alone|breaks even")
+        )
     press(home, "Keep stacks and continue")
     later = app.wait_for_view(lambda later: later["chain"] != view["chain"])
     assert (later["minutes_left"], later["players"][0]["stack"]) == (1, view["players"][0]["stack"])

@@ -109,7 +109,7 @@ def test_lobbies_name_the_rule_that_allows_several_sets_of_dice() -> None:
 
 def test_default_table_is_a_match() -> None:
     summary = table_summary(*table_of(TableRequest("Anna")))
-    assert summary == "Craps · 1x odds · Stakes 10-100 · Buy-in 1,000 · 5-hand match"
+    assert summary == "Craps · Stakes 10-100 · Buy-in 1,000 · 5-hand match"
 
 
 def test_casino_offers_the_unusual_bets_only_on_request() -> None:

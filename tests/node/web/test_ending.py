@@ -168,7 +168,7 @@ def test_phone_saves_the_picture_and_a_newcomer_gets_into_the_next_game(
     anna.call("operations", {"op": "end_game"})
     expect(phone.locator(".mine")).to_contain_text("1st of 1")  # Anna has only watched.
     phone.get_by_role("button", name="Picture").click()
-    picture = phone.get_by_role("img", name="Ben wins this game.")
+    picture = phone.get_by_role("img", name="Ben played alone.")
     expect(picture).to_have_js_property("naturalWidth", 1080)
     assert_accessible(phone)
     with phone.expect_download() as download:

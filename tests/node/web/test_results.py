@@ -178,8 +178,9 @@ def test_summary_gives_the_viewers_place_and_names_a_tie(
         ([[0, -5], [0, -20]], "Anna wins this game."),
         ([[0, 5, 0], [0, -5, -5]], "Anna wins this game."),
         ([[0, 0], [0, 0]], "Everyone breaks even."),
+        ([[0, -5]], "Anna played alone."),
     ],
-    ids=["all lost", "one broke even", "nobody played"],
+    ids=["all lost", "one broke even", "nobody played", "alone"],
 )
 def test_summary_names_the_best_player_and_never_the_bank(
     static_page: Page, bankrolls: list[list[int]], text: str

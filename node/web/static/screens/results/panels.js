@@ -37,6 +37,7 @@ export function headline(ranking, phase, omitted = 0) {
   const names = ranking.filter((player) => player.net === best).map((player) => player.name);
   const texts = TEXT.headline[phase];
   if (!ranking.some((player) => player.net)) return texts.even;
+  if (ranking.length + omitted === 1) return fill(TEXT.alone, { name: names[0] });
   const nextPlace = ranking[names.length]?.place ?? ranking.length + omitted + 1;
   const count = omitted ? nextPlace - 1 : names.length;
   if (count > WINNERS_NAMED_MAX) return fill(texts.many, { count });

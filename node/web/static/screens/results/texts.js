@@ -22,6 +22,7 @@ export const TEXT = {
       even: "Everyone is even.",
     },
   },
+  alone: "{name} played alone.",
   undecided: "The lead depends on the unsettled roll.",
   atLeast: "Your result is at least",
   place: { final: "You finished {place} of {count}", open: "You are {place} of {count}" },
