@@ -36,7 +36,6 @@ from node.network.mdns import DiscoveredTable
 from node.network.site_link import internet_notice
 from node.recording.log_setup import log_failure
 from node.replica.names import TABLE_MARK, name_key, table_nickname
-from node.results.result_store import ResultStore
 from node.results.standings import PlayerStanding, group_standings, standings, winners
 from node.results.stored_games import StoredGame, find_group, hides_address, previous_params
 from node.settings.new_table import TableForm, TableRequest, request_for, table_form, table_settings
@@ -186,10 +185,7 @@ class Home(OwnerPage):
         tables: dict[bytes, list[StoredGame]] = {}
         for table in [table for table in reversed(self._games) if table.group][:GAMES_LISTED]:
             tables.setdefault(table.group, []).append(table)
-        return tuple(
-            _describe_group(own, self._node.results, self._node.keys.identity.public_key)
-            for own in tables.values()
-        )
+        return tuple(_describe_group(own, self._node) for own in tables.values())
 
     def _config(self, nickname: str | None = None) -> Config:
         if nickname is not None:
@@ -418,16 +414,19 @@ def _saved_nickname(data_dir: DataDir) -> str:
     return ""
 
 
-def _describe_group(tables: Sequence[StoredGame], results: ResultStore, me: bytes) -> HomeGroup:
+def _describe_group(tables: Sequence[StoredGame], node: Node) -> HomeGroup:
     """Return the start screen's entry for one group of players, with its games and standings.
 
-    `tables` are the group's tables that the player `me` has attended, newest first.
+    `tables` are the group's tables that the node's player has attended, newest first.
     """
-    group = tables[0].group
+    group, results, me = tables[0].group, node.results, node.keys.identity.public_key
+    owner = name_key(_saved_nickname(node.data_dir))
     own_names = {name_key(table.name_of(me)) for table in tables}
 
     def is_me(row: PlayerStanding) -> bool:
-        return me.hex() in row.devices or name_key(table_nickname(row.name)) in own_names
+        # A table's nickname may be shortened, and then fits other names with the same start.
+        name = table_nickname(row.name) if name_key(row.name) == owner else row.name + TABLE_MARK
+        return me.hex() in row.devices or name_key(name) in own_names
 
     summaries = {
         (group, game[0].summary.game): [results.people(group).named(held.summary) for held in game]

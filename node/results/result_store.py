@@ -175,20 +175,17 @@ class ResultStore:
         """Return each player's total buy-in and net winnings from the other tables of this game.
 
         A game that has stopped can be continued at a new table. `descriptor` and `chain_id`
-        identify such a new table, which is left out of the totals. The keys are normalized player
-        names.
+        identify such a new table, which is left out of the totals. A device gets the totals of its
+        row in the standings, once a stored result of the game lists it.
         """
         if chain_id not in self._carried:
             summaries = (held.summary for held in self._counts(descriptor.group))
-            earlier = (
-                s for s in summaries if s.game == descriptor.continues and s.chain_id != chain_id
-            )
-            tables = sorted(earlier, key=table_order)
-            rows = standings([*map(self.people(descriptor.group).named, tables)]).players
-            totals = {device: (row.bought_in, row.net) for row in rows for device in row.devices}
-            listed = (p for table in tables for p in table.players if p.has_played)
-            players = (p for p in listed if p.identity.hex() in totals)
-            self._carried[chain_id] = {name_key(p.name): totals[p.identity.hex()] for p in players}
+            game = sorted((s for s in summaries if s.game == descriptor.continues), key=table_order)
+            tables = [*map(self.people(descriptor.group).named, game)]
+            rows = standings([table for table in tables if table.chain_id != chain_id]).players
+            totals = {name_key(row.name): (row.bought_in, row.net) for row in rows}
+            row_of = {p.identity: name_key(p.name) for table in tables for p in table.players}
+            self._carried[chain_id] = {k: totals[row] for k, row in row_of.items() if row in totals}
         return self._carried[chain_id]
 
     def get(self, chain_id: bytes) -> Result | None:

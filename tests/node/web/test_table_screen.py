@@ -4,10 +4,15 @@ import re
 from collections.abc import Callable
 
 import pytest
+from msgspec.structs import replace
 from playwright.sync_api import Page, expect
 
 from node.group.roster import load_roster
+from node.replica.names import table_nickname
+from node.results.result_store import ResultStore, Source
 from node.storage.config import DataDir
+from node.storage.keystore import load_keys
+from tests.node.results.summaries import result_of
 from tests.node.web.accessibility import assert_accessible
 from tests.node.web.apps import UNTIMED_RULES, App, State, roll_once
 from tests.node.web.conftest import Visit, play_one_roll
@@ -180,3 +185,21 @@ def test_phone_that_waits_in_a_lobby_with_other_rules_is_seated_at_start(
     expect(phone.locator("#lobby")).to_contain_text("Buy-in 2,000")
     anna.start_game()
     expect(phone.locator("#rail .stack strong")).to_have_text("2,000")
+
+
+@pytest.mark.process
+def test_home_counts_only_the_owners_row_for_a_table_with_a_shortened_name(
+    start_app: Callable[[str], App],
+) -> None:
+    anna, name = start_app("Anna"), "Annabella Maria Rossi"
+    data_dir = DataDir(anna.data_dir)
+    anna.open_lobby(name)
+    anna.stop()
+    me = load_keys(data_dir.identity).identity.public_key
+    result = result_of("first", {table_nickname(name): 0, name: 30, f"{name}/false": 900})
+    table, *phones = result.summary.players
+    summary = replace(result.summary, players=(replace(table, identity=me), *phones))
+    ResultStore(data_dir.results, me).add(replace(result, summary=summary), Source.OWN)
+    anna.start()
+    (group,) = anna.wait_for(lambda state: state["groups"])["groups"]
+    assert group["people"][group["me"]]["name"] == name
