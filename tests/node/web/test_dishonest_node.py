@@ -281,6 +281,21 @@ def test_roll_whose_numbers_are_partly_text_fails_verification(liar: Liar, lie: 
     expect(page.locator("#history li[title]")).to_have_count(0)
 
 
+def test_node_cannot_hide_a_failed_check_by_ending_the_game(liar: Liar) -> None:
+    changes: dict[str, object] = {}
+
+    def forge(state: Any) -> None:
+        roll = state["view"]["recent_rolls"][-1]
+        roll["dice"] = [7 - die for die in roll["dice"]]
+        state["view"] |= changes
+
+    roll_once(liar.page)
+    liar.tell(forge)
+    expect(liar.page.locator(".trust")).to_contain_text("Verification failed")
+    changes["ended"] = True
+    expect(liar.page.locator("#results")).to_contain_text("Verification failed")
+
+
 def test_proof_of_an_earlier_tap_does_not_verify_an_equal_one(liar: Liar) -> None:
     page = liar.page
     bet_on_field(page, 5)

@@ -22,6 +22,7 @@ export const TEXT = {
       even: "Everyone is even.",
     },
   },
+  verificationFailed: "Verification failed, so check this result on another computer.",
   alone: "{name} played alone.",
   undecided: "The lead depends on the unsettled roll.",
   atLeast: "Your result is at least",
