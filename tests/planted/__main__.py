@@ -11,7 +11,8 @@ from tests.planted.bugs import BUGS, find_false_alarm, search_for_bug, seed_budg
 @click.command(context_settings={"help_option_names": ["-h", "--help"]})
 @click.option("--bug", "names", multiple=True, type=click.Choice([bug.name for bug in BUGS]),
               metavar="NAME", help="Test only this planted bug (repeatable).")  # fmt: skip
-def check_bugs(names: tuple[str, ...]) -> None:
+@click.option("--search-only", is_flag=True, help="Do not run the seeds without a bug.")
+def check_bugs(names: tuple[str, ...], *, search_only: bool) -> None:
     """Check that the simulator detects deliberately planted bugs.
 
     Each bug must violate the expected rule within its budget of seeds, and the same seeds must
@@ -26,7 +27,7 @@ def check_bugs(names: tuple[str, ...]) -> None:
         if not finding.is_expected:
             status = "NOT FOUND" if finding.seed is None else f"WRONG RULE at {status}"
         click.echo(f"{bug.name:25} {bug.description:48} {status}")
-    budgets = seed_budgets(bugs)
+    budgets = {} if search_only else seed_budgets(bugs)
     for scenario, seeds in budgets.items():
         alarm = find_false_alarm(scenario, seeds)
         alarms += alarm is not None

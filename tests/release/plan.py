@@ -9,9 +9,10 @@ from itertools import zip_longest
 
 from netsim.checkers.house_edge import combine_sums
 from netsim.runner.sweep import find_dice_bias
+from netsim.scenario.schema import load_scenario
 from tests.bluetooth_lab.images import IMAGES, PROGRAMS as LAB_PROGRAMS
 from tests.mutation.targets import AREAS
-from tests.planted.bugs import BUGS, seed_budgets
+from tests.planted.bugs import BUGS, load_bug_scenario, seed_budgets
 from tests.release.runner import PRODUCT_CODE, CriterionError, Job, Result, Step
 from tests.windows.wine import REQUIRED_PROGRAMS
 
@@ -322,9 +323,16 @@ def bluetooth_jobs() -> list[Job]:
 
 
 def planted_bug_jobs() -> Iterator[Job]:
-    """Yield a job for the planted bugs of each scenario, which share its runs without a bug."""
-    for scenario in seed_budgets(BUGS):
-        options = (f"--bug={bug.name}" for bug in BUGS if bug.scenario == scenario)
+    """Yield a job for the planted bugs of each scenario, which share its runs without a bug.
+
+    Those runs are left out if a sweep has the same seeds.
+    """
+    sweeps = OMISSION_SWEEPS | MIXED_SWEEPS | OTHER_SWEEPS
+    for scenario, seeds in seed_budgets(BUGS).items():
+        options = [f"--bug={bug.name}" for bug in BUGS if bug.scenario == scenario]
+        is_swept = scenario in sweeps and seeds <= sweeps[scenario].count
+        if is_swept and load_bug_scenario(scenario) == load_scenario(scenario):
+            options.append("--search-only")
         yield Job(scenario, (*PLANTED, *options), is_exclusive=False)
 
 
