@@ -43,9 +43,12 @@ from node.replica.membership import (
     NAME_BYTES_MAX,
     TABLE_VALIDATORS_MAX,
 )
-from node.replica.mempool import OPERATIONS_PER_ACTION_MAX, OPERATIONS_PER_BLOCK_MAX
+from node.replica.mempool import (
+    OPERATIONS_PER_ACTION_MAX,
+    OPERATIONS_PER_BLOCK_MAX,
+    RESEND_BYTES_MAX,
+)
 from node.replica.names import NAME_CHARS_MAX
-from node.replica.rebroadcast import RESEND_BYTES_MAX
 from node.replica.replica import SNAPSHOT_BLOCKS
 from node.replica.state_sync import CHUNK_BYTES, EPOCH_CHANGES_BYTES_MAX, SEATS
 from transport import link

@@ -144,6 +144,7 @@ class Execution:
                 parent_state.game.seqs(),
                 height,
                 BODY_BYTES_MAX - _JUSTIFICATION_BYTES - sum(map(len, system)),
+                parent_state.membership,
                 is_eligible=lambda player: (
                     accounts[player].free_ms <= time_ms
                     and self._held_ms.get(player, 0) <= self._now_ms

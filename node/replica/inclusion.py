@@ -13,7 +13,7 @@ from consensus.protocol.messages import FrameType, frame
 from consensus.simplex.engine import Engine
 from node.game.operations import Roll, Tick
 from node.replica.effects import PeerId
-from node.replica.mempool import Action, Mempool
+from node.replica.mempool import RESEND_CAPACITY, Action, Mempool, reserved_share
 from node.replica.rebroadcast import actions_after
 from node.replica.state import ChainState
 
@@ -133,8 +133,21 @@ class InclusionList:
             called_ms >= entry.since_ms + self.wait_ms_max
             and accounts[player].seq < seq
             and accounts[player].free_ms <= clock_ms
-            for (player, seq), entry in self._entries.items()
+            for (player, seq), entry in self._required(state).items()
         )
+
+    def _required(self, state: ChainState) -> dict[tuple[int, int], _Entry]:
+        """Return all entries or, in a flood, those within their players' reserved shares.
+
+        In a flood, each validator lists different actions, and no block could hold them all.
+        """
+        costs: dict[int, int] = {}
+        reserved = {}
+        for (player, seq), entry in self._entries.items():
+            costs[player] = costs.get(player, 0) + entry.action.cost()
+            if costs[player] <= reserved_share(state.membership, player, RESEND_CAPACITY):
+                reserved[player, seq] = entry
+        return reserved if 2 * sum(costs.values()) > RESEND_CAPACITY else self._entries
 
     @property
     def has_waited_long(self) -> bool:

@@ -46,6 +46,15 @@ OPERATIONS_PER_BLOCK_MAX = 8_192
 """Maximum number of operations in a block. It keeps the block's execution near 40 ms on a laptop
 core, well below the view timeouts.
 """
+COMPUTERS_DIVISOR, GUESTS_DIVISOR = 8, 2
+"""An eighth of a block is reserved for the computers, and half for the guests (PROTOCOL 11.9).
+
+The parts are separate, because one validator can invent phones. The rest fits the largest action.
+"""
+RESEND_BYTES_MAX = 256 << 10
+"""Maximum total size of the actions in one rebroadcast, or in one review of the inclusion list."""
+RESEND_CAPACITY = RESEND_BYTES_MAX * OPERATIONS_PER_BLOCK_MAX
+"""The same limit in the unit of `Action.cost`."""
 
 
 AnyOperation: TypeAlias = Operation | MemberOperation
@@ -73,6 +82,13 @@ class Action(msgspec.Struct, frozen=True, gc=False):
 
     A `PlaceBets` operation counts once for each of its bets.
     """
+
+    def cost(self, bytes_max: int = RESEND_BYTES_MAX) -> int:
+        """Return the larger of the action's fractions of a block's bytes and operations.
+
+        A whole block costs `bytes_max * OPERATIONS_PER_BLOCK_MAX`.
+        """
+        return max((len(self.envelope) + 3) * OPERATIONS_PER_BLOCK_MAX, self.weight * bytes_max)
 
     def is_same(self, envelope: bytes) -> bool:
         """Return True if `envelope` has this action's payload, whatever its signature.
@@ -186,13 +202,17 @@ class Mempool:
                     self._pending[player] = pending  # The player's wait starts again.
 
     def _is_new(self, action: Action) -> bool:
-        """Return True if the action's sequence number is unused and in the accepted window."""
+        """Return True if the action's sequence number is unused and in the accepted window.
+
+        An action also replaces a larger one with its number. A cheater could otherwise make one
+        validator insist on an action for which the leaders have no room (PROTOCOL 12.5).
+        """
         if action.player >= len(self._final_seqs):
             return False  # this node has not finalized the player's admission yet
         final = self._final_seqs[action.player]
-        return final < action.seq <= final + ACTIONS_AHEAD_MAX and not self.has(
-            action.player, action.seq
-        )
+        if self.has(action.player, action.seq):
+            return action.cost() < self._pending[action.player][action.seq].cost()
+        return final < action.seq <= final + ACTIONS_AHEAD_MAX
 
     def _decode(self, parsed: Envelope, envelope: bytes, roster: Membership) -> Action | str:
         if len(envelope) > ACTION_BYTES_MAX:
@@ -201,12 +221,10 @@ class Mempool:
         if player is None:
             return "action is not from a player at this table"
         body = decode_as(parsed.payload, ActionBody)
-        action = Action(player, body.seq, body.operations, envelope, total_weight(body.operations))
-        if action.weight > OPERATIONS_PER_ACTION_MAX:
-            return (
-                f"action has {action.weight} operations; the limit is {OPERATIONS_PER_ACTION_MAX}"
-            )
-        return action
+        weight = total_weight(body.operations)
+        if weight > OPERATIONS_PER_ACTION_MAX:
+            return f"action has {weight} operations; the limit is {OPERATIONS_PER_ACTION_MAX}"
+        return Action(player, body.seq, body.operations, envelope, weight)
 
     def _is_signed(self, parsed: Envelope, key: PublicKey) -> bool:
         return verify_envelope(self._verify, key, Domain.ACTION, self._chain_id, parsed)
@@ -231,20 +249,22 @@ class Mempool:
         seqs: Sequence[int],
         height: int,
         bytes_max: int,
+        roster: Membership,
         *,
         is_eligible: Callable[[int], bool],
     ) -> list[Action]:
         """Select the actions for a new block, sharing its space fairly among the players.
 
-        Each eligible player first gets an equal share of the block, and leftover space is then
-        handed out. The first action selected, that of the player who has waited longest, is
-        included even if it exceeds that player's share. Other players cannot change who has waited
-        longest, so they cannot keep any action out indefinitely.
+        Each eligible player first gets their `reserved_share`, and then an equal share of the
+        block. Leftover space is then handed out. The first action selected, that of the player who
+        has waited longest, is included even if it exceeds that player's share. Other players cannot
+        change who has waited longest, so they cannot keep any action out indefinitely.
 
         Args:
             seqs: Each player's last executed sequence number.
             height: The height of the new block, which determines the order of the players.
             bytes_max: The space available for actions.
+            roster: The members in the parent's state.
             is_eligible: Returns False for a player that is currently rate limited.
 
         Returns:
@@ -255,16 +275,14 @@ class Mempool:
             for player, pending in self._pending.items()
             if player < len(seqs) and seqs[player] + 1 in pending and is_eligible(player)
         }
-        # An action costs the larger of its fractions of the byte limit and the operation limit,
-        # scaled to an integer.
         capacity = remaining = bytes_max * OPERATIONS_PER_BLOCK_MAX
         spent = dict.fromkeys(selected, 0)
-        for quota in (capacity // max(len(selected), 1), capacity):
+        for share in (None, capacity // max(len(selected), 1), capacity):
             for player, actions in selected.items():
+                quota = share or reserved_share(roster, player, capacity)
                 pending, seq = self._pending[player], seqs[player] + len(actions)
                 while len(actions) < ACTIONS_AHEAD_MAX and (action := pending.get(seq + 1)):
-                    size, operations = len(action.envelope) + 3, action.weight
-                    cost = max(size * OPERATIONS_PER_BLOCK_MAX, operations * bytes_max)
+                    cost = action.cost(bytes_max)
                     if remaining < capacity and (cost > remaining or spent[player] + cost > quota):
                         break
                     actions.append(action)
@@ -273,6 +291,14 @@ class Mempool:
                     seq += 1
         included = [player for player, actions in selected.items() if actions]
         return [action for player in rotation(included, height) for action in selected[player]]
+
+
+def reserved_share(roster: Membership, player: int, capacity: int) -> int:
+    """Return the part of a block's `capacity` that a player gets, whatever the others send."""
+    computers = len(roster.computer_slots)
+    if roster.members[player].guest:
+        return capacity // (GUESTS_DIVISOR * (len(roster.members) - computers))
+    return capacity // (COMPUTERS_DIVISOR * computers)
 
 
 def rotation(players: Iterable[int], height: int) -> Sequence[int]:

@@ -4,11 +4,9 @@ from consensus.protocol.effects import Now, Send
 from consensus.protocol.messages import FrameType, frame
 from consensus.protocol.timing import Timing
 from node.replica.effects import PeerId
-from node.replica.mempool import Action, Mempool
+from node.replica.mempool import RESEND_BYTES_MAX, Action, Mempool
 from node.replica.state import ChainState
 
-RESEND_BYTES_MAX = 256 << 10
-"""Maximum total size of the actions in one rebroadcast."""
 RESEND_DELTAS = 8
 """Delay before the first rebroadcast, in multiples of the delay estimate Δ̂. It doubles after each
 rebroadcast, up to `RESEND_DOUBLINGS_MAX` times.
@@ -22,6 +20,7 @@ def actions_after(state: ChainState, mempool: Mempool, clock_ms: int) -> list[Ac
         state.game.seqs(),
         state.height + 1,
         RESEND_BYTES_MAX,
+        state.membership,
         is_eligible=lambda player: state.game.accounts[player].free_ms <= clock_ms,
     )
 

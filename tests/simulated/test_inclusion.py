@@ -4,22 +4,27 @@ from collections.abc import Callable, Collection
 from itertools import permutations
 
 import pytest
+from msgspec.structs import replace
 
 from bench.craps_cluster import CrapsCluster
-from consensus.crypto.signing import key_id
+from consensus.crypto.signing import Domain, Signer, key_id, sign_envelope
+from consensus.encoding import digest, encode
 from consensus.protocol.messages import FrameType, VoteKind, frame
 from consensus.protocol.validators import ValidatorIndex
 from consensus.simplex.engine import Engine
 from netsim.model.distributions import DurationDistribution
 from netsim.model.network_model import Links
 from node.game.craps.bets import CrapsBet
-from node.game.operations import PlaceBet, Ready, Roll, Sit, Tick
+from node.game.operations import Operation, PlaceBet, PlaceBets, Ready, Roll, Sit, Tick
 from node.game.params import GameParams
 from node.game.receipts import DONE
 from node.replica import rebroadcast
+from node.replica.genesis import Join
 from node.replica.inclusion import PERIOD_MS_MIN
-from node.replica.membership import EPOCH_MS_MIN, RenewEpoch, SetVote
-from node.replica.mempool import sign_action
+from node.replica.membership import EPOCH_MS_MIN, Admit, RenewEpoch, SetVote
+from node.replica.mempool import OPERATIONS_PER_BLOCK_MAX, sign_action
+from node.storage.keystore import Keys
+from node.storage.table_file import member_of
 from node.views.diagnosis import Cause, Diagnosis, explain
 from tests.simulated.scenarios import is_vote_or_certificate
 
@@ -256,4 +261,67 @@ def test_more_actions_than_fit_into_blocks_do_not_stop_the_dice(outage_ms: int) 
     table.network.should_drop = None
     table.submit(SHOOTER, Roll(0))
     wait(table, outage_ms + 1_000)
+    assert table.rolls
+
+
+def invent_phones(table: CrapsCluster, validator: int, count: int) -> list[Signer]:
+    """Let one validator admit `count` phones, and return their keys."""
+    phones = []
+    for number in range(count):
+        seed = digest("phone", number.to_bytes(2))
+        phones.append(key := table._make_signer(seed))
+        member = replace(member_of(Keys(seed), f"phone {number}"), identity=key.public_key)
+        join = sign_envelope(key, Domain.JOIN, table.chain_id, encode(Join(member, guest=1)))
+        assert table.submit_and_wait(validator, Admit(join, PARAMS.buy_in, ())) == DONE
+    wait(table, 100)
+    return phones
+
+
+def filler(table: CrapsCluster, phone: Signer, weight: int) -> bytes:
+    """Return an action that counts as `weight` operations, of which the last is a tick."""
+    operations: list[Operation] = [PlaceBets(0, ((1, 0, 5),) * 50)] * ((weight - 1) // 50)
+    operations += [Tick(0)] * (weight - 50 * len(operations))
+    return sign_action(phone, table.chain_id, 0, 1, operations).envelope
+
+
+def test_invented_phones_do_not_crowd_a_bet_out_of_the_list() -> None:
+    table = open_betting(2, [SHOOTER])
+    # Older actions that fill a block to the last operation but one, which is the roll.
+    weights = [2_800, *[800] * 6, OPERATIONS_PER_BLOCK_MAX - 7_601]
+    phones = invent_phones(table, SHOOTER, len(weights))
+    flood = [filler(table, *pair) for pair in zip(phones, weights, strict=True)]
+    table.network.should_drop = lambda _from, _to, data: data[0] != FrameType.ACTION
+    table.network.perform(
+        SHOOTER, table.replicas[SHOOTER].forward(flood, table.network.clock(SHOOTER))
+    )
+    wait(table, 100)
+    table.network.should_drop = lambda _from, _to, _data: True
+    table.submit(VICTIM, BET, BET)
+    wait(table, 2_000)
+    table.submit(SHOOTER, Roll(0))
+    ignore(table, [SHOOTER], key_id(table.identity_of(VICTIM)))
+    wait(table, 5_000)
+    assert not any(result.closed for result in table.results)
+    table.network.should_drop = None
+    table.run_until(lambda: bool(table.rolls) and not table.replicas[VICTIM].pending)
+    assert table.answers[VICTIM][-1].receipt == DONE
+
+
+@pytest.mark.parametrize("own_weight", [2_700, 400])
+def test_one_of_four_cannot_stop_the_dice_with_invented_phones(own_weight: int) -> None:
+    """Each validator first gets the actions of different phones, perhaps in a smaller version."""
+    cheater, table = 3, open_betting(4, [3])
+    wait(table, PARAMS.betting_max_ms - PARAMS.betting_min_ms - 2_000)
+    phones = invent_phones(table, cheater, 9)
+    table.network.crash(cheater)
+    table.network.should_drop = lambda _from, _to, _data: True
+    for host in table.honest:
+        flood = [filler(table, phone, own_weight) for phone in phones[host::3]]
+        flood += [filler(table, phone, 2_700) for phone in phones]
+        table.network.perform(host, table.replicas[host].forward(flood, table.network.clock(host)))
+    wait(table, 100)
+    table.network.should_drop = lambda _from, _to, data: data[0] != FrameType.ACTION
+    wait(table, 2_000)  # From now on, every block with one of these actions closes betting.
+    table.network.should_drop = None
+    wait(table, 10_000)
     assert table.rolls

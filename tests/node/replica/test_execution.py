@@ -644,9 +644,12 @@ def test_evidence_alone_is_no_work_and_an_ended_table_has_none() -> None:
     assert not execution.has_work(validator.tip)
 
 
-def test_second_action_with_a_pending_sequence_number_is_not_new() -> None:
+def test_second_action_with_a_pending_sequence_number_is_new_only_if_smaller() -> None:
     pool, second = ExecutionHarness(4).pool, sign_action(KEYS[0], CHAIN, 0, 1, [Ready(0)])
     pool.prune([0] * 4)
     assert pool._is_new(second)
     pool.add(bet(0, 1))
+    assert pool._is_new(second)
+    pool.add(second)
     assert not pool._is_new(second)
+    assert not pool._is_new(bet(0, 1))

@@ -1,6 +1,7 @@
 """The mempool: bounded storage of pending actions, each verified once (PROTOCOL 11.8)."""
 
 import pytest
+from msgspec.structs import replace
 
 from consensus.crypto.signing import (
     Domain,
@@ -13,12 +14,14 @@ from consensus.crypto.signing import (
 from consensus.encoding import digest, encode
 from consensus.protocol.messages import ACTION_BYTES_MAX
 from node.game.operations import PlaceBet, PlaceBets, Ready, Roll
+from node.game.params import GUESTS_MAX
 from node.game.players import BURST_ALLOWANCE_MS, Account
 from node.replica.membership import Admit, Membership, new_member
 from node.replica.mempool import (
     ACTIONS_AHEAD_MAX,
     OPERATIONS_PER_ACTION_MAX,
     OPERATIONS_PER_BLOCK_MAX,
+    RESEND_BYTES_MAX,
     Action,
     ActionBody,
     Mempool,
@@ -133,9 +136,9 @@ def test_second_action_with_the_same_sequence_number_is_valid_in_blocks_but_not_
     first, second = action(0, 1, session=1), action(0, 1, session=2)
     assert admit(pool, first.envelope) is None
     assert admit(pool, second.envelope) is None
-    assert pool.next_actions([0] * 4, 1, 1 << 20, is_eligible=always_eligible) == [first]
+    assert pool.next_actions([0] * 4, 1, 1 << 20, ROSTER, is_eligible=always_eligible) == [first]
     assert pool.verify_and_add(second.envelope, ROSTER) == second
-    assert pool.next_actions([0] * 4, 1, 1 << 20, is_eligible=always_eligible) == [first]
+    assert pool.next_actions([0] * 4, 1, 1 << 20, ROSTER, is_eligible=always_eligible) == [first]
 
 
 @pytest.mark.parametrize("height", range(9))
@@ -147,7 +150,9 @@ def test_next_actions_rotates_players_by_height_and_stops_at_sequence_gaps(
         admit(pool, action(player, seq).envelope)
     selected = [
         (entry.player, entry.seq)
-        for entry in pool.next_actions([0, 0, 0, 3], height, 1 << 20, is_eligible=always_eligible)
+        for entry in pool.next_actions(
+            [0, 0, 0, 3], height, 1 << 20, ROSTER, is_eligible=always_eligible
+        )
     ]
     expected = {0: [(0, 1), (0, 2)], 1: [(1, 1)], 2: [], 3: [(3, 4), (3, 5)]}
     assert selected == [
@@ -163,7 +168,7 @@ def test_players_take_equal_turns_to_be_first_however_many_members_are_absent() 
     for player in range(4):
         admit(pool, action(player, 1).envelope)
     firsts = [
-        pool.next_actions(seqs, height, 1 << 20, is_eligible=always_eligible)[0].player
+        pool.next_actions(seqs, height, 1 << 20, ROSTER, is_eligible=always_eligible)[0].player
         for height in range(8)
     ]
     assert firsts == [0, 1, 2, 3] * 2
@@ -177,7 +182,7 @@ def test_full_blocks_serve_the_player_who_has_waited_longest_at_any_height(heigh
             admit(pool, action(player, seq).envelope)
     seqs, served = [0] * 4, []
     for _ in range(8):
-        (only,) = pool.next_actions(seqs, height, 10, is_eligible=always_eligible)
+        (only,) = pool.next_actions(seqs, height, 10, ROSTER, is_eligible=always_eligible)
         served.append(only.player)
         seqs[only.player] += 1
         pool.prune(seqs)
@@ -190,11 +195,11 @@ def test_next_actions_respects_block_limits_but_returns_at_least_one_action() ->
         admit(pool, action(0, seq, operations=2_800).envelope)
     sizes = [
         len(action.operations)
-        for action in pool.next_actions([0] * 4, 1, 1 << 20, is_eligible=always_eligible)
+        for action in pool.next_actions([0] * 4, 1, 1 << 20, ROSTER, is_eligible=always_eligible)
     ]
     assert sum(sizes) <= OPERATIONS_PER_BLOCK_MAX
     assert len(sizes) == OPERATIONS_PER_BLOCK_MAX // 2_800
-    assert len(pool.next_actions([0] * 4, 1, 10, is_eligible=always_eligible)) == 1
+    assert len(pool.next_actions([0] * 4, 1, 10, ROSTER, is_eligible=always_eligible)) == 1
 
 
 def test_earliest_inclusion_follows_the_rate_limit_of_players_with_a_next_action() -> None:
@@ -214,7 +219,7 @@ def test_player_with_many_actions_leaves_room_in_each_block_for_other_players() 
         for seq in range(1, 4):
             admit(pool, action(player, seq, operations=100).envelope)
     for height in range(4):
-        selected = pool.next_actions([0] * 4, height, 1 << 20, is_eligible=always_eligible)
+        selected = pool.next_actions([0] * 4, height, 1 << 20, ROSTER, is_eligible=always_eligible)
         sizes = dict.fromkeys(range(4), 0)
         for entry in selected:
             sizes[entry.player] += len(entry.operations)
@@ -224,7 +229,9 @@ def test_player_with_many_actions_leaves_room_in_each_block_for_other_players() 
             for player in rotation(range(3), height)
             for seq in range(1, {0: 3, 1: 4, 2: 4, 3: 1}[player])
         ]
-    eligible_only = pool.next_actions([0] * 4, 0, 1 << 20, is_eligible=lambda player: player == 1)
+    eligible_only = pool.next_actions(
+        [0] * 4, 0, 1 << 20, ROSTER, is_eligible=lambda player: player == 1
+    )
     assert [(entry.player, entry.seq) for entry in eligible_only] == [(1, 1), (1, 2), (1, 3)]
 
 
@@ -246,7 +253,7 @@ def test_each_part_of_a_multi_part_bet_counts_toward_action_and_block_limits() -
     assert fault == f"action has 3550 operations; the limit is {OPERATIONS_PER_ACTION_MAX}"
     for seq in (1, 2, 3):
         assert admit(pool, sign_action(KEYS[0], CHAIN, 0, seq, [multi_part] * 56).envelope) is None
-    assert len(pool.next_actions([0] * 4, 1, 1 << 20, is_eligible=always_eligible)) == 2
+    assert len(pool.next_actions([0] * 4, 1, 1 << 20, ROSTER, is_eligible=always_eligible)) == 2
 
 
 def test_action_over_the_byte_limit_is_rejected() -> None:
@@ -265,12 +272,32 @@ def test_action_from_a_stored_block_returns_to_the_mempool_without_verification(
     stored = action(1, 1)
     assert pool.verify_and_add(stored.envelope, ROSTER, trusted=True) == stored
     assert (len(pool), verifier.calls) == (1, 0)
-    assert pool.next_actions([0] * 4, 1, ACTION_BYTES_MAX, is_eligible=always_eligible) == [stored]
+    assert pool.next_actions([0] * 4, 1, ACTION_BYTES_MAX, ROSTER, is_eligible=always_eligible) == [
+        stored
+    ]
 
 
 def test_block_gets_no_more_actions_of_one_player_than_validators_accept() -> None:
     pool, _ = make_pool()
     for seq in range(1, ACTIONS_AHEAD_MAX + 2):
         pool.add(action(0, seq))
-    selected = pool.next_actions([0] * 4, 1, 1 << 20, is_eligible=always_eligible)
+    selected = pool.next_actions([0] * 4, 1, 1 << 20, ROSTER, is_eligible=always_eligible)
     assert len(selected) == ACTIONS_AHEAD_MAX
+
+
+@pytest.mark.parametrize("weight", [1, 4, 8])
+def test_flood_of_phones_leaves_room_for_a_computers_taps_and_a_guests_tap(weight: int) -> None:
+    roster = Membership.genesis([*MEMBERS, *[replace(MEMBERS[0], guest=1)] * GUESTS_MAX], range(4))
+    pool, seqs = Mempool(CHAIN, verify), [0] * len(roster.members)
+    first, *phones, guest = range(len(MEMBERS), len(seqs))
+    pool.add(replace(action(0, 1, operations=OPERATIONS_PER_ACTION_MAX), player=first))
+    for flood in (action(0, seq, operations=weight) for seq in (1, 2, 3)):
+        for phone in phones:
+            pool.add(replace(flood, player=phone))
+    bet = PlaceBet(0, 1, 0, 500, roll=300)
+    taps = [sign_action(KEYS[1], CHAIN, 1, seq + 1, [bet]) for seq in range(ACTIONS_AHEAD_MAX)]
+    taps.append(sign_action(KEYS[2], CHAIN, guest, 1, [bet]))
+    for tap in taps:
+        pool.add(tap)
+    selected = pool.next_actions(seqs, 0, RESEND_BYTES_MAX, roster, is_eligible=always_eligible)
+    assert [each for each in selected if each.player in {1, guest}] == taps
