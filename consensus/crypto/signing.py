@@ -17,7 +17,7 @@ import msgspec
 import nacl.bindings
 import nacl.exceptions
 
-from consensus.encoding import DIGEST_BYTES, DecodeError
+from consensus.encoding import DIGEST_BYTES, ENCODING_CACHE_SIZE, DecodeError, encode
 
 PublicKey = NewType("PublicKey", bytes)
 KeyId = NewType("KeyId", bytes)
@@ -196,24 +196,16 @@ _WIDTHS = {0x58: 1, 0x59: 2, 0x5A: 4}
 """Maps the first byte of a CBOR byte string to the size of the length field that follows."""
 
 
-_SHORT_HEADS = (
-    *(bytes((0x40 + size,)) for size in range(24)),
-    *(bytes((0x58, size)) for size in range(24, 256)),
-)
-
-
 def encode_bytes(content: bytes) -> bytes:
     """Return the CBOR encoding of a byte string."""
     return bstr_head(len(content)) + content
 
 
+@functools.lru_cache(ENCODING_CACHE_SIZE)
 def bstr_head(size: int) -> bytes:
     """Return the CBOR header of a byte string of `size` bytes (RFC 8949 section 3)."""
-    if size < 256:
-        return _SHORT_HEADS[size]
-    if size < 1 << 16:
-        return b"\x59" + size.to_bytes(2, "big")
-    return b"\x5a" + size.to_bytes(4, "big")
+    number = encode(size)
+    return bytes((0x40 | number[0],)) + number[1:]
 
 
 _EMPTY_BYTES = len(build_envelope(KeyId(bytes(KID_BYTES)), b"", bytes(SIGNATURE_BYTES)))

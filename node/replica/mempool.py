@@ -19,14 +19,7 @@ from consensus.crypto.signing import (
     sign_envelope,
     verify_envelope,
 )
-from consensus.encoding import (
-    DecodeError,
-    Record,
-    decode_as,
-    encode_array,
-    encode_cached,
-    encode_uint,
-)
+from consensus.encoding import DecodeError, Record, decode_as, encode, encode_array, encode_cached
 from consensus.protocol.messages import ACTION_BYTES_MAX
 from node.game.operations import Operation, total_weight
 from node.game.players import Account
@@ -315,6 +308,6 @@ def sign_action(
     signer: Signer, chain_id: bytes, player: int, seq: int, operations: Sequence[AnyOperation]
 ) -> Action:
     """Sign the local player's operations as one action with sequence number `seq`."""
-    body = encode_array((encode_uint(seq), encode_array([*map(encode_cached, operations)])))
+    body = encode_array((encode(seq), encode_array([*map(encode_cached, operations)])))
     envelope = sign_envelope(signer, Domain.ACTION, chain_id, body)
     return Action(player, seq, tuple(operations), envelope, total_weight(operations))

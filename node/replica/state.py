@@ -25,7 +25,6 @@ from consensus.encoding import (
     encode,
     encode_array,
     encode_cached,
-    encode_uint,
 )
 from consensus.protocol.effects import RollLogged
 from consensus.protocol.messages import BlockFlag, BlockHash, BlockTimeMs
@@ -328,11 +327,11 @@ def receipt_leaves(result: BlockResult) -> list[bytes]:
     """
     leaves, index = [], 0
     for player, seq, receipts in result.actions:
-        action_id = (encode_uint(player), encode_uint(seq))
+        action_id = (encode(player), encode(seq))
         encoded = [*map(encode_cached, receipts)]
         for start in range(0, len(receipts), RECEIPTS_PER_LEAF):
             group = encode_array(encoded[start : start + RECEIPTS_PER_LEAF])
-            offsets = (encode_uint(index + start), encode_uint(start))
+            offsets = (encode(index + start), encode(start))
             leaves.append(encode_array((*action_id, *offsets, group)))
         index += len(receipts)
     leaves += map(encode, result.rolls)
