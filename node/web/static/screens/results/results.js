@@ -259,7 +259,7 @@ export function render(state) {
   return h(
     "div.vbox",
     { id: "results" },
-    game.verificationFailed && h("p.warning", { role: "alert" }, TEXT.verificationFailed),
+    game.verificationFailed && h("p.warning wood", { role: "alert" }, TEXT.verificationFailed),
     h("main.result", report.data ? drawEnding(report.data) : drawLastState(report.error)),
     hasControls &&
       h(
