@@ -29,6 +29,11 @@ OPERATIONS_PER_ACTION_MAX = 2_800
 """Maximum operations under one signature. At up to 23 bytes each, they fit the action size
 limit.
 """
+FORWARDED_BYTES_MAX, FORWARDED_OPERATIONS_MAX = 4_096, 200
+"""The limits of a guest's action, which exceed what one tap on the screen can cause.
+
+They bound the mempool although one validator can invent a thousand phones.
+"""
 ACTIONS_AHEAD_MAX = 16
 """How far an action's sequence number may be ahead of its player's last finalized action.
 
@@ -208,15 +213,18 @@ class Mempool:
         return final < action.seq <= final + ACTIONS_AHEAD_MAX
 
     def _decode(self, parsed: Envelope, envelope: bytes, roster: Membership) -> Action | str:
-        if len(envelope) > ACTION_BYTES_MAX:
-            return f"action has {len(envelope)} bytes; the limit is {ACTION_BYTES_MAX}"
         player = roster.slot_of(parsed.kid)
         if player is None:
             return "action is not from a player at this table"
+        bytes_max, weight_max = ACTION_BYTES_MAX, OPERATIONS_PER_ACTION_MAX
+        if roster.members[player].guest:
+            bytes_max, weight_max = FORWARDED_BYTES_MAX, FORWARDED_OPERATIONS_MAX
+        if len(envelope) > bytes_max:
+            return f"action has {len(envelope)} bytes; the limit is {bytes_max}"
         body = decode_as(parsed.payload, ActionBody)
         weight = total_weight(body.operations)
-        if weight > OPERATIONS_PER_ACTION_MAX:
-            return f"action has {weight} operations; the limit is {OPERATIONS_PER_ACTION_MAX}"
+        if weight > weight_max:
+            return f"action has {weight} operations; the limit is {weight_max}"
         return Action(player, body.seq, body.operations, envelope, weight)
 
     def _is_signed(self, parsed: Envelope, key: PublicKey) -> bool:

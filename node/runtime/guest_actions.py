@@ -17,7 +17,7 @@ import trio
 from node.clock import monotonic_ms
 from node.errors import ErrorCode, OperatorError
 from node.game.receipts import BlockResult, Receipt, ReceiptCode
-from node.replica.mempool import ACTIONS_AHEAD_MAX, Action
+from node.replica.mempool import ACTIONS_AHEAD_MAX, FORWARDED_BYTES_MAX, Action
 from node.runtime.submissions import BRIEF_WAIT_SECONDS
 from transport.rate_limit import TokenBucket
 
@@ -26,12 +26,6 @@ RESULT_TIMEOUT_SECONDS = 20
 
 The wait is limited because the guest may have disconnected. A guest that has not can resend the
 action.
-"""
-
-FORWARDED_BYTES_MAX = 4_096
-"""Size limit of an action signed in a browser.
-
-It fits 200 operations, more than a player can cause with one tap on the screen.
 """
 
 FORWARDED_BYTES_PER_SECOND = 2_000

@@ -19,10 +19,11 @@ from node.game.receipts import Receipt, describe
 from node.game.rules import CatalogEntry, GameRules
 from node.group.desk import Standing
 from node.group.reception import NameTaken
+from node.replica.mempool import FORWARDED_BYTES_MAX
 from node.results.game_report import GameReport, excerpt
 from node.results.inspection import find_roll
 from node.results.standings_text import standings_csv
-from node.runtime.guest_actions import FORWARDED_BYTES_MAX, RESULT_UNKNOWN
+from node.runtime.guest_actions import RESULT_UNKNOWN
 from node.runtime.reporting import guest_servers
 from node.web.app_state import AppState, app_events
 from node.web.feed import PageState, PlayersPage

@@ -266,13 +266,17 @@ def test_more_actions_than_fit_into_blocks_do_not_stop_the_dice(outage_ms: int) 
 
 def invent_phones(table: CrapsCluster, validator: int, count: int) -> list[Signer]:
     """Let one validator admit `count` phones, and return their keys."""
-    phones = []
+    phones, admissions = [], []
     for number in range(count):
         seed = digest("phone", number.to_bytes(2))
         phones.append(key := table._make_signer(seed))
         member = replace(member_of(Keys(seed), f"phone {number}"), identity=key.public_key)
         join = sign_envelope(key, Domain.JOIN, table.chain_id, encode(Join(member, guest=1)))
-        assert table.submit_and_wait(validator, Admit(join, PARAMS.buy_in, ())) == DONE
+        admissions.append(Admit(join, PARAMS.buy_in, ()))
+    for start in range(0, count, 8):  # A block takes no more from one member.
+        table.submit(validator, *admissions[start : start + 8])
+        table.run_until(lambda: not table.replicas[validator].pending)
+    assert [answer.receipt for answer in table.answers[validator][-count:]] == [DONE] * count
     wait(table, 100)
     return phones
 
@@ -287,7 +291,7 @@ def filler(table: CrapsCluster, phone: Signer, weight: int) -> bytes:
 def test_invented_phones_do_not_crowd_a_bet_out_of_the_list() -> None:
     table = open_betting(2, [SHOOTER])
     # Older actions that fill a block to the last operation but one, which is the roll.
-    weights = [2_800, *[800] * 6, OPERATIONS_PER_BLOCK_MAX - 7_601]
+    weights = [200, *[64] * 124, OPERATIONS_PER_BLOCK_MAX - 8_137]
     phones = invent_phones(table, SHOOTER, len(weights))
     flood = [filler(table, *pair) for pair in zip(phones, weights, strict=True)]
     table.network.should_drop = lambda _from, _to, data: data[0] != FrameType.ACTION
@@ -307,17 +311,17 @@ def test_invented_phones_do_not_crowd_a_bet_out_of_the_list() -> None:
     assert table.answers[VICTIM][-1].receipt == DONE
 
 
-@pytest.mark.parametrize("own_weight", [2_700, 400])
+@pytest.mark.parametrize("own_weight", [200, 30])
 def test_one_of_four_cannot_stop_the_dice_with_invented_phones(own_weight: int) -> None:
     """Each validator first gets the actions of different phones, perhaps in a smaller version."""
     cheater, table = 3, open_betting(4, [3])
     wait(table, PARAMS.betting_max_ms - PARAMS.betting_min_ms - 2_000)
-    phones = invent_phones(table, cheater, 9)
+    phones = invent_phones(table, cheater, 120)
     table.network.crash(cheater)
     table.network.should_drop = lambda _from, _to, _data: True
     for host in table.honest:
         flood = [filler(table, phone, own_weight) for phone in phones[host::3]]
-        flood += [filler(table, phone, 2_700) for phone in phones]
+        flood += [filler(table, phone, 200) for phone in phones]
         table.network.perform(host, table.replicas[host].forward(flood, table.network.clock(host)))
     wait(table, 100)
     table.network.should_drop = lambda _from, _to, data: data[0] != FrameType.ACTION

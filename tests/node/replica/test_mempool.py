@@ -266,6 +266,20 @@ def test_action_over_the_byte_limit_is_rejected() -> None:
     )
 
 
+def test_guest_has_lower_limits_in_gossip_and_in_blocks() -> None:
+    roster = Membership.genesis([*MEMBERS[:3], replace(MEMBERS[3], guest=1)], range(3))
+    pool, _ = make_pool()
+    long = sign_action(KEYS[3], CHAIN, 3, 1, [Admit(bytes(1_000), 0, ())] * 4).envelope
+    for envelope, fault in (
+        (long, f"action has {len(long)} bytes; the limit is 4096"),
+        (action(3, 1, operations=201).envelope, "action has 201 operations; the limit is 200"),
+    ):
+        assert pool.add_from_peer(parse_envelope(envelope), envelope, roster) == fault
+        assert pool.verify_and_add(envelope, roster) == fault
+    largest = action(3, 1, operations=200)
+    assert (pool.verify_and_add(largest.envelope, roster), len(pool)) == (largest, 1)
+
+
 def test_action_from_a_stored_block_returns_to_the_mempool_without_verification() -> None:
     """The stored block may never become final, so its actions must stay available."""
     pool, verifier = make_pool()

@@ -10,11 +10,10 @@ from consensus.crypto.signing import SigningKey
 from node.errors import ErrorCode, OperatorError
 from node.game.operations import Operation, Sit, TakeDown
 from node.game.receipts import DONE, BlockResult, ReceiptCode
-from node.replica.mempool import ACTIONS_AHEAD_MAX, Action, sign_action
+from node.replica.mempool import ACTIONS_AHEAD_MAX, FORWARDED_BYTES_MAX, Action, sign_action
 from node.runtime.guest_actions import (
     COLLECT_MS,
     FORWARDED_BYTES_BURST,
-    FORWARDED_BYTES_MAX,
     PARTY_GUESTS_MAX,
     GuestActions,
 )
