@@ -196,8 +196,7 @@ class Season:
         first = self.seated[0].page
         name = first.locator("#players .shooter .player-name b").inner_text()
         shooter = next((p for p in self.seated if p.name == name), self.seated[0])
-        while "roll again in a moment" in press_roll(shooter):  # New validators must deal first.
-            pass
+        throw_dice(shooter, self.tally.rolls + 1)
         dice = first.locator(f"#dice:has(#die-{self.tally.rolls + 1}-0)")
         self.tally.roll(sum(map(int, re.findall(r"\d", dice.get_attribute("aria-label") or ""))))
         for player in self.seated:
@@ -217,11 +216,14 @@ def spot(player: Player, bet: str) -> Locator:
     return player.page.locator(f'[data-bet="{bet}"]:visible').first
 
 
-def press_roll(shooter: Player) -> str:
-    """Press Roll, and return the table's answer."""
-    with shooter.page.expect_response(re.compile("/(operations|actions)$")) as answer:
+def throw_dice(shooter: Player, number: int) -> None:
+    """Press Roll, and again if the page asks for that, because new validators must deal first."""
+    die = shooter.page.locator(f"#die-{number}-0")
+    refusal = shooter.page.locator(".toast.show", has_text="roll again in a moment")
+    while not die.count():
         shooter.press("Roll the dice")
-    return answer.value.text()
+        expect(die.or_(refusal)).not_to_have_count(0)
+        expect(refusal).to_have_count(0)
 
 
 @contextmanager
@@ -320,6 +322,7 @@ def first_night(season: Season) -> None:
 
 def confirm_earlier_tables(player: Player, app: App, count: int) -> None:
     """A new computer counts a result with a net for its player's name only after a click."""
+    app.wait_for_stage("table")
     wait_until(
         lambda: sum(r["state"] == "waiting" for r in app.call("standings")["results"]) == count
     )
