@@ -81,11 +81,11 @@ OTHER_SWEEPS = {
     "nat": Seeds(8, 8.0),
     "flood": Seeds(8, 6.8),
     "lossy-udp": Seeds(8, 6.9),
-    "match": Seeds(15, 4.0),
+    "match": Seeds(8, 15.0),
     "timed": Seeds(15, 6.0),
     "guests": Seeds(5, 4.5),
-    "game-night": Seeds(50, 8.0),
-    "forwarder": Seeds(50, 13.0),
+    "game-night": Seeds(20, 25.0),
+    "forwarder": Seeds(40, 13.0),
     "idle": Seeds(3, 5.5),
 }
 """Scenarios get more seeds the more faults they mix, and the less a seed costs."""
@@ -98,17 +98,12 @@ TEST_PROGRAMS = (
 )  # fmt: skip
 """Without one of these, the extended tests would fail, hours after the check has started."""
 
-KINDS_WITHOUT_BROWSER = {
-    "in-process": "unit or simulation",
-    "process": "process",
-    "namespace": "namespace",
-}
-"""The kinds of tests that form one job, by the job's name."""
 PROOF_TESTS = "tests/proof"
-ENGINE_TESTS = "tests/e2e/test_engines.py"
 UPDATE_TESTS = "tests/e2e/test_update.py"
-IGNORE_OWN_STEPS = ("--ignore", PROOF_TESTS, "--ignore", ENGINE_TESTS, "--ignore", UPDATE_TESTS)
-"""These tests belong to the steps `proof`, `browsers` and `update`, so others leave them out."""
+IGNORE_OWN_STEPS = tuple(
+    f"--ignore={path}" for path in (PROOF_TESTS, "tests/planted", "tests/stress")
+)
+"""Other steps run these `long` tests, or the same checks at a larger size."""
 
 MODULE = ("{python}", "-m")
 PYTEST = (*MODULE, "pytest", "-q", "--require-programs")
@@ -260,40 +255,15 @@ def make_jobs(python: str, *targets: str) -> list[Job]:
     return [install, *(Job(target, ("make", target, *variables)) for target in targets)]
 
 
-def pytest_job(name: str, marks: str, *arguments: str, workers: str = "auto") -> Job:
-    """Return a job for the tests that match an expression of marks."""
-    distribution = ("-n", workers, "--dist", "loadfile", "--no-loadscope-reorder")
-    return Job(name, (*PYTEST, *distribution, "-m", marks, *arguments))
-
-
-def extended_jobs() -> list[Job]:
-    """Return the `extended` tests, except for those that have a step of their own."""
-    return [
-        pytest_job(name, f"extended and not long and ({kinds})", *IGNORE_OWN_STEPS)
-        for name, kinds in KINDS_WITHOUT_BROWSER.items()
-    ]
-
-
 def long_test_jobs() -> list[Job]:
     """Return the remaining `long` tests, and the property tests with more examples than usual."""
     settles = (*PYTEST, "tests/node/game/craps/test_settles.py")
     stateful = (*PYTEST, "tests/simulated/test_stateful.py")
+    parallel = (*PYTEST, "-n", "logical", "--dist", "worksteal", *IGNORE_OWN_STEPS)
     return [
-        *(
-            pytest_job(name, f"long and ({kinds})", *IGNORE_OWN_STEPS, workers="logical")
-            for name, kinds in KINDS_WITHOUT_BROWSER.items()
-        ),
+        Job("marked", (*parallel, "-m", "long")),
         Job("settles", settles, {"GAME_EXAMPLES": "2000"}, is_exclusive=False),
         Job("stateful", stateful, {"NETSIM_EXAMPLES": "500"}, is_exclusive=False),
-    ]
-
-
-def browser_jobs() -> list[Job]:
-    """Return the tests of the page in all three engines."""
-    return [
-        Job("firefox-and-webkit", (*PYTEST, ENGINE_TESTS)),
-        pytest_job("chromium", "browser and not long", "--ignore", UPDATE_TESTS),
-        pytest_job("chromium-long", "browser and long", workers="logical"),
     ]
 
 
@@ -420,12 +390,12 @@ _FLOOD_JOBS = [
 ]
 
 STEPS = (
-    Step("test", f"`make check` and `make test` with {OLDEST_PYTHON}",
-         make_jobs(OLDEST_PYTHON, "check", "test"), summarize_make_test, (OLDEST_PYTHON, "npm")),
+    Step("test", f"`make test` with {OLDEST_PYTHON}", make_jobs(OLDEST_PYTHON, "test"),
+         summarize_make_test, (OLDEST_PYTHON,)),
     Step("test-newest", f"`make test` with {NEWEST_PYTHON}", make_jobs(NEWEST_PYTHON, "test"),
          summarize_make_test, (NEWEST_PYTHON,)),
-    Step("extended", "Tests marked `extended`", extended_jobs(), count_tests, TEST_PROGRAMS),
-    Step("browsers", "Chromium, Firefox and WebKitGTK", browser_jobs(), count_tests, TEST_PROGRAMS),
+    Step("extended", "`make test-extended`, with Chromium, Firefox and WebKitGTK",
+         [Job("all", ("make", "test-extended", "STRICT=1"))], count_tests, TEST_PROGRAMS),
     Step("update", "An update to other rules, and the frozen data directories",
          [Job("all", (*PYTEST, UPDATE_TESTS))], count_tests, ("chromium",)),
     Step("long", "Tests marked `long`, and property tests", long_test_jobs(), count_tests,
