@@ -331,7 +331,7 @@ def test_new_players_start_a_game_and_later_its_next_game(
     host, joiner, first_invite = play("--nickname", "anna", "--rule", "closed=replay,all,fire")
     first = current_table(anna)
     assert (first.descriptor.name, read_config(ben).nickname) == ("anna's table", "ben")
-    output, _ = run_checked("play", "--data", ben.root, stdin_text="sit\npass 700\nquit\n")
+    output, _ = run_checked("play", "--data", ben.root, stdin_text="sit\npass 70\nquit\n")
     assert f"`bitcraps play --data {ben.root}`" in output
     assert CHECKING_EDGES in stop(host)
     assert CHECKING_EDGES in stop(joiner)
