@@ -328,7 +328,8 @@ def test_new_players_start_a_game_and_later_its_next_game(
         return host, joiner, invite
 
     # Each node checks the house edges of changed rules, and these bets take most of that time.
-    host, joiner, first_invite = play("--nickname", "anna", "--rule", "closed=replay,all,fire")
+    rules = ("--rule", "bar=2", "--rule", "closed=replay,all,fire")
+    host, joiner, first_invite = play("--nickname", "anna", *rules)
     first = current_table(anna)
     assert (first.descriptor.name, read_config(ben).nickname) == ("anna's table", "ben")
     output, _ = run_checked("play", "--data", ben.root, stdin_text="sit\npass 70\nquit\n")
