@@ -106,7 +106,6 @@ AREAS = {
             "tests/node/game/test_sessions.py",
             "tests/node/game/test_rebuy.py",
             "tests/node/game/test_edge_cases.py",
-            "tests/node/game/test_craps_table.py",
             "tests/node/game/test_treasury.py",
             "tests/node/game/test_state.py",
             "tests/node/game/test_readiness.py",
@@ -140,7 +139,6 @@ AREAS = {
             "tests/node/results/test_result_store.py",
             "tests/node/results/test_score.py",
             "tests/node/results/test_result_exchange.py",
-            "tests/node/game/test_cash_out.py",
         ),
     ),
     "admission": Area(
@@ -195,7 +193,6 @@ AREAS = {
             "tests/node/group/test_lobby_joining.py",
             "tests/node/group/test_group.py",
             "tests/node/group/test_group_attacks.py",
-            "tests/node/group/test_trust.py",
             "tests/node/group/test_next_game.py",
             "tests/node/group/test_rejoining.py",
         ),
@@ -252,7 +249,6 @@ AREAS = {
             "tests/transport/test_base.py",
             "tests/node/replica/test_genesis.py",
             "tests/node/network/test_address_book.py",
-            "tests/transport/test_noise.py",
             "tests/transport/test_framing.py",
             "tests/transport/test_link.py",
             "tests/transport/test_tcp.py",
@@ -301,7 +297,6 @@ AREAS = {
             "tests/node/web/test_static_files.py",
             "tests/node/web/test_gateway.py",
             "tests/node/web/test_guest_server.py",
-            "tests/node/web/test_waiting_list.py",
             "tests/node/runtime/test_guest_actions.py",
         ),
     ),
@@ -416,6 +411,17 @@ REASONS: Mapping[str, str] = {
     ),
     "node/replica/execution.py Execution.has_work: bool(items)": (
         "an optimization: the next operand is also false for no items"
+    ),
+    "node/group/desk.py Venue.may_approve: self.me is not None": "no validator's slot is None",
+    (
+        "node/group/desk.py Desk._declined_text: "
+        "self._declined or any((peer.declined for peer in venue.members.values()))"
+    ): ("an optimization: if nobody has declined, enough validators are left to approve"),
+    "node/group/desk.py Desk._make_room: len(self._waiting) < limit": (
+        "an optimization: the next check compares a part of the queue with the same limit"
+    ),
+    "node/group/roster.py Roster.approve: not new.guest": (
+        "an optimization: a phone replaces only the entry of its own key, which is dropped anyway"
     ),
     "node/group/lobby.py _params_for: bank < 0": (
         "parameters with a negative bank cannot be decoded, so their descriptor is invalid"

@@ -236,6 +236,12 @@ def test_uninvited_computers_do_not_take_each_others_seats_in_a_lobby(ann: Clerk
     assert ann.ask("Bob", invited=False) == ann.ask("Cy", invited=False) == ""
 
 
+def test_phones_neither_take_nor_need_the_seats_of_computers_in_a_lobby(ann: Clerk) -> None:
+    ann.changes = {"seats": 2}
+    assert ann.ask("Gina", 1) == ann.ask("Bob") == ann.ask("Hal", 1) == ""
+    assert ann.listed == ["Gina", "Bob", "Hal"]
+
+
 def test_only_a_phone_asks_for_a_phones_seat_and_only_while_that_is_not_removed(ann: Clerk) -> None:
     ann.table.seat_phone("Gina")
     assert "already uses this name" in ann.ask("Gina#2")
@@ -307,6 +313,19 @@ def test_phone_waits_outside_a_full_queue(ann: Clerk, invited: bool, limit: int)
     assert (ann.ask("late", 1, invited=invited), ann.listed) == ("", ["late"])
 
 
+def test_lobby_is_not_called_full_because_uninvited_phones_fill_their_queue(ann: Clerk) -> None:
+    ann.changes, limit = {"seats": 4}, WAITING_MAX[Standing.UNINVITED]
+    assert {ann.ask(f"p{number}", 1, invited=False) for number in range(limit + 1)} == {""}
+    assert len(ann.listed) == limit
+
+
+def test_invited_phone_that_asks_late_keeps_a_place_that_was_not_yet_dropped(ann: Clerk) -> None:
+    for name in ("Gina", "Hal", "Gina"):
+        assert ann.ask(name, 1) == ""
+        ann.table.now_ms += LIFETIME_MS // 2
+    assert ann.listed == ["Gina", "Hal"]
+
+
 def test_removal_frees_a_seat_of_a_full_table_and_the_last_slots_are_for_computers(
     ann: Clerk,
 ) -> None:
@@ -335,6 +354,25 @@ def test_code_seats_only_new_phones_and_they_are_neither_forwarded_nor_put_on_a_
     assert ann.ask("Ivy", 1) == ""
     ann.desk.end_invites()
     assert ann.desk.due_approvals(ann.venue) == bob.desk.due_approvals(bob.venue) == []
+
+
+@pytest.mark.parametrize(("params", "guest"), [(CODE, 0), (PARAMS, 1)])
+def test_known_device_that_no_code_seats_is_forwarded(params: GameParams, guest: int) -> None:
+    ann, bob = Table("Ann", "Bob", params=params).clerks
+    ann.know(entry("Cy", guest))
+    assert (ann.ask("Cy", guest), bob.listed) == ("", ["Cy"])
+
+
+@pytest.mark.parametrize(
+    ("name", "counts_as", "seated"),
+    [("Ann", "Ann 2", []), ("Ann", "Ann", ["Ann"]), ("Gina", "Gina 2", ["Gina"])],
+)
+def test_code_seats_no_new_phone_under_the_used_name_of_the_tables_owner(
+    name: str, counts_as: str, seated: list[str]
+) -> None:
+    (ann,) = Table("Ann (table)", params=CODE).clerks
+    ann.changes = {"counts_as": lambda _identity, _name: counts_as}
+    assert (ann.ask(name, 1), ann.table.settle()) == ("", seated)
 
 
 def test_carried_stack_of_a_phone_with_the_code_is_checked_by_the_others() -> None:
@@ -451,6 +489,16 @@ def test_click_ends_with_the_request(ann: Clerk) -> None:
     ann.desk.decide(ann.requests[0], approves=True)
     ann.table.now_ms += LIFETIME_MS
     assert (ann.ask("Cy"), ann.table.settle()) == ("", [])
+
+
+def test_click_ends_with_a_request_that_another_member_forwarded() -> None:
+    ann, bob = Table("Ann", "Bob").clerks
+    ann.ask("Cy")
+    bob.desk.decide(bob.requests[0], approves=True)
+    assert bob.desk.due_approvals(bob.venue)
+    ann.desk.withdraw(entry("Cy").identity)
+    bob.desk.expire(bob.venue, 0)
+    assert (ann.ask("Cy"), bob.listed, bob.desk.due_approvals(bob.venue)) == ("", ["Cy"], [])
 
 
 def test_click_does_not_cover_another_request_of_the_same_key(ann: Clerk) -> None:

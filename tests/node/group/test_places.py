@@ -206,6 +206,44 @@ async def test_lobby_needs_a_valid_name_and_does_not_reveal_a_hidden_address(
             place.switch_to_internet()
 
 
+async def test_site_is_set_only_at_an_open_internet_table_and_unless_an_option_fixes_it(
+    tmp_path: Path,
+) -> None:
+    async with party(tmp_path) as group:
+        ann = await group.player("Ann")
+        ann.config = replace(
+            ann.config, internet=InternetOptions(relays=(RELAY,), site="https://127.0.0.1:1")
+        )
+        await ann.host(replace(PLAN, internet=InternetOptions(enabled=False)))
+        place, shown = await ann.node.place(), (await ann.lobby()).agreement.shown
+        assert isinstance(place, HostedLobby)
+        with pytest.raises(OperatorError, match="played over the internet"):
+            place.set_site("https://127.0.0.1:2")
+        place.switch_to_internet()
+        with pytest.raises(OperatorError, match="change your site where you set it"):
+            place.set_site("https://127.0.0.1:2")
+        await place.press(shown)
+        with pytest.raises(OperatorError, match="needs an open table"):
+            place.set_site("https://127.0.0.1:2")
+
+
+async def test_table_cannot_become_a_player_beside_its_owners_phone_or_after_start(
+    tmp_path: Path,
+) -> None:
+    async with party(tmp_path) as group:
+        ann, invite = await open_place(group)
+        place = await ann.node.place()
+        assert isinstance(place, HostedLobby)
+        place.use_as_table(is_table=True)
+        await ann.ask_as_phone(GINA, "Ann", invite.secret)
+        lobby = await ann.lobby(lambda lobby: len(lobby.players) == 2)
+        with pytest.raises(OperatorError, match="Ann is here on another device"):
+            place.use_as_table(is_table=False)
+        await place.press(lobby.agreement.shown)
+        with pytest.raises(OperatorError, match="the game is starting"):
+            place.use_as_table(is_table=False)
+
+
 # A joiner.
 
 
@@ -264,6 +302,16 @@ async def test_link_of_a_removed_player_a_copy_or_an_unusable_relay_is_refused(
 def test_table_must_be_stored_and_a_new_directory_may_have_voted_there(tmp_path: Path) -> None:
     with pytest.raises(OperatorError, match="was deleted"):
         make_current(data_dir := DataDir(tmp_path), TABLE)
+    store_new_table(data_dir, TABLE, may_have_voted=True)
+    watermark = SigningWatermark(data_dir.table_dir(TABLE.chain_id).root, TABLE.chain_id)
+    assert watermark.signing_floor((0, 0)).view is None
+
+
+def test_directory_whose_last_table_cannot_be_opened_counts_as_a_copy(tmp_path: Path) -> None:
+    data_dir, last = DataDir(tmp_path), bytes(32)
+    data_dir.tables_root.mkdir()
+    data_dir.table_dir(last).root.touch()  # A file in place of the table's directory.
+    data_dir.make_current(last)
     store_new_table(data_dir, TABLE, may_have_voted=True)
     watermark = SigningWatermark(data_dir.table_dir(TABLE.chain_id).root, TABLE.chain_id)
     assert watermark.signing_floor((0, 0)).view is None

@@ -2,6 +2,7 @@
 
 import contextlib
 import itertools
+import math
 from collections.abc import AsyncIterator, Callable, Sequence
 from typing import Any
 
@@ -355,6 +356,27 @@ async def test_links_beyond_the_burst_are_refused_until_a_second_has_passed(
     assert peer.refuse_new_link() == "too many new links"
     mock_clock.jump(1)
     assert peer.refuse_new_link() == ""
+
+
+async def test_trial_of_a_path_is_refused_if_the_answer_is_late(mock_clock: MockClock) -> None:
+    peer = PeerState(PeerId(1), bytes(32), "ben", discharged=False, guest=False)
+    trial = peer.permit_within(1)
+    mock_clock.jump(1)
+    assert (trial(peer.identity), trial(b"x" * 32)) == (True, False)
+    mock_clock.jump(0.001)
+    with pytest.raises(LinkRefused, match="no better than the current one"):
+        trial(peer.identity)
+
+
+async def test_only_a_trial_is_refused_if_another_link_has_opened_meanwhile() -> None:
+    async with running_meshes(2, start=[0]) as (peers, _):
+        peer = peers[0].mesh._peers[1]
+        trial, ordinary = peer.permit_within(3_600), peer.permit_within(math.inf)
+        await connect(peers[1].keys, peers[0])
+        await peers[0].until_up(1)
+        assert ordinary(peer.identity)
+        with pytest.raises(LinkRefused, match="no better than the current one"):
+            trial(peer.identity)
 
 
 @pytest.mark.parametrize("attack", ["non-member", "wrong table", "garbage", "oversized"])

@@ -280,7 +280,7 @@ def test_missing_damaged_truncated_or_ambiguous_invite_gives_a_specific_error() 
         parse_invite(f"{INVITE} or {other}")
     with pytest.raises(OperatorError, match="cut off"):
         parse_invite(INVITE[:40] + "!" + INVITE[41:])
-    for garbage in ("hellohello", "AAAA", "_" * 300, "A" * 300):
+    for garbage in ("hellohello", "AAAA", "AAAAA", "_" * 300, "A" * 300):
         with pytest.raises(OperatorError, match="is damaged: copy the whole link again"):
             parse_invite(INVITE_PREFIX + garbage)
     for end in range(len(INVITE_PREFIX), len(INVITE)):

@@ -727,3 +727,9 @@ def test_snapshot_with_an_invalid_name_or_validator_list_is_refused() -> None:
 
 def test_next_key_of_small_order_is_refused_whatever_its_proof() -> None:
     assert not is_key_proven(bytes(32), NO_PROOF, key_of("ann"), bytes(32), lambda *_signed: True)
+
+
+def test_only_a_computer_with_the_mark_in_its_name_is_the_table() -> None:
+    marked = make_member("Ann (table)")
+    members = marked, replace(marked, guest=1), make_member("Ann")
+    assert [member.is_table for member in members] == [True, False, False]

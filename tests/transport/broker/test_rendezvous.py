@@ -18,9 +18,9 @@ from tests.transport.links import TABLE, accept_any, credentials
 from transport.base import Counters, LinkClosed, LinkFault, LinkRefused
 from transport.broker import rendezvous as limits
 from transport.broker.envelope import CLOSE, OPEN, GroupCipher, Segment
-from transport.broker.rendezvous import Rendezvous
+from transport.broker.rendezvous import Rendezvous, broker_label
 from transport.broker.session import PAYLOAD_BYTES_MAX, BrokerError, BrokerUrl
-from transport.broker.stream import WINDOW_BYTES
+from transport.broker.stream import ANY_BROKER, WINDOW_BYTES
 from transport.endpoint import LinkListener
 from transport.link import Link, open_link
 
@@ -132,8 +132,8 @@ class Node:
                         self.deliver.send_nowait(frame)
             nursery.cancel_scope.cancel()
 
-    async def dial(self, other: "Node") -> Link:
-        carrier = await self.rendezvous.dial(other.key)
+    async def dial(self, other: "Node", preferred: bytes = ANY_BROKER) -> Link:
+        carrier = await self.rendezvous.dial(other.key, preferred)
         link = await open_link(
             carrier, self.credentials, TABLE, accept_any, self.counters, initiator=True
         )
@@ -572,3 +572,14 @@ async def test_publishes_become_small_on_a_broker_that_is_slow_with_large_ones(
         await b.expect(frame, 1)
         await trio.sleep(1)
     assert sum(len(payload) > 4_000 for *_, payload in brokers[0].published) == 1
+
+
+async def test_dialer_can_prefer_only_a_broker_that_the_other_node_has(
+    brokers: list[Broker], nursery: trio.Nursery, autojump_clock: MockClock
+) -> None:
+    a, b = Node(0, brokers, nursery), Node(1, brokers, nursery)
+    known = broker_label(b.rendezvous.status[1].url)
+    for label in (known, b"invented"):
+        await a.dial(b, label)
+        await trio.sleep(5)
+    assert [link.path.via for link in b.links] == [known, ANY_BROKER]
