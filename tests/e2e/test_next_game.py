@@ -22,6 +22,7 @@ from tests.node.processes import (
     TIMEOUT_SECONDS,
     Process,
     fetch_view,
+    run,
     run_checked,
     start,
     wait_until,
@@ -67,6 +68,13 @@ def fetch(url: str, token: str = "", body: object = None) -> bytes:
     return content
 
 
+def roll_if_dealt(data_dir: DataDir) -> bool:
+    """Roll, or return False if the validators are still dealing, which the first bet starts."""
+    result = run("play", "-c", "roll", "--data", data_dir.root)
+    assert not result.returncode or "the dice are not ready yet" in result.stderr, result.stderr
+    return not result.returncode
+
+
 def stacks(view: TableView) -> dict[str, int]:
     return {player.name: player.bought_in for player in view.players}
 
@@ -97,7 +105,9 @@ def test_two_computers_continue_and_roll_after_the_third_is_killed_with_bets_up(
         type_line(terminal, "continue")
         read_until(terminal.stdout, r"Your pass.* bet of 30 was cashed out for 30\.")
         read_until(terminal.stdout, "you take a seat|Place a bet, then|the shooter needs")
-        type_line(terminal, "field 10\npass 10\nroll")
+        type_line(terminal, "field 10\npass 10")
+        nodes.wait_for("anna", lambda view: view.layout == 20)
+        wait_until(lambda: roll_if_dealt(data_dir))
         second = nodes.wait_for("ben", lambda view: view.chain != old.chain and view.rolls > 0)
         assert stacks(second) == {"anna": 1_000, "ben": 1_000}
 
