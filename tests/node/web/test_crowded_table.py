@@ -55,8 +55,11 @@ def running(guests: list[Guest]) -> Iterator[Callable[[Act], None]]:
 
 
 def test_page_in_a_crowd_verifies_its_payout_or_says_why_not(
-    visit: Visit, private_party: Party
+    visit: Visit, private_party: Party, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    # The node must cut no stream. How soon it writes to each is a matter for `bench.crowd`.
+    for name in "FIRST_EVENT_SECONDS", "IDLE_SECONDS":
+        monkeypatch.setattr(f"netsim.tiers.phone.{name}", TIMEOUT_SECONDS)
     url = private_party.guest_url
     guests = [Guest(n, (urlsplit(url).netloc, GUEST_INVITES[url]), "127.0.0.1") for n in range(100)]
     for guest in guests:
