@@ -480,6 +480,8 @@ if sys.platform == "win32":
         )
         ctypes.set_last_error(code)
         _check(not code, path)
+        # Under Wine, the path still has its parent's entries. This call inherits none.
+        _check(_advapi32.SetFileSecurityW(str(path), _DACL_INFORMATION, descriptor), path)
 
     def _security_text(path: Path, part: int) -> str:
         """Return a part of a file's security descriptor in the notation of SDDL."""
