@@ -100,6 +100,12 @@ TEST_PROGRAMS = (
 
 PROOF_TESTS = "tests/proof"
 UPDATE_TESTS = "tests/e2e/test_update.py"
+WINDOWS_TESTS = (
+    "tests/transport", "tests/node/app", "tests/node/control", "tests/node/lifecycle",
+    "tests/node/network", "tests/node/recording", "tests/node/results", "tests/node/runtime",
+    "tests/node/storage", "tests/node/terminal", "tests/node/cli/test_cli.py", UPDATE_TESTS,
+)  # fmt: skip
+"""The tests of the code that uses files, sockets and processes most directly."""
 IGNORE_OWN_STEPS = tuple(
     f"--ignore={path}" for path in (PROOF_TESTS, "tests/planted", "tests/stress")
 )
@@ -268,9 +274,9 @@ def long_test_jobs() -> list[Job]:
 
 
 def windows_jobs() -> list[Job]:
-    """Return the two parts of `make test-windows`, without the simulations."""
-    marks = "not long and not simulation"
-    suite = ("make", "test-windows", f"ARGS=-n logical --dist worksteal -m '{marks}'")
+    """Return the two parts of `make test-windows`, with only the `WINDOWS_TESTS`."""
+    options = "-n logical --dist worksteal -m 'not long and not simulation'"
+    suite = ("make", "test-windows", f"ARGS={options} {' '.join(WINDOWS_TESTS)}")
     return [Job("suite", suite), Job("table", ("make", "test-windows", "ARGS=--mixed-table"))]
 
 
@@ -402,8 +408,8 @@ STEPS = (
          TEST_PROGRAMS),
     Step("proof", "The safety proof, and the search for an unsafe run", _PROOF_JOBS, count_tests,
          inputs=(*PRODUCT_CODE, PROOF_TESTS)),
-    Step("windows", "`make test-windows` without simulations", windows_jobs(), summarize_windows,
-         tuple(REQUIRED_PROGRAMS)),
+    Step("windows", "`make test-windows` for files, sockets and processes", windows_jobs(),
+         summarize_windows, tuple(REQUIRED_PROGRAMS)),
     Step("standalone", "`make test-dist`, and the start of the Linux file", _STANDALONE_JOBS,
          summarize_standalone, (*REQUIRED_PROGRAMS, "chromium", "mosquitto", "unshare")),
     Step("bluetooth", "`make test-bluetooth`", bluetooth_jobs(), count_tests, tuple(LAB_PROGRAMS),
