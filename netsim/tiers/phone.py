@@ -246,7 +246,8 @@ class Phone:
         async def try_server(source: _Server, address: str) -> None:
             if not await self._has_live_table(address):
                 return
-            # A table that is just starting lacks its quorum only briefly.
+            # Nodes gain a quorum at slightly different times.
+            await trio.sleep(0 if address == self._origin else SERVER_CHECK_SECONDS)
             is_needed = address == self._origin or not await self._has_live_table(source.address)
             if is_needed and source is self._server:
                 self._use_server(address)

@@ -108,6 +108,9 @@ def test_held_taps_get_their_results_from_a_fallback(
         four_nodes.nodes["Anna"].kill()
         expect(phone.locator(".toast")).to_contain_text("Anna’s computer went offline")
         tap(phone, 7)
+        # The phone looks for a better server. Dora wakes up and still reports her old quorum.
+        dora = four_nodes.guest_urls["Dora"]
+        phone.wait_for_event("request", lambda request: request.url.startswith(dora))
     assert_results(phone, [True, False, True, True], 42)
 
 

@@ -2,7 +2,7 @@
 
 import { fromHex } from "../verify/proof.js";
 import { parseReceived } from "./dom.js";
-import { GuestLink, seatPass } from "./link.js";
+import { GuestLink, seatPass, sleep } from "./link.js";
 import { createStateReader } from "./patches.js";
 import { INVITE_CHARS, isOnSite, linkedTable, linkFields } from "./site.js";
 import { localStorage, sessionStorage } from "./storage.js";
@@ -21,9 +21,7 @@ const backoff = (failures) => Math.min(2 ** failures, BACKOFF_MAX);
 
 /** Wait before a request is repeated. The delay is random, so that a crowd does not return at once. */
 export const retryDelay = (failures = 0) =>
-  new Promise((resolve) =>
-    setTimeout(resolve, (RETRY_MS * backoff(failures) * (1 + Math.random())) / 2),
-  );
+  sleep((RETRY_MS * backoff(failures) * (1 + Math.random())) / 2);
 
 /** @param {Response} response */
 const readJson = async (response) => parseReceived(await response.text());
@@ -417,7 +415,8 @@ export async function subscribe(identity, onState, onDisconnect, onReplaced) {
     for (const url of isStalled ? serverUrls() : [""])
       hasLiveTable(url, chain).then(async (isLive) => {
         if (!isLive || url === source.url) return;
-        // A table that is just starting lacks its quorum only briefly. A switch would cost a tap.
+        // Nodes gain a quorum at slightly different times, and a needless switch would cost a tap.
+        if (url) await sleep(HOST_CHECK_MS);
         if ((url && (await hasLiveTable(source.url, chain))) || source !== server) return;
         controller.abort();
         useServer(url);

@@ -81,7 +81,7 @@ const uint32 = (value) => [24, 16, 8, 0].map((shift) => (value >>> shift) & 0xff
 /** @param {Bytes} bytes */
 const viewOf = (bytes) => new DataView(bytes.buffer, bytes.byteOffset, bytes.length);
 /** @param {number} ms */
-const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
+export const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
 
 /** @param {Bytes} body The JSON of an event, or nothing for a heartbeat. */
 const serverSentEvent = (body) =>
