@@ -26,10 +26,11 @@ OTHER_SEEDS_MIN = 900
 TWINS_PARTS = 8
 DICE_DELAYS_MAX = 5
 """The one-way delays from the shooter's tap until the last node shows the dice, on direct links."""
-BET_COSTS_MAX = {"frames_per_op": 32, "commits_per_op": 11, "signatures_per_op": 32}
+BET_COSTS_MAX = {"frames_per_op": 32, "commits_per_op": 13, "signatures_per_op": 32}
 """The frames, syncs and signature operations that four nodes together may spend on a single bet.
 
-They need about 30, 10 and 30. One more of a kind at each node exceeds its limit.
+They need about 30, 12 and 30. A node syncs for its two votes and for the final block, and a busy
+node combines some of these. One more of a kind at each idle node exceeds its limit.
 """
 CROWD_SIZES = (16, 64, 256, 1_000)
 PHONE_KB_MAX = 50

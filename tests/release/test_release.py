@@ -281,7 +281,7 @@ SLIGHTLY_BIASED = (150, *[100] * 35)
         (plan.summarize_make_test, [result_of("9 passed", 300)], "took 5:00, not under 5 minutes"),
         (plan.summarize_planted_bugs, [result_of("2 of 2 planted bugs found")], "2 planted bugs"),
         (plan.summarize_speed, speed_results(5.1), "5.1 delays"),
-        (plan.summarize_speed, speed_results(5, commits_per_op=11.1), "11.1 commits_per_op"),
+        (plan.summarize_speed, speed_results(5, commits_per_op=13.1), "13.1 commits_per_op"),
         (plan.summarize_crowds, [crowd_result(50), crowd_result(50.1)], "50.1 kB"),
         (plan.summarize_crowds, [crowd_result(50), crowd_result(9, taps_lost=1)], "1 taps_lost"),
         (plan.summarize_fuzzing, [result_of("fuzzed 9 targets for 479 of 480 s")], "479 sec"),
