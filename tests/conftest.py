@@ -80,12 +80,13 @@ def _default_kind(item: pytest.Item) -> str:
 
 @pytest.hookimpl(optionalhook=True)
 def pytest_xdist_auto_num_workers(config: pytest.Config) -> int:
-    """Return the number of workers: one per core for `-n logical`, and two more for `-n auto`.
+    """Return the number of workers: one per core for `-n logical`, and one more for `-n auto`.
 
-    The extra workers help the full suite, in which some tests mostly wait for timeouts.
+    The extra worker helps the full suite, in which some tests mostly wait for timeouts. With more,
+    nodes and browsers get so little CPU time that their own timeouts expire.
     """
     cores = os.cpu_count() or 1
-    return cores if config.option.numprocesses == "logical" else cores + 2
+    return cores if config.option.numprocesses == "logical" else cores + 1
 
 
 def _requirements(item: pytest.Item) -> list[str]:
