@@ -142,9 +142,12 @@ def test_tied_players_share_a_step(show: Open, nets: tuple[int, ...], steps: lis
 def test_winner_is_revealed_last_unless_motion_is_reduced(show: Open) -> None:
     page = show_ending(show(ENDING), {"Anna": 9, "Ben": 5, "Carla": 1})
     assert page.evaluate("document.getAnimations().length") == 0
+    parts = page.locator(".summary, .podium li")
+    # A finished animation is no longer listed.
+    parts.evaluate_all("(all) => all.forEach((part) => part.style.animationPlayState = 'paused')")
     page.emulate_media(reduced_motion="no-preference")
     script = "(parts) => parts.map((part) => part.getAnimations()[0].effect.getTiming().delay)"
-    headline, first, second, third = page.locator(".summary, .podium li").evaluate_all(script)
+    headline, first, second, third = parts.evaluate_all(script)
     assert third < second < first <= headline
 
 
