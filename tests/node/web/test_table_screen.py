@@ -178,8 +178,8 @@ def test_phone_that_waits_in_a_lobby_with_other_rules_is_seated_at_start(
     anna.start_game()
     wait_for_seat(phone)
     play_one_roll(anna.link, phone)
+    phone.goto("about:blank")  # An open page would ask the lobby for its table, and log the 503.
     link = phone_link(anna.open_lobby(buy_in=2_000, group=end_game(anna)["id"]))
-    phone.goto("about:blank")
     phone.goto(link)
     shows(phone, "You’re in, Ben.")
     expect(phone.locator("#lobby")).to_contain_text("Buy-in 2,000")
