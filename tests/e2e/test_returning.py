@@ -5,9 +5,10 @@ import re
 
 import pytest
 
+from node.storage.config import DataDir
 from tests.e2e.test_joining import NodeProcesses, nodes  # noqa: F401  (a fixture)
-from tests.e2e.test_next_game import read_until, type_line
-from tests.node.processes import TIMEOUT_SECONDS, run_checked, start
+from tests.e2e.test_next_game import read_until, roll_if_dealt, type_line
+from tests.node.processes import TIMEOUT_SECONDS, run_checked, start, wait_until
 
 pytestmark = pytest.mark.process
 NAMES = ["anna", "ben", "carla"]
@@ -18,8 +19,9 @@ def test_killed_computer_rejoins_with_its_stack_votes_and_has_the_same_standings
 ) -> None:
     nodes.open_table(NAMES, "--rule", "betting_min_ms=0", bot=())
     # Whatever the dice show, the field bet moves her stack by more than the pass bet can.
-    commands = "sit\nfield 300\npass 10\nroll\n"
+    commands = "sit\nfield 300\npass 10\n"
     run_checked("play", "--data", nodes.data_dir("carla"), stdin_text=commands)
+    wait_until(lambda: roll_if_dealt(DataDir(nodes.data_dir("carla"))))
     for name in NAMES:
         old = nodes.wait_for(name, lambda view: view.rolls == 1)
     nodes.processes["carla"].kill()
