@@ -44,6 +44,7 @@ from node.replica.membership import EndGame
 from node.settings.table_rules import parse_params
 from node.storage.config import DataDir, write_config
 from node.storage.keystore import create_keys
+from node.views.diagnosis import Cause
 from node.views.table import TableView
 
 COLYSEUS = (
@@ -89,6 +90,14 @@ class Computer(NodeProcess):
                         return view
                 await trio.sleep(POLL_SECONDS)
         raise TimeoutError(f"{self.name} does not show the expected table: {self.log_tail()}")
+
+    async def wait_for_dice(self) -> None:
+        """Wait until the table needs only its players. A new one deals after its first bet."""
+        with trio.fail_after(TIMEOUT_SECONDS):
+            while True:
+                if Cause((await self.call(control.GetDiagnosis()))["cause"]) is Cause.PLAYERS:
+                    return
+                await trio.sleep(POLL_SECONDS)
 
     async def ask_page(self, method: str, path: str) -> bytes:
         """Make a request as the owner's page, and return the body of the response."""
@@ -267,6 +276,7 @@ class Evening:
 
     async def _play_on(self, phase: str, **values: object) -> None:
         await self._bet(self._options.seconds)
+        await self._host.wait_for_dice()
         await self._roll()
         self._report(phase, **values)
 
