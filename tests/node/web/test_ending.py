@@ -188,6 +188,8 @@ def test_phone_saves_the_picture_and_a_newcomer_gets_into_the_next_game(
         play_one_roll(anna.link, phone, newcomer)
     anna.call("operations", {"op": "end_game"})
     winner = host.locator("#results .place-1").inner_text()
+    for guest in phone, newcomer:  # A table that is closing would refuse their report.
+        guest.locator("#results .place-1").wait_for()
     anna.call("app/home", {})
     expect(host.get_by_text(re.compile("(Ben|Gus) won"))).to_have_count(1)  # Alone, nobody wins.
     for name in "Ben", "Gus":
