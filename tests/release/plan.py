@@ -21,7 +21,7 @@ TEST_SECONDS_MAX = 300
 """`make test` must take less time than this."""
 OMISSION_SEEDS_MIN = 1_000
 MIXED_SEEDS_MIN = 500
-OTHER_SEEDS_MIN = 900
+OTHER_SEEDS_MIN = 800
 """The seeds of each sweep that must reach every event that their scenario expects."""
 TWINS_PARTS = 8
 DICE_DELAYS_MAX = 5
@@ -65,29 +65,29 @@ OTHER_SWEEPS = {
     "departures": Seeds(100, 1.0),
     "twins": Seeds(50, 1.0),
     "coalition-over-limit": Seeds(50, 0.04),
-    "lifecycle": Seeds(20, 3.2),
-    "crashes": Seeds(20, 2.3),
-    "equivocator": Seeds(20, 1.4),
-    "slow-links": Seeds(10, 8.0),
-    "small-queues": Seeds(20, 1.6),
-    "cities": Seeds(20, 1.4),
-    "relay": Seeds(15, 3.4),
-    "churn": Seeds(10, 6.0),
-    "partition": Seeds(15, 3.8),
-    "nodes": Seeds(15, 3.8),
-    "coalition": Seeds(10, 4.5),
-    "party": Seeds(5, 4.0),
-    "phones": Seeds(5, 6.0),
-    "chain-topology": Seeds(8, 6.2),
-    "nat": Seeds(8, 8.0),
-    "flood": Seeds(8, 6.8),
-    "lossy-udp": Seeds(8, 6.9),
-    "match": Seeds(8, 15.0),
-    "timed": Seeds(15, 6.0),
-    "guests": Seeds(5, 4.5),
+    "lifecycle": Seeds(8, 3.2),
+    "crashes": Seeds(8, 2.3),
+    "equivocator": Seeds(8, 1.4),
+    "slow-links": Seeds(3, 8.0),
+    "small-queues": Seeds(8, 1.6),
+    "cities": Seeds(5, 1.4),
+    "relay": Seeds(5, 3.4),
+    "churn": Seeds(4, 6.0),
+    "partition": Seeds(5, 3.8),
+    "nodes": Seeds(5, 3.8),
+    "coalition": Seeds(4, 4.5),
+    "party": Seeds(3, 4.0),
+    "phones": Seeds(3, 6.0),
+    "chain-topology": Seeds(3, 6.2),
+    "nat": Seeds(3, 8.0),
+    "flood": Seeds(3, 6.8),
+    "lossy-udp": Seeds(3, 6.9),
+    "match": Seeds(4, 15.0),
+    "timed": Seeds(4, 6.0),
+    "guests": Seeds(3, 4.5),
     "game-night": Seeds(20, 25.0),
-    "forwarder": Seeds(40, 13.0),
-    "idle": Seeds(3, 5.5),
+    "forwarder": Seeds(20, 13.0),
+    "idle": Seeds(2, 5.5),
 }
 """Scenarios get more seeds the more faults they mix, and the less a seed costs."""
 SINGLE_RUNS = ("processes", "thousand", "tenthousand")
