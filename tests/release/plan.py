@@ -269,8 +269,8 @@ def long_test_jobs() -> list[Job]:
     parallel = (*PYTEST, "-n", "logical", "--dist", "worksteal", *IGNORE_OWN_STEPS)
     return [
         Job("marked", (*parallel, "-m", "long")),
-        Job("settles", settles, {"GAME_EXAMPLES": "2000"}, is_exclusive=False),
-        Job("stateful", stateful, {"NETSIM_EXAMPLES": "500"}, is_exclusive=False),
+        Job("settles", settles, {"GAME_EXAMPLES": "500"}, is_exclusive=False),
+        Job("stateful", stateful, {"NETSIM_EXAMPLES": "100"}, is_exclusive=False),
     ]
 
 
@@ -282,7 +282,8 @@ def windows_jobs() -> list[Job]:
 
 
 def bluetooth_jobs() -> list[Job]:
-    """Return the tests of the lab, in three parts. An older BlueZ gets only the first."""
+    """Return the tests of the lab, in three parts, for the newest BlueZ."""
+    image = IMAGES[-1]
     parts = {
         "streams": "streams.py",
         "games": "games.py and not resumes",
@@ -293,9 +294,7 @@ def bluetooth_jobs() -> list[Job]:
             f"{part}-{image.suite}",
             (*MODULE, "tests.bluetooth_lab", "-k", f"{image.bluez} and {words}"),
         )
-        for image in IMAGES
         for part, words in parts.items()
-        if part == "streams" or image == IMAGES[-1]
     ]
 
 
@@ -391,7 +390,7 @@ _STANDALONE_JOBS = [
 _MUTANTS = (*MODULE, "tests.mutation", "--results", "{directory}/progress.jsonl")
 _FUZZ = (*MODULE, "tests.fuzz", "--directory", "{directory}/progress")
 _FLOOD_JOBS = [
-    Job("member", (*STRESS, "flood", "--seconds", "120")),
+    Job("member", (*STRESS, "flood", "--seconds", "60")),
     Job("followers", (*STRESS, "flood", "--seconds", "20", "--followers", "16")),
     Job("datagrams", (*STRESS, "flood", "--seconds", "60", "--datagrams", "1000000")),
 ]

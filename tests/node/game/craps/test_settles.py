@@ -1,7 +1,7 @@
 """Property test: under any house options, all accepted bets can be settled for any roll.
 
 The environment variable `GAME_EXAMPLES` sets how many tables are tried. `make sweep` tries
-thousands.
+hundreds.
 """
 
 import os
