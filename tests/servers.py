@@ -19,8 +19,8 @@ from bench.servers import (
     running_coturn,
     running_mosquitto,
     running_server,
-    unused_port,
 )
+from tests.ports import free_address, free_ports
 from transport.base import Address
 
 SERVER_FIXTURES = frozenset({"authority", "coturn"})
@@ -46,10 +46,10 @@ def private_relay(authority: Authority, password: str) -> Iterator[Server]:
     guide = HOW_TO.read_text("utf-8")
     assert f"mosquitto_passwd -c /etc/mosquitto/passwords {USER}" in guide
     broker, proxy = re.findall(r"<<'EOF'\n(.*?)\nEOF", guide, re.DOTALL)
-    inner = Address(LOOPBACK, unused_port(LOOPBACK))
+    inner = free_address()
     broker = re.sub(r"/(etc|var/lib)/mosquitto/", "", broker).replace("8885", str(inner.port))
     with mosquitto_with(broker, inner, password), tempfile.TemporaryDirectory() as directory:
-        outer = Address(LOOPBACK, unused_port(LOOPBACK))
+        outer = free_address()
         certificate, _ = authority.issue(LOOPBACK)
         proxy = (
             proxy.replace("listen [::]:8884 ssl;", "")
@@ -68,7 +68,7 @@ def private_relay(authority: Authority, password: str) -> Iterator[Server]:
 @contextmanager
 def running_tinyproxy(host: str, *settings: str) -> Iterator[Server]:
     """Run an HTTP proxy on a free port, with further lines for its configuration."""
-    address = Address(host, unused_port(host))
+    address = Address(host, *free_ports(1))
     with tempfile.TemporaryDirectory() as directory:
         lines = f"Listen {host}", f"Port {address.port}", "LogLevel Connect", *settings
         Path(directory, "proxy.conf").write_text("\n".join(lines) + "\n")
@@ -102,5 +102,5 @@ def each_broker(request: pytest.FixtureRequest, authority: Authority) -> Iterato
 @pytest.fixture
 def coturn() -> Iterator[Server]:
     """A STUN server on loopback."""
-    with running_coturn() as server:
+    with running_coturn(port=free_address().port) as server:
         yield server

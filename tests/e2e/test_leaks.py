@@ -17,9 +17,10 @@ from urllib.request import Request, urlopen
 import pytest
 from typing_extensions import override
 
-from bench.servers import LOOPBACK, Server, running_mosquitto, unused_port
+from bench.servers import LOOPBACK, Server, running_mosquitto
 from tests.node.processes import ROOT
 from tests.node.web.apps import TIMEOUT_SECONDS, App, State, create_player
+from tests.ports import free_address
 
 POLL_SECONDS = 0.07
 SAMPLES = 7
@@ -149,7 +150,7 @@ def reconnecting_to_a_peer(players: Players) -> Rounds:
 
 
 def reconnecting_to_a_broker(players: Players) -> Rounds:
-    authority, port = players.request.getfixturevalue("authority"), unused_port(LOOPBACK)
+    authority, port = players.request.getfixturevalue("authority"), free_address().port
     app = players.start("Anna", "--relay", f"wss://{LOOPBACK}:{port}/mqtt")
     app.open_lobby(internet=True)
     app.start_game()

@@ -30,8 +30,8 @@ from tests.e2e.test_game_night import (  # noqa: F401  (`room` is a fixture)
     room,
 )
 from tests.node.processes import wait_until
-from tests.node.tables import free_ports
 from tests.node.web.apps import UNTIMED_RULES, App
+from tests.ports import free_ports
 
 pytestmark = pytest.mark.extended
 

@@ -14,8 +14,9 @@ from tests.node.runtime.test_runtime_table import (
     sit_and_bet,
     wait_for_agreement,
 )
-from tests.node.tables import free_ports, make_table
-from tests.transport.udp.lossy_proxy import HOST, LossyProxy
+from tests.node.tables import HOST, make_table
+from tests.ports import free_ports
+from tests.transport.udp.lossy_proxy import LossyProxy
 from transport.base import Address
 
 

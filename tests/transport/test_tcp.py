@@ -12,6 +12,7 @@ import trio
 import trio.testing
 
 from node.system import IS_WINDOWS
+from tests.ports import free_address
 from tests.transport.links import STRANGER, TABLE, A, B, accept_any, credentials
 from transport import endpoint
 from transport.base import Address, Counters, LinkClosed, LinkFault, LinkRefused
@@ -21,7 +22,6 @@ from transport.link import Link
 from transport.stream_carrier import StreamCarrier
 
 SECONDS_MAX = 10
-LOOPBACK = Address("127.0.0.1", 0)
 
 
 async def echo(link: Link) -> None:
@@ -43,7 +43,7 @@ async def running_listener(
         async with trio.open_nursery() as nursery:
             (address, *_) = await nursery.start(
                 LinkListener(credentials(B), TABLE, roster, counters, handler, is_member).serve,
-                LOOPBACK,
+                free_address(),
             )
             yield address, counters
             link = await connect(address)
@@ -452,9 +452,7 @@ async def test_cancelling_a_dial_closes_its_tcp_connection() -> None:
 
 
 async def test_error_for_a_refused_connection_names_the_dialed_address() -> None:
-    (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
-    address = Address(*listener.socket.getsockname())
-    await listener.aclose()
+    address = free_address()
     with pytest.raises(LinkRefused, match=rf"127\.0\.0\.1:{address.port}") as error:
         await connect(address)
     assert error.value.fault is LinkFault.BROKEN
@@ -556,7 +554,7 @@ async def link_with_paused_reader() -> AsyncIterator[
         async with trio.open_nursery() as nursery:
             (address, *_) = await nursery.start(
                 LinkListener(credentials(B), TABLE, accept_any, Counters(), hold_link).serve,
-                LOOPBACK,
+                free_address(),
             )
             link = await connect(address)
             yield link, read

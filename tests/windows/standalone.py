@@ -21,8 +21,8 @@ from playwright.sync_api import expect
 from bench.servers import Server
 from node.cli.options import DATA_VARIABLE
 from tests.node.processes import ROOT, TIMEOUT_SECONDS, Process, wait_until
-from tests.node.tables import free_ports
 from tests.node.web.conftest import Visit, play_one_roll, visit  # noqa: F401  (a fixture)
+from tests.ports import free_ports
 from tests.windows import wine
 from tests.windows.mixed_table import ROLLS_PER_STAGE, RULES, Computer, System
 

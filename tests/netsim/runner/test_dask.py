@@ -5,7 +5,6 @@ import os
 import re
 import shutil
 import signal
-import socket
 import sqlite3
 import subprocess
 import sys
@@ -25,6 +24,7 @@ from netsim.runner import dask_sweep, sweep as sweep_module
 from netsim.runner.sweep import Sweep, run_sweep
 from node.errors import OperatorError
 from tests.netsim.runner.test_sweep import SHORT_SCENARIO
+from tests.ports import free_address
 
 pytestmark = [
     pytest.mark.extended,
@@ -57,12 +57,6 @@ def dask_cores() -> int:
     return int(CPU_COUNT)
 
 
-def free_port() -> int:
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        port: int = listener.getsockname()[1]
-        return port
-
-
 def wait_until(condition: Callable[[], object]) -> None:
     deadline = time.monotonic() + 90
     while not condition():
@@ -92,7 +86,7 @@ class Cluster:
         self.directory, self._stack = directory, stack
         (directory / "short.toml").write_text(SHORT_SCENARIO + '[workload]\nplayers = ["mine"]\n')
         (directory / "own.py").write_text(f"directory = {str(directory)!r}\n{PLUGIN}")
-        port = str(free_port())
+        port = str(free_address().port)
         self.address = f"tcp://127.0.0.1:{port}"
         loopback = ("--host", "127.0.0.1", "--port", port, "--dashboard-address", "127.0.0.1:0")
         self.scheduler = self._start("dask", "scheduler", *loopback)
@@ -254,7 +248,7 @@ def test_unusable_scheduler_or_option_is_reported_as_usage_error(
 ) -> None:
     monkeypatch.setattr(dask_sweep, "CONNECT_TIMEOUT_SECONDS", 1)
     for options, message in (
-        (f"tcp://127.0.0.1:{free_port()}", "Timed out trying to connect to tcp://127.0.0.1"),
+        (f"tcp://{free_address()}", "Timed out trying to connect to tcp://127.0.0.1"),
         ("nowhere", "the dask engine needs --scheduler tcp://HOST:PORT"),
         ("tcp://127.0.0.1:1 --jobs 2", "--jobs needs --engine local"),
     ):

@@ -15,7 +15,7 @@ import psutil
 import pytest
 from playwright.sync_api import expect
 
-from bench.servers import LOOPBACK, Authority, Server, running_nats, unused_port
+from bench.servers import LOOPBACK, Authority, Server, running_nats
 from node.app.servers import OTHER_VERSION
 from node.clock import wall_clock_ms
 from node.network.invite import parse_invite
@@ -29,6 +29,7 @@ from tests.node.processes import is_node_running, wait_until
 from tests.node.web.apps import TIMEOUT_SECONDS, UNTIMED_RULES, App, roll_once, running_app
 from tests.node.web.conftest import Visit, play_one_roll, read_page_url, start_node, store_table
 from tests.node.web.test_table import sit
+from tests.ports import free_address
 
 pytestmark = pytest.mark.extended
 
@@ -231,7 +232,7 @@ def test_relay_outage_is_shown_to_a_joiner_and_at_a_table_while_it_lasts(
     def has_outage(state: dict[str, list[str]]) -> bool:
         return any("no relay can be reached" in warning for warning in state["warnings"])
 
-    with running_nats(authority, LOOPBACK, port := unused_port(LOOPBACK)) as relay:
+    with running_nats(authority, LOOPBACK, port := free_address().port) as relay:
         options = "--relay-only", f"--relay={relay.url}"
         anna, ben, carla = (start_app(name, *options) for name in ("Anna", "Ben", "Carla"))
         link = anna.open_lobby(internet=True)["lobby"]["link"]

@@ -12,6 +12,7 @@ from node.network.invite import parse_invite
 from node.storage.config import Config, DataDir
 from tests.node.processes import command, run_checked
 from tests.node.web.apps import App, create_player
+from tests.ports import free_address
 from transport.base import Address
 
 
@@ -27,7 +28,7 @@ async def test_port_used_by_another_program_is_reported_with_its_address(
     kind: socket.SocketKind, check_name: str
 ) -> None:
     with socket.socket(socket.AF_INET, kind) as other:
-        other.bind(("127.0.0.1", 0))
+        other.bind(free_address())
         if kind == socket.SOCK_STREAM:
             other.listen()
         address = Address(*other.getsockname())

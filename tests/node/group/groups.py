@@ -22,7 +22,8 @@ from node.storage.keystore import Keys
 from node.storage.table_file import member_of, sign_join
 from node.views.lobby import LobbyView
 from node.views.table import TableView
-from tests.node.tables import HOST, free_ports
+from tests.node.tables import HOST
+from tests.ports import free_ports
 from transport.base import Address
 
 PARAMS = GameParams(

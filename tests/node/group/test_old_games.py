@@ -37,8 +37,9 @@ from node.storage.watermark import WATERMARK_FILE, SigningWatermark
 from tests.node.nodes import running_node
 from tests.node.processes import TIMEOUT_SECONDS
 from tests.node.storage.store_child import CHAIN_ID, OWNER, make_batch
-from tests.node.tables import HOST, LOOPBACK_CONFIG, free_ports
+from tests.node.tables import HOST, LOOPBACK_CONFIG
 from tests.node.web.apps import App
+from tests.ports import free_ports
 
 PARAMS = encode_params(GameParams())
 

@@ -34,7 +34,8 @@ from node.views.table import TableView
 from tests.node.group.lobbies import visit
 from tests.node.nodes import run_node
 from tests.node.results.test_result_keeper import until
-from tests.node.tables import HOST, free_ports
+from tests.node.tables import HOST
+from tests.ports import free_ports
 from transport.base import Address
 
 pytestmark = pytest.mark.slow

@@ -34,7 +34,8 @@ from node.storage.config import Config, DataDir
 from node.storage.table_file import Table
 from tests.node.group.test_rejoining import GROUP, KEYS, earlier_results, group_table
 from tests.node.nodes import solo_node
-from tests.node.tables import HOST, LOOPBACK_CONFIG, free_ports, make_table
+from tests.node.tables import HOST, LOOPBACK_CONFIG, make_table
+from tests.ports import free_ports
 from transport.base import Address
 
 PARAMS = encode_params(GameParams())

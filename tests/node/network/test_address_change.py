@@ -11,7 +11,8 @@ from node.game.params import GameParams, encode_params
 from node.storage.config import Config, DataDir, write_config
 from tests.e2e.test_joining import NodeProcesses, linked, nodes  # noqa: F401  (a fixture)
 from tests.node.nodes import run_node
-from tests.node.tables import HOST, free_ports, make_table
+from tests.node.tables import HOST, make_table
+from tests.ports import free_ports
 from transport.base import Address
 
 TIMEOUT_SECONDS = 60

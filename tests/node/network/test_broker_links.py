@@ -23,7 +23,8 @@ from tests.node.group.groups import PARAMS, party
 from tests.node.group.lobbies import KEYS, run_in_virtual_time
 from tests.node.network.test_forwarding import block_direct_paths, skip_punching
 from tests.node.network.test_mesh import MeshPeer, channel_of, running_meshes
-from tests.node.tables import HOST, free_ports
+from tests.node.tables import HOST
+from tests.ports import free_ports
 
 pytestmark = [pytest.mark.slow, pytest.mark.trio(run=run_in_virtual_time)]
 

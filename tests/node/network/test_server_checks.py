@@ -5,9 +5,10 @@ from pathlib import Path
 
 import pytest
 
-from bench.servers import LOOPBACK, Authority, Server, unused_port
+from bench.servers import Authority, Server
 from node.network.server_checks import check_servers, describe_nat
 from tests.node.processes import new_data_dir, run, usage_error
+from tests.ports import free_address
 from tests.servers import private_relay
 from transport.base import parse_address
 from transport.broker.session import parse_broker_url
@@ -51,7 +52,7 @@ def test_doctor_tests_the_configured_servers_only_if_internet_play_is_asked_for(
     tmp_path: Path, mosquitto: Server, coturn: Server
 ) -> None:
     data = new_data_dir(tmp_path / "anna")
-    relays = [f"wss://{LOOPBACK}:{unused_port(LOOPBACK)}", mosquitto.url]
+    relays = [f"wss://{free_address()}", mosquitto.url]
     with (data / "bitcraps.toml").open("a") as config:
         config.write(f"relays = {json.dumps(relays)}\nstun = {json.dumps([coturn.url])}\n")
 

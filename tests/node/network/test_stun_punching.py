@@ -6,11 +6,12 @@ Loopback has no NAT, so the members are kept apart by not knowing each other's a
 import pytest
 import trio
 
-from bench.servers import LOOPBACK, Server, unused_port
+from bench.servers import LOOPBACK, Server
 from node.network.hole_punching import ObservedAddresses, credible_addresses
 from node.storage.internet import InternetSettings
 from tests.node.network.test_forwarding import block_direct_paths
 from tests.node.network.test_mesh import running_meshes
+from tests.ports import free_address
 from transport.base import Address
 
 pytestmark = pytest.mark.slow
@@ -20,7 +21,7 @@ SECRET = bytes(16)
 async def test_brokered_link_becomes_direct_although_one_stun_server_is_down(
     mosquitto: Server, coturn: Server
 ) -> None:
-    stun = (f"{LOOPBACK}:{unused_port(LOOPBACK)}", coturn.url)
+    stun = (str(free_address()), coturn.url)
     async with running_meshes(2, start=[]) as (peers, nursery):
         block_direct_paths(peers, (0, 1))
         for peer in peers:

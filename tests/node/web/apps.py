@@ -18,7 +18,7 @@ from node.storage.keystore import Keys, create_keys
 from node.web.patches import apply_patch, assemble
 from tests.fork_server import QuickPopen
 from tests.node.processes import wait_until
-from tests.node.tables import free_ports
+from tests.ports import free_ports
 
 TIMEOUT_SECONDS = 40
 LISTEN = "127.0.0.1:0"

@@ -27,8 +27,8 @@ from node.group.stored_tables import store_new_table
 from node.storage.config import DataDir
 from node.storage.keystore import Keys
 from tests.fork_server import QuickPopen
-from tests.node.tables import free_ports
 from tests.node.web.apps import App, create_player, running_app
+from tests.ports import free_ports
 
 if TYPE_CHECKING:
     from playwright.sync_api import Browser, Page, Route, ViewportSize

@@ -13,7 +13,6 @@ from playwright.sync_api import expect
 from node.storage.app_settings import update_app_settings
 from node.storage.config import DataDir
 from tests.node.processes import run_checked
-from tests.node.tables import free_ports
 from tests.node.web.apps import UNTIMED_RULES, App
 from tests.node.web.conftest import (
     GUEST_INVITES,
@@ -27,6 +26,7 @@ from tests.node.web.conftest import (
 )
 from tests.node.web.test_guests import fetch, sit_down
 from tests.node.web.test_lobby_page import ask_for_seat, shows
+from tests.ports import free_ports
 
 pytestmark = pytest.mark.extended
 

@@ -12,7 +12,8 @@ from itertools import chain, repeat
 import pytest
 import trio
 
-from bench.servers import LOOPBACK, Server, unused_port
+from bench.servers import LOOPBACK, Server
+from tests.ports import free_address
 from tests.servers import running_tinyproxy
 from transport.base import parse_address
 from transport.broker.mqtt import connect_broker
@@ -129,7 +130,7 @@ async def test_tunnel_opens_if_the_reply_arrives_in_pieces(
 async def test_relay_on_this_computer_is_reached_without_the_proxy(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    closed = f"{LOOPBACK}:{unused_port(LOOPBACK)}"
+    closed = str(free_address())
     monkeypatch.setenv("https_proxy", closed)
     assert str(await failure()).startswith(f"the proxy {closed} cannot be reached")
     assert str(await failure(f"wss://{closed}")) == "it refused the connection"

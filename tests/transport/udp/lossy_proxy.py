@@ -6,9 +6,8 @@ from contextlib import suppress
 
 import trio
 
+from tests.ports import free_address
 from transport.base import Address
-
-HOST = "127.0.0.1"
 
 
 class LossyProxy:
@@ -30,7 +29,7 @@ class LossyProxy:
     async def run(self, task_status: "trio.TaskStatus[Address]" = trio.TASK_STATUS_IGNORED) -> None:
         """Forward datagrams until cancelled. Reports the proxy's address through `task_status`."""
         with trio.socket.socket(type=trio.socket.SOCK_DGRAM) as inside:
-            await inside.bind((HOST, 0))
+            await inside.bind(free_address())
             async with trio.open_nursery() as self._nursery:
                 task_status.started(Address(*inside.getsockname()))
                 while True:

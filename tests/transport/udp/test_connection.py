@@ -16,6 +16,7 @@ from tests.namespaces import (
     assert_recovers_before_timeout,
 )
 from tests.node.group.lobbies import run_in_virtual_time
+from tests.ports import free_address
 from tests.transport.links import TABLE, A, B, accept_any, credentials
 from tests.transport.udp.lossy_proxy import LossyProxy
 from transport import features
@@ -69,7 +70,7 @@ async def udp_link(
     with trio.fail_after(SECONDS_MAX):
         async with trio.open_nursery() as nursery:
             listener = LinkListener(credentials(B), TABLE, accept_any, counters, echo)
-            (target, *_) = await nursery.start(listener.serve, Address("127.0.0.1", 0))
+            (target, *_) = await nursery.start(listener.serve, free_address())
             proxy = LossyProxy(target, loss, max_delay)
             address = await nursery.start(proxy.run)
             link = await dial(address, credentials(A), TABLE, accept_any, Counters())
@@ -138,7 +139,7 @@ async def test_frames_sent_before_close_arrive_despite_packet_loss() -> None:
     with trio.fail_after(SECONDS_MAX):
         async with trio.open_nursery() as nursery:
             listener = LinkListener(credentials(B), TABLE, accept_any, Counters(), collect)
-            (target, *_) = await nursery.start(listener.serve, Address("127.0.0.1", 0))
+            (target, *_) = await nursery.start(listener.serve, free_address())
             address = await nursery.start(LossyProxy(target, loss=0.2).run)
             link = await dial(address, credentials(A), TABLE, accept_any, Counters())
             frames = [os.urandom(5000) for _ in range(20)]
@@ -179,7 +180,7 @@ async def test_dialer_detects_within_a_second_that_a_restarted_peer_has_lost_the
         await link.receive()
         async with trio.open_nursery() as nursery:
             listener = LinkListener(credentials(B), TABLE, accept_any, Counters(), echo)
-            (restarted, *_) = await nursery.start(listener.serve, Address("127.0.0.1", 0))
+            (restarted, *_) = await nursery.start(listener.serve, free_address())
             proxy.target = restarted  # simulates a restart: the new listener has no links
             proxy.change_addresses()
             started = trio.current_time()
@@ -379,7 +380,7 @@ async def test_listener_discovers_its_observed_address_and_dials_from_its_listen
                 listeners.append(
                     LinkListener(credentials(keys), TABLE, accept_any, Counters(), echo)
                 )
-                (address, *_) = await nursery.start(listeners[-1].serve, Address("127.0.0.1", 0))
+                (address, *_) = await nursery.start(listeners[-1].serve, free_address())
                 addresses.append(address)
             proxy = await nursery.start(LossyProxy(addresses[1], loss=0.3).run)
             unreachable = Address("127.0.0.1", 9)
@@ -426,7 +427,7 @@ async def test_junk_datagrams_sent_to_the_listening_port_cause_no_loss_on_an_ope
     with trio.fail_after(SECONDS_MAX):
         async with trio.open_nursery() as nursery:
             listener = LinkListener(credentials(B), TABLE, accept_any, Counters(), echo)
-            (target, *_) = await nursery.start(listener.serve, Address("127.0.0.1", 0))
+            (target, *_) = await nursery.start(listener.serve, free_address())
             address = await nursery.start(LossyProxy(target).run)
             link = await dial(address, credentials(A), TABLE, accept_any, Counters())
             with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as attacker:
@@ -463,8 +464,5 @@ async def test_stream_takes_no_data_while_it_is_full_or_after_it_has_ended() -> 
 
 @pytest.mark.posix("reports a closed UDP port at once")
 async def test_closed_port_is_reported_as_refused() -> None:
-    with socket.socket(type=socket.SOCK_DGRAM) as closed:
-        closed.bind(("127.0.0.1", 0))
-        address = Address(*closed.getsockname())
     with pytest.raises(ConnectionRefusedError):
-        await udp.connect(address)
+        await udp.connect(free_address())

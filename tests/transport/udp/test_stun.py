@@ -8,7 +8,8 @@ import pytest
 import trio
 from hypothesis import given, strategies as st
 
-from bench.servers import LOOPBACK, Server, unused_port
+from bench.servers import LOOPBACK, Server
+from tests.ports import free_address
 from transport.base import Address
 from transport.dns import NameLookupError
 from transport.udp import stun
@@ -35,7 +36,7 @@ def mapping(transaction: bytes, address: Address) -> bytes:
 
 @contextlib.asynccontextmanager
 async def listening() -> AsyncIterator[tuple[UdpListener, Address]]:
-    address = Address(LOOPBACK, unused_port(LOOPBACK))
+    address = free_address()
     listener = UdpListener(address, lambda stream, _: stream.abort())
     with trio.fail_after(20):
         async with trio.open_nursery() as nursery:
