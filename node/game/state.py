@@ -170,13 +170,14 @@ class GameState(SharedState):
     def _free_slot(self) -> int | None:
         """Return the index in `sessions` for a new session, or None if there is no room.
 
-        Prefer the lowest empty entry, then a new one at the end, then that of an idle session.
+        Prefer the lowest empty entry, then a new one at the end, then that of an idle session. A
+        table's only session is never replaced, because that would unseat everybody after a break.
         """
         if None in self.sessions:
             return self.sessions.index(None)
         if len(self.sessions) < self.params.max_sessions:
             return len(self.sessions)
-        for slot, session in enumerate(self.sessions):
+        for slot, session in enumerate(self.sessions if self.params.max_sessions > 1 else ()):
             if session is not None and session.is_idle(self.time_ms, self.params):
                 return slot
         return None

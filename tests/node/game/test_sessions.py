@@ -154,14 +154,19 @@ def test_table_at_its_session_limit_reuses_the_slot_of_an_abandoned_session() ->
     assert game.expect_refusal(2, CreateSession(GAME)).code == ReceiptCode.TOO_MANY_SESSIONS
 
 
+def test_only_session_of_a_table_keeps_its_players_through_a_long_break() -> None:
+    game = GameHarness(params=session_limits(sessions=1)).open_session(0, 1)
+    receipt = game.expect_refusal(1, CreateSession(GAME), ms=10_000_000)
+    assert receipt.code == ReceiptCode.TOO_MANY_SESSIONS
+    assert game.session().seated_at(0) is not None
+
+
 def test_slot_of_a_session_with_a_bet_is_never_reused() -> None:
-    game = GameHarness(params=session_limits(sessions=1)).open_session(0)
+    game = GameHarness(params=session_limits(sessions=2)).open_session(0)
     game.bet(0, RIDE, 10)
+    game.expect_ok((1, CreateSession(GAME)))
     game.run_block(ms=10_000_000)
-    assert (
-        game.expect_refusal(2, CreateSession(GAME), ms=10_000_000).code
-        == ReceiptCode.TOO_MANY_SESSIONS
-    )
+    assert game.expect_ok((2, CreateSession(GAME)), ms=10_000_000) == [(1,)]
 
 
 def test_leaving_refunds_removable_bets_and_contract_bets_stay_until_decided() -> None:
