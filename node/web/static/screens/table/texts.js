@@ -36,7 +36,7 @@ export const TEXT = {
     placeBets: "Place your bets.",
     noMoreBets: "No more bets.",
     lastHand: "A seven-out ends the game.",
-    sittingOut: "You’re sitting out, but any bets still count. Bet to rejoin.",
+    sittingOut: "You’re sitting out. Bet to rejoin.",
     betToRejoin: "Bet to rejoin.",
     won: "You won {n}.",
     lost: "You lost {n}.",
