@@ -44,7 +44,7 @@ from node.group.rules_check import RulesCheck
 from node.group.seat_request import SeatRequest
 from node.group.stored_tables import store_admitted, store_new_table
 from node.network.adapter import Adapter
-from node.network.address_book import AddressEntry
+from node.network.address_book import FOUNDING_MS, AddressEntry, load_address_book
 from node.network.invite import Invite, format_invite
 from node.network.mdns import DiscoveredTable
 from node.network.mesh import PAUSE_FACTOR, LocalLinkFactory
@@ -273,7 +273,7 @@ class Place(ABC):
         internet: InternetSettings | None,
         inherited: InternetSettings | None,
         *,
-        own_name: str,
+        own: Computer,
         checked_params: Collection[bytes] = (),
     ) -> None:
         """Make this lobby or table the node's current one.
@@ -282,11 +282,11 @@ class Place(ABC):
         settings that will be stored with the group's next table. `checked_params` holds encoded
         game parameters that are known to be sound.
         """
-        self.group, self.internet = group, internet
+        self.group, self.internet, self._own = group, internet, own
         self.next_table: Table | None = None
         self.agreement = Agreement()
         self.reception = Reception(
-            group.desk, own_name, venue=self.venue, is_invited=self._may_watch,
+            group.desk, own.member.nickname, venue=self.venue, is_invited=self._may_watch,
             invites_phone=self._invites_phone, introduce=self._introduce, wake=group.wake,
         )  # fmt: skip
         self.stepped = Watched(0)
@@ -311,9 +311,9 @@ class Place(ABC):
     # What differs between places.
 
     @property
-    @abstractmethod
     def own(self) -> Computer:
         """The record that describes this computer to its peers."""
+        return self._own
 
     @abstractmethod
     def _observe(self) -> None:
@@ -490,6 +490,7 @@ class Place(ABC):
             is_wanted = self._seat_request.inviter == presence.sender.identity
             if self.next_table is None and is_wanted:
                 store_admitted(data_dir, table, members, self.own, internet=self._inherited)
+                self._announce_addresses(table, wall_clock_ms())
                 self._move_to(table)
 
     def _has_run(self, chain_id: bytes) -> bool:
@@ -622,10 +623,17 @@ class Place(ABC):
         group = self.group
         group.set_roster(self._lobby.roster_after(table, group.roster))
         self._recognize(self._lobby.last_click.screen.new)
+        self._announce_addresses(table, FOUNDING_MS)
         store_new_table(group.player.data_dir, table, internet=self._inherited)
         if table.descriptor.continues:
             marker = group.player.data_dir.table_dir(self._chain_id).superseded
             write_file(marker, f"{table.chain_id.hex()}\n".encode(), replace=True)
+
+    def _announce_addresses(self, table: Table, time_ms: int) -> None:
+        """Sign this node's addresses, which the others may know only from the host or inviter."""
+        player = self.group.player
+        book = load_address_book(player.data_dir.table_dir(table.chain_id).address_book, table)
+        book.announce(player.keys.identity, self.own.addresses, time_ms)
 
     def _is_asked(self, peer: Peer) -> bool:
         return self._seat_request.inviter == peer.link.peer and not peer.is_member

@@ -144,11 +144,8 @@ class HostedLobby(Place):
         show: Show,
     ) -> None:
         """Create the lobby. `serve` lets computers reach it."""
-        super().__init__(
-            group, NO_CHAIN, internet, internet,
-            own_name=own.member.nickname, checked_params=[plan.params],
-        )  # fmt: skip
-        self._plan, self._own, self._show = plan, own, show
+        super().__init__(group, NO_CHAIN, internet, internet, own=own, checked_params=[plan.params])
+        self._plan, self._show = plan, show
         self._terms = Terms(plan.name, plan.params, int(plan.keeps_stacks))
         self._set_name(self._own_name(is_table=plan.is_table))
         self._room: Room | None = None
@@ -158,12 +155,6 @@ class HostedLobby(Place):
         self._has_internet = trio.Event()
         if internet is not None:
             self._has_internet.set()
-
-    @property
-    @override
-    def own(self) -> Computer:
-        """The record that describes this computer, the host, to its peers."""
-        return self._own
 
     def use_as_table(self, *, is_table: bool) -> None:
         """Make this computer the table, which frees its owner's name for a phone, or a player.
@@ -340,16 +331,10 @@ class Joiner(Place):
         show: Show,
     ) -> None:
         """Prepare to join the lobby or table that `invite` leads to. `follow` does the joining."""
-        super().__init__(group, NO_CHAIN, internet, internet, own_name=own.member.nickname)
-        self._invite, self._own, self._show = invite, own, show
+        super().__init__(group, NO_CHAIN, internet, internet, own=own)
+        self._invite, self._show = invite, show
         self._host: Presence | None = None  # The latest, even if its link has closed.
         self._shown_terms: Terms | None = None  # Those of the last lobby.
-
-    @property
-    @override
-    def own(self) -> Computer:
-        """The record that describes this computer to its peers."""
-        return self._own
 
     async def follow(self, rendezvous: Rendezvous | None) -> Table:
         """Dial the inviter, ask for a seat, and return the table at which this node will play.

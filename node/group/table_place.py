@@ -87,10 +87,10 @@ class TablePlace(Place):
         """
         table = runtime.table
         self._same_terms = continuing_terms(table.descriptor, table.chain_id)
-        self._member = member_of(group.player.keys, dict(runtime.book.members)[group.identity])
+        member = member_of(group.player.keys, dict(runtime.book.members)[group.identity])
         super().__init__(
             group, table.chain_id, runtime.mesh.internet, inherited,
-            own_name=self._member.nickname, checked_params=[self._same_terms.params],
+            own=Computer(member), checked_params=[self._same_terms.params],
         )  # fmt: skip
         self.next_game = NextGameView()
         self.offer: OfferView | None = None
@@ -138,7 +138,8 @@ class TablePlace(Place):
         """The record that describes this computer to its peers, under its name at this table."""
         runtime, member = self._runtime, self._member_with(self.group.identity)
         votes = runtime.departure.wants_vote and not (member and member.offence)
-        return Computer(self._member, runtime.book.addresses_of(self.group.identity), int(votes))
+        addresses = runtime.book.addresses_of(self.group.identity)
+        return Computer(self._own.member, addresses, int(votes))
 
     @property
     def _membership(self) -> Membership:
@@ -583,7 +584,7 @@ class TablePlace(Place):
             return NextGameView(removed_by=removed_by)
         terms, supporters = self._lobby.offer(situation) or (None, [])
         names = {key: self._known_name(key) for key in situation.peers}
-        names[self.group.identity] = self._member.nickname
+        names[self.group.identity] = self._own.member.nickname
         view = NextGameView(
             **msgspec.to_builtins(self.agreement),
             is_possible=True,
@@ -605,8 +606,8 @@ class TablePlace(Place):
 
     def _own_stack(self, descriptor: Descriptor, chain_id: bytes) -> int:
         """Return the player's opening stack at another table. Raises `DecodeError`."""
-        buy_in = decode_params(descriptor.params).buy_in
-        return self._stacks_at(descriptor, chain_id).get(name_key(self._member.nickname), buy_in)
+        stacks, name = self._stacks_at(descriptor, chain_id), self._own.member.nickname
+        return stacks.get(name_key(name), decode_params(descriptor.params).buy_in)
 
     def _has_attended(self, chain_id: bytes) -> bool:
         """Return True if this node has played at the earlier table with this `chain_id`."""

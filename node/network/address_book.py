@@ -1,7 +1,7 @@
 """Persistent address book of table members, updated by gossip (PROTOCOL 14).
 
-The table file lists the addresses that the genesis members had at the start. A member that joins
-later or changes its address signs an announcement with its identity key. Peers store and forward
+The table file lists the founders' addresses as the host reported them. A member signs an
+announcement with its identity key when it joins or changes its address. Peers store and forward
 the latest announcement of each member, so a node can dial members that it has never been connected
 to. The book also records the address at which each member last answered. The member's other
 addresses may belong to an uninvolved host, and are dialed less often (see `dial_schedule.py`).
@@ -50,6 +50,8 @@ ANNOUNCEMENT_BURST = 3
 
 A starting node may announce its addresses first and its guest server right afterwards.
 """
+FOUNDING_MS = 0
+"""The time of a founder's first announcement. It is the earliest, so a member can use it once."""
 GUEST_ADDRESS_CHARS_MAX = 47
 """Maximum length of a guest server address: an IPv6 address in brackets, with a port."""
 _BOOK_TAG = "address-book"
@@ -170,14 +172,17 @@ class AddressBook:
         address = self._verified.get(identity, "")
         return address if address in self.addresses_of(identity) else ""
 
+    def find_address(self, identity: bytes, remote: str) -> str:
+        """Return the member's address whose canonical form is `remote`, or "" if it has none."""
+        addresses = self.addresses_of(identity)
+        return next((text for text in addresses if str(parse_address(text)) == remote), "")
+
     def mark_verified(self, identity: bytes, remote: str) -> None:
         """Record that a member has authenticated at `remote`, if that is one of its addresses."""
-        for address in self.addresses_of(identity):
-            if str(parse_address(address)) == remote:
-                if address != self._verified.get(identity):
-                    self._verified[identity] = address
-                    self.save()
-                return
+        address = self.find_address(identity, remote)
+        if address and address != self._verified.get(identity):
+            self._verified[identity] = address
+            self.save()
 
     def mark_host_verified(self, identity: bytes, remote: str) -> None:
         """Mark a member's stored address as verified if the member connected from the same IP.
@@ -200,9 +205,12 @@ class AddressBook:
         return self._entry(identity).guest_address
 
     def has_announced(self, identity: bytes) -> bool:
-        """Return True if this member has signed the addresses that the book holds for it."""
+        """Return True if the book's addresses of this member come from an announcement.
+
+        One with the time `FOUNDING_MS` does not count. It only signs the addresses from the lobby.
+        """
         entry = self._entry(identity)
-        return bool(entry.envelope) and not entry.is_overridden
+        return entry.issued_ms > FOUNDING_MS and not entry.is_overridden
 
     def set_members(
         self, members: Sequence[tuple[bytes, str]], guests: Iterable[bytes] = ()

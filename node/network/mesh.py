@@ -758,8 +758,12 @@ class Mesh:
                 total_seconds += max(cost_seconds, PAUSE_FACTOR * (time.thread_time() - started))
         return remaining, total_seconds
 
-    def _receive_announcement(self, peer: PeerState, _link: Link, frame: bytes) -> bool:
-        """Store a member's addresses and, if they are new, pass them on to the other peers."""
+    def _receive_announcement(self, peer: PeerState, link: Link, frame: bytes) -> bool:
+        """Store a member's addresses and, if they are new, pass them on to the other peers.
+
+        Close the link if this node dialed it at an address that turns out not to be the peer's.
+        Whoever reported that address may be carrying the link, and could hold it up.
+        """
         result = self._book.receive_announcement(frame[1:], trio.current_time())
         if isinstance(result, str):
             log.info("announcement refused peer=%d reason=%s", peer.index, result)
@@ -770,6 +774,9 @@ class Mesh:
                     self.send(other.index, frame)
             self.flush()
             self.dial_soon(result)
+        is_dialed = peer.channel and peer.channel.is_listen_address and not peer.channel.is_punched
+        if peer.channel and is_dialed and not self._book.find_address(peer.identity, link.remote):
+            peer.channel.close("the peer has not announced this address")
         return True
 
     def dial_soon(self, identity: bytes) -> None:

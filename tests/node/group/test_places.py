@@ -31,7 +31,7 @@ from node.storage.internet import InternetOptions, InternetSettings
 from node.storage.keystore import Keys, credentials_of
 from node.storage.table_file import member_of, sign_join
 from node.storage.watermark import SigningWatermark
-from tests.node.group.groups import PARAMS, Party, Player, end_game, party, start
+from tests.node.group.groups import PARAMS, Party, Player, end_game, party, start, together
 from tests.node.group.lobbies import KEYS, RawPeer, listening, visit
 from tests.node.group.test_applicants import PLAN, open_place
 from tests.node.group.test_group_attacks import table_of
@@ -470,3 +470,20 @@ async def test_seat_is_taken_only_once_from_the_computer_asked_and_at_no_earlier
             await place._take_seat(offer, ())  # Storing this member list would raise an error.
         place._seat_request._asking, place.next_table = (CY.identity.public_key, b""), old
         await place._take_seat(offer, ())
+
+
+async def test_founders_and_newcomers_sign_their_addresses_without_serving_phones(
+    tmp_path: Path,
+) -> None:
+    async with party(tmp_path) as group:
+        ann, bob = await group.table("Ann", "Bob")
+        cy = await group.player("Cy")
+        cy.join(await ann.link())
+        for founder in ann, bob:
+            await founder.approve("Cy")
+        await together(ann, bob, cy)
+        book = table_of(bob).runtime.book
+        await until(lambda: len(book.announcements()) == 3)
+        # A founder's addresses are still dialed like those of a join request.
+        announced = [book.has_announced(p.keys.identity.public_key) for p in (ann, bob, cy)]
+        assert announced == [False, False, True]
