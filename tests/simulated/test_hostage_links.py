@@ -107,6 +107,33 @@ def test_only_path_is_kept_however_slow_and_its_other_end_is_not_blamed(tmp_path
     assert causes - {Cause.PLAYERS} == {Cause.NETWORK}
 
 
+QUICK_LOSSY_RELAY = """
+name = "quick-lossy-relay"
+tier = "node"
+duration = "110s"
+workload.think = "4s"
+link.transport = "udp"
+link.nat = ["symmetric", "symmetric", "symmetric", "symmetric"]
+relays.count = 2
+relays.latency = "50ms"
+liveness.pace = "3s..12s"
+liveness.rolls = 0
+[[fault]]
+kind = "degraded-relay"
+relay = 0
+at = "12s"
+for = "98s"
+latency = "2ms"
+loss = 0.25
+"""
+
+
+@pytest.mark.parametrize("seed", long_cases(2, 3))
+def test_quick_relay_that_loses_messages_does_not_discredit_the_slower_one(seed: int) -> None:
+    outcome, _ = simulate(parse_scenario(QUICK_LOSSY_RELAY), seed)
+    assert (outcome.violations, outcome.verdict) == ((), "ok")
+
+
 @pytest.mark.parametrize("seed", long_cases(0, 1))
 def test_forwarder_scenario_keeps_its_pace(seed: int) -> None:
     outcome, _ = simulate(load_scenario("forwarder"), seed)

@@ -36,6 +36,11 @@ acknowledged the data after this long.
 """
 RESEND_SECONDS = 0.5
 """Minimum interval between retransmissions, and between requests for them."""
+REORDER_SECONDS = 0.25
+"""How long a gap may wait for a slower broker's copy before a retransmission is requested.
+
+The request makes the peer leave its broker, which may not be the one that lost the data.
+"""
 OPEN_TIMEOUT_SECONDS = 5
 OPEN_RETRY_SECONDS = 1
 """Delay before an unanswered request to open a stream is repeated. The second repetition follows
@@ -239,6 +244,9 @@ class BrokeredStream:
             return False
         if number <= self._number:  # A copy from another broker, or a replay.
             self._add_broker(broker)
+            # Its data is still needed if a quicker broker lost it and delivered a later message.
+            if self.is_established and 0 <= self._known_bytes(segment) < len(segment.data):
+                self._accept_data(segment, now)
             return False
         self._number, self._received_at = number, now
         if segment.flags & OPEN:
@@ -253,7 +261,6 @@ class BrokeredStream:
         self._add_broker(broker)
         self._accept_acknowledgment(segment.acknowledged)
         self._accept_data(segment, now)
-        self._notify()
         self._wake()
         is_late = self._timed is not None and now - self._timed[1] > ACKNOWLEDGMENT_SECONDS
         if (segment.flags & RESEND or is_late) and now - self._resent_at >= RESEND_SECONDS:
@@ -276,11 +283,16 @@ class BrokeredStream:
         if self._timed is not None and position >= self._timed[0]:
             self._timed = None
 
+    def _known_bytes(self, segment: Segment) -> int:
+        """Return how much of a segment's data has arrived before. It is negative after a gap."""
+        return self._read + len(self._incoming) - segment.offset
+
     def _accept_data(self, segment: Segment, now: float) -> None:
-        known_bytes = self._read + len(self._incoming) - segment.offset
-        if known_bytes < 0:
+        self._notify()
+        if (known_bytes := self._known_bytes(segment)) < 0:
             if not self._has_gap:
-                self._has_gap, self._request_at = True, now
+                wait = REORDER_SECONDS if len(self.brokers) > 1 else 0
+                self._has_gap, self._request_at = True, now + wait
             return
         self._has_gap, self._request_at = False, now + SILENCE_SECONDS
         self._incoming += segment.data[known_bytes:]

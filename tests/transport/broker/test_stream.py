@@ -10,6 +10,7 @@ from transport.broker.envelope import CLOSE, OPEN, RESEND, Segment
 from transport.broker.stream import (
     ACKNOWLEDGMENT_SECONDS,
     OPEN_TIMEOUT_SECONDS,
+    REORDER_SECONDS,
     RESEND_SECONDS,
     WINDOW_BYTES,
     BrokeredStream,
@@ -123,3 +124,38 @@ async def test_peer_cannot_cause_a_retransmission_or_a_request_with_every_publis
         repetitions += bool(reply.data)
         await trio.sleep(RESEND_SECONDS / 20)
     assert (requests, repetitions) == (1, 1)
+
+
+async def test_slower_broker_fills_the_gap_that_a_quicker_one_left_without_being_blamed(
+    autojump_clock: MockClock,
+) -> None:
+    quick, slow = 1, 0
+    stream = established()
+    first, second = segment(data=b"be"), segment(offset=2, data=b"t")
+    stream.handle_segment(second, 3, quick)
+    await trio.sleep(REORDER_SECONDS / 2)
+    assert not stream.next_segment(0).flags & RESEND
+    for number, late in (2, first), (3, second), (2, first):
+        stream.handle_segment(late, number, slow)
+    with trio.fail_after(1):
+        assert await stream.receive_some() == b"bet"
+    await trio.sleep(REORDER_SECONDS)
+    assert not stream.next_segment(0).flags & RESEND
+
+
+@pytest.mark.parametrize(("broker", "wait"), [(0, 0), (1, REORDER_SECONDS)])
+async def test_gap_waits_for_a_copy_only_if_the_peer_uses_several_brokers(
+    autojump_clock: MockClock, broker: int, wait: float
+) -> None:
+    stream = established()
+    stream.next_segment(0)
+    stream.handle_segment(segment(offset=2, data=b"t"), 3, broker)
+    assert stream.due_at(can_send_data=True) == trio.current_time() + wait
+
+
+async def test_repeated_request_for_a_stream_cannot_fill_its_buffer() -> None:
+    stream = requested()
+    for _ in range(2):
+        stream.handle_segment(segment(OPEN, data=b"bet"), 1, 0)
+    stream.end()
+    assert await stream.receive_some() == b""
