@@ -138,8 +138,7 @@ class TablePlace(Place):
         """The record that describes this computer to its peers, under its name at this table."""
         runtime, member = self._runtime, self._member_with(self.group.identity)
         votes = runtime.departure.wants_vote and not (member and member.offence)
-        addresses = runtime.book.addresses_of(self.group.identity)
-        return Computer(self._own.member, addresses, int(votes))
+        return Computer(self._own.member, runtime.book.addresses_of(self._own.identity), int(votes))
 
     @property
     def _membership(self) -> Membership:

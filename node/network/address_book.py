@@ -130,6 +130,7 @@ class AddressBook:
         self._chain_id = chain_id
         self._path = path
         self._entries: dict[bytes, _Entry] = {}
+        self._reported = {one.identity: one.addresses for one in entries if not one.announcement}
         self.members = tuple((member.identity, member.nickname) for member in entries)
         """Identity key and nickname by slot.
 
@@ -172,14 +173,14 @@ class AddressBook:
         address = self._verified.get(identity, "")
         return address if address in self.addresses_of(identity) else ""
 
-    def find_address(self, identity: bytes, remote: str) -> str:
-        """Return the member's address whose canonical form is `remote`, or "" if it has none."""
-        addresses = self.addresses_of(identity)
-        return next((text for text in addresses if str(parse_address(text)) == remote), "")
+    def is_false_address(self, identity: bytes, remote: str) -> bool:
+        """Return True if the host or inviter reported `remote`, and an announcement omits it."""
+        is_reported = bool(_find_address(self._reported.get(identity, ()), remote))
+        return is_reported and not _find_address(self.addresses_of(identity), remote)
 
     def mark_verified(self, identity: bytes, remote: str) -> None:
         """Record that a member has authenticated at `remote`, if that is one of its addresses."""
-        address = self.find_address(identity, remote)
+        address = _find_address(self.addresses_of(identity), remote)
         if address and address != self._verified.get(identity):
             self._verified[identity] = address
             self.save()
@@ -333,6 +334,11 @@ class AddressBook:
         if self._path is not None:
             record = _BookFile(1, self.entries(), tuple(self._verified.items()))
             write_atomic(self._path, _BOOK_TAG, encode(record), replace=True)
+
+
+def _find_address(addresses: Iterable[str], remote: str) -> str:
+    """Return the address whose canonical form is `remote`, or "" if there is none."""
+    return next((text for text in addresses if str(parse_address(text)) == remote), "")
 
 
 def _decode_announcement(body: bytes) -> tuple[Envelope, PeerAddrs] | str:

@@ -263,11 +263,10 @@ class Mesh:
                 existing.name, existing.discharged = contact.name, contact.discharged
                 existing.is_follower = contact.is_follower
                 continue
-            index = PeerId(contact.slot)
             peer = PeerState(
-                index, contact.identity, contact.name, contact.discharged, contact.guest
-            )
-            peer.is_follower, peer.paths = contact.is_follower, PathChoice(self._avoided_until)
+                PeerId(contact.slot), contact.identity, contact.name, contact.discharged,
+                contact.guest, contact.is_follower, paths=PathChoice(self._avoided_until),
+            )  # fmt: skip
             self._peers[contact.slot] = peer
             if contact.identity == self._credentials.identity:
                 peer.version = self._credentials.version
@@ -761,8 +760,9 @@ class Mesh:
     def _receive_announcement(self, peer: PeerState, link: Link, frame: bytes) -> bool:
         """Store a member's addresses and, if they are new, pass them on to the other peers.
 
-        Close the link if this node dialed it at an address that turns out not to be the peer's.
-        Whoever reported that address may be carrying the link, and could hold it up.
+        Close the link if it leads to an address that turns out not to be the peer's.
+        Whoever reported that address may be carrying the link, and could hold it up. A punched link
+        stays, or a host could prevent it by reporting the peer's external address.
         """
         result = self._book.receive_announcement(frame[1:], trio.current_time())
         if isinstance(result, str):
@@ -774,8 +774,8 @@ class Mesh:
                     self.send(other.index, frame)
             self.flush()
             self.dial_soon(result)
-        is_dialed = peer.channel and peer.channel.is_listen_address and not peer.channel.is_punched
-        if peer.channel and is_dialed and not self._book.find_address(peer.identity, link.remote):
+        is_false = self._book.is_false_address(peer.identity, link.remote)
+        if is_false and peer.channel and not peer.channel.is_punched:
             peer.channel.close("the peer has not announced this address")
         return True
 

@@ -52,6 +52,18 @@ def test_address_announcement_replaces_addresses_from_table_file() -> None:
     assert book.announcements() == [bytes((FrameType.PEER_ADDRS,)) + make_announcement()]
 
 
+def test_address_is_false_only_if_it_was_reported_and_the_announcement_omits_it() -> None:
+    book, (reported,), invited = make_book(), TABLE.addresses[1], "192.0.2.9:7100"
+    assert not book.is_false_address(ANNOUNCER, reported)
+    book.prefer_addresses(ANNOUNCER, (invited,))
+    book.receive_announcement(make_announcement(addresses=(reported,)), now=0.0)
+    assert not book.is_false_address(ANNOUNCER, reported)
+    book.receive_announcement(make_announcement(issued_ms=6), now=0.0)
+    assert book.is_false_address(ANNOUNCER, reported)
+    # A node with a public address does not announce the one that its invites on the LAN have.
+    assert not book.is_false_address(ANNOUNCER, invited)
+
+
 def test_unsigned_addresses_are_stored_only_for_members_without_an_entry() -> None:
     book, newcomer = make_book(), Keys(b"n" * 32)
     book.receive_announcement(make_announcement(), now=0.0)
