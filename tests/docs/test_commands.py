@@ -21,6 +21,7 @@ from zipfile import ZipFile
 
 import pytest
 from packaging.requirements import Requirement
+from packaging.tags import parse_tag, sys_tags
 
 from node.storage.config import DataDir, write_config
 from tests.docs.markdown import find_commands
@@ -286,7 +287,8 @@ def pack_wheels(requirements: Iterable[str], directory: Path) -> None:
         if requirement.marker and not requirement.marker.evaluate({"extra": ""}):
             continue
         package = metadata.distribution(requirement.name)
-        tag = re.findall(r"Tag: (\S+)", package.read_text("WHEEL") or "")[-1]  # Not py2.
+        tags = re.findall(r"Tag: (\S+)", package.read_text("WHEEL") or "")
+        tag = next(tag for tag in tags if not parse_tag(tag).isdisjoint(sys_tags()))
         path = directory / f"{re.sub(r'[-.]', '_', package.name)}-{package.version}-{tag}.whl"
         if path.exists():
             continue
