@@ -45,6 +45,9 @@ for _name in [name for name in os.environ if name.lower().endswith("_proxy")]:
 # A shell script starts background jobs with SIGINT ignored, and their children inherit that.
 # Restore the default handler so that tests can send Ctrl-C to the processes they start.
 signal.signal(signal.SIGINT, signal.default_int_handler)
+# `nohup` does the same with SIGHUP. Children do not inherit a handler, not even an empty one.
+if sys.platform != "win32" and signal.getsignal(signal.SIGHUP) == signal.SIG_IGN:
+    signal.signal(signal.SIGHUP, lambda _number, _frame: None)
 
 # Generate the same examples in every run, so that anyone can reproduce a failure. Disable the
 # per-example deadline, which a busy machine would exceed.
