@@ -80,6 +80,19 @@ async def test_replayed_publish_does_not_count_as_a_heartbeat(autojump_clock: Mo
     assert stream.idle_seconds == 2
 
 
+@pytest.mark.parametrize("offset", [0, 99], ids=["known data", "after a gap"])
+async def test_replayed_publish_neither_causes_nor_postpones_a_request_to_resend(
+    autojump_clock: MockClock, offset: int
+) -> None:
+    stream = established()
+    stream.handle_segment(segment(data=b"bet"), 2, 0)
+    stream.next_segment(0)
+    due_at = stream.due_at(can_send_data=True)
+    await trio.sleep(2)
+    stream.handle_segment(segment(offset=offset, data=b"bet"), 2, 0)
+    assert stream.due_at(can_send_data=True) == due_at
+
+
 async def test_repeated_request_does_not_rewind_an_established_stream() -> None:
     stream = sent(b"bet")
     stream.handle_segment(segment(OPEN), 2, 0)
