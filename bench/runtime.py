@@ -107,11 +107,10 @@ def measure_blocks() -> dict[str, object]:
         range(PLAYERS),
     )
     mempool = Mempool(chain_id, verify)
-    mempool.prune([0] * PLAYERS)
     base = BlockHash(Digest(bytes(32)))
-    execution = Execution(
-        context, base, genesis_state(context, membership), mempool, lambda _state: ()
-    )
+    state = genesis_state(context, membership)
+    mempool.prune(state.game.accounts, membership)
+    execution = Execution(context, base, state, mempool, lambda _state: ())
     sit: list[Operation] = [Sit(session) for session in range(16)]
     per_player = BLOCK_OPERATIONS // PLAYERS
     place: list[Operation] = [

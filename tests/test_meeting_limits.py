@@ -29,14 +29,24 @@ from consensus.simplex.block_sync import BLOCKS_BYTES_MAX
 from consensus.simplex.double_sign_guard import ABSTAIN_VIEWS
 from consensus.simplex.engine import CLOCK_LEAD_MS_MAX, NOTARIZATION_TIMEOUT_DELTAS
 from consensus.vss.dealing import BATCH, OUTER_PATH_LENGTH
-from node.game.params import SESSIONS_MAX, GameParams
+from node.game.params import GUESTS_MAX, SESSIONS_MAX, GameParams
 from node.game.players import BURST_ALLOWANCE_MS, action_cost_ms
+from node.game.state import INDEX_MAX
 from node.network.mesh import OUTBOX_BYTES_MAX
 from node.network.peer import INBOX_BYTES_MAX
 from node.replica.absence import SILENT_BLOCKS_MAX
+from node.replica.block_space import COMPUTERS_PART_BYTES
 from node.replica.evidence_pool import EVIDENCE_BYTES_MAX
 from node.replica.execution import _JUSTIFICATION_BYTES, MEMBER_OPERATIONS_MAX, SYSTEM_ITEMS_MAX
 from node.replica.genesis import ADDRESS_CHARS_MAX, Join, MemberKeys
+from node.replica.guest_budget import (
+    GUEST_ACTION_BYTES_MAX,
+    GUEST_ACTIONS_AHEAD_MAX,
+    GUESTS_PART_BYTES,
+    HALL_BACKLOG_MS,
+    PARTY_GUESTS_MAX,
+    guest_charge_ms,
+)
 from node.replica.membership import (
     EPOCH_MS_MIN,
     JOIN_BYTES_MAX,
@@ -44,9 +54,8 @@ from node.replica.membership import (
     TABLE_VALIDATORS_MAX,
 )
 from node.replica.mempool import (
+    OPERATION_BYTES,
     OPERATIONS_PER_ACTION_MAX,
-    OPERATIONS_PER_BLOCK_MAX,
-    RESEND_BYTES_MAX,
 )
 from node.replica.names import NAME_CHARS_MAX
 from node.replica.replica import SNAPSHOT_BLOCKS
@@ -93,11 +102,26 @@ def join_bytes() -> int:
 
 
 PAIRS = {
-    "action fits in a block with beacon items": (
-        ACTION_BYTES_MAX,
-        BODY_BYTES_MAX - _JUSTIFICATION_BYTES - ITEMS_BYTES_MAX,
+    "both parts fit in a block": (
+        COMPUTERS_PART_BYTES + GUESTS_PART_BYTES,
+        BODY_BYTES_MAX - _JUSTIFICATION_BYTES,
     ),
-    "action's operations fit in a block": (OPERATIONS_PER_ACTION_MAX, OPERATIONS_PER_BLOCK_MAX),
+    "largest action fits beside the computers' reserved shares": (
+        max(ACTION_BYTES_MAX, OPERATIONS_PER_ACTION_MAX * OPERATION_BYTES),
+        COMPUTERS_PART_BYTES // 2,
+    ),
+    "party cannot fill a block": (
+        (PARTY_GUESTS_MAX * GUEST_ACTIONS_AHEAD_MAX + 1) * GUEST_ACTION_BYTES_MAX,
+        GUESTS_PART_BYTES,
+    ),
+    "guest's largest action is paid for before a hall's backlog ends": (
+        guest_charge_ms(GUEST_ACTION_BYTES_MAX, max(GUESTS_MAX, 5_000)),
+        HALL_BACKLOG_MS,
+    ),
+    "every operation of a block has an index": (
+        (COMPUTERS_PART_BYTES + GUESTS_PART_BYTES) // OPERATION_BYTES,
+        INDEX_MAX,
+    ),
     "action's operations fit in the per-player quota": (
         OPERATIONS_PER_ACTION_MAX,
         PARAMS.operations_per_block,
@@ -139,7 +163,7 @@ PAIRS = {
     "message fits on a link": (MESSAGE_BYTES_MAX, link.MESSAGE_BYTES_MAX),
     "message fits in an inbox": (MESSAGE_BYTES_MAX, INBOX_BYTES_MAX),
     "retransmitted actions fit in an outbox": (
-        RESEND_BYTES_MAX + 2 * MESSAGE_BYTES_MAX,
+        COMPUTERS_PART_BYTES + GUESTS_PART_BYTES + 2 * MESSAGE_BYTES_MAX,
         OUTBOX_BYTES_MAX,
     ),
     "two pings fit in the idle timeout": (2 * link.PING_SECONDS, link.IDLE_TIMEOUT_SECONDS),

@@ -6,7 +6,7 @@ the game's reference model and SHA-256. It then compares them with the replicas'
 """
 
 import hashlib
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from copy import copy, deepcopy
 from dataclasses import dataclass, field
 from itertools import product
@@ -56,6 +56,8 @@ ACTION_COST_BYTES, OPERATION_COST_BYTES, BURST_ALLOWANCE_MS = 1_000, 100, 60_000
 
 No block may include the player's actions while the bucket holds more than `BURST_ALLOWANCE_MS`.
 """
+GUEST_BYTES_PER_MS, GUEST_SHARES_MIN, GUEST_OPERATION_BYTES = 60, 64, 20
+"""The budget of all guests, its fewest shares, and the least size of an operation."""
 OUTAGE_GAP_MS, OUTAGE_OVERDUE_MS = 10_000, 1_000
 """A longer gap between blocks is an outage if it leaves a roll more overdue (PROTOCOL 12.4)."""
 LATE_TICK_MS = 30_000
@@ -251,7 +253,7 @@ class AccountingChecker:
                 f"{len(result.actions)}"
             )
         index, self._closing = 0, result.closed
-        rate_clocks_ms = dict(self._rate_clocks_ms)
+        guests = {slot: None for slot in self.guests if not self.lifecycle.is_removed(slot)}
         for envelope, (player, seq, receipts) in zip(actions, result.actions, strict=True):
             operations = self._verify_action(envelope, player, seq)
             if len(operations) != len(receipts):
@@ -259,16 +261,7 @@ class AccountingChecker:
                     f"ledger: an action has {len(operations)} operations but "
                     f"{len(receipts)} receipts"
                 )
-            if (early_ms := rate_clocks_ms.get(player, 0) - BURST_ALLOWANCE_MS - time_ms) > 0:
-                raise InvariantViolationError(
-                    f"rate-limit: an action of player {player} was included {early_ms} ms too early"
-                )
-            weight = sum(len(each[2]) if each[0] == PLACE_BETS else 1 for each in operations)
-            cost_bytes = len(envelope) + ACTION_COST_BYTES + weight * OPERATION_COST_BYTES
-            self._rate_clocks_ms[player] = (
-                max(self._rate_clocks_ms.get(player, 0), time_ms)
-                + cost_bytes * 60 // self._params.kb_per_minute
-            )
+            self._charge(player, envelope, operations, guests)
             for operation, receipt in zip(operations, receipts, strict=True):
                 self._apply(player, operation, receipt, index)
                 index += 1
@@ -280,6 +273,26 @@ class AccountingChecker:
             self._closes[height] = hash_
             self._dealers_at[height] = self._consume_secrets()
         self._check_conservation()
+
+    def _charge(
+        self, player: int, envelope: bytes, operations: Sequence[Any], guests: Collection[int]
+    ) -> None:
+        """Count an action against the rate limit. `guests` had a share before this block."""
+        clock_ms = max(self._rate_clocks_ms.get(player, 0), self._time_ms)
+        if (early_ms := clock_ms - BURST_ALLOWANCE_MS - self._time_ms) > 0:
+            raise InvariantViolationError(
+                f"rate-limit: an action of player {player} was included {early_ms} ms too early"
+            )
+        weight = sum(len(each[2]) if each[0] == PLACE_BETS else 1 for each in operations)
+        if player in guests:
+            size = max(len(envelope), weight * GUEST_OPERATION_BYTES)
+            cost_ms = -(-size * max(len(guests), GUEST_SHARES_MIN) // GUEST_BYTES_PER_MS)
+        elif player in self.guests:
+            raise InvariantViolationError(f"rate-limit: the removed guest {player} has an action")
+        else:
+            cost_bytes = len(envelope) + ACTION_COST_BYTES + weight * OPERATION_COST_BYTES
+            cost_ms = cost_bytes * 60 // self._params.kb_per_minute
+        self._rate_clocks_ms[player] = clock_ms + cost_ms
 
     def _advance_time(self, time_ms: int) -> None:
         """Take the time of a new block, and restart the timers if it ends an outage."""

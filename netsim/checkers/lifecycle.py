@@ -106,6 +106,10 @@ class LifecycleChecker:
         n = len(self._validators)
         return 3 * approvals > 2 * n if needs_quorum else 2 * approvals > n
 
+    def is_removed(self, player: int) -> bool:
+        """Return True if the validators have removed this player."""
+        return player in self._removed
+
     def compare(self, host: int, removed: Sequence[int], *, is_locked: bool, ended: bool) -> None:
         """Check a host's state after a block against the checker's own model of the table.
 

@@ -111,7 +111,7 @@ class ReceiptCode(RefusalCode):
     JOIN_INVALID = 70, "the join request is not valid for this table: ask to join again"
     REMOVED = 71, "the other players have removed this seat: play at another table"
     VALIDATORS_CHANGING = 72, "the table is changing its voting players: roll again in a moment"
-    GUEST = 74, "guests can't vote or open additional sessions: join with your own node to do that"
+    GUEST = 74, "guests can't vote or manage the table: join with your own node to do that"
     VOTE_REQUESTED_TOO_OFTEN = (
         75,
         "voting has been switched on too often at this table: keep playing, and ask again in {} "

@@ -108,7 +108,7 @@ def replay(
     if isinstance(trusted, str):
         raise RefutedError(trusted)
     mempool = Mempool(context.chain_id, context.verify)
-    mempool.prune(state.game.seqs())
+    mempool.prune(state.game.accounts, membership)
     execution = Execution(
         context, genesis(context.chain_id).hash, state, mempool, lambda _state: ()
     )

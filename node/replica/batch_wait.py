@@ -7,8 +7,10 @@ as busy only after eight actions in a row with many operations each, so human pl
 this delay.
 
 On a slow network, the leader also waits briefly after a roll, so that the players' new bets share a
-block.
+block. Guests are never waited for, but they may start only ten blocks a second.
 """
+
+from collections.abc import Container
 
 from node.game.receipts import BlockResult
 from node.replica.mempool import Mempool
@@ -49,6 +51,12 @@ On a slow network, the leader waits up to Δ̂/2 after a roll for the next actio
 acted before that roll. Players who bet again at once then share one block. That is faster than
 making further blocks for their bets.
 """
+GUEST_BLOCK_MS, GUEST_BLOCKS_BURST = 100, 32
+"""The rate limit on blocks that only guests' actions cause: the interval, and the burst.
+
+A block costs a pass over all seats and a disk write, however few actions it has. The burst lets a
+party bet at once without any delay.
+"""
 
 
 class BatchWait:
@@ -61,8 +69,13 @@ class BatchWait:
         # player -> next sequence number, for every player who has acted since the last roll
         self._next_seqs: dict[int, int] = {}
         self._until_ms = 0
+        self._height = 0  # of the last block that was counted against the guests' rate limit
+        self.guests_until_ms = -GUEST_BLOCKS_BURST * GUEST_BLOCK_MS
+        """The monotonic time until which guests' actions start no block."""
 
-    def on_parent(self, parent: BlockResult, now_ms: int, delta_ms: int) -> None:
+    def on_parent(
+        self, parent: BlockResult, computers: Container[int], now_ms: int, delta_ms: int
+    ) -> None:
         """Make the next proposal wait briefly for players who have acted in block after block.
 
         Their next actions can then share one block. The wait is counted from `now_ms`, and ends
@@ -70,12 +83,20 @@ class BatchWait:
 
         Args:
             parent: The execution result of the block that the next block will extend.
+            computers: The slots of the members that are not guests.
             now_ms: The monotonic time. The table clock is not used, because cheaters could set it
                 back to prolong the delay.
             delta_ms: The delay estimate Δ̂.
         """
         self._expected_seqs = {}
+        if parent.height > self._height and any(p not in computers for p, _, _ in parent.actions):
+            self._height = parent.height
+            until_ms = max(self.guests_until_ms, now_ms - GUEST_BLOCKS_BURST * GUEST_BLOCK_MS)
+            # A block that a computer causes takes guests' actions early, which is no debt.
+            self.guests_until_ms = min(until_ms, now_ms) + GUEST_BLOCK_MS
         for player, seq, receipts in parent.actions:
+            if player not in computers:
+                continue
             height, count = self._streaks.get(player, (0, 0))
             if height != parent.height:
                 continues_streak = (

@@ -6,9 +6,10 @@ due. States are indexed by block hash. The node keeps the final state and the st
 notarized blocks above it. Each is a copy-on-write fork of its parent's state.
 """
 
-from collections import Counter, deque
-from collections.abc import Callable, Sequence
+from collections import deque
+from collections.abc import Callable, Container, Sequence
 
+import msgspec
 from msgspec.structs import replace
 
 from consensus.beacon.state import BeaconState, SettledRoll
@@ -17,15 +18,15 @@ from consensus.encoding import DIGEST_BYTES, Digest
 from consensus.evidence import ITEM_EVIDENCE, OffenceKind, epoch_of, verify_evidence
 from consensus.protocol.effects import RollLogged
 from consensus.protocol.messages import BODY_BYTES_MAX, BlockFlag, BlockHash, Body, Header
-from consensus.protocol.timing import TIMER_MS_MAX
+from consensus.protocol.timing import TIMER_MS_MAX, earliest
 from consensus.protocol.validators import Validators
 from consensus.simplex.engine import BuiltBlock
-from node.game.operations import CreateSession, Roll, SetPaused, Tick
+from node.game.operations import CreateSession, Finish, Roll, SetPaused, Tick
 from node.game.params import OPENING_STACK_MAX, JoinRule
-from node.game.players import action_cost_ms
 from node.game.receipts import DONE, BlockResult, Receipt, ReceiptCode, RollResult
 from node.game.session import SHORT_WINDOW_MS, GameSession
 from node.replica.batch_wait import BatchWait
+from node.replica.block_space import BlockSpace, RateLimit, is_full, rotation, select_actions
 from node.replica.genesis import rebuys_used
 from node.replica.inclusion import InclusionList
 from node.replica.membership import (
@@ -44,14 +45,7 @@ from node.replica.membership import (
     needs_one_approval,
     verify_join_request,
 )
-from node.replica.mempool import (
-    ACTIONS_AHEAD_MAX,
-    OPERATIONS_PER_BLOCK_MAX,
-    Action,
-    AnyOperation,
-    Mempool,
-    rotation,
-)
+from node.replica.mempool import Action, AnyOperation, Mempool
 from node.replica.state import (
     BlockPosition,
     ChainContext,
@@ -71,8 +65,26 @@ MEMBER_OPERATIONS_MAX = 8
 """Maximum membership operations per player and block. Each may require a key or signature check,
 which takes 0.1 ms or more.
 """
+NOT_FOR_GUESTS = (*MEMBER_OPERATIONS, CreateSession, Finish, Tick)
+"""The operations that are refused for a guest. No page needs them, and some are costly."""
 _JUSTIFICATION_BYTES = 64 << 10
 _DEAL_CERTIFICATE, _SETTLEMENT = 1, 2
+
+
+class _Due(msgspec.Struct, frozen=True):
+    """When the pending actions call for a block on top of `state`, by the table clock.
+
+    Attributes:
+        state: The state that the block would extend.
+        changes: The value of `Mempool.changes` up to which the actions have been considered.
+        action_ms: When the first of them may enter a block, or None if none is its player's next.
+        block_ms: The same, after the leader's wait for further actions.
+    """
+
+    state: ChainState
+    changes: int = -1
+    action_ms: int | None = None
+    block_ms: int | None = None
 
 
 class Execution:
@@ -104,7 +116,8 @@ class Execution:
         self._states: dict[BlockHash, ChainState] = {base: state}
         self._parents: dict[BlockHash, BlockHash] = {}
         self._built: tuple[BlockHash, ChainState] | None = None
-        self._due_cache: tuple[ChainState, int, int | None] = (state, -1, None)
+        self._built_ms: int | None = None  # monotonic time of the last call to `build`
+        self._due = _Due(state)
         self._batch_wait = BatchWait()
         self._clock_ms = self._now_ms = self._delta_ms = 0
         self._finalized_ms: dict[int, int] = {}  # a recent block's time -> when it became final
@@ -130,34 +143,42 @@ class Execution:
         return self._states[block]
 
     def build(self, parent: BlockHash, height: int, time_ms: int, view: int) -> BuiltBlock:
-        """Choose the contents of a new block and execute them on the parent's state."""
+        """Choose the contents of a new block and execute them on the parent's state.
+
+        That takes two attempts if the first one closes betting too early, and never more.
+        """
         parent_state = self._states[parent]
+        assert height == parent_state.height + 1, f"block {height} follows {parent_state.height}"
         if parent_state.is_sealed:
             state = tail_state(parent_state, parent, view, time_ms)
             self._built = (parent, state)
             return BuiltBlock((), (), state.root, state.receipts_root, BlockFlag.TAIL)
-        accounts, items = parent_state.game.accounts, self._system_items(parent_state)
-        while True:
-            transition = _Transition(self, parent, parent_state, view, time_ms)
-            system = tuple(item for item in items if transition.apply_item(item) is None)
-            actions = self._mempool.next_actions(
-                parent_state.game.seqs(),
-                height,
-                BODY_BYTES_MAX - _JUSTIFICATION_BYTES - sum(map(len, system)),
-                parent_state.membership,
-                is_eligible=lambda player: (
-                    accounts[player].free_ms <= time_ms
-                    and self._held_ms.get(player, 0) <= self._now_ms
-                ),
-            )
-            transition.apply_actions(actions)
-            state = transition.finish()
-            if not self._hold_early_callers(parent, state, actions):
-                break
+        self._built_ms = self._now_ms
+        held = {player: None for player, ms in self._held_ms.items() if ms > self._now_ms}
+        body, state = self._try_block(parent, time_ms, view, omitted=held)
+        if early := self._early_closes(state):
+            # Holding only this block's callers would let further ones close the next attempt.
+            callers = self._hold_callers(parent_state, early)
+            body, state = self._try_block(parent, time_ms, view, omitted=held | callers)
         self._built = (parent, state)
+        return BuiltBlock(*body, state.root, state.receipts_root, BlockFlag(state.position.flags))
+
+    def _try_block(
+        self, parent: BlockHash, time_ms: int, view: int, omitted: Container[int]
+    ) -> tuple[tuple[tuple[bytes, ...], tuple[bytes, ...]], ChainState]:
+        """Return the system items and signed actions for a block, and the state after them."""
+        parent_state = self._states[parent]
+        transition = _Transition(self, parent, parent_state, view, time_ms)
+        items = self._system_items(parent_state)
+        system = tuple(item for item in items if transition.apply_item(item) is None)
+        actions = select_actions(self._mempool, parent_state, time_ms, omitted)
         envelopes = tuple(action.envelope for action in actions)
-        flags = BlockFlag(state.position.flags)
-        return BuiltBlock(system, envelopes, state.root, state.receipts_root, flags)
+        if sum(map(len, system + envelopes)) > BODY_BYTES_MAX - _JUSTIFICATION_BYTES:
+            # With only some of the actions, the block could close betting without an overdue one.
+            actions, envelopes = [], ()
+        error = transition.apply_actions(actions)
+        assert error is None, f"this node selected invalid actions: {error}"
+        return (system, envelopes), transition.finish()
 
     def adopt(self, block: BlockHash) -> None:
         """Store the state that the last `build` call computed, under the new block's hash."""
@@ -242,36 +263,29 @@ class Execution:
                 times_ms[slot] = self.close_ms(session, state.time_ms)
         return times_ms
 
-    def _hold_early_callers(
-        self, parent: BlockHash, state: ChainState, actions: Sequence[Action]
-    ) -> bool:
-        """Delay the actions of players who ask for a roll too long before betting may close.
+    def _early_closes(self, state: ChainState) -> dict[int, int]:
+        """Return those `_close_times_ms` that are more than the network delay (Δ̂) away.
 
-        Too long means more than the estimated network delay (Δ̂). Such actions stay out of the
-        block, because validators would postpone their votes for it, which would delay everybody's
-        bets. Returns True if `state`, the result of `actions`, closes the betting of any session
-        that early, or before actions that must come first.
+        Validators would postpone their votes for such a block, which would delay everybody's bets.
         """
         times_ms = self._close_times_ms(state)
-        early = {slot: ms for slot, ms in times_ms.items() if ms > self._now_ms + self._delta_ms}
-        if state.result.closed and self._has_backlog(parent, state):
-            early = dict.fromkeys(state.result.closed, self._now_ms + self._delta_ms + 1) | early
-        for action in actions if early else ():
-            for operation in action.operations:
-                if isinstance(operation, Roll | Tick) and operation.session in early:
-                    self._held_ms[action.player] = early[operation.session]
-        return bool(early)
+        return {slot: ms for slot, ms in times_ms.items() if ms > self._now_ms + self._delta_ms}
 
-    def _has_backlog(self, parent: BlockHash, state: ChainState) -> bool:
-        """Return True if this leader's block lacks actions that a validator may insist on.
+    def _hold_callers(self, parent_state: ChainState, early: dict[int, int]) -> dict[int, None]:
+        """Delay each player who asks for a roll in a session of `early` until that session's time.
 
-        Once every leader has failed in turn, that is any action, because the others' lists may
-        differ from this node's.
+        Returns all players whose pending actions ask for a roll, in whichever session.
         """
-        if state.position.view - self._states[parent].position.view > self.validators.n:
-            due_ms = self._mempool.earliest_inclusion_ms(state.game.accounts, {})
-            return due_ms is not None and due_ms <= state.time_ms
-        return self._inclusion.is_overdue_after(state, self._now_ms, self._clock_ms)
+        callers: dict[int, None] = {}
+        for player in self._mempool.players():
+            actions = self._mempool.actions_after(player, parent_state.game.accounts[player].seq)
+            operations = (operation for action in actions for operation in action.operations)
+            for call in (each for each in operations if isinstance(each, Roll | Tick)):
+                callers[player] = None
+                if call.session in early:
+                    self._held_ms[player] = early[call.session]
+        self._due = _Due(self._due.state)
+        return callers
 
     def inherit(self, previous: "Execution") -> None:
         """Carry over the local start times of open betting windows from the previous epoch."""
@@ -291,18 +305,13 @@ class Execution:
         return transition.apply_actions(actions)
 
     def _read_actions(self, roster: Membership, body: Body) -> list[Action] | str:
-        actions = []
-        operations, counts = 0, Counter[int]()
+        actions, space = [], BlockSpace(roster)
         for envelope in body.actions:
             action = self._mempool.verify_and_add(envelope, roster, trusted=self.is_replaying)
             if isinstance(action, str):
                 return action
-            counts[action.player] += 1
-            if counts[action.player] > ACTIONS_AHEAD_MAX:  # Each costs a signature check.
-                return f"block has more than {ACTIONS_AHEAD_MAX} actions of one player"
-            operations += action.weight
-            if operations > OPERATIONS_PER_BLOCK_MAX:
-                return f"block has more than {OPERATIONS_PER_BLOCK_MAX} operations"
+            if error := space.add(action):
+                return error
             actions.append(action)
         return actions
 
@@ -323,7 +332,7 @@ class Execution:
         else:
             self._finalized.append(self.final)
             self._note_time_of_finality()
-        self._mempool.prune(self.final.game.seqs())
+        self._mempool.prune(self.final.game.accounts, self.final.membership)
 
     def _note_time_of_finality(self) -> None:
         """Remember that a block has just become final, for as long as `close_ms` needs that."""
@@ -353,28 +362,42 @@ class Execution:
     def has_actions(self, state: ChainState) -> bool:
         """Return True if a block on top of `state` could include a pending action now.
 
-        `state` must be the state after the block that a leader would extend. The result is cached
-        until that state or the mempool changes, or the node's estimate of the table's time is
-        adjusted.
+        `state` must be the state after the block that a leader would extend. While that state and
+        the node's estimate of the table's time stay the same, only new actions are looked at.
         """
         if self.final.membership.has_ended:
-            self._due_cache = (state, -1, None)
+            self._due = _Due(state)
             return False
-        cached_state, cached_changes, due_ms = self._due_cache
-        changes = self._mempool.changes
-        if cached_state is not state or cached_changes != changes:
-            if cached_state is not state:
-                self._batch_wait.on_parent(state.result, self._now_ms, self._delta_ms)
-            offset_ms = self._clock_ms - self._now_ms  # converts monotonic time to table time
-            held_ms = {player: ms + offset_ms for player, ms in self._held_ms.items()}
-            due_ms = self._mempool.earliest_inclusion_ms(state.game.accounts, held_ms)
-            if due_ms is not None:
-                due_ms = max(due_ms, self._batch_wait.until_ms(self._mempool) + offset_ms)
-            self._due_cache = (state, changes, due_ms)
-        if due_ms is None or due_ms > self._clock_ms:
+        if self._due.state is not state:
+            self._due, computers = _Due(state), state.membership.computer_slots
+            self._batch_wait.on_parent(state.result, computers, self._now_ms, self._delta_ms)
+        if self._due.changes != self._mempool.changes:
+            self._due = self._updated_due(self._due)
+        if self._due.block_ms is None or self._due.block_ms > self._clock_ms:
             return False
         self._batch_wait.expire()
         return True
+
+    def _updated_due(self, due: "_Due") -> "_Due":
+        """Return `due` with the actions that the mempool has received since it was computed."""
+        accounts, members = due.state.game.accounts, due.state.membership.members
+        offset_ms = self._clock_ms - self._now_ms  # converts monotonic time to table time
+        action_ms = due.action_ms
+        for player in self._mempool.players_since(due.changes):
+            member, account = members[player], accounts[player]
+            if self._mempool.has(player, account.seq + 1) and not member.is_removed_guest:
+                wait_ms = self._held_ms.get(player, 0)
+                if member.guest:
+                    wait_ms = max(wait_ms, self._batch_wait.guests_until_ms)
+                action_ms = earliest(action_ms, max(account.free_ms, wait_ms + offset_ms))
+        if action_ms is None:
+            return _Due(due.state, self._mempool.changes)
+        wait_ms = self._batch_wait.until_ms(self._mempool)
+        if self._built_ms is not None and self.validators.n == 1:
+            # Its blocks are final at once, so it would otherwise execute its backlog in one step.
+            wait_ms = max(wait_ms, self._built_ms + 1)
+        block_ms = max(action_ms, wait_ms + offset_ms)
+        return _Due(due.state, self._mempool.changes, action_ms, block_ms)
 
     def set_clocks(self, now_ms: int, clock_ms: int, delta_ms: int) -> bool:
         """Update the monotonic time, the validators' common time and the message delay estimate.
@@ -383,11 +406,11 @@ class Execution:
         may enter a block only from a certain time, and either `clock_ms` has now reached that time
         or `clock_ms` has jumped relative to the monotonic time.
         """
-        state, _, due_ms = self._due_cache
+        due_ms = self._due.block_ms
         before_ms, is_adjusted = self._clock_ms, clock_ms - now_ms != self._clock_ms - self._now_ms
         self._now_ms, self._clock_ms, self._delta_ms = now_ms, clock_ms, delta_ms
         if is_adjusted:
-            self._due_cache = (state, -1, due_ms)
+            self._due = _Due(self._due.state, block_ms=due_ms)
         return due_ms is not None and before_ms < due_ms and (is_adjusted or due_ms <= clock_ms)
 
     def eligible_ms(self) -> int | None:
@@ -395,7 +418,7 @@ class Execution:
 
         Return None if no action is pending or one is eligible already.
         """
-        due_ms = self._due_cache[2]
+        due_ms = self._due.block_ms
         if due_ms is None or due_ms <= self._clock_ms:
             return None
         return self._now_ms + due_ms - self._clock_ms
@@ -413,7 +436,7 @@ class _Transition:
         time_ms: int,
     ) -> None:
         self._chain_context, self._validators = execution.context, execution.validators
-        self._parent_state = parent_state
+        self._parent_state, self._rate_limit = parent_state, RateLimit(parent_state)
         self.height, self.view, self.time_ms = parent_state.position.height + 1, view, time_ms
         self.game, self.beacon = parent_state.game.fork(), parent_state.beacon.fork()
         self.membership = parent_state.membership.fork()
@@ -495,7 +518,9 @@ class _Transition:
         if game.clock.is_over(game.params):
             self.membership.end()
         # Decide this after the last system item, because any settlement can remove a dealer.
-        game.can_close = self.beacon.can_close() and not self._is_validator_change_due()
+        has_dice = self.beacon.can_close() and not self._is_validator_change_due()
+        # A full block may lack actions on which validators insist (PROTOCOL 12.5).
+        game.can_close = has_dice and not is_full(actions, self.membership)
         players = {action.player: None for action in actions}
         rank = {player: i for i, player in enumerate(rotation(players, self.height))}
         last_rank = index = 0
@@ -505,7 +530,7 @@ class _Transition:
             last_rank = rank[action.player]
             if action.seq != game.accounts[action.player].seq + 1:
                 return f"action {action.seq} of player {action.player} is out of sequence"
-            free_ms = self._parent_state.game.accounts[action.player].free_ms
+            free_ms = game.accounts[action.player].free_ms
             if free_ms > self.time_ms:
                 return (
                     f"player {action.player} is rate limited for another "
@@ -521,17 +546,17 @@ class _Transition:
         game, player, operations = self.game, action.player, action.operations
         numbered = enumerate(operations, first)
         receipts = [self._apply_one(player, operation, index) for index, operation in numbered]
-        cost_ms = action_cost_ms(len(action.envelope), action.weight, game.params)
+        cost_ms = self._rate_limit.charge_ms(action)
         game.accounts[player].charge(cost_ms, self.time_ms)  # `next_seq` has copied this account.
         return tuple(receipts)
 
     def _apply_one(self, player: int, operation: AnyOperation, index: int) -> Receipt:
         if self.membership.is_removed(player):
             return Receipt(ReceiptCode.REMOVED)
+        if self.membership.members[player].guest and type(operation) in NOT_FOR_GUESTS:
+            return Receipt(ReceiptCode.GUEST)
         if type(operation) in MEMBER_OPERATIONS:
             return self._apply_member(player, operation)
-        if type(operation) is CreateSession and self.membership.members[player].guest:
-            return Receipt(ReceiptCode.GUEST)
         if type(operation) is SetPaused and not self.membership.may_approve(player):
             return Receipt(ReceiptCode.PAUSE_NEEDS_VOTE)
         receipt = self.game.apply(player, operation, index)

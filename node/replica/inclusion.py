@@ -1,9 +1,9 @@
 """Track the actions without which this node does not let betting close (PROTOCOL 12.5).
 
 Validators that have a veto can fail every block with a certain player's action, and let all other
-blocks pass. An honest validator therefore lists the actions that it would itself put into the next
-block. Once a listed action is overdue, the validator votes for no block that closes betting without
-it. Keeping a player out then stops the dice, and the players can continue at a new table.
+blocks pass. An honest validator therefore lists the actions that an honest leader's closing block
+would have. Once a listed action is overdue, the validator votes for no block that closes betting
+without it. Keeping a player out then stops the dice, and the players can continue at a new table.
 """
 
 import msgspec
@@ -12,9 +12,10 @@ from consensus.protocol.effects import Now, Send
 from consensus.protocol.messages import FrameType, frame
 from consensus.simplex.engine import Engine
 from node.game.operations import Roll, Tick
+from node.replica.block_space import required_actions
 from node.replica.effects import PeerId
-from node.replica.mempool import RESEND_CAPACITY, Action, Mempool, reserved_share
-from node.replica.rebroadcast import actions_after
+from node.replica.guest_budget import backlog_ms
+from node.replica.mempool import Action, Mempool
 from node.replica.state import ChainState
 
 PERIOD_MS_MIN = 300
@@ -33,7 +34,8 @@ It spares slow links if the period is short, because one validator is near or of
 KEPT_OUT_MS, KEPT_OUT_VIEWS = 10_000, 3
 """A listed action counts as kept out after this time, and this many views plus f.
 
-With at most f faults, an action is final within f + 2 views (PROTOCOL 7.2).
+With at most f faults, an action is final within f + 2 views (PROTOCOL 7.2), unless blocks are full.
+A hall therefore adds its `backlog_ms`.
 """
 
 
@@ -59,6 +61,7 @@ class InclusionList:
         self._entries: dict[tuple[int, int], _Entry] = {}  # by player and sequence number
         self._period_ms = PERIOD_MS_MIN
         self._now_ms = self._view = 0
+        self._long_wait_ms: int | None = None  # when the oldest entry will have waited too long
         self._reviewed: tuple[int, ...] = ()  # what the last review depended on
         self.deadline_ms: int | None = None
         """Monotonic time at which `advance` must be called again, or None."""
@@ -84,7 +87,7 @@ class InclusionList:
         """
         self._now_ms, self._period_ms = now.mono_ms, _period_ms(engine)
         if not self._mempool or final.membership.has_ended:
-            self._entries, self.deadline_ms = {}, None
+            self._entries, self._long_wait_ms, self.deadline_ms = {}, None, None
             return []
         inputs = self._mempool.changes, final.height, engine.view
         if self.deadline_ms is None and inputs != self._reviewed:
@@ -96,28 +99,25 @@ class InclusionList:
         return self._relay(tip, engine.delta_ms) if relays else []
 
     def _review(self, final: ChainState, engine: Engine, now: Now) -> None:
-        """List this node's choice for the next block, and drop final and rate-limited actions."""
-        accounts, clock_ms = final.game.accounts, engine.timing.table_clock(now)
-        self._entries = {
-            (player, seq): entry
-            for (player, seq), entry in self._entries.items()
-            if accounts[player].seq < seq and accounts[player].free_ms <= clock_ms
-        }
+        """List the `required_actions`, keeping the age of those that are listed already."""
         # Each epoch counts its views from the start.
         views = engine.view - self._view if engine.view >= self._view else engine.view
-        self._view = engine.view
-        for entry in self._entries.values():
-            entry.views += views
-        for action in actions_after(final, self._mempool, clock_ms):
-            self._entries.setdefault((action.player, action.seq), _Entry(action, now.mono_ms))
+        earlier, self._entries, self._view = self._entries, {}, engine.view
+        for action in required_actions(self._mempool, final, engine.timing.table_clock(now)):
+            key = action.player, action.seq
+            if entry := earlier.get(key):
+                entry.views += views
+            self._entries[key] = entry or _Entry(action, now.mono_ms)
+        oldest_ms = min((entry.since_ms for entry in self._entries.values()), default=None)
+        self._long_wait_ms = None if oldest_ms is None else oldest_ms + _patience_ms(final)
 
     def _relay(self, tip: ChainState, delta_ms: int) -> list[Send[PeerId]]:
         """Broadcast, once, each action from an earlier review that no notarized block has."""
         sends: list[Send[PeerId]] = []
-        for (player, seq), entry in self._entries.items():
+        for entry in self._entries.values():
             if self._now_ms < entry.since_ms + RELAY_DELTAS * delta_ms:
                 self.deadline_ms = self._now_ms + self._period_ms
-            elif not entry.is_relayed and tip.game.accounts[player].seq < seq:
+            elif not entry.is_relayed and _is_missing(entry.action, tip):
                 entry.is_relayed = True
                 sends.append(Send(None, frame(FrameType.ACTION, entry.action.envelope)))
         return sends
@@ -128,34 +128,23 @@ class InclusionList:
         A player who is rate limited at `clock_ms`, this node's table clock, does not count. The
         block's own time would not do, because a cheater can hold it back.
         """
-        accounts = state.game.accounts
         return any(
             called_ms >= entry.since_ms + self.wait_ms_max
-            and accounts[player].seq < seq
-            and accounts[player].free_ms <= clock_ms
-            for (player, seq), entry in self._required(state).items()
+            and _is_missing(entry.action, state)
+            and state.game.accounts[entry.action.player].free_ms <= clock_ms
+            for entry in self._entries.values()
         )
-
-    def _required(self, state: ChainState) -> dict[tuple[int, int], _Entry]:
-        """Return all entries or, in a flood, those within their players' reserved shares.
-
-        In a flood, each validator lists different actions, and no block could hold them all.
-        """
-        costs: dict[int, int] = {}
-        reserved = {}
-        for (player, seq), entry in self._entries.items():
-            costs[player] = costs.get(player, 0) + entry.action.cost()
-            if costs[player] <= reserved_share(state.membership, player, RESEND_CAPACITY):
-                reserved[player, seq] = entry
-        return reserved if 2 * sum(costs.values()) > RESEND_CAPACITY else self._entries
 
     @property
     def has_waited_long(self) -> bool:
-        """True if an action has been listed for `KEPT_OUT_MS`, however few views have ended."""
-        return any(self._now_ms >= entry.since_ms + KEPT_OUT_MS for entry in self._entries.values())
+        """True if an action has been listed for too long, however few views have ended."""
+        return self._long_wait_ms is not None and self._now_ms >= self._long_wait_ms
 
     def kept_out(self, final: ChainState, f: int) -> tuple[int, ...]:
         """Return the players whose actions have waited for longer than `f` faults can explain."""
+        if not self.has_waited_long:
+            return ()
+        long_ago_ms = self._now_ms - _patience_ms(final)
         # Honest leaders hold back a player who calls the roll early, for up to the time to bet.
         held_ms = {
             player: final.game.params.betting_min_ms
@@ -164,12 +153,22 @@ class InclusionList:
         }
         players = {
             player: None
-            for (player, seq), entry in self._entries.items()
-            if final.game.accounts[player].seq < seq
+            for (player, _), entry in self._entries.items()
+            if _is_missing(entry.action, final)
             and entry.views >= f + KEPT_OUT_VIEWS
-            and self._now_ms >= entry.since_ms + KEPT_OUT_MS + held_ms.get(player, 0)
+            and entry.since_ms + held_ms.get(player, 0) <= long_ago_ms
         }
         return tuple(players)
+
+
+def _is_missing(action: Action, state: ChainState) -> bool:
+    """Return True if `state` has not executed the action's sequence number, and still can."""
+    member, account = state.membership.members[action.player], state.game.accounts[action.player]
+    return account.seq < action.seq and not member.is_removed_guest
+
+
+def _patience_ms(final: ChainState) -> int:
+    return KEPT_OUT_MS + backlog_ms(final.membership.guest_count)
 
 
 def _period_ms(engine: Engine) -> int:

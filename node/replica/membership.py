@@ -271,6 +271,11 @@ class Member(Record, frozen=True):
         """True for a computer whose nickname says that it is the table. It may still bet."""
         return not self.guest and self.nickname.endswith(TABLE_MARK)
 
+    @property
+    def is_removed_guest(self) -> bool:
+        """True for a member whose actions no block may contain (PROTOCOL 11.9)."""
+        return bool(self.guest and self.removed)
+
 
 def new_member(
     identity: bytes,

@@ -4,7 +4,7 @@ Each action is decoded and its signature verified once, whether it arrives by go
 block. All limits are per player, so one player's flood cannot displace another player's actions.
 """
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Annotated, TypeAlias
 
 import msgspec
@@ -23,36 +23,24 @@ from consensus.encoding import DecodeError, Record, decode_as, encode, encode_ar
 from consensus.protocol.messages import ACTION_BYTES_MAX
 from node.game.operations import Operation, total_weight
 from node.game.players import Account
-from node.replica.membership import MemberOperation, Membership
+from node.replica.guest_budget import (
+    GUEST_ACTION_BYTES_MAX,
+    GUEST_ACTION_OPERATIONS_MAX,
+    GUEST_ACTIONS_AHEAD_MAX,
+)
+from node.replica.membership import Member, MemberOperation, Membership
 
 OPERATIONS_PER_ACTION_MAX = 2_800
 """Maximum operations under one signature. At up to 23 bytes each, they fit the action size
 limit.
 """
-FORWARDED_BYTES_MAX, FORWARDED_OPERATIONS_MAX = 4_096, 200
-"""The limits of a guest's action, which exceed what one tap on the screen can cause.
-
-They bound the mempool although one validator can invent a thousand phones.
-"""
 ACTIONS_AHEAD_MAX = 16
-"""How far an action's sequence number may be ahead of its player's last finalized action.
+"""How far the sequence number of a computer's action may be ahead of its last finalized one.
 
-That is more actions than a player sends between two blocks. It is also the most actions that one
-player may have in a block.
+That is more actions than a player sends between two blocks.
 """
-OPERATIONS_PER_BLOCK_MAX = 8_192
-"""Maximum number of operations in a block. It keeps the block's execution near 40 ms on a laptop
-core, well below the view timeouts.
-"""
-COMPUTERS_DIVISOR, GUESTS_DIVISOR = 8, 2
-"""An eighth of a block is reserved for the computers, and half for the guests (PROTOCOL 11.9).
-
-The parts are separate, because one validator can invent phones. The rest fits the largest action.
-"""
-RESEND_BYTES_MAX = 256 << 10
-"""Maximum total size of the actions in one rebroadcast, or in one review of the inclusion list."""
-RESEND_CAPACITY = RESEND_BYTES_MAX * OPERATIONS_PER_BLOCK_MAX
-"""The same limit in the unit of `Action.cost`."""
+OPERATION_BYTES = GUEST_ACTION_BYTES_MAX // GUEST_ACTION_OPERATIONS_MAX
+"""The least that an operation counts toward `Action.size`, because executing it takes time."""
 
 
 AnyOperation: TypeAlias = Operation | MemberOperation
@@ -81,12 +69,10 @@ class Action(msgspec.Struct, frozen=True, gc=False):
     A `PlaceBets` operation counts once for each of its bets.
     """
 
-    def cost(self, bytes_max: int = RESEND_BYTES_MAX) -> int:
-        """Return the larger of the action's fractions of a block's bytes and operations.
-
-        A whole block costs `bytes_max * OPERATIONS_PER_BLOCK_MAX`.
-        """
-        return max((len(self.envelope) + 3) * OPERATIONS_PER_BLOCK_MAX, self.weight * bytes_max)
+    @property
+    def size(self) -> int:
+        """The bytes that the action takes of a block, and of the guests' budget."""
+        return max(len(self.envelope), self.weight * OPERATION_BYTES)
 
     def is_same(self, envelope: bytes) -> bool:
         """Return True if `envelope` has this action's payload, whatever its signature.
@@ -108,7 +94,10 @@ class Mempool:
         # only players with pending actions; the one who has waited longest comes first
         self._pending: dict[int, dict[int, Action]] = {}
         self._by_envelope: dict[bytes, Action] = {}
-        self._final_seqs: tuple[int, ...] = ()
+        # the same players -> the value of `changes` after their last addition, in that order
+        self._added: dict[int, int] = {}
+        self._final_accounts: Sequence[Account] = ()
+        self._final_members: Sequence[Member] = ()
         self.changes = 0
         """The number of actions added so far, which tells callers when a cached result is stale.
 
@@ -183,21 +172,53 @@ class Mempool:
         pending[action.seq] = action
         self._by_envelope[action.envelope] = action
         self.changes += 1
+        self._added.pop(action.player, None)
+        self._added[action.player] = self.changes
 
     def has(self, player: int, seq: int) -> bool:
         """Return True if the mempool has the player's action with this sequence number."""
         return seq in self._pending.get(player, ())
 
-    def prune(self, final_seqs: Sequence[int]) -> None:
-        """Remove finalized actions, given each player's last final sequence number."""
-        self._final_seqs = tuple(final_seqs)
+    def players(self) -> Iterable[int]:
+        """Return the players who have pending actions, first the one who has waited longest.
+
+        A player's wait starts again whenever one of their actions becomes final.
+        """
+        return self._pending.keys()
+
+    def players_since(self, changes: int) -> Iterator[int]:
+        """Yield the players with a pending action that was added after `changes` had this value."""
+        for player, added in reversed(self._added.items()):
+            if added <= changes:
+                return
+            yield player
+
+    def actions_after(self, player: int, seq: int) -> list[Action]:
+        """Return the player's pending actions that follow number `seq` without a gap, in order."""
+        pending = self._pending.get(player, {})
+        actions: list[Action] = []
+        while action := pending.get(seq + len(actions) + 1):
+            actions.append(action)
+        return actions
+
+    def prune(self, accounts: Sequence[Account], roster: Membership) -> None:
+        """Drop the actions that no block can take after the final state that has these parts."""
+        self._final_accounts, self._final_members = accounts, roster.members
         for player, pending in [*self._pending.items()]:
-            if finalized := [seq for seq in pending if seq <= final_seqs[player]]:
-                for seq in finalized:
-                    del self._by_envelope[pending.pop(seq).envelope]
-                del self._pending[player]
-                if pending:
-                    self._pending[player] = pending  # The player's wait starts again.
+            member = roster.members[player]
+            if member.is_removed_guest:
+                obsolete = [*pending]
+            else:
+                obsolete = [seq for seq in pending if seq <= accounts[player].seq]
+            if not obsolete:
+                continue
+            for seq in obsolete:
+                del self._by_envelope[pending.pop(seq).envelope]
+            del self._pending[player]
+            if pending:
+                self._pending[player] = pending  # The player's wait starts again.
+            else:
+                del self._added[player]
 
     def _is_new(self, action: Action) -> bool:
         """Return True if the action's sequence number is unused and in the accepted window.
@@ -205,12 +226,14 @@ class Mempool:
         An action also replaces a larger one with its number. A cheater could otherwise make one
         validator insist on an action for which the leaders have no room (PROTOCOL 12.5).
         """
-        if action.player >= len(self._final_seqs):
+        if action.player >= len(self._final_members):
             return False  # this node has not finalized the player's admission yet
-        final = self._final_seqs[action.player]
+        member, final = self._final_members[action.player], self._final_accounts[action.player].seq
+        if member.is_removed_guest:
+            return False
         if self.has(action.player, action.seq):
-            return action.cost() < self._pending[action.player][action.seq].cost()
-        return final < action.seq <= final + ACTIONS_AHEAD_MAX
+            return action.size < self._pending[action.player][action.seq].size
+        return final < action.seq <= final + actions_ahead_max(member)
 
     def _decode(self, parsed: Envelope, envelope: bytes, roster: Membership) -> Action | str:
         player = roster.slot_of(parsed.kid)
@@ -218,7 +241,7 @@ class Mempool:
             return "action is not from a player at this table"
         bytes_max, weight_max = ACTION_BYTES_MAX, OPERATIONS_PER_ACTION_MAX
         if roster.members[player].guest:
-            bytes_max, weight_max = FORWARDED_BYTES_MAX, FORWARDED_OPERATIONS_MAX
+            bytes_max, weight_max = GUEST_ACTION_BYTES_MAX, GUEST_ACTION_OPERATIONS_MAX
         if len(envelope) > bytes_max:
             return f"action has {len(envelope)} bytes; the limit is {bytes_max}"
         body = decode_as(parsed.payload, ActionBody)
@@ -230,86 +253,10 @@ class Mempool:
     def _is_signed(self, parsed: Envelope, key: PublicKey) -> bool:
         return verify_envelope(self._verify, key, Domain.ACTION, self._chain_id, parsed)
 
-    def earliest_inclusion_ms(
-        self, accounts: Sequence[Account], held_ms: Mapping[int, int]
-    ) -> int | None:
-        """Return the earliest block time at which some player's next action may enter a block.
 
-        An action must wait for its player's rate limit, and also until the time in `held_ms` if
-        that lists the player. Return None if no player's next action is in the mempool.
-        """
-        free_ms = [
-            max(accounts[player].free_ms, held_ms.get(player, 0))
-            for player, pending in self._pending.items()
-            if player < len(accounts) and accounts[player].seq + 1 in pending
-        ]
-        return min(free_ms) if free_ms else None
-
-    def next_actions(
-        self,
-        seqs: Sequence[int],
-        height: int,
-        bytes_max: int,
-        roster: Membership,
-        *,
-        is_eligible: Callable[[int], bool],
-    ) -> list[Action]:
-        """Select the actions for a new block, sharing its space fairly among the players.
-
-        Each eligible player first gets their `reserved_share`, and then an equal share of the
-        block. Leftover space is then handed out. The first action selected, that of the player who
-        has waited longest, is included even if it exceeds that player's share. Other players cannot
-        change who has waited longest, so they cannot keep any action out indefinitely.
-
-        Args:
-            seqs: Each player's last executed sequence number.
-            height: The height of the new block, which determines the order of the players.
-            bytes_max: The space available for actions.
-            roster: The members in the parent's state.
-            is_eligible: Returns False for a player that is currently rate limited.
-
-        Returns:
-            The actions in block order: by rotated player slot, then by sequence number.
-        """
-        selected: dict[int, list[Action]] = {
-            player: []
-            for player, pending in self._pending.items()
-            if player < len(seqs) and seqs[player] + 1 in pending and is_eligible(player)
-        }
-        capacity = remaining = bytes_max * OPERATIONS_PER_BLOCK_MAX
-        spent = dict.fromkeys(selected, 0)
-        for share in (None, capacity // max(len(selected), 1), capacity):
-            for player, actions in selected.items():
-                quota = share or reserved_share(roster, player, capacity)
-                pending, seq = self._pending[player], seqs[player] + len(actions)
-                while len(actions) < ACTIONS_AHEAD_MAX and (action := pending.get(seq + 1)):
-                    cost = action.cost(bytes_max)
-                    if remaining < capacity and (cost > remaining or spent[player] + cost > quota):
-                        break
-                    actions.append(action)
-                    spent[player] += cost
-                    remaining -= cost
-                    seq += 1
-        included = [player for player, actions in selected.items() if actions]
-        return [action for player in rotation(included, height) for action in selected[player]]
-
-
-def reserved_share(roster: Membership, player: int, capacity: int) -> int:
-    """Return the part of a block's `capacity` that a player gets, whatever the others send."""
-    computers = len(roster.computer_slots)
-    if roster.members[player].guest:
-        return capacity // (GUESTS_DIVISOR * (len(roster.members) - computers))
-    return capacity // (COMPUTERS_DIVISOR * computers)
-
-
-def rotation(players: Iterable[int], height: int) -> Sequence[int]:
-    """Return `players`, which are distinct member slots, in the order of their turns in a block.
-
-    The slots are sorted and then rotated by `height`, so the players take turns at being first.
-    """
-    ordered = sorted(players)
-    start = height % max(len(ordered), 1)
-    return (*ordered[start:], *ordered[:start])
+def actions_ahead_max(member: Member) -> int:
+    """Return how many of a member's actions may wait in a mempool, or be in one block."""
+    return GUEST_ACTIONS_AHEAD_MAX if member.guest else ACTIONS_AHEAD_MAX
 
 
 def sign_action(

@@ -3,8 +3,9 @@
 from consensus.protocol.effects import Now, Send
 from consensus.protocol.messages import FrameType, frame
 from consensus.protocol.timing import Timing
+from node.replica.block_space import select_actions
 from node.replica.effects import PeerId
-from node.replica.mempool import RESEND_BYTES_MAX, Action, Mempool
+from node.replica.mempool import Mempool
 from node.replica.state import ChainState
 
 RESEND_DELTAS = 8
@@ -12,17 +13,6 @@ RESEND_DELTAS = 8
 rebroadcast, up to `RESEND_DOUBLINGS_MAX` times.
 """
 RESEND_DOUBLINGS_MAX = 5
-
-
-def actions_after(state: ChainState, mempool: Mempool, clock_ms: int) -> list[Action]:
-    """Return the actions for a block of `RESEND_BYTES_MAX` on `state`, at the time `clock_ms`."""
-    return mempool.next_actions(
-        state.game.seqs(),
-        state.height + 1,
-        RESEND_BYTES_MAX,
-        state.membership,
-        is_eligible=lambda player: state.game.accounts[player].free_ms <= clock_ms,
-    )
 
 
 class Rebroadcaster:
@@ -45,7 +35,7 @@ class Rebroadcaster:
         send so many that another player's action is left out. If `peer` is None, the messages are
         broadcast.
         """
-        actions = actions_after(tip, self._mempool, clock_ms)
+        actions = select_actions(self._mempool, tip, clock_ms)
         return [Send(peer, frame(FrameType.ACTION, action.envelope)) for action in actions]
 
     def rebroadcast(

@@ -93,8 +93,8 @@ from node.replica.state_sync import StateTransfer
 from node.replica.status import ReplicaStatus
 from node.replica.table_timers import TableTimers
 
-SNAPSHOT_BLOCKS = 1_000
-"""Number of blocks between snapshots. A restart executes at most this many blocks again."""
+SNAPSHOT_BLOCKS, SNAPSHOT_ACTION_BYTES = 1_000, 4 << 20
+"""The blocks, or bytes of actions, after which a snapshot is stored. They bound a restart."""
 QUIET_BLOCKS = 50
 """An idle replica is cheap to restart if its last snapshot is fewer than this many blocks old.
 
@@ -179,7 +179,7 @@ class Replica:
         self._signing_floor = signing_floor
         self._mempool = Mempool(setup.chain_id, self.budget.verify)
         base, state = self._load_base(recovered.snapshot)
-        self._mempool.prune(state.game.seqs())
+        self._mempool.prune(state.game.accounts, state.membership)
         self._inclusion = InclusionList(self._mempool)
         self._held_up_ms = 0  # from when queued operations no longer wait for the action in flight
         self._epoch = self._create_epoch(base, state, recovered)
@@ -204,6 +204,7 @@ class Replica:
         self._transfer = StateTransfer(self._chain_context, recovered, self.linked)
         self.snapshot_height = state.height
         """The height of the newest snapshot, from which a restart executes the blocks again."""
+        self._bytes_since_snapshot = sum(len(block.body) for block in recovered.blocks)
         # For each peer in another epoch: the lower of the two epochs, and when to answer it again.
         self._next_catch_up_ms: dict[int, tuple[int, int]] = {}
         self._records: list[LogRecord] = []
@@ -640,8 +641,13 @@ class Replica:
             # the closing block must be durable here before shares are revealed
             self._flush_ms = now.mono_ms
         sealed = state.position.flags == BlockFlag.SEAL
-        if sealed or block.height >= self.snapshot_height + SNAPSHOT_BLOCKS:
-            self.snapshot_height = block.height
+        self._bytes_since_snapshot += sum(map(len, block.body.actions))
+        if (
+            sealed
+            or block.height >= self.snapshot_height + SNAPSHOT_BLOCKS
+            or self._bytes_since_snapshot >= SNAPSHOT_ACTION_BYTES
+        ):
+            self.snapshot_height, self._bytes_since_snapshot = block.height, 0
             snapshot = encode_snapshot(state)
             self._records.append(
                 SnapshotLogged(height=block.height, hash=block.hash, state=snapshot)

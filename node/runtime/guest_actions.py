@@ -1,48 +1,30 @@
 """Forwarding of actions that were signed elsewhere, such as in a guest's browser.
 
 The node forwards these actions unchanged and cannot forge them. It returns the result once the
-action is finalized. It also caches each member's latest results, whichever node forwarded the
+action is finalized. It also caches each guest's latest results, whichever node forwarded the
 action. A guest that loses its connection or switches to another node can therefore resend the
 action and get the result. The cache is in memory, so the result of an older action, or of one from
 before a restart or a state sync, is unknown. Such an action is never reported as dropped.
 """
 
-from collections import defaultdict
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import TypeAlias
 
 import trio
 
-from node.clock import monotonic_ms
 from node.errors import ErrorCode, OperatorError
 from node.game.receipts import BlockResult, Receipt, ReceiptCode
-from node.replica.mempool import ACTIONS_AHEAD_MAX, FORWARDED_BYTES_MAX, Action
+from node.replica.guest_budget import GUEST_ACTION_BYTES_MAX, GUEST_ACTIONS_AHEAD_MAX
+from node.replica.membership import Membership
+from node.replica.mempool import Action
 from node.runtime.submissions import BRIEF_WAIT_SECONDS
-from transport.rate_limit import TokenBucket
 
 RESULT_TIMEOUT_SECONDS = 20
 """How long a node waits for the result of an action that it forwards for a guest (a browser).
 
 The wait is limited because the guest may have disconnected. A guest that has not can resend the
 action.
-"""
-
-FORWARDED_BYTES_PER_SECOND = 2_000
-"""Limit on the sustained rate at which a guest (a player in a browser) can send new actions.
-
-It allows 20 taps on the screen per second. The table's rules do not limit how often a player moves
-chips, so a guest could otherwise fill every node's disk.
-"""
-FORWARDED_BYTES_BURST = 4 * FORWARDED_BYTES_MAX
-
-PARTY_GUESTS_MAX = 16
-"""A node that has served at most this many guests at a table passes on each action at once."""
-COLLECT_MS = 100
-"""A crowd's actions wait for the next multiple of this time if they arrive more often than that.
-
-A block costs as much as many actions. The time is that of the table clock, so that the actions
-from all nodes share blocks.
 """
 
 RESULT_UNKNOWN = (
@@ -70,20 +52,15 @@ class GuestActions:
     kind, brief or not. Otherwise a guest could keep any number of requests open.
     """
 
-    def __init__(self, wake: Callable[[], None], clock: Callable[[], int] = monotonic_ms) -> None:
-        """Call `wake` whenever `due_ms` is set. `clock` returns the table clock in milliseconds."""
-        self._wake, self._clock = wake, clock
+    def __init__(self, wake: Callable[[], None]) -> None:
+        """Call `wake` whenever an action is queued."""
+        self._wake = wake
         self._pending: dict[tuple[int, int], _PendingAction] = {}
         self._waits: dict[tuple[int, bool], trio.CancelScope] = {}
-        self._rates: defaultdict[int, TokenBucket] = defaultdict(
-            lambda: TokenBucket(FORWARDED_BYTES_PER_SECOND, FORWARDED_BYTES_BURST)
-        )
         self._last_results: dict[tuple[int, int], tuple[int, bytes, Outcome]] = {}
-        """By member, and sequence number modulo `ACTIONS_AHEAD_MAX`."""
-        self._queued: list[bytes] = []
-        self._busy_until_ms = 0
-        self.due_ms: int | None = None
-        """Monotonic time at which `take` must be called, or None if no action is queued."""
+        """By member, and sequence number modulo `GUEST_ACTIONS_AHEAD_MAX`."""
+        self.queued: list[bytes] = []
+        """The signed actions that `take` will return."""
 
     async def forward(self, action: Action, final_seq: int, *, is_brief: bool = False) -> Outcome:
         """Forward a verified action and wait until it is finalized.
@@ -94,29 +71,23 @@ class GuestActions:
             is_brief: Return no receipts if the action is not final after `BRIEF_WAIT_SECONDS`.
 
         Raises:
-            OperatorError: The signer is over the rate limit, or the wait timed out or was ended by
-                a newer request from the signer. In these cases the caller may resend the action.
+            OperatorError: The wait timed out or was ended by a newer request from the signer. In
+                these cases the caller may resend the action.
                 The error code `REFUSED` means instead that this node cannot tell whether the action
                 has executed or will execute.
         """
         if action.seq <= final_seq:
-            last = self._last_results.get((action.player, action.seq % ACTIONS_AHEAD_MAX))
+            last = self._last_results.get((action.player, action.seq % GUEST_ACTIONS_AHEAD_MAX))
             if last is None or last[0] != action.seq:
                 raise OperatorError(RESULT_UNKNOWN)
             _, envelope, outcome = last
             return outcome if action.is_same(envelope) else _conflict_outcome(action)
         key = (action.player, action.seq)
         pending = self._pending.get(key)
-        if pending is None and action.seq <= final_seq + ACTIONS_AHEAD_MAX:
-            now_ms = monotonic_ms()
-            if wait_ms := self._rates[action.player].take(len(action.envelope), now_ms):
-                raise OperatorError(
-                    f"a guest may send {FORWARDED_BYTES_PER_SECOND} bytes of actions per second; "
-                    f"send this one again in {wait_ms} ms",
-                    ErrorCode.RATE_LIMITED,
-                )
+        if pending is None and action.seq <= final_seq + GUEST_ACTIONS_AHEAD_MAX:
             pending = self._pending[key] = _PendingAction(action)
-            self._enqueue(action.envelope, now_ms)
+            self.queued.append(action.envelope)
+            self._wake()
         if pending is None or not pending.action.is_same(action.envelope):
             # This node does not forward the action, but another one may have.
             raise OperatorError(RESULT_UNKNOWN)
@@ -132,22 +103,9 @@ class GuestActions:
             raise OperatorError(RESULT_UNKNOWN)
         raise OperatorError("the action is not final yet; send it again", ErrorCode.UNAVAILABLE)
 
-    def _enqueue(self, envelope: bytes, now_ms: int) -> None:
-        self._queued.append(envelope)
-        if self.due_ms is None:
-            is_busy = len(self._rates) > PARTY_GUESTS_MAX and now_ms < self._busy_until_ms
-            self.due_ms = now_ms + (COLLECT_MS - self._clock() % COLLECT_MS if is_busy else 0)
-            self._wake()
-        self._busy_until_ms = now_ms + COLLECT_MS
-
-    @property
-    def is_due(self) -> bool:
-        """True if the queued actions should be passed to the replica now."""
-        return self.due_ms is not None and self.due_ms <= monotonic_ms()
-
     def take(self) -> list[bytes]:
         """Remove and return the guests' queued signed actions, to be passed to the replica."""
-        envelopes, self._queued, self.due_ms = self._queued, [], None
+        envelopes, self.queued = self.queued, []
         return envelopes
 
     def on_block_executed(self, result: BlockResult, envelopes: Sequence[bytes]) -> None:
@@ -157,11 +115,19 @@ class GuestActions:
         """
         for (player, seq, receipts), envelope in zip(result.actions, envelopes, strict=True):
             outcome = result.height, receipts
-            if len(envelope) <= FORWARDED_BYTES_MAX:
-                self._last_results[player, seq % ACTIONS_AHEAD_MAX] = seq, envelope, outcome
+            if len(envelope) <= GUEST_ACTION_BYTES_MAX:
+                self._last_results[player, seq % GUEST_ACTIONS_AHEAD_MAX] = seq, envelope, outcome
             if (pending := self._pending.pop((player, seq), None)) is not None:
                 is_same = pending.action.is_same(envelope)
                 pending.outcome = outcome if is_same else _conflict_outcome(pending.action)
+                pending.done.set()
+
+    def refuse_removed(self, membership: Membership) -> None:
+        """Refuse the waiting actions of removed guests, which no block can take any more."""
+        for key, pending in [*self._pending.items()]:
+            if membership.members[pending.action.player].is_removed_guest:
+                del self._pending[key]
+                pending.outcome = refusal(pending.action, Receipt(ReceiptCode.REMOVED))
                 pending.done.set()
 
     def fail_all(self) -> None:
@@ -172,10 +138,14 @@ class GuestActions:
             pending.done.set()
 
 
+def refusal(action: Action, receipt: Receipt) -> Outcome:
+    """Return the outcome of an action that no block will include, for the reason in `receipt`."""
+    return 0, (receipt,) * len(action.operations)
+
+
 def _conflict_outcome(action: Action) -> Outcome:
     """Return the refusal for an action whose sequence number another action has already used.
 
     That other action is final, and was signed with the same key, presumably on another device.
     """
-    receipt = Receipt(ReceiptCode.OTHER_DEVICE, (action.seq,))
-    return 0, (receipt,) * len(action.operations)
+    return refusal(action, Receipt(ReceiptCode.OTHER_DEVICE, (action.seq,)))

@@ -27,7 +27,6 @@ from consensus.protocol.effects import (
     RequestEntropy,
     Send,
 )
-from consensus.protocol.timing import earliest
 from consensus.vss.keys import BoxKey
 from node.clock import monotonic_ms, wall_clock_ms
 from node.errors import ErrorCode, OperatorError, RemovedError, TableClosedError
@@ -59,7 +58,7 @@ from node.runtime.events import (
     PeerBanned,
     StateSynced,
 )
-from node.runtime.guest_actions import GuestActions, Outcome
+from node.runtime.guest_actions import GuestActions, Outcome, refusal
 from node.runtime.health import HealthMonitor
 from node.runtime.peer_limits import FAULTS_PER_MINUTE_MAX, FaultMeter
 from node.runtime.recent_blocks import RecentBlocks
@@ -219,9 +218,7 @@ class ProtocolRuntime:
         self.announcer = AddressAnnouncer(self.book, self.mesh)
         self._written = trio.Event()
         self.submissions = PendingSubmissions(self._wakeup.wake, self.counters)
-        self._guest_actions = GuestActions(
-            self._wakeup.wake, lambda: self.replica.engine.timing.table_clock(self.now())
-        )
+        self._guest_actions = GuestActions(self._wakeup.wake)
         self.departure = Departure(lambda: self.replica, self.mesh.is_up, self.submit)
         self.rolls: deque[RollResult] = deque(rolls, maxlen=ROLLS_KEPT)
         self.player_views = PlayerViews(table.descriptor, carried)
@@ -304,9 +301,12 @@ class ProtocolRuntime:
                 "ask a player who runs a node",
                 ErrorCode.INVALID,
             )
-        final_seq = self.replica.final.game.accounts[action.player].seq
-        if self.replica.final.membership.has_ended and action.seq > final_seq:
-            return 0, (Receipt(ReceiptCode.GAME_OVER),) * len(action.operations)
+        final = self.replica.final
+        final_seq = final.game.accounts[action.player].seq
+        if action.seq > final_seq and final.membership.has_ended:
+            return refusal(action, Receipt(ReceiptCode.GAME_OVER))
+        if action.seq > final_seq and final.membership.members[action.player].is_removed_guest:
+            return refusal(action, Receipt(ReceiptCode.REMOVED))
         return await self._guest_actions.forward(action, final_seq, is_brief=is_brief)
 
     def submit_nowait(self, operation: AnyOperation, callback: Callback) -> int:
@@ -379,11 +379,9 @@ class ProtocolRuntime:
             steps = 0
             while self.halted is None and not self.replica.is_done:
                 steps += 1
-                if not (self.mesh.has_input or self._can_submit or self._guest_actions.is_due):
+                if not (self.mesh.has_input or self._can_submit or self._guest_actions.queued):
                     steps = 0
-                    await self._wakeup.wait(
-                        earliest(self.replica.deadline_ms, self._guest_actions.due_ms)
-                    )
+                    await self._wakeup.wait(self.replica.deadline_ms)
                 elif steps % STEPS_WITHOUT_YIELD_MAX == 0:
                     await trio.lowlevel.checkpoint()
                 self._step()
@@ -426,7 +424,7 @@ class ProtocolRuntime:
             effects += self._receive(frames, now)
         if self._can_submit:
             effects += replica.submit(self.submissions.take(), now)
-        if self._guest_actions.is_due:
+        if self._guest_actions.queued:
             effects += replica.forward(self._guest_actions.take(), now)
         deadline_ms = replica.deadline_ms
         if deadline_ms is not None and deadline_ms <= now.mono_ms:
@@ -550,7 +548,7 @@ class ProtocolRuntime:
     @property
     def _is_idle(self) -> bool:
         """True if nothing is in progress that a restart of the replica would interrupt."""
-        return self.replica.is_quiet and not (len(self.submissions) or self._guest_actions.due_ms)
+        return self.replica.is_quiet and not (len(self.submissions) or self._guest_actions.queued)
 
     def _on_block_executed(self, executed: BlockExecuted) -> None:
         """Update statistics, recent rolls and membership for an executed block, and publish it."""
@@ -569,6 +567,8 @@ class ProtocolRuntime:
         game = final.game if final.height == executed.height else None
         self.counters.history.add(executed.result, game)
         self.sync_members()
+        if game is not None:  # Later blocks of this step could still have the guests' results.
+            self._guest_actions.refuse_removed(final.membership)
         if self.replica.final.membership.has_ended:
             self._guest_actions.fail_all()
         self.events.publish(executed)

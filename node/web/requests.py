@@ -19,7 +19,7 @@ from node.game.receipts import Receipt, describe
 from node.game.rules import CatalogEntry, GameRules
 from node.group.desk import Standing
 from node.group.reception import NameTaken
-from node.replica.mempool import FORWARDED_BYTES_MAX
+from node.replica.guest_budget import GUEST_ACTION_BYTES_MAX
 from node.results.game_report import GameReport, excerpt
 from node.results.inspection import find_roll
 from node.results.standings_text import standings_csv
@@ -344,9 +344,9 @@ class ForwardAction(Request, frozen=True):
     brief: bool = False
 
     async def handle(self, caller: Guest) -> tuple[OperationResult, ...]:
-        if (size := len(self.envelope)) > FORWARDED_BYTES_MAX:
+        if (size := len(self.envelope)) > GUEST_ACTION_BYTES_MAX:
             raise OperatorError(
-                f"the action has {size} bytes, but the limit is {FORWARDED_BYTES_MAX}",
+                f"the action has {size} bytes, but the limit is {GUEST_ACTION_BYTES_MAX}",
                 ErrorCode.INVALID,
             )
         table = await caller.node.at_table()

@@ -72,12 +72,15 @@ AREAS = {
         {
             "node/replica/execution.py": (),
             "node/replica/mempool.py": (),
+            "node/replica/block_space.py": (),
+            "node/replica/guest_budget.py": (),
             "node/replica/state.py": (),
             "node/replica/state_sync.py": (),
         },
         (
             "tests/node/replica/test_execution.py",
             "tests/node/replica/test_mempool.py",
+            "tests/node/replica/test_block_space.py",
             "tests/node/replica/test_membership.py",
             "tests/node/proofs/test_offences.py",
             "tests/node/replica/test_epoch_change.py",

@@ -67,7 +67,7 @@ from node.game.state import GameState
 from node.game.treasury import TreasuryManager
 from node.network.mesh import Mesh
 from node.network.nat_traversal import NatTraversal
-from node.replica import mempool
+from node.replica import block_space, mempool
 from node.replica.early_proposal import order_effects
 from node.replica.epoch import Epoch
 from node.replica.evidence_pool import EvidencePool
@@ -512,14 +512,14 @@ def _signature_unchecked(patcher: Patcher) -> None:
 @bug("set-order", rule="digests", scenario="fast-players", seeds=5)
 def _set_order(patcher: Patcher) -> None:
     """Actions are ordered by iterating over a set, so their order differs between processes."""
-    rotation = mempool.rotation
+    rotation = block_space.rotation
 
     def by_hash(players: Iterable[int], height: int) -> Any:
         players_by_key = {str((player, height)): player for player in rotation(players, height)}
         # The order differs between processes.
         return tuple(players_by_key[name] for name in set(players_by_key))
 
-    patcher.patch(mempool, "rotation", by_hash)
+    patcher.patch(block_space, "rotation", by_hash)
     patcher.patch(node.replica.execution, "rotation", by_hash)
 
 

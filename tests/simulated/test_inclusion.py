@@ -1,7 +1,9 @@
 """Betting does not close without a bet that was made in good time (PROTOCOL 12.5)."""
 
-from collections.abc import Callable, Collection
+from collections import Counter
+from collections.abc import Callable, Collection, Iterable, Sequence
 from itertools import permutations
+from typing import Any
 
 import pytest
 from msgspec.structs import replace
@@ -17,12 +19,14 @@ from netsim.model.network_model import Links
 from node.game.craps.bets import CrapsBet
 from node.game.operations import Operation, PlaceBet, PlaceBets, Ready, Roll, Sit, Tick
 from node.game.params import GameParams
-from node.game.receipts import DONE
-from node.replica import rebroadcast
+from node.game.receipts import DONE, ReceiptCode
+from node.replica import rebroadcast, replica as replica_module
+from node.replica.effects import BlockExecuted
+from node.replica.execution import Execution
 from node.replica.genesis import Join
 from node.replica.inclusion import PERIOD_MS_MIN
 from node.replica.membership import EPOCH_MS_MIN, Admit, RenewEpoch, SetVote
-from node.replica.mempool import OPERATIONS_PER_BLOCK_MAX, sign_action
+from node.replica.mempool import sign_action
 from node.storage.keystore import Keys
 from node.storage.table_file import member_of
 from node.views.diagnosis import Cause, Diagnosis, explain
@@ -281,51 +285,127 @@ def invent_phones(table: CrapsCluster, validator: int, count: int) -> list[Signe
     return phones
 
 
-def filler(table: CrapsCluster, phone: Signer, weight: int) -> bytes:
-    """Return an action that counts as `weight` operations, of which the last is a tick."""
-    operations: list[Operation] = [PlaceBets(0, ((1, 0, 5),) * 50)] * ((weight - 1) // 50)
-    operations += [Tick(0)] * (weight - 50 * len(operations))
-    return sign_action(phone, table.chain_id, 0, 1, operations).envelope
+def flood_of(
+    table: CrapsCluster, phones: Iterable[Signer], weight: int = 16, first: int = 1
+) -> list[bytes]:
+    """Return four actions of each phone, which count as `weight` operations and call the roll."""
+    operations: list[Operation] = [PlaceBets(0, ((1, 0, 5),) * (weight - 1)), Roll(0)]
+    return [
+        sign_action(phone, table.chain_id, 0, seq, operations).envelope
+        for phone in phones
+        for seq in range(first, first + 4)
+    ]
 
 
-def test_invented_phones_do_not_crowd_a_bet_out_of_the_list() -> None:
+def forward(table: CrapsCluster, host: int, envelopes: Sequence[bytes]) -> list[object]:
+    """Pass guests' actions to a node in one step, and return the effects of that step."""
+    effects = table.replicas[host].forward(envelopes, table.network.clock(host))
+    table.network.perform(host, effects)
+    return [*effects]
+
+
+def test_invented_phones_do_not_crowd_a_guests_bets_out_of_the_list() -> None:
+    """The cheater's phones fill more than a block, and it closes betting right behind them."""
     table = open_betting(2, [SHOOTER])
-    # Older actions that fill a block to the last operation but one, which is the roll.
-    weights = [200, *[64] * 124, OPERATIONS_PER_BLOCK_MAX - 8_137]
-    phones = invent_phones(table, SHOOTER, len(weights))
-    flood = [filler(table, *pair) for pair in zip(phones, weights, strict=True)]
-    table.network.should_drop = lambda _from, _to, data: data[0] != FrameType.ACTION
-    table.network.perform(
-        SHOOTER, table.replicas[SHOOTER].forward(flood, table.network.clock(SHOOTER))
-    )
+    *phones, guest = invent_phones(table, SHOOTER, 250)
+    forward(table, VICTIM, [sign_action(guest, table.chain_id, 0, 1, [Sit(0)]).envelope])
     wait(table, 100)
+    table.network.should_drop = lambda _from, _to, data: data[0] != FrameType.ACTION
+    forward(table, SHOOTER, flood_of(table, phones))
+    wait(table, 1_000)
     table.network.should_drop = lambda _from, _to, _data: True
-    table.submit(VICTIM, BET, BET)
+    taps = [sign_action(guest, table.chain_id, 0, seq, [BET] * 16) for seq in range(2, 6)]
+    forward(table, VICTIM, [tap.envelope for tap in taps])
     wait(table, 2_000)
+    listed = table.replicas[VICTIM]._inclusion._entries.values()
+    assert [entry.action.envelope for entry in listed][-4:] == [tap.envelope for tap in taps]
+    ignore(table, [SHOOTER], key_id(guest.public_key))
+    table.network.reconnect(VICTIM, SHOOTER)
+    table.run_until(lambda: len(table.replicas[SHOOTER]._mempool) == 0)
     table.submit(SHOOTER, Roll(0))
-    ignore(table, [SHOOTER], key_id(table.identity_of(VICTIM)))
     wait(table, 5_000)
     assert not any(result.closed for result in table.results)
     table.network.should_drop = None
-    table.run_until(lambda: bool(table.rolls) and not table.replicas[VICTIM].pending)
-    assert table.answers[VICTIM][-1].receipt == DONE
+    table.run_until(lambda: bool(table.rolls))
+    assert [bet.lost + bet.returned > 0 for bet in table.rolls[0].bets if bet.player > 1] == [True]
 
 
-@pytest.mark.parametrize("own_weight", [200, 30])
-def test_one_of_four_cannot_stop_the_dice_with_invented_phones(own_weight: int) -> None:
+def test_full_block_closes_no_betting_and_a_sole_validator_builds_one_in_a_step() -> None:
+    table = CrapsCluster(1, seed=1, links=LAN, params=PARAMS)
+    phones = invent_phones(table, 0, 450)
+    bet = sign_action(phones[0], table.chain_id, 0, 1, [Sit(0), PlaceBet(0, CrapsBet.PASS, 0, 5)])
+    forward(table, 0, [bet.envelope])
+    wait(table, PARAMS.betting_min_ms + 100)
+    flood = flood_of(table, phones[:1], first=2) + flood_of(table, phones[1:])
+    (block,) = (each for each in forward(table, 0, flood) if isinstance(each, BlockExecuted))
+    calls = [receipts[-1].code for player, _, receipts in block.result.actions if player == 1]
+    assert calls == [ReceiptCode.NO_DICE] * 4
+    wait(table, 100)
+    assert len(table.replicas[0]._mempool) == 0
+    forward(table, 0, [sign_action(phones[0], table.chain_id, 0, 6, [Roll(0)]).envelope])
+    wait(table, 100)
+    assert table.rolls
+
+
+def test_flood_of_actions_brings_the_next_snapshot_forward(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(replica_module, "SNAPSHOT_ACTION_BYTES", 40_000)
+    table = CrapsCluster(1, seed=1, links=LAN, params=PARAMS)
+    phones = invent_phones(table, 0, 60)
+    assert table.replicas[0].snapshot_height == 0
+    forward(table, 0, flood_of(table, phones))
+    assert table.replicas[0].snapshot_height == table.replicas[0].final.height
+
+
+def test_leader_builds_a_block_at_most_twice_however_many_phones_call_the_roll_early(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Each phone would be the shooter if those before it were left out."""
+    table = CrapsCluster(4, seed=1, links=LAN, params=PARAMS, damaged=[3])
+    phones = invent_phones(table, 3, 20)
+    table.submit_and_wait(0, Sit(0))
+    table.submit_and_wait(0, PlaceBet(0, CrapsBet.FIELD, 0, 5))
+    wait(table, PARAMS.betting_min_ms + 100)
+    attempts, try_block = Counter[tuple[int, int]](), Execution._try_block
+
+    def count(execution: Execution, parent: Any, time_ms: int, view: int, **omitted: Any) -> Any:
+        attempts[id(execution), view] += 1
+        return try_block(execution, parent, time_ms, view, **omitted)
+
+    monkeypatch.setattr(Execution, "_try_block", count)
+    early_ms = table.network.clock(0).mono_ms + 2_000
+    monkeypatch.setattr(Execution, "close_ms", lambda *_: early_ms)
+    shoot: list[Operation] = [Sit(0), PlaceBet(0, CrapsBet.PASS, 0, 5), Roll(0)]
+    wait(table, 1)
+    for host in range(4):
+        calls = [sign_action(phone, table.chain_id, 0, 1, shoot).envelope for phone in phones]
+        forward(table, host, calls)
+    wait(table, 1_000)
+    assert max(attempts.values()) == 2
+    assert not any(result.closed for result in table.results)
+
+
+@pytest.mark.parametrize(("count", "late_ms"), [(64, 5_000), (300, 30_000)])
+@pytest.mark.parametrize("own_weight", [16, 3])
+def test_one_of_four_cannot_stop_the_dice_or_get_others_blamed_with_invented_phones(
+    count: int, late_ms: int, own_weight: int
+) -> None:
     """Each validator first gets the actions of different phones, perhaps in a smaller version."""
     cheater, table = 3, open_betting(4, [3])
-    wait(table, PARAMS.betting_max_ms - PARAMS.betting_min_ms - 2_000)
-    phones = invent_phones(table, cheater, 120)
+    phones = invent_phones(table, cheater, count)
+    session = table.replicas[0].final.game.session_in(0)
+    due_ms = session.since_ms + PARAMS.betting_max_ms
+    wait(table, due_ms - table.network.clock(0).wall_ms - 1_000)
     table.network.crash(cheater)
     table.network.should_drop = lambda _from, _to, _data: True
     for host in table.honest:
-        flood = [filler(table, phone, own_weight) for phone in phones[host::3]]
-        flood += [filler(table, phone, 200) for phone in phones]
-        table.network.perform(host, table.replicas[host].forward(flood, table.network.clock(host)))
+        forward(table, host, flood_of(table, phones[host::3], own_weight) + flood_of(table, phones))
     wait(table, 100)
     table.network.should_drop = lambda _from, _to, data: data[0] != FrameType.ACTION
-    wait(table, 2_000)  # From now on, every block with one of these actions closes betting.
+    wait(table, 900)
     table.network.should_drop = None
-    wait(table, 10_000)
-    assert table.rolls
+    for _ in range(late_ms // 100):
+        wait(table, 100)
+        assert diagnose(table, 0).stall is not Cause.KEPT_OUT
+        if table.rolls:
+            return
+    pytest.fail("the roll is late")

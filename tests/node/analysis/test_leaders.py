@@ -25,7 +25,7 @@ from netsim import Strategy
 
 class Censor(Strategy):
     def on_receive(self, adversary, sender, data):
-        adversary.context.node._mempool.next_actions = lambda *args, **kwargs: []
+        adversary.context.node._mempool.actions_after = lambda *args: []
         return []
 """
 """A leader that proposes on time, but never includes an action."""

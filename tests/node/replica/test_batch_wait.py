@@ -8,9 +8,16 @@ from node.game.operations import CreateSession, PlaceBet, Sit
 from node.game.params import KB_PER_MINUTE_MAX, GameParams
 from node.game.receipts import DONE, BlockResult
 from node.replica import batch_wait
-from node.replica.batch_wait import BUSY_STREAK, SLOW_DELTA_MS, BatchWait
+from node.replica.batch_wait import (
+    BUSY_STREAK,
+    GUEST_BLOCK_MS,
+    GUEST_BLOCKS_BURST,
+    SLOW_DELTA_MS,
+    BatchWait,
+)
 from node.replica.mempool import Mempool
 
+COMPUTERS, GUEST = range(4), 4
 BET = PlaceBet(0, CrapsBet.FIELD, 0, 1)
 
 
@@ -92,22 +99,22 @@ def test_leader_waits_after_a_roll_for_its_bettors_only_on_a_slow_network() -> N
     table.play(1, limit_ms=60_000)
     roll = next(result for result in table.results if result.rolls)
     mempool = Mempool(b"", lambda *_: True)
-    mempool.prune([0] * 4)
     for delta_ms, until_ms in ((SLOW_DELTA_MS - 1, 0), (SLOW_DELTA_MS, SLOW_DELTA_MS // 2)):
         wait = BatchWait()
-        wait.on_parent(BlockResult(1, 1, ((0, 0, (DONE,)),), (), ()), 0, delta_ms)
+        wait.on_parent(BlockResult(1, 1, ((0, 0, (DONE,)),), (), ()), COMPUTERS, 0, delta_ms)
         assert wait.until_ms(mempool) == 0
-        wait.on_parent(roll, 0, delta_ms)
+        wait.on_parent(roll, COMPUTERS, 0, delta_ms)
         assert wait.until_ms(mempool) == until_ms
 
 
 def test_batching_delay_expires_cleanly_for_a_player_with_two_actions_per_block() -> None:
     """Any member can sign several actions in advance, and that must not crash a node."""
     wait, mempool = BatchWait(), Mempool(b"", lambda *_: True)
-    mempool.prune([0])
     for height in range(1, BUSY_STREAK + 2):
         actions = tuple((0, 2 * height + offset, (DONE,) * 8) for offset in (0, 1))
-        wait.on_parent(BlockResult(height, height, actions, (), (), (), ()), 0, delta_ms=1)
+        wait.on_parent(
+            BlockResult(height, height, actions, (), (), (), ()), COMPUTERS, 0, delta_ms=1
+        )
     assert wait.until_ms(mempool) > 0
     wait.expire()
     assert wait.until_ms(mempool) == 0
@@ -115,12 +122,36 @@ def test_batching_delay_expires_cleanly_for_a_player_with_two_actions_per_block(
 
 def test_player_who_is_always_late_delays_blocks_only_at_long_intervals() -> None:
     wait, mempool, delayed_heights = BatchWait(), Mempool(b"", lambda *_: True), []
-    mempool.prune([0])
     for height in range(1, 201):
         wait.on_parent(
-            BlockResult(height, height, ((0, height, (DONE,) * 8),), (), ()), 0, delta_ms=1
+            BlockResult(height, height, ((0, height, (DONE,) * 8),), (), ()),
+            COMPUTERS,
+            0,
+            delta_ms=1,
         )
         if height > 100 and wait.until_ms(mempool):
             wait.expire()
             delayed_heights.append(height)
     assert delayed_heights == [101, 102, 103, *range(101 + BUSY_STREAK, 201, BUSY_STREAK)]
+
+
+def guest_block(height: int) -> BlockResult:
+    return BlockResult(height, height, ((GUEST, height, (DONE,) * 8),), (), ())
+
+
+def test_guests_start_a_burst_of_blocks_at_once_and_then_ten_a_second() -> None:
+    wait, now_ms, delays_ms = BatchWait(), 10_000, []
+    for height in range(1, 101):
+        wait.on_parent(guest_block(height), COMPUTERS, now_ms, delta_ms=1)
+        wait.on_parent(guest_block(height), COMPUTERS, now_ms, delta_ms=1)  # It counts once.
+        delays_ms.append(max(wait.guests_until_ms - now_ms, 0))
+        now_ms += delays_ms[-1]
+        assert wait.until_ms(Mempool(b"", lambda *_: True)) == 0, "a guest is never waited for"
+    assert delays_ms == [0] * GUEST_BLOCKS_BURST + [GUEST_BLOCK_MS] * (100 - GUEST_BLOCKS_BURST)
+
+
+def test_blocks_that_computers_cause_leave_the_guests_no_debt() -> None:
+    wait = BatchWait()
+    for height in range(1, 1_000):
+        wait.on_parent(guest_block(height), COMPUTERS, 10_000, delta_ms=1)
+    assert wait.guests_until_ms == 10_000 + GUEST_BLOCK_MS

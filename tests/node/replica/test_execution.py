@@ -34,7 +34,7 @@ from node.game.params import CHIPS_MAX, OPENING_STACK_MAX, GameParams, JoinRule
 from node.game.players import BURST_ALLOWANCE_MS
 from node.game.receipts import ReceiptCode
 from node.game.session import Phase
-from node.replica import mempool
+from node.replica import block_space, mempool
 from node.replica.batch_wait import BATCH_WAIT_DELTAS, BUSY_STREAK
 from node.replica.execution import MEMBER_OPERATIONS_MAX, SYSTEM_ITEMS_MAX, Execution, _Transition
 from node.replica.genesis import Join, MemberKeys
@@ -53,7 +53,6 @@ from node.replica.membership import (
 )
 from node.replica.mempool import (
     OPERATIONS_PER_ACTION_MAX,
-    OPERATIONS_PER_BLOCK_MAX,
     Action,
     AnyOperation,
     Mempool,
@@ -91,10 +90,10 @@ class ExecutionHarness:
         ]
         context = ChainContext(CHAIN, params, verify)
         self.pool = Mempool(CHAIN, verify)
-        self.pool.prune([0] * players)
         state = genesis_state(context, Membership.genesis(members, range(min(players, validators))))
         if sealed:
             state = replace(state, position=replace(state.position, flags=BlockFlag.SEAL))
+        self.pool.prune(state.game.accounts, state.membership)
         self.tip = genesis(CHAIN).hash
         self.height = 0
         self.execution = Execution(context, self.tip, state, self.pool, lambda _state: items)
@@ -138,7 +137,7 @@ def bet(player: int, seq: int) -> Action:
 
 
 @pytest.mark.parametrize("kib", [0, 100, 300, 380])
-def test_leader_includes_all_protocol_entries_and_fills_the_rest_of_a_block_with_actions(
+def test_leader_includes_all_protocol_entries_and_its_actions_only_if_all_of_them_fit(
     kib: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     # Real items of this size would need a hundred validators. Their content is irrelevant here.
@@ -148,7 +147,7 @@ def test_leader_includes_all_protocol_entries_and_fills_the_rest_of_a_block_with
     actions = [sign_action(key, CHAIN, player, 1, bets) for player, key in enumerate(KEYS)]
     _, body = ExecutionHarness(PLAYERS, items).build(*actions)
     assert body.system == items
-    assert body.actions
+    assert len(body.actions) == (2 if kib <= 300 else 0)
     size = sum(len(item) for item in (*body.system, *body.actions))
     assert size <= BODY_BYTES_MAX
 
@@ -201,11 +200,11 @@ def test_block_with_too_many_actions_of_one_player_is_rejected() -> None:
 def test_block_with_too_many_operations_is_rejected(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    operations = [Ready(0)] * (OPERATIONS_PER_BLOCK_MAX // 4)
-    actions = [sign_action(KEYS[0], CHAIN, 0, seq, operations) for seq in range(1, 6)]
-    monkeypatch.setattr(mempool, "OPERATIONS_PER_BLOCK_MAX", 2 * OPERATIONS_PER_BLOCK_MAX)
-    header, body = ExecutionHarness(4).build(*actions)
-    error = f"block has more than {OPERATIONS_PER_BLOCK_MAX} operations"
+    actions = [sign_action(KEYS[slot], CHAIN, slot, 1, [Ready(0)] * 2_049) for slot in range(4)]
+    with monkeypatch.context() as leader:
+        leader.setattr(block_space, "COMPUTERS_PART_BYTES", 200_000)
+        header, body = ExecutionHarness(4).build(*actions)
+    error = "block has more than 163840 bytes of computers' actions"
     assert len(body.actions) == len(actions)
     assert ExecutionHarness(4).execute(header, body) == error
 
@@ -646,7 +645,6 @@ def test_evidence_alone_is_no_work_and_an_ended_table_has_none() -> None:
 
 def test_second_action_with_a_pending_sequence_number_is_new_only_if_smaller() -> None:
     pool, second = ExecutionHarness(4).pool, sign_action(KEYS[0], CHAIN, 0, 1, [Ready(0)])
-    pool.prune([0] * 4)
     assert pool._is_new(second)
     pool.add(bet(0, 1))
     assert pool._is_new(second)

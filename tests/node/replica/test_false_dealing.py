@@ -48,8 +48,8 @@ def test_roll_is_refused_after_the_second_settlement_of_its_block_convicts_a_dea
         ChainContext(CHAIN, GameParams(max_sessions=100), verify),
         Mempool(CHAIN, verify),
     )
-    pool.prune([0] * 4)
     state = genesis_state(context, Membership.genesis(members, range(4)))
+    pool.prune(state.game.accounts, state.membership)
     items: list[bytes] = []
     execution = Execution(
         context, BlockHash(CHAIN), replace(state, beacon=beacon.state), pool, lambda _state: items

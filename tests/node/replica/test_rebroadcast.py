@@ -52,19 +52,18 @@ def submit_lost_action(table: CrapsCluster) -> None:
     table.network.should_drop = None
 
 
-def test_rate_limited_action_does_not_keep_another_from_being_resent(
-    table: CrapsCluster, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_rate_limited_action_is_not_resent_and_another_is(table: CrapsCluster) -> None:
     for _ in range(3):
         send_action(table, 1, 2_800)
         table.network.run(table.network.now_ms + 1_000)
     parked = send_action(table, 1, 2_800)
-    monkeypatch.setattr(rebroadcast, "RESEND_BYTES_MAX", len(parked))
     table.network.run(table.network.now_ms + 1_000)
     submit_lost_action(table)
     table.network.run(table.network.now_ms + 6_000)
     assert not table.replicas[FOLLOWER].pending
     assert len(table.replicas[FOLLOWER]._mempool) == 1, "the parked action should still wait"
+    effects = table.replicas[FOLLOWER].peer_up(PeerId(0), table.network.clock(FOLLOWER))
+    assert not any(parked in getattr(effect, "frame", b"") for effect in effects)
 
 
 def test_action_that_was_lost_many_times_is_resent_within_the_longest_interval(

@@ -73,6 +73,7 @@ def test_unattended_table_pauses_and_stays_idle_until_a_player_bets() -> None:
 def test_lone_node_schedules_a_consensus_deadline_as_soon_as_it_admits_a_member() -> None:
     table = CrapsCluster(1, seed=1, newcomers=1)
     table.submit_and_wait(0, CreateSession(CRAPS))
+    table.network.run(table.network.now_ms + 1)
     [replica] = table.replicas
     replica.submit([Submission(100, table.admission_of(1))], table.network.clock(0))
     assert len(replica.final.membership.members) == 2

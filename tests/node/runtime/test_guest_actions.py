@@ -1,22 +1,18 @@
 """A node that forwards a guest's signed action reports the action's result to the guest."""
 
-from contextlib import suppress
-
 import pytest
 import trio
 import trio.testing
+from msgspec.structs import replace
 
 from consensus.crypto.signing import SigningKey
 from node.errors import ErrorCode, OperatorError
 from node.game.operations import Operation, Sit, TakeDown
 from node.game.receipts import DONE, BlockResult, ReceiptCode
-from node.replica.mempool import ACTIONS_AHEAD_MAX, FORWARDED_BYTES_MAX, Action, sign_action
-from node.runtime.guest_actions import (
-    COLLECT_MS,
-    FORWARDED_BYTES_BURST,
-    PARTY_GUESTS_MAX,
-    GuestActions,
-)
+from node.replica.guest_budget import GUEST_ACTION_BYTES_MAX, GUEST_ACTIONS_AHEAD_MAX
+from node.replica.membership import Membership, new_member
+from node.replica.mempool import Action, sign_action
+from node.runtime.guest_actions import GuestActions
 from node.runtime.submissions import BRIEF_WAIT_SECONDS
 
 KEY = SigningKey(b"k" * 32)
@@ -47,7 +43,7 @@ async def assert_result_is_unknown(actions: GuestActions, action: Action, final_
 
 async def test_executed_action_whose_result_is_forgotten_is_not_reported_as_dropped() -> None:
     running, restarted = GuestActions(lambda: None), GuestActions(lambda: None)
-    older, *kept = (make_action(seq, Sit(0)) for seq in range(1, ACTIONS_AHEAD_MAX + 2))
+    older, *kept = (make_action(seq, Sit(0)) for seq in range(1, GUEST_ACTIONS_AHEAD_MAX + 2))
     latest = kept[-1]
     for action in (older, *kept):
         result = BlockResult(action.seq, 0, ((GUEST, action.seq, (DONE,)),), (), ())
@@ -78,32 +74,12 @@ async def test_one_request_of_each_kind_waits_and_none_for_long_behind_a_gap(
     assert trio.current_time() == 2 * BRIEF_WAIT_SECONDS
 
 
-async def test_guest_over_the_rate_limit_must_wait_and_other_guests_need_not(
-    mock_clock: trio.testing.MockClock,
-) -> None:
-    guest_actions = GuestActions(lambda: None)
-
-    async def is_forwarded(player: int, seq: int) -> bool:
-        action = sign_action(KEY, bytes(32), player, seq, [Sit(0)] * 1_000)
-        with trio.move_on_after(0), suppress(OperatorError):
-            await guest_actions.forward(action, final_seq=seq - 1)
-        return bool(guest_actions.take())
-
-    allowed = FORWARDED_BYTES_BURST // 3_100  # The size of one of these actions.
-    for seq in range(1, allowed + 1):
-        assert await is_forwarded(GUEST, seq)
-    assert not await is_forwarded(GUEST, allowed + 1)
-    assert await is_forwarded(GUEST + 1, 1)
-    mock_clock.jump(2)
-    assert await is_forwarded(GUEST, allowed + 1)
-
-
 @pytest.mark.parametrize("is_replaced", [False, True])
 async def test_action_is_forwarded_once_and_gets_only_its_own_receipts(
     autojump_clock: trio.testing.MockClock, *, is_replaced: bool
 ) -> None:
     guest_actions, action = GuestActions(lambda: None), make_action(1, Sit(0))
-    rival, too_early = make_action(1, Sit(1)), make_action(ACTIONS_AHEAD_MAX + 1, Sit(0))
+    rival, too_early = make_action(1, Sit(1)), make_action(GUEST_ACTIONS_AHEAD_MAX + 1, Sit(0))
     with pytest.raises(OperatorError, match="send it again"):
         await guest_actions.forward(action, final_seq=0)
     for refused in (rival, too_early):  # Another node may have forwarded them.
@@ -122,28 +98,21 @@ async def test_action_is_forwarded_once_and_gets_only_its_own_receipts(
 
 def test_action_that_is_too_large_for_a_guest_is_not_cached() -> None:
     guest_actions, result = GuestActions(lambda: None), BlockResult(1, 0, ((GUEST, 1, ()),), (), ())
-    guest_actions.on_block_executed(result, [bytes(FORWARDED_BYTES_MAX + 1)])
+    guest_actions.on_block_executed(result, [bytes(GUEST_ACTION_BYTES_MAX + 1)])
     assert not guest_actions._last_results
 
 
-async def test_actions_are_collected_only_while_a_crowd_is_busy(
-    mock_clock: trio.testing.MockClock,
-) -> None:
-    guest_actions = GuestActions(lambda: None, clock=lambda: 7 * COLLECT_MS + 30)
+async def test_waiting_action_of_a_removed_guest_is_refused(autojump_clock: trio.abc.Clock) -> None:
+    guest_actions = GuestActions(lambda: None)
+    member = new_member(KEY.public_key, "Ann", KEY.public_key, bytes(32), votes=False)
 
-    async def is_due_at_once(player: int) -> bool:
-        with trio.move_on_after(0):
-            await guest_actions.forward(sign_action(KEY, bytes(32), player, 1, [Sit(0)]), 0)
-        return guest_actions.is_due
+    async def remove() -> None:
+        for removed in (0, 1):
+            await trio.sleep(1)
+            members = [member] * GUEST + [replace(member, guest=1, removed=removed)]
+            guest_actions.refuse_removed(Membership.genesis(members, [0]))
 
-    for player in range(PARTY_GUESTS_MAX):
-        assert await is_due_at_once(player)
-        guest_actions.take()
-    assert not await is_due_at_once(100)
-    mock_clock.jump(0.05)
-    assert not await is_due_at_once(101)
-    assert guest_actions.due_ms == COLLECT_MS - 30
-    mock_clock.jump(0.2)
-    assert guest_actions.is_due
-    assert len(guest_actions.take()) == 2
-    assert await is_due_at_once(102)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(remove)
+        height, (receipt,) = await guest_actions.forward(make_action(1, Sit(0)), final_seq=0)
+    assert (height, receipt.code, trio.current_time()) == (0, ReceiptCode.REMOVED, 2)
