@@ -53,7 +53,7 @@ COLYSEUS = (
     "@colyseus/ws-transport@0.16.5",
     "colyseus.js@0.16.22",
 )
-RULES = "betting_min_ms=0", "betting_max_ms=600000", "absent_ms=3600000"
+RULES = "betting_min_ms=0", "betting_max_ms=600000", "absent_ms=3600000", "hall=1"
 """The shooter rolls when every tap is answered, so no timer may come first."""
 TIMEOUT_SECONDS = 180
 """Limit of each wait. It only ends a run that has failed."""

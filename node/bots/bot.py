@@ -14,7 +14,7 @@ from node.game.felt import nearest_amount
 from node.game.operations import Operation, bets_of
 from node.game.registry import NUMBERS
 from node.game.rules import Bet, BetKey, GameRules
-from node.replica.membership import MEMBER_OPERATIONS
+from node.replica.membership import MemberOperation
 from node.views.table import TableView
 
 
@@ -98,6 +98,6 @@ def operations_of(
             operations += [
                 operation
                 for operation in command.operations
-                if not isinstance(operation, MEMBER_OPERATIONS)
+                if not isinstance(operation, MemberOperation)
             ]
     return tuple(operations)

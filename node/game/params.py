@@ -11,12 +11,12 @@ from typing import Annotated
 import msgspec
 
 from consensus.encoding import Record, decode_as, encode
-from node.game.options import RuleHelp
+from node.game.options import NO_YES, Bit, RuleHelp
 
 CHIPS_MAX = 2**53 - 1
 """The most chips a table can have in total: the largest safe integer in JavaScript."""
 GUESTS_MAX = 1_000
-"""The most phones that have a seat at one table at the same time."""
+"""The most phones that have a seat in a hall at the same time."""
 PLAYERS_MAX = 2_048
 """The most members that a table can ever have. A removed or restored seat keeps its slot."""
 OPENING_STACK_MAX = CHIPS_MAX // (2 * PLAYERS_MAX)
@@ -181,6 +181,16 @@ class GameParams(Record, frozen=True):
             "Length of a match, whose stakes rise with each hand; 0 is no match (R33).",
         ),
     ] = 0
+    hall: Annotated[
+        Bit,
+        RuleHelp(
+            "Hall",
+            "0 or 1",
+            "Seat more than 64 phones without asking. Bets can be slower in a large crowd.",
+            NO_YES,
+        ),
+    ] = 0
+    """Whether the table starts as a hall. Its validators can also make it one (PROTOCOL 13.5)."""
 
 
 def dice_text(params: GameParams) -> str:

@@ -132,6 +132,7 @@ class ReceiptCode(RefusalCode):
         81,
         "only a guest's seat can be restored, and only for a guest: join as a new player",
     )
+    PARTY_FULL = 85, "this table seats {} phones: ask the voting players to let more in"
     OTHER_DEVICE = (
         92,
         "another device is playing with your key and already used action number {}, so your "

@@ -750,10 +750,13 @@ def with_valid_terms(presence: Presence, continuing: Terms) -> Presence:
     return presence
 
 
-def continuing_terms(descriptor: Descriptor, chain_id: bytes) -> Terms:
-    """Return the terms for continuing a table's game at a new table: same rules and stacks."""
+def continuing_terms(descriptor: Descriptor, chain_id: bytes, *, is_hall: bool = False) -> Terms:
+    """Return the terms for continuing a table's game at a new table: same rules and stacks.
+
+    Pass `is_hall=True` if the validators have made the table a hall. The new one starts as a hall.
+    """
     params = decode_params(descriptor.params)
-    params = replace(params, barred=(), rebuys_used=(), length_played=0)
+    params = replace(params, barred=(), rebuys_used=(), length_played=0, hall=params.hall | is_hall)
     game = descriptor.continues or chain_id
     return Terms(descriptor.name, encode_params(params), descriptor.keeps_stacks, game)
 

@@ -178,6 +178,8 @@ class HostedLobby(Place):
         keys = own.member.consensus_key, own.member.dealing_key
         host = new_member(own.identity, name, *keys, votes=True)
         self._membership = Membership.genesis([host], [0])
+        if decode_params(self._plan.params).hall:
+            self._membership.open_hall()
 
     @override
     def venue(self) -> Venue:

@@ -86,11 +86,14 @@ class TablePlace(Place):
         will be stored with the group's next table.
         """
         table = runtime.table
-        self._same_terms = continuing_terms(table.descriptor, table.chain_id)
+        self._terms_by_hall = {
+            is_hall: continuing_terms(table.descriptor, table.chain_id, is_hall=is_hall)
+            for is_hall in (False, True)
+        }
         member = member_of(group.player.keys, dict(runtime.book.members)[group.identity])
         super().__init__(
             group, table.chain_id, runtime.mesh.internet, inherited,
-            own=Computer(member), checked_params=[self._same_terms.params],
+            own=Computer(member), checked_params=[t.params for t in self._terms_by_hall.values()],
         )  # fmt: skip
         self.next_game = NextGameView()
         self.offer: OfferView | None = None
@@ -323,6 +326,11 @@ class TablePlace(Place):
         return False
 
     # Play again and Continue.
+
+    @property
+    def _same_terms(self) -> Terms:
+        """The terms that continue this game under the rules that it has now."""
+        return self._terms_by_hall[self._membership.is_hall]
 
     @property
     def _terms_to_play_on(self) -> Terms:

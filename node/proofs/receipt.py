@@ -32,7 +32,16 @@ from node.proofs.bet_outcome import BetId
 from node.proofs.replay import RefutedError
 from node.replica.epoch_change import Leaf, MemberLeaves
 from node.replica.genesis import Descriptor
-from node.replica.membership import Admit, EndGame, Member, Remove, ReportAbsent, SetLocked, SetVote
+from node.replica.membership import (
+    Admit,
+    EndGame,
+    Member,
+    OpenHall,
+    Remove,
+    ReportAbsent,
+    SetLocked,
+    SetVote,
+)
 from node.replica.mempool import ActionBody, AnyOperation
 from node.replica.state import ActionReceipts
 from node.time_format import local_time
@@ -220,6 +229,8 @@ def operation_text(operation: AnyOperation, rules: GameRules, names: Mapping[int
             return f"approve removing {target}"
         case EndGame():
             return "approve ending the game"
+        case OpenHall():
+            return "approve letting a whole hall of phones in"
         case Admit() if target:
             return f"approve restoring the seat of {target}"
         case Admit(stack=stack):

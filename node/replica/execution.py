@@ -32,15 +32,11 @@ from node.replica.inclusion import InclusionList
 from node.replica.membership import (
     MEMBER_OPERATIONS,
     Admit,
-    EndGame,
     Member,
     Membership,
     NextKeys,
+    PlainOperation,
     Remove,
-    RenewEpoch,
-    ReportAbsent,
-    SetLocked,
-    SetVote,
     is_key_proven,
     needs_one_approval,
     verify_join_request,
@@ -579,7 +575,7 @@ class _Transition:
                 return self._admit(player, operation)
             case Remove():
                 return self._remove(player, operation)
-            case NextKeys() | SetVote() | EndGame() | SetLocked() | ReportAbsent() | RenewEpoch():
+            case _ if isinstance(operation, PlainOperation):
                 before, was_due = self.membership.fork(), self._is_validator_change_due()
                 receipt = self.membership.apply(player, operation, self.time_ms)
                 # A due change blocks rolls. A validator that could call it off, again and again,

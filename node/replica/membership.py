@@ -8,7 +8,7 @@ follow it. All records are immutable, so a fork shares them with the original un
 
 from collections.abc import Sequence
 from itertools import zip_longest
-from typing import Annotated, NamedTuple, TypeAlias
+from typing import Annotated, NamedTuple, TypeAlias, get_args
 
 import msgspec
 
@@ -33,6 +33,7 @@ from node.game.options import Bit
 from node.game.params import GUESTS_MAX, PLAYERS_MAX, Chips, GameParams, JoinRule
 from node.game.receipts import DONE, Receipt, ReceiptCode
 from node.replica.genesis import Descriptor, Join
+from node.replica.guest_budget import PARTY_GUESTS_MAX
 from node.replica.names import TABLE_MARK, name_key, validate_name, validate_person_name
 
 TABLE_VALIDATORS_MAX = 64
@@ -54,13 +55,12 @@ REQUESTS_PER_VALIDATOR = 4
 one, so no validator can displace the requests of others.
 """
 APPROVALS_PER_VALIDATOR = 4
-"""Maximum number of undecided motions (to remove a member or end the game) that one validator can
-have approved. A further approval replaces that validator's oldest one.
+"""Maximum number of undecided motions that one validator can have approved. A further approval
+replaces that validator's oldest one.
 """
 APPROVAL_MS = 5 * 60_000
-"""How long, in block time, a validator's approval to remove a member or end the game counts. That
-is long enough to discuss it, but an approval that the others have forgotten cannot end the game
-hours later.
+"""How long, in block time, a validator's approval of a motion counts. That is long enough to
+discuss it, but an approval that the others have forgotten cannot end the game hours later.
 """
 VALIDATORS_MIN = 2
 """The fewest validators with which a table continues, once it has had at least this many.
@@ -215,12 +215,21 @@ class RenewEpoch(Record, frozen=True, tag=28):
     epoch: Uint
 
 
-Motion: TypeAlias = Remove | EndGame
+class OpenHall(Record, frozen=True, tag=29):
+    """Operation that approves making the table a hall. It takes a quorum of the validators.
+
+    A hall seats `GUESTS_MAX` guests instead of `PARTY_GUESTS_MAX`, and stays a hall.
+    """
+
+
+Motion: TypeAlias = Remove | EndGame | OpenHall
 """An operation that takes effect once enough validators have submitted it."""
-MemberOperation: TypeAlias = (
-    Admit | NextKeys | SetVote | Remove | EndGame | SetLocked | ReportAbsent | RenewEpoch
+PlainOperation: TypeAlias = (
+    NextKeys | SetVote | EndGame | OpenHall | SetLocked | ReportAbsent | RenewEpoch
 )
-MEMBER_OPERATIONS = (Admit, NextKeys, SetVote, Remove, EndGame, SetLocked, ReportAbsent, RenewEpoch)
+"""A membership operation that does not change the game's state."""
+MemberOperation: TypeAlias = Admit | Remove | PlainOperation
+MEMBER_OPERATIONS = get_args(MemberOperation)
 
 
 class Member(Record, frozen=True):
@@ -343,7 +352,8 @@ class _EpochLeaf(Record, frozen=True):
     `TABLE_VOTE_REQUESTS`, which limits how often members may ask to become validators. The table
     ends if it has fewer validators than `validators_min`. `must_end` is 1 once a majority has
     approved `EndGame` or the game is over, and `ended` is 1 after the table's last block.
-    `must_renew` is 1 once a validator has asked for a new epoch.
+    `must_renew` is 1 once a validator has asked for a new epoch. `hall` is 1 if the table seats
+    more than `PARTY_GUESTS_MAX` guests.
     """
 
     epoch: Uint
@@ -357,6 +367,7 @@ class _EpochLeaf(Record, frozen=True):
     must_end: Bit = 0
     ended: Bit = 0
     must_renew: Bit = 0
+    hall: Bit = 0
 
 
 class Membership(msgspec.Struct, eq=False):
@@ -381,10 +392,7 @@ class Membership(msgspec.Struct, eq=False):
     join_requests: tuple[JoinRequest, ...] = ()
     _vote_owed_ms: int = 0
     approvals: tuple[Approval, ...] = ()
-    """The validators' approvals of undecided motions to remove a member or end the game.
-
-    They are listed oldest first. Some may have expired.
-    """
+    """The validators' approvals of undecided motions, oldest first. Some may have expired."""
     is_locked: bool = False
     """True while the table admits no new members."""
     _must_end: bool = False
@@ -393,6 +401,8 @@ class Membership(msgspec.Struct, eq=False):
     valid.
     """
     _must_renew: bool = False
+    is_hall: bool = False
+    """True if the table parameter `hall` or the motion `OpenHall` has made the table a hall."""
     _root: Digest | None = None
     _hashed: tuple[tuple[Member, ...], MerkleTree] = ((), MerkleTree())
     """The member records and the members tree when the root was last computed."""
@@ -434,6 +444,7 @@ class Membership(msgspec.Struct, eq=False):
         state._vote_owed_ms, state._validators_min = epoch.vote_owed_ms, epoch.validators_min
         state._must_end, state._must_renew = bool(epoch.must_end), bool(epoch.must_renew)
         state.is_locked, state.has_ended = bool(epoch.locked), bool(epoch.ended)
+        state.is_hall = bool(epoch.hall)
         return state
 
     def fork(self) -> "Membership":
@@ -448,7 +459,7 @@ class Membership(msgspec.Struct, eq=False):
         return _EpochLeaf(
             self.epoch, self.start_ms, self.validator_slots, self.join_requests, self._vote_owed_ms,
             self._validators_min, self.approvals, int(self.is_locked), int(self._must_end),
-            int(self.has_ended), int(self._must_renew),
+            int(self.has_ended), int(self._must_renew), int(self.is_hall),
         )  # fmt: skip
 
     def root(self) -> Digest:
@@ -507,12 +518,7 @@ class Membership(msgspec.Struct, eq=False):
 
     # Membership operations.
 
-    def apply(
-        self,
-        slot: int,
-        operation: NextKeys | SetVote | EndGame | SetLocked | ReportAbsent | RenewEpoch,
-        time_ms: int,
-    ) -> Receipt:
+    def apply(self, slot: int, operation: PlainOperation, time_ms: int) -> Receipt:
         """Apply a membership operation by the member in `slot` at block time `time_ms`.
 
         `Admit` and `Remove` also change the game, and go through `approve` and `approve_motion`.
@@ -538,7 +544,9 @@ class Membership(msgspec.Struct, eq=False):
                 return DONE
             case RenewEpoch(epoch):
                 return self._renew_epoch(slot, epoch, time_ms)
-            case EndGame():
+            case OpenHall() if self.is_hall:
+                return DONE
+            case EndGame() | OpenHall():
                 self.approve_motion(slot, operation, time_ms)
                 return DONE
             case SetLocked(locked):
@@ -682,6 +690,11 @@ class Membership(msgspec.Struct, eq=False):
         """The number of guests who have not been removed."""
         return len(self._slots_by_name) - sum(not self.is_removed(s) for s in self.computer_slots)
 
+    @property
+    def guests_max(self) -> int:
+        """The most guests that the table seats at the same time (PROTOCOL 13.3)."""
+        return GUESTS_MAX if self.is_hall else PARTY_GUESTS_MAX
+
     def may_approve(self, slot: int) -> bool:
         """Return True if the member is a validator that is neither convicted nor removed."""
         return slot in self.validator_slots and not self._is_barred(slot)
@@ -707,14 +720,15 @@ class Membership(msgspec.Struct, eq=False):
                 return Receipt(ReceiptCode.NO_SUCH_PLAYER, (old,))
             if not (applicant.guest and self.members[old].guest):
                 return Receipt(ReceiptCode.NOT_A_GUEST)
-        if applicant.guest and not applicant.replaces and self.guest_count >= GUESTS_MAX:
-            return Receipt(ReceiptCode.TABLE_FULL, (GUESTS_MAX,))
         if (
             self.slot_named(applicant.nickname) not in (None, *applicant.replaces)
             or slot is not None
             or not self._is_key_unused(applicant.consensus_key)
         ):
             return Receipt(ReceiptCode.DUPLICATE_MEMBER)
+        if applicant.guest and not applicant.replaces and self.guest_count >= self.guests_max:
+            code = ReceiptCode.TABLE_FULL if self.is_hall else ReceiptCode.PARTY_FULL
+            return Receipt(code, (self.guests_max,))
         return None
 
     def find_applicant(self, request_hash: bytes) -> Member | None:
@@ -730,9 +744,12 @@ class Membership(msgspec.Struct, eq=False):
         """Return how many validators must approve a motion or an applicant (PROTOCOL 13.3, 13.5).
 
         Admitting or removing a computer takes a quorum. A bare majority could otherwise make itself
-        a quorum, or shut out a player who waits for a vote. Anything else takes a majority.
+        a quorum, or shut out a player who waits for a vote. So does opening a hall, because every
+        computer has to carry its load. Anything else takes a majority.
         """
         count = len(self.validator_slots)
+        if isinstance(subject, OpenHall):
+            return quorum(count)
         member = self.members[subject.slot] if isinstance(subject, Remove) else subject
         return quorum(count) if isinstance(member, Member) and not member.guest else count // 2 + 1
 
@@ -772,10 +789,13 @@ class Membership(msgspec.Struct, eq=False):
         """
         self._root = None
         if self.would_pass(slot, motion, time_ms):
-            if isinstance(motion, Remove):
-                self._remove(motion.slot)
-            else:
-                self.end()
+            match motion:
+                case Remove(target):
+                    self._remove(target)
+                case EndGame():
+                    self.end()
+                case OpenHall():
+                    self.open_hall()
             return
         valid = self._valid_approvals(time_ms)
         own = [other for other in valid if other.approver == slot and other.motion != motion]
@@ -787,6 +807,11 @@ class Membership(msgspec.Struct, eq=False):
         """Mark the table as due to end, after a majority vote or after the game's last hand."""
         self._must_end, self._root = True, None
         self._drop_approvals(EndGame())
+
+    def open_hall(self) -> None:
+        """Make the table a hall, at its genesis or after a vote."""
+        self.is_hall, self._root = True, None
+        self._drop_approvals(OpenHall())
 
     def _remove(self, slot: int) -> None:
         self._replace(slot, msgspec.structs.replace(self.members[slot], wants_vote=0, removed=1))

@@ -149,6 +149,9 @@ class ChainContext(msgspec.Struct, frozen=True):
 
 def genesis_state(context: ChainContext, membership: Membership) -> ChainState:
     """Return the state before the first block. No header commits to it."""
+    if context.params.hall:
+        membership = membership.fork()
+        membership.open_hall()
     position = BlockPosition(0, 0, 0, BlockFlag.PLAIN, context.chain_id)
     stacks = [member.opening_stack for member in membership.members]
     game = GameState.genesis(context.params, len(stacks), stacks=stacks)

@@ -7,13 +7,15 @@ from contextlib import closing, suppress
 import msgspec
 from msgspec.structs import replace
 
-from consensus.encoding import DecodeError, decode_as
+from consensus.crypto.signing import verify
+from consensus.encoding import DecodeError
 from node import system
 from node.errors import ErrorCode, OperatorError, trying_to
-from node.game.params import GameParams, decode_params
+from node.game.params import GameParams
+from node.proofs.replay import MissingError, RefutedError
 from node.recording.ring_buffer import RING_DIR
 from node.replica.genesis import RULES_VERSION
-from node.results.evidence import ResultEvidence
+from node.results.evidence import read_evidence
 from node.results.result_store import ResultStore, Source
 from node.results.standings import table_order
 from node.results.summary import Status, Summary
@@ -185,14 +187,15 @@ def find_group(games: Sequence[StoredGame], group: str) -> StoredGame:
 def previous_params(game: StoredGame, results: ResultStore) -> GameParams | None:
     """Return the parameters of a stored game, read from its table file or else its result.
 
-    Return None if neither can be read. Under other rules, the same bytes may mean something else.
+    A table that its validators made a hall has the rule `hall`. Return None if neither can be read.
+    Under other rules, the same bytes may mean something else.
     """
-    if game.table is not None:
-        return params_of(game.table)
+    params = None if game.table is None else params_of(game.table)
     if (result := results.get(game.chain_id)) and result.summary.rules_version == RULES_VERSION:
-        with suppress(DecodeError):
-            return decode_params(decode_as(result.evidence, ResultEvidence).descriptor.params)
-    return None
+        with suppress(DecodeError, MissingError, RefutedError):
+            state = read_evidence(result.evidence, verify, is_trusted=True).state
+            return replace(state.game.params, hall=int(state.membership.is_hall))
+    return params
 
 
 def delete_table(data_dir: DataDir, chain_id: bytes) -> None:

@@ -41,12 +41,12 @@ BUY_IN_MAX = 1_000_000_000
 
 It keeps the bank and all buy-ins of a full table far below `CHIPS_MAX`.
 """
-_TABLE_RULES_SHOWN = ("minutes", "hands", "rebuys_max", "join_rule")
+_TABLE_RULES_SHOWN = ("minutes", "hands", "rebuys_max", "join_rule", "hall")
 """The fields of `GameParams` that the New table form offers as rules.
 
 The timers follow from the chosen pace. The form leaves out the rules that few players need.
 """
-_MATCH_RULES_SHOWN = ("hands", "rebuys_max", "join_rule", "field_2", "field_12", "odds")
+_MATCH_RULES_SHOWN = ("hands", "rebuys_max", "join_rule", "hall", "field_2", "field_12", "odds")
 """The rules that the form offers for a match, which sets its own stakes and has few bets."""
 _RULE_REFERENCE = re.compile(r" \(R\d+(, R\d+)*\)")
 

@@ -24,7 +24,7 @@ from node.storage.table_file import member_of
 
 pytestmark = pytest.mark.extended
 
-PARAMS = replace(parse_params("craps", ())[0], kb_per_minute=KB_PER_MINUTE_MAX)
+PARAMS = replace(parse_params("craps", ["hall=1"])[0], kb_per_minute=KB_PER_MINUTE_MAX)
 BETS = PlaceBet(0, CrapsBet.PASS, 0, 25), PlaceBet(0, CrapsBet.HORN, 12, 100)
 
 

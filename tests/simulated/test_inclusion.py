@@ -35,7 +35,7 @@ from tests.simulated.scenarios import is_vote_or_certificate
 pytestmark = [pytest.mark.simulation, pytest.mark.slow]
 
 LAN = Links(latency=DurationDistribution("uniform(1ms,4ms)"), stream=True)
-PARAMS = GameParams(betting_min_ms=3_000, betting_max_ms=60_000)
+PARAMS = GameParams(betting_min_ms=3_000, betting_max_ms=60_000, hall=1)
 VICTIM, SHOOTER = 0, 1
 BET = PlaceBet(0, CrapsBet.FIELD, 0, 5, roll=1)
 VETOES = [(2, [1]), (3, [1]), (3, [1, 2]), (4, [1, 2]), (7, [1, 2, 3, 4])]

@@ -83,6 +83,7 @@ from node.replica.membership import (
     Admit,
     EndGame,
     NextKeys,
+    OpenHall,
     Remove,
     RenewEpoch,
     ReportAbsent,
@@ -338,6 +339,7 @@ OPERATIONS = (
     SetLocked(1),
     ReportAbsent((2, 5)),
     RenewEpoch(7),
+    OpenHall(),
 )
 
 

@@ -330,6 +330,7 @@ def test_removal_frees_a_seat_of_a_full_table_and_the_last_slots_are_for_compute
     ann: Clerk,
 ) -> None:
     membership = ann.table.membership
+    membership.open_hall()
     for slot in range(1, GUEST_SLOTS_MAX):
         if slot == GUESTS_MAX + 1:
             assert "the table is full" in ann.ask("late", 1)

@@ -17,7 +17,7 @@ from node.group.desk import ARRIVALS_MAX, DeskRequest
 from node.group.presence import Computer, Presence
 from node.group.removals import REPORTS_PER_MEMBER
 from node.replica.genesis import Join
-from node.replica.membership import JOIN_BYTES_MAX, Admit, EndGame, Remove
+from node.replica.membership import JOIN_BYTES_MAX, Admit, EndGame, OpenHall, Remove
 from node.replica.mempool import sign_action
 from node.runtime.reporting import table_view
 from node.storage.keystore import Keys
@@ -66,6 +66,8 @@ async def test_party_sits_down_at_four_computers_and_carries_its_stacks_without_
     async with party(tmp_path) as group:
         players = await group.table("Ann", "Bob", "Cy", "Dee")
         ann, count = players[0], ARRIVALS_MAX + 6
+        for player in players[1:]:
+            await player.control.submit((OpenHall(),))
 
         async def sit_down() -> None:
             async with trio.open_nursery() as nursery:

@@ -12,8 +12,10 @@ from node.group.seating import NewTable
 from node.group.stored_tables import store_new_table
 from node.network.invite import INVITE_PREFIX, Invite, format_invite
 from node.replica.genesis import RULES_VERSION
+from node.replica.membership import OpenHall
 from node.results.result_store import ResultStore, Source
 from node.results.stored_games import list_games, previous_params
+from node.settings.new_table import request_for
 from node.storage.config import DataDir
 from node.storage.internet import InternetOptions, InternetSettings
 from node.storage.keystore import load_keys
@@ -55,6 +57,17 @@ def test_hidden_player_does_not_dial_a_host_who_has_updated(tmp_path: Path) -> N
         host.settimeout(0)
         with pytest.raises(BlockingIOError):
             host.accept()
+
+
+async def test_hall_that_a_motion_opened_is_inherited_as_a_rule(tmp_path: Path) -> None:
+    async with party(tmp_path) as friends:
+        (anna,) = await friends.table("anna")
+        await anna.control.submit((OpenHall(),))
+        await anna.go_home()
+        (game,) = list_games(anna.data_dir, results := anna.node.results)
+    params = previous_params(game, results)
+    assert params is not None
+    assert request_for(params).rules["hall"] == "1"
 
 
 async def test_parameters_are_inherited_only_under_the_same_rules(tmp_path: Path) -> None:

@@ -20,7 +20,7 @@ from node.group.stall_watch import STALL_SECONDS
 from node.group.stored_tables import store_new_table
 from node.lifecycle.node import Node
 from node.replica.genesis import build_descriptor
-from node.replica.membership import EndGame, SetLocked
+from node.replica.membership import EndGame, OpenHall, SetLocked
 from node.storage.config import DataDir
 from node.storage.keystore import Keys, credentials_of
 from node.storage.table_file import Table, params_of, sign_accept
@@ -107,6 +107,17 @@ async def test_new_game_needs_an_ended_table_sound_rules_and_consent_to_the_same
         assert await table_after(table, second) == new
     assert (new.descriptor.stacks, params_of(new).buy_in) == ((500, 500), 500)
     assert DataDir(tmp_path / "b").current() == DataDir(tmp_path / "b").table_dir(new.chain_id)
+
+
+@pytest.mark.parametrize("request_", [NextGame(), NextGame(action="new", rules=("odds=1x",))])
+async def test_next_table_of_a_hall_is_a_hall(tmp_path: Path, request_: NextGame) -> None:
+    table, keys, _ = make_table(1, params=encode_params(PARAMS))
+    async with running(tmp_path, table, keys[0]) as own:
+        node = Control(own)
+        await node.submit((OpenHall(), EndGame()))
+        await node.wait_for_view(lambda view: view.ended)
+        await node.call(request_)
+        assert (params_of(table).hall, params_of(await table_after(table, own)).hall) == (0, 1)
 
 
 async def test_view_says_so_while_the_unusual_rules_of_a_new_game_are_checked(

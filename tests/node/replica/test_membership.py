@@ -21,6 +21,7 @@ from consensus.evidence import OffenceKind
 from consensus.protocol.validators import faults_tolerated
 from node.game.receipts import DONE, Receipt, ReceiptCode
 from node.replica.genesis import Join, MemberKeys as JoiningMember
+from node.replica.guest_budget import PARTY_GUESTS_MAX
 from node.replica.membership import (
     APPROVAL_MS,
     APPROVALS_PER_VALIDATOR,
@@ -33,6 +34,7 @@ from node.replica.membership import (
     Member,
     Membership,
     NextKeys,
+    OpenHall,
     Remove,
     RenewEpoch,
     ReportAbsent,
@@ -553,6 +555,34 @@ def test_ending_the_game_takes_recent_approvals_of_a_majority_of_validators() ->
     membership.seal(NOW_MS)
     assert (membership.has_ended, membership.lacks_validators) == (True, False)
     assert not make_membership(4).lacks_validators
+
+
+def phone(number: int) -> Member:
+    key = number.to_bytes(32, "big")
+    return Member(key, f"phone {number}", key, key, key, key, wants_vote=0, guest=1)
+
+
+def test_guest_beyond_a_party_needs_a_free_seat_or_a_hall_that_a_quorum_has_opened() -> None:
+    membership = make_membership(5)
+    for number in range(PARTY_GUESTS_MAX - 1):
+        membership.approve(0, phone(number), is_enough=True)
+    assert membership.approve(0, proposed := phone(100)) == DONE
+    assert membership.approve(0, phone(101), is_enough=True) == 4 + PARTY_GUESTS_MAX
+    is_full = Receipt(ReceiptCode.PARTY_FULL, (PARTY_GUESTS_MAX,))
+    assert membership.approve(1, proposed, is_enough=True) == is_full
+    restored = replace(phone(102), replaces=(5,))
+    assert isinstance(membership.approve(0, restored, is_enough=True), int)
+    for slot in range(3):
+        membership.approve_motion(slot, Remove(6), NOW_MS)
+    assert isinstance(membership.approve(0, phone(103), is_enough=True), int)
+    for slot in range(4):
+        assert membership.approve(0, proposed, is_enough=True) == is_full
+        assert membership.apply(slot, OpenHall(), NOW_MS) == DONE
+    assert membership.apply(4, OpenHall(), NOW_MS) == DONE
+    assert membership.open_motions(NOW_MS) == {}
+    membership.seal(NOW_MS)
+    membership = Membership.from_leaves(membership.leaves())
+    assert isinstance(membership.approve(0, proposed, is_enough=True), int)
 
 
 def test_epoch_change_keeps_only_the_approvals_of_remaining_validators() -> None:
