@@ -43,6 +43,8 @@ _EXAMPLE_HOSTS = {socket.AF_INET: "192.0.2.1", socket.AF_INET6: "2001:db8::1"}  
 _UNIQUE_LOCAL = ipaddress.IPv6Network("fc00::/7")  # RFC 4193
 _IPV6_LINK_BITS = 64
 """Prefix length of an IPv6 link (RFC 4291). Interfaces report 128 for an address from DHCPv6."""
+_IPV6_SITE_BITS = 56
+"""Prefix length that a provider usually gives to one home (RFC 6177)."""
 
 
 class LocalAddress(msgspec.Struct, frozen=True):
@@ -94,6 +96,19 @@ def local_networks() -> dict[str, str]:
         ip = address.ip
         networks.setdefault(address.interface, f"[{ip}]" if ip.version == 6 else str(ip))
     return networks
+
+
+def address_group(address: str) -> str:
+    """Return what a client's IP address counts as in a limit for each address.
+
+    An IPv6 address counts as its /56, such as `2001:db8:0:100::/56`, because one client can use all
+    of that. An IPv4-mapped address counts as its IPv4 address. Any other text is returned as it is.
+    """
+    try:
+        ip = ipaddress.IPv6Address(address)
+    except ValueError:
+        return address
+    return str(ip.ipv4_mapped or ipaddress.IPv6Network((int(ip), _IPV6_SITE_BITS), strict=False))
 
 
 def is_port_free(port: int) -> bool:

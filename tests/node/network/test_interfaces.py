@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import psutil
 import pytest
 
-from node.network.interfaces import local_addresses
+from node.network.interfaces import address_group, local_addresses
 
 
 def test_windows_interfaces_are_chosen_by_state_and_name(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -23,3 +23,18 @@ def test_windows_interfaces_are_chosen_by_state_and_name(monkeypatch: pytest.Mon
     monkeypatch.setattr(psutil, "net_if_stats", lambda: states)
     monkeypatch.setattr(psutil, "net_if_addrs", lambda: entries)
     assert [address.interface for address in local_addresses()] == ["Wi-Fi", "Tailscale"]
+
+
+@pytest.mark.parametrize(
+    ("address", "group"),
+    [
+        ("192.0.2.7", "192.0.2.7"),
+        ("::ffff:192.0.2.7", "192.0.2.7"),
+        ("2001:DB8:0:1ff::9", "2001:db8:0:100::/56"),
+        ("2001:db8:0:200::", "2001:db8:0:200::/56"),
+        ("fe80::1%eth0", "fe80::/56"),
+        ("relay", "relay"),
+    ],
+)
+def test_address_group(address: str, group: str) -> None:
+    assert address_group(address) == group
