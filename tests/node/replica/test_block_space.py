@@ -12,13 +12,13 @@ from consensus.encoding import digest
 from consensus.protocol.messages import BlockHash, Body, Header
 from consensus.simplex.engine import genesis
 from netsim.cluster.fake_signatures import FakeSignatureScheme
-from node.game import shared_state
 from node.game.operations import CreateSession, Finish, Ready, Tick
 from node.game.params import GameParams
 from node.game.receipts import ReceiptCode
 from node.replica import block_space
 from node.replica.block_space import is_full, required_actions, rotation, select_actions
 from node.replica.execution import Execution
+from node.replica.guest_budget import guest_charge_ms
 from node.replica.membership import Member, Membership, Remove, SetVote, new_member
 from node.replica.mempool import Action, AnyOperation, Mempool, sign_action
 from node.replica.state import ChainContext, ChainState, genesis_state
@@ -48,7 +48,7 @@ def action(player: int, seq: int, operations: int | Sequence[AnyOperation] = 1) 
     return sign_action(key_of(player), CHAIN, player, seq, listed)
 
 
-class Node:
+class Validator:
     """The mempool and the chain of a table with one validator, three followers and guests."""
 
     def __init__(self, guests: int = 0, *, removed: int = 0) -> None:
@@ -91,14 +91,14 @@ class Node:
 
 
 def test_players_are_rotated_by_height_and_stop_at_a_gap() -> None:
-    node = Node(guests=100)
+    node = Validator(guests=100)
     node.add(action(*each) for each in ((0, 1), (0, 2), (1, 1), (2, 2), (GUEST, 1), (GUEST, 3)))
     assert node.select() == [(1, 1), (GUEST, 1), (0, 1), (0, 2)]
     assert [rotation((0, 1, 7), height)[0] for height in range(4)] == [0, 1, 7, 0]
 
 
 def test_computers_largest_actions_take_turns_in_the_order_of_their_waits() -> None:
-    node = Node()
+    node = Validator()
     node.add(action(player, 1, 2_800) for player in (2, 0, 3, 1))
     node.add(action(player, 2, 2_800) for player in (2, 0, 3, 1))
     served = []
@@ -109,7 +109,7 @@ def test_computers_largest_actions_take_turns_in_the_order_of_their_waits() -> N
 
 
 def test_computer_with_many_actions_leaves_the_others_their_shares() -> None:
-    node = Node()
+    node = Validator()
     node.add(action(0, seq, 2_800) for seq in range(1, 9))
     node.add(action(player, seq, 300) for player in (1, 2) for seq in (1, 2, 3))
     assert Counter(player for player, _ in node.select()) == {0: 2, 1: 3, 2: 3}
@@ -121,7 +121,7 @@ def test_computer_with_many_actions_leaves_the_others_their_shares() -> None:
 def test_block_has_no_more_actions_of_one_player_than_a_mempool_keeps(
     player: int, limit: int
 ) -> None:
-    node, actions = Node(guests=1), [action(player, seq) for seq in range(1, limit + 2)]
+    node, actions = Validator(guests=1), [action(player, seq) for seq in range(1, limit + 2)]
     node.add(actions)
     assert len(node.select()) == limit
     assert node.error_in(actions[:-1]) is None
@@ -129,7 +129,7 @@ def test_block_has_no_more_actions_of_one_player_than_a_mempool_keeps(
 
 
 def test_all_that_a_party_has_waiting_fits_into_a_block_that_may_close_betting() -> None:
-    node = Node(guests=64)
+    node = Validator(guests=64)
     node.add(action(guest, seq, 16) for guest in node.guests for seq in range(1, 5))
     selected = select_actions(node.pool, node.final, START_MS)
     assert len(selected) == len(required_actions(node.pool, node.final, START_MS)) == 256
@@ -141,7 +141,7 @@ def test_all_that_a_party_has_waiting_fits_into_a_block_that_may_close_betting()
 def test_hall_fills_only_its_own_part_and_validators_insist_on_the_rest_too(
     operations: int,
 ) -> None:
-    node = Node(guests=1_000)
+    node = Validator(guests=1_000)
     *flooders, last = node.guests
     node.add(action(guest, seq, operations) for guest in flooders for seq in range(1, 5))
     taps = [*(action(1, seq) for seq in range(1, 17)), action(last, 1)]
@@ -159,7 +159,7 @@ def test_hall_fills_only_its_own_part_and_validators_insist_on_the_rest_too(
 
 
 def test_block_with_more_than_the_guests_part_is_invalid(monkeypatch: pytest.MonkeyPatch) -> None:
-    node = Node(guests=205)
+    node = Validator(guests=205)
     node.add(action(guest, seq, 16) for guest in node.guests for seq in range(1, 5))
     with monkeypatch.context() as leader:
         leader.setattr(block_space, "GUESTS_PART_BYTES", 300_000)
@@ -169,7 +169,7 @@ def test_block_with_more_than_the_guests_part_is_invalid(monkeypatch: pytest.Mon
 
 @pytest.mark.parametrize("guests", [1, 64, 400])
 def test_guests_together_get_60_kb_a_second_after_their_burst(guests: int) -> None:
-    node, sizes = Node(guests), []
+    node, sizes = Validator(guests), []
     step_ms, seconds = (100, 30) if guests == 1 else (1_000, 8)
     for account in node.final.game.accounts:
         account.owed_ms = START_MS + 60_000  # The burst is used up.
@@ -183,35 +183,20 @@ def test_guests_together_get_60_kb_a_second_after_their_burst(guests: int) -> No
     assert 0.99 * budget <= sum(sizes) <= budget + 320 * guests
 
 
-@pytest.fixture
-def node(monkeypatch: pytest.MonkeyPatch) -> Node:
-    """A hall of the size for which the budget is designed."""
-    monkeypatch.setattr(shared_state, "PLAYERS_MAX", 8_192)
-    return Node(guests=5_000)
+def test_guest_among_5000_pays_8_s_for_a_tap_and_27_s_for_its_largest_action() -> None:
+    assert [guest_charge_ms(size, 5_000) for size in (96, 320)] == [8_000, 26_667]
 
 
-@pytest.mark.slow
-def test_guest_among_5000_has_eight_taps_at_once_and_then_has_to_wait(node: Node) -> None:
-    taps = [action(GUEST, seq, 5) for seq in range(1, 10)]
-    assert taps[0].size == 100
-    node.add(taps[:4])
-    node.commit()
-    node.add(taps[4:])
-    assert node.select() == [(GUEST, seq) for seq in (5, 6, 7, 8)]
-    node.commit()
-    assert node.error_in(taps[8:]) == f"player {GUEST} is rate limited for another 6672 ms"
-
-
-@pytest.mark.slow
-def test_rate_limit_applies_to_each_action_of_a_block(node: Node) -> None:
-    actions = [action(GUEST, seq, 16) for seq in range(1, 5)]
+def test_rate_limit_applies_to_each_action_of_a_block() -> None:
+    node, actions = Validator(guests=600), [action(GUEST, seq, 16) for seq in range(1, 5)]
+    node.final.game.accounts[GUEST].owed_ms = START_MS + 60_000 - 2 * 3_200
     node.add(actions)
     assert len(node.select()) == len(required_actions(node.pool, node.final, START_MS)) == 3
-    assert node.error_in(actions) == f"player {GUEST} is rate limited for another 20001 ms"
+    assert node.error_in(actions) == f"player {GUEST} is rate limited for another 3200 ms"
 
 
 def test_removed_guest_has_no_share() -> None:
-    node, without = Node(guests=100, removed=900), Node(guests=100)
+    node, without = Validator(guests=100, removed=900), Validator(guests=100)
     for each in node, without:
         each.add([action(GUEST, 1, 16), action(GUEST + 1, 2), action(0, 1, [Remove(GUEST + 1)])])
         each.commit()
@@ -222,7 +207,7 @@ def test_removed_guest_has_no_share() -> None:
 
 
 def test_guest_is_refused_the_operations_that_no_page_sends() -> None:
-    node = Node(guests=1)
+    node = Validator(guests=1)
     node.add([action(GUEST, 1, [Tick(0), Finish(0), CreateSession(1), SetVote(0), Remove(1)])])
     node.commit()
     ((_, _, receipts),) = node.final.result.actions
@@ -230,12 +215,17 @@ def test_guest_is_refused_the_operations_that_no_page_sends() -> None:
 
 
 def test_new_action_costs_no_pass_over_the_guests_who_wait(monkeypatch: pytest.MonkeyPatch) -> None:
-    node = Node(guests=500)
+    node = Validator(guests=500)
     node.execution.set_clocks(0, START_MS, 20)
     node.add(action(guest, 2) for guest in node.guests)
     assert not node.execution.has_actions(node.final)
     asked, has = [], node.pool.has
-    monkeypatch.setattr(node.pool, "has", lambda *key: asked.append(key) or has(*key))
+
+    def record(player: int, seq: int) -> bool:
+        asked.append((player, seq))
+        return has(player, seq)
+
+    monkeypatch.setattr(node.pool, "has", record)
     node.add([action(GUEST, 1)])
     assert node.execution.has_actions(node.final)
     assert asked == [(GUEST, 1)]
