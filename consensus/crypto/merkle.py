@@ -48,26 +48,23 @@ class MerkleTree:
     def updated(self, leaves: Mapping[int, bytes]) -> "MerkleTree":
         """Return a copy of the tree with the given leaves replaced or appended.
 
-        `leaves` maps a leaf index to its new content. Appended leaves must not leave a gap. If no
-        leaf is appended, only the paths of the replaced leaves are rehashed.
+        `leaves` maps a leaf index to its new content. Appended leaves must not leave a gap. Only
+        the paths of these leaves are rehashed.
         """
         tree: MerkleTree = MerkleTree.__new__(MerkleTree)
-        below, indices = self._layers[0].copy(), sorted(leaves)
-        count = len(below)
-        for position in indices:
-            assert position <= len(below), (
-                f"leaf {position} would leave a gap after {len(below)} leaves"
-            )
-            below[position : position + 1] = [leaf_digest(leaves[position])]
-        if len(below) > count:
-            tree._layers = _build_layers(below)
-            return tree
+        below, changed = self._layers[0].copy(), sorted(leaves)
+        for index in changed:
+            assert index <= len(below), f"leaf {index} would leave a gap after {len(below)} leaves"
+            below[index : index + 1] = [leaf_digest(leaves[index])]
         tree._layers = [below]
-        for layer in self._layers[1:]:
-            above, indices = layer.copy(), list(dict.fromkeys(index // 2 for index in indices))
-            for parent in indices:
+        old_layers = iter(self._layers[1:])
+        while len(below) > 1:
+            above = next(old_layers, []).copy()
+            changed = list(dict.fromkeys(index // 2 for index in changed))
+            for parent in changed:
                 children = below[2 * parent : 2 * parent + 2]
-                above[parent] = _node(*children) if len(children) == 2 else children[0]
+                node = _node(*children) if len(children) == 2 else children[0]
+                above[parent : parent + 1] = [node]
             tree._layers.append(below := above)
         return tree
 

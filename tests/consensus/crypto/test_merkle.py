@@ -4,6 +4,7 @@ import pytest
 from hypothesis import given, strategies as st
 
 from consensus.crypto.merkle import EMPTY_ROOT, MerkleTree, merkle_root, verify_proof
+from tests.work import count_lines
 
 
 @pytest.mark.slow
@@ -26,6 +27,12 @@ def test_updated_tree_has_the_same_root_as_a_tree_built_from_scratch(
         assert old.updated({}).root() == old_root
         for index, leaf in enumerate(leaves):
             assert verify_proof(tree.root(), len(leaves), index, leaf, tree.proof(index))
+
+
+def test_appending_a_leaf_rehashes_only_its_path() -> None:
+    small, large = MerkleTree([b""] * 2**5), MerkleTree([b""] * 2**10)
+    small_lines = count_lines(lambda: small.updated({len(small): b"new"}))
+    assert count_lines(lambda: large.updated({len(large): b"new"})) <= 2 * small_lines
 
 
 @pytest.mark.parametrize("count", range(1, 18))
