@@ -64,10 +64,15 @@ class Account(msgspec.Struct, gc=False):
     bought_in: int = 0
     """The chips minted for this player: the opening stack and all rebuys."""
     rebuys: int = 0
+    reserved: int = 0
+    """The chips of the bank that the player's bets reserve, in all sessions (R29).
+
+    It follows from the bets, so the leaf omits this last field.
+    """
 
     def leaf(self) -> bytes:
         """Encode the account as its leaf in the accounts Merkle tree."""
-        return encode_values(msgspec.structs.astuple(self))
+        return encode_values(msgspec.structs.astuple(self)[:-1])
 
     @property
     def free_ms(self) -> int:

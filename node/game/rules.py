@@ -78,6 +78,8 @@ class Bet(Record, frozen=True):
         return self.stake + self.vig
 
 
+NO_BET = Bet(0, 0)
+"""Stands for a bet that a seat does not have."""
 Bets: TypeAlias = Mapping[BetKey, Bet]
 """The bets of one seat. Rules must not depend on their order or on their ids."""
 

@@ -34,11 +34,6 @@ class Seat(msgspec.Struct, gc=False):
     wait for them (PROTOCOL 12.4).
     """
     bets: dict[BetKey, Bet] = {}
-    reserved: int | None = None
-    """The chips of the bank that this seat's bets reserve, or None if they must be recomputed.
-
-    Each bet reserves the amount by which its largest possible win exceeds its stake.
-    """
     stays_ready: bool = False
     """True if the player has asked the table never to wait for their bets before a roll.
 

@@ -17,24 +17,23 @@ Timers use block time, and run only while there are bets on the layout and the t
 """
 
 import enum
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from itertools import chain
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import TypeAlias
 
 import msgspec
 from msgspec.structs import asdict, replace
 
 from consensus.crypto.merkle import MerkleTree
-from consensus.encoding import Bytes32, DecodeError, Record, Uint, decode_as, encode_values
+from consensus.encoding import INT_MAX, Bytes32, DecodeError, Record, Uint, decode_as, encode_values
 from node.game.options import Bit
 from node.game.packed_vector import max_entry, unpack
-from node.game.params import GameParams
+from node.game.params import PLAYERS_MAX, GameParams
 from node.game.receipts import ReceiptCode
-from node.game.rules import Bet, BetKey, Board, GameRules, Refusal
+from node.game.rules import NO_BET, Bet, BetKey, Board, GameRules, Refusal
 from node.game.seat import Seat, parse_seat
+from node.game.seat_sets import NOBODY, SeatSet, SeatSets, ascending, first_from, without
 from node.game.state_machine import StateMachine, Transition, Transitions
 
-NOBODY = -1
 SHORT_WINDOW_MS = 3_000
 """The shortened time to bet for a player who is sitting out or has asked not to be waited for.
 
@@ -157,6 +156,25 @@ def guard_empty(context: GuardContext) -> Refusal | None:
     return Refusal(ReceiptCode.NOT_EMPTY, (taken, layout)) if taken else None
 
 
+class BetChange(msgspec.Struct, frozen=True, gc=False):
+    """A change of one bet, and what it adds to each running total. Amounts can be negative.
+
+    Attributes:
+        old: The bet before the change, or `NO_BET`.
+        new: The bet after the change, or `NO_BET`.
+        chips: Added to the chips on the layout, including vig.
+        prize: Added to the bet's largest possible win.
+        reserve: Added to the part of that win which exceeds the stake (R29).
+    """
+
+    key: BetKey
+    old: Bet
+    new: Bet
+    chips: int
+    prize: int
+    reserve: int
+
+
 class _SessionLeaf(Record, frozen=True):
     """The fields of one session's leaf in the sessions Merkle tree."""
 
@@ -214,10 +232,9 @@ class GameSession(msgspec.Struct, gc=False):
     """The total chips on the layout, including vig."""
     seats: list[Seat | None] = []
     seat_of: dict[int, int] = {}
-    """Each player's seat index, including players who have left but still have undecided bets.
-
-    The dict is replaced on every change, and never modified in place.
-    """
+    """Each player's seat index, including players who have left but still have undecided bets."""
+    players: int = 0
+    """The keys of `seat_of` as a bit set, to count the players of several sessions together."""
     prizes: int = 0
     """The sum of each bet's largest possible win.
 
@@ -227,8 +244,9 @@ class GameSession(msgspec.Struct, gc=False):
     """Cached `exposure` and `worst_case`, or None if not computed since the last roll."""
     touched: dict[int, None] = {}
     tree: MerkleTree = msgspec.field(default_factory=MerkleTree)
-    is_due_cached: bool = False
-    due_cache: int | None = None
+    _sets: SeatSets = msgspec.field(default_factory=SeatSets)
+    _stale: dict[int, int] = {}
+    """The seats for which `_sets` may be out of date, each with its `last_ms` in those sets."""
 
     @classmethod
     def create(
@@ -247,15 +265,17 @@ class GameSession(msgspec.Struct, gc=False):
     def copy(self) -> "GameSession":
         """Return a copy-on-write copy that can be modified without affecting this session.
 
-        This session must have no seat changes since the last call to `leaf`.
+        The copy's `touched` starts empty, so its `leaf` lacks the seat changes that this session's
+        `leaf` has not encoded yet.
         """
-        assert not self.touched, "session copied with unhashed seat changes"
-        return replace(self, seats=self.seats.copy(), touched={})
-
-    def snapshot(self) -> "GameSession":
-        """Return a copy with its own seats and bets, unaffected by changes to this session."""
-        seats = [seat and replace(seat, bets=dict(seat.bets)) for seat in self.seats]
-        return replace(self, seats=seats, touched=dict.fromkeys(range(len(seats))))
+        return replace(
+            self,
+            seats=self.seats.copy(),
+            seat_of=self.seat_of.copy(),
+            touched={},
+            _sets=self._sets.copy(),
+            _stale=self._stale.copy(),
+        )
 
     # Events.
 
@@ -302,16 +322,14 @@ class GameSession(msgspec.Struct, gc=False):
         """
         if self.held and self.caller == NOBODY:
             self.writable_seat(self.dice).sitting_out = True
-        for index, seat in enumerate(self.seats):
-            if seat is None or seat.last_ms >= self.since_ms or index == self.caller:
-                continue
-            if seat.sitting_out or seat.ready or seat.riding:
-                continue
-            if seat.stays_ready and index != self.dice:
-                if seat.bets:  # A player who watches their bets is not absent.
-                    self.writable_seat(index).last_ms = context.time_ms
-            else:
-                self.writable_seat(index).sitting_out = True
+        sets = self.sets
+        acted = sets.last_active(self.since_ms, INT_MAX)
+        idle = without(sets.active & ~sets.ready & ~acted, self.caller)
+        exempt = without(idle & sets.stays_ready, self.dice)
+        for index in ascending(idle & ~exempt):
+            self.writable_seat(index).sitting_out = True
+        for index in ascending(exempt & sets.with_bets):
+            self.writable_seat(index).last_ms = context.time_ms  # Watching bets is not absence.
 
     def _give_dice(self, index: int) -> None:
         if index != self.dice:
@@ -330,10 +348,25 @@ class GameSession(msgspec.Struct, gc=False):
 
     # Seats.
 
+    @property
+    def sets(self) -> SeatSets:
+        """The seats grouped by their properties. Reading it costs only what has changed."""
+        if self._stale:
+            for index, last_ms in self._stale.items():
+                self._sets.remove(index, last_ms)
+                if (seat := self.seats[index]) is not None:
+                    self._sets.add(index, seat, is_eligible=self.can_shoot(index))
+            self._stale = {}
+        return self._sets
+
     def writable_seat(self, index: int) -> Seat:
-        """Return a seat for modification, copying it first if another session may share it."""
+        """Return a seat for modification, copying it first if another session may share it.
+
+        Every change of a seat starts here, and must be complete before `sets` is read again.
+        """
         seat = self.seats[index]
         assert seat is not None, f"seat {index} is free"
+        self._stale.setdefault(index, seat.last_ms)
         if index not in self.touched:
             self.touched[index] = None
             seat = self.seats[index] = replace(seat, bets=seat.bets.copy())
@@ -346,26 +379,38 @@ class GameSession(msgspec.Struct, gc=False):
         gets the lowest free seat.
         """
         index = self.seat_of.get(player)
-        if index is not None:
-            seat = self.writable_seat(index)
-            seat.riding, seat.sitting_out, seat.last_ms = False, False, time_ms
-        else:
-            index = self.seats.index(None) if None in self.seats else len(self.seats)
-            if index == len(self.seats):
-                self.seats.append(None)
-            self.seats[index] = Seat(player, time_ms, bets={})
-            self.touched[index] = None
-            self.seat_of = {**self.seat_of, player: index}
+        if index is None:
+            index = first_from(~self.sets.taken, 0)
+            self._occupy(index, Seat(player, time_ms))
+        seat = self.writable_seat(index)
+        seat.riding, seat.sitting_out, seat.last_ms = False, False, time_ms
         return index
+
+    def _occupy(self, index: int, seat: Seat) -> None:
+        """Put `seat` at a free index, or append it if `index` is the number of seats."""
+        self.seats[index : index + 1] = [seat]
+        self.seat_of[seat.player] = index
+        self.players |= 1 << seat.player
+        self._stale[index] = seat.last_ms
+
+    def restore_seats(self, seats: Sequence[Seat | None]) -> None:
+        """Give a session without seats these decoded ones, and add their bets to its totals."""
+        self.seats = [None] * len(seats)
+        for index, seat in enumerate(seats):
+            if seat is not None:
+                self._occupy(index, seat)
+                for change in self.price_bets(seat):
+                    self.layout += change.chips
+                    self.prizes += change.prize
 
     def vacate(self, index: int, time_ms: int) -> None:
         """Remove a seat's player from the session. The seat's bets stay up (R30).
 
         If the seat has the dice, they go to the next seat (R5).
         """
-        seat = self.writable_seat(index)
         if self.dice == index:
             self.end_hand()
+        seat = self.writable_seat(index)
         seat.riding, seat.ready, seat.stays_ready, seat.sitting_out = True, False, False, False
         self.idle_ms = time_ms
         self.free_if_done(index)
@@ -374,9 +419,10 @@ class GameSession(msgspec.Struct, gc=False):
         """Free the seat if its player has left and it has no bets."""
         seat = self.seats[index]
         if seat is not None and seat.riding and not seat.bets:
+            self.writable_seat(index)
             self.seats[index] = None
-            self.touched[index] = None
-            self.seat_of = {p: i for p, i in self.seat_of.items() if i != index}
+            del self.seat_of[seat.player]
+            self.players ^= 1 << seat.player
 
     def player_at(self, index: int) -> int:
         """Return the player in an occupied seat."""
@@ -406,15 +452,12 @@ class GameSession(msgspec.Struct, gc=False):
 
     def occupancy(self) -> tuple[int, int]:
         """Return the number of occupied seats and the total chips on the layout."""
-        return sum(seat is not None for seat in self.seats), self.layout
+        return len(self.seat_of), self.layout
 
-    def seats_not_ready(self, shooter: int) -> list[Seat]:
+    def _not_ready(self, shooter: int) -> SeatSet:
         """Return the seats whose players are not ready for this roll, except the seat `shooter`."""
-        return [
-            seat
-            for index, seat in enumerate(self.seats)
-            if not (seat is None or seat.riding or seat.ready or index == shooter)
-        ]
+        sets = self.sets
+        return without(sets.seated & ~sets.ready, shooter)
 
     def awaits_arrivals(self, params: GameParams) -> bool:
         """Return True before a match's first roll, whose time to bet nobody can shorten (R33).
@@ -425,7 +468,7 @@ class GameSession(msgspec.Struct, gc=False):
 
     def is_everyone_ready(self, shooter: int, params: GameParams) -> bool:
         """Return True if the seat `shooter` has nobody to wait for."""
-        return not (self.awaits_arrivals(params) or self.seats_not_ready(shooter))
+        return not (self.awaits_arrivals(params) or self._not_ready(shooter))
 
     # Dice.
 
@@ -436,20 +479,11 @@ class GameSession(msgspec.Struct, gc=False):
         clockwise with a qualifying bet, or else the first seated player. Players who are sitting
         out rank after all others.
         """
-        dice, seats = self.dice, self.seats
-        if self.held and self.has_shooter() and not self.sits_out(dice):
-            return dice
-        shooter, best_rank = NOBODY, (False, False)
-        for index in chain(range(dice, len(seats)), range(min(dice, len(seats)))):
-            seat = seats[index]
-            if seat is None or seat.riding:
-                continue
-            rank = not seat.sitting_out, self.rules.may_shoot(self.board, seat.bets)
-            if shooter == NOBODY or rank > best_rank:
-                shooter, best_rank = index, rank
-            if all(rank):
-                break
-        return shooter
+        if self.held and self.has_shooter() and not self.sits_out(self.dice):
+            return self.dice
+        sets = self.sets
+        candidates = sets.active or sets.seated
+        return first_from(candidates & sets.eligible or candidates, self.dice)
 
     def has_shooter(self) -> bool:
         """Return True if the seat with the dice has a player. If not, only a timer can roll."""
@@ -458,6 +492,12 @@ class GameSession(msgspec.Struct, gc=False):
     def is_in_hand(self) -> bool:
         """Return True if a hand has begun with a bet or a roll, and has not ended."""
         return self.layout > 0 or self.board != self.rules.opening_board()
+
+    def set_board(self, board: Board) -> None:
+        """Change the board, which also decides whose bets allow them to roll."""
+        if board != self.board:
+            self.board = board
+            self._sets.eligible = sum(1 << i for i in self.seat_of.values() if self.can_shoot(i))
 
     def end_hand(self) -> None:
         """End the shooter's hand and give the dice to the next seat (R4)."""
@@ -468,10 +508,9 @@ class GameSession(msgspec.Struct, gc=False):
 
         Falls back to a player who is sitting out, and then to `index` itself.
         """
-        order: tuple[int, ...] = (*range(index + 1, len(self.seats)), *range(index))
-        seated = [other for other in order if self.is_seated(other)]
-        active = [other for other in seated if not self.sits_out(other)]
-        return (active or seated or [index])[0]
+        sets = self.sets
+        others = without(sets.active, index) or without(sets.seated, index)
+        return first_from(others, index) if others else index
 
     # Bets.
 
@@ -500,41 +539,33 @@ class GameSession(msgspec.Struct, gc=False):
         )
         return stake // exposure.unit * packed
 
-    def reserved_by(self, index: int) -> int:
-        """Return how many of the bank's chips the bets of seat `index` reserve.
+    def price(self, key: BetKey, old: Bet, new: Bet) -> BetChange:
+        """Return the change that replaces `old`, a seat's bet at `key`, with `new`."""
+        old_prize = self.rules.prize(key, old.stake) if old.stake else 0
+        new_prize = self.rules.prize(key, new.stake) if new.stake else 0
+        reserve = max(new_prize - new.stake, 0) - max(old_prize - old.stake, 0)
+        return BetChange(key, old, new, new.chips - old.chips, new_prize - old_prize, reserve)
 
-        Each bet reserves the amount by which its largest possible win exceeds its stake.
-        """
-        seat = self.seats[index]
-        assert seat is not None, f"seat {index} is free"
-        if seat.reserved is None:
-            seat.reserved = sum(self.excess_prize(key, bet.stake) for key, bet in seat.bets.items())
-        return seat.reserved
+    def price_bets(self, seat: Seat) -> list[BetChange]:
+        """Return the changes that would make a seat's bets."""
+        return [self.price(key, NO_BET, bet) for key, bet in seat.bets.items()]
 
-    def excess_prize(self, key: BetKey, stake: int) -> int:
-        """Return the amount by which a bet's top prize exceeds its stake, or 0."""
-        return max(self.rules.prize(key, stake) - stake, 0)
-
-    def set_bet(self, seat: Seat, key: BetKey, bet: Bet | None) -> None:
-        """Set a writable seat's bet at `key`, or remove it. The caller moves the chips."""
+    def book(self, seat: Seat, change: BetChange) -> None:
+        """Change a bet of a writable seat, and the session's totals. The caller moves the chips."""
         if self.exposure_cache is not None:
-            self.set_exposure(self.exposure_with(seat, key, bet))
-        seat.reserved = None
-        if old := seat.bets.get(key):
-            self.layout -= old.chips
-            self.prizes -= self.rules.prize(key, old.stake)
-        if bet is None:
-            del seat.bets[key]
+            self.set_exposure(self.exposure_after(change))
+        if change.new.stake:
+            seat.bets[change.key] = change.new
         else:
-            seat.bets[key] = bet
-            self.layout += bet.chips
-            self.prizes += self.rules.prize(key, bet.stake)
+            del seat.bets[change.key]
+        self.layout += change.chips
+        self.prizes += change.prize
 
-    def exposure_with(self, seat: Seat, key: BetKey, bet: Bet | None) -> int:
-        """Return what `exposure` would be after `set_bet` with the same arguments."""
-        old = seat.bets.get(key)
-        removed = self.bet_exposure(key, old.working, old.stake) if old else 0
-        added = self.bet_exposure(key, bet.working, bet.stake) if bet else 0
+    def exposure_after(self, change: BetChange) -> int:
+        """Return what `exposure` would be after `change`."""
+        key, old, new = change.key, change.old, change.new
+        removed = self.bet_exposure(key, old.working, old.stake) if old.stake else 0
+        added = self.bet_exposure(key, new.working, new.stake) if new.stake else 0
         return self.exposure - removed + added
 
     def worst_case_of(self, exposure: int) -> int:
@@ -553,12 +584,6 @@ class GameSession(msgspec.Struct, gc=False):
         self.exposure_cache = cached = exposure, self.worst_case_of(exposure)
         return cached
 
-    def recompute_totals(self) -> None:
-        """Recompute `layout` and `prizes` from the seats' bets."""
-        bets = [item for seat in self.seats if seat is not None for item in seat.bets.items()]
-        self.layout = sum(bet.chips for _, bet in bets)
-        self.prizes = sum(self.rules.prize(key, bet.stake) for key, bet in bets)
-
     def _compute_exposure(self) -> tuple[int, int]:
         """Recompute and cache what each outcome of the next roll would cost the bank.
 
@@ -574,48 +599,47 @@ class GameSession(msgspec.Struct, gc=False):
             sum(self.bet_exposure(key, working, stake) for (key, working), stake in stakes.items())
         )
 
-    def bet_to_refund(
+    def bets_to_refund(
         self, won: Iterable[tuple[int, BetKey]], before: "GameSession"
-    ) -> tuple[int, BetKey] | None:
-        """Choose which winning bet to refund when the bank cannot cover the bets that stay up.
+    ) -> Iterator[tuple[int, BetKey]]:
+        """Choose the winning bets to refund while the bank cannot cover the bets that stay up.
+
+        The caller must remove each bet before it asks for the next.
 
         Args:
             won: The seat index and key of each bet that won and stays up.
             before: The session before the roll. It gives each bet's age, because the roll assigned
                 the same new id to all winners.
 
-        Returns:
+        Yields:
             The seat index and key of the newest bet in `won` that adds to the bank's payout on its
-            costliest outcome of the next roll, or None. Contract bets are never chosen.
+            costliest outcome of the next roll. Contract bets are never chosen.
         """
-        exposure = unpack(self.exposure, len(self.rules.outcome_names))
-        outcome = exposure.index(max(exposure))
-        newest = None
-        for index, key in won:
-            seat = self.seats[index]
-            bet = None if seat is None else seat.bets.get(key)
-            if bet is None or self.rules.is_contract(self.board, key):
-                continue
-            if self.rules.exposure(self.board, key, bet.working).per_unit[outcome] > 0:
-                old = before.seats[index]
-                age = old.bets[key].id if old is not None and key in old.bets else bet.id
-                newest = max(newest or (0, 0, key), (age, index, key))
-        return None if newest is None else newest[1:]
+        newest_first = sorted(
+            (
+                ((before.bet_at(index, key) or bet).id, index, key)
+                for index, key in won
+                if (bet := self.bet_at(index, key)) and not self.rules.is_contract(self.board, key)
+            ),
+            reverse=True,
+        )
+        # A bet that was skipped for an outcome would be skipped again, so each search continues.
+        searches = [iter(newest_first) for _ in self.rules.outcome_names]
+        while True:
+            exposure = unpack(self.exposure, len(searches))
+            outcome = exposure.index(max(exposure))
+            for _, index, key in searches[outcome]:
+                bet = self.bet_at(index, key)
+                if bet and self.rules.exposure(self.board, key, bet.working).per_unit[outcome] > 0:
+                    yield index, key
+                    break
+            else:
+                return
 
-    def remove_all_bets(self) -> list[tuple[int, BetKey, Bet]]:
-        """Remove all bets and reset the board, without settling anything.
-
-        Returns the player, key and bet of each removed bet. The caller refunds the chips.
-        """
-        removed = []
-        for index, seat in enumerate(self.seats):
-            if seat is not None and seat.bets:
-                removed += [(seat.player, key, bet) for key, bet in sorted(seat.bets.items())]
-                writable = self.writable_seat(index)
-                writable.bets, writable.reserved = {}, None
-        self.board, self.exposure_cache = self.rules.opening_board(), (0, 0)
-        self.layout = self.prizes = 0
-        return removed
+    def bet_at(self, index: int, key: BetKey) -> Bet | None:
+        """Return a seat's bet at `key`, or None if it has none or the seat is free."""
+        seat = self.seats[index]
+        return None if seat is None else seat.bets.get(key)
 
     # Timers.
 
@@ -628,11 +652,13 @@ class GameSession(msgspec.Struct, gc=False):
         is later.
         """
         full_ms = self.since_ms + params.betting_min_ms
-        others = [] if self.awaits_arrivals(params) else self.seats_not_ready(shooter)
-        if not (others and all(seat.sitting_out or seat.stays_ready for seat in others)):
+        sets, others = self.sets, self._not_ready(shooter)
+        is_anybody_awaited = others & ~sets.sitting_out & ~sets.stays_ready
+        if self.awaits_arrivals(params) or is_anybody_awaited or not others:
             return full_ms
-        last_ms = max(self.since_ms, *(seat.last_ms for seat in others))
-        return min(full_ms, last_ms + SHORT_WINDOW_MS)
+        # The short window that follows an older activity is over already.
+        last_ms = sets.newest_activity_ms(others, within_ms=SHORT_WINDOW_MS) or 0
+        return min(full_ms, max(self.since_ms, last_ms) + SHORT_WINDOW_MS)
 
     def window_over_ms(self, params: GameParams) -> int | None:
         """Return the block time of the automatic roll, or None if no timers are running."""
@@ -649,39 +675,26 @@ class GameSession(msgspec.Struct, gc=False):
         if with_window and self.phase == Phase.BETTING:
             self.since_ms = time_ms
 
-    def _absent_ms(self, last_ms: int, params: GameParams) -> int:
-        """Return the time at which a player who last acted at `last_ms` counts as absent."""
-        return max(last_ms, self.active_ms) + params.absent_ms
-
     def first_absent_ms(self, params: GameParams) -> int | None:
         """Return the earliest time at which a seated player will lose the seat for being idle.
 
         Returns None if betting is not open, or if no player is seated.
         """
-        if self.phase != Phase.BETTING:
+        if self.phase != Phase.BETTING or not (times_ms := self.sets.times_ms):
             return None
-        last_ms = [seat.last_ms for seat in self.seats if seat is not None and not seat.riding]
-        return self._absent_ms(min(last_ms), params) if last_ms else None
+        return max(times_ms[0], self.active_ms) + params.absent_ms
 
     def absent_seats(self, time_ms: int, params: GameParams) -> tuple[int, ...]:
         """Return the seats whose players count as absent at `time_ms`, in ascending order."""
-        if self.phase != Phase.BETTING:
+        cutoff_ms = time_ms - params.absent_ms
+        if self.phase != Phase.BETTING or self.active_ms > cutoff_ms:
             return ()
-        return tuple(
-            index
-            for index, seat in enumerate(self.seats)
-            if seat is not None
-            and not seat.riding
-            and self._absent_ms(seat.last_ms, params) <= time_ms
-        )
+        return tuple(ascending(self.sets.last_active(0, cutoff_ms + 1)))
 
     def due_ms(self, params: GameParams) -> int | None:
         """Return the block time at which the next timer expires, or None if none is running."""
-        if not self.is_due_cached:
-            timers = self.window_over_ms(params), self.first_absent_ms(params)
-            self.due_cache = min((ms for ms in timers if ms is not None), default=None)
-            self.is_due_cached = True
-        return self.due_cache
+        timers = self.window_over_ms(params), self.first_absent_ms(params)
+        return min((ms for ms in timers if ms is not None), default=None)
 
     def is_idle(self, time_ms: int, params: GameParams) -> bool:
         """Return True if the session has no bets and no activity for `params.absent_ms`."""
@@ -769,24 +782,23 @@ def parse_session(
     """Decode a session from its Merkle leaf and the leaves of its seats.
 
     Raises:
-        DecodeError: A leaf is malformed, or has an unknown game, an invalid phase, or a board or
-            bet for which the rules are not defined.
+        DecodeError: A leaf is malformed, or has an unknown game, an invalid phase or player, or a
+            board or bet for which the rules are not defined.
     """
     fields = decode_as(leaf, _SessionLeaf)
     if fields.game not in rules or not Phase.OPEN <= fields.phase <= Phase.CLOSED:
         raise DecodeError(f"invalid session of game {fields.game} in phase {fields.phase}")
     values = asdict(fields) | {"phase": Phase(fields.phase), "held": bool(fields.held)}
     del values["seats_root"]
-    session = GameSession(
-        rules[fields.game], **values, seats=[*map(parse_seat, seats)], tree=MerkleTree(seats)
-    )
-    session.seat_of = {
-        seat.player: index for index, seat in enumerate(session.seats) if seat is not None
-    }
-    for bets in ({}, *(seat.bets for seat in session.seats if seat is not None)):
+    session = GameSession(rules[fields.game], **values, tree=MerkleTree(seats))
+    parsed = [*map(parse_seat, seats)]
+    taken = [seat for seat in parsed if seat is not None]
+    if len({seat.player for seat in taken if seat.player < PLAYERS_MAX}) < len(taken):
+        raise DecodeError(f"a player in session {fields.serial} has no account, or two seats")
+    for bets in ({}, *(seat.bets for seat in taken)):
         if not session.rules.is_valid(session.board, bets):
             raise DecodeError(
                 f"the rules cannot produce the board or bets of session {fields.serial}"
             )
-    session.recompute_totals()
+    session.restore_seats(parsed)
     return session

@@ -29,9 +29,9 @@ from node.game.registry import (
     validate_params,
 )
 from node.game.rules import GameRules, Refusal
+from node.game.seat_sets import NOBODY
 from node.game.session import (
     MACHINE,
-    NOBODY,
     GameSession,
     GuardContext,
     SessionEvent,
@@ -231,8 +231,9 @@ class SharedState(msgspec.Struct, eq=False):
 
     def _current_rules(self, session: GameSession) -> GameRules:
         """Return a session's rules with the limits that apply to a change of a bet now."""
-        hand = self.clock.hand(self.params)
-        return rules_in_hand(session.rules, hand) if hand else session.rules
+        if not self.params.hands:
+            return session.rules
+        return rules_in_hand(session.rules, self.clock.hand(self.params))
 
     def _is_clock_running(self) -> bool:
         if not self.params.minutes or self.pause.is_paused or self.clock.is_over(self.params):
@@ -276,7 +277,6 @@ class SharedState(msgspec.Struct, eq=False):
             self._touched_sessions[slot] = None
             session = session.copy()
             self.sessions[slot] = session
-        session.is_due_cached = False
         return session
 
     def _session(self, slot: int) -> GameSession | None:
@@ -391,6 +391,9 @@ class SharedState(msgspec.Struct, eq=False):
             if session is not None:
                 if max(session.seat_of, default=0) >= len(state.accounts):
                     raise DecodeError(f"a player in session {session.serial} has no account")
+                for seat in filter(None, session.seats):
+                    reserved = sum(change.reserve for change in session.price_bets(seat))
+                    state.accounts[seat.player].reserved += reserved
                 treasury.layout += session.layout
                 treasury.prizes += session.prizes
         stacks = sum(account.chips for account in state.accounts)

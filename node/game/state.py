@@ -3,6 +3,8 @@
 Operations are atomic: a refused operation changes nothing, with one exception. An operation that
 came too late for its roll still counts as activity, so its player stops sitting out, and an
 automatic pause ends.
+
+No operation searches all seats, because a phone could repeat it at no cost (see `seat_sets`).
 """
 
 from collections.abc import Callable, Mapping
@@ -23,9 +25,10 @@ from node.game.receipts import (
     ReturnedBet,
     RollResult,
 )
-from node.game.rules import Bet, BetKey, derive_roll, intern_key, ordinal
+from node.game.rules import NO_BET, Bet, BetKey, derive_roll, intern_key, ordinal
 from node.game.seat import Seat
-from node.game.session import NOBODY, GameSession, Phase, SessionEvent
+from node.game.seat_sets import NOBODY, ascending
+from node.game.session import BetChange, GameSession, Phase, SessionEvent
 from node.game.shared_state import SharedState
 from node.game.treasury import FIRST_STACK, LAYOUT, Payment
 
@@ -236,7 +239,7 @@ class GameState(SharedState):
         session = self._writable_session(slot)
         seat = session.writable_seat(index)
         removable = [key for key in seat.bets if not session.rules.is_contract(session.board, key)]
-        refund = sum(self._set_bet(session, seat, key, None) for key in removable)
+        refund = sum(self._refund(session, seat, key) for key in removable)
         session.vacate(index, self.time_ms)
         if removable and not session.layout and session.phase != Phase.OPEN:
             self._force(slot, SessionEvent.EMPTIED)
@@ -251,66 +254,79 @@ class GameState(SharedState):
         depend on a refunded bet, such as its odds, are refunded with it. The bank has reserved
         chips for all other bets. `before` is the session before the roll.
         """
-        returned: list[ReturnedBet] = []
-        while won and not self.covers():
-            session = self._writable_session(slot)
-            candidate = session.bet_to_refund(won, before)
-            if candidate is None:
-                break
-            index, key = candidate
+        if not won or self.covers():
+            return []
+        session, returned = self._writable_session(slot), []
+        for index, key in session.bets_to_refund(won, before):
             seat = session.writable_seat(index)
             for refund_key in (key, *session.rules.dependents(seat.bets, key)):
-                chips = self._set_bet(session, seat, refund_key, None)
+                chips = self._refund(session, seat, refund_key)
                 returned.append(ReturnedBet(slot, seat.player, *refund_key, chips))
             session.free_if_done(index)
+            if self.covers():
+                break
         return returned
 
     # Bets.
 
-    def _set_bet(self, session: GameSession, seat: Seat, key: BetKey, bet: Bet | None) -> int:
-        """Set or remove a bet of a writable seat, and return the chips that the stack gains."""
-        layout, prizes, count = session.layout, session.prizes, len(seat.bets)
-        session.set_bet(seat, key, bet)
-        account = self._writable_account(seat.player)
-        self.treasury.stake(account, session.layout - layout, session.prizes - prizes)
+    def _book(self, session: GameSession, seat: Seat, change: BetChange) -> None:
+        """Change a bet of a writable seat, and with it every total that counts the bet."""
+        account, count = self._writable_account(seat.player), len(seat.bets)
+        session.book(seat, change)
+        self.treasury.stake(account, change.chips, change.prize)
+        account.reserved += change.reserve
         account.open_bets += len(seat.bets) - count
-        return layout - session.layout
 
-    def _change_bets(self, slot: int, index: int, changes: Mapping[BetKey, Bet | None]) -> int:
-        """Make the changes that a seat's player asked for, and return what the stack gains."""
+    def _refund(self, session: GameSession, seat: Seat, key: BetKey) -> int:
+        """Remove a bet of a writable seat, and return the chips that the stack gains."""
+        change = session.price(key, seat.bets[key], NO_BET)
+        self._book(session, seat, change)
+        return -change.chips
+
+    def _change_bets(self, slot: int, index: int, *changes: BetChange) -> None:
+        """Make the changes that a seat's player asked for, which counts as activity."""
         session = self._writable_session(slot)
         seat = session.writable_seat(index)
         self._mark_active(seat)
-        refund = sum(self._set_bet(session, seat, key, bet) for key, bet in changes.items())
+        for change in changes:
+            self._book(session, seat, change)
         if (session.phase == Phase.OPEN) == bool(session.layout):  # The first or the last bet.
             self._force(slot, SessionEvent.BET if session.layout else SessionEvent.EMPTIED)
-        return refund
 
     def _place_bet(self, player: int, operation: op.PlaceBet, index: int) -> Receipt:
         seat_or_refusal = self._seat_for_change(player, operation.session)
         if type(seat_or_refusal) is Receipt:
             return seat_or_refusal
         session, seat_index, seat = seat_or_refusal
+        change = self._price_bet(session, seat, operation, index)
+        if type(change) is Receipt:
+            return change
+        self._change_bets(operation.session, seat_index, change)
+        return DONE
+
+    def _price_bet(
+        self, session: GameSession, seat: Seat, operation: op.PlaceBet, index: int
+    ) -> BetChange | Receipt:
+        """Return the change that makes or raises a bet, or the receipt that refuses it."""
         key, amount = intern_key(operation.kind, operation.number), operation.amount
         if not 0 < amount <= CHIPS_MAX:
             return Receipt(ReceiptCode.INVALID_AMOUNT, (max(amount, 0), CHIPS_MAX))
         rules = self._current_rules(session)
         if refusal := rules.check_bet(session.board, seat.bets, key, amount):
             return Receipt(refusal.code, refusal.values)
-        if key not in seat.bets and len(seat.bets) >= self.params.bets_per_seat:
+        old = seat.bets.get(key, NO_BET)
+        if old is NO_BET and len(seat.bets) >= self.params.bets_per_seat:
             return Receipt(ReceiptCode.TOO_MANY_BETS, (self.params.bets_per_seat,))
-        old = seat.bets.get(key) or Bet(0, ordinal(self.height, index))
-        bet = replace(old, stake=old.stake + amount, vig=rules.vig(key, old.stake + amount))
-        cost, stack = bet.chips - old.chips, self.accounts[player].chips
-        if cost > stack:
-            return Receipt(ReceiptCode.NOT_ENOUGH_CHIPS, (cost, stack))
-        if refused := self._check_bank_reserve(session, seat, key, bet):
-            return refused
-        added_reserve = session.excess_prize(key, bet.stake) - session.excess_prize(key, old.stake)
-        if refused := self._check_bank_share(session, player, added_reserve):
-            return refused
-        self._change_bets(operation.session, seat_index, {key: bet})
-        return DONE
+        stake = old.stake + amount
+        bet_id = ordinal(self.height, index) if old is NO_BET else old.id
+        change = session.price(key, old, Bet(stake, bet_id, old.working, rules.vig(key, stake)))
+        if change.chips > (stack := self.accounts[seat.player].chips):
+            return Receipt(ReceiptCode.NOT_ENOUGH_CHIPS, (change.chips, stack))
+        return (
+            self._check_bank_reserve(session, change)
+            or self._check_bank_share(session, seat.player, change.reserve)
+            or change
+        )
 
     def _reduce(self, player: int, operation: op.Reduce | op.TakeDown, _index: int) -> Receipt:
         """Take chips off a bet. Taking down a whole bet also removes the bets that depend on it.
@@ -329,33 +345,36 @@ class GameState(SharedState):
             return Receipt(ReceiptCode.EXCEEDS_STAKE, (max(amount, 0), bet.stake))
         if refusal := rules.check_reduce(session.board, seat.bets, key, amount):
             return Receipt(refusal.code, refusal.values)
-        changes: dict[BetKey, Bet | None]
         if stake := bet.stake - amount:
-            changes = {key: replace(bet, stake=stake, vig=rules.vig(key, stake))}
+            reduced = replace(bet, stake=stake, vig=rules.vig(key, stake))
+            changes = [session.price(key, bet, reduced)]
         else:
-            changes = dict.fromkeys((key, *rules.dependents(seat.bets, key)))
-        return Receipt(ReceiptCode.DONE, (self._change_bets(operation.session, index, changes),))
+            removed = key, *rules.dependents(seat.bets, key)
+            changes = [session.price(each, seat.bets[each], NO_BET) for each in removed]
+        stack = self.accounts[player].chips
+        self._change_bets(operation.session, index, *changes)
+        return Receipt(ReceiptCode.DONE, (self.accounts[player].chips - stack,))
 
     def _place_bets(self, player: int, operation: op.PlaceBets, index: int) -> Receipt:
-        """Place several bets atomically. If one is refused, roll back the earlier ones."""
+        """Place several bets atomically. If one is refused, undo the earlier ones."""
         slot = operation.session
         seat_or_refusal = self._seat_for_change(player, slot)
         if type(seat_or_refusal) is Receipt:
             return seat_or_refusal
-        seat_index = seat_or_refusal[1]
-        account, session = self._writable_account(player), self._writable_session(slot)
+        session, seat_index = self._writable_session(slot), seat_or_refusal[1]
         seat = session.writable_seat(seat_index)
-        before = replace(account), replace(session), replace(seat, bets=dict(seat.bets))
-        treasury = self.treasury.fork()
         # The per-block operation limit bounds work, so each part counts as one operation.
         self._operation_counts[player] += len(operation.parts) - 1
+        booked: list[BetChange] = []
         for part in op.bets_of(operation):
-            receipt = self._place_bet(player, part, index)
-            if receipt.code:
-                chips = self.accounts[player].chips
-                self.accounts[player], self.sessions[slot], session.seats[seat_index] = before
-                self.treasury = treasury
-                return _combined_refusal(receipt, operation, before[0].chips, chips)
+            change = self._price_bet(session, seat, part, index)
+            if type(change) is Receipt:
+                for earlier in reversed(booked):
+                    self._book(session, seat, session.price(earlier.key, earlier.new, earlier.old))
+                return _combined_refusal(change, operation, sum(each.chips for each in booked))
+            self._book(session, seat, change)
+            booked.append(change)
+        self._change_bets(slot, seat_index)  # All changes are booked already.
         return DONE
 
     def _check_bank_share(self, session: GameSession, player: int, added: int) -> Receipt | None:
@@ -363,23 +382,12 @@ class GameState(SharedState):
         members = len(self.accounts)
         if not added or members == 1:
             return None
-        reserved = added + self.reserved_by(player)
+        reserved = added + self.accounts[player].reserved
         if reserved <= self.treasury.spare_capacity(0) // members:
             return None  # It fits the smallest possible share, so the players need not be counted.
         share = self.bank_share(session)
         return (
             Receipt(ReceiptCode.EXCEEDS_BANK_SHARE, (reserved, share)) if reserved > share else None
-        )
-
-    def reserved_by(self, player: int) -> int:
-        """Return how many of the bank's chips the player's bets reserve, in all sessions (R29).
-
-        Each bet reserves the amount by which its largest possible win exceeds its stake.
-        """
-        return sum(
-            session.reserved_by(session.seat_of[player])
-            for session in self.sessions
-            if session is not None and player in session.seat_of
         )
 
     def bank_share(self, session: GameSession) -> int:
@@ -391,13 +399,11 @@ class GameState(SharedState):
         if len(self.accounts) == 1:
             return CHIPS_MAX
         # Seats in a session without bets never expire, so their players may have gone home.
-        players = {
-            seated: None
-            for other in self.sessions
-            if other is not None and (other is session or other.layout)
-            for seated in other.seat_of
-        }
-        return self.treasury.spare_capacity(0) // max(len(players), BANK_SHARES_MIN)
+        players = session.players
+        for other in self.sessions:
+            if other is not None and other.layout:
+                players |= other.players
+        return self.treasury.spare_capacity(0) // max(players.bit_count(), BANK_SHARES_MIN)
 
     def bank_spare(self) -> int:
         """Return a lower bound on the further payouts that the bank can take on (rule R29).
@@ -411,13 +417,11 @@ class GameState(SharedState):
         exposed = treasury.prizes if treasury.covers(2 * treasury.prizes) else self.total_exposure()
         return treasury.spare_capacity(exposed)
 
-    def _check_bank_reserve(
-        self, session: GameSession, seat: Seat, key: BetKey, bet: Bet
-    ) -> Receipt | None:
-        """Return a refusal if the bank could not cover all bets with `bet` at `key` (R29)."""
-        if self.treasury.covers(self.treasury.prizes + session.rules.prize(key, bet.stake)):
+    def _check_bank_reserve(self, session: GameSession, change: BetChange) -> Receipt | None:
+        """Return a refusal if the bank could not cover all bets after `change` (R29)."""
+        if self.treasury.covers(self.treasury.prizes + change.prize):
             return None  # The exact check cannot fail.
-        exposed, exposure = self.total_exposure(), session.exposure_with(seat, key, bet)
+        exposed, exposure = self.total_exposure(), session.exposure_after(change)
         added_exposure = session.worst_case_of(exposure) - session.worst_case
         if self.treasury.covers(exposed + added_exposure):
             return None
@@ -441,10 +445,10 @@ class GameState(SharedState):
         refusal = session.rules.check_working(session.board, seat.bets, key, working)
         if refusal is not None:
             return Receipt(refusal.code, refusal.values)
-        bet = replace(bet, working=working)
-        if refused := self._check_bank_reserve(session, seat, key, bet):
+        change = session.price(key, bet, replace(bet, working=working))
+        if refused := self._check_bank_reserve(session, change):
             return refused
-        self._change_bets(slot, index, {key: bet})
+        self._change_bets(slot, index, change)
         return DONE
 
     # The dice.
@@ -497,7 +501,6 @@ class GameState(SharedState):
             return _PAUSED
         due_ms = session.due_ms(self.params)
         if due_ms is not None and due_ms > self.time_ms:
-            # The session caches its deadline, so a flood of early ticks is cheap to refuse.
             return Receipt(ReceiptCode.NOT_DUE, (due_ms - self.time_ms,))
         # Without dice, the automatic roll has to wait, which does not make a tick late.
         expired_ms = due_ms if self.can_close else session.first_absent_ms(self.params)
@@ -642,8 +645,9 @@ class GameState(SharedState):
         session are refunded. Other sessions are not affected.
         """
         accounts, touched = self.accounts, self._touched_accounts
-        before, treasury = self.session_in(slot).snapshot(), self.treasury.fork()
-        # Reset the touched set, so that accounts are copied on write and can be rolled back.
+        before, treasury = self.session_in(slot), self.treasury.fork()
+        # Reset the touched sets, so that seats and accounts are copied on write, for a rollback.
+        self._put_session(slot, before.copy())
         self.accounts, self._touched_accounts = list(accounts), {}
         dice_roll: DiceRoll = (seed, 0, ())
         try:
@@ -652,10 +656,11 @@ class GameState(SharedState):
         except MemoryError:
             raise  # A local failure, not a bug in the rules: other nodes may have settled normally.
         except Exception as error:  # noqa: BLE001  (game rules may be third-party code)
-            self.sessions[slot], self.accounts, self.treasury = before, accounts, treasury
-            self._touched_accounts, self._touched_sessions[slot] = touched, None
-            return self._void_roll(slot, dice_roll, error)
+            self.accounts, self._touched_accounts, self.treasury = accounts, {}, treasury
+            self._put_session(slot, before.copy())
+            result = self._void_roll(slot, dice_roll, error)
         self._touched_accounts.update(touched)
+        self.session_in(slot).touched.update(before.touched)
         if result.hand_ended:
             self.clock = self.clock.after_hand(slot, self.params)
         return result
@@ -670,7 +675,8 @@ class GameState(SharedState):
             if seat and seat.bets and (rows := rules.settle(board, seat.bets, outcome)):
                 payment.pay_seat(session, index, self._writable_account(seat.player), rows)
         session.rolls = number
-        session.board, ended = rules.advance(board, outcome)
+        next_board, ended = rules.advance(board, outcome)
+        session.set_board(next_board)
         session.exposure_cache = None
         returned = self._refund_uncovered_wins(slot, payment.won, before)
         for bet in returned:
@@ -702,13 +708,14 @@ class GameState(SharedState):
         session = self._force(slot, SessionEvent.DICE)
         board, session.rolls = session.board, session.rolls + 1
         seed, outcome, dice = dice_roll
-        self.treasury.prizes -= session.prizes
+        session.exposure_cache = None
         returned = []
-        for player, key, bet in session.remove_all_bets():
-            account = self._writable_account(player)
-            self.treasury.stake(account, -bet.chips, 0)
-            account.open_bets -= 1
-            returned.append(ReturnedBet(slot, player, *key, bet.chips))
+        for index in ascending(session.sets.taken):
+            seat = session.writable_seat(index)
+            for key in sorted(seat.bets):
+                chips = self._refund(session, seat, key)
+                returned.append(ReturnedBet(slot, seat.player, *key, chips))
+        session.set_board(session.rules.opening_board())
         self._force(slot, SessionEvent.EMPTIED)
         self.failures.append(f"{session.rules.name} session={slot} roll={session.rolls}: {error!r}")
         return RollResult(
@@ -736,13 +743,13 @@ def _roll_dice(session: GameSession, seed: bytes) -> DiceRoll:
     return (seed, *derive_roll(session.rules, seed, session.serial, session.rolls + 1))
 
 
-def _combined_refusal(refusal: Receipt, operation: op.PlaceBets, chips: int, left: int) -> Receipt:
+def _combined_refusal(refusal: Receipt, operation: op.PlaceBets, spent: int) -> Receipt:
     """Convert the refusal of one bet in a `PlaceBets` into a refusal of the whole operation.
 
-    `chips` is the player's stack before the operation, and `left` is their stack when that bet was
-    refused.
+    `spent` is what the bets before the refused one cost.
     """
     if refusal.code != ReceiptCode.NOT_ENOUGH_CHIPS:
         return refusal
-    needed = max(refusal.values[0] + chips - left, sum(amount for *_, amount in operation.parts))
-    return Receipt(ReceiptCode.NOT_ENOUGH_CHIPS, (needed, chips))
+    cost, left = refusal.values
+    needed = max(spent + cost, sum(amount for *_, amount in operation.parts))
+    return Receipt(ReceiptCode.NOT_ENOUGH_CHIPS, (needed, spent + left))

@@ -32,7 +32,7 @@ import msgspec
 from node.game.params import BASIS
 from node.game.players import Account
 from node.game.receipts import BetResult, Posting
-from node.game.rules import BetKey, Settlement
+from node.game.rules import NO_BET, BetKey, Settlement
 from node.game.session import GameSession
 from node.game.stakes import apply_settlement, rake_of
 
@@ -154,8 +154,8 @@ class Payment:
         The caller must recompute the session's exposure, because a roll can change that even for
         bets that it does not settle.
         """
-        seat, treasury, prize = session.writable_seat(index), self._treasury, session.rules.prize
-        bets_before, seat.reserved = len(seat.bets), None
+        seat, treasury = session.writable_seat(index), self._treasury
+        bets_before = len(seat.bets)
         collected = stakes = won = prizes = 0
         for row in rows:
             bet, result = seat.bets[row.before], bet_result(seat.player, row, self._rake_bp)
@@ -167,13 +167,15 @@ class Payment:
             won += row.profit - result.rake
             treasury.vig += row.vig
             treasury.rake += result.rake
+            # A bet that moves also changes the bet at its new key.
+            old_bets = {row.before: bet, row.key: seat.bets.get(row.key, NO_BET)}
             apply_settlement(seat.bets, row, self._now)
-            prizes -= prize(row.before, bet.stake)
-            if row.left:
-                merged_stake = seat.bets[row.key].stake
-                prizes += prize(row.key, merged_stake) - prize(row.key, merged_stake - row.left)
-                if row.profit:
-                    self.won[index, row.key] = None
+            for key, old in old_bets.items():
+                change = session.price(key, old, seat.bets.get(key, NO_BET))
+                prizes += change.prize
+                account.reserved += change.reserve
+            if row.left and row.profit:
+                self.won[index, row.key] = None
         session.layout -= collected + stakes
         session.prizes += prizes
         treasury.prizes += prizes

@@ -95,6 +95,7 @@ AREAS = {
         {
             "node/game/game_clock.py": (),
             "node/game/craps/match.py": (),
+            "node/game/seat_sets.py": (),
             "node/game/session.py": (),
             "node/game/shared_state.py": (),
             "node/game/stakes.py": (),

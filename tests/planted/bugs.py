@@ -478,10 +478,12 @@ def _shared_seat(patcher: Patcher) -> None:
     copy also changes it in the others.
     """
 
+    writable_seat = GameSession.writable_seat
+
     def own_seat(self: GameSession, index: int) -> Any:
+        # The seat counts as copied, so changing it also changes other forks of the state.
         self.touched[index] = None
-        # Not a copy, so changing the seat also changes other forks of the state.
-        return self.seats[index]
+        return writable_seat(self, index)
 
     patcher.patch(GameSession, "writable_seat", own_seat)
 

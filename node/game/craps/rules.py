@@ -51,6 +51,7 @@ from node.game.craps.resolution import (
 from node.game.craps.vig import VIG_KINDS, exact_vig_unit, minimum_stake_for_vig, vig_due
 from node.game.options import load_options
 from node.game.rules import (
+    NO_BET,
     Bet,
     BetKey,
     Bets,
@@ -305,8 +306,12 @@ class CrapsRules:
 
     def may_shoot(self, board: Board, bets: Bets) -> bool:
         """Return True if the seat may roll. Only a come-out roll needs a line bet (R2, R5)."""
-        stakes = (bets[key].stake for key in (_PASS, _DONT_PASS) if key in bets)
-        return board[POINT] != 0 or max(stakes, default=0) >= self.params.line.minimum
+        minimum = self.params.line.minimum
+        return (
+            board[POINT] != 0
+            or bets.get(_PASS, NO_BET).stake >= minimum
+            or bets.get(_DONT_PASS, NO_BET).stake >= minimum
+        )
 
     def may_pass_dice(self, board: Board) -> bool:
         """Return True if the puck is off, the only time the shooter may pass the dice (R5)."""

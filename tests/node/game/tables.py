@@ -164,6 +164,7 @@ class GameHarness:
         rebuilt = GameState.from_leaves(state.params, state.leaves(), self.games)
         assert roots(rebuilt) == roots(state)
         assert rebuilt.leaf() == state.leaf()
+        assert rebuilt.accounts == state.accounts
         assert rebuilt.treasury.prizes == state.treasury.prizes
         assert rebuilt.total_exposure() <= state.treasury.prizes
         assert state.treasury.covers(rebuilt.total_exposure())
@@ -188,7 +189,8 @@ class GameHarness:
             )
             assert rebuilt_session.worst_case <= rebuilt_session.prizes
             assert rebuilt_session.seat_of == session.seat_of
-            assert rebuilt_session.due_ms(state.params) == session.due_ms(state.params)
+            assert rebuilt_session.players == session.players
+            assert rebuilt_session.sets == session.sets
             assert (session.layout == 0) == (session.phase == Phase.OPEN)
 
     def pass_time(self, ms: int) -> None:

@@ -30,6 +30,7 @@ from node.game.params import CHIPS_MAX, PLAYERS_MAX, GameParams
 from node.game.players import Account, RollHistoryEntry, parse_account
 from node.game.receipts import ReceiptCode
 from node.game.rules import intern_key
+from node.game.seat import Seat
 from node.game.session import Phase
 from node.game.snapshot import GameLeaves
 from node.game.state import GameState
@@ -291,6 +292,17 @@ def test_state_leaves_with_a_session_of_an_unknown_game_fail_to_decode() -> None
     game = game_in_progress()
     with pytest.raises(DecodeError, match="invalid session of game"):
         GameState.from_leaves(SHORT_TIMERS, game.state.leaves(), {GAME + 1: GAMES[GAME]})
+
+
+@pytest.mark.parametrize("player", [0, INT_MAX], ids=["second seat", "huge number"])
+def test_state_leaves_with_an_impossible_seat_fail_to_decode(player: int) -> None:
+    leaves = GameHarness().open_session(0).state.leaves()
+    [(session, seats)] = leaves.sessions
+    forged = msgspec.structs.replace(
+        leaves, sessions=((session, (*seats, Seat(player, 0).leaf())),)
+    )
+    with pytest.raises(DecodeError, match="no account, or two seats"):
+        GameState.from_leaves(SHORT_TIMERS, forged, GAMES)
 
 
 def test_has_bets_is_true_only_after_a_bet_is_placed() -> None:

@@ -107,7 +107,7 @@ def test_every_player_triggered_event_is_handled_in_every_phase_that_players_see
 def test_refused_event_does_not_modify_the_session() -> None:
     session = GameSession.create(TinyGame(), GAME, 1 << 16, 0, 500)
     session.sit(3, 500)
-    session.leaf()
+    assert session.sets.seated, "reading the sets brings them up to date"
     context = GuardContext(session, 0, 600, can_close=True, params=GameParams())
     fields = {name: getattr(session, name) for name in session.__struct_fields__}
     for event in (
