@@ -58,8 +58,10 @@ No block may include the player's actions while the bucket holds more than `BURS
 """
 GUEST_BYTES_PER_MS, GUEST_SHARES_MIN, GUEST_OPERATION_BYTES = 60, 64, 20
 """The budget of all guests, its fewest shares, and the least size of an operation."""
-OUTAGE_GAP_MS, OUTAGE_OVERDUE_MS = 10_000, 1_000
-"""A longer gap between blocks is an outage if it leaves a roll more overdue (PROTOCOL 12.4)."""
+HEARTBEATS_MS = (25_000, 20_000, 15_000, 10_000, 5_000, 0)
+"""How long before a game timer expires the table must make a block (PROTOCOL 12.4)."""
+LATE_HEARTBEAT_MS, LATE_DICE_MS = 5_000, 10_000
+"""A block ends an outage if a heartbeat is more overdue, or if dice were awaited for longer."""
 LATE_TICK_MS = 30_000
 """How overdue a game timer may be and still fire.
 
@@ -296,11 +298,19 @@ class AccountingChecker:
 
     def _advance_time(self, time_ms: int) -> None:
         """Take the time of a new block, and restart the timers if it ends an outage."""
-        gap_ms, self._time_ms = time_ms - self._time_ms, time_ms
-        overdue_ms = time_ms - self._params.betting_max_ms - OUTAGE_OVERDUE_MS
-        is_overdue = any(self._resumed_ms < ms < overdue_ms for ms in self._window_starts_ms())
-        if gap_ms > OUTAGE_GAP_MS and is_overdue and not self._pauses.is_paused():
-            self._restart_timers(was_manual=False)
+        parent_ms, self._time_ms = self._time_ms, time_ms
+        timers_ms = [ms + self._params.betting_max_ms for ms in self._window_starts_ms()]
+        for session in self._sessions.values():
+            if session.is_called:
+                if time_ms - parent_ms > LATE_DICE_MS:
+                    session.active_ms = time_ms
+            elif any(session.seats.values()):
+                timers_ms += sorted(self._absence_deadlines_ms(session).values())[:1]
+        pending_ms = [ms for ms in timers_ms if ms > parent_ms]
+        if pending_ms and not self._pauses.is_paused():
+            heartbeats_ms = (min(pending_ms) - before_ms for before_ms in HEARTBEATS_MS)
+            if any(parent_ms < ms < time_ms - LATE_HEARTBEAT_MS for ms in heartbeats_ms):
+                self._restart_timers(was_manual=False)
 
     def _window_starts_ms(self) -> list[int]:
         """Return when betting opened in each session that has bets and no requested roll."""

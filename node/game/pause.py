@@ -15,12 +15,17 @@ A later `Tick` restarts the timers instead. Such a delay means that the blocks' 
 jumped or that the table has stalled, so the players did not have that time to act. The limit is
 three message delays on the slowest link.
 """
-OUTAGE_GAP_MS = 10_000
-"""The longest gap between two blocks that is never an outage: one delay on the slowest link."""
-OUTAGE_OVERDUE_MS = 1_000
-"""How long after an automatic roll was due a longer gap must end, to count as an outage.
+HEARTBEAT_MS = 5_000
+"""The interval at which validators cause a block while a timer is about to expire.
 
-An idle table has long gaps too, but a `Tick` operation ends them when the roll is due.
+An idle table has no other blocks, so without these its gaps would look like outages.
+"""
+HEARTBEATS_MAX = 5
+"""The most heartbeats before one timer. They cover the default time until the automatic roll."""
+HEARTBEAT_LATE_MS_MAX = 5_000
+"""The longest that a block may come after a heartbeat was due. A later block ends an outage.
+
+A cheating leader must not reach this limit. It can advance the block time by 3 s, and waste a view.
 """
 
 

@@ -691,10 +691,14 @@ class GameSession(msgspec.Struct, gc=False):
             return ()
         return tuple(ascending(self.sets.last_active(0, cutoff_ms + 1)))
 
+    def timers_ms(self, params: GameParams) -> list[int]:
+        """Return the block time at which each running timer expires."""
+        timers = self.window_over_ms(params), self.first_absent_ms(params)
+        return [ms for ms in timers if ms is not None]
+
     def due_ms(self, params: GameParams) -> int | None:
         """Return the block time at which the next timer expires, or None if none is running."""
-        timers = self.window_over_ms(params), self.first_absent_ms(params)
-        return min((ms for ms in timers if ms is not None), default=None)
+        return min(self.timers_ms(params), default=None)
 
     def is_idle(self, time_ms: int, params: GameParams) -> bool:
         """Return True if the session has no bets and no activity for `params.absent_ms`."""

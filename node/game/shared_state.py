@@ -18,7 +18,7 @@ from consensus.crypto.merkle import MerkleTree
 from consensus.encoding import DecodeError, Digest, Uint, decode_as, encode_values
 from node.game.game_clock import CLOCK_STEP_MS_MAX, CLOCK_TICK_MS, GameClock
 from node.game.params import CHIPS_MAX, PLAYERS_MAX, Chips, GameParams
-from node.game.pause import Pause
+from node.game.pause import HEARTBEAT_MS, HEARTBEATS_MAX, Pause
 from node.game.players import Account, parse_account
 from node.game.registry import (
     GAMES,
@@ -184,6 +184,29 @@ class SharedState(msgspec.Struct, eq=False):
                 if due_ms is not None and (earliest is None or due_ms < earliest[0]):
                     earliest = due_ms, slot
         return earliest
+
+    def heartbeat(self) -> tuple[int, int] | None:
+        """Return the block time by which the next block is expected, and a session slot, or None.
+
+        Heartbeats count down to the next timer that has not expired, and the last one is that
+        timer's own deadline. Validators cause the block with a `Tick` for the slot (PROTOCOL 12.4).
+        """
+        timers = [
+            (due_ms, slot)
+            for slot, session in enumerate(self.sessions)
+            if session is not None and session.layout
+            for due_ms in session.timers_ms(self.params)
+            if due_ms > self.time_ms
+        ]
+        if self.pause.is_paused or not timers:
+            return None
+        due_ms, slot = min(timers)
+        remaining = min((due_ms - self.time_ms - 1) // HEARTBEAT_MS, HEARTBEATS_MAX)
+        return due_ms - remaining * HEARTBEAT_MS, slot
+
+    def may_restart_window(self, session: GameSession) -> bool:
+        """Return True if the timers have not restarted since a session's betting window opened."""
+        return session.since_ms > self.pause.resumed_ms
 
     def total_exposure(self) -> int:
         """Return the most that the next rolls of all sessions together can cost the bank (R29)."""

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from consensus.encoding import Record
 from node.game import operations as op
 from node.game.params import CHIPS_MAX, REBUYS_MAX
-from node.game.pause import OUTAGE_GAP_MS, OUTAGE_OVERDUE_MS, TICK_LATE_MS_MAX
+from node.game.pause import HEARTBEAT_LATE_MS_MAX, HEARTBEAT_MS, TICK_LATE_MS_MAX
 from node.game.receipts import (
     DONE,
     RULES_FAILED,
@@ -61,16 +61,21 @@ class GameState(SharedState):
         """Start executing the block with this height and timestamp.
 
         `can_close` is True if dice can be generated, so that this block may close betting for a
-        roll. The first block after an outage restarts the timers, so that the bets that were made
-        during the outage still count. That happens once for each roll (PROTOCOL 12.4).
+        roll. The first block after an outage restarts the timers, because the players could not act
+        during the outage (PROTOCOL 12.4).
         """
+        gap_ms = time_ms - self.time_ms
+        heartbeat = self.heartbeat() if gap_ms > HEARTBEAT_LATE_MS_MAX else None
         self._run_clock(time_ms)
-        follows_gap = time_ms - self.time_ms > OUTAGE_GAP_MS and not self.pause.is_paused
         self.height, self.time_ms, self.can_close = height, time_ms, can_close
         self._operation_counts = {}
-        overdue_ms = time_ms - self.params.betting_max_ms - OUTAGE_OVERDUE_MS
-        if follows_gap and self._has_window_before(overdue_ms, after_ms=self.pause.resumed_ms):
+        if heartbeat is not None and time_ms - heartbeat[0] > HEARTBEAT_LATE_MS_MAX:
             self._restart_timers()
+        elif gap_ms > HEARTBEAT_MS + HEARTBEAT_LATE_MS_MAX:
+            # A session that waits for its dice needs no heartbeat, because they are due at once.
+            for slot, session in enumerate(self.sessions):
+                if session is not None and session.phase == Phase.CLOSED:
+                    self._writable_session(slot).restart_timers(time_ms, with_window=False)
 
     def apply(self, player: int, operation: Record, index: int) -> Receipt:
         """Apply a player's operation at `index` in the block, and return its receipt."""
@@ -586,12 +591,11 @@ class GameState(SharedState):
         only once per roll, unless a validator paused the table. Otherwise a player could postpone a
         roll forever, by making the table pause itself or by delaying the `Tick` operations.
         """
-        pause = self.pause
-        self.pause = replace(pause, resumed_ms=self.time_ms)
         for slot, session in enumerate(self.sessions):
             if session is not None and session.layout:
-                with_window = bool(pause.manual) or session.since_ms > pause.resumed_ms
+                with_window = bool(self.pause.manual) or self.may_restart_window(session)
                 self._writable_session(slot).restart_timers(self.time_ms, with_window=with_window)
+        self.pause = replace(self.pause, resumed_ms=self.time_ms)
 
     def _renew_pauses(self) -> None:
         """Give every validator back the right to pause the table, once play has moved on.
@@ -604,10 +608,10 @@ class GameState(SharedState):
         if not self.pause.manual and not self._has_window_before(self.pause.resumed_ms + 1):
             self.pause = replace(self.pause, pausers=())
 
-    def _has_window_before(self, time_ms: int, *, after_ms: int = -1) -> bool:
-        """Return True if an open betting window started before `time_ms`, and after `after_ms`."""
+    def _has_window_before(self, time_ms: int) -> bool:
+        """Return True if an open betting window started before `time_ms`."""
         sessions = filter(None, self.sessions)
-        return any(s.phase == Phase.BETTING and after_ms < s.since_ms < time_ms for s in sessions)
+        return any(s.phase == Phase.BETTING and s.since_ms < time_ms for s in sessions)
 
     _HANDLERS: ClassVar[Mapping[type, Callable[["GameState", int, Any, int], Receipt]]] = {
         op.CreateSession: _create_session,

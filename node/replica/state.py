@@ -89,7 +89,7 @@ class ChainState(msgspec.Struct, frozen=True, kw_only=True):
         return self.position.flags != BlockFlag.PLAIN
 
     def next_due(self) -> tuple[int, int] | None:
-        """Return the block time and session slot of the next timer to expire, or None.
+        """Return the block time and session slot of the next timer or heartbeat, or None.
 
         The slot is `NO_SESSION` if the deadline is the end of the epoch. A timer whose action is
         not allowed yet, such as a roll that cannot be started, is left out until a block allows the
@@ -101,7 +101,8 @@ class ChainState(msgspec.Struct, frozen=True, kw_only=True):
         is_change_due = is_validator_change_due(
             self.game, self.beacon, self.membership, self.time_ms
         )
-        due = self.game.due(can_close=self.beacon.can_close() and not is_change_due)
+        timer = self.game.due(can_close=self.beacon.can_close() and not is_change_due)
+        due = min(filter(None, (timer, self.game.heartbeat())), default=None)
         if self.is_sealed or self.closed or not self.membership.needs_new_epoch:
             return due
         change_ms = self.membership.start_ms + EPOCH_MS_MIN

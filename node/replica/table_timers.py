@@ -8,6 +8,8 @@ rights and for a new epoch.
 from consensus.protocol.effects import Now
 from consensus.protocol.timing import Timing, earliest
 from node.game.operations import Tick
+from node.game.pause import HEARTBEAT_MS
+from node.game.state import GameState
 from node.replica.execution import Execution
 from node.replica.guest_budget import backlog_ms
 from node.replica.membership import SetVote
@@ -89,7 +91,7 @@ class TableTimers:
         turn = (validator_slots.index(validator_slot) - final.height) % len(validator_slots)
         turn_ms, clock_ms = 2 * turn * timing.delta_ms, timing.table_clock(now)
         wait_ms = due_ms + turn_ms - clock_ms
-        if wait_ms <= 0 and 0 <= session < len(final.game.sessions):
+        if wait_ms <= 0 and _may_close(final.game, session, due_ms):
             # Leaders would hold an early tick back, and this player's bets would wait behind it.
             close_ms = execution.close_ms(final.game.sessions[session], clock_ms)
             wait_ms = close_ms + turn_ms - now.mono_ms
@@ -125,3 +127,15 @@ class TableTimers:
             wait_ms, self._next_request_ms = REQUEST_RETRY_MS, now.mono_ms + REQUEST_RETRY_MS
         self.deadline_ms = earliest(self.deadline_ms, now.mono_ms + wait_ms)
         return is_due
+
+
+def _may_close(game: GameState, slot: int, due_ms: int) -> bool:
+    """Return True if a `Tick` that is due at `due_ms` could close betting in session `slot`.
+
+    A heartbeat cannot, if its window may still restart: a block that is late enough ends an outage.
+    """
+    session = game.sessions[slot] if 0 <= slot < len(game.sessions) else None
+    if session is None:
+        return False
+    is_heartbeat = due_ms + HEARTBEAT_MS <= session.since_ms + game.params.betting_max_ms
+    return not (is_heartbeat and game.may_restart_window(session))

@@ -6,6 +6,7 @@ from msgspec.structs import replace
 from bench.craps_cluster import CRAPS, CrapsCluster
 from node.game.craps.bets import CrapsBet
 from node.game.operations import CreateSession, PlaceBet, Roll, Sit
+from node.game.pause import HEARTBEAT_MS, HEARTBEATS_MAX
 from node.game.receipts import DONE
 from node.replica.membership import SetVote
 from tests.cases import long_cases
@@ -48,11 +49,12 @@ def test_betting_timer_is_suspended_while_validator_change_waits_for_pending_rol
     replica = table.replicas[0]
     while not replica.final.closed:
         table.network.run(table.network.now_ms + 1)
-    state = replica.final
-    params, second_session = state.game.params, state.game.sessions[1]
-    assert second_session is not None
-    assert state.next_due() == (second_session.since_ms + params.betting_max_ms, 1)
+    state = replace(replica.final, game=replica.final.game.fork())
+    params, second_session = state.game.params, state.game.session_in(1)
+    state.game.time_ms = over_ms = second_session.since_ms + params.betting_max_ms
+    assert state.next_due() == (over_ms, 1)
     membership = state.membership.fork()
     assert membership.apply(3, SetVote(0), 0) == DONE
     absence_deadline_ms = second_session.active_ms + params.absent_ms
-    assert replace(state, membership=membership).next_due() == (absence_deadline_ms, 1)
+    heartbeat_ms = absence_deadline_ms - HEARTBEATS_MAX * HEARTBEAT_MS
+    assert replace(state, membership=membership).next_due() == (heartbeat_ms, 1)

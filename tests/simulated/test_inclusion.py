@@ -19,6 +19,7 @@ from netsim.model.network_model import Links
 from node.game.craps.bets import CrapsBet
 from node.game.operations import Operation, PlaceBet, PlaceBets, Ready, Roll, Sit, Tick
 from node.game.params import GameParams
+from node.game.pause import HEARTBEAT_MS, HEARTBEATS_MAX
 from node.game.receipts import DONE, ReceiptCode
 from node.replica import rebroadcast, replica as replica_module
 from node.replica.effects import BlockExecuted
@@ -215,7 +216,7 @@ def test_frozen_block_time_is_a_stall_and_does_not_use_up_the_rate_limit(
         frozen.setattr(
             Engine, "_build", lambda own, tip, proof, _ms: build(own, tip, proof, tip.time_ms + 1)
         )
-        wait(table, PARAMS.betting_max_ms + 20_000)
+        wait(table, PARAMS.betting_max_ms - HEARTBEATS_MAX * HEARTBEAT_MS + 20_000)
         diagnosis = diagnose(table, VICTIM)
         assert diagnosis.stall is Cause.KEPT_OUT
         assert "holding the table's clock back" in diagnosis.player

@@ -57,8 +57,11 @@ def table_with_dice() -> CrapsCluster:
     return table
 
 
-def open_backdated_window(age_ms: int) -> CrapsCluster:
-    """Return a table whose window has just opened, `age_ms` ago by the silent cheater's block."""
+def open_backdated_window(age_ms: int, *, may_restart: bool = False) -> CrapsCluster:
+    """Return a table whose window has just opened, `age_ms` ago by the silent cheater's block.
+
+    Unless `may_restart` is true, that block also ends a pause, which uses up the window's restart.
+    """
     table = table_with_dice()
     replica = table.replicas[CHEATER]
     slots = replica.final.membership.validator_slots
@@ -67,11 +70,22 @@ def open_backdated_window(age_ms: int) -> CrapsCluster:
         wait(table, 200)
     wait(table, age_ms)
     replica.engine.timing.table_clock = lambda now: table.results[-1].time_ms  # type: ignore[method-assign]
-    table.submit_and_wait(CHEATER, PASS_BET)
+    answers = len(table.answers[CHEATER])
+    table.submit(CHEATER, PASS_BET, *(() if may_restart else (SetPaused(1), SetPaused(0))))
+    while len(table.answers[CHEATER]) == answers:
+        wait(table, 1)
+    assert table.network.clock(0).wall_ms - replica.final.game.session_in(0).since_ms >= age_ms
     table.network.should_drop = lambda sender, _peer, _frame: sender == CHEATER
     wait(table, 100)
-    assert table.network.clock(0).wall_ms - table.results[-1].time_ms >= age_ms
     return table
+
+
+@pytest.mark.parametrize("age_ms", [3_000, 6_000, 9_000, 12_000, 31_000])
+def test_backdated_window_does_not_put_off_the_automatic_roll(age_ms: int) -> None:
+    table = open_backdated_window(age_ms, may_restart=True)
+    opened_ms = table.network.now_ms
+    table.run_until(lambda: bool(table.rolls))
+    assert PARAMS.betting_min_ms < table.network.now_ms - opened_ms < PARAMS.betting_max_ms + 1_000
 
 
 @pytest.mark.parametrize("caller", ["the cheater", "the honest validators' timers"])
@@ -88,7 +102,7 @@ def test_players_can_bet_throughout_a_window_that_a_cheater_has_backdated(caller
         assert table.submit_and_wait(player, FIELD_BET) == DONE
     assert table.network.now_ms - opened_ms < 4_000
     wait(table, 5_000)
-    assert table.submit_and_wait(0, FIELD_BET) == DONE  # A longer gap would restart the window.
+    assert table.submit_and_wait(0, FIELD_BET) == DONE
     wait(table, 5_000)
     assert len(table.results) - height < 10, "the leaders must not wait by making empty blocks"
     table.run_until(lambda: bool(table.rolls))

@@ -9,7 +9,7 @@ from consensus.encoding import Digest, decode_as, digest
 from node.game.game_clock import GameClock
 from node.game.operations import CreateSession, Operation, PlaceBet, Ready, Roll, Sit
 from node.game.params import GameParams
-from node.game.pause import OUTAGE_GAP_MS, Pause
+from node.game.pause import Pause
 from node.game.receipts import Receipt, RollResult
 from node.game.registry import GameFactory
 from node.game.session import GameSession, Phase, seats_root_of
@@ -123,6 +123,7 @@ class GameHarness:
         ms: int = 1_000,
         can_close: bool = True,
         outcomes: Sequence[tuple[int, int]] = (),
+        outage: bool = False,
     ) -> list[Receipt]:
         """Run one block, check the invariants and return the receipts of its operations.
 
@@ -131,11 +132,15 @@ class GameHarness:
             ms: The time since the previous block.
             can_close: Whether the dice beacon is ready, so that a roll can be called.
             outcomes: The (session slot, outcome index) pairs to settle before the operations.
+            outage: If True, `ms` pass without the empty blocks that heartbeats would cause.
         """
+        time_ms = self.state.time_ms + ms
+        while not outage and (heartbeat := self.state.heartbeat()) and heartbeat[0] < time_ms:
+            self.run_block(ms=heartbeat[0] - self.state.time_ms, outage=True)
         parent = self.state
         roots_before = roots(parent)
         state = parent.fork()
-        state.begin_block(parent.height + 1, parent.time_ms + ms, can_close)
+        state.begin_block(parent.height + 1, time_ms, can_close)
         for slot, outcome in outcomes:
             balances = ledger_balances(state)
             self.results.append(state.settle(slot, seed_for(state, slot, outcome)))
@@ -192,11 +197,6 @@ class GameHarness:
             assert rebuilt_session.players == session.players
             assert rebuilt_session.sets == session.sets
             assert (session.layout == 0) == (session.phase == Phase.OPEN)
-
-    def pass_time(self, ms: int) -> None:
-        """Run empty blocks for this long, so close together that there is no outage."""
-        for left_ms in range(ms, 0, -OUTAGE_GAP_MS):
-            self.run_block(ms=min(left_ms, OUTAGE_GAP_MS))
 
     def expect_ok(self, *actions: tuple[int, Operation], ms: int = 1_000) -> list[tuple[int, ...]]:
         """Run a block whose operations must all succeed, and return their receipt values."""

@@ -94,7 +94,7 @@ def test_sitting_down_again_resets_the_ready_flag_and_the_absence_timer() -> Non
     assert not seat.ready
     game.expect_ok((0, Leave(0)))
     for _ in range(4):
-        game.pass_time(30_000)
+        game.run_block(ms=30_000)
         game.expect_ok((1, PlaceBet(0, FIELD, 0, 1)), (1, Tick(0)), ms=0)
         game.run_block(outcomes=[(0, 2)], ms=0)
     game.expect_ok((0, Sit(0)))

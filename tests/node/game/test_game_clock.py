@@ -60,7 +60,7 @@ def test_clock_starts_with_the_first_bet_and_then_runs_without_bets() -> None:
 
 def test_outage_or_jump_of_block_time_counts_as_one_step() -> None:
     game = timed_game()
-    game.run_block(ms=HOUR_MS)
+    game.run_block(ms=HOUR_MS, outage=True)
     assert game.state.clock == GameClock(CLOCK_STEP_MS_MAX)
 
 

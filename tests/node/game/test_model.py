@@ -408,13 +408,27 @@ class ReferenceModel:
             return True
         return bool(absent) or is_late
 
-    def has_missed_roll(self) -> bool:
-        """Return True if a window that has never restarted ended more than a second ago."""
-        return not self.is_paused() and any(
-            self.resumed_ms < table.window_start_ms < self.now - PARAMS.betting_max_ms - 1_000
-            for table in self.tables
-            if table and table.all_bets() and not table.closed
-        )
+    def has_missed_heartbeat(self, parent_ms: int) -> bool:
+        """Return True if a heartbeat that followed `parent_ms` was due more than 5 s ago."""
+        timers_ms = []
+        for table in self.tables:
+            if table and table.all_bets() and not table.closed:
+                timers_ms.append(table.window_start_ms + PARAMS.betting_max_ms)
+                if seats := [seat for seat in table.seats if seat and not seat.has_left]:
+                    idle_ms = min(seat.last_active_ms for seat in seats)
+                    timers_ms.append(max(idle_ms, table.first_bet_ms) + PARAMS.absent_ms)
+        next_ms = min((ms for ms in timers_ms if ms > parent_ms), default=parent_ms)
+        heartbeats_ms = range(next_ms - 25_000, next_ms + 1, 5_000)
+        is_missed = any(parent_ms < ms < self.now - 5_000 for ms in heartbeats_ms)
+        return is_missed and not self.is_paused()
+
+    def end_outage(self, parent_ms: int) -> None:
+        """Restart the timers that an outage since `parent_ms` restarts, if there was one."""
+        if self.has_missed_heartbeat(parent_ms):
+            self.restart_timers()
+        for table in filter(None, self.tables):
+            if table.closed and self.now - parent_ms > 10_000:
+                table.first_bet_ms = self.now
 
     def is_paused(self) -> bool:
         return self.is_paused_manually or self.automatic_rolls == 2
@@ -540,9 +554,13 @@ class ModelComparison(RuleBasedStateMachine):
         assert callable(apply_to_model)
         roots_before = roots(self.game.state)
         self.model.now = self.game.state.time_ms + ms
-        if ms > 10_000 and self.model.has_missed_roll():
-            self.model.restart_timers()
-            self.game.run_block(ms=ms)
+        if ms > 5_000:
+            # Some long gaps are outages, and the others have their heartbeats.
+            for gap_ms in [ms] if player % 2 else [5_000] * (ms // 5_000) + [ms % 5_000]:
+                parent_ms = self.game.state.time_ms
+                self.model.now = parent_ms + gap_ms
+                self.model.end_outage(parent_ms)
+                self.game.run_block(ms=gap_ms, outage=True)
             roots_before, ms = roots(self.game.state), 0
         (receipt,) = self.game.run_block((player, operation), ms=ms)
         closed_before = self.model.count_closed()

@@ -14,7 +14,7 @@ from node.game.operations import (
     Tick,
     place,
 )
-from node.game.pause import OUTAGE_OVERDUE_MS, TICK_LATE_MS_MAX
+from node.game.pause import HEARTBEAT_LATE_MS_MAX, HEARTBEAT_MS, TICK_LATE_MS_MAX
 from node.game.receipts import ReceiptCode
 from tests.node.game.tables import SHORT_TIMERS, GameHarness
 from tests.node.game.tiny import FIELD, GAME, RIDE
@@ -127,7 +127,7 @@ def test_automatic_pauses_from_other_sessions_restart_a_window_only_once(
     game.roll(2)
     starts = []
     for _ in range(2):
-        game.pass_time(MAX_MS)
+        game.run_block(ms=MAX_MS)
         game.expect_ok((1, Tick(1)), (1, Tick(2)), ms=0)
         game.run_block(outcomes=[(1, 2), (2, 2)])
         assert game.state.pause.is_paused
@@ -142,7 +142,7 @@ def test_automatic_pauses_from_other_sessions_restart_a_window_only_once(
 def test_automatic_rolls_that_overtake_an_older_window_do_not_pause(game: GameHarness) -> None:
     for slot in (1, 2):
         game.expect_ok((1, CreateSession(GAME)), (1, Sit(slot)), (1, PlaceBet(slot, RIDE, 0, 1)))
-    game.pass_time(MAX_MS)
+    game.run_block(ms=MAX_MS)
     game.expect_ok((1, Tick(1)), (1, Tick(2)), (0, Tick(0)), ms=0)
     assert (game.closed, game.state.pause.automatic_rolls) == ((0, 1, 2), 1)
 
@@ -154,19 +154,36 @@ def test_roll_ends_an_automatic_pause(game: GameHarness) -> None:
     assert game.state.due() == (game.state.time_ms + MAX_MS, 0)
 
 
-def test_gap_of_an_idle_table_is_no_outage(game: GameHarness) -> None:
-    game.expect_ok((2, Tick(0)), ms=MAX_MS + OUTAGE_OVERDUE_MS)
-    assert game.closed == (0,)
+def test_heartbeats_count_down_to_the_next_timer_and_stop_in_a_pause(game: GameHarness) -> None:
+    over_ms, before_ms = game.state.time_ms + MAX_MS, []
+    while (heartbeat := game.state.heartbeat()) and heartbeat[0] <= over_ms:
+        before_ms.append(over_ms - heartbeat[0])
+        game.run_block(ms=heartbeat[0] - game.state.time_ms)
+    assert before_ms == [25_000, 20_000, 15_000, 10_000, 5_000, 0]
+    assert heartbeat is not None
+    assert heartbeat[0] + 25_000 == game.session().first_absent_ms(SHORT_TIMERS)
+    game.expect_ok((0, SetPaused(1)))
+    assert game.state.heartbeat() is None
 
 
-def test_neither_timer_nor_shooter_rolls_right_after_an_outage(game: GameHarness) -> None:
-    game.run_block((2, Tick(0)), (0, Roll(0)), ms=MAX_MS + OUTAGE_OVERDUE_MS + 1)
+@pytest.mark.parametrize("beyond_ms", [0, 1])
+def test_block_ends_an_outage_if_a_heartbeat_is_too_late(game: GameHarness, beyond_ms: int) -> None:
+    opened_ms = game.session().since_ms
+    game.run_block(ms=HEARTBEAT_MS + HEARTBEAT_LATE_MS_MAX + beyond_ms, outage=True)
+    assert game.session().since_ms == (game.state.time_ms if beyond_ms else opened_ms)
+
+
+@pytest.mark.parametrize("late_ms", [-5_000, -1, 0, 5_000])
+def test_neither_timer_nor_shooter_rolls_right_after_an_outage(
+    game: GameHarness, late_ms: int
+) -> None:
+    game.run_block((2, Tick(0)), (0, Roll(0)), ms=MAX_MS + late_ms, outage=True)
     assert game.closed == ()
     assert game.state.due() == (game.state.time_ms + MAX_MS, 0)
 
 
 def test_tick_at_the_limit_of_lateness_still_rolls(game: GameHarness) -> None:
-    game.pass_time(MAX_MS + TICK_LATE_MS_MAX)
+    game.run_block(ms=MAX_MS + TICK_LATE_MS_MAX)
     game.expect_ok((2, Tick(0)), ms=0)
     assert game.closed == (0,)
 
@@ -174,7 +191,7 @@ def test_tick_at_the_limit_of_lateness_still_rolls(game: GameHarness) -> None:
 @pytest.mark.parametrize("late_ms", [TICK_LATE_MS_MAX + 1, HOUR_MS])
 def test_late_tick_restarts_the_timers_of_all_sessions(game: GameHarness, late_ms: int) -> None:
     game.expect_ok((1, CreateSession(GAME)), (1, Sit(1)), (1, PlaceBet(1, RIDE, 0, 1)), ms=0)
-    game.pass_time(MAX_MS + late_ms)
+    game.run_block(ms=MAX_MS + late_ms)
     assert game.expect_ok((2, Tick(0)), ms=0) == [(0,)]
     assert game.closed == ()
     assert game.state.due() == (game.state.time_ms + MAX_MS, 0)
@@ -184,16 +201,18 @@ def test_outages_restart_a_window_only_once_and_still_pause_an_unattended_table(
     game: GameHarness,
 ) -> None:
     for _ in range(2):
-        game.run_block((2, Tick(0)), ms=HOUR_MS)
+        game.run_block((2, Tick(0)), ms=HOUR_MS, outage=True)
         assert not game.closed
-        assert game.expect_ok((2, Tick(0)), ms=HOUR_MS) == [(0,)], "nobody counts as absent"
+        (receipt,) = game.run_block((2, Tick(0)), ms=HOUR_MS, outage=True)
+        assert (receipt.code, receipt.values) == (0, (0,)), "nobody counts as absent"
         assert list(game.closed) == [0]
         game.run_block(outcomes=[(0, 2)])
     assert game.state.pause.is_paused
 
 
-def test_jump_of_block_time_while_the_dice_are_out_costs_no_seat(game: GameHarness) -> None:
+@pytest.mark.parametrize("ms", [SHORT_TIMERS.absent_ms - 2_000, SHORT_TIMERS.absent_ms, HOUR_MS])
+def test_outage_while_the_dice_are_out_costs_no_seat(game: GameHarness, ms: int) -> None:
     game.expect_ok((0, Roll(0)), ms=MIN_MS)
-    game.run_block(outcomes=[(0, 2)], ms=HOUR_MS)
-    assert game.expect_ok((2, Tick(0))) == [(0,)]
+    game.run_block(outcomes=[(0, 2)], ms=ms)
+    assert game.state.may_restart_window(game.session())
     assert game.state.due() == (game.state.time_ms + MAX_MS, 0)

@@ -257,7 +257,8 @@ def test_operations_are_refused_between_closing_and_settling_a_roll(operation: o
     game.bet(0, RIDE, 10)
     game.bet(1, STAY, 6, 2)
     game.expect_ok((1, Ready(0)), (0, Roll(0)))
-    receipt = game.expect_refusal(1, operation, ms=10_000_000)  # type: ignore[arg-type]
+    game.run_block(ms=10_000_000)
+    receipt = game.expect_refusal(1, operation)  # type: ignore[arg-type]
     assert receipt.code == ReceiptCode.NO_MORE_BETS
     # A new player can still sit down and wait for the next betting window.
     game.expect_ok((2, Sit(0)))

@@ -5,9 +5,9 @@ import pytest
 from node.game.params import GameParams
 from node.game.receipts import ReceiptCode
 from node.game.rules import Refusal
+from node.game.seat_sets import NOBODY
 from node.game.session import (
     MACHINE,
-    NOBODY,
     TRANSITIONS,
     GameSession,
     GuardContext,

@@ -23,10 +23,9 @@ BET = PlaceBet(0, CrapsBet.FIELD, 0, 1)
 
 @pytest.fixture
 def table() -> CrapsCluster:
-    """Return a cluster of four players seated in one session."""
-    table = CrapsCluster(
-        4, seed=1, params=GameParams(buy_in=10_000, bank=10**9, kb_per_minute=KB_PER_MINUTE_MAX)
-    )
+    """Return a cluster of four players seated in one session, whose timers cause no block."""
+    params = GameParams(bank=10**9, kb_per_minute=KB_PER_MINUTE_MAX, betting_max_ms=180_000)
+    table = CrapsCluster(4, seed=1, params=params)
     table.submit_and_wait(0, CreateSession(CRAPS))
     for player in range(4):
         table.submit_and_wait(player, Sit(0))

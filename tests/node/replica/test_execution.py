@@ -31,6 +31,7 @@ from node.game.operations import (
     TakeDown,
 )
 from node.game.params import CHIPS_MAX, OPENING_STACK_MAX, GameParams, JoinRule
+from node.game.pause import HEARTBEAT_MS
 from node.game.players import BURST_ALLOWANCE_MS
 from node.game.receipts import ReceiptCode
 from node.game.session import Phase
@@ -622,7 +623,8 @@ def test_validator_measures_the_betting_time_that_a_block_claims_on_its_own_cloc
         *validator.build(sign_action(KEYS[1], CHAIN, 1, 1, operations), time_ms=1_001)
     )
     execution.set_clocks(100, 1_100, 50)
-    validator.execute(*validator.build(time_ms=1_000 + open_ms))
+    for block_ms in *range(HEARTBEAT_MS, open_ms, HEARTBEAT_MS), open_ms:
+        validator.execute(*validator.build(time_ms=1_000 + block_ms))
     # This harness has no dice, so a block of it cannot close betting by itself.
     state = execution.final
     execution._states[validator.tip] = replace(state, result=replace(state.result, closed=(0,)))
