@@ -2,14 +2,15 @@
 
 The loop performs a node's effects one at a time. A crash can occur between any two effects, and
 only persisted records survive it. The network model decides when each frame arrives. Frames that
-reach a host in the same millisecond are delivered as one batch. Times are virtual milliseconds.
+reach a host in the same millisecond, or while it is busy, are delivered as one batch. A node's
+messages leave when the work that produced them ends. Times are virtual milliseconds.
 """
 
 import heapq
 import itertools
 import random
 from collections import deque
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 
@@ -23,6 +24,7 @@ from consensus.protocol.effects import (
 from netsim.cluster.version_skew import VersionSkew
 from netsim.model.distributions import US_PER_MS
 from netsim.model.host import Disk, DiskError, Host, SimulatedNode
+from netsim.model.inbox import Inbox
 from netsim.model.network_model import Integrity, NetworkModel
 from netsim.model.topology import Room
 from netsim.model.trace import Trace
@@ -32,8 +34,6 @@ from transport.link import IDLE_TIMEOUT_SECONDS, WRITE_TIMEOUT_SECONDS
 
 EVENTS_PER_MS_MAX = 20_000
 """Limit on the events in one virtual millisecond. Only a livelock exceeds it."""
-BATCH_FRAMES_MAX = 100
-"""The maximum number of frames in one batch, as in the real runtime."""
 
 _FIRST, _ORDINARY = range(2)
 _FRAME, _DEADLINE, _ENTROPY, _PEER_UP, _START, _PEER_DOWN = range(6)
@@ -81,8 +81,8 @@ class Network:
         """If set, this is called with each batch of frames just before a host's node receives
         it.
         """
-        self.take_cpu_us: Callable[[int], int] | None = None
-        """If set, this returns a host's CPU time since the previous call, in microseconds."""
+        self.on_step: Callable[[int, int], None] = lambda _index, _work_us: None
+        """Called with a host and the work of each of its steps, in microseconds at speed 1."""
         self.on_countdown_crash: Callable[[int], None] = lambda _index: None
         """Called with a host's index after a crash that `Host.crash_after` scheduled."""
         self.version_skews: dict[int, VersionSkew] = {}
@@ -90,7 +90,9 @@ class Network:
         self._boot = boot
         self._observe = observe
         self._heap: list[tuple[int, int, int, Callable[[], None]]] = []
-        self._inboxes: list[dict[int, list[tuple[PeerId, bytes]]]] = [{} for _ in self.hosts]
+        # By host, the frames in transit by their time of arrival, and when it next reads its inbox.
+        self._arrivals: list[dict[int, list[tuple[PeerId, bytes]]]] = [{} for _ in self.hosts]
+        self._read_ms: dict[int, int] = {}
         self._outboxes: dict[tuple[int, int], _Outbox] = {}
         # The links that `link_up` has reported, as (host, peer), and when each times out, if cut.
         self._open_links: dict[tuple[int, int], int | None] = {}
@@ -111,6 +113,14 @@ class Network:
         """
         assert when_ms > self.now_ms or not self.now_ms, "first_at requires a time in the future"
         heapq.heappush(self._heap, (when_ms, _FIRST, next(self._sequence), callback))
+
+    def when_free(self, index: int, callback: Callable[[], None]) -> None:
+        """Call `callback` as soon as a host has finished the work that it is doing now."""
+        free_ms = self.hosts[index].busy_until_us // US_PER_MS
+        if free_ms > self.now_ms:
+            self.at(free_ms, callback)
+        else:
+            callback()
 
     def run(self, until_ms: int) -> None:
         """Process all events up to and including the virtual time `until_ms`."""
@@ -147,8 +157,8 @@ class Network:
         host.boots += 1
         host.booted_ms = self.now_ms
         host.crash_after = None
-        host.frozen_until_ms = 0
-        self._inboxes[index] = {}
+        host.frozen_until_ms = host.busy_until_us = 0
+        self._arrivals[index] = {}
         self.trace.note(self.now_ms, index, "boot")
         node = host.node = self._boot(index, host.disk)
         self.trace.input(self.now_ms, index, _START, 1)
@@ -200,9 +210,9 @@ class Network:
     def _time_out(self, link: tuple[int, int], timeout_ms: int) -> None:
         if self._open_links.get(link) != timeout_ms:
             return
-        frozen_until_ms = self.hosts[link[0]].frozen_until_ms
-        if frozen_until_ms > self.now_ms:
-            self.at(frozen_until_ms, partial(self._time_out, link, timeout_ms))
+        free_ms = self.hosts[link[0]].free_ms
+        if free_ms > self.now_ms:
+            self.at(free_ms, partial(self._time_out, link, timeout_ms))
         else:
             self.link_down(*link)
 
@@ -213,6 +223,7 @@ class Network:
         """
         host = self.hosts[index]
         host.node = None
+        host.inbox = Inbox()
         host.crash_after = None
         lost = host.disk.power_cut(self.rng)
         self.model.reset_node(index)
@@ -242,17 +253,23 @@ class Network:
 
     @property
     def frames_in_flight(self) -> int:
-        """The number of frames that are in transit or waiting for a paused host."""
-        return sum(len(batch) for inbox in self._inboxes for batch in inbox.values())
+        """The number of frames that are in transit or waiting for their host."""
+        batches = (batch for arrivals in self._arrivals for batch in arrivals.values())
+        return sum(map(len, batches)) + sum(len(host.inbox) for host in self.hosts)
 
     # Effects.
 
     def perform(self, index: int, effects: Sequence[object]) -> None:
-        """Perform a node's effects in order. The power can fail between any two of them."""
+        """Charge a node's work, and perform its effects in order.
+
+        The power can fail between any two effects.
+        """
         host = self.hosts[index]
         node = host.node
         entropy_sizes: list[int] = []
-        delay_us = 0
+        if host.processor is not None:
+            self._occupy(host, host.processor.take_us(effects))
+            self.on_step(index, host.processor.last_step_us)
         for effect in effects:
             if host.crash_after is not None:
                 host.crash_after -= 1
@@ -266,11 +283,12 @@ class Network:
                 except DiskError as error:
                     self.crash(index, str(error))
                     return
-                delay_us += host.write_us
+                self._occupy(host, host.write_us)
             self._observe(index, effect)
             match effect:
                 case Send(to, frame):
                     skew = self.version_skews.get(index)
+                    delay_us = max(host.busy_until_us - self.now_ms * US_PER_MS, 0)
                     for data in (frame,) if skew is None else skew.rewrite(frame):
                         self._send(index, to, data, delay_us)
                 case RequestEntropy(size):
@@ -280,7 +298,6 @@ class Network:
                     return
                 case _:
                     pass  # Other effects are only of interest to the observer.
-        self._occupy(host, delay_us)
         for size in entropy_sizes:
             if node is not None and host.node is node:
                 self.trace.input(self.now_ms, index, _ENTROPY, 1)
@@ -288,8 +305,7 @@ class Network:
         self._set_timer(index)
 
     def _occupy(self, host: Host, duration_us: int) -> None:
-        until_ms = self.now_ms + -(-duration_us // US_PER_MS)
-        host.frozen_until_ms = max(host.frozen_until_ms, until_ms)
+        host.busy_until_us = max(host.busy_until_us, self.now_ms * US_PER_MS) + duration_us
 
     def _set_timer(self, index: int) -> None:
         host = self.hosts[index]
@@ -311,15 +327,16 @@ class Network:
         node = host.node
         if node is None:
             return
-        if host.frozen_until_ms > self.now_ms:
-            host.timer_ms = host.frozen_until_ms
-            self.at(host.frozen_until_ms, partial(self._fire_timer, index))
+        if host.free_ms > self.now_ms:
+            host.timer_ms = host.free_ms
+            self.at(host.free_ms, partial(self._fire_timer, index))
             return
         due_ms = node.deadline_ms
         if due_ms is None or host.clock.virtual_time_at(due_ms) > self.now_ms:
             self._set_timer(index)
             return
         self._process(index, _DEADLINE, 1, node.handle_deadline)
+        self._read_inbox(index)  # A peer may no longer be throttled.
 
     def _process(
         self, index: int, kind: int, count: int, handle: Callable[[Now], Sequence[object]]
@@ -333,9 +350,9 @@ class Network:
         except DiskError as error:
             self.crash(index, str(error))
             return
-        if self.take_cpu_us is not None:
-            self._occupy(host, self.take_cpu_us(index))
         self.perform(index, effects)
+        if host.processor is not None and self.model.links.stream:
+            self._close_backlogged_links(index, host.processor.throttled)
 
     # Frames.
 
@@ -411,26 +428,40 @@ class Network:
     def _schedule_delivery(
         self, when_ms: int, peer: int, frames: list[tuple[PeerId, bytes]]
     ) -> None:
-        inbox = self._inboxes[peer]
-        if when_ms in inbox:
-            inbox[when_ms] += frames
+        arrivals = self._arrivals[peer]
+        if when_ms in arrivals:
+            arrivals[when_ms] += frames
         else:
-            inbox[when_ms] = frames
+            arrivals[when_ms] = frames
             self.at(when_ms, partial(self._deliver, peer))
 
     def _deliver(self, index: int) -> None:
-        batch = self._inboxes[index].pop(self.now_ms, None)
+        frames = self._arrivals[index].pop(self.now_ms, ())
+        if self.is_up(index):
+            self.hosts[index].inbox.add(frames)
+            self._read_inbox(index)
+
+    def _read_inbox(self, index: int) -> None:
+        """Pass a host's waiting frames to its node, or come back when the host is free."""
         host = self.hosts[index]
-        if host.node is None or batch is None:
-            return
-        if host.frozen_until_ms > self.now_ms:
-            self._schedule_delivery(host.frozen_until_ms, index, batch)
-            return
-        while batch and (node := host.node) is not None:
-            if self.take_cpu_us is not None and host.frozen_until_ms > self.now_ms:
-                self._schedule_delivery(host.frozen_until_ms, index, batch)
+        while (node := host.node) is not None and host.inbox.has_frames(self._throttled(host)):
+            if host.free_ms > self.now_ms:
+                if self._read_ms.get(index) != host.free_ms:
+                    self._read_ms[index] = host.free_ms
+                    self.at(host.free_ms, partial(self._read_inbox, index))
                 return
-            chunk, batch = batch[:BATCH_FRAMES_MAX], batch[BATCH_FRAMES_MAX:]
+            batch = host.inbox.take(self._throttled(host))
             if self.on_receive is not None:
-                self.on_receive(index, chunk)
-            self._process(index, _FRAME, len(chunk), partial(node.receive, chunk))
+                self.on_receive(index, batch)
+            self._process(index, _FRAME, len(batch), partial(node.receive, batch))
+
+    def _throttled(self, host: Host) -> Collection[int]:
+        """Return the peers whose frames a host leaves unread. Datagrams do not wait for that."""
+        return host.processor.throttled if host.processor and self.model.links.stream else ()
+
+    def _close_backlogged_links(self, index: int, throttled: Collection[int]) -> None:
+        for peer in self.hosts[index].inbox.discard_backlogs(throttled, self.now_ms):
+            self.trace.count("backlogs_discarded")
+            self.link_down(index, peer)
+            self.link_down(peer, index)
+            self.reconnect(index, peer)

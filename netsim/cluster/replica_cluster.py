@@ -53,6 +53,7 @@ from node.replica.membership import (
     request_id,
 )
 from node.replica.mempool import AnyOperation
+from node.replica.peer_budget import Stopwatch
 from node.replica.replica import Replica, Setup
 
 PARSE_CACHE_MAX = 512
@@ -195,6 +196,16 @@ class ReplicaCluster:
         signed = sign_envelope(self.key_of(index), Domain.JOIN, self.chain_id, request)
         return Admit(signed, self.params.buy_in, ())
 
+    def invent_phone(self, number: int) -> tuple[Signer, Admit]:
+        """Return the key of a guest that has no host number, and the operation that admits it."""
+        key, unused = (
+            self._make_signer(digest(purpose, self.chain_id + number.to_bytes(4, "big")))
+            for purpose in ("phone", "phone vote")
+        )
+        member = MemberKeys(key.public_key, unused.public_key, bytes(32), f"phone {number}")
+        signed = sign_envelope(key, Domain.JOIN, self.chain_id, encode(Join(member, guest=1)))
+        return key, Admit(signed, self.params.buy_in, ())
+
     def approval_of(self, index: int, host: int = 0) -> Admit:
         """Return the shortest operation with which node `host` approves newcomer `index`.
 
@@ -243,6 +254,7 @@ class ReplicaCluster:
 
     def _boot(self, index: int, disk: Disk) -> SimulatedNode:
         consensus_key, identity_key = self._keys[index]
+        processor = self.network.hosts[index].processor
         setup = Setup(
             chain_id=self.chain_id,
             members=self._members,
@@ -253,6 +265,7 @@ class ReplicaCluster:
             make_signer=self._make_signer,
             verify=self.verify,
             parse=self._parse,
+            stopwatch=Stopwatch() if processor is None else Stopwatch(processor.read_ns),
         )
         self.invariants.players[key_id(identity_key.public_key)] = index
         floor = self.floors.get(index, disk.signing_floor)
@@ -262,6 +275,8 @@ class ReplicaCluster:
         else:
             replica = RecordedReplica(RecordingTape(partial(self.on_record, index)), *arguments)
         self.replicas[index : index + 1] = [replica]
+        if processor is not None:
+            processor.run(replica)
         self.invariants.enter_epoch(replica)
         self.invariants.check_restart(index, replica.engine.final.height, replica.final.root)
         if index not in self.invariants.byzantine:

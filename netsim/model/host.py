@@ -23,6 +23,9 @@ from consensus.protocol.effects import (
     VoteLogged,
 )
 from consensus.simplex.double_sign_guard import NO_SIGNING_FLOOR, SigningFloor
+from netsim.model.distributions import US_PER_MS
+from netsim.model.inbox import Inbox
+from netsim.model.processor import Processor
 from node.replica.effects import PeerId
 from node.storage.watermark import RESERVED_VIEWS, newest_vote
 
@@ -349,10 +352,20 @@ class Host:
     crash_after: int | None = None
     """If set, the host loses power after its node has performed this many more effects."""
     frozen_until_ms: int = 0
-    """The virtual time until which the node is paused or busy. Its inputs are queued until then."""
+    """The virtual time until which the node is paused."""
+    busy_until_us: int = 0
+    """The virtual time at which the node's work so far ends."""
+    processor: Processor | None = None
+    """Gives the time that the node's work takes. Without one, it takes none."""
+    inbox: Inbox = field(default_factory=Inbox)
     cost_us: int = 0
-    """The processing time of each input."""
+    """The processing time of each input, in addition to that of the work that it causes."""
     write_us: int = 0
     """The latency of a durable write. It delays the messages that are sent after the write."""
     timer_ms: int | None = None
     """The time of this host's earliest timer in the event queue."""
+
+    @property
+    def free_ms(self) -> int:
+        """The virtual time until which the node is paused or busy. Its inputs wait until then."""
+        return max(self.frozen_until_ms, self.busy_until_us // US_PER_MS)

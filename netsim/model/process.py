@@ -28,6 +28,8 @@ class Process:
         """Create a running process. `schedule` calls a function at a time in microseconds."""
         self.clock = HostClock()
         """The source of the wall-clock time."""
+        self.speed: float | None = None
+        """The speed of its `Processor`, or None if the replica's work takes no time."""
         self.cpu_us = 0
         """The time for which each step of the node's event loop blocks the process."""
         self.write_us = 0

@@ -132,12 +132,17 @@ def resolve_requests(written: s.Scenario, seed: int) -> tuple[s.Scenario, list[F
 
 
 def _apply_swarm(scenario: s.Scenario, seed: int) -> s.Scenario:
-    """Apply the `[swarm]` section: draw the table size, the fault kinds and the link settings."""
+    """Apply the `[swarm]` section: draw the table size, the speeds, the faults and the links."""
     swarm, rng = scenario.swarm, random.Random(f"swarm {seed}")
     if swarm == s.SwarmSection():
         return scenario
     if swarm.table_sizes:
         scenario = s.with_table_size(scenario, rng.choice(swarm.table_sizes))
+    if swarm.speeds:
+        speeds_rng = random.Random(f"swarm {seed} speeds")
+        hosts = range(scenario.table_size + scenario.nodes.newcomers)
+        speeds = tuple(speeds_rng.choice(swarm.speeds) for _ in hosts)
+        scenario = replace(scenario, nodes=replace(scenario.nodes, speeds=speeds))
     kinds = sorted({type(fault) for fault in scenario.fault}, key=_SWARM_DRAW_ORDER.index)
     rngs = {
         kind: random.Random(f"swarm {seed} {label}") for kind, label in _SWARM_SEED_LABELS.items()

@@ -60,6 +60,7 @@ An offline shooter keeps the dice for two rolls, and each of them waits the full
 
 Probability = Annotated[float, msgspec.Meta(ge=0, le=1)]
 Meters = Annotated[float, msgspec.Meta(gt=0, le=100_000)]
+Speed = Annotated[float, msgspec.Meta(ge=0.001, le=1_000)]
 Range: TypeAlias = tuple[Probability, Probability]
 Count = Annotated[int, msgspec.Meta(ge=0, le=1_000_000_000)]
 Node = Annotated[int, msgspec.Meta(ge=0, lt=TABLE_MAX)]
@@ -122,19 +123,24 @@ class NodesSection(_Section, frozen=True):
             the number that the protocol tolerates: fewer than a third of the table. `max(f,1)` also
             allows one at a table of two or three. `quorum-1` is the most that have no quorum.
         newcomers: Additional hosts per table, for `join` faults or a `follower-flood`.
-        cpu: Processing time for each input.
+        speeds: The [speeds](../netsim.md#charge-for-work) of nodes 0, 1, 2 and so on. 0.2 is five
+            times slower than 1. A list that is shorter than the table is repeated. If it is empty,
+            work takes no time.
+        cpu: Additional processing time for each input.
         write: Latency of each disk write.
-        message_costs: If true, an honest node also spends CPU time on each message, as estimated by
-            its per-peer work budget.
     """
 
     count: Annotated[int, msgspec.Meta(ge=1, le=NODES_MAX)] = 4
     table_size: Annotated[int, msgspec.Meta(ge=0, le=TABLE_MAX)] = 0
     faulty: FaultyCount | Count = "f"
     newcomers: Annotated[int, msgspec.Meta(ge=0, le=8)] = 0
+    speeds: tuple[Speed, ...] = (1.0,)
     cpu: Duration = Duration(0)
     write: Duration = Duration(0)
-    message_costs: bool = False
+
+    def speed_of(self, node: int) -> float | None:
+        """Return the speed of a node, or None if its work takes no time."""
+        return self.speeds[node % len(self.speeds)] if self.speeds else None
 
 
 class ClocksSection(_Section, frozen=True):
@@ -515,7 +521,7 @@ class SlowHost(NodeFault, tag="slow-host", frozen=True):
     """A host's processor and disk are slow.
 
     Attributes:
-        cpu: Processing time for each input.
+        cpu: Additional processing time for each input.
         write: Latency of each disk write.
     """
 
@@ -880,6 +886,7 @@ class SwarmSection(_Section, frozen=True):
         corruption: The range from which `corruption` under `[link]` is drawn.
         latency: The choices for `latency` under `[link]`.
         table_sizes: The choices for the number of nodes per table.
+        speeds: The choices from which each node draws its entry in `speeds` under `[nodes]`.
         fault_mixes: The choices for the kinds of fault that a seed keeps. An empty choice leaves
             that to `omit_fault`, which must be set.
         byzantine_counts: The choices for `count` in the `[[byzantine]]` entries. A draw is limited
@@ -896,6 +903,7 @@ class SwarmSection(_Section, frozen=True):
     corruption: Range = (0.0, 0.0)
     latency: tuple[DurationDistribution, ...] = ()
     table_sizes: tuple[Annotated[int, msgspec.Meta(ge=1, le=TABLE_MAX)], ...] = ()
+    speeds: tuple[Speed, ...] = ()
     fault_mixes: tuple[tuple[str, ...], ...] = ()
     byzantine_counts: tuple[FaultyCount, ...] = ()
     guests: Probability = 0.0
@@ -1314,7 +1322,6 @@ def _tier_needs(scenario: Scenario) -> Iterator[tuple[object, str, str, Sequence
     yield scenario.topology.kind == "room", "topology.kind", "topology room needs", tiers
     yield nodes.newcomers, "nodes.newcomers", "newcomers need", tiers
     yield clocks.drift_ppm, "clocks.drift_ppm", "clock drift needs", tiers
-    yield nodes.message_costs, "nodes.message_costs", "message_costs needs", tiers
     yield scenario.limits != LimitsSection(), "limits", "limits need", tiers
     yield scenario.liveness.hold.us, "liveness.hold", "hold needs", tiers
     yield workload.kind == "bets-only", "workload.kind", "workload bets-only needs", tiers
@@ -1329,6 +1336,8 @@ def _tier_needs(scenario: Scenario) -> Iterator[tuple[object, str, str, Sequence
     is_managed = workload.sessions > 1 or workload.leave_per_min or workload.manage_per_min
     yield clocks.offset != ClocksSection().offset, "clocks", "clock offsets need", tiers
     yield nodes.cpu.us or nodes.write.us, "nodes", "slow processors and disks need", tiers
+    yield nodes.speeds != NodesSection().speeds, "nodes.speeds", "speeds need", tiers
+    yield scenario.swarm.speeds, "swarm.speeds", "speeds need", tiers
     yield workload.kind == "idle", "workload.kind", "workload idle needs", tiers
     yield has_behaviors, "workload.players", "player behaviors need", tiers
     yield is_managed, "workload", "sessions, leave_per_min and manage_per_min need", tiers

@@ -27,6 +27,7 @@ from netsim.cluster.event_loop import Network
 from netsim.cluster.replica_cluster import ReplicaCluster
 from netsim.model.distributions import US_PER_MS
 from netsim.model.host import Disk, SimulatedNode
+from netsim.model.processor import Processor
 from netsim.model.topology import Room
 from netsim.scenario import schema as s
 from netsim.tiers.core_faults import FaultInjector
@@ -85,7 +86,6 @@ class CoreTierRun(TableRun):
         self._healed_ms: int | None = None
         self._rolls_at_heal = self._height_at_heal = 0
         self._faults_at_heal = ""
-        self._work_done_us: dict[int, tuple[Replica, int]] = {}
 
         params = scenario.params
         key_label = scenario.key_label or scenario.name
@@ -184,12 +184,13 @@ class CoreTierRun(TableRun):
         rng = self.make_rng("hosts")
         network = Network(rng, boot, model=model, observe=observe_all, trace=self.trace)
         drift = scenario.clocks.drift_ppm
-        for host in network.hosts:
+        for index, host in enumerate(network.hosts):
             host.clock.offset_ms = scenario.clocks.offset.draw(self._rng) // US_PER_MS
             host.clock.drift_ppm = self._rng.randint(-drift, drift) if drift else 0
             host.cost_us, host.write_us = scenario.nodes.cpu.us, scenario.nodes.write.us
-        if scenario.nodes.message_costs:
-            network.take_cpu_us = self._take_work_us
+            speed = scenario.nodes.speed_of(index)
+            if speed is not None and index not in self.faulty:
+                host.processor = Processor(speed)
         if isinstance(model.topology, Room):
             network.at(POLL_MS, partial(self._link_hosts_in_range, model.topology))
         return network
@@ -222,16 +223,6 @@ class CoreTierRun(TableRun):
     def _nonfaulty_replicas(self) -> dict[int, Replica]:
         running = self.cluster.running_honest()
         return {host: replica for host, replica in running.items() if host not in self.faulty}
-
-    def _take_work_us(self, host: int) -> int:
-        """Return the CPU time that a host has used since the last call; 0 for a faulty host."""
-        if host in self.faulty:
-            return 0
-        replica = self.cluster.replicas[host]
-        previous_replica, previous_us = self._work_done_us.get(host, (replica, 0))
-        done_us = replica.budget.total_us
-        self._work_done_us[host] = replica, done_us
-        return done_us - (previous_us if previous_replica is replica else 0)
 
     def _link_hosts_in_range(self, room: Room) -> None:
         """Bring up the links between mobile hosts that have just moved into radio range."""

@@ -1,6 +1,7 @@
 """Simulated players and scripted operations in the core tier."""
 
 import random
+from functools import partial
 
 from netsim.checkers.liveness import InclusionChecker
 from netsim.cluster.players import Behavior, BetsOnlyPlayer, operation_of
@@ -70,12 +71,18 @@ class PlayerDriver:
 
     def schedule(self, operation: s.ScriptedOperation) -> None:
         """Schedule a scripted operation. Its virtual time must be in the future."""
-        self._network.first_at(operation.at.ms, lambda: self._submit_scripted(operation))
+        network, submit = self._network, partial(self._submit_scripted, operation)
+        network.first_at(operation.at.ms, partial(network.when_free, operation.node, submit))
 
     def _take_turn(self, slot: int, interval_ms: int, rng: random.Random | None) -> None:
         network = self._network
         delay_ms = int(interval_ms * (0.5 + rng.random())) if rng is not None else interval_ms
         network.at(network.now_ms + delay_ms, lambda: self._take_turn(slot, interval_ms, rng))
+        guest = self._guests.get(slot)
+        network.when_free(slot if guest is None else guest.host, lambda: self._act(slot))
+
+    def _act(self, slot: int) -> None:
+        network = self._network
         player = None if slot in self.away else self._players.get(slot)
         if guest := self._guests.get(slot):
             if guest.host not in self._run.faulty and self._is_responsive(guest.host):

@@ -110,6 +110,7 @@ class NodeTierRun(TableRun):
         clocks_rng = self.make_rng("clocks")
         for node in self.computers:
             node.process.clock.offset_ms = scenario.clocks.offset.draw(clocks_rng) // US_PER_MS
+            node.process.speed = scenario.nodes.speed_of(node.index)
             self._restore_speed(node)
         self._network_faults = NetworkFaults(
             self, self._model, self._model.block, self.network.heal_links
@@ -267,6 +268,7 @@ class NodeTierRun(TableRun):
             await self.network.run()
         finally:
             for node in self.computers:  # A suspended task cannot be cancelled.
+                node.process.speed = None
                 node.process.cpu_us = node.process.write_us = 0
                 node.process.resume()
 

@@ -11,6 +11,7 @@ from typing_extensions import override
 from consensus.protocol.effects import LogRecord, Now, Send
 from netsim.cluster.version_skew import VersionSkew
 from netsim.model.process import Process
+from netsim.model.processor import Processor
 from netsim.tiers.computer import Computer
 from netsim.tiers.node_pace import Wait
 from netsim.tiers.node_tables import ObservedTables
@@ -68,6 +69,8 @@ class SimulatedRuntime(ProtocolRuntime):
         observed = ObservedJournal(journal, process, self._on_durable)
         super().__init__(replica, observed, table, links, **options)
         self._computer, self._tables = computer, tables
+        self._processor = Processor(process.speed or 1)
+        self._processor.run(replica)
         self._wait_is_long_at: float | None = None
         wait = self._wakeup.wait
 
@@ -93,6 +96,7 @@ class SimulatedRuntime(ProtocolRuntime):
     def _step(self) -> None:
         self._computer.process.suspend(self._computer.process.cpu_us)
         super()._step()
+        self._charge(())
         if self._wait_is_long_at is not None and trio.current_time() >= self._wait_is_long_at:
             self._wait_is_long_at = math.inf
             self._tables.trace.count("long_waits")
@@ -103,6 +107,11 @@ class SimulatedRuntime(ProtocolRuntime):
         elif self._wait_is_long_at is None:
             self._wait_is_long_at = trio.current_time() + LONG_WAIT_SECONDS
             self._computer.waits.append(Wait(self._computer.index, trio.current_time()))
+
+    def _charge(self, effects: Sequence[ReplicaEffect]) -> None:
+        """Suspend the process for the replica's work so far, which has produced `effects`."""
+        if self._computer.process.speed is not None:
+            self._computer.process.suspend(self._processor.take_us(effects))
 
     @override
     def _receive(self, frames: Sequence[tuple[PeerId, bytes]], now: Now) -> list[ReplicaEffect]:
@@ -116,6 +125,7 @@ class SimulatedRuntime(ProtocolRuntime):
         computer = self._computer
         if not computer.is_running:
             return
+        self._charge(effects)
         self._observer.on_effects(effects)
         if computer.attack is not None:
             effects = list(computer.attack.rewrite(self.replica, effects))
@@ -129,6 +139,7 @@ class SimulatedRuntime(ProtocolRuntime):
     @override
     def _restart_replica(self, now: Now) -> list[ReplicaEffect]:
         effects = super()._restart_replica(now)
+        self._processor.run(self.replica)
         self._observer.on_start()
         return effects
 

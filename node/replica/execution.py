@@ -509,6 +509,7 @@ class _Transition:
     def apply_actions(self, actions: Sequence[Action]) -> str | None:
         """Apply actions in order. Return an error message if they make the block invalid."""
         game = self.game
+        self._chain_context.charge_execution(len(game.accounts), [each.weight for each in actions])
         if self._rolls:
             self._finish_removals()
         if game.clock.is_over(game.params):

@@ -36,6 +36,8 @@ STATE_KIB_US = 40
 """CPU cost, in microseconds, of building 1 KiB of a state sync response (leaves, Merkle paths)."""
 MALFORMED_KIB_US = 40
 """Worst-case cost of rejecting 1 KiB of malformed data."""
+EXECUTION_US, MEMBER_US, ACTION_US, OPERATION_US = 500, 1, 100, 16
+"""Cost of executing a block, plus that for each member of the table, action and operation."""
 
 COALITION_TIME_DIVISOR = 3
 """Limits any f Byzantine validators together to one third of a node's processing time.
@@ -78,6 +80,11 @@ _FOLLOWERS = -1
 """Key of the budget that all non-validators share. The key of a validator's budget is its slot."""
 
 Frames: TypeAlias = Sequence[tuple[PeerId, bytes]]
+
+
+def message_us(frame: bytes) -> int:
+    """Return the cost of receiving or sending a frame, in microseconds."""
+    return MESSAGE_US + (len(frame) * KIB_US >> 10)
 
 
 class Stopwatch:
@@ -129,6 +136,11 @@ class PeerBudget:
         """Record the cost of serving `count` blocks to a peer."""
         self.total_us += count * BLOCK_US
 
+    def charge_execution(self, members: int, weights: Sequence[int]) -> None:
+        """Record the cost of building or executing a block whose actions have these weights."""
+        self.total_us += EXECUTION_US + members * MEMBER_US
+        self.total_us += len(weights) * ACTION_US + sum(weights) * OPERATION_US
+
     def charge_state(self, response: bytes) -> None:
         """Record the cost of building a state sync response."""
         self.total_us += len(response) * STATE_KIB_US >> 10
@@ -144,7 +156,7 @@ class PeerBudget:
         millisecond. While a peer is over its budget, its frames are not handled, so nothing sent to
         it is charged. Its budget therefore recovers, however much this node sends to it unasked.
         """
-        work_us = MESSAGE_US + (len(frame) * KIB_US >> 10)
+        work_us = message_us(frame)
         self.total_us += work_us
         if not self._is_responding(peer, now_ms):
             return
@@ -185,7 +197,7 @@ class PeerBudget:
             before_us, since_ns = self.total_us, self._stopwatch.read_ns()
             self._served_ms[peer] = now_ms
             yield peer, frame
-            self.total_us += MESSAGE_US + (len(frame) * KIB_US >> 10)
+            self.total_us += message_us(frame)
             estimate_us = self.total_us - before_us
             work_us = self._stopwatch.elapsed_us(since_ns, estimate_us)
             if work_us > MEASURED_US_MAX:

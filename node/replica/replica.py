@@ -170,7 +170,9 @@ class Replica:
         self.setup = setup
         self.processor = MessageProcessor(setup.parse)
         self.budget = PeerBudget(setup.verify, load_block, setup.stopwatch)
-        self._chain_context = ChainContext(setup.chain_id, setup.params, self.budget.verify)
+        self._chain_context = ChainContext(
+            setup.chain_id, setup.params, self.budget.verify, self.budget.charge_execution
+        )
         self._kid = key_id(setup.identity.public_key)
         self._keys = KeyRing(
             setup.keys, setup.make_signer, setup.make_dice_key, recovered.epoch_keys

@@ -4,7 +4,7 @@ The state root commits to one chain leaf and four Merkle trees: members, account
 beacon. `execution.py` defines how a block transforms one state into the next.
 """
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping, Sequence
 from typing import Annotated
 
 import msgspec
@@ -137,6 +137,8 @@ class ChainContext(msgspec.Struct, frozen=True):
     chain_id: Digest
     params: GameParams
     verify: Verify
+    charge_execution: Callable[[int, Sequence[int]], None] = lambda _members, _weights: None
+    """Counts the work of each execution of a block. See `PeerBudget.charge_execution`."""
 
     def beacon_context(self, membership: Membership) -> BeaconContext:
         """Return the chain id, epoch and validators that the dice beacon uses under `membership`.

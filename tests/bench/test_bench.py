@@ -167,3 +167,11 @@ def test_transport_benchmark_measures_udp_with_and_without_packet_loss() -> None
     assert 20 <= metrics["p50_ms_at_0%"] <= metrics["p99_ms_at_0%"]
     assert metrics["p50_ms_at_30%"] >= 20
     assert metrics["bulk_mb_per_s"] > 0
+
+
+@pytest.mark.process
+@pytest.mark.long
+def test_message_benchmark_measures_blocks_whose_charge_grows_with_their_contents() -> None:
+    result: Any = run_benchmark("bench.messages")
+    charges = [metrics["charged_us"] for metrics in result["blocks"].values()]
+    assert 0 < charges[0] < charges[1] < charges[2] < charges[3]

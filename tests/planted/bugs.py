@@ -812,10 +812,10 @@ _SCENARIO_TEXTS = {
     "memory-flooder": _with_byzantine("memory-flooder", "6s"),
     "invalid-bet-spammer": _with_byzantine("invalid-bet-spammer", "6s"),
     "fast-clock-leader": _with_byzantine("fast-clock-leader", "40s"),
-    "request-flooder": 'duration = "1s"\n[nodes]\ncount = 4\nmessage_costs = true\n'
+    "request-flooder": 'duration = "1s"\n[nodes]\ncount = 4\n'
     '[workload]\nthink = "100ms"\n'
     '[[byzantine]]\nstrategy = "request-flooder"\n[liveness]\nwithin = "6s"\n',
-    "follower-flood": 'duration = "2s"\n[nodes]\ncount = 4\nnewcomers = 4\nmessage_costs = true\n'
+    "follower-flood": 'duration = "2s"\n[nodes]\ncount = 4\nnewcomers = 4\n'
     '[workload]\nthink = "100ms"\n[[fault]]\nkind = "follower-flood"\nat = "500ms"\nfor = "1s"\n'
     '[liveness]\nwithin = "6s"\n',
     "no-faults": 'duration = "20s"\n[nodes]\ncount = 4\n',

@@ -18,10 +18,7 @@ from tests.stress.flood import FloodRun
 
 UNTIL_MS = 2_500
 FLOOD_SECONDS = 5
-BASE_SCENARIO = (
-    'name = "x"\nduration = "60s"\n[nodes]\ncount = 4\nmessage_costs = true\n'
-    '[workload]\nthink = "100ms"\n'
-)
+BASE_SCENARIO = 'name = "x"\nduration = "60s"\n[nodes]\ncount = 4\n[workload]\nthink = "100ms"\n'
 
 
 def run_with_adversary(strategy: str) -> tuple[CoreTierRun, list[set[int]]]:

@@ -185,7 +185,6 @@ def test_scripted_operation_with_invalid_node_time_command_or_tier_is_rejected()
     [
         'signatures = "fake"',
         'signatures = "cached"',
-        "[nodes]\nmessage_costs = true",
     ],
 )
 def test_key_that_only_the_core_tier_uses_is_rejected_by_the_others(tier: str, line: str) -> None:

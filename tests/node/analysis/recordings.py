@@ -18,11 +18,14 @@ HEALTHY_SCENARIO = (
 )
 """A scenario without faults."""
 FAULTY_SCENARIO = HEALTHY_SCENARIO.replace("9s", "26s") + (
-    '[[fault]]\nkind = "pause"\nat = "4s"\nfor = "9s"\nnodes = [1, 2]\n'
+    '[[fault]]\nkind = "pause"\nat = "2s"\non = "betting_closes"\nfor = "9s"\nnodes = [1, 2]\n'
     '[[fault]]\nkind = "crash"\nat = "15s"\nfor = "1500ms"\nnodes = [3]\neffects = 0\n'
     '[[fault]]\nkind = "clock"\nat = "0s"\nfor = "99s"\nstep = "7m"\nnodes = [2]\n'
 )
-"""A scenario in which two nodes pause, one crashes and one has a skewed clock."""
+"""A scenario in which two nodes pause, one crashes and one has a skewed clock.
+
+The pause starts during a roll, because a recording shows it only by a timer that was missed.
+"""
 
 
 def record_scenario(text: str, directory: Path) -> Path:
