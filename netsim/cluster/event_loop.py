@@ -83,6 +83,8 @@ class Network:
         """
         self.on_step: Callable[[int, int], None] = lambda _index, _work_us: None
         """Called with a host and the work of each of its steps, in microseconds at speed 1."""
+        self.on_backlog: Callable[[int, int], None] = lambda _index, _peer: None
+        """Called when a host closes its link to a peer that has stayed over its work budget."""
         self.on_countdown_crash: Callable[[int], None] = lambda _index: None
         """Called with a host's index after a crash that `Host.crash_after` scheduled."""
         self.version_skews: dict[int, VersionSkew] = {}
@@ -462,6 +464,7 @@ class Network:
     def _close_backlogged_links(self, index: int, throttled: Collection[int]) -> None:
         for peer in self.hosts[index].inbox.discard_backlogs(throttled, self.now_ms):
             self.trace.count("backlogs_discarded")
+            self.on_backlog(index, peer)
             self.link_down(index, peer)
             self.link_down(peer, index)
             self.reconnect(index, peer)

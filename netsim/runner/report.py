@@ -217,6 +217,8 @@ def _describe_parameters(fault: s.AnyFault) -> str:
             return f"{extra} extra latency from now on"
         case s.FrameCheat(frames=frames, peers=peers):
             return f"frames: {frames}; peers: {peers}"
+        case s.PhoneFlood():
+            return f"{fault.phones[0]} phones; tactics: {', '.join(fault.tactics)}"
         case s.Throttle():
             return f"{fault.up:,} up, {fault.down:,} down B/s"
         case s.DegradedLinks():

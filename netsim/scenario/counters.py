@@ -50,6 +50,7 @@ COUNTERS: Mapping[str, str] = {
     "skewed_messages": "Messages that a `version` fault changed or added.",
     "hole_punches": "Pairs of nodes that are connected by NAT hole punching at the end.",
     "flood_responses": "Responses to the requests of a `follower-flood`.",
+    "flood_actions": "Actions that the attacker of a `phone-flood` gave to a node.",
     "backlogs_discarded": "Stream links that a node closed because a throttled peer kept sending.",
     "rebuys": "Rebuys that the table accepted.",
     "table_pauses": "Times that a player paused the table.",

@@ -53,6 +53,7 @@ def reachable_counters(scenario: s.Scenario) -> set[str]:
         (has(s.Wipe), "records_lost" if is_core else "wipes"),
         (has(s.LyingDisk, s.MisdirectedWrite, s.Restore, s.HonestRestore), "records_lost"),
         (has(s.FollowerFlood), "flood_responses"),
+        (has(s.PhoneFlood), "flood_actions"),
         (has(s.Cheat), "cheats"),
         (has(s.NewMember), "joins"),
         (has(s.Departure), "departures"),

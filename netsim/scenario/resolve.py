@@ -7,7 +7,7 @@ depend on the draws for another.
 import random
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import pairwise
-from typing import TypeVar
+from typing import TypeVar, get_args
 
 import msgspec
 from msgspec.structs import replace
@@ -21,6 +21,8 @@ CRASH_EFFECTS_MAX = 8
 An effect is an output of the node, such as a disk write or a sent message. They are counted from
 the start of the fault.
 """
+TACTIC_SHARE = 0.6
+"""The probability that a seed gives the attacker of a `phone-flood` each tactic."""
 
 _SWARM_DRAW_ORDER: tuple[type[s.Fault], ...] = (
     s.BlackHole, s.ClockStep, s.Clog, s.Crash, s.Departure, s.DiskFull, s.LyingDisk,
@@ -28,7 +30,7 @@ _SWARM_DRAW_ORDER: tuple[type[s.Fault], ...] = (
     s.LatencySpike, s.Throttle, s.VersionChange, s.DegradedLinks, s.Wipe, s.FollowerFlood,
     s.Removal, s.GameEnd, s.DegradedRelay, s.RelayDown, s.RelayDisconnect, s.FaultyLeader,
     s.Distance, s.HonestRestore, s.OmitFrames, s.DelayFrames, s.ReplayFrames, s.Lie, s.RefuseLinks,
-    s.Meddle, s.Censor, s.FaultyForwarder,
+    s.Meddle, s.Censor, s.FaultyForwarder, s.PhoneFlood,
 )  # fmt: skip
 """Order in which swarm testing draws, for each kind of fault, whether a seed omits it.
 
@@ -153,7 +155,8 @@ def _apply_swarm(scenario: s.Scenario, seed: int) -> s.Scenario:
         faults = tuple(fault for fault in scenario.fault if fault.tag in mix)
     scenario = replace(scenario, fault=faults, link=_draw_link_settings(scenario.link, swarm, rng))
     if rng.random() < swarm.omit_byzantine:
-        liveness = replace(scenario.liveness, down=rng.choice((0, scenario.f)))
+        down = 0 if scenario.phone_flood else rng.choice((0, scenario.f))
+        liveness = replace(scenario.liveness, down=down)
         faults = tuple(fault for fault in faults if not isinstance(fault, s.Cheat))
         scenario = replace(scenario, fault=faults, byzantine=(), liveness=liveness)
     if swarm.byzantine_counts and scenario.byzantine:
@@ -197,7 +200,9 @@ def _choose_byzantine(
     for number, entry in enumerate(scenario.byzantine, 1):
         if entry.tables and table not in entry.tables:
             continue
-        free = [node for node in range(n) if node not in assigned]
+        # A flood is about what happens to the honest phones, and a cheater's would not play.
+        spared = scenario.table.guests if scenario.phone_flood else ()
+        free = [node for node in range(n) if node not in assigned and node not in spared]
         nodes: Sequence[int] = entry.nodes or sorted(
             rng.sample(free, min(scenario.resolve_count(entry.count), len(free)))
         )
@@ -279,7 +284,17 @@ def _resolve_occurrence(
         resolved = replace(resolved, delay=_draw_constant(resolved.delay, rng))
     if isinstance(resolved, s.HonestRestore):
         resolved = replace(resolved, age=_draw_constant(resolved.age, rng))
+    if isinstance(resolved, s.PhoneFlood):
+        resolved = _resolve_phone_flood(resolved, rng)
     yield resolved
+
+
+def _resolve_phone_flood(flood: s.PhoneFlood, rng: random.Random) -> s.PhoneFlood:
+    tactics = flood.tactics
+    if tactics == "some":
+        tactics = tuple(each for each in get_args(s.Tactic) if rng.random() < TACTIC_SHARE)
+    phones, actions = rng.choice(flood.phones), rng.choice(flood.actions)
+    return replace(flood, phones=(phones,), actions=(actions,), tactics=tactics)
 
 
 def _draw_constant(distribution: DurationDistribution, rng: random.Random) -> DurationDistribution:

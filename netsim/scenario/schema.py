@@ -30,9 +30,10 @@ from netsim.model.topology import CITIES
 from netsim.scenario.plugin_file import PluginFile
 from netsim.scenario.toml_errors import explain_validation_error, format_error
 from node.errors import OperatorError
-from node.game.params import GameParams
+from node.game.params import GUESTS_MAX, GameParams, JoinRule
 from node.game.registry import validate_params
 from node.replica.genesis import MEMBERS_MAX
+from node.replica.guest_budget import PARTY_GUESTS_MAX
 from node.settings.table_rules import change_params
 from node.storage.toml import parse_toml
 from transport.broker.session import BROKERS_MAX
@@ -700,6 +701,34 @@ class FollowerFlood(Fault, tag="follower-flood", frozen=True):
     """All newcomers are admitted as non-validators, and flood every node with block requests."""
 
 
+Tactic: TypeAlias = Literal[
+    "store", "call", "in-turn", "hold-dice", "equivocate", "show-some", "own-blocks", "silent"
+]
+
+
+class PhoneFlood(Fault, tag="phone-flood", frozen=True):
+    """An attacker invents phones, which send any legal operations as fast as they may.
+
+    The attacker is a `scripted` cheater if the table has one, and otherwise somebody with the QR
+    code. The fault is extended while the automatic roll is overdue. With this
+    fault, the invariants `flood` and `step` apply to the whole run.
+
+    Attributes:
+        phones: The choices for the number of invented phones. With more than 64 guests in all, the
+            table is a hall.
+        actions: The choices for the number of actions after which the attacker stops, unless the
+            roll is overdue. It bounds the cost of a run.
+        tactics: The [tactics](../netsim.md#flood-a-table-with-phones) of the attacker. `"some"`
+            draws a subset.
+    """
+
+    phones: Annotated[
+        tuple[Annotated[int, msgspec.Meta(ge=1, le=GUESTS_MAX)], ...], msgspec.Meta(min_length=1)
+    ] = (60,)
+    actions: Annotated[tuple[Count, ...], msgspec.Meta(min_length=1)] = (2_000,)
+    tactics: tuple[Tactic, ...] | Literal["some"] = "some"
+
+
 class Cheat(Fault, frozen=True):
     """Base class of the faults that all Byzantine hosts with the strategy `scripted` commit.
 
@@ -794,7 +823,7 @@ AnyFault: TypeAlias = (
     | SlowHost | ClockStep | DiskFull | LyingDisk | BitRot | MisdirectedWrite | Wipe | Restore
     | VersionChange | NewMember | Departure | Removal | GameEnd | FollowerFlood | DegradedRelay
     | RelayDown | RelayDisconnect | FaultyLeader | FaultyForwarder | Distance | HonestRestore
-    | OmitFrames | DelayFrames | ReplayFrames | Lie | RefuseLinks | Meddle | Censor
+    | OmitFrames | DelayFrames | ReplayFrames | Lie | RefuseLinks | Meddle | Censor | PhoneFlood
 )  # fmt: skip
 
 
@@ -1030,13 +1059,20 @@ class Scenario(_Section, frozen=True):
             PLAYER_PARAMS, betting_max_ms=betting_max_ms, max_sessions=self.workload.sessions
         )
         game = () if self.table.game == "craps" else (f"game={self.table.game}",)
-        return change_params(params, (*game, *self.table.rules))
+        phones = max(self.phone_flood.phones) if self.phone_flood else 0
+        hall = ("hall=1",) if phones + len(self.table.guests) > PARTY_GUESTS_MAX else ()
+        return change_params(params, (*game, *hall, *self.table.rules))
 
     @property
     def uses_screens(self) -> bool:
         """True if the players of the node tier may have to press a button, and not only to bet."""
         has_motions = any(isinstance(fault, GameEnd | Removal) for fault in self.fault)
         return bool(self.table.lobby or self.table.guests or self.workload.buttons or has_motions)
+
+    @property
+    def phone_flood(self) -> PhoneFlood | None:
+        """The scenario's `phone-flood` fault, of which it has at most one."""
+        return next((fault for fault in self.fault if isinstance(fault, PhoneFlood)), None)
 
     @property
     def heals_at(self) -> Duration:
@@ -1205,6 +1241,8 @@ def _validate_table(scenario: Scenario) -> Iterator[tuple[str, str]]:
     yield from _validate_nodes("$.table.guests", guests, scenario.table_size)
     if guests and (newcomers or scenario.workload.kind != "play" or not params.join_rule):
         yield "$.table.guests", "guests need workload play, late arrivals, and no newcomers"
+    if scenario.phone_flood and params.join_rule != JoinRule.CODE:
+        yield "$.table.rules", "a phone-flood needs a table that seats anybody with the code"
     if guests and scenario.relays.only:
         yield "$.table.guests", "a relay-only node opens no port for phones"
     if scenario.table.lobby and not scenario.relays.count and {*scenario.link.nat[:1]} - {"none"}:
@@ -1369,6 +1407,8 @@ def _validate_faults(scenario: Scenario) -> Iterator[tuple[str, str]]:
         yield from _validate_aim(scenario, fault, path)
         if isinstance(fault, Cheat):
             yield from _validate_cheat(scenario, fault, path)
+        if isinstance(fault, PhoneFlood):
+            yield from _validate_phone_flood(scenario, fault, path)
         if isinstance(fault, Partition):
             listed = [node for group in fault.groups for node in group]
             yield from _validate_nodes(f"{path}.groups", listed, table_size)
@@ -1441,6 +1481,17 @@ def _validate_cheat(scenario: Scenario, cheat: Cheat, path: str) -> Iterator[tup
         for kind in cheat.frames:
             if kind not in FRAME_KINDS:
                 yield f"{path}.frames", f"{kind!r} is not one of {', '.join(FRAME_KINDS)}"
+
+
+def _validate_phone_flood(
+    scenario: Scenario, flood: PhoneFlood, path: str
+) -> Iterator[tuple[str, str]]:
+    if len(scenario.fault) > 1 or flood.every or scenario.table_count > 1:
+        yield path, "a phone-flood must be the only fault of one table, and cannot repeat"
+    if scenario.nodes.newcomers or not scenario.nodes.speeds:
+        yield path, "a phone-flood needs nodes that have speeds, and no newcomers"
+    if (guests := max(flood.phones) + len(scenario.table.guests)) > GUESTS_MAX:
+        yield f"{path}.phones", f"{guests:,} guests exceed the limit of {GUESTS_MAX:,}"
 
 
 def _count_expected_faults(scenario: Scenario, fault: Fault) -> int:

@@ -15,7 +15,7 @@ from typing_extensions import override
 from consensus.crypto.signing import PublicKey
 from consensus.encoding import Digest, decode_as, digest
 from consensus.protocol.effects import CertificateLogged, FinalLogged
-from consensus.protocol.messages import Certificate, FrameType
+from consensus.protocol.messages import Body, Certificate, FrameType, Header
 from consensus.protocol.validators import ValidatorIndex
 from netsim.byzantine.scripted import CheatDriver
 from netsim.byzantine.strategies import adversary_factory
@@ -31,6 +31,7 @@ from netsim.model.processor import Processor
 from netsim.model.topology import Room
 from netsim.scenario import schema as s
 from netsim.tiers.core_faults import FaultInjector
+from netsim.tiers.core_flood import FloodMonitor
 from netsim.tiers.core_liveness import LivenessMonitor
 from netsim.tiers.core_observer import EffectObserver
 from netsim.tiers.core_players import PlayerDriver
@@ -41,6 +42,7 @@ from netsim.tiers.outcome import TableResult, rule_of
 from netsim.tiers.registry import Registry
 from netsim.tiers.table_run import TableRun
 from node.game.params import GameParams
+from node.game.receipts import BlockResult
 from node.recording.recorder import EntryValues
 from node.replica.effects import BlockExecuted
 from node.replica.replica import Replica
@@ -62,6 +64,7 @@ class CoreTierRun(TableRun):
     Attributes:
         cluster: The table's replicas.
         network: The simulated hosts and the event queue.
+        flood: The monitor of the scenario's `phone-flood`, if it has one.
     """
 
     def __init__(
@@ -102,6 +105,10 @@ class CoreTierRun(TableRun):
         self._cheats = cheats = CheatDriver(scenario, cluster, scripted, self.make_rng("cheats"))
         self._injector = FaultInjector(self, cluster, self._players, cheats)
         self._liveness = LivenessMonitor(self, self._injector, self._players.inclusion, self._heal)
+        self.flood: FloodMonitor | None = None
+        if scenario.phone_flood:
+            self.flood = FloodMonitor(scenario, scenario.phone_flood, cluster)
+            self._players.on_tap = self.flood.on_tap
         cluster.on_replayed = self._observer.post_block
         cluster.on_record = record
         self._schedule_scenario()
@@ -206,11 +213,16 @@ class CoreTierRun(TableRun):
     def _begin(self) -> None:
         for slot in range(self.scenario.table_size + len(self.scenario.table.guests)):
             self._players.add_player(slot)
-        self._observer.on_posted = self._liveness.on_posted
+        self._observer.on_posted = self._on_posted
         self._monitor.start()
         self.cluster.begin()
         self._liveness.start()
         self.network.at(TICK_MS, self._tick)
+
+    def _on_posted(self, result: BlockResult, header: Header, body: Body, called_ms: int) -> None:
+        self._liveness.on_posted(result, header, body, called_ms)
+        if self.flood is not None:
+            self.flood.on_posted(result, body)
 
     def _tick(self) -> None:
         self._monitor.tick()

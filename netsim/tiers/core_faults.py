@@ -6,6 +6,7 @@ from itertools import permutations
 
 from consensus.crypto.signing import key_id
 from netsim.byzantine.follower_flood import start_follower_flood
+from netsim.byzantine.phone_flood import TICK_MS, PhoneFloodAttack
 from netsim.byzantine.scripted import CheatDriver
 from netsim.cluster.replica_cluster import ReplicaCluster
 from netsim.cluster.version_skew import VersionSkew
@@ -32,7 +33,7 @@ REBOOT_MS = 500
 """Delay before a host restarts after a disk fault has ended in a power cut."""
 _OUTAGES = (
     s.Crash, s.Partition, s.HonestRestore, s.NewMember, s.Departure, s.Removal, s.GameEnd,
-    s.Cheat, s.Distance,
+    s.Cheat, s.Distance, s.PhoneFlood,
 )  # fmt: skip
 """The kinds of fault that only stop hosts, cut or lengthen links, cheat, or change the members.
 
@@ -196,6 +197,8 @@ class FaultInjector:
                 )
                 start_follower_flood(self.cluster, end_ms)
                 network.at(end_ms, partial(log.stop, span))
+            case s.PhoneFlood():
+                self._start_phone_flood(injection, fault, end_ms)
             case s.NewMember():
                 if (index := next(self._newcomers, None)) is not None:
                     self._trace.count("joins")
@@ -214,6 +217,23 @@ class FaultInjector:
         else:
             cheats.start(cheat)
             self.at(end_ms, lambda: log.stop(span) if cheats.stop(cheat) else None)
+
+    def _start_phone_flood(self, injection: Injection, flood: s.PhoneFlood, end_ms: int) -> None:
+        network, counters = self._network, self._trace.counters
+        attack = PhoneFloodAttack(flood, self.cluster, self.cheats, self._make_rng("phone flood"))
+        span = self._log.start(injection, evidence=lambda: counters.get("flood_actions", 0))
+
+        def tick() -> None:
+            if attack.is_working:
+                self.hold(TICK_MS)
+            if network.now_ms < min(end_ms, self._scenario.heals_at.ms) + self._held_ms:
+                attack.tick()
+                network.at(network.now_ms + TICK_MS, tick)
+            else:
+                self._log.stop(span)
+                attack.stop()
+
+        tick()
 
     # Host faults.
 

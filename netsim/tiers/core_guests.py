@@ -1,13 +1,13 @@
 """Guests in the core tier: members without a node, whose host forwards their signed actions."""
 
+from collections.abc import Sequence
 from typing import cast
 
 from consensus.crypto.signing import key_id
-from netsim.checkers.liveness import InclusionChecker
 from netsim.cluster.players import Behavior
 from netsim.cluster.replica_cluster import ReplicaCluster
 from node.replica.membership import MEMBER_OPERATIONS
-from node.replica.mempool import Action, sign_action
+from node.replica.mempool import Action, AnyOperation, sign_action
 from node.replica.replica import Replica
 
 
@@ -31,11 +31,11 @@ class Guest:
         self.pending: tuple[Action, ...] = ()
         self._seq = self._sent_at_boot = 0
 
-    def take_turn(self, behavior: Behavior | None, inclusion: InclusionChecker) -> None:
+    def take_turn(self, behavior: Behavior | None) -> Sequence[AnyOperation]:
         """Take a simulated guest's next step: ask to join, sign an action, or resend a lost one.
 
         The node that serves the guest must be running. `behavior` chooses the operations. If it is
-        None, the guest only completes its last action. `inclusion` is told of each new one.
+        None, the guest only completes its last action. Returns the operations of a new one.
         """
         cluster, network = self._cluster, self._cluster.network
         replica, boots = cluster.replicas[self.host], network.hosts[self.host].boots
@@ -44,7 +44,8 @@ class Guest:
         if self.player is None:
             if behavior is not None:
                 cluster.approve_newcomers(range(len(cluster.replicas), len(network.hosts)))
-            return
+            return ()
+        operations: list[AnyOperation] = []
         seq = self.final.game.accounts[self.player].seq
         if self.final.membership.has_ended or (self.pending and self.pending[0].seq <= seq):
             self.pending = ()
@@ -57,9 +58,14 @@ class Guest:
                 self.pending = (
                     sign_action(key, cluster.chain_id, self.player, seq + 1, operations),
                 )
-                inclusion.on_submitted(self.player, self.host, operations, network.now_ms)
         # A host forwards an action only once, and forgets it when it restarts.
         if self.pending and self._sent_at_boot != boots:
             self._sent_at_boot = boots
             envelopes = [action.envelope for action in self.pending]
             network.perform(self.host, replica.forward(envelopes, network.clock(self.host)))
+        return operations
+
+    def is_last_action_final(self) -> bool:
+        """Return True if the guest's host has finalized all that the guest has signed."""
+        accounts = self._cluster.replicas[self.host].final.game.accounts
+        return self.player is None or accounts[self.player].seq >= self._seq

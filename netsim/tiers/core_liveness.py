@@ -158,8 +158,10 @@ class LivenessMonitor:
             if host not in self._faulty and host not in restored:
                 check_may_sign(host, replica)
         self._votes.on_links(links, now_ms, self._height)
-        self._muting.check({host: replicas[host] for host in links}, now_ms)
-        if self._cheats.hosts and _is_lan(self._scenario):
+        # During a long step, all frames wait, whatever the budgets of their senders.
+        free = (host for host in links if self._network.hosts[host].free_ms < now_ms + SAMPLE_MS)
+        self._muting.check({host: replicas[host] for host in free}, now_ms)
+        if (self._cheats.hosts or self._scenario.phone_flood) and _is_lan(self._scenario):
             self._watch_bets(replicas, {} if self._injector.is_degraded else links)
         if self._has_recovery_bound:
             lan_links = {} if self._injector.is_degraded or self._injector.distant else links

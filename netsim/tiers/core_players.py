@@ -1,6 +1,7 @@
 """Simulated players and scripted operations in the core tier."""
 
 import random
+from collections.abc import Callable, Sequence
 from functools import partial
 
 from netsim.checkers.liveness import InclusionChecker
@@ -10,6 +11,7 @@ from netsim.model.distributions import US_PER_MS
 from netsim.scenario import schema as s
 from netsim.tiers.core_guests import Guest
 from netsim.tiers.table_run import TableRun
+from node.replica.mempool import AnyOperation
 
 FIRST_TURN_MS = 200
 """Earliest virtual time at which a simulated player acts."""
@@ -32,6 +34,8 @@ class PlayerDriver:
         distances_us = [f.delay.mean_us for f in scenario.fault if isinstance(f, s.Distance)]
         self.inclusion = InclusionChecker(sum(distances_us) // US_PER_MS)
         """Is told of every bet that these players make."""
+        self.on_tap: Callable[[int, int, int, Callable[[], bool]], None] = lambda *_tap: None
+        """Called with the player, host and time of each tap, and a test of whether it is final."""
         self.is_playing = True
         """Set this to False to stop all players, so that the table can become idle."""
 
@@ -79,14 +83,19 @@ class PlayerDriver:
         delay_ms = int(interval_ms * (0.5 + rng.random())) if rng is not None else interval_ms
         network.at(network.now_ms + delay_ms, lambda: self._take_turn(slot, interval_ms, rng))
         guest = self._guests.get(slot)
-        network.when_free(slot if guest is None else guest.host, lambda: self._act(slot))
+        act = partial(self._act, slot, network.now_ms)
+        network.when_free(slot if guest is None else guest.host, act)
 
-    def _act(self, slot: int) -> None:
+    def _act(self, slot: int, tapped_ms: int) -> None:
+        """Take a turn that was due at `tapped_ms`, and has waited for the host since."""
         network = self._network
         player = None if slot in self.away else self._players.get(slot)
         if guest := self._guests.get(slot):
             if guest.host not in self._run.faulty and self._is_responsive(guest.host):
-                guest.take_turn(player if self.is_playing else None, self.inclusion)
+                if operations := guest.take_turn(player if self.is_playing else None):
+                    if not guest.is_last_action_final():  # A sole validator takes no second step.
+                        self.inclusion.on_submitted(slot, guest.host, operations, tapped_ms)
+                    self.on_tap(slot, guest.host, tapped_ms, guest.is_last_action_final)
             else:
                 network.trace.count("guest_outages")
             return
@@ -96,9 +105,13 @@ class PlayerDriver:
         if operations:
             network.trace.input(network.now_ms, slot, _PLAYER_INPUT, len(operations))
             self._cluster.submit(slot, *operations)
-            pending = self._cluster.replicas[slot].pending
-            accepted = [each for each in operations if any(each is other for other in pending)]
-            self.inclusion.on_submitted(slot, slot, accepted, network.now_ms)
+            self.inclusion.on_submitted(slot, slot, self._pending(slot, operations), tapped_ms)
+            self.on_tap(slot, slot, tapped_ms, lambda: not self._pending(slot, operations))
+
+    def _pending(self, slot: int, operations: Sequence[AnyOperation]) -> list[AnyOperation]:
+        """Return those `operations` that a player's node has accepted but not finalized."""
+        pending = self._cluster.replicas[slot].pending
+        return [each for each in operations if any(each is other for other in pending)]
 
     def _submit_scripted(self, operation: s.ScriptedOperation) -> None:
         if operation.node in self._run.faulty or not self._is_responsive(operation.node):

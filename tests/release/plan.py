@@ -62,6 +62,7 @@ MIXED_SWEEPS = {"swarm-short": Seeds(500, 0.8), "swarm": Seeds(60, 2.2)}
 OTHER_SWEEPS = {
     "disk-and-version-faults": Seeds(250, 0.6),
     "wipes": Seeds(250, 0.6),
+    "phone-flood": Seeds(200, 5.0),
     "departures": Seeds(100, 1.0),
     "twins": Seeds(50, 1.0),
     "coalition-over-limit": Seeds(50, 0.04),

@@ -39,6 +39,7 @@ KINDS = {
     "distance": NODE_1, "honest-restore": NODE_1, "omit": CHEATER, "delay": CHEATER,
     "replay": CHEATER, "lie": CHEATER, "refuse-links": CHEATER, "meddle": CHEATER,
     "censor": CHEATER, "faulty-forwarder": NODE_1,
+    "phone-flood": 'phones = [2]\nactions = [10]\ntactics = ["hold-dice"]\n',
 }  # fmt: skip
 """The keys and sections with which each kind of fault must happen at a busy table."""
 NOT_FOR_A_TIME = {
