@@ -76,7 +76,7 @@ from node.replica.membership import Membership
 from node.replica.peer_budget import PeerBudget
 from node.replica.replica import Replica
 from tests.fork_server import ROOT
-from tests.planted import link_bugs, night_bugs  # noqa: F401  (they declare bugs)
+from tests.planted import flood_bugs, link_bugs, night_bugs  # noqa: F401  (they declare bugs)
 from tests.planted.declaration import DECLARED_BUGS, Bug, bug
 from tests.planted.group_bugs import GROUP_BUGS, GROUP_SCENARIO
 from tests.planted.lifecycle_bugs import LIFECYCLE_SCENARIOS

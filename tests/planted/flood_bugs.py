@@ -1,0 +1,67 @@
+"""Planted bugs with which a flood of phones stops a table. See `bugs`.
+
+Version 0.3.0 had both of them.
+"""
+
+from collections.abc import Iterable
+
+from consensus.protocol.messages import BlockHash
+from consensus.simplex.engine import BuiltBlock
+from netsim.runner.patcher import Patcher
+from node.game.operations import Roll, Tick
+from node.replica import block_space, execution, guest_budget, mempool
+from node.replica.execution import Execution
+from node.replica.state import ChainState
+from tests.planted.declaration import bug
+
+
+def _allow_large_actions(patcher: Patcher) -> None:
+    """Give each guest limits that would do no harm if it were the only one."""
+    for module in (guest_budget, mempool):  # The attacker reads the first.
+        patcher.patch(module, "GUEST_ACTION_BYTES_MAX", 1_024)
+        patcher.patch(module, "GUEST_ACTION_OPERATIONS_MAX", 200)
+        patcher.patch(module, "GUEST_ACTIONS_AHEAD_MAX", 16)
+    patcher.patch(block_space, "GUEST_ACTION_BYTES_MAX", 200 * mempool.OPERATION_BYTES)
+
+
+@bug("backlog-in-one-step", rule="step", scenario="phone-flood", seeds=30)
+def _backlog_in_one_step(patcher: Patcher) -> None:
+    """A sole validator executes all actions at once."""
+    build = Execution.build
+
+    def build_without_pause(self: Execution, parent: BlockHash, *position: int) -> BuiltBlock:
+        block = build(self, parent, *position)
+        self._built_ms = None
+        return block
+
+    _allow_large_actions(patcher)
+    patcher.patch(Execution, "build", build_without_pause)
+
+
+@bug("build-for-each-caller", rule="step", scenario="phone-flood", seeds=100)
+def _build_for_each_caller(patcher: Patcher) -> None:
+    """A leader builds again for every few callers.
+
+    Validators insist on more actions than a block holds. A leader whose block would close betting
+    without them omits the callers in that block, and finds further ones in its next attempt.
+    """
+    try_block = Execution._try_block
+
+    def try_until_nobody_calls(
+        self: Execution, parent: BlockHash, time_ms: int, view: int, omitted: Iterable[int]
+    ) -> tuple[object, ChainState]:
+        before, held = self.state_of(parent), set(omitted)
+        while True:
+            body, state = try_block(self, parent, time_ms, view, held)
+            actions = block_space.select_actions(self._mempool, before, time_ms, held)
+            if not (state.result.closed and block_space.is_full(actions, before.membership)):
+                return body, state
+            for action in actions:
+                if any(isinstance(operation, Roll | Tick) for operation in action.operations):
+                    held.add(action.player)
+
+    _allow_large_actions(patcher)
+    refused = tuple(kind for kind in execution.NOT_FOR_GUESTS if kind is not Tick)
+    patcher.patch(execution, "NOT_FOR_GUESTS", refused)
+    patcher.patch(execution, "is_full", lambda *_block: False)
+    patcher.patch(Execution, "_try_block", try_until_nobody_calls)
