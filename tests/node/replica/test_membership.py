@@ -18,7 +18,7 @@ from consensus.crypto.signing import (
 )
 from consensus.encoding import DecodeError, digest, encode
 from consensus.evidence import OffenceKind
-from consensus.protocol.validators import faults_tolerated
+from consensus.protocol.validators import faults_tolerated, quorum
 from node.game.receipts import DONE, Receipt, ReceiptCode
 from node.replica.genesis import Join, MemberKeys as JoiningMember
 from node.replica.guest_budget import PARTY_GUESTS_MAX
@@ -182,6 +182,30 @@ def test_inactive_validators_are_removed_only_if_that_improves_fault_tolerance(
             membership.seal(NOW_MS)
         assert membership.apply(0, SetVote(1), NOW_MS) == DONE
         assert 0 in membership.next_validators()
+
+
+def test_one_sleeping_validator_gives_two_cheaters_of_seven_a_lasting_veto() -> None:
+    """This is the example in `docs/threat-model.md`."""
+    membership, sleeper, cheaters = make_membership(7), 0, {5, 6}
+
+    def has_honest_quorum() -> bool:
+        slots = membership.validator_slots
+        return len({*slots} - cheaters - {sleeper}) >= quorum(len(slots))
+
+    assert not has_honest_quorum()
+    make_inactive(membership, sleeper)
+    assert not membership.needs_new_epoch, "the set does not shrink by itself"
+
+    assert membership.apply(6, SetVote(0), NOW_MS) == DONE
+    membership.seal(NOW_MS)
+    assert membership.apply(6, SetVote(1), NOW_MS) == DONE
+    membership.seal(NOW_MS)
+    assert sorted(membership.validator_slots) == [1, 2, 3, 4, 5, 6]
+    assert len(cheaters) > faults_tolerated(6)
+    assert not has_honest_quorum()
+
+    assert membership.apply(sleeper, SetVote(1), NOW_MS) == DONE
+    assert len(membership.next_validators()) == 7
 
 
 def test_validator_is_inactive_only_while_a_quorum_reports_it() -> None:
