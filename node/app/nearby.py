@@ -86,7 +86,7 @@ class NearbyTables:
                 key := _id_of(table), table.name, table.member,
                 parse_address(table.invite.addresses[0]).host
                 if table.invite and key in on_network else "",
-                started=table.has_started, update_advice=table.update_advice,
+                started=table.has_started, version_text=table.version_text,
             )
             for table in distinct_games(tables)
         )  # fmt: skip
@@ -103,5 +103,5 @@ class NearbyTables:
 
 
 def _id_of(table: DiscoveredTable) -> str:
-    shown = table.invite or (table.name, table.member, table.update_advice)
+    shown = table.invite or (table.name, table.member, table.version_text)
     return digest("nearby", encode(shown))[:16].hex()

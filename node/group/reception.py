@@ -161,7 +161,7 @@ class Reception:
         envelope, is_invited = presence.requests[0].envelope, self._is_invited(peer)
         if is_invited and link.peer_version != keystore.VERSION:
             self.version_text = versions_text(
-                {sender.nickname: link.peer_version, self._own_name: keystore.VERSION}
+                [(self._own_name, keystore.VERSION), (sender.nickname, link.peer_version)]
             )
         if link.peer_version[0] != RULES_VERSION:
             return Answer(refusal=OTHER_RULES_REFUSAL)

@@ -494,7 +494,7 @@ class Joiner(Place):
         ]
         notes = (*self.agreement.notes, *(f"You have removed {name}." for name in removed))
         own_name = self._own.member.nickname
-        versions = {"the host": peer.link.peer_version, own_name: keystore.VERSION}
+        versions = [(own_name, keystore.VERSION), ("the host", peer.link.peer_version)]
         lobby = LobbyView(
             table=room.terms.name, params=room.terms.params, seats=room.seats,
             keeps_stacks=bool(room.terms.keeps_stacks),

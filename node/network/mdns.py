@@ -50,19 +50,19 @@ LAN_POLL_SECONDS = 5
 class DiscoveredTable(msgspec.Struct, frozen=True):
     """A table advertised nearby: its name, the advertising member's nickname, and an invite.
 
-    A table with another rules version has no invite. Its `update_advice` says who has to update.
+    A table with another rules version has no invite. Its `version_text` says so.
     """
 
     name: str
     member: str
     invite: Invite | None
     has_started: bool = False
-    update_advice: str = ""
+    version_text: str = ""
 
     def require_invite(self) -> Invite:
         """Return the invite. Raises `OperatorError` if the table has another rules version."""
         if self.invite is None:
-            raise OperatorError(self.update_advice)
+            raise OperatorError(self.version_text)
         return self.invite
 
 
@@ -240,8 +240,9 @@ def parse_advertisement(
     if (version := rules_version_of(invite)) and version != RULES_VERSION:
         # Another version may allow names that this one must not show.
         name, member = ("?" if validate_name("name", text) else text for text in (name, member))
-        who = f"{member} needs" if version < RULES_VERSION else "You need"
-        yield DiscoveredTable(name, member, None, update_advice=f"{who} to update BitCraps")
+        # Anyone nearby can claim a newer version, so that is no reason to recommend an update.
+        text = f"{member} has another version of BitCraps"
+        yield DiscoveredTable(name, member, None, version_text=text)
         return
     if validate_name("table name", name) or validate_name("nickname", member):
         return

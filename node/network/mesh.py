@@ -425,10 +425,9 @@ class Mesh:
             if has_moved and channel is not None and channel.link.path.name == "tcp":
                 channel.close("the local address changed")
 
-    def versions(self) -> dict[str, tuple[int, ...]]:
-        """Return the known software versions by nickname, for this node and its current peers."""
-        peers = self._peers.values()
-        return {peer.name: peer.version for peer in peers if peer.version and not peer.discharged}
+    def version_of(self, slot: int) -> tuple[int, ...]:
+        """Return the software version that the member in `slot` has last stated, or ()."""
+        return self._peers[slot].version if slot in self._peers else ()
 
     def is_up(self, slot: int) -> bool:
         """Return True if the member in `slot` has a link or is this node itself."""

@@ -89,7 +89,7 @@ class NearbyTable(msgspec.Struct, frozen=True):
         host: The nickname of the player who advertises it.
         address: The host name or IP address that joining would dial, or "" for Bluetooth.
         started: Whether the game is already running.
-        update_advice: If the table has other rules, a sentence on who has to update, or else "".
+        version_text: If the table has other rules, a sentence that says so, or else "".
     """
 
     id: str
@@ -97,7 +97,7 @@ class NearbyTable(msgspec.Struct, frozen=True):
     host: str
     address: str
     started: bool
-    update_advice: str = ""
+    version_text: str = ""
 
 
 def public_lobby(lobby: LobbyView, group: OpenGroup) -> LobbyState:

@@ -15,7 +15,7 @@ from node.runtime.reporting import table_view
 from node.storage.keystore import VERSION, credentials_of
 from node.terminal.status_text import waiting_changes
 from node.terminal.table_text import member_notices
-from node.views.versions import OTHER_RULES_REFUSAL
+from node.views.versions import OTHER_RULES_REFUSAL, Version, versions_text
 from node.views.wording import as_sentence
 from tests.node.group.groups import party, start
 from tests.node.group.lobbies import KEYS, LOOPBACK, visit
@@ -32,17 +32,39 @@ from transport.endpoint import LinkListener
 from transport.link import Link
 
 NEWER_RULES = (RULES_VERSION + 1, 9, 0, 0)
-RELEASE = ".".join(map(str, VERSION[1:]))
+OLD, NEW, CLAIMED = (12, 0, 3, 0), (12, 0, 3, 1), (12, 65_535, 0, 0)
+
+
+@pytest.mark.parametrize(
+    ("versions", "ending"),
+    [
+        ([OLD], ""),
+        ([OLD, OLD, ()], ""),
+        ([OLD, CLAIMED], "B does not have the same version as A"),
+        ([NEW, OLD], "B does not have the same version as A"),
+        ([OLD, OLD, CLAIMED], "C does not have the same version as A"),
+        ([OLD, OLD, CLAIMED, CLAIMED], "C and D do not have the same version as A"),
+        ([OLD, CLAIMED, CLAIMED, (), (), (), ()], "B and C do not have the same version as A"),
+        ([NEW, *[OLD] * 4], "4 players do not have the same version as A"),
+        ([OLD, NEW, NEW], "A should update to 0.3.1, like most computers"),
+        ([NEW, NEW, NEW, OLD, CLAIMED], "D should update to 0.3.1, like most computers"),
+    ],
+)
+def test_version_is_named_only_if_most_computers_have_it(
+    versions: list[Version], ending: str
+) -> None:
+    text = versions_text(list(zip("ABCDEFG", versions, strict=False)))
+    assert text == (
+        ending and f"different versions of BitCraps can slow or stop the game: {ending}"
+    )
+
+
+def test_applicant_cannot_hide_the_notice_by_using_the_hosts_name() -> None:
+    assert versions_text([("Ann", OLD), ("Ann", NEWER_RULES)])
 
 
 @pytest.mark.slow
-async def test_linked_members_with_different_releases_both_see_who_should_update(
-    tmp_path: Path,
-) -> None:
-    notice = (
-        f"different versions of BitCraps can slow or stop the game: player 0 ({RELEASE}) should "
-        "update to the version that player 1 has (9.1.2)"
-    )
+async def test_linked_members_with_different_releases_both_see_a_notice(tmp_path: Path) -> None:
     seating = make_table(2, params=encode_params(GameParams()))
     members = FullMember(tmp_path, *seating, 0), MemberNode(tmp_path, *seating, 1)
     async with started(members, start=[0]) as nursery:
@@ -50,11 +72,27 @@ async def test_linked_members_with_different_releases_both_see_who_should_update
         assert not before.version_text
         members[1].credentials = replace(members[1].credentials, version=(RULES_VERSION, 9, 1, 2))
         await nursery.start(members[1].run)
-        for member in members:
+        for own, member in enumerate(members):
+            notice = (
+                "different versions of BitCraps can slow or stop the game: "
+                f"player {1 - own} does not have the same version as player {own}"
+            )
             view = await wait_for_view(member, lambda view: view.version_text != "")
             assert as_sentence(notice) in member_notices(view)
             assert as_sentence(notice) in waiting_changes(before, view)
-        assert (await members[0].node.at_table()).diagnose().player.endswith(notice)
+        diagnosis = (await members[0].node.at_table()).diagnose()
+        assert diagnosis.player.endswith("player 1 does not have the same version as player 0")
+
+
+@pytest.mark.slow
+async def test_computers_without_a_link_count_against_a_claimed_version(tmp_path: Path) -> None:
+    seating = make_table(4, params=encode_params(GameParams()))
+    members = [MemberNode(tmp_path, *seating, index) for index in range(3)]
+    for member in members[1:]:
+        member.credentials = replace(member.credentials, version=(RULES_VERSION, 9, 1, 2))
+    async with started(members, start=range(3)):
+        view = await wait_for_view(members[0], lambda view: " and " in view.version_text)
+        assert view.version_text.endswith("do not have the same version as player 0")
 
 
 @pytest.mark.slow
@@ -73,9 +111,8 @@ async def test_other_rules_are_reported_only_for_holders_of_the_invite(
             assert await peer.ask(replace(invite, secret=secret)) == OTHER_RULES_REFUSAL
         shown = (await ann.view()).version_text if has_started else (await ann.lobby()).warning
         assert shown == (
-            f"different versions of BitCraps cannot play together: Ann ({RELEASE}, rules "
-            f"{RULES_VERSION}) should update to the version that ben has (9.0.0, rules "
-            f"{RULES_VERSION + 1})"
+            "different versions of BitCraps cannot play together: "
+            "ben does not have the same version as Ann"
         )
 
 

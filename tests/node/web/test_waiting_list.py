@@ -56,16 +56,15 @@ def test_lobby_that_is_found_both_ways_is_listed_once() -> None:
 
 
 @pytest.mark.parametrize(
-    ("step", "member", "who"),
-    [(-1, "Ben", "Ben needs"), (-1, "\x1b", "? needs"), (1, "Ben", "You need")],
+    ("step", "member", "who"), [(-1, "Ben", "Ben"), (-1, "\x1b", "?"), (1, "Ben", "Ben")]
 )
-def test_table_with_other_rules_is_listed_with_who_has_to_update(
+def test_table_with_other_rules_is_listed_without_advice_to_update(
     step: int, member: str, who: str
 ) -> None:
     nearby = NearbyTables(lambda: None)
     invite = f"bitcraps{RULES_VERSION + step}:in any format"
     nearby.update(parse_advertisement(invite, "Friday", member, "yes"))
     (entry,) = nearby.listing()
-    assert (entry.table, entry.update_advice) == ("Friday", f"{who} to update BitCraps")
-    with pytest.raises(OperatorError, match="to update BitCraps"):
+    assert (entry.table, entry.version_text) == ("Friday", f"{who} has another version of BitCraps")
+    with pytest.raises(OperatorError, match="has another version"):
         nearby.invite(entry.id)

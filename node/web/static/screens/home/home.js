@@ -129,8 +129,8 @@ const rowButton = (text, label, name, onclick) =>
 
 /** @param {App} app @param {string} nickname */
 function nearbyTables(app, nickname) {
-  const rows = app.nearby.map(({ id, table, host, address, started, update_advice: advice }) => {
-    if (advice) return row(`nearby-${id}`, table, [advice]);
+  const rows = app.nearby.map(({ id, table, host, address, started, version_text: notice }) => {
+    if (notice) return row(`nearby-${id}`, table, [notice]);
     const join = withName(nickname, (name) => send("join", "join", { nickname: name, nearby: id }));
     const details = [
       host && fill(started ? HOME.through : HOME.hostedBy, { name: host }),
