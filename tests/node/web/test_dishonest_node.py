@@ -260,6 +260,12 @@ def test_page_shows_only_the_rolls_and_validators_that_it_has_verified(liar: Lia
     expect(page.locator("#history li[title]")).to_have_count(0)
 
 
+def test_forged_change_of_validators_fails_verification(liar: Liar) -> None:
+    liar.replies["proofs"] = {"epoch_steps": ["80"]}
+    liar.tell(lambda state: state["view"].update(epoch=1))
+    expect(liar.page.locator(".trust")).to_contain_text("Verification failed")
+
+
 @pytest.mark.parametrize("lie", ["dice", "payouts"])
 def test_roll_whose_numbers_are_partly_text_fails_verification(liar: Liar, lie: str) -> None:
     """The dice 1 and "1" would show as 11, and the player 0 would win what the player "0" loses."""

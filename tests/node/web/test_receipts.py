@@ -131,12 +131,52 @@ def test_state_from_before_the_guest_joined_raises_no_alarm_about_a_bet(
     assert seated(visit, party, "Ida").evaluate(script) is True
 
 
+@pytest.mark.parametrize("viewer", ["guest", "owner"])
+def test_failed_verify_of_a_roll_raises_the_warning_also_after_a_reload(
+    visit: Visit, own_party: Party, viewer: str
+) -> None:
+    """The automatic check passes, because only the sheet asks for these secrets."""
+
+    def swap_secrets(route: Route) -> None:
+        response = route.fetch(url=route.request.url.replace("rolls/1?", "rolls/2?"))
+        route.fulfill(response=response)
+
+    phone = seated(visit, own_party, "Kim")
+    for _ in range(2):
+        play_one_roll(own_party.guest_url, phone)
+    page = phone if viewer == "guest" else visit(own_party.host)
+    page.route("**/rolls/1?*", swap_secrets)
+    page.locator("#history li").first.click()
+    expect(page.locator(".trust")).to_contain_text("is the house here")
+    page.get_by_role("button", name="Verify this roll").click()
+    expect(page.locator(".verify-result")).to_contain_text("not the roll that the table signed")
+    expect(page.locator(".trust")).to_contain_text("Verification failed")
+    page.reload()
+    expect(page.locator(".trust")).to_contain_text("Verification failed")
+    page.goto(f"{page.url.partition('#')[0]}?view=big-screen")
+    expect(page.locator("#table-name")).to_contain_text("Stop playing.")
+
+
+def test_failure_is_stored_although_the_previous_tables_warning_is_still_shown(
+    visit: Visit, party: Party
+) -> None:
+    script = """async () => {
+      (await import("/lib/store.js")).game.verificationFailed = true;
+      (await import("/verify/failure.js")).reportFailedCheck();
+    }"""
+    phone = seated(visit, party, "Lea")
+    phone.evaluate(script)
+    phone.reload()
+    expect(phone.locator(".trust")).to_contain_text("Verification failed")
+
+
+@pytest.mark.parametrize("reply", [{"error": "✓ It checks out."}, {"proof": "ff"}])
 def test_page_says_in_its_own_words_that_a_rolls_secrets_are_missing(
-    visit: Visit, own_party: Party
+    visit: Visit, own_party: Party, reply: dict[str, str]
 ) -> None:
     phone = seated(visit, own_party, "Jo")
     play_one_roll(own_party.guest_url, phone)
-    phone.route("**/rolls/*", lambda route: route.fulfill(json={"error": "✓ It checks out."}))
+    phone.route("**/rolls/*", lambda route: route.fulfill(json=reply))
     phone.locator("#history button").click()
     expect(phone.locator(".verify-result")).to_have_text("This roll’s secrets are not available.")
 

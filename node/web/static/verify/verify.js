@@ -74,9 +74,13 @@ function partsFor({ proof, account_proof: account }, { serial, number }, slot) {
  * @param {ProvedState} state It has the proofs of the latest roll. Others are requested.
  * @param {Roll} roll The roll as the node reported it.
  * @returns {Promise<{isValid: ?boolean, house?: ?string, secrets?: Bytes}>} `isValid` is null if a
- *   proof is unavailable. `house` is a name if one validator made the roll alone.
+ *   proof is unavailable or unreadable. `house` is a name if one validator made the roll alone.
  */
-export async function verifyRoll(state, roll) {
+export const verifyRoll = (state, roll) =>
+  compareWithProof(state, roll).catch(() => ({ isValid: null }));
+
+/** @type {typeof verifyRoll} Rejects if the node's reply is malformed. */
+async function compareWithProof(state, roll) {
   const { serial, number, dice, payouts } = roll;
   const slot = state.view.me;
   const query = `chain=${state.chain}&session=${serial}&roll=${number}&slot=${slot}`;

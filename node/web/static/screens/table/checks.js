@@ -4,9 +4,9 @@ import { isOwner } from "../../lib/api.js";
 import { refreshSheet, toast } from "../../lib/dialog.js";
 import { redraw } from "../../lib/dom.js";
 import { fill } from "../../lib/format.js";
-import { localStorage } from "../../lib/storage.js";
 import { game } from "../../lib/store.js";
 import { withVerifiedBets } from "../../verify/bets.js";
+import { hasFailedCheck, reportFailedCheck } from "../../verify/failure.js";
 import { genesisValidators } from "../../verify/finality.js";
 import { fromHex, toHex } from "../../verify/proof.js";
 import { verifyAccepted, verifyClaim, verifyRoll } from "../../verify/verify.js";
@@ -23,7 +23,6 @@ let isVerifying = false;
 /** @type {Timer} Draws a new check mark if no state update does so first. */
 let verifiedRedrawTimer;
 const VERIFIED_REDRAW_MS = 150;
-const UNCHECKED = { isValid: null, house: null };
 
 /**
  * The guest's table, verified from the table id.
@@ -43,8 +42,7 @@ let requestedHeight = 0; // The table's height when the validators' proof was la
  */
 export function checkedGame(state) {
   const { chain } = state;
-  const verificationFailed =
-    game?.verificationFailed || Boolean(localStorage.getItem(`failed ${chain}`));
+  const verificationFailed = hasFailedCheck(chain);
   if (isOwner) return { ...buildGame(state), verificationFailed };
   if (table?.chain !== chain) {
     const descriptor = fromHex(state.descriptor);
@@ -66,8 +64,10 @@ export function checkedGame(state) {
 async function verifyValidators(verified, state) {
   if (state.view.height === requestedHeight) return;
   requestedHeight = state.view.height;
-  const { newestSet } = await verifyClaim(state, { epoch: state.view.epoch });
-  if (!newestSet || verified !== table) return;
+  const { newestSet, invalid } = await verifyClaim(state, { epoch: state.view.epoch });
+  if (verified !== table) return;
+  if (invalid !== undefined) reportFailedCheck();
+  if (!newestSet) return;
   game.validatorSet = verified.validatorSet = newestSet;
   redraw();
 }
@@ -106,7 +106,7 @@ export function trackEarlyRoll() {
   /** @param {{number: number, dice?: number[]}} roll */
   const differs = (roll) =>
     roll.dice && JSON.stringify((shownAs(roll) ?? roll).dice) !== JSON.stringify(roll.dice);
-  if (!game.verificationFailed && [...recentRolls, next].some(differs)) reportVerificationFailure();
+  if (!game.verificationFailed && [...recentRolls, next].some(differs)) reportFailedCheck();
   const settled = recentRolls.map(shownAs);
   earlyRolls = earlyRolls.filter((roll) => !settled.includes(roll));
   const early = shownAs(next);
@@ -125,22 +125,14 @@ export async function verifyRecentRolls() {
     const results = rollValidity; // The map may be replaced during the await.
     const { chain } = game;
     const key = rollKey(roll);
-    // A malformed proof must not stop the checks of later rolls.
-    const { isValid, house } = await verifyRoll(game, roll).catch(() => UNCHECKED);
+    const { isValid, house } = await verifyRoll(game, roll);
     if (chain !== game.chain) continue; // The proof may be from the next game.
     results.set(key, isValid && (typeof house === "string" ? { house } : true));
-    if (isValid === false) reportVerificationFailure();
+    if (isValid === false) reportFailedCheck();
     clearTimeout(verifiedRedrawTimer);
     verifiedRedrawTimer = setTimeout(redraw, VERIFIED_REDRAW_MS);
   }
   isVerifying = false;
-}
-
-function reportVerificationFailure() {
-  if (!game.verificationFailed) localStorage.setItem(`failed ${game.chain}`, "1");
-  game.verificationFailed = true;
-  redraw();
-  toast(TEXT.trust.failed.join(" "));
 }
 
 /**
@@ -163,7 +155,7 @@ export async function verifyResults(state, envelope, operations, results) {
   if (!positions.length || state.chain !== game.chain) return;
   const isAccepted = await verifyAccepted(state, results[0] ?? {}, envelope, positions);
   if (state.chain !== game.chain) return;
-  if (isAccepted === false) reportVerificationFailure();
+  if (isAccepted === false) reportFailedCheck();
   if (isAccepted === null) toast(fill(TEXT.trust.receiptUnchecked, { name: game.host }));
   for (const position of positions) operationValidity.set(operations[position], isAccepted);
   refreshSheet();

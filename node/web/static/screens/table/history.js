@@ -8,6 +8,7 @@ import { fill, formatList, signed } from "../../lib/format.js";
 import { dice as drawDice } from "../../lib/icons.js";
 import { colorOf, initial, playerClass } from "../../lib/player.js";
 import { game } from "../../lib/store.js";
+import { reportFailedCheck } from "../../verify/failure.js";
 import { diceFromProof, fromHex, readProof, toHex } from "../../verify/proof.js";
 import { verifyRoll } from "../../verify/verify.js";
 import { rollCall, total } from "./calls.js";
@@ -104,6 +105,20 @@ export const topWins = (roll) =>
 const proofCache = new Map();
 
 /**
+ * Return the fields of a `ProofEntry` for a node's reply, which may be an error or malformed.
+ *
+ * @param {Decoded} reply
+ */
+function readSecrets(reply) {
+  try {
+    const proof = fromHex(reply.proof);
+    return { proof, dice: reply.dice, ...readProof(proof) };
+  } catch {
+    return { message: TEXT.fairness.unavailable }; // The node's words could pose as a verdict.
+  }
+}
+
+/**
  * Return the cache entry for a roll's proof. The sheet is redrawn once a new entry has loaded.
  *
  * @param {string} key
@@ -116,15 +131,37 @@ function loadProof(key, serial, number) {
     const entry = { dice: null, secrets: [], message: "" };
     proofCache.set(key, entry);
     request("GET", `rolls/${number}?session=${serial}`).then((reply) => {
-      if (reply.error === undefined) {
-        const proof = fromHex(reply.proof);
-        Object.assign(entry, { proof, dice: reply.dice }, readProof(proof));
-      } else entry.message = TEXT.fairness.unavailable; // The node's words could pose as a verdict.
+      Object.assign(entry, readSecrets(reply));
       refreshSheet();
       if (!entry.proof) proofCache.delete(key); // Retry the next time the roll is displayed.
     });
   }
   return /** @type {ProofEntry} */ (proofCache.get(key));
+}
+
+/**
+ * Verify a roll with the secrets that its sheet lists, and report a failure like any other.
+ *
+ * @param {Game} state
+ * @param {ProofEntry} entry
+ * @param {Roll | undefined} roll It is missing if the roll is too old to be in the state.
+ * @param {Pick<Roll, "serial" | "number" | "game">} id
+ * @returns {Promise<"valid" | "validAlone" | "unsigned" | "invalid" | "unavailable">}
+ */
+async function checkListedRoll(state, entry, roll, id) {
+  /** @type {Partial<Awaited<ReturnType<typeof verifyRoll>>>} */
+  const { isValid, house, secrets } = roll ? await verifyRoll(state, roll) : {};
+  const [proof, dice] = [entry.proof, roll?.dice ?? entry.dice];
+  // After a change of table, the proof may be from the next game.
+  if (!proof || !dice || state.chain !== game.chain) return "unavailable";
+  const isListed = String(secrets ?? proof) === String(proof);
+  const givesDice = String(diceFromProof(proof, { ...id, dice })) === String(dice);
+  if (isValid === false || !isListed || !givesDice) {
+    reportFailedCheck();
+    return "invalid";
+  }
+  if (!isValid) return "unsigned";
+  return typeof house === "string" ? "validAlone" : "valid";
 }
 
 /**
@@ -158,17 +195,8 @@ export function fairnessSection(game, number) {
   const verify = async () => {
     entry.message = TEXT.fairness.verifying;
     refreshSheet();
-    /** @type {Partial<Awaited<ReturnType<typeof verifyRoll>>>} */
-    const { isValid, house, secrets } = roll ? await verifyRoll(game, roll) : {};
-    const { proof } = entry;
-    if (proof && dice) {
-      const recomputed = diceFromProof(proof, { serial, number, dice, game: gameName });
-      const isListed = String(secrets ?? proof) === String(proof);
-      const matches = isValid !== false && isListed && String(recomputed) === String(dice);
-      const valid = typeof house === "string" ? "validAlone" : "valid";
-      const result = matches ? (isValid ? valid : "unsigned") : "invalid";
-      entry.message = fill(TEXT.fairness[result], { dice: formatList(dice) });
-    }
+    const result = await checkListedRoll(game, entry, roll, { serial, number, game: gameName });
+    entry.message = fill(TEXT.fairness[result], { dice: formatList(dice ?? []) });
     refreshSheet();
   };
   // A set never shrinks to one validator, but it may have grown since the roll.
@@ -219,6 +247,7 @@ function payoutSection(game, number) {
     players.length ? h("ul.payouts", players.map(playerItem)) : h("p", noDecision),
     validity && h("p", `${validity === true ? "✓ " : ""}${checkText(game, roll, validity)}.`),
     validity === null && h("p.warning", checkText(game, roll, validity)),
+    validity === false && h("p.warning", TEXT.fairness.invalid),
     wins && [h("h3", TEXT.crowd.topWins), h("p", wins)],
   ];
 }
