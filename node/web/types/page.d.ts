@@ -56,6 +56,8 @@ declare global {
     /** The simple view is shown in place of the full table. */
     isSimple: boolean;
     hasBetSinceRoll: boolean;
+    /** A tap has had no result for so long that the viewer would wonder. */
+    isTapWaiting?: boolean;
     /** Shown, but not settled. */
     earlyRoll?: { number: number; dice: number[]; outcome: Outcome } | null;
     verificationFailed?: boolean;

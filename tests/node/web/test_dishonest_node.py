@@ -216,8 +216,7 @@ def test_tap_signs_once_what_the_screen_showed(liar: Liar) -> None:
     liar.tell(with_bets({"field": 500}))
     page.locator("#tool-down").click()
     field.evaluate("(field) => [field.click(), field.click()]")
-    for _ in range(2):
-        liar.requests.get(timeout=TIMEOUT_SECONDS)
+    liar.requests.get(timeout=TIMEOUT_SECONDS)
     expect(page.locator(".my-chip.pending")).to_have_count(0)
     liar.tell(with_bets({}, {"field": 500}))
     assert_nothing_to_repeat()

@@ -9,7 +9,7 @@ import psutil
 import pytest
 from playwright.sync_api import Page, Route, expect
 
-from node.replica.mempool import ACTIONS_AHEAD_MAX
+from node.replica.guest_budget import GUEST_ACTIONS_AHEAD_MAX
 from node.web.http import CONNECTIONS_PER_BROWSER
 from tests.node.web.conftest import (
     TIMEOUT_SECONDS,
@@ -66,7 +66,7 @@ def place_first_bet(page: Page) -> None:
 
 
 @pytest.mark.parametrize(
-    ("viewer", "taps"), [("owner", CONNECTIONS_PER_BROWSER + 2), ("guest", ACTIONS_AHEAD_MAX)]
+    ("viewer", "taps"), [("owner", CONNECTIONS_PER_BROWSER + 2), ("guest", GUEST_ACTIONS_AHEAD_MAX)]
 )
 def test_taps_reach_the_node_in_order_at_a_stalled_table(
     visit: Visit, tmp_path: Path, viewer: str, taps: int

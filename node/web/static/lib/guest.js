@@ -27,6 +27,7 @@ import { localStorage } from "./storage.js";
 
 const [ACTION, JOIN] = [2, 6]; // Signature domains.
 const IS_GUEST = 1;
+const SIGNATURE_BYTES = 64;
 const NO_PROOF = new Uint8Array(); // Only a computer proves that it holds its consensus key.
 
 const randomSeed = () => crypto.getRandomValues(new Uint8Array(32));
@@ -125,10 +126,20 @@ export function changedTerms(game) {
  * @param {Bytes} [salt]
  */
 function signEnvelope(domain, payload, salt) {
-  const header = headerOf(key);
-  const signature = sign(secret, signedBytes(key, domain, fromHex(chain), payload), salt);
-  return Uint8Array.of(0x84, ...encode(header), 0xa0, ...encode(payload), ...encode(signature));
+  return envelopeOf(payload, sign(secret, signedBytes(key, domain, fromHex(chain), payload), salt));
 }
+
+/** @param {Bytes} payload @param {Bytes} signature */
+const envelopeOf = (payload, signature) =>
+  Uint8Array.of(0x84, ...encode(headerOf(key)), 0xa0, ...encode(payload), ...encode(signature));
+
+/**
+ * Return the most bytes that a signed action with these operations has, whatever its number.
+ *
+ * @param {Encodable[]} operations The operations, in protocol form.
+ */
+export const actionBytes = (operations) =>
+  envelopeOf(encode([Number.MAX_SAFE_INTEGER, operations]), new Uint8Array(SIGNATURE_BYTES)).length;
 
 /**
  * Signing is slow on a phone, and a request is repeated every second.
@@ -202,8 +213,8 @@ export async function submit(game, operations) {
     if (path !== "actions" && Array.isArray(results) && !results.length) return results;
     Object.assign(action, { answeredBy });
     if (!results || results.error) actions.delete(action);
-    // After a lost response, a refusal at height 0 may be for an action that was delivered.
-    const isKnown = results && (isFirstAttempt || results[0]?.height);
+    // A repeated action may have executed at a table that the node has left since.
+    const isKnown = results && (isFirstAttempt || Array.isArray(results));
     return isKnown ? results : { error: TEXT.outcomeUnknown };
   };
   return { reply: await post("actions?brief=1"), askAgain: () => post("actions"), envelope };

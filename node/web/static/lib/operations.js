@@ -1,10 +1,13 @@
-/** @file Builds operations (docs/api.md) and submits them, in batches if they queue up. */
+/** @file Builds operations (docs/api.md) and submits them in batches that fit an action. */
 
 import { verifyResults } from "../screens/table/checks.js";
 import { TEXT } from "../screens/table/texts.js";
 import { betKey } from "../verify/bets.js";
+import { GUEST_LIMITS, OWNER_LIMITS } from "./action_limits.js";
 import { isOwner, request, retryDelay } from "./api.js";
 import { toast } from "./dialog.js";
+import { redraw } from "./dom.js";
+import { capitalize, fill } from "./format.js";
 import * as guest from "./guest.js";
 import { game } from "./store.js";
 
@@ -97,37 +100,99 @@ const PROTOCOL_FORMS = {
 export const toProtocol = (operation) =>
   /** @type {Form} */ (PROTOCOL_FORMS[operation.op])(operation).concat(operation.roll ?? []);
 
-/** @type {{operations: Operation[], resolve: (height: number) => void}[]} */
-let outbox = [];
+/** @typedef {Pick<Api<"OperationResult">, "height" | "refused">} Result */
+/**
+ * @typedef {object} Entry An operation that the player has submitted.
+ * @property {Operation & {session?: number, roll?: number}} operation
+ * @property {Promise<Result>} result
+ * @property {(result: Result) => void} resolve
+ */
+
+const LIMITS = isOwner ? OWNER_LIMITS : GUEST_LIMITS;
+const WAITING_MS = 1_500; // After this time without a result, the page says that a tap is waiting.
+/** Repeating one of these for the same roll changes nothing, but uses up a guest's share. */
+const IDEMPOTENT = ["ready", "roll"];
+
+/** The number of taps that have had no result for `WAITING_MS` or longer. */
+export let waitingTaps = 0;
+/** @type {Entry[]} The operations that have not been sent, oldest first. */
+const outbox = [];
+/** @type {?Entry} The newest operation, for as long as it has no result. */
+let newest = null;
+/** @type {Promise<Result>[]} The results of all that the running event handler has submitted. */
+let tap = [];
 let isSending = false;
-const ACTIONS_AHEAD_MAX = 16; // A node accepts no more actions, and keeps no more results.
 /** @type {Promise<void>[]} For each of the latest batches, resolves once it has its results. */
 const answered = [];
 let resultChecks = Promise.resolve();
 
 /**
- * Submit operations. Resolves to their block's height, or shows the refusal and resolves to 0.
+ * Submit operations, which may take several actions. Resolves to the height of the last block with
+ * one of them, or to 0 if one was refused. The page shows the refusal.
  *
  * @param {Operation[]} operations
  * @returns {Promise<number>}
  */
-export function submit(operations) {
-  return new Promise((resolve) => {
-    outbox.push({ operations, resolve });
-    if (!isSending) flushOutbox();
-  });
+export async function submit(operations) {
+  if (!tap.length) queueMicrotask(sendTap);
+  const awaited = operations.map(enqueue);
+  tap.push(...awaited);
+  const results = await Promise.all(awaited);
+  if (results.some((result) => result.refused)) return 0;
+  return Math.max(0, ...results.map((result) => result.height));
+}
+
+/** @param {Operation} operation */
+function enqueue(operation) {
+  const isRepeated = JSON.stringify(newest?.operation) === JSON.stringify(operation);
+  if (newest && isRepeated && IDEMPOTENT.includes(operation.op)) return newest.result;
+  const entry = /** @type {Entry} */ ({ operation });
+  entry.result = new Promise((resolve) => (entry.resolve = resolve));
+  outbox.push(entry);
+  newest = entry;
+  return entry.result;
+}
+
+/** @param {Entry} entry @param {Result} result */
+function settle(entry, result) {
+  if (entry === newest) newest = null;
+  entry.resolve(result);
+}
+
+/** Send what one tap has submitted. Once all of it has a result, say what did not go through. */
+async function sendTap() {
+  const awaited = tap;
+  tap = [];
+  if (!isSending) flushOutbox();
+  const timer = setTimeout(() => countWaitingTap(awaited), WAITING_MS);
+  const results = await Promise.all(awaited);
+  clearTimeout(timer);
+  const refusals = results.filter((result) => result.refused);
+  if (!refusals.length) return;
+  // A reason without a block comes first, because it may say that the outcome is unknown.
+  const reason = capitalize((refusals.find(({ height }) => !height) ?? refusals[0]).refused);
+  const [count, n] = [results.length, results.length - refusals.length];
+  toast(n ? fill(TEXT.partlyRefused, { n, count, reason }) : reason);
+}
+
+/** @param {Promise<Result>[]} results */
+async function countWaitingTap(results) {
+  waitingTaps += 1;
+  redraw();
+  await Promise.all(results);
+  waitingTaps -= 1;
+  redraw();
 }
 
 /**
  * Send one batch at a time, which keeps the taps in order. The node replies within 0.4 s, with or
- * without results, so a batch that a cheater holds back does not hold back the next.
+ * without results, so a batch that a cheater holds back does not hold back the next. Only what a
+ * node has is protected by the inclusion rule, so a tap stays here only while the node takes no more.
  */
 async function flushOutbox() {
   isSending = true;
-  while (outbox.length) {
-    const batch = outbox;
-    outbox = [];
-    const operations = batch.flatMap((entry) => entry.operations);
+  for (let batch = takeBatch(); batch.length; batch = takeBatch()) {
+    const operations = batch.map((entry) => entry.operation);
     const state = game;
     const submitted = isOwner
       ? await submitAsOwner(operations)
@@ -135,9 +200,34 @@ async function flushOutbox() {
     // One request at a time waits for results, because a browser has only six connections.
     const turn = answered.at(-1) ?? Promise.resolve();
     answered.push(turn.then(() => answer(batch, state, submitted)).catch(reportError));
-    if (answered.length === ACTIONS_AHEAD_MAX) await answered.shift();
+    if (answered.length === LIMITS.ahead) await answered.shift();
   }
   isSending = false;
+}
+
+/** Remove and return as many of the oldest operations in the outbox as fit into one action. */
+function takeBatch() {
+  // The table would refuse these too, but the bets for the next roll would wait behind them.
+  while (outbox.length && isForPastRoll(outbox[0].operation))
+    settle(/** @type {Entry} */ (outbox.shift()), { height: 0, refused: TEXT.tooLate });
+  const operations = outbox.map((entry) => entry.operation);
+  let count = 1;
+  while (count < operations.length && fitsOneAction(operations.slice(0, count + 1))) count += 1;
+  return outbox.splice(0, count);
+}
+
+/** @param {Entry["operation"]} operation */
+const isForPastRoll = ({ session, roll = 0 }) =>
+  session === game.view.session && roll > 0 && roll <= game.view.rolls;
+
+/** @param {Operation[]} operations */
+function fitsOneAction(operations) {
+  if (isOwner) return operations.length <= OWNER_LIMITS.operations;
+  const counts = operations.map((each) => (each.op === "bets" ? each.bets.length : 1));
+  return (
+    counts.reduce((sum, count) => sum + count) <= GUEST_LIMITS.operations &&
+    guest.actionBytes(operations.map(toProtocol)) <= GUEST_LIMITS.bytes
+  );
 }
 
 /** @param {Operation[]} operations @returns {Promise<Submitted>} */
@@ -155,30 +245,25 @@ async function submitAsOwner(operations) {
 }
 
 /**
- * Wait for a batch's results, and give each tap its own.
+ * Wait for a batch's results, and give each operation its own.
  *
- * @param {typeof outbox} batch
+ * @param {Entry[]} batch
  * @param {Game} state The game model when it was submitted.
  * @param {Submitted} submitted
  */
 async function answer(batch, state, { reply: first, askAgain, envelope }) {
   const reply = askAgain && Array.isArray(first) && !first.length ? await askAgain() : first;
-  let offset = 0;
-  for (const { operations, resolve } of batch) {
-    const results = Array.isArray(reply)
-      ? reply.slice(offset, (offset += operations.length))
-      : [{ height: 0, refused: reply.error || TEXT.blocked.disconnected }];
-    const refusal = results.map((result) => result.refused).find(Boolean);
-    if (refusal) toast(refusal);
-    resolve(refusal ? 0 : Math.max(0, ...results.map((result) => result.height)));
-  }
-  const operations = batch.flatMap((entry) => entry.operations);
+  const error = Array.isArray(reply) ? TEXT.outcomeUnknown : reply.error;
+  const failure = { height: 0, refused: error || TEXT.blocked.disconnected };
+  batch.forEach((entry, i) => settle(entry, (Array.isArray(reply) && reply[i]) || failure));
+  const operations = batch.map((entry) => entry.operation);
   // One at a time, so that the proof of the seat is requested only once.
   if (envelope && Array.isArray(reply))
     resultChecks = resultChecks.finally(() => verifyResults(state, envelope, operations, reply));
 }
 
-/** Drop the operations that have not been sent yet. */
+/** Drop the operations that have not been sent yet, because their table is gone. */
 export function dropOutbox() {
-  for (const { resolve } of outbox.splice(0)) resolve(0);
+  for (const entry of outbox.splice(0)) settle(entry, { height: 0, refused: TEXT.previousGame });
+  newest = null;
 }

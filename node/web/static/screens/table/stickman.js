@@ -24,6 +24,8 @@ export function statusOf(game) {
   const result = amounts.length ? fill(resultText, { n: Math.abs(net) }) : "";
   const key = noticeKey(game);
   const [headline, hint] = key ? noticeTexts(game, key) : [callOf(game), hintOf(game, result)];
+  if (game.isTapWaiting && !key && !game.rolling)
+    return { headline, result: "", hint: TEXT.hint.tapWaiting, net, isCall: true };
   // These sentences stay until the viewer's first bet or the first roll of the next game.
   const cashedOut = hasControls ? game.view.next_game.cashed_out : [];
   if (cashedOut.length && !game.connectionError && !Object.keys(game.myBets).length) {

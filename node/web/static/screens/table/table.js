@@ -13,7 +13,7 @@ import { closeSheet, openSheet, toast } from "../../lib/dialog.js";
 import { $, redraw } from "../../lib/dom.js";
 import { fill } from "../../lib/format.js";
 import * as guest from "../../lib/guest.js";
-import { dropOutbox, op, submit } from "../../lib/operations.js";
+import { dropOutbox, op, submit, waitingTaps } from "../../lib/operations.js";
 import { isOnSite } from "../../lib/site.js";
 import { app, game, setGame } from "../../lib/store.js";
 import { continueJoining } from "../lobby/joining.js";
@@ -51,6 +51,7 @@ export function updateModel() {
   game.isSimple = showsSimpleView();
   betting.keepChipInTray();
   game.displayedBets = withPendingBets(game, betting.pending);
+  game.isTapWaiting = waitingTaps > 0;
   game.hasBetSinceRoll = betting.hasBetSinceRoll;
   game.resolvedBets = Object.fromEntries(
     Object.entries(game.resolvedBets).filter(
