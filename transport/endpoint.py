@@ -17,6 +17,7 @@ from typing import TypeVar
 import msgspec
 import trio
 
+from transport.accepting import BatchListener
 from transport.base import (
     PACKED_ADDRESS_BYTES,
     Address,
@@ -313,7 +314,8 @@ class LinkListener:
                 else:
                     self._udp_listeners[udp_listener.family] = udp_listener
                     nursery.start_soon(udp_listener.serve)
-            await nursery.start(trio.serve_listeners, self._accept_tcp, listeners)
+            batched = [BatchListener(each, room=self._room_for_handshakes) for each in listeners]
+            await nursery.start(trio.serve_listeners, self._accept_tcp, batched)
             task_status.started(bound)
 
     async def open_link(
@@ -420,6 +422,13 @@ class LinkListener:
         """
         suffix = f" {caller.hex()}" if self._is_member(caller) else ""
         await self._handle(carrier, BROKER_NETWORK + suffix)
+
+    def _room_for_handshakes(self) -> int:
+        """Return how many connections fit without an eviction.
+
+        A batch that evicted would do so before a member's first message is read.
+        """
+        return HALF_OPEN_PER_NETWORK_MAX - len(self._half_open)
 
     async def _accept_tcp(self, stream: trio.SocketStream) -> None:
         try:

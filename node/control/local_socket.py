@@ -22,6 +22,7 @@ import trio
 
 from node.errors import trying_to
 from node.storage.files import atomic_file, open_regular
+from transport.accepting import BatchListener
 
 AF_UNIX: socket.AddressFamily | None = getattr(socket, "AF_UNIX", None)
 SOCKET_PATH_BYTES_MAX = 103
@@ -74,7 +75,7 @@ async def serve_local(
                 stack.enter_context(listener.socket)
                 handler = _publish_port(path, listener.socket.getsockname()[1], handler)
         task_status.started()
-        await trio.serve_listeners(handler, [listener])
+        await trio.serve_listeners(handler, [BatchListener(listener)])
 
 
 def _remove(path: Path) -> None:
