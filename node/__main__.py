@@ -11,6 +11,10 @@ GC_THRESHOLDS = 20_000, 3, 3
 """An update to 1,000 phones briefly holds thousands of objects. With Python's default thresholds,
 that starts collections which find nothing (`bench.crowd`).
 """
+SWITCH_SECONDS = 0.000_5
+"""While a thread computes, the event loop waits this long after each system call. With Python's
+default of 5 ms, a tap takes seconds while somebody asks for a bet's odds (`bench.flood`).
+"""
 
 
 def main() -> None:
@@ -35,6 +39,7 @@ def main() -> None:
     gc.freeze()
     gc.set_threshold(*GC_THRESHOLDS)
     gc.enable()
+    sys.setswitchinterval(SWITCH_SECONDS)
     sys.exit(run_command(sys.argv[1:]))
 
 

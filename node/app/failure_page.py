@@ -16,7 +16,7 @@ from node.errors import FolderError, OperatorError, describe_error, printable_li
 from node.storage.folder import choose_spare, find_spare
 from node.system import LOCAL_DISK_DIR
 from node.views.wording import as_sentence
-from node.web.http import HttpRequest, HttpServer, Response
+from node.web.http import HttpRequest, Response, serve_on_loopback
 from node.web.server import listen_on_loopback, new_token
 from node.web.static_files import CONTENT_TYPES, static_response
 
@@ -85,8 +85,7 @@ async def _serve(texts: Sequence[str], form: str = "") -> bool:
         listener = await listen_on_loopback(0, "")
         async with trio.open_nursery() as nursery:
             nursery.cancel_scope.relative_deadline = BROWSER_TIMEOUT_SECONDS
-            server = HttpServer(respond)
-            nursery.start_soon(trio.serve_listeners, server.handle, [listener])
+            nursery.start_soon(serve_on_loopback, respond, listener)
             port = listener.socket.getsockname()[1]
             if not await open_browser(f"http://127.0.0.1:{port}{secret_path}"):
                 nursery.cancel_scope.cancel()

@@ -1,6 +1,6 @@
 """The report shown at the end of a game: the players' standings, and charts of the play."""
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from itertools import product
 from math import ceil
@@ -15,7 +15,7 @@ from node.results.standings import Omitted, Standings
 from node.views.history import SAMPLES_MAX, GameHistory, Hand
 
 ROWS_MAX = 32
-"""The most people whom a page lists in full. Of more, it gets an `excerpt`."""
+"""The most people whom a page lists in full. Of more, it gets one of the `Excerpts`."""
 LEADERS = 10
 """The number of leading rows in an excerpt. They fit on a screen that nobody can scroll."""
 HOT_ROLLS = 6
@@ -121,45 +121,72 @@ def build_game_report(
     return GameReport(standings=standings, owner=seen[-1].owner, charts=charts)
 
 
-def excerpt(report: GameReport, device: str) -> GameReport:
-    """Reduce the report of a crowd to what the page of one `device` (a key in hexadecimal) shows.
+class Excerpts:
+    """Reduces the report of a crowd to what one page shows, in a time that does not grow with it.
 
-    The rows of the charts then refer to the rows that are left, and the tables list no members.
+    Attributes:
+        whole: The report.
     """
-    standings, charts = report.standings, report.charts
-    hand = None if charts is None else charts.longest_hand
-    honored = [award.row for award in charts.awards] if charts else []
-    game, rows = _excerpt_of(standings.game, device, hand.shooter if hand else 0, *honored)
-    standings = replace(standings, game=game, history=_excerpt_of(standings.history, device)[0])
-    if game.omitted:
-        tables = tuple(replace(table, rows=(), nets=()) for table in standings.tables)
-        standings = replace(standings, tables=tables)
-    if charts is not None:
-        charts = replace(
-            charts,
-            bankrolls=tuple(charts.bankrolls[row] for row in rows),
-            rebuys=tuple((rows.index(row), at) for row, at in charts.rebuys if row in rows),
-            longest_hand=hand and replace(hand, shooter=rows.index(hand.shooter)),
-            awards=tuple(replace(award, row=rows.index(award.row)) for award in charts.awards),
-        )
-    return replace(report, standings=standings, charts=charts)
+
+    def __init__(self, whole: GameReport) -> None:
+        """Index the rows of a report."""
+        self.whole = whole
+        self._game, self._history = _Rows(whole.standings.game), _Rows(whole.standings.history)
+        self._rebuys = defaultdict[int, list[int]](list)
+        for row, position in whole.charts.rebuys if whole.charts else ():
+            self._rebuys[row].append(position)
+
+    def for_device(self, device: str) -> GameReport:
+        """Return the excerpt for the page of `device`, a key in hexadecimal.
+
+        The rows of its charts refer to the rows that are left, and its tables list no members.
+        """
+        standings, charts = self.whole.standings, self.whole.charts
+        hand = None if charts is None else charts.longest_hand
+        honored = [award.row for award in charts.awards] if charts else []
+        game, rows = self._game.excerpt(device, hand.shooter if hand else 0, *honored)
+        standings = replace(standings, game=game, history=self._history.excerpt(device)[0])
+        if game.omitted:
+            tables = tuple(replace(table, rows=(), nets=()) for table in standings.tables)
+            standings = replace(standings, tables=tables)
+        if charts is not None and game.omitted:
+            charts = replace(
+                charts,
+                bankrolls=tuple(charts.bankrolls[row] for row in rows),
+                rebuys=tuple((n, at) for n, row in enumerate(rows) for at in self._rebuys[row]),
+                longest_hand=hand and replace(hand, shooter=rows.index(hand.shooter)),
+                awards=tuple(replace(award, row=rows.index(award.row)) for award in charts.awards),
+            )
+        return replace(self.whole, standings=standings, charts=charts)
 
 
-def _excerpt_of(totals: Standings, device: str, *named: int) -> tuple[Standings, Sequence[int]]:
-    """Keep the leaders, the row of `device` and the `named` rows. Also return their indexes.
+class _Rows:
+    """The rows of standings, with what each excerpt of them needs."""
 
-    The device's neighbors and the runner-up are kept too, because they show who is tied.
-    """
-    players = totals.players
-    if len(players) <= ROWS_MAX:
-        return totals, range(len(players))
-    own = next((n for n, row in enumerate(players) if device in row.devices), 0)
-    runner_up = next((n for n, row in enumerate(players) if row.place > 1), 0)
-    kept = {*range(LEADERS), own - 1, own, own + 1, runner_up, *named} - {-1, len(players)}
-    rows, others = sorted(kept), [row for n, row in enumerate(players) if n not in kept]
-    bought_in, net = sum(row.bought_in for row in others), sum(row.net for row in others)
-    omitted = Omitted(count=len(others), bought_in=bought_in, stack=bought_in + net, net=net)
-    return replace(totals, players=tuple(players[n] for n in rows), omitted=omitted), rows
+    def __init__(self, totals: Standings) -> None:
+        self._totals, players = totals, totals.players
+        self._row_of = {device: n for n, row in enumerate(players) for device in row.devices}
+        self._runner_up = next((n for n, row in enumerate(players) if row.place > 1), 0)
+        self._bought_in = sum(row.bought_in for row in players)
+        self._net = sum(row.net for row in players)
+
+    def excerpt(self, device: str, *named: int) -> tuple[Standings, Sequence[int]]:
+        """Keep the leaders, the row of `device` and the `named` rows. Also return their indexes.
+
+        The device's neighbors and the runner-up are kept too, because they show who is tied.
+        """
+        totals, players = self._totals, self._totals.players
+        if len(players) <= ROWS_MAX:
+            return totals, range(len(players))
+        own = self._row_of.get(device, 0)
+        wanted = {*range(LEADERS), own - 1, own, own + 1, self._runner_up, *named}
+        rows = sorted(wanted - {-1, len(players)})
+        kept = tuple(players[n] for n in rows)
+        bought_in = self._bought_in - sum(row.bought_in for row in kept)
+        net = self._net - sum(row.net for row in kept)
+        count = len(players) - len(kept)
+        omitted = Omitted(count=count, bought_in=bought_in, stack=bought_in + net, net=net)
+        return replace(totals, players=kept, omitted=omitted), rows
 
 
 class _Course:

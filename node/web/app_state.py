@@ -9,6 +9,7 @@ import trio
 from node.results.standings import PlayerStanding
 from node.views.crowd import RAIL_PLAYERS
 from node.watched import Watched
+from node.web.budget import NextTurn
 from node.web.feed import BATCH_SECONDS, HEARTBEAT_SECONDS
 from node.web.lobby import LobbyState, NearbyTable
 from node.web.static_files import build_id
@@ -116,12 +117,14 @@ class AppState(msgspec.Struct, frozen=True, kw_only=True):
     groups: tuple[HomeGroup, ...] = ()
 
 
-async def app_events(app: Watched[AppState], viewers: Watched[int]) -> AsyncGenerator[bytes, None]:
+async def app_events(
+    app: Watched[AppState], viewers: Watched[int], next_turn: NextTurn
+) -> AsyncGenerator[bytes, None]:
     """Yield the app's whole state as JSON, now and after each change.
 
     The counter `viewers` is one higher while this generator runs. A slow consumer skips
     intermediate states. An empty value is a heartbeat. In a crowded lobby, a computer's changes
-    are batched.
+    are batched. `next_turn` is awaited before each further event.
     """
     sent = None
     viewers.set(viewers.value + 1)
@@ -133,5 +136,6 @@ async def app_events(app: Watched[AppState], viewers: Watched[int]) -> AsyncGene
             if lobby and len(lobby.players) > RAIL_PLAYERS:
                 await trio.sleep(BATCH_SECONDS)
             await wait_for_tick(HEARTBEAT_SECONDS, unless=changed)
+            await next_turn()
     finally:
         viewers.set(viewers.value - 1)

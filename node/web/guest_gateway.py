@@ -3,9 +3,8 @@
 PROTOCOL 14.7 specifies the link, and the page's `lib/link.js` is its other end. The gateway has its
 own connection to each broker, so guests cannot use up the publishes that consensus needs.
 
-A broker hides IP addresses, so limits apply to a *caller*. Each guest who proves the key of a seat
-is one caller. All other links together are the caller `NEWCOMERS`. A thousand links thus get no
-more than one guest.
+Links and their requests count toward the guest server's `Budget`. A broker hides IP addresses, so
+all links that have not proven a seat are one client of it, the stranger `NEWCOMERS`.
 """
 
 import enum
@@ -14,18 +13,17 @@ import os
 import zlib
 from collections.abc import Callable, Sequence
 from contextlib import aclosing, suppress
-from dataclasses import dataclass, field
 from struct import Struct
 
 import trio
 
 from consensus.encoding import digest
-from node.clock import monotonic_ms
 from node.network.site_link import guest_secret
+from node.web.budget import SLICE_SECONDS, Budget, Client, Part, Ticket
 from node.web.http import (
-    REQUESTS_BURST,
-    REQUESTS_PER_SECOND,
-    TOO_MANY_REQUESTS,
+    CONNECTION_BYTES,
+    COPIES,
+    STREAM_BYTES,
     EventStream,
     Handler,
     HttpRequest,
@@ -43,24 +41,12 @@ NEWCOMERS = "internet"
 
 A guest proves that with a signature by the key of a guest at the table.
 """
-NEWCOMER_LINKS_MAX = 24
-SEAT_LINKS_MAX = 3
-"""The most links that one seated guest may have open.
-
-All guests without a seat share the limit `NEWCOMER_LINKS_MAX`. Beyond either limit, a new link
-closes the least recently used link that counts toward the same limit.
-"""
-STREAMS_MAX = 2
-"""The most event streams on one link: one for the app's state, and one for the table's."""
+LINK_BYTES = 256 << 10
+"""The memory of a link: its compressor, and the output that waits for a turn to be published."""
 REQUESTS_MAX = 16
 """The most open requests on one guest's link, including event streams.
 
 A link that exceeds this is closed, because queuing an error reply for each would need memory too.
-"""
-HANDSHAKES_PER_SECOND = 4
-"""The rate limit on the handshakes of each seated guest, and of all other guests together.
-
-Each handshake costs a key exchange, a signature and one message to the broker.
 """
 HELLO_REPLIES_MAX = 4
 """The most times that the node sends its reply to one handshake.
@@ -79,7 +65,7 @@ in any second.
 RECEIVES_PER_SECOND = 1_000
 """The rate at which messages from one broker are read.
 
-It bounds the CPU time that a flood of the topic takes.
+It bounds the time of the broker's client, which runs outside the budget.
 """
 RECEIVE_COST_BYTES = 1 << 10
 """Size step by which a large message counts as several toward `RECEIVES_PER_SECOND`.
@@ -134,22 +120,6 @@ def guest_topic(secret: bytes, identity: bytes) -> str:
     return f"bitcraps/{digest('guest-link/topic', secret + identity)[:16].hex()}"
 
 
-@dataclass(slots=True)
-class _Caller:
-    """The rate limits of one seated guest, shared by all of that guest's links.
-
-    All links that do not belong to a seated guest share one additional `_Caller`.
-    """
-
-    requests: TokenBucket = field(
-        default_factory=lambda: TokenBucket(REQUESTS_PER_SECOND, REQUESTS_BURST)
-    )
-    handshakes: TokenBucket = field(
-        default_factory=lambda: TokenBucket(HANDSHAKES_PER_SECOND, NEWCOMER_LINKS_MAX)
-    )
-    last_turn: int = 0
-
-
 class GuestLink:
     """The node's end of an encrypted link to one remote guest.
 
@@ -158,15 +128,15 @@ class GuestLink:
 
     def __init__(
         self, reply: bytes, ciphers: tuple[AesCipher, AesCipher], handshake_hash: bytes,
-        publisher: trio.lowlevel.ParkingLot,
+        publisher: trio.lowlevel.ParkingLot, ticket: Ticket,
     ) -> None:  # fmt: skip
+        self.ticket = ticket
         self.key = b""
         """The identity key that the guest has proven to own with a signature, or `b""`."""
         self.handshake_hash = handshake_hash
         self.publisher = publisher
         """Wakes the task that publishes to this link's broker, when the link has output."""
         self.requests: dict[int, trio.CancelScope] = {}
-        self.streams: set[int] = set()
         self.received_at = trio.current_time()
         self.last_turn = 0
         self.is_closing = False
@@ -270,6 +240,7 @@ class Gateway:
         rendezvous_secret: bytes,
         credentials: Credentials,
         handler: Handler,
+        budget: Budget,
         *,
         is_seated: Callable[[bytes], bool],
         connect: ConnectBroker | None = None,
@@ -282,6 +253,7 @@ class Gateway:
             credentials: The node's keys. A guest's browser accepts only the identity key that is in
                 the URL that it opened.
             handler: Returns the response to a guest's request.
+            budget: Grants the turns. Somebody must run it.
             is_seated: Returns True for the identity key of a guest at the table.
             connect: Opens a connection to a broker. The default is `mqtt.connect_broker`.
         """
@@ -290,14 +262,14 @@ class Gateway:
         self._psk = digest("guest-link/psk", secret)
         self._topic = guest_topic(secret, credentials.identity)
         self._credentials = credentials
-        self._handler = handler
+        self._handler, self._budget = handler, budget
         self._is_seated = is_seated
         from transport.broker import mqtt  # Imported here so that the app starts faster.
 
         self._connect = connect or mqtt.connect_broker
         self._links: dict[bytes, GuestLink] = {}
         self._used_ids: dict[bytes, None] = {}  # Oldest first.
-        self._callers: dict[str, _Caller] = {}
+        self._last_turns: dict[Client, int] = {}  # To publish.
         self._turns = 0
 
     async def run(self) -> None:
@@ -310,8 +282,9 @@ class Gateway:
                 for link_id, link in list(self._links.items()):
                     if trio.current_time() > link.received_at + IDLE_TIMEOUT_SECONDS:
                         self._drop(link_id)
-                in_use = {self._address(link.key) for link in self._links.values()}
-                self._callers = {key: self._callers[key] for key in in_use & self._callers.keys()}
+                in_use = {link.ticket.client for link in self._links.values()}
+                turns = self._last_turns.items()
+                self._last_turns = {client: turn for client, turn in turns if client in in_use}
 
     async def _stay_connected(self, url: BrokerUrl) -> None:
         failures = 0
@@ -321,7 +294,8 @@ class Gateway:
                 async with self._connect(url) as session, trio.open_nursery() as nursery:
                     await session.subscribe(self._topic)
                     nursery.start_soon(self._publish, session, publisher)
-                    await self._receive(session, publisher, nursery)
+                    with self._budget.ticket():
+                        await self._receive(session, publisher, nursery)
             except* BrokerError as errors:
                 log.debug("guest gateway lost a broker reason=%s", errors.exceptions[0])
             finally:
@@ -339,12 +313,12 @@ class Gateway:
         Seated guests take turns, and all other guests together count as one. Each guest's links
         take turns too.
         """
-        budget = TokenBucket(PUBLISHES_PER_SECOND, PUBLISHES_BURST)
+        rate = TokenBucket(PUBLISHES_PER_SECOND, PUBLISHES_BURST)
         while True:
-            await budget.pace()
+            await rate.pace()
             while not (
                 ready := [
-                    (self._caller(link.key).last_turn, link.last_turn, link_id)
+                    (self._last_turns.get(link.ticket.client, 0), link.last_turn, link_id)
                     for link_id, link in self._links.items()
                     if link.publisher is publisher and link.has_output
                 ]
@@ -353,7 +327,7 @@ class Gateway:
             *_, link_id = min(ready)
             link = self._links[link_id]
             self._turns += 1
-            link.last_turn = self._caller(link.key).last_turn = self._turns
+            link.last_turn = self._last_turns[link.ticket.client] = self._turns
             session.publish(f"{self._topic}/{link_id.hex()}", link.next_datagram())
             if link.is_closing:
                 self._drop(link_id)
@@ -361,38 +335,46 @@ class Gateway:
     async def _receive(
         self, session: BrokerSession, publisher: trio.lowlevel.ParkingLot, nursery: trio.Nursery
     ) -> None:
-        budget = TokenBucket(RECEIVES_PER_SECOND, RECEIVES_PER_SECOND)
+        rate, busy_seconds = TokenBucket(RECEIVES_PER_SECOND, RECEIVES_PER_SECOND), 0.0
         while True:
             _, datagram = await session.receive()
-            await budget.pace(1 + len(datagram) // RECEIVE_COST_BYTES)
-            if not GUEST_HEADER.size <= len(datagram) <= RECORD_BYTES_MAX:
-                continue
-            link_id, sequence = GUEST_HEADER.unpack_from(datagram)
-            link, message = self._links.get(link_id), datagram[GUEST_HEADER.size :]
-            if link is None:
-                if sequence == HANDSHAKE and link_id not in self._used_ids:
-                    with suppress(NoiseError):
-                        self._accept(link_id, message, publisher)
-            elif sequence == HANDSHAKE:
-                link.send_reply()
-            elif frame := link.decrypt(sequence, message):
-                self._handle_frame(link, frame, nursery)
+            await rate.pace(1 + len(datagram) // RECEIVE_COST_BYTES)
+            started = trio.current_time()
+            self._handle_datagram(datagram, publisher, nursery)
+            busy_seconds += trio.current_time() - started
+            # A seat's datagram may be behind many others, so one turn is for more than one.
+            if busy_seconds >= SLICE_SECONDS:
+                busy_seconds = 0
+                await self._budget.next_turn()
+
+    def _handle_datagram(
+        self, datagram: bytes, publisher: trio.lowlevel.ParkingLot, nursery: trio.Nursery
+    ) -> None:
+        if not GUEST_HEADER.size <= len(datagram) <= RECORD_BYTES_MAX:
+            return
+        link_id, sequence = GUEST_HEADER.unpack_from(datagram)
+        link, message = self._links.get(link_id), datagram[GUEST_HEADER.size :]
+        if link is None:
+            if sequence == HANDSHAKE and link_id not in self._used_ids:
+                with suppress(NoiseError):
+                    self._accept(link_id, message, publisher)
+        elif sequence == HANDSHAKE:
+            link.send_reply()
+        elif frame := link.decrypt(sequence, message):
+            self._handle_frame(link, frame, nursery)
 
     def _accept(self, link_id: bytes, hello: bytes, publisher: trio.lowlevel.ParkingLot) -> None:
-        """Answer a guest's handshake and open a link, unless that guest is over the rate limit.
-
-        Raises `NoiseError` if the handshake is invalid.
-        """
+        """Answer a guest's handshake and open a link. Raises `NoiseError` if it is invalid."""
         handshake = PskResponder(self._psk, self._credentials.identity + link_id)
         key = self._proven_key(*handshake.read(hello))
-        if self._caller(key).handshakes.take(1, monotonic_ms()):
-            return
         reply = handshake.write(os.urandom(KEY_BYTES), self._credentials.sign)
-        link = self._links[link_id] = GuestLink(reply, handshake.split(), handshake.hash, publisher)
+        ticket = Ticket(self._budget, lambda: self._drop(link_id))
+        link = GuestLink(reply, handshake.split(), handshake.hash, publisher, ticket)
+        self._links[link_id], link.key = link, key
         self._used_ids[link_id] = None
         if len(self._used_ids) > LINK_IDS_KEPT:
             del self._used_ids[next(iter(self._used_ids))]
-        self._set_key(link, key)
+        self._identify(link)
         link.send_reply()
 
     def _proven_key(self, proof: bytes, handshake_hash: bytes) -> bytes:
@@ -405,33 +387,19 @@ class Gateway:
             key if signature and self._credentials.verify(key, handshake_hash, signature) else b""
         )
 
-    def _set_key(self, link: GuestLink, key: bytes) -> None:
-        """Record that `link` belongs to the guest with `key`, and enforce the limit on its links.
-
-        If the guest now has too many links, the least recently used ones are closed. All guests who
-        have no seat yet count as one guest for this purpose.
-        """
-        link.key, address = key, self._address(key)
-        limit = NEWCOMER_LINKS_MAX if address == NEWCOMERS else SEAT_LINKS_MAX
-        others = sorted(
-            (other.received_at, link_id)
-            for link_id, other in self._links.items()
-            if other is not link and self._address(other.key) == address
+    def _identify(self, link: GuestLink) -> Client:
+        """Charge a link to its guest if they have a seat now, or else to `NEWCOMERS`."""
+        is_seated = self._is_seated(link.key)
+        client = (
+            Client(Part.SEATS, link.key.hex()) if is_seated else Client(Part.STRANGERS, NEWCOMERS)
         )
-        for _, link_id in others[: 1 - limit]:
-            self._drop(link_id)
-
-    def _address(self, key: bytes) -> str:
-        return key.hex() if self._is_seated(key) else NEWCOMERS
-
-    def _caller(self, key: bytes) -> _Caller:
-        address = self._address(key)
-        if address not in self._callers:
-            self._callers[address] = _Caller()
-        return self._callers[address]
+        link.ticket.hold(client, LINK_BYTES, is_lasting=True)
+        return client
 
     def _drop(self, link_id: bytes) -> None:
-        self._links.pop(link_id).close()
+        link = self._links.pop(link_id)
+        link.ticket.close()
+        link.close()
 
     def _handle_frame(self, link: GuestLink, frame: bytes, nursery: trio.Nursery) -> None:
         kind, request_id = GUEST_FRAME.unpack_from(frame)
@@ -440,45 +408,54 @@ class Gateway:
             case FrameKind.PING:
                 link.send_record()
             case FrameKind.CANCEL:
-                link.streams.discard(request_id)
                 link.requests.pop(request_id, trio.CancelScope()).cancel()
-            case FrameKind.SEAT if not self._caller(link.key).requests.take(1, monotonic_ms()):
-                self._set_key(link, self._proven_key(content, link.handshake_hash))
+            case FrameKind.SEAT:
+                link.key = self._proven_key(content, link.handshake_hash)
             case FrameKind.GET | FrameKind.POST | FrameKind.STREAM if (
                 request_id not in link.requests and len(link.requests) < REQUESTS_MAX
             ):
-                request = _parse_request(kind, content, self._address(link.key))
-                is_allowed = not self._caller(link.key).requests.take(1, monotonic_ms())
-                if kind == FrameKind.STREAM:
-                    link.streams.add(request_id)
-                    is_allowed &= len(link.streams) <= STREAMS_MAX
                 scope = link.requests[request_id] = trio.CancelScope()
-                nursery.start_soon(
-                    self._respond, link, request_id, request if is_allowed else None, scope
-                )
+                nursery.start_soon(self._serve, link, frame, scope)
             case _:
                 link.close()
+        self._identify(link)
 
-    async def _respond(
-        self, link: GuestLink, request_id: int, request: HttpRequest | None, scope: trio.CancelScope
-    ) -> None:
-        """Handle a guest's request and send the response.
-
-        `request` is None if the guest has exceeded a limit. The response is then status 429.
-        """
-        with scope:
+    async def _serve(self, link: GuestLink, frame: bytes, scope: trio.CancelScope) -> None:
+        """Answer the request in `frame`. If that fails or is evicted, close the link."""
+        _, request_id = GUEST_FRAME.unpack_from(frame)
+        with self._budget.ticket() as ticket, scope:
             try:
-                response = await self._handler(request) if request else TOO_MANY_REQUESTS
-                if isinstance(response, EventStream):
-                    await _stream_events(link, request_id, response)
-                else:
-                    await link.send(request_id, response.status, response.body)
+                await self._respond(link, frame, ticket)
             except Exception:
                 log.exception("remote guest's request failed")  # It must not crash the node.
                 link.close()
         if link.requests.get(request_id) is scope:
             del link.requests[request_id]
-            link.streams.discard(request_id)
+            if ticket.is_evicted:
+                link.close()
+
+    async def _respond(self, link: GuestLink, frame: bytes, ticket: Ticket) -> None:
+        kind, request_id = GUEST_FRAME.unpack_from(frame)
+        is_stream = kind == FrameKind.STREAM
+        size = (STREAM_BYTES if is_stream else CONNECTION_BYTES) + COPIES * len(frame)
+
+        async def send(kind: int, body: bytes) -> None:
+            ticket.hold(self._identify(link), size + COPIES * len(body), is_lasting=is_stream)
+            await link.send(request_id, kind, body)
+
+        ticket.hold(link.ticket.client, size, is_lasting=is_stream)
+        await self._budget.next_turn()
+        request = _parse_request(kind, frame[GUEST_FRAME.size :], ticket.client.name)
+        response = await self._handler(request)
+        if not isinstance(response, EventStream):
+            await send(response.status, response.body)
+            return
+        await send(EVENT, b"")
+        async with aclosing(response.events) as events:
+            async for event in events:
+                await send(EVENT, event)
+                await link.drain()  # A link that must wait to publish skips the states in between.
+        await send(END, b"")
 
 
 def _parse_request(kind: int, content: bytes, address: str) -> HttpRequest:
@@ -489,17 +466,3 @@ def _parse_request(kind: int, content: bytes, address: str) -> HttpRequest:
         method="POST" if kind == FrameKind.POST else "GET", path=path, query=query,
         headers={"accept": accepts}, body=body, address=address,
     )  # fmt: skip
-
-
-async def _stream_events(link: GuestLink, request_id: int, stream: EventStream) -> None:
-    """Send the events of a stream to a guest, each only once the previous one has been taken.
-
-    The stream yields the newest table state each time that it is asked. A link that must wait for
-    its turn to publish on the relay thus skips the states in between.
-    """
-    await link.send(request_id, EVENT, b"")
-    async with aclosing(stream.events) as events:
-        async for event in events:
-            await link.send(request_id, EVENT, event)
-            await link.drain()
-    await link.send(request_id, END, b"")

@@ -15,10 +15,10 @@ lists IP addresses. CSP 3 specifies only host names there, but Chromium, Firefox
 """
 
 import logging
-from collections.abc import AsyncIterator, Sequence
-from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
+import re
+from collections.abc import Sequence
+from contextlib import AbstractAsyncContextManager, suppress
 from functools import lru_cache
-from weakref import WeakValueDictionary
 
 import trio
 from typing_extensions import override
@@ -37,25 +37,28 @@ from node.network.interfaces import (
     is_port_free,
     local_networks,
 )
-from node.results.game_report import GameReport
+from node.replica.guest_budget import PARTY_GUESTS_MAX
+from node.results.game_report import Excerpts
 from node.runtime.events import BlockFinalized, GroupChanged
 from node.storage.app_settings import load_app_settings, update_app_settings
 from node.storage.keystore import credentials_of, verify_link_signature
 from node.system import raise_open_files_limit
 from node.watched import Watched
 from node.web.app_state import AppState
+from node.web.budget import Budget
 from node.web.feed import ANONYMOUS, KEY_BYTES, TableFeed
 from node.web.guest_gateway import Gateway
-from node.web.http import BROWSERS_DEFAULT, FILES_PER_BROWSER, HttpRequest, HttpServer
+from node.web.http import CONNECTION_BYTES, LOOPBACK_BYTES_MAX, HttpRequest, HttpServer
 from node.web.lobby import public_lobby
-from node.web.routes import API, BaseServer, Visitor, query_parameters
+from node.web.routes import API, BaseServer, Visitor
 from node.web.shared_report import SharedReport
-from node.web.static_files import is_static_path
 from transport.base import parse_address
 from transport.wakeup import wait_for_tick
 
 log = logging.getLogger(__name__)
 
+PARTY_BYTES, HALL_BYTES = 24 << 20, 128 << 20
+"""The memory for all connections and links. A phone that plays needs about 50 kB of it."""
 OTHER_FILES = 768
 """The open files that phones must leave to the journal, the links and the other servers."""
 PORTS = range(7777, 7877)
@@ -64,6 +67,7 @@ because browser storage is tied to the origin and open pages reconnect to that p
 """
 LOBBY_PAUSE_SECONDS = 0.002
 """The pause between two updates of a lobby, for each player to whom they are sent."""
+_PASS = re.compile(f"(?:^|&)pass=([0-9a-fA-F]{{{2 * (KEY_BYTES + SIGNATURE_BYTES)}}})(?:&|$)")
 
 
 class Guest(Visitor, frozen=True, kw_only=True):
@@ -84,12 +88,17 @@ class Guest(Visitor, frozen=True, kw_only=True):
         return ANONYMOUS
 
     @override
-    def slow_request_turn(self) -> AbstractAsyncContextManager[None]:
-        """Return a context that lets only one guest at a time run an expensive request."""
-        return self.server.slow_request_turn(self.address)
+    async def next_turn(self) -> None:
+        """Wait for a turn in the guests' budget."""
+        await self.server.budget.next_turn()
 
     @override
-    async def game_report(self, _result: str) -> GameReport:
+    def thread_turn(self) -> AbstractAsyncContextManager[None]:
+        """Return a context that lets only one guest at a time run a thread."""
+        return self.server.budget.thread_turn()
+
+    @override
+    async def game_report(self, _result: str) -> Excerpts:
         """Return the current game's report, whichever game was asked for: guests see no other."""
         return await self.server.report.get(await self.node.at_table())
 
@@ -102,6 +111,7 @@ class GuestServer(BaseServer):
     Attributes:
         feed: The feed of the node's table.
         address: The `host:port` that guests open, or "" while the server is closed.
+        budget: The time and memory that all phones share, on the local network and through relays.
         is_backup: True if the server opened by itself, for the guests of another member.
     """
 
@@ -120,15 +130,16 @@ class GuestServer(BaseServer):
         self._opening = trio.Lock()
         self._listeners: list[trio.SocketListener] = []
         self.report = SharedReport()
-        self._slow_request_lock = trio.Lock()
-        self._address_locks: WeakValueDictionary[str, trio.Lock] = WeakValueDictionary()
+        self.budget = Budget(PARTY_BYTES)
+        self._hall_bytes = HALL_BYTES  # Less if this process may open only a few files.
 
     async def run(self) -> None:
         """Serve remote guests if the group has internet play, and local ones after `open`."""
         try:
             async with trio.open_nursery() as nursery:
+                nursery.start_soon(self.budget.run)
                 nursery.start_soon(self._show_lobby)
-                nursery.start_soon(self._node.for_each_table, self._start_table)
+                nursery.start_soon(self._node.for_each_table, self._follow_table)
                 nursery.start_soon(self._serve_remote_guests)
                 while True:
                     await self.address.wait_for(bool)
@@ -251,10 +262,15 @@ class GuestServer(BaseServer):
         if (table := self._node.table) is not None:
             table.runtime.announcer.set_guest_address(address)
 
-    async def _start_table(self, table: OpenTable) -> None:
+    async def _follow_table(self, table: OpenTable) -> None:
         if self.address.value:
             table.runtime.announcer.set_guest_address(self.address.value)
         self._app.set(AppState())
+        runtime = table.runtime
+        await runtime.members_changed.wait_for(
+            lambda _: runtime.replica.final.membership.guest_count > PARTY_GUESTS_MAX
+        )
+        self.budget.bytes_max = self._hall_bytes
 
     async def _show_lobby(self) -> None:
         """Show phones the lobby that the node hosts, until its first table starts."""
@@ -262,22 +278,24 @@ class GuestServer(BaseServer):
             changed = self._node.stage.changed
             if isinstance(stage := self._node.stage.value, Hosting):
                 self._app.set(AppState(stage="lobby", lobby=public_lobby(stage.lobby, self._group)))
+                if len(stage.lobby.players) > PARTY_GUESTS_MAX + 1:
+                    self.budget.bytes_max = self._hall_bytes
                 await trio.sleep(len(stage.lobby.players) * LOBBY_PAUSE_SECONDS)
             await changed.wait()
 
     async def _serve_local_guests(self) -> None:
-        files = raise_open_files_limit(GUESTS_MAX * FILES_PER_BROWSER + OTHER_FILES)
-        browsers = max((files - OTHER_FILES) // FILES_PER_BROWSER, BROWSERS_DEFAULT)
-        if browsers < GUESTS_MAX:
-            log.warning("the limit of %d open files leaves room for %d phones", files, browsers)
+        files = raise_open_files_limit(HALL_BYTES // CONNECTION_BYTES + OTHER_FILES)
+        if (room := (files - OTHER_FILES) * CONNECTION_BYTES) < HALL_BYTES:
+            log.warning("the limit of %d open files leaves less room for phones", files)
+            self._hall_bytes = max(room, LOOPBACK_BYTES_MAX)
+            self.budget.bytes_max = min(self.budget.bytes_max, self._hall_bytes)
         server = HttpServer(
             self.handle_request,
-            browsers=browsers,
+            self.budget,
             seat_of=self._seat_of,
-            is_file=is_static_path,
             allows_address=is_on_local_network,
         )
-        await trio.serve_listeners(server.handle, self._listeners)
+        await server.serve(self._listeners)
 
     async def _follow_address(self) -> None:
         """Announce changes of this computer's address, until the server must close."""
@@ -315,18 +333,19 @@ class GuestServer(BaseServer):
                 await events.receive()
         await Gateway(
             internet.brokers, internet.secret, credentials_of(node.keys), self.handle_api,
-            is_seated=self._is_seated,
+            self.budget, is_seated=self._is_seated,
         ).run()  # fmt: skip
 
     def _seat_of(self, request: HttpRequest) -> str:
         """Return the key, in hexadecimal, of the seated guest whose pass a request has, or ""."""
-        with suppress(ValueError):
-            proof = bytes.fromhex(query_parameters(request).get("pass", ""))
-            key, signature = proof[:KEY_BYTES], proof[KEY_BYTES:]
-            is_claimed = len(signature) == SIGNATURE_BYTES and self._is_seated(key)
-            if is_claimed and self._verify(key, pass_digest(request.server_address), signature):
-                return key.hex()
-        return ""
+        if (match := _PASS.search(request.query)) is None:
+            return ""
+        proof = bytes.fromhex(match[1])
+        key, signature = proof[:KEY_BYTES], proof[KEY_BYTES:]
+        is_proven = self._is_seated(key) and self._verify(
+            key, pass_digest(request.server_address), signature
+        )
+        return key.hex() if is_proven else ""
 
     def _is_seated(self, key: bytes) -> bool:
         if (table := self._node.table) is None:
@@ -364,22 +383,6 @@ class GuestServer(BaseServer):
         with suppress(ValueError):
             return is_on_local_network(parse_address(origin.removeprefix("http://")).host)
         return False
-
-    @asynccontextmanager
-    async def slow_request_turn(self, address: str) -> AsyncIterator[None]:
-        """Wait for a turn to run a request that can take a second of CPU.
-
-        One such request runs at a time and is followed by an equally long pause, which leaves half
-        of the time to the node. Addresses take turns, so one client cannot make the others wait for
-        its whole backlog.
-        """
-        async with self._address_locks.setdefault(address, trio.Lock()), self._slow_request_lock:
-            started = trio.current_time()
-            try:
-                yield
-            finally:
-                with trio.CancelScope(shield=True):  # Being evicted must not skip the pause.
-                    await trio.sleep(trio.current_time() - started)
 
 
 def pass_digest(server_address: str) -> bytes:

@@ -18,7 +18,7 @@ from node.control.requests import GetDiagnosis, GetStatus
 from node.errors import OperatorError, trying_to
 from node.runtime.events import BlockFinalized
 from node.views.diagnosis import Cause
-from node.web.http import WRONG_HOST, HttpRequest, HttpServer, Response, is_local_host
+from node.web.http import WRONG_HOST, HttpRequest, Response, is_local_host, serve_on_loopback
 
 COUNTERS = {
     "blocks": "Finalized blocks",
@@ -81,9 +81,8 @@ async def serve_metrics(
 
     with trying_to(f"serve metrics on port {port}"):
         (listener,) = await trio.open_tcp_listeners(port, host="127.0.0.1")
-    server = HttpServer(handle)
     task_status.started(listener.socket.getsockname()[1])
-    await trio.serve_listeners(server.handle, [listener])
+    await serve_on_loopback(handle, listener)
 
 
 async def check_health(node: NodeAccess) -> Response:

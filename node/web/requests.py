@@ -20,11 +20,10 @@ from node.game.rules import CatalogEntry, GameRules
 from node.group.desk import Standing
 from node.group.reception import NameTaken
 from node.replica.guest_budget import GUEST_ACTION_BYTES_MAX
-from node.results.game_report import GameReport, excerpt
+from node.results.game_report import GameReport
 from node.results.inspection import find_roll
 from node.results.standings_text import standings_csv
 from node.runtime.guest_actions import RESULT_UNKNOWN
-from node.runtime.reporting import guest_servers
 from node.web.app_state import AppState, app_events
 from node.web.feed import PageState, PlayersPage
 from node.web.guests import Guest
@@ -52,7 +51,7 @@ class GetApp(Request, frozen=True):
         return caller.app.value
 
     def events(self, caller: Visitor) -> AsyncGenerator[bytes, None]:
-        return app_events(caller.app, caller.app_viewers)
+        return app_events(caller.app, caller.app_viewers, caller.next_turn)
 
 
 @ROUTES.add("GET /table", callers=Callers.EVERYONE)
@@ -66,10 +65,11 @@ class GetTable(Request, frozen=True):
     viewer: str = msgspec.field(default="", name="as")
 
     async def handle(self, caller: Visitor) -> PageState:
-        return cast("PageState", await caller.feed.page_state(caller.viewer(self.viewer)))
+        state = await caller.feed.page_state(caller.viewer(self.viewer), caller.next_turn)
+        return cast("PageState", state)
 
     def events(self, caller: Visitor) -> AsyncGenerator[bytes, None]:
-        return caller.feed.events(caller.viewer(self.viewer))
+        return caller.feed.events(caller.viewer(self.viewer), caller.next_turn)
 
 
 @ROUTES.add("GET /players", callers=Callers.EVERYONE)
@@ -102,7 +102,7 @@ class GetOdds(Request, frozen=True):
         offer = next((entry for entry in rules.bet_catalog() if entry.name == self.bet), None)
         if offer is None:
             raise OperatorError(f"unknown bet {self.bet[:40]!r}", ErrorCode.NOT_FOUND)
-        async with caller.slow_request_turn():
+        async with caller.thread_turn():
             return await trio.to_thread.run_sync(_odds_of, rules, offer)
 
 
@@ -136,7 +136,7 @@ class GetRoll(Request, frozen=True):
         for reply in latest.rolls if latest else ():  # The store may not have these yet.
             if (reply.session, reply.number) == (serial, self.number):
                 return reply
-        async with caller.slow_request_turn():
+        async with caller.thread_turn():
             roll = await trio.to_thread.run_sync(find_roll, table_dir, self.number, serial)
         return RollReply(roll.session, roll.number, roll.height, roll.dice, roll.proof.hex())
 
@@ -200,8 +200,10 @@ class GetReport(Request, frozen=True):
     viewer: str = msgspec.field(default="", name="as")
 
     async def handle(self, caller: Visitor) -> ReportReply:
-        whole, guest = await caller.game_report(self.result), caller.viewer(self.viewer)
-        report = excerpt(whole, guest.hex() or whole.owner)
+        excerpts, guest = await caller.game_report(self.result), caller.viewer(self.viewer)
+        await caller.next_turn()
+        whole = excerpts.whole
+        report = excerpts.for_device(guest.hex() or whole.owner)
         standings = report.standings
         csv = "" if guest and standings.history.omitted else standings_csv(whole.standings)
         return ReportReply(standings=standings, owner=report.owner, charts=report.charts, csv=csv)
@@ -351,6 +353,7 @@ class ForwardAction(Request, frozen=True):
             )
         table = await caller.node.at_table()
         height, receipts = await table.runtime.forward(self.envelope, is_brief=self.brief)
+        await caller.next_turn()
         results = _results(((height, receipt) for receipt in receipts), table.rules)
         proof = table.runtime.recent_blocks.action_proof(height, self.envelope)
         return (replace(results[0], proof=proof.hex()), *results[1:]) if results else ()
@@ -364,7 +367,7 @@ class GetFailoverFrame(Request, frozen=True):
     """
 
     async def handle(self, caller: Guest) -> Response:
-        servers = guest_servers((await caller.node.at_table()).runtime)
+        servers = await caller.feed.guest_servers()
         sources = " ".join(_csp_source(address) for _, address in servers)
         policy = f"default-src 'none'; connect-src {sources}; frame-ancestors 'self'"
         return Response(200, headers=(("Content-Security-Policy", policy),))

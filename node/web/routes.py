@@ -6,8 +6,9 @@ same-origin or come from an allowed origin, which keeps out other sites' scripts
 
 import secrets
 from abc import ABC, abstractmethod
+from collections import defaultdict
 from collections.abc import Callable, Sequence
-from contextlib import AbstractAsyncContextManager, nullcontext
+from contextlib import AbstractAsyncContextManager, nullcontext, suppress
 from functools import cache, lru_cache
 from io import BytesIO
 from typing import Any
@@ -19,7 +20,7 @@ from msgspec.structs import replace
 from node.control.api import ALL_FIELDS, Caller, Callers, Route, decoding
 from node.errors import ErrorCode, OperatorError
 from node.network.site_link import API_VERSION, guest_link
-from node.results.game_report import GameReport
+from node.results.game_report import Excerpts
 from node.watched import Watched
 from node.web.app_state import AppState
 from node.web.feed import TableFeed
@@ -36,6 +37,8 @@ from node.web.static_files import CONTENT_TYPES, static_response
 
 API = f"/api/{API_VERSION}"
 EVENT_STREAM = "text/event-stream"
+QUERY_CHARS_MAX = 2 << 10
+"""It takes up to 2 ms to parse a query of this size. The longest one of the page holds a link."""
 _BLANK_SVG = b'<svg xmlns="http://www.w3.org/2000/svg"/>'
 """Stands in for the QR code of a link that ended after the page had asked for its picture."""
 
@@ -59,19 +62,22 @@ class Visitor(Caller, frozen=True, kw_only=True):
         """
         return b""
 
-    def slow_request_turn(self) -> AbstractAsyncContextManager[None]:
-        """Return a context manager to hold during a slow request, such as for a bet's odds.
+    async def next_turn(self) -> None:
+        """Wait until this browser may cause more work. The owner never waits.
 
-        By default it does nothing. A subclass can use it to make such requests take turns.
+        A handler calls it after a wait that ends for many browsers at the same time.
         """
+
+    def thread_turn(self) -> AbstractAsyncContextManager[None]:
+        """Return a context to hold while a thread works for this browser. The owner never waits."""
         return nullcontext()
 
-    async def game_report(self, result: str) -> GameReport:
+    async def game_report(self, result: str) -> Excerpts:
         """Return a game's standings and charts.
 
         `result` is the id of a game result or of a table, or "" for the current or latest game.
         """
-        return await self.node.reports.game_report(result)
+        return Excerpts(await self.node.reports.game_report(result))
 
 
 class BaseServer(ABC):
@@ -85,7 +91,10 @@ class BaseServer(ABC):
         All callers of this server have `role`. A route that does not allow that role is refused.
         `feed` returns the feed of the table that the server shows.
         """
-        self._routes = [route for route in routes if route.method]
+        self._routes = defaultdict[str, list[Route]](list)
+        for route in routes:
+            if route.method:
+                self._routes[_first_segment(route.path)].append(route)
         self._role, self._current_feed = role, feed
 
     @abstractmethod
@@ -132,7 +141,7 @@ class BaseServer(ABC):
         path = request.path.removeprefix(API)
         matches = {
             route.method: (route, parameters)
-            for route in self._routes
+            for route in self._routes.get(_first_segment(path), ())
             if (parameters := _match_path(route.path, path)) is not None
         }
         if not matches:
@@ -162,7 +171,9 @@ class BaseServer(ABC):
         if request.path.startswith("/%23"):  # A messenger has percent-encoded the link's `#`.
             return Response(302, headers=(("Location", request.path.replace("%23", "#", 1)),))
         if request.path == "/guests.svg":
-            link = self._qr_link(query_parameters(request))
+            link = ""
+            with suppress(OperatorError):
+                link = self._qr_link(query_parameters(request))
             return Response(200, _qr_svg(link) if link else _BLANK_SVG, CONTENT_TYPES[".svg"])
         return static_response(request) or Response(404, b"not found\n")
 
@@ -177,6 +188,10 @@ class BaseServer(ABC):
             return link if secrets.compare_digest(link.encode(), feed.site_link.encode()) else ""
         is_known = secrets.compare_digest(invite.encode(), feed.guest_invite.encode())
         return feed.guest_address and guest_link(feed.guest_address, invite if is_known else "")
+
+
+def _first_segment(path: str) -> str:
+    return path.removeprefix("/").partition("/")[0]
 
 
 def _match_path(template: str, path: str) -> dict[str, str] | None:
@@ -231,11 +246,20 @@ def _fields_of(route: Route, parameters: dict[str, str], body: bytes) -> dict[st
 
 
 def query_parameters(request: HttpRequest) -> dict[str, str]:
-    """Return the parameters in a request's query. Of several with one name, the last counts."""
+    """Return the parameters in a request's query. Of several with one name, the last counts.
+
+    Raises:
+        OperatorError: The query has more than `QUERY_CHARS_MAX` characters.
+    """
+    if (size := len(request.query)) > QUERY_CHARS_MAX:
+        raise OperatorError(
+            f"the query has {size} characters, but the limit is {QUERY_CHARS_MAX}",
+            ErrorCode.INVALID,
+        )
     return dict(parse_qsl(request.query, keep_blank_values=True))
 
 
-@lru_cache(maxsize=2)  # One link with the invite and one without.
+@lru_cache(maxsize=3)  # The link with the invite, the one without, and the site's.
 def _qr_svg(link: str) -> bytes:
     import segno  # Imported here so that the app starts faster.
 

@@ -18,9 +18,8 @@ from node.errors import UNEXPECTED_ERROR, ErrorCode, OperatorError
 from node.recording.log_setup import log_failure
 from node.storage.app_settings import load_app_settings, update_app_settings
 from node.storage.config import DataDir
-from node.web.http import EventStream, HttpRequest, HttpServer, Response, error_response
+from node.web.http import EventStream, HttpRequest, Response, error_response, serve_on_loopback
 from node.web.routes import BaseServer, Visitor
-from node.web.static_files import is_static_path
 
 TOKEN_IDLE_MS_MAX = 24 * 3_600_000
 """The longest time since the last start of the app or a game for which the token is reused.
@@ -91,13 +90,12 @@ class OwnerServer(BaseServer):
     async def run(self, listener: trio.SocketListener) -> None:
         """Serve on a listener from `listen_on_loopback` until cancelled."""
         # All local programs and web sites share the owner's address, so they must not be able to
-        # use up its rate limit. Without the token, they get only a file from memory or a refusal.
-        server = HttpServer(
+        # use up its budget. Without the token, they get only a file from memory or a refusal.
+        await serve_on_loopback(
             self.handle_request,
-            seat_of=lambda request: "owner" if self._has_token(request) else "",
-            is_file=is_static_path,
+            listener,
+            lambda request: "owner" if self._has_token(request) else "",
         )
-        await trio.serve_listeners(server.handle, [listener])
 
     @override
     async def handle_api(self, request: HttpRequest) -> Response | EventStream:

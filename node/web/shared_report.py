@@ -6,7 +6,7 @@ import trio
 from msgspec.structs import replace
 
 from node.lifecycle.open_table import OpenTable
-from node.results.game_report import GameReport
+from node.results.game_report import Excerpts
 from node.results.people import Labels
 
 LIFETIME_SECONDS = 10
@@ -21,12 +21,12 @@ class SharedReport:
     def __init__(self) -> None:
         """Start without a report."""
         self._lock = trio.Lock()
-        self._report: GameReport | None = None
+        self._report: Excerpts | None = None
         self._basis: tuple[bytes, Labels] | None = None  # With the chain id.
         self._height = 0
         self._expires_at = self._resumes_at = -math.inf
 
-    async def get(self, table: OpenTable) -> GameReport:
+    async def get(self, table: OpenTable) -> Excerpts:
         """Return a report that covers the block that is final now, without the private parts."""
         runtime = table.runtime
         height = runtime.replica.final.height
@@ -40,7 +40,7 @@ class SharedReport:
             with trio.CancelScope(shield=True):  # A guest who hangs up must not waste the work.
                 report = await table.game_report()
             public = replace(report.standings, results=(), groups=(), damaged=(), new_devices=())
-            self._report = replace(report, standings=public, owner="")
+            self._report = Excerpts(replace(report, standings=public, owner=""))
             self._basis, self._height, now = basis, height, trio.current_time()
             self._expires_at = now + LIFETIME_SECONDS
             self._resumes_at = now + PAUSE_FACTOR * (now - started)

@@ -136,7 +136,7 @@ def _feed_http(requests: list[GuestRequest], sandbox: Sandbox) -> bool:
 
     async def main() -> None:
         async with _guest_server(sandbox) as (server, nursery):
-            http = HttpServer(server.handle_request)
+            http = HttpServer(server.handle_request, server.budget)
             address = await sandbox.serve(http.handle, nursery)
             async with await trio.open_tcp_stream(*address) as stream:
                 nursery.start_soon(read, stream)
@@ -169,7 +169,7 @@ def _feed_gateway(requests: list[GuestRequest], sandbox: Sandbox) -> bool:
         brokers = SimulatedBrokers(1, random.Random(1))
         async with _guest_server(sandbox) as (server, nursery), brokers[0].connect() as session:
             gateway = Gateway(
-                brokers.urls, GROUP_SECRET, credentials_of(NODE), server.handle_api,
+                brokers.urls, GROUP_SECRET, credentials_of(NODE), server.handle_api, server.budget,
                 is_seated=server._is_seated, connect=brokers.connect,
             )  # fmt: skip
             nursery.start_soon(gateway.run)

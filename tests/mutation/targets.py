@@ -285,10 +285,10 @@ AREAS = {
             "node/web/guest_gateway.py": (
                 "send_reply",
                 "decrypt",
-                "_receive",
+                "_handle_datagram",
                 "_accept",
                 "_proven_key",
-                "_address",
+                "_identify",
                 "_handle_frame",
             ),
             "node/web/guests.py": ("viewer", "visitor"),

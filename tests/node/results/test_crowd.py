@@ -13,7 +13,7 @@ from node.game.params import GUESTS_MAX, PLAYERS_MAX
 from node.game.session import Phase
 from node.game.state import GameState
 from node.replica.membership import Membership
-from node.results.game_report import LEADERS, build_game_report, excerpt
+from node.results.game_report import LEADERS, Excerpts, build_game_report
 from node.results.result_exchange import ResultExchange
 from node.results.result_store import ResultStore, Source
 from node.results.standings_text import standings_csv
@@ -33,7 +33,7 @@ def test_phone_gets_the_leaders_and_its_own_row_and_chart(tmp_path: Path) -> Non
     )  # fmt: skip
     whole = build_game_report(report_of(ResultStore(tmp_path, b"")), lambda _: history)
     assert standings_csv(whole.standings).count("game,player") == PLAYERS_MAX
-    report = excerpt(whole, key_of("P700").hex())
+    report = Excerpts(whole).for_device(key_of("P700").hex())
     game, charts = report.standings.game, report.charts
     assert charts
     assert charts.longest_hand
@@ -45,7 +45,10 @@ def test_phone_gets_the_leaders_and_its_own_row_and_chart(tmp_path: Path) -> Non
     assert (charts.rebuys, game.players[charts.longest_hand.shooter].name) == (((own, 2),), "P99")
     assert sum(row.net for row in game.players) + game.omitted.net + game.bank == 0
     assert len(msgspec.json.encode(report)) < 30_000
-    assert excerpt(whole, key_of("P0").hex()).standings.game.players[-1].place == PLAYERS_MAX
+    assert (
+        Excerpts(whole).for_device(key_of("P0").hex()).standings.game.players[-1].place
+        == PLAYERS_MAX
+    )
 
 
 @pytest.mark.slow

@@ -36,6 +36,8 @@ if TYPE_CHECKING:
 ROOT = Path(__file__).parents[3]
 TIMEOUT_SECONDS = 40
 PHONE: ViewportSize = {"width": 390, "height": 760}
+CONNECTIONS_PER_BROWSER = 6
+"""The number of connections that a browser opens to one server."""
 BITCRAPS = (sys.executable, "-m", "node")
 GUEST_INVITES: dict[str, str] = {}
 """The guest invite of each guest server that a fixture has started, by the server's URL."""

@@ -16,7 +16,6 @@ import pytest
 from msgspec.structs import replace
 
 from node.app.requests import ROUTES
-from node.web.http import REQUESTS_BURST
 from tests.node.processes import is_node_running, wait_until
 from tests.node.web.conftest import (
     BITCRAPS,
@@ -162,10 +161,10 @@ def test_page_port_that_is_in_use_is_reported_in_one_line(address: str, tmp_path
 
 
 @pytest.mark.process
-def test_requests_without_the_token_do_not_use_up_the_owners_rate_limit(address: str) -> None:
+def test_requests_without_the_token_do_not_use_up_the_owners_budget(address: str) -> None:
     url = urlsplit(address)
     token = f"Authorization: Bearer {url.fragment}\r\n"
-    requests = [("/api/v1/table", "")] * (2 * REQUESTS_BURST)
+    requests = [("/api/v1/table", "")] * 400
     requests += [("/icon.svg", ""), ("/api/v1/table", token)] * 5
     statuses = []
     with (

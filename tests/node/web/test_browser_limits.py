@@ -11,8 +11,13 @@ import pytest
 from playwright.sync_api import Browser, Page, expect
 
 from bench.browser import CHROMIUM_ARGS, FULL_CHROMIUM
-from node.web.http import CONNECTIONS_PER_BROWSER, REQUESTS_BURST
-from tests.node.web.conftest import GUEST_INVITES, TIMEOUT_SECONDS, Party, Visit
+from tests.node.web.conftest import (
+    CONNECTIONS_PER_BROWSER,
+    GUEST_INVITES,
+    TIMEOUT_SECONDS,
+    Party,
+    Visit,
+)
 from tests.node.web.test_guest_failover import ask_to_restore
 
 pytestmark = pytest.mark.extended
@@ -117,6 +122,6 @@ def test_reload_revalidates_the_files_and_fetches_the_state_again(
 
 @pytest.mark.process
 def test_static_files_do_not_use_up_a_guests_request_limit(party: Party) -> None:
-    for path in ["lib/dom.js"] * 2 * REQUESTS_BURST + ["api/v1/table"]:
+    for path in ["lib/dom.js"] * 400 + ["api/v1/table"]:
         with urlopen(party.guest_url + path) as response:
             assert response.status == 200

@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 from playwright.sync_api import Page, expect
 
-from node.results.game_report import build_game_report, excerpt
+from node.results.game_report import Excerpts, build_game_report
 from node.results.report import NewDevice, build_report
 from node.results.summary import Status
 from node.views.history import GameHistory, Hand
@@ -108,7 +108,7 @@ def show_ending(page: Page, nets: Mapping[str, int], *new_devices: NewDevice) ->
         longest=Hand(shooter=len(nets) - 1, start=0, rolls=9, points=2),
     )  # fmt: skip
     standings = replace(build_report([], summary), new_devices=new_devices)
-    report = excerpt(build_game_report(standings, lambda _: history), "")
+    report = Excerpts(build_game_report(standings, lambda _: history)).for_device("")
     script = "(json) => { window.fetch = async () => new Response(json); }"
     page.evaluate(script, msgspec.json.encode(report).decode())
     view = replace(ENDING, ended=True)

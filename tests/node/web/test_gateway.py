@@ -3,8 +3,9 @@
 import os
 import random
 import zlib
-from collections.abc import AsyncGenerator, AsyncIterator, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
+from functools import partial
 
 import pytest
 import trio
@@ -16,6 +17,7 @@ from netsim.model.broker import SimulatedBrokers
 from node.network.site_link import guest_secret
 from node.storage.keystore import Keys, credentials_of
 from node.web import guest_gateway as limits
+from node.web.budget import Budget
 from node.web.guest_gateway import (
     GUEST_FRAME,
     GUEST_HEADER,
@@ -26,13 +28,15 @@ from node.web.guest_gateway import (
     Gateway,
     guest_topic,
 )
-from node.web.http import REQUESTS_BURST, EventStream, HttpRequest, Response
+from node.web.http import EventStream, HttpRequest, Response
 from transport.broker.session import BrokerSession
 from transport.noise_psk import PskResponder
 
 pytestmark = pytest.mark.simulation
 
 NODE, SEATED, UNSEATED = (Keys(bytes([number]) * 32) for number in (1, 2, 3))
+LINKS = 24
+"""The budget has room for this many links."""
 GROUP_SECRET = bytes(range(16))
 SECRET = guest_secret(GROUP_SECRET)
 TOPIC = guest_topic(SECRET, NODE.identity.public_key)
@@ -93,9 +97,11 @@ class Host:
     def __init__(self) -> None:
         self.brokers = SimulatedBrokers(1, random.Random(1))
         self.requests: list[HttpRequest] = []
+        self.work: Callable[[], None] = lambda: None
         self.stack = AsyncExitStack()
+        self.budget = Budget(LINKS * limits.LINK_BYTES, trio.current_time)
         self.gateway = Gateway(
-            self.brokers.urls, GROUP_SECRET, credentials_of(NODE), self._handle,
+            self.brokers.urls, GROUP_SECRET, credentials_of(NODE), self._handle, self.budget,
             is_seated=lambda key: key == SEATED.identity.public_key, connect=self.brokers.connect,
         )  # fmt: skip
 
@@ -106,6 +112,7 @@ class Host:
                 yield b"{}"
 
         self.requests.append(request)
+        self.work()
         if request.path == "/never":
             await trio.sleep_forever()
         if request.headers["accept"] == "text/event-stream":
@@ -126,6 +133,7 @@ class Host:
 async def running() -> AsyncIterator[Host]:
     host = Host()
     async with trio.open_nursery() as nursery, host.stack:
+        nursery.start_soon(host.budget.run)
         nursery.start_soon(host.gateway.run)
         await trio.sleep(1)
         with trio.fail_after(120):
@@ -203,17 +211,18 @@ async def test_replayed_handshake_is_answered_only_a_few_times(autojump_clock: M
         assert len(host.publish_times()) == limits.HELLO_REPLIES_MAX
 
 
-async def test_handshakes_are_limited_and_so_are_the_remembered_link_ids(
+async def test_links_are_limited_and_so_are_the_remembered_link_ids(
     autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "LINK_IDS_KEPT", 5)
     async with running() as host:
         flooder = await host.session()
-        guests = [LinkClient() for _ in range(limits.NEWCOMER_LINKS_MAX + 1)]
+        guests = [LinkClient() for _ in range(LINKS + 1)]
         for guest in guests:
             flooder.publish(TOPIC, guest.hello)
         await trio.sleep(1)
-        assert list(host.gateway._used_ids) == [guest.id for guest in guests[-6:-1]]
+        assert list(host.gateway._used_ids) == [guest.id for guest in guests[-5:]]
+        assert list(host.gateway._links) == [guest.id for guest in guests[1:]]
 
 
 @pytest.mark.parametrize(
@@ -229,42 +238,34 @@ async def test_invalid_open_requests_close_the_link(
         assert await guest.receive() is None
 
 
-async def test_proofs_of_a_seat_count_against_the_request_rate(autojump_clock: MockClock) -> None:
-    async with running() as host:
-        guest = await host.connect(LinkClient())
-        for _ in range(REQUESTS_BURST + 1):
-            guest.send(FrameKind.SEAT, b"")
-        assert await guest.receive() is None
-
-
-async def test_newcomers_share_one_request_rate_that_seated_guests_do_not_pay_for(
+async def test_requests_of_newcomers_wait_for_the_budget_and_a_seated_guest_passes_them(
     autojump_clock: MockClock,
 ) -> None:
     async with running() as host:
         *newcomers, seated = [
-            await host.connect(LinkClient(keys)) for keys in [UNSEATED] * 20 + [SEATED]
+            await host.connect(LinkClient(keys)) for keys in [UNSEATED] * 10 + [SEATED]
         ]
+        host.work = partial(autojump_clock.jump, 0.02)
         for guest in newcomers:
             for _ in range(limits.REQUESTS_MAX):
                 guest.send(FrameKind.GET)
         seated.send(FrameKind.GET)
-        await trio.sleep(1)
+        await trio.sleep(10)
         addresses = [request.address for request in host.requests]
-        assert (addresses.count(NEWCOMERS), len(addresses)) == (REQUESTS_BURST, REQUESTS_BURST + 1)
+        assert len(addresses) == len(newcomers) * limits.REQUESTS_MAX + 1
+        assert SEATED.identity.public_key.hex() in addresses[:-20]
 
 
-async def test_seated_guest_has_a_limited_number_of_links_and_streams(
+async def test_open_requests_count_toward_the_memory_and_an_evicted_one_closes_its_link(
     autojump_clock: MockClock,
 ) -> None:
     async with running() as host:
-        *_, guest = [
-            await host.connect(LinkClient(SEATED)) for _ in range(limits.SEAT_LINKS_MAX + 2)
-        ]
-        for _ in range(limits.STREAMS_MAX + 2):
-            guest.send(FrameKind.STREAM)
-        await trio.sleep(1)
-        assert len(host.gateway._links) == limits.SEAT_LINKS_MAX
-        assert len(host.requests) == limits.STREAMS_MAX
+        guests = [await host.connect(LinkClient()) for _ in range(4)]
+        for guest in guests:
+            for _ in range(limits.REQUESTS_MAX):
+                guest.send(FrameKind.POST, b"/never\n" + bytes(30_000))
+        assert await guests[0].receive() is None
+        assert guests[-1].id in host.gateway._links
 
 
 @pytest.mark.slow
@@ -273,7 +274,7 @@ async def test_thousand_links_neither_bloat_the_node_nor_delay_a_seated_guest(
 ) -> None:
     async with running() as host:
         flooder = await host.session()
-        busy = [await host.connect(LinkClient()) for _ in range(limits.NEWCOMER_LINKS_MAX)]
+        busy = [await host.connect(LinkClient()) for _ in range(LINKS // 2)]
         for guest in busy:
             guest.send(FrameKind.STREAM)
         for _ in range(10):
@@ -283,6 +284,6 @@ async def test_thousand_links_neither_bloat_the_node_nor_delay_a_seated_guest(
                 seated = await host.connect(LinkClient(SEATED))
                 seated.send(FrameKind.GET)
                 assert await seated.receive()
-            assert len(host.gateway._links) <= limits.NEWCOMER_LINKS_MAX + limits.SEAT_LINKS_MAX
+            assert len(host.gateway._links) <= LINKS
         times = host.publish_times()
         assert all(later - earlier > 1 for earlier, later in zip(times, times[24:], strict=False))

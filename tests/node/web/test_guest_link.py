@@ -24,7 +24,9 @@ from node.storage.config import DataDir
 from node.storage.internet import InternetSettings, write_internet
 from node.storage.keystore import Keys, credentials_of
 from node.storage.table_file import member_of, sign_join
+from node.web.budget import Budget
 from node.web.guest_gateway import Gateway
+from node.web.guests import PARTY_BYTES
 from node.web.http import JSON, EventStream, HttpRequest, Response
 from tests.fork_server import QuickPopen
 from tests.node.web.conftest import BITCRAPS, ROOT, TIMEOUT_SECONDS, store_table
@@ -183,16 +185,19 @@ def test_page_gets_exact_events_and_only_from_the_node_with_the_identity_key(
         for update in updates:
             yield json.dumps(update).encode()
 
+    budget = Budget(PARTY_BYTES)
+
     def gateway(url: str, credentials: Credentials, name: str) -> Gateway:
         async def handle(request: HttpRequest) -> Response | EventStream:
             if request.path == "/events":
                 return EventStream(events())
             return Response(200, f'"{name}"'.encode(), JSON)
 
-        return Gateway([parse_broker_url(url)], SECRET, credentials, handle, is_seated=bool)
+        return Gateway([parse_broker_url(url)], SECRET, credentials, handle, budget, is_seated=bool)
 
     async def run(*gateways: Gateway) -> None:
         async with trio.open_nursery() as nursery:
+            nursery.start_soon(budget.run)
             for each in gateways:
                 nursery.start_soon(each.run)
             await trio.to_thread.run_sync(is_done.wait)

@@ -10,8 +10,8 @@ import pytest
 from playwright.sync_api import Page, Route, expect
 
 from node.replica.guest_budget import GUEST_ACTIONS_AHEAD_MAX
-from node.web.http import CONNECTIONS_PER_BROWSER
 from tests.node.web.conftest import (
+    CONNECTIONS_PER_BROWSER,
     TIMEOUT_SECONDS,
     FourNodeTable,
     Party,

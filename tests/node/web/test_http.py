@@ -2,7 +2,7 @@
 
 import socket
 from collections.abc import AsyncGenerator, Awaitable, Callable, Container
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AsyncExitStack, ExitStack, asynccontextmanager
 from functools import partial
 
 import pytest
@@ -12,12 +12,17 @@ import trio.testing
 from node.game.params import GUESTS_MAX
 from node.system import raise_open_files_limit
 from node.web import http
+from node.web.budget import Budget
+from node.web.feed import HEARTBEAT_SECONDS
+from node.web.guests import HALL_BYTES
 from node.web.http import EventStream, HttpRequest, HttpServer, Response
 
 GET = b"GET /x?y=1 HTTP/1.1\r\nHost: a\r\n\r\n"
 EVENTS = GET.replace(b"/x?y=1", b"/events")
 LAST_GET = GET.replace(b"Host", b"Connection: close\r\nHost")
-POOL = http.POOL_SHARE * http.BROWSERS_DEFAULT
+POOL = 64
+"""The server has room for this many idle connections."""
+CONNECTIONS_PER_BROWSER = 6
 
 
 def by(seat: str, request: bytes) -> bytes:
@@ -41,7 +46,9 @@ async def echo(request: HttpRequest) -> Response | EventStream:
 async def ticks() -> AsyncGenerator[bytes, None]:
     for number in range(3):
         yield str(number).encode()
-    await trio.sleep_forever()
+    while True:
+        await trio.sleep(HEARTBEAT_SECONDS)
+        yield b""
 
 
 Connect = Callable[..., Awaitable[trio.SocketStream]]
@@ -49,18 +56,21 @@ Connect = Callable[..., Awaitable[trio.SocketStream]]
 
 @asynccontextmanager
 async def running_server(
-    seats: Container[str] = ("Ann", "Ben"), browsers: int = http.BROWSERS_DEFAULT
+    seats: Container[str] = ("Ann", "Ben"),
+    bytes_max: int = POOL * http.CONNECTION_BYTES,
+    handler: http.Handler = echo,
 ) -> AsyncGenerator[Connect, None]:
     """Run an echo server. A request proves one of the `seats` by naming it in a header."""
 
     def seat_of(request: HttpRequest) -> str:
         return seat if (seat := request.headers.get("seat", "")) in seats else ""
 
-    server = HttpServer(echo, browsers=browsers, seat_of=seat_of)
+    server = HttpServer(handler, Budget(bytes_max, trio.current_time), seat_of=seat_of)
     (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
     port = listener.socket.getsockname()[1]
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(trio.serve_listeners, server.handle, [listener])
+        nursery.start_soon(server.budget.run)
+        nursery.start_soon(server.serve, [listener])
         yield partial(trio.open_tcp_stream, "127.0.0.1", port)
         nursery.cancel_scope.cancel()
 
@@ -113,6 +123,9 @@ async def test_status_304_describes_no_body_and_other_responses_stay_uncacheable
         (b"GET / HTTP/1.1\r\nHost: a\r\nX: " + b"x" * http.HEAD_BYTES_MAX, b"431"),
         (b"POST / HTTP/1.1\r\nHost: a\r\nContent-Length: x\r\n\r\n", b"400"),
         (b"POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 99999\r\n\r\n" + b"x" * 99999, b"413"),
+        (b"GET / HTTP/1.1\r\nHost: a\r\n" + b"a:\r\n" * http.HEADERS_MAX + b"\r\n", b"431"),
+        (b"GET / HTTP/1.1\r\nHost: a\r\n" + b"a:\r\n" * http.HEADERS_MAX, b"431"),
+        (b"POST / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n", b"411"),
     ],
 )  # fmt: skip
 async def test_malformed_request_is_rejected_and_server_keeps_serving(
@@ -190,10 +203,9 @@ async def test_browser_is_served_while_strangers_hold_every_connection(
         ]
         browser = [
             await hold(stack, connect, "127.0.1.1" if addresses == 1 else "127.0.0.1")
-            for _ in range(http.CONNECTIONS_PER_BROWSER)
+            for _ in range(CONNECTIONS_PER_BROWSER)
         ]
-        limit = POOL + (len(browser) if data == EVENTS else 0)
-        assert sum(map(is_open, strangers + browser)) == limit
+        assert POOL // 3 < sum(map(is_open, strangers + browser)) <= POOL
         assert all(map(is_open, browser))
         for stream in browser:
             await stream.send_all(LAST_GET)
@@ -216,20 +228,6 @@ async def test_flood_of_connections_does_not_evict_a_players_event_stream(
         ]  # fmt: skip
 
 
-async def test_large_requests_share_one_read_rate_and_do_not_delay_small_ones(
-    mock_clock: trio.testing.MockClock,
-) -> None:
-    large = LAST_GET.replace(b"Host", b"X: " + b"x" * http.SMALL_REQUEST_BYTES + b"\r\nHost")
-    async with running_server() as connect, AsyncExitStack() as stack:
-        first = await hold(stack, connect, "127.0.1.1", large)
-        second = await hold(stack, connect, "127.0.1.2", large)
-        assert b"200" in await exchange(connect, LAST_GET)
-        for stream in (first, second):
-            assert is_open(stream)
-            mock_clock.jump(1)
-            assert b"200" in await read_all(stream)
-
-
 async def test_head_request_gets_headers_without_a_body() -> None:
     async with running_server() as connect:
         response = await exchange(connect, LAST_GET.replace(b"GET", b"HEAD"))
@@ -241,12 +239,13 @@ async def test_head_request_gets_headers_without_a_body() -> None:
 @pytest.mark.parametrize("flooder", ["nobody", "Ben"])
 @pytest.mark.parametrize("data", [GET, GET.replace(b"/x", b"/hang"), EVENTS])
 async def test_flood_from_the_same_address_evicts_nothing_of_a_seat(
-    flooder: str, data: bytes
+    mock_clock: trio.testing.MockClock, flooder: str, data: bytes
 ) -> None:
     seats = {"Ben"}
     async with running_server(seats) as connect, AsyncExitStack() as stack:
         own = [await hold(stack, connect, "127.0.0.1", by("Ann", EVENTS))]
         seats.add("Ann")  # A phone keeps the stream that it opened before it had a seat.
+        mock_clock.jump(HEARTBEAT_SECONDS)
         own += [await hold(stack, connect, "127.0.0.1", by("Ann", one)) for one in (GET, EVENTS)]
         flood = [
             await hold(stack, connect, "127.0.0.1", by(flooder, data)) for _ in range(2 * POOL)
@@ -256,55 +255,100 @@ async def test_flood_from_the_same_address_evicts_nothing_of_a_seat(
 
 
 @pytest.mark.slow
+async def test_event_stream_counts_toward_the_seat_that_its_phone_gets_later(
+    mock_clock: trio.testing.MockClock,
+) -> None:
+    seats = set[str]()
+    async with running_server(seats) as connect, AsyncExitStack() as stack:
+        ann = await hold(stack, connect, "127.0.0.1", by("Ann", EVENTS))
+        ben = await hold(stack, connect, "127.0.0.2", by("Ben", EVENTS))
+        seats.add("Ann")
+        mock_clock.jump(HEARTBEAT_SECONDS)
+        for number in range(POOL):
+            await hold(stack, connect, f"127.0.1.{1 + number}", EVENTS)
+        assert [is_open(ann), is_open(ben)] == [True, False]
+
+
+@pytest.mark.slow
 async def test_many_hostile_seats_cannot_evict_the_stream_of_another() -> None:
-    names = [str(number // 3) for number in range(POOL + 3)]
+    names = [str(number % 10) for number in range(POOL)]
     async with running_server({"Ann", *names}) as connect, AsyncExitStack() as stack:
         own = await hold(stack, connect, "127.0.0.1", by("Ann", EVENTS))
         flood = [await hold(stack, connect, "127.0.0.1", by(name, EVENTS)) for name in names]
         assert is_open(own)
-        assert sum(map(is_open, flood)) == POOL - 1
+        assert sum(map(is_open, flood)) < POOL // 2
 
 
 @pytest.mark.slow
 async def test_full_table_behind_one_address_keeps_its_streams() -> None:
     raise_open_files_limit(3 * GUESTS_MAX)
-    async with running_server(browsers=GUESTS_MAX) as connect, AsyncExitStack() as stack:
+    async with running_server(bytes_max=HALL_BYTES) as connect, AsyncExitStack() as stack:
         phones = [await hold(stack, connect, "127.0.0.1", EVENTS) for _ in range(GUESTS_MAX)]
         assert all(map(is_open, phones))
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize(
-    ("flooder", "burst"),
-    [
-        ("Ben", http.REQUESTS_BURST + http.SEAT_REQUESTS_BURST),
-        ("nobody", http.STRANGER_REQUESTS_PER_SECOND),
-    ],
-)
-async def test_requests_beyond_a_rate_wait_and_delay_no_other_seat(
-    mock_clock: trio.testing.MockClock, flooder: str, burst: int
+@pytest.mark.parametrize("flooder", ["Ben", "nobody"])
+@pytest.mark.parametrize("pipelined", [1, 20])
+async def test_flood_waits_for_the_budget_and_a_seat_on_a_new_connection_passes_it(
+    mock_clock: trio.testing.MockClock, flooder: str, pipelined: int
 ) -> None:
-    async with running_server() as connect, AsyncExitStack() as stack:
-        responses = await exchange(connect, by(flooder, GET * (burst - 1) + LAST_GET))
-        assert responses.count(b"HTTP/1.1 200") == burst
-        delayed = await hold(stack, connect, "127.0.0.1", by(flooder, LAST_GET))
-        assert b"200" in await exchange(connect, by("Ann", LAST_GET))
-        assert is_open(delayed)
-        mock_clock.jump(1)
-        assert b"200" in await read_all(delayed)
+    served: list[str] = []
+
+    async def work(request: HttpRequest) -> Response:
+        served.append(request.headers["seat"])
+        mock_clock.jump(0.1)
+        return Response(200)
+
+    async with (
+        running_server(bytes_max=HALL_BYTES, handler=work) as connect,
+        AsyncExitStack() as stack,
+    ):
+        await exchange(connect, by("Ann", LAST_GET))
+        for _ in range(200 // pipelined):  # Connecting again renews nothing.
+            await hold(stack, connect, "127.0.1.1", by(flooder, GET * pipelined))
+        assert len(served) < 80
+        await hold(stack, connect, "127.0.0.1", by("Ann", LAST_GET))
+        while len(served) < 202:
+            mock_clock.jump(0.1)
+            await trio.testing.wait_all_tasks_blocked()
+    assert "Ann" in served[1:150]
 
 
-@pytest.mark.slow
-async def test_second_flooding_seat_adds_only_its_own_small_rate(
+@pytest.mark.parametrize(
+    "data",
+    [GET.replace(b"/x", b"/large") * 9,
+     b"POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 60000\r\n\r\n" + bytes(50_000)],
+    ids=["unread response", "unfinished request"],
+)  # fmt: skip
+async def test_buffered_data_counts_toward_the_memory(data: bytes) -> None:
+    async def large(_request: HttpRequest) -> Response:
+        return Response(200, bytes(1 << 20))
+
+    async with running_server(handler=large) as connect, AsyncExitStack() as stack:
+        flood = [await hold(stack, connect, "127.0.0.1", data) for _ in range(POOL // 4)]
+        assert [is_open(flood[0]), is_open(flood[-1])] == [False, True]
+
+
+async def test_queue_of_connections_is_accepted_in_a_few_passes(
     mock_clock: trio.testing.MockClock,
 ) -> None:
-    async with running_server({"Ann", "Ben", "Cy"}) as connect, AsyncExitStack() as stack:
-        for name, burst in ("Ben", http.REQUESTS_BURST), ("Cy", http.SEAT_REQUESTS_BURST):
-            await exchange(connect, by(name, GET * (burst - 1) + LAST_GET))
-        delayed = await hold(stack, connect, "127.0.0.1", by("Cy", LAST_GET))
-        assert b"200" in await exchange(connect, by("Ann", LAST_GET))
-        assert is_open(delayed)
-        mock_clock.jump(1)
+    served: list[HttpRequest] = []
+
+    async def note(request: HttpRequest) -> Response:
+        served.append(request)
+        return Response(200)
+
+    async with running_server(bytes_max=HALL_BYTES, handler=note) as connect:
+        async with await connect() as first:
+            address = first.socket.getpeername()
+        with ExitStack() as stack:
+            for _ in range(100):
+                stack.enter_context(socket.create_connection(address)).sendall(GET)
+            passes = 0
+            while len(served) < 100:
+                passes += 1
+                await trio.lowlevel.checkpoint()
+    assert passes < 50
 
 
 async def test_stall_of_ten_seconds_cuts_no_request(mock_clock: trio.testing.MockClock) -> None:
@@ -333,10 +377,11 @@ async def test_client_that_stops_reading_events_is_dropped_without_a_traceback(
     async def stream_events(_request: HttpRequest) -> EventStream:
         return EventStream(endless())
 
-    (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
-    async with listener, await trio.testing.open_stream_to_socket_listener(listener) as client:
-        await client.send_all(EVENTS)
-        await HttpServer(stream_events).handle(await listener.accept())
+    async with running_server(handler=stream_events) as connect:
+        stream = await connect()
+        await stream.send_all(EVENTS)
+        await trio.sleep(2 * http.WRITE_TIMEOUT_SECONDS)
+        assert b"data: " in await read_all(stream)
     assert not caplog.records
 
 

@@ -9,7 +9,6 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from node.web.http import REQUESTS_PER_SECOND
 from node.web.routes import API
 from tests.node.web.apps import App, running_app
 from tests.node.web.conftest import ROOT
@@ -63,7 +62,7 @@ def check_api(app: App, port: int | None, *options: str) -> None:
             "--url", f"http://127.0.0.1:{port}{API}", "--checks", "all",
             "--generation-deterministic", "--max-examples", str(EXAMPLES),
             "--phases", "examples,coverage,fuzzing", "--no-shrink",
-            "--rate-limit", f"{REQUESTS_PER_SECOND}/s", *options,
+            "--rate-limit", "50/s", *options,
         ],
         cwd=directory, env={**os.environ, "PYTHONUTF8": "1"}, capture_output=True,
         encoding="utf-8", timeout=RUN_SECONDS_MAX, check=False,

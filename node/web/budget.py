@@ -1,0 +1,456 @@
+"""One budget of time and memory for all clients of a server, however many there are.
+
+Keys, addresses and connections cost nothing, so a limit for each of them bounds nothing. This
+module bounds the sum, and divides it first among the `Part`s and then among each part's clients.
+What one does not use goes to the others. It knows no protocol.
+
+**Time.** A task that works for a client holds a `Ticket`, and waits for a turn before each piece of
+work. All of the task's steps are timed and charged to the client. The next turn goes to the one
+that has recently used the least (start-time fair queuing), so a tap passes any flood.
+
+**Memory.** A ticket also stands for the memory of a connection or a request. Beyond the limit, the
+client that holds the most loses its oldest ticket.
+"""
+
+import enum
+import heapq
+import math
+import time
+from collections import Counter, OrderedDict
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from contextlib import asynccontextmanager, contextmanager
+from itertools import count
+from typing import Generic, NamedTuple, TypeAlias, TypeVar
+
+import trio
+from trio.lowlevel import Task
+from typing_extensions import override
+
+TIME_SHARE = 0.75
+"""The most of the node's time that clients get. The rest is for consensus and the owner's page."""
+BURST_SECONDS = 1.0
+"""Unused time is saved for this long, so that a roll goes out to a crowd at full speed."""
+SLICE_SECONDS = 0.005
+"""The clients' average time in a pass of the scheduler, for which every other task has to wait."""
+TURNS_PER_PASS = 16
+"""The most turns that start together. What they cost is known only afterwards."""
+TURN_SECONDS = 0.000_05
+"""What a turn costs in the scheduler, outside the steps that are timed."""
+PART_TURN_SECONDS = 0.000_5
+"""What each turn adds in the comparison of the parts. They then alternate within a pass, instead of
+one taking all turns and then waiting for long.
+"""
+CREDIT_SECONDS = 0.01
+"""The time for which a client that was idle goes ahead of the busy ones. It covers a few taps."""
+CLIENT_STEP_SECONDS_MAX = 0.005
+"""The most that a client is charged for one step. A longer one has done work for everybody, such
+as a garbage collection, and the client would have to wait until all others had used as much.
+"""
+STEP_SECONDS_MAX = 0.25
+"""The most that the budget is charged for one step. In a longer one, the node was suspended."""
+THREAD_PAUSE_FACTOR = 9
+"""The pause after a thread, for each second that it ran. While it runs, the event loop waits for
+the interpreter's lock after every system call, and gets only a fraction of its work done.
+"""
+THREAD_PAUSE_SECONDS_MAX = 2
+"""Only the odds of a few bets take long enough for a longer pause, and each is computed once."""
+CLIENTS_REMEMBERED = 8_192
+"""The most clients of a part whose recent use is kept. It is more than a table has seats."""
+KNOWN_SECONDS = 600
+"""How long an address stays known after a seat has used it. That outlasts a change of tables."""
+MODEST_CONNECTIONS = 3
+"""A page that plays opens no more at a time: one for its event stream, and those for its taps."""
+ROUND_CONNECTIONS, ROUND_SECONDS = 4_096, 10
+"""The allowances of `Budget.sheds` are renewed after a whole listen queue, or after this time."""
+SIZE_STEP_BYTES = 16 << 10
+"""Clients whose memory differs by less than this count as equal."""
+BROWSER_BYTES = 128 << 10
+"""The memory that one browser may need while it loads the page."""
+STREAM_WEIGHT = 3
+"""How much more memory lasting tickets keep than others, whose loss a page does not notice."""
+
+Key = TypeVar("Key")
+Item = TypeVar("Item")
+NextTurn: TypeAlias = Callable[[], Awaitable[None]]
+"""A function that waits for the caller's next turn."""
+
+
+class Part(enum.IntEnum):
+    """The groups of clients. A flood in one of them leaves the others their `WEIGHTS`.
+
+    Attributes:
+        SEATS: Those who have proven a seat. Each seat is one client.
+        ENTRANCE: The work before it is known for whom it is, such as accepting a connection.
+        KNOWN: Addresses that a seat has used, so that its new connection soon gets to prove it.
+        STRANGERS: All other addresses.
+    """
+
+    SEATS = enum.auto()
+    ENTRANCE = enum.auto()
+    KNOWN = enum.auto()
+    STRANGERS = enum.auto()
+
+
+WEIGHTS = {Part.SEATS: 5, Part.ENTRANCE: 6, Part.KNOWN: 2, Part.STRANGERS: 1}
+
+
+class Client(NamedTuple):
+    """Who is charged for time and memory."""
+
+    part: Part
+    name: str = ""
+
+
+ENTRANCE = Client(Part.ENTRANCE)
+
+
+class _FairQueue(Generic[Key, Item]):
+    """Waiting items by key. The first item of the key with the least recent use is next."""
+
+    def __init__(self) -> None:
+        self._waiting: dict[Key, OrderedDict[Item, None]] = {}
+        self._order: list[tuple[float, int, Key]] = []  # A heap of the keys in `_waiting`.
+        self._arrivals = count()
+        self._used = OrderedDict[Key, float]()
+        self._virtual_time = 0.0  # About what the busy keys have used.
+
+    def add(self, key: Key, item: Item) -> None:
+        if not self._waiting:  # Nobody has waited for what was used so far.
+            self._used.clear()
+        if key not in self._waiting:
+            self._waiting[key] = OrderedDict()
+            heapq.heappush(self._order, (self._start(key), next(self._arrivals), key))
+        self._waiting[key][item] = None
+
+    def discard(self, key: Key, item: Item) -> None:
+        if key in self._waiting:
+            self._waiting[key].pop(item, None)
+
+    def first(self) -> tuple[Key, Item] | None:
+        """Return the next item with its key, and leave it in the queue."""
+        while self._order:
+            start, _, key = self._order[0]
+            if not self._waiting[key]:
+                del self._waiting[heapq.heappop(self._order)[2]]
+            elif self._used.get(key, start) > start:
+                heapq.heapreplace(self._order, (self._start(key), next(self._arrivals), key))
+            else:
+                self._virtual_time = max(self._virtual_time, start)
+                return key, next(iter(self._waiting[key]))
+        return None
+
+    def charge(self, key: Key, seconds: float) -> None:
+        self._used[key] = self._start(key) + seconds
+        self._used.move_to_end(key)
+        if len(self._used) > CLIENTS_REMEMBERED:
+            self._used.popitem(last=False)
+        # Without this, a supply of new keys would stay ahead of all that have ever been served. It
+        # is half the pace of the busy keys, so that they use their credit up.
+        self._virtual_time += seconds / (2 * max(1, len(self._waiting)))
+
+    def _start(self, key: Key) -> float:
+        return max(self._used.get(key, -math.inf), self._virtual_time - CREDIT_SECONDS)
+
+
+class _Turns:
+    """The tasks that wait for a turn, in fair order by part and then by client."""
+
+    def __init__(self) -> None:
+        self._parts = _FairQueue[Part, None]()
+        self._clients = {part: _FairQueue[str, Task]() for part in Part}
+        self._arrival = trio.lowlevel.ParkingLot()
+
+    async def wait(self, client: Client) -> None:
+        """Wait until `grant` chooses the calling task."""
+        task, queue = trio.lowlevel.current_task(), self._clients[client.part]
+        queue.add(client.name, task)
+        self._parts.add(client.part, None)
+        self._arrival.unpark()
+
+        def abort(_raise_cancel: object) -> trio.lowlevel.Abort:
+            queue.discard(client.name, task)
+            return trio.lowlevel.Abort.SUCCEEDED
+
+        await trio.lowlevel.wait_task_rescheduled(abort)
+
+    async def wait_for_arrival(self) -> None:
+        """Return once a task is waiting, but let the other tasks run first."""
+        if self._first():
+            await trio.lowlevel.checkpoint()
+        else:
+            await self._arrival.park()
+
+    def grant(self) -> Client | None:
+        """Wake the next task and return its client, or None if no task waits."""
+        if (first := self._first()) is None:
+            return None
+        client, task = first
+        self._clients[client.part].discard(client.name, task)
+        self._parts.charge(client.part, PART_TURN_SECONDS / WEIGHTS[client.part])
+        trio.lowlevel.reschedule(task)
+        return client
+
+    def charge(self, client: Client, seconds: float, client_seconds: float) -> None:
+        self._parts.charge(client.part, seconds / WEIGHTS[client.part])
+        self._clients[client.part].charge(client.name, client_seconds)
+
+    def _first(self) -> tuple[Client, Task] | None:
+        while first_part := self._parts.first():
+            part, _ = first_part
+            if first := self._clients[part].first():
+                return Client(part, first[0]), first[1]
+            self._parts.discard(part, None)
+        return None
+
+
+class _Pool:
+    """The memory of one part's lasting tickets, or of its others."""
+
+    def __init__(self, part: Part, *, is_lasting: bool) -> None:
+        self.bytes = 0
+        self.weight = WEIGHTS[part] * (STREAM_WEIGHT if is_lasting else 1)
+        # Addresses are free, so a browser must not lose to those that hold one connection each.
+        self._equal_below = 0 if part is Part.SEATS else BROWSER_BYTES
+        self._tickets: dict[str, OrderedDict[Ticket, int]] = {}
+        self._held: dict[str, int] = {}
+        self._by_rank: dict[int, OrderedDict[str, None]] = {}
+
+    def add(self, name: str, ticket: "Ticket", size: int) -> None:
+        self._tickets.setdefault(name, OrderedDict())[ticket] = size
+        self._change(name, size)
+
+    def remove(self, name: str, ticket: "Ticket") -> None:
+        self._change(name, -self._tickets[name].pop(ticket))
+        if not self._tickets[name]:
+            del self._tickets[name]
+
+    def victim(self) -> "Ticket":
+        """Return the least recently used ticket of the client that holds the most."""
+        name = next(iter(self._by_rank[max(self._by_rank)]))
+        return next(iter(self._tickets[name]))
+
+    def _change(self, name: str, size: int) -> None:
+        self.bytes += size
+        if held := self._held.pop(name, 0):
+            del self._by_rank[rank := self._rank(held)][name]
+            if not self._by_rank[rank]:
+                del self._by_rank[rank]
+        if held := held + size:
+            self._held[name] = held
+            self._by_rank.setdefault(self._rank(held), OrderedDict())[name] = None
+
+    def _rank(self, size: int) -> int:
+        return max(size, self._equal_below) // SIZE_STEP_BYTES
+
+
+class Ticket:
+    """What one connection, link or request takes from a `Budget`.
+
+    Attributes:
+        client: Who holds its memory, and gets its next turn.
+        payer: Who is charged for its task's steps: the client that had its last turn.
+        is_evicted: Whether the budget has taken its memory away.
+    """
+
+    def __init__(self, budget: "Budget", evict: Callable[[], None]) -> None:
+        """Create a ticket without memory. `evict` must end what the ticket stands for."""
+        self.client = self.payer = ENTRANCE
+        self._budget, self._evict = budget, evict
+        self._pool: _Pool | None = None
+        self.is_evicted = self._is_closed = False
+
+    def hold(self, client: Client, size: int, *, is_lasting: bool = False) -> None:
+        """Hold `size` bytes for `client` from now on. This may evict any ticket, also this one.
+
+        `is_lasting` is for an event stream or a link. A flood of requests evicts no such ticket.
+        """
+        if self._is_closed:
+            return
+        if self._pool is not None:
+            self._pool.remove(self.client.name, self)
+        self.client, self._pool = client, self._budget.pools[client.part, is_lasting]
+        self._pool.add(client.name, self, size)
+        self._budget.evict_surplus()
+
+    def close(self) -> None:
+        """Give the memory back for good."""
+        if self._pool is not None:
+            self._pool.remove(self.client.name, self)
+        self._pool, self._is_closed = None, True
+
+    def evict(self) -> None:
+        """Close the ticket, and end what it stands for."""
+        self.close()
+        self.is_evicted = True
+        self._evict()
+
+
+class Budget(trio.abc.Instrument):
+    """Divides a server's time and memory among its clients. Turns are granted while `run` runs.
+
+    Attributes:
+        bytes_max: The limit on the memory of all tickets. It may be changed.
+        pools: That memory, by part and by whether the tickets are lasting.
+    """
+
+    def __init__(self, bytes_max: int, cpu_clock: Callable[[], float] | None = None) -> None:
+        """Create a budget of which nothing is used.
+
+        The budget and its parts are charged the time that passes. A client is charged only the
+        seconds of `cpu_clock`, by default this thread's CPU time, so that it does not pay for other
+        programs or threads.
+        """
+        self._cpu_clock = cpu_clock or time.thread_time
+        self.bytes_max = bytes_max
+        self.pools = {
+            (part, is_lasting): _Pool(part, is_lasting=is_lasting)
+            for part in Part
+            for is_lasting in (False, True)
+        }
+        self._turns, self._thread_turns = _Turns(), _Turns()
+        self._thread_done = trio.Event()
+        self._tickets: dict[Task, Ticket] = {}
+        self._step_started = 0.0, 0.0  # On both clocks.
+        self._spent_until = -math.inf
+        self._slice_left = 0.0
+        self._screened, self._round_ends = 0, -math.inf
+        self._connections, self._quota_used = Counter[str](), Counter[bool]()
+        self._addresses: dict[str, str] = {}  # The last address of each seat.
+        self._known: dict[str, tuple[str, float]] = {}  # By address: its last seat, and until when.
+
+    def client(self, seat: str, address: str) -> Client:
+        """Return the client for a request from `address` that has proven `seat`, or else "".
+
+        A seat makes only its last address known. Such an address is charged under the seat's name,
+        so changing it renews nothing. Strangers must not be able to invent the names of seats.
+        """
+        now = trio.current_time()
+        if not seat:
+            seat, until = self._known.get(address, ("", now))
+            return Client(Part.KNOWN, seat) if now < until else Client(Part.STRANGERS, address)
+        last = self._addresses.get(seat, address)
+        if last in self._known and self._known[last][0] == seat:
+            del self._known[last]
+        self._addresses[seat], self._known[address] = address, (seat, now + KNOWN_SECONDS)
+        return Client(Part.SEATS, seat)
+
+    @contextmanager
+    def ticket(self) -> Iterator[Ticket]:
+        """Charge the calling task's steps to a new ticket, whose eviction cancels the context."""
+        task = trio.lowlevel.current_task()
+        with trio.CancelScope() as scope:
+            ticket = self._tickets[task] = Ticket(self, scope.cancel)
+            self.before_task_step(task)
+            try:
+                yield ticket
+            finally:
+                self.after_task_step(task)
+                del self._tickets[task]
+                ticket.close()
+
+    async def next_turn(self) -> None:
+        """Wait for a turn of the calling task's client. Without a ticket, return at once."""
+        if (ticket := self._tickets.get(trio.lowlevel.current_task())) is not None:
+            await self._turns.wait(ticket.client)
+            ticket.payer = ticket.client
+
+    @asynccontextmanager
+    async def entrance_turn(self) -> AsyncIterator[None]:
+        """Wait for a turn of `ENTRANCE`, and charge the context to it."""
+        with self.ticket():
+            await self.next_turn()
+            yield
+
+    @asynccontextmanager
+    async def thread_turn(self) -> AsyncIterator[None]:
+        """Wait for a turn to run work in a thread, which may take a second.
+
+        Only one runs at a time, and is followed by a pause. The other turns go on meanwhile.
+        """
+        ticket = self._tickets.get(trio.lowlevel.current_task())
+        await self._thread_turns.wait(ticket.client if ticket else ENTRANCE)
+        try:
+            yield
+        finally:
+            self._thread_done.set()
+
+    def sheds(self, address: str) -> bool:
+        """Return True if a connection that waits in a long listen queue is to be closed unread.
+
+        The queue is in the order of arrival, so a seat's connection gets through only if most of a
+        flood is closed. In each round, a known address may open a few connections. The first few of
+        all other addresses share a quota, and so do all further connections. A quota is one for
+        each browser for which there is memory.
+        """
+        if self._screened >= ROUND_CONNECTIONS or trio.current_time() >= self._round_ends:
+            self._screened, self._round_ends = 0, trio.current_time() + ROUND_SECONDS
+            self._connections.clear()
+            self._quota_used.clear()
+        self._screened += 1
+        self._connections[address] += 1
+        is_modest = self._connections[address] <= MODEST_CONNECTIONS
+        if is_modest and self.client("", address).part is Part.KNOWN:
+            return False
+        self._quota_used[is_modest] += 1
+        return self._quota_used[is_modest] > self.bytes_max // BROWSER_BYTES
+
+    def evict_surplus(self) -> None:
+        """Evict tickets until their memory is within the limit."""
+        pools = self.pools.values()
+        while sum(pool.bytes for pool in pools) > self.bytes_max:
+            max(pools, key=lambda pool: pool.bytes / pool.weight).victim().evict()
+
+    async def run(self) -> None:
+        """Grant turns until cancelled."""
+        trio.lowlevel.add_instrument(self)
+        try:
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(self._grant_thread_turns)
+                await self._grant_turns()
+        finally:
+            trio.lowlevel.remove_instrument(self)
+
+    async def _grant_turns(self) -> None:
+        while True:
+            await self._turns.wait_for_arrival()
+            if self._spent_until > trio.current_time():
+                await trio.sleep_until(self._spent_until)
+            self._slice_left = min(self._slice_left, 0) + SLICE_SECONDS
+            for _ in range(TURNS_PER_PASS if self._slice_left > 0 else 0):
+                if (client := self._turns.grant()) is None:
+                    break
+                self._charge(client, TURN_SECONDS, TURN_SECONDS)
+
+    async def _grant_thread_turns(self) -> None:
+        while True:
+            await self._thread_turns.wait_for_arrival()
+            self._thread_done, started = trio.Event(), trio.current_time()
+            if (client := self._thread_turns.grant()) is not None:
+                await self._thread_done.wait()
+                seconds = max(trio.current_time() - started, TURN_SECONDS)
+                self._thread_turns.charge(client, seconds, seconds)
+                self._spend(min(seconds, STEP_SECONDS_MAX))
+                await trio.sleep(min(THREAD_PAUSE_FACTOR * seconds, THREAD_PAUSE_SECONDS_MAX))
+
+    @override
+    def before_task_step(self, task: Task) -> None:
+        """Start the stopwatch if the task has a ticket."""
+        if task in self._tickets:
+            self._step_started = trio.current_time(), self._cpu_clock()
+
+    @override
+    def after_task_step(self, task: Task) -> None:
+        """Charge the step to the payer of the task's ticket, if it has one."""
+        if (ticket := self._tickets.get(task)) is not None:
+            started, cpu_started = self._step_started
+            seconds = min(trio.current_time() - started, STEP_SECONDS_MAX)
+            self._charge(ticket.payer, seconds, self._cpu_clock() - cpu_started)
+
+    def _charge(self, client: Client, seconds: float, cpu_seconds: float) -> None:
+        self._turns.charge(client, seconds, min(cpu_seconds, CLIENT_STEP_SECONDS_MAX))
+        self._slice_left = max(self._slice_left - seconds, -STEP_SECONDS_MAX)
+        self._spend(seconds)
+
+    def _spend(self, seconds: float) -> None:
+        since = max(self._spent_until, trio.current_time() - BURST_SECONDS)
+        self._spent_until = since + seconds / TIME_SHARE

@@ -1,0 +1,251 @@
+"""The budget of a server's clients, in simulated time: work is a jump of the clock."""
+
+import itertools
+from collections import Counter
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+
+import pytest
+import trio
+from trio.testing import MockClock
+
+from node.web import budget as limits
+from node.web.budget import ENTRANCE, Budget, Client, Part, Ticket
+
+MS = 0.001
+KB = 1 << 10
+ANN = Client(Part.SEATS, "Ann")
+
+
+class Load:
+    """Tasks that work under one budget. `used` has the seconds of each client."""
+
+    def __init__(self, clock: MockClock, nursery: trio.Nursery) -> None:
+        self.budget, self.used = Budget(1 << 30, trio.current_time), Counter[Client]()
+        self._clock, self._nursery = clock, nursery
+        nursery.start_soon(self.budget.run)
+
+    @property
+    def total(self) -> float:
+        return sum(self.used.values())
+
+    async def request(self, client: Client, seconds: float) -> float:
+        """Work for `seconds` with a new ticket, and return how long the turn took to come."""
+        start = trio.current_time()
+        with self.budget.ticket() as ticket:
+            ticket.hold(client, 1)
+            await self.budget.next_turn()
+            waited = trio.current_time() - start
+            await trio.lowlevel.checkpoint()  # The work need not be in the turn's first step.
+            self._clock.jump(seconds)
+            self.used[client] += seconds  # type: ignore[assignment]
+        return waited
+
+    def flood(self, clients: Callable[[], Client], tasks: int, seconds: float = 2 * MS) -> None:
+        async def repeat() -> None:
+            while True:
+                await self.request(clients(), seconds)
+
+        for _ in range(tasks):
+            self._nursery.start_soon(repeat)
+
+    def flood_from_everywhere(self) -> None:
+        for number in range(63):
+            self.flood(itertools.repeat(Client(Part.SEATS, str(number))).__next__, 3)
+            self.flood(itertools.repeat(Client(Part.KNOWN, str(number))).__next__, 3)
+        self.flood(new_addresses(), 300)
+        self.flood(lambda: ENTRANCE, 10)
+
+
+def new_addresses() -> Callable[[], Client]:
+    return (Client(Part.STRANGERS, str(number)) for number in itertools.count()).__next__
+
+
+@asynccontextmanager
+async def loaded(clock: MockClock) -> AsyncIterator[Load]:
+    async with trio.open_nursery() as nursery:
+        with trio.fail_after(60):
+            yield Load(clock, nursery)
+        nursery.cancel_scope.cancel()
+
+
+@pytest.mark.slow
+async def test_all_clients_together_get_their_share_of_the_time_by_part(
+    autojump_clock: MockClock,
+) -> None:
+    async with loaded(autojump_clock) as load:
+        load.flood_from_everywhere()
+        await trio.sleep(4)  # The saved time is used up.
+        load.used.clear()
+        await trio.sleep(4)
+    assert load.total / 4 == pytest.approx(limits.TIME_SHARE, abs=0.04)
+    for part, weight in limits.WEIGHTS.items():
+        used = sum(seconds for client, seconds in load.used.items() if client.part is part)
+        assert used / load.total == pytest.approx(weight / sum(limits.WEIGHTS.values()), abs=0.02)
+
+
+@pytest.mark.slow
+async def test_seats_get_equal_time_whatever_their_connections_and_requests(
+    autojump_clock: MockClock,
+) -> None:
+    many, large = Client(Part.SEATS, "many"), Client(Part.SEATS, "large")
+    async with loaded(autojump_clock) as load:
+        load.flood_from_everywhere()
+        load.flood(lambda: ANN, 1, MS)
+        load.flood(lambda: many, 600, MS)
+        load.flood(lambda: large, 60, 4 * MS)
+        await trio.sleep(20)
+    for client, seconds in (many, MS), (large, 4 * MS):
+        ahead = limits.CREDIT_SECONDS + limits.TURNS_PER_PASS * seconds  # It is charged afterwards.
+        assert load.used[client] == pytest.approx(load.used[ANN], abs=ahead)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("client", [ANN, Client(Part.KNOWN, "Ann")])
+async def test_tap_passes_a_flood_from_everywhere(
+    autojump_clock: MockClock, client: Client
+) -> None:
+    async with loaded(autojump_clock) as load:
+        load.flood_from_everywhere()
+        await trio.sleep(8)
+        waits = [await load.request(client, MS) for _ in range(5)]
+    assert sum(waits) < 0.8  # It takes 1 s to give every seat as much time.
+
+
+async def test_seat_that_played_alone_is_not_behind_those_who_start_a_flood(
+    autojump_clock: MockClock,
+) -> None:
+    async with loaded(autojump_clock) as load:
+        async with trio.open_nursery() as nursery:
+            for _ in range(50):
+                nursery.start_soon(load.request, ANN, MS)
+        await trio.sleep(1)
+        load.flood_from_everywhere()
+        await trio.sleep(0.05)
+        assert await load.request(ANN, MS) < 0.5
+
+
+async def test_seat_that_met_a_long_pause_of_the_node_is_not_made_to_wait_for_it(
+    autojump_clock: MockClock,
+) -> None:
+    async with loaded(autojump_clock) as load:
+        load.flood_from_everywhere()
+        await load.request(ANN, 10)
+        assert await load.request(ANN, MS) < 2
+
+
+async def test_new_addresses_cannot_starve_one_that_was_served_before(
+    autojump_clock: MockClock,
+) -> None:
+    async with loaded(autojump_clock) as load:
+        load.flood(new_addresses(), 50)
+        for _ in range(20):
+            assert await load.request(Client(Part.STRANGERS, "Ann"), 2 * MS) < 0.5
+
+
+async def test_other_tasks_wait_only_for_a_slice_in_each_pass(autojump_clock: MockClock) -> None:
+    async with loaded(autojump_clock) as load:
+        load.flood_from_everywhere()
+        totals = []
+        for _ in range(200):
+            await trio.lowlevel.checkpoint()
+            totals.append(load.total)
+    longest = max(later - earlier for earlier, later in itertools.pairwise(totals))
+    assert 0 < longest <= 2 * limits.TURNS_PER_PASS * 2.01 * MS
+    assert load.total <= 1.2 * len(totals) * limits.SLICE_SECONDS
+
+
+async def test_cancelled_wait_takes_no_turn(autojump_clock: MockClock) -> None:
+    async with loaded(autojump_clock) as load:
+        async with trio.open_nursery() as nursery:
+            for _ in range(100):
+                nursery.start_soon(load.request, ANN, MS)
+            nursery.cancel_scope.cancel()
+        assert await load.request(ANN, MS) == 0
+        assert load.total == MS
+
+
+async def test_threads_run_one_at_a_time_with_pauses_and_seats_pass_strangers(
+    autojump_clock: MockClock,
+) -> None:
+    starts: list[tuple[float, Client]] = []
+
+    async def compute(client: Client) -> None:
+        with load.budget.ticket() as ticket:
+            ticket.hold(client, 1)
+            async with load.budget.thread_turn():
+                starts.append((trio.current_time(), client))
+                await trio.sleep(0.1)
+
+    async with loaded(autojump_clock) as load, trio.open_nursery() as nursery:
+        for number in range(4):
+            nursery.start_soon(compute, Client(Part.STRANGERS, str(number)))
+        await trio.sleep(0.05)
+        assert await load.request(ANN, 0) == 0
+        await compute(ANN)
+    assert [at for at, _ in starts] == pytest.approx([0, 1, 2, 3, 4])
+    assert starts[1][1] == ANN
+
+
+async def test_seat_makes_only_its_last_address_known_and_only_for_a_while(
+    autojump_clock: MockClock,
+) -> None:
+    budget = Budget(0)
+    for address in "a", "b":
+        assert budget.client("", address) == (Part.STRANGERS, address)
+        assert budget.client("Ann", address) == ANN
+        assert budget.client("", address) == (Part.KNOWN, "Ann")
+    assert budget.client("", "a").part is Part.STRANGERS
+    await trio.sleep(limits.KNOWN_SECONDS)
+    assert budget.client("", "b").part is Part.STRANGERS
+
+
+def held(budget: Budget, client: Client, size: int, *, is_lasting: bool = False) -> Ticket:
+    ticket = Ticket(budget, lambda: None)
+    ticket.hold(client, size, is_lasting=is_lasting)
+    return ticket
+
+
+@pytest.mark.parametrize("is_lasting", [False, True])
+@pytest.mark.parametrize("part", [Part.SEATS, Part.KNOWN, Part.STRANGERS])
+@pytest.mark.parametrize("clients", [1, 63])
+def test_flood_fills_the_memory_and_evicts_nothing_of_a_modest_client(
+    part: Part, clients: int, *, is_lasting: bool
+) -> None:
+    budget = Budget(16_000 * KB)
+    own = [
+        held(budget, Client(own_part, "Ann"), 32 * KB, is_lasting=lasts)
+        for own_part in Part
+        for lasts in (False, True)
+    ]
+    flood = [
+        held(budget, Client(part, str(number % clients)), 100 * KB, is_lasting=is_lasting)
+        for number in range(500)
+    ]
+    assert not any(ticket.is_evicted for ticket in own)
+    assert sum(not ticket.is_evicted for ticket in flood) == (16_000 - 32 * len(own)) // 100
+    assert flood[0].is_evicted
+    assert not flood[-1].is_evicted
+
+
+def test_closed_ticket_holds_nothing_although_its_task_runs_one_more_step() -> None:
+    budget = Budget(100 * KB)
+    ticket = held(budget, ANN, 200 * KB)
+    ticket.hold(ANN, KB)
+    assert ticket.is_evicted
+    assert not any(pool.bytes for pool in budget.pools.values())
+
+
+@pytest.mark.parametrize("addresses", [1, 1_000])
+async def test_most_of_a_flood_of_connections_is_shed_but_not_a_seats(
+    autojump_clock: MockClock, addresses: int
+) -> None:
+    budget, modest = Budget(100 * limits.BROWSER_BYTES), limits.MODEST_CONNECTIONS
+    budget.client("Ann", "home")
+    budget.client("Eve", "0")
+    for _ in range(2):
+        served = sum(not budget.sheds(str(number % addresses)) for number in range(3_000))
+        assert served == 100 + modest
+        assert not any(budget.sheds("home") for _ in range(modest))
+        assert budget.sheds("newcomer") == (addresses > 1)
+        await trio.sleep(limits.ROUND_SECONDS)
