@@ -118,6 +118,7 @@ bench: $(VENV)/.dev
 	$(BIN)/python -m bench.game --json
 	$(BIN)/python -m bench.former_members
 	$(BIN)/python -m bench.crowd --guests 64
+	$(BIN)/python -m bench.flood --flood everything
 	$(BIN)/python -m bench.next_game
 	$(BIN)/python -m bench.internet
 	$(BIN)/python -m bench.bluetooth

@@ -319,6 +319,23 @@ def measure_colyseus(root: Path, options: argparse.Namespace) -> Json:
     return result
 
 
+def run_in_namespace(module: str, *arguments: str) -> int:
+    """Run a module in new network and process namespaces, and return its exit status."""
+    if not shutil.which("unshare"):
+        sys.exit("this benchmark needs Linux with `unshare` from util-linux")
+    namespace = "unshare", "-rnpf", "--kill-child", "--mount-proc"
+    most_files = "sh", "-c", 'ulimit -n "$(ulimit -Hn)" && exec "$@"', "sh"
+    command = sys.executable, "-P", "-m", module, *arguments
+    environment = os.environ | {"PYTHONPATH": str(ROOT)}
+    return subprocess.call([*namespace, *most_files, *command], env=environment)
+
+
+def add_lan() -> None:
+    """Give a new network namespace its loopback, and an address at which a node serves phones."""
+    ip("link set lo up", "link add lan type veth peer name wall", "link set wall up")
+    ip("addr add 10.77.0.1/24 dev lan", "link set lan up")
+
+
 def parse_options() -> argparse.Namespace:
     """Read the command line."""
     parser = argparse.ArgumentParser(prog="python -m bench.crowd", description=__doc__)
@@ -337,8 +354,6 @@ def parse_options() -> argparse.Namespace:
     add("--dir", type=Path, help="keep the nodes' data and logs in this new directory")
     add("--inside", type=json.loads, help=argparse.SUPPRESS)  # It holds the peer's results.
     options = parser.parse_args()
-    if not shutil.which("unshare"):
-        parser.error("this benchmark needs Linux with `unshare` from util-linux")
     if not 1 <= options.guests <= GUESTS_MAX - options.hostile or options.rolls < 1:
         parser.error(
             f"choose at least one roll, and 1 to {GUESTS_MAX} phones with the hostile ones"
@@ -353,22 +368,14 @@ def main() -> None:
     options = parse_options()
     with tempfile.TemporaryDirectory(prefix="bitcraps-") as directory:
         if options.inside is not None:
-            ip("link set lo up", "link add lan type veth peer name wall", "link set wall up")
-            ip("addr add 10.77.0.1/24 dev lan", "link set lan up")
+            add_lan()
             gc.set_threshold(1_000_000)  # A collection would stop all phones at once.
             trio.run(measure, options.dir or Path(directory), options)
             return
         python = f"{platform.python_implementation()} {platform.python_version()}"
         report("setup", python=python, guests=options.guests, computers=options.computers)
         peer = measure_colyseus(Path(directory), options) if options.peer else {}
-    namespace = "unshare", "-rnpf", "--kill-child", "--mount-proc"
-    most_files = "sh", "-c", 'ulimit -n "$(ulimit -Hn)" && exec "$@"', "sh"
-    command = sys.executable, "-P", "-m", "bench.crowd", *sys.argv[1:], "--inside", json.dumps(peer)
-    sys.exit(
-        subprocess.call(
-            [*namespace, *most_files, *command], env=os.environ | {"PYTHONPATH": str(ROOT)}
-        )
-    )
+    sys.exit(run_in_namespace("bench.crowd", *sys.argv[1:], "--inside", json.dumps(peer)))
 
 
 if __name__ == "__main__":
