@@ -281,7 +281,7 @@ class Player:
             if name in self._unwelcome and name not in view.removed_names:
                 click = Founding((), (name,), continues=True)  # A small table moves on by itself.
                 return _Press(f"Remove {name}", control.RemovePlayer(name), founds=click)
-        approvers = next((motion.approvers for motion in view.motions if motion.removes < 0), ())
+        approvers = next((m.approvers for m in view.motions if m.kind == "end_game"), ())
         is_ending = self._party.tables.by_chain[bytes.fromhex(view.chain)] in self._party.ending
         if is_ending and view.own.votes and not (view.ended or view.me in approvers):
             return _Press("End game", control.Submit((EndGame(),)))

@@ -12,7 +12,7 @@ from node.runtime.events import StageChanged
 from node.settings.table_rules import describe_params
 from node.terminal.console import ReadLine, print_answer, print_invite, tell
 from node.terminal.execute import send_request
-from node.terminal.status_text import lobby_advice
+from node.terminal.status_text import lobby_advice, seat_questions
 from node.views.lobby import LobbyView
 from node.views.wording import as_sentence
 
@@ -82,6 +82,7 @@ class LobbyConsole:
             [] if lobby.invite else [rules],
             [people, *notes, lobby_advice(lobby, self._how_to_start, is_asked=is_asked)],
             *([_request_text(request.name, request.note)] for request in lobby.requests),
+            *([question] for question in seat_questions(lobby)),
             [lobby.warning and as_sentence(lobby.warning)],
         ]
 

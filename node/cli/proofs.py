@@ -32,7 +32,15 @@ from node.proofs.prover import Prover
 from node.proofs.receipt import operation_text, outcome_text, when_text
 from node.proofs.replay import MissingError, RefutedError, StoredChain
 from node.proofs.verifier import ProvedBet, VerifiedBundle
-from node.replica.membership import Admit, EndGame, OpenHall, Remove, SetLocked, SetVote
+from node.replica.membership import (
+    Admit,
+    EndGame,
+    OpenHall,
+    Remove,
+    RemoveGuests,
+    SetLocked,
+    SetVote,
+)
 from node.results.inspection import open_store
 from node.storage.config import DataDir
 from node.storage.store import FinalBlock
@@ -41,7 +49,9 @@ from node.system import is_terminal
 from node.views.wording import plural
 
 EXIT_PROVED, EXIT_REFUTED, EXIT_INCONCLUSIVE = 0, 1, 2
-LISTED_OPERATIONS = (Rebuy, SetPaused, Admit, Remove, SetLocked, OpenHall, EndGame, SetVote)
+LISTED_OPERATIONS = (
+    Rebuy, SetPaused, Admit, Remove, RemoveGuests, SetLocked, OpenHall, EndGame, SetVote,
+)  # fmt: skip
 """The operations that `--list-operations` shows. All others are too frequent to be listed."""
 PROGRESS_BLOCKS_MIN = 2_000
 """Chains of this length get a progress bar, because replaying them takes a second or more."""

@@ -13,6 +13,8 @@ from node.app.table_services import BotOptions
 from node.bots.strategies import STRATEGIES, is_strategy_file
 from node.bots.strategies.user_file import check_strategy_file
 from node.cli.options import WholeNumber, input_validation, internet_options
+from node.game.params import PLAYERS_MAX
+from node.group.addresses import SEATS_PER_ADDRESS
 from node.group.desk import Approves
 from node.lifecycle.node import NodeOptions
 from node.storage.internet import InternetOptions
@@ -25,7 +27,7 @@ OPTION_SECTIONS = {
     "Options for bots": ("bot", "rolls", "pace"),
     "Options for operators": (
         "listen", "public", "page_port", "relays", "stun", "site", "no_vote", "admit_all",
-        "standby", "exit_on_eof", "metrics", "log_format",
+        "seats_per_address", "standby", "exit_on_eof", "metrics", "log_format",
     ),
 }  # fmt: skip
 """The parameters that most players never need, by the title of their section in the help."""
@@ -79,6 +81,12 @@ guests_option = click.option(
     help="Let people on your network play from just a browser.",
 )  # fmt: skip
 """Adds the `--guests` option to a command."""
+
+
+_seats_per_address_option = click.option(
+    "--seats-per-address", type=WholeNumber(0, PLAYERS_MAX), default=SEATS_PER_ADDRESS, metavar="N",
+    help="Ask before more than N phones join from one address. 0 is no limit.",
+)  # fmt: skip
 
 
 bluetooth_option = click.option(
@@ -163,6 +171,7 @@ def run_options(command: Callable[..., R]) -> Callable[..., R]:
         is_flag=True,
         help="Approve every request to join. A bot approves those who have an invite.",
     )
+    @_seats_per_address_option
     @click.option(
         "--metrics",
         type=WholeNumber(0, 65_535),
@@ -185,6 +194,7 @@ def run_options(command: Callable[..., R]) -> Callable[..., R]:
         bot: BotOptions | None,
         exit_on_eof: bool,
         admit_all: bool,
+        seats_per_address: int,
         no_vote: bool,
         page_port: int | None,
         guests: bool,
@@ -199,6 +209,7 @@ def run_options(command: Callable[..., R]) -> Callable[..., R]:
             node=NodeOptions(
                 votes=not no_vote,
                 approves=Approves.EVERYONE if admit_all else approves,
+                seats_per_address=seats_per_address,
                 bluetooth=bluetooth,
                 internet=internet,
                 json_log=log_format == "json",

@@ -11,8 +11,11 @@ from typing import TypeAlias
 import msgspec
 from msgspec.structs import replace
 
+from consensus.encoding import digest
 from node.control.requests import (
     AgreeToLobby,
+    DecideAddress,
+    DecideHall,
     DecideRequest,
     GetInvite,
     LeaveTable,
@@ -43,11 +46,11 @@ from node.game.operations import (
 from node.game.parsing import example_command, parse_amount, tokenize
 from node.game.registry import NUMBERS
 from node.game.rules import Bet, BetKey, GameRules
-from node.replica.membership import EndGame, SetLocked
+from node.replica.membership import EndGame, RemoveGuests, SetLocked
 from node.replica.mempool import AnyOperation
 from node.replica.names import name_key, normalize_name
-from node.views.lobby import JoinRequestView, LobbyView
-from node.views.table import PayoutView, TableView
+from node.views.lobby import AddressState, JoinRequestView, LobbyView
+from node.views.table import MotionView, PayoutView, TableView
 from node.views.wording import join_names
 
 LINE_CHARS_MAX = 200
@@ -56,13 +59,18 @@ ID_CHARS = 6
 
 That is needed only if several requests have the same name.
 """
+MOTION_CODE_BYTES = 6
+"""The size of the code that names a motion. Another motion with the same code is hard to find."""
+_ADDRESS_STATES: dict[str, AddressState] = {
+    "allow": "allowed", "decline": "declined", "remove": "blocked", "unblock": "limited",
+}  # fmt: skip
 SUGGESTION_CUTOFF = 0.7
 """Minimum `difflib` similarity for a "did you mean" hint: allows one typo, but not two."""
 COMMAND_NAMES = (
     "roll", "ready", "down", "off", "on", "default", "decline", "sit", "leave", "table", "quit",
     "help", "games", "players", "open", "finish", "game", "admit", "remove", "lock", "unlock",
     "end", "same", "rebuy", "pause", "resume", "continue", "start", "new", "standings",
-    "restore", "guests", "invite",
+    "restore", "guests", "invite", "hall", "address", "agree",
 )  # fmt: skip
 _FILLER_WORDS = frozenset(
     ("all", "everything", "me", "them", "it", "im", "i'm", "my", "the", "bets")
@@ -105,6 +113,10 @@ class ListPlayers(msgspec.Struct, frozen=True):
     """Command that lists all players at the table."""
 
 
+class ListAddresses(msgspec.Struct, frozen=True):
+    """Command that lists the addresses that phones share."""
+
+
 class ListSessions(msgspec.Struct, frozen=True):
     """Command that lists the open sessions."""
 
@@ -129,7 +141,7 @@ class Help(msgspec.Struct, frozen=True):
 
 RequestCommand: TypeAlias = (
     GetInvite | ResetInvite | ShowQrCode | LetBack | DecideRequest | StartGame | AgreeToLobby
-    | NextGame
+    | NextGame | DecideHall | DecideAddress | ListAddresses
 )  # fmt: skip
 """A command that is one request to the node, and whose answer needs no view of a table."""
 RemoteCommand: TypeAlias = (
@@ -168,7 +180,11 @@ def lobby_help(lobby: LobbyView | None) -> str:
     """Return a clause that lists the commands in a lobby. None means that there is none yet."""
     if lobby is None:
         return "you are not at the table yet: wait, or press Ctrl-C to quit"
-    own = "`start`, `start without NAME`, `admit NAME`" if lobby.invite else "`ready`"
+    own = (
+        "`start`, `start without NAME`, `admit NAME`, `hall open`, `address`"
+        if lobby.invite
+        else "`ready`"
+    )
     return f"the table has not started yet: type {own}, `invite`, `invite reset` or `let back NAME`"
 
 
@@ -286,15 +302,41 @@ def _parse_group_command(words: Sequence[str], view: TableView) -> RemoteCommand
             return Refused("add a player's name, as in `remove NAME`")
         case ["remove", *name]:
             return RemovePlayer(" ".join(name))
+        case ["agree", *code]:
+            return _parse_agreement(" ".join(code), view)
         case ["leave", "table"] | ["leave", "table", "anyway"]:
             return LeaveTable(force="anyway" in words)
         case _:
             return _parse_invitation(words)
 
 
+def motion_code(motion: MotionView) -> str:
+    """Return the code with which a player agrees to a motion to remove several phones."""
+    return digest("motion", motion.guests.encode())[:MOTION_CODE_BYTES].hex()
+
+
+def _parse_agreement(code: str, view: TableView) -> Play | Refused:
+    for motion in view.motions:
+        if motion.kind == "remove_guests" and motion_code(motion) == code:
+            return Play((RemoveGuests(bytes.fromhex(motion.guests)),))
+    return Refused(f"no open vote has the code {code!r}: `table` shows the open votes")
+
+
 def _parse_invitation(words: Sequence[str]) -> RequestCommand | Refused | None:
-    """Parse `invite` and `let back`, which also work in a lobby. Return None for any other."""
+    """Parse the commands on who may join that also work in a lobby. Return None for any other."""
     match words:
+        case ["hall", "open" | "decline" as word]:
+            return DecideHall("approve" if word == "open" else "decline")
+        case ["hall", *_]:
+            return Refused("type `hall open` to seat a whole hall of phones, or `hall decline`")
+        case ["address" | "addresses"]:
+            return ListAddresses()
+        case ["address", word, address] if word in _ADDRESS_STATES:
+            return DecideAddress(address, _ADDRESS_STATES[word])
+        case ["address", *_]:
+            return Refused(
+                "type `address allow`, `decline`, `remove` or `unblock`, and the address"
+            )
         case ["invite"]:
             return GetInvite()
         case ["invite", "reset"]:

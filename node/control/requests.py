@@ -18,7 +18,7 @@ from node.replica.genesis import MEMBERS_MAX
 from node.replica.mempool import AnyOperation
 from node.results.report import StandingsReport
 from node.views.diagnosis import diagnosis_to_dict
-from node.views.lobby import LobbyView
+from node.views.lobby import AddressState, LobbyView
 from node.views.next_game import NextGameView
 from node.views.table import TableView
 
@@ -188,6 +188,38 @@ class DecideRequest(Request, frozen=True):
 
     async def handle(self, caller: Caller) -> None:
         (await caller.node.place()).decide(self.id, approves=self.decision == "approve")
+
+
+@ROUTES.add("POST /hall/{decision}")
+class DecideHall(Request, frozen=True):
+    """Approve or decline seating more than 64 phones (PROTOCOL 15.3).
+
+    At a table, an approval is a vote, and a quorum must approve. In a lobby, it changes the rules.
+    After a decline, this node does not ask again before the next table.
+    """
+
+    decision: Literal["approve", "decline"]
+
+    async def handle(self, caller: Caller) -> None:
+        await (await caller.node.place()).decide_hall(approves=self.decision == "approve")
+
+
+@ROUTES.add("POST /addresses", body=ALL_FIELDS)
+class DecideAddress(Request, frozen=True):
+    """Decide on the phones of one address, for all games of the group (PROTOCOL 15.3, 15.6).
+
+    Attributes:
+        address: One of the `addresses` in the table view or in the lobby.
+        state: `allowed` lifts the limit on its new phones, and `declined` refuses those beyond the
+            limit. `blocked` refuses all of its phones, and votes to remove those that have a seat.
+            `limited` undoes a decision.
+    """
+
+    address: Name
+    state: AddressState
+
+    async def handle(self, caller: Caller) -> None:
+        (await caller.node.place()).decide_address(self.address, self.state)
 
 
 class RemoveReply(msgspec.Struct, frozen=True):

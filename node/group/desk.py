@@ -1,28 +1,30 @@
 """A node's one queue of join requests, and the approvals that it gives (PROTOCOL 15.3).
 
 Computers and phones ask in the same way, in a lobby and at a table. Each repetition of a request is
-decided again from the replicated state, so nothing here has to survive a restart. This module does
-no I/O and reads no clock. Times are monotonic, in milliseconds.
+decided again from the replicated state, so only `Addresses` has to survive a restart. This module
+does no I/O and reads no clock. Times are monotonic, in milliseconds.
 """
 
 import enum
 import itertools
 from collections import Counter
-from collections.abc import Callable, Collection, Mapping
-from dataclasses import dataclass
-from functools import cached_property, lru_cache
+from collections.abc import Callable, Collection, Container, Iterable, Mapping
+from functools import lru_cache
 
 import msgspec
 from msgspec.structs import replace
 
 from consensus.crypto.signing import key_id, parse_envelope, verify
-from consensus.encoding import DecodeError, decode_as, digest, encode
+from consensus.encoding import DecodeError, decode_as, digest
 from node.game.params import GUESTS_MAX, OPENING_STACK_MAX, GameParams, JoinRule
 from node.game.receipts import Receipt, ReceiptCode, describe
+from node.group.addresses import Addresses
 from node.group.presence import DECLINED_MAX, FORWARDED_MAX, Answer, Presence, SignedRequest
+from node.group.request_queue import DeskRequest, Pool, RequestQueue, Standing, Waiting
 from node.group.roster import Entry, Roster
 from node.replica.execution import MEMBER_OPERATIONS_MAX
 from node.replica.genesis import MEMBERS_MAX, Join
+from node.replica.guest_budget import PARTY_GUESTS_MAX
 from node.replica.membership import (
     REQUESTS_PER_VALIDATOR,
     Admit,
@@ -33,36 +35,37 @@ from node.replica.membership import (
     validate_applicant_name,
     verify_join_request,
 )
-from node.replica.names import name_key, table_nickname, with_suffix
-from node.views.lobby import JoinRequestView
+from node.replica.names import TABLE_MARK, name_key, table_nickname, with_suffix
+from node.views.lobby import AddressView, JoinRequestView, address_text
 
 DECLINES_PER_SOURCE = 3
-"""After this many declined join requests, an IP address needs an invite to ask again.
+"""After this many declined join requests, an address needs an invite to ask again.
 
 Keys and names cost nothing, so a stranger could otherwise refill the queue of join requests as fast
 as the player declines them.
 """
-
-
-class Standing(enum.IntEnum):
-    """How an applicant is related to this node. Join requests are listed in this order.
-
-    An applicant is on the player's roster, has presented an invite, or neither.
-    """
-
-    KNOWN = 0
-    INVITED = 1
-    UNINVITED = 2
-
-
-WAITING_MAX = {Standing.KNOWN: 24, Standing.INVITED: MEMBERS_MAX, Standing.UNINVITED: 8}
-"""The most join requests that may be queued from known, invited and uninvited applicants.
-
-Each limit applies separately to computers and to phones. Known and invited phones instead share
-`GUESTS_MAX` places in a lobby, and `ARRIVALS_MAX` at a table.
-"""
+DECLINED_SOURCES_MAX = 1_024
+"""The most addresses whose declines are counted. Each took a click, and the oldest is dropped."""
 ARRIVALS_MAX = 64
 """About as many phones as a table seats in the second after which the others ask again."""
+WAITING_MAX = {
+    Pool.KNOWN_COMPUTERS: 24,
+    Pool.INVITED_COMPUTERS: MEMBERS_MAX,
+    Pool.UNINVITED_COMPUTERS: 8,
+    Pool.ARRIVALS: ARRIVALS_MAX,
+    Pool.RESTORES: 16,
+    Pool.UNINVITED_PHONES: 8,
+}
+"""The most join requests in each pool. A lobby has a place for each seat of its table's phones."""
+RETURN_MS = 30_000
+"""How long a new table keeps seats for the phones of the lobby or table before it."""
+NAME_NUMBERS = 10_000
+"""The numbers that make a name free are below this one, so that most of them are unused."""
+_COMPUTER_POOLS = {
+    Standing.KNOWN: Pool.KNOWN_COMPUTERS,
+    Standing.INVITED: Pool.INVITED_COMPUTERS,
+    Standing.UNINVITED: Pool.UNINVITED_COMPUTERS,
+}
 
 
 class Approves(enum.IntEnum):
@@ -87,6 +90,7 @@ class Venue(msgspec.Struct, frozen=True, kw_only=True):
         members: The latest status messages of the table's other computers, by identity key.
         seats: In a lobby, the most computers including the host; 0 at a table.
         counts_as: `People.name_of` for this table's game.
+        last_phones: The identity keys of the phones at the player's previous table of the group.
     """
 
     chain_id: bytes
@@ -99,6 +103,7 @@ class Venue(msgspec.Struct, frozen=True, kw_only=True):
     members: Mapping[bytes, Presence] = msgspec.field(default_factory=dict)
     seats: int = 0
     counts_as: Callable[[bytes, str], str] = lambda _identity, name: name
+    last_phones: Container[bytes] = frozenset()
 
     def expected_stack(self, applicant: Member) -> int:
         """Return the chips with which `applicant` should start at this table.
@@ -129,93 +134,101 @@ class Venue(msgspec.Struct, frozen=True, kw_only=True):
         return self.me is not None and self.membership.may_approve(self.me)
 
 
-class DeskRequest(msgspec.Struct, frozen=True, dict=True):
-    """A pending request to join a table.
+class Held(msgspec.Struct, frozen=True):
+    """The answer to a phone that has to wait for a seat, with the reason as a sentence or "".
 
-    `applicant` is the proposed member record, with its opening stack or the member that it
-    replaces. `envelope` is the signed request, or empty if the request is known only from the
-    chain. `approvers` are the member indexes of the validators whose approvals are on the chain.
-    `claims_place` is True for a phone that asks under the name of another phone from the lobby. It
-    counts as uninvited, and only the player can approve it.
+    Its request is not queued, so any number of phones can wait. They ask again each second.
     """
 
-    applicant: Member
-    envelope: bytes = b""
-    is_invited: bool = False
-    approvers: tuple[int, ...] = ()
-    claims_place: bool = False
-
-    @cached_property
-    def id(self) -> str:
-        """The id by which a client approves or declines this request: a hash of the applicant.
-
-        It changes if any of the applicant's details change, so a decision cannot apply to details
-        that the player has not seen.
-        """
-        return digest("decision", encode(self.applicant))[:16].hex()
-
-    def standing(self, roster: Roster) -> Standing:
-        """Return whether the applicant is already approved (on `roster`), invited, or neither."""
-        if roster.knows(Entry.of(self.applicant)) and not self.claims_place:
-            return Standing.KNOWN
-        return Standing.INVITED if self.is_invited else Standing.UNINVITED
-
-
-@dataclass(slots=True)
-class _Waiting:
-    """A pending join request that this node received from the IP address `source`."""
-
-    request: DeskRequest
-    source: str
-    expires_ms: int
+    reason: str = ""
 
 
 class Desk:
     """The requests that wait at one node, and its player's decisions on them.
 
+    Answering a request takes the same time however many seats and requests there are.
+
     Attributes:
         approves: Whose requests are approved without asking the player.
+        addresses: The addresses of the phones that this node has let in. The caller stores them
+            before it forwards or approves a request.
+        declines_hall: True if the player does not want this lobby or table to become a hall.
     """
 
-    def __init__(self, approves: Approves = Approves.NOBODY) -> None:
+    def __init__(
+        self, approves: Approves = Approves.NOBODY, addresses: Addresses | None = None
+    ) -> None:
         """Start with an empty queue of join requests.
 
         `approves` selects the applicants that the node approves without asking its player.
         """
         self.approves = approves
-        self._waiting: dict[bytes, _Waiting] = {}
+        self.addresses = Addresses() if addresses is None else addresses
+        self.declines_hall = False
+        self._queue, self._arrivals = RequestQueue(), itertools.count()
+        self._sorted_by = Roster()  # The roster on which the requests' pools are based.
         self._expected: dict[str, bytes] = {}  # The keys of the lobby's phones, by `name_key`.
+        self._awaited: set[bytes] = set()  # The phones for which seats are kept.
+        self._awaited_until_ms = 0
         self._clicked: set[str] = set()
         self._declined: set[bytes] = set()
         self._declines_by_source = Counter[str]()
+        # When the latest request expires that was held at a full party, or for each address.
+        self._hall_wanted_until_ms = 0
+        self._held_until_ms: dict[str, int] = {}
 
-    def clear(self, roster: Roster) -> None:
+    def clear(self, roster: Roster, guests: Iterable[bytes] = (), now_ms: int = 0) -> None:
         """Drop all requests, because they were signed for the previous lobby or table.
 
         The known and invited phones keep their names, so that they have time to ask again. One that
-        asked for a guest's seat has no name of its own to keep.
+        asked for a guest's seat has no name of its own to keep. They also keep their seats for
+        `RETURN_MS`, and so do `guests`, the identity keys of the previous table's phones.
         """
         phones = (request.applicant for request in self.waiting if _is_arrival(roster, request))
         self._expected = {name_key(p.nickname): p.identity for p in phones if not p.replaces}
-        for collection in (self._waiting, self._clicked, self._declined):
+        self._awaited = {*guests} or {*self._expected.values()}
+        self._awaited_until_ms = now_ms + RETURN_MS
+        self._queue, self.declines_hall, self._hall_wanted_until_ms = RequestQueue(), False, 0
+        for collection in (self._clicked, self._declined, self._held_until_ms):
             collection.clear()
 
     def end_invites(self) -> None:
         """Treat the waiting phones as uninvited, until they ask with the node's new invite."""
-        for waiting in self._waiting.values():
+        for waiting in self._queue:
             if waiting.request.applicant.guest:
-                waiting.request = replace(waiting.request, is_invited=False)
+                self._update(waiting, replace(waiting.request, is_invited=False))
+
+    def _update(self, waiting: Waiting, request: DeskRequest) -> None:
+        if (request, pool := self._pool_of(request)) != (waiting.request, waiting.pool):
+            self._queue.put(replace(waiting, request=request, pool=pool))
+
+    def _pool_of(self, request: DeskRequest) -> Pool:
+        applicant, standing = request.applicant, request.standing(self._sorted_by)
+        if not applicant.guest:
+            return _COMPUTER_POOLS[standing]
+        if standing == Standing.UNINVITED:
+            return Pool.UNINVITED_PHONES
+        if self._declined and request_id(applicant) in self._declined:
+            return Pool.DECLINED
+        return Pool.RESTORES if applicant.replaces else Pool.ARRIVALS
+
+    def _follow(self, roster: Roster) -> None:
+        """Sort the requests into their pools again if the roster has changed."""
+        if roster is not self._sorted_by:
+            self._sorted_by = roster
+            for waiting in self._queue:
+                self._update(waiting, waiting.request)
 
     # Applicants.
 
     def receive(
         self, venue: Venue, signed: SignedRequest, source: str, now_ms: int, lifetime_ms: int
-    ) -> Answer | None:
-        """Queue or renew a join request from the IP address `source`, and return the answer.
+    ) -> Answer | Held | None:
+        """Queue or renew a join request from the address `source`, and return the answer.
 
         Returns None if the applicant is already a member. The request expires after `lifetime_ms`
         unless it is renewed. In a lobby, an invited phone may sleep until the game starts, so its
-        expired request is dropped only to make room in a full queue. A phone for which the queue
+        expired request is dropped only to make room in a full hall. A phone for which the queue
         has no room is answered as if it waited, and gets its place by asking again.
         """
         request = self.read(venue, signed)
@@ -224,12 +237,17 @@ class Desk:
         identity, membership = request.applicant.identity, venue.membership
         slot = membership.slot_of(key_id(identity))
         if slot is not None and not membership.is_removed(slot):
+            self._drop_seated(identity)
             return None
-        waiting = _Waiting(request, source, now_ms + lifetime_ms)
-        refusal = _table_refusal(venue, request.applicant)
-        if refusal := refusal or self._enqueue(venue, waiting, now_ms):
+        self._follow(venue.roster)
+        self._drop_expired(venue, now_ms, keep=identity)
+        old = self._queue.get(identity)
+        arrival = next(self._arrivals) if old is None else old.arrival
+        new = Waiting(request, source, now_ms + lifetime_ms, self._pool_of(request), arrival)
+        obstacle = self._refusal(venue, new) or self._hold(venue, new)
+        if obstacle := obstacle or self._enqueue(venue, new, now_ms):
             self.withdraw(identity)
-            return Answer(refusal=refusal)
+            return obstacle if isinstance(obstacle, Held) else Answer(refusal=obstacle)
         approvals = (
             sum(map(membership.may_approve, proposal.approvers))
             for proposal in membership.join_requests
@@ -252,105 +270,183 @@ class Desk:
 
     def lobby_namesake(self, venue: Venue, phone: Member) -> Member | None:
         """Return the other phone that has a place in the lobby under this phone's name, or None."""
-        own, key = self.request_by(phone.identity), name_key(phone.nickname)
-        has_name = own is not None and name_key(own.applicant.nickname) == key
-        if not venue.seats or (own and has_name and _is_arrival(venue.roster, own)):
+        named = (waiting.request for waiting in self._queue.named(phone.nickname))
+        placed = [other.applicant for other in named if _is_arrival(venue.roster, other)]
+        if not venue.seats or any(other.identity == phone.identity for other in placed):
             return None
-        named = (other for other in self.waiting if name_key(other.applicant.nickname) == key)
-        placed = (other.applicant for other in named if _is_arrival(venue.roster, other))
         return next((other for other in placed if request_id(other) not in self._declined), None)
 
-    def _enqueue(self, venue: Venue, new: _Waiting, now_ms: int) -> str:
+    def _hold(self, venue: Venue, new: Waiting) -> Held | None:
+        """Return why a phone that wants a new seat has to wait, or None. Note what to ask."""
+        host, membership = _own_name(venue).removesuffix(TABLE_MARK), venue.membership
+        if self._exceeds_address(venue, new):
+            self._held_until_ms[new.source] = new.expires_ms
+            return Held(
+                f"Many phones have joined {address_text(new.source)}, so {host} has been asked "
+                "to let more in."
+            )
+        if new.pool != Pool.ARRIVALS or membership.is_hall:
+            return None
+        old = self._queue.get(new.identity)
+        is_queued = old is not None and old.pool == Pool.ARRIVALS
+        if is_queued and venue.seats:
+            return None
+        queued = len(self._queue.pool(Pool.ARRIVALS))
+        if (queued if venue.seats else membership.guest_count) >= PARTY_GUESTS_MAX:
+            self._hall_wanted_until_ms = new.expires_ms
+            hope = f"{host} has been asked to let more in"
+            if self.declines_hall:
+                hope = f"{host} would have to free one"
+            return Held(f"All {PARTY_GUESTS_MAX} seats for phones are taken, so {hope}.")
+        if is_queued or not self._awaited or new.identity in self._awaited:
+            return None
+        is_kept = membership.guest_count + queued + len(self._awaited) >= PARTY_GUESTS_MAX
+        return (
+            Held("The free seats are kept for a moment for returning players.") if is_kept else None
+        )
+
+    def _exceeds_address(self, venue: Venue, new: Waiting) -> bool:
+        """Return True for a new key that wants a seat which its address does not have."""
+        phone = new.request.applicant
+        if not phone.guest or phone.replaces or new.request.claims_place:
+            return False
+        has_played = phone.identity in venue.last_phones or venue.roster.knows(Entry.of(phone))
+        is_new = not has_played and phone.identity not in self.addresses
+        return is_new and self.addresses.is_full(new.source)
+
+    def _enqueue(self, venue: Venue, new: Waiting, now_ms: int) -> str:
         """Give a request its place in the queue, if there is one. Return a refusal, or ""."""
         request, applicant = new.request, new.request.applicant
-        is_arrival = _is_arrival(venue.roster, request)
-        if is_arrival and self.request_by(applicant.identity) == request:
-            self._waiting[applicant.identity].expires_ms = new.expires_ms
-            return self._declined_text(venue, applicant)
-        self._drop_ended(venue, now_ms)
-        if refusal := self._refusal(venue, new):
-            return refusal
         if self._make_room(venue, new, now_ms):
-            self._waiting[applicant.identity] = new
+            self._queue.put(new)
+            self._awaited.discard(new.identity)
+            # Its approval may be on its way before it withdraws, so it counts from now on.
+            is_wanted = new.pool == Pool.ARRIVALS or self.approves == Approves.EVERYONE
+            if applicant.guest and is_wanted and not (applicant.replaces or request.claims_place):
+                self.addresses.add(new.identity, new.source)
             return ""
-        self.withdraw(applicant.identity)
+        self.withdraw(new.identity)
         if applicant.guest:
-            is_full = is_arrival and venue.seats
+            is_full = new.pool == Pool.ARRIVALS and venue.seats
             return describe(Receipt(ReceiptCode.TABLE_FULL, (GUESTS_MAX,))) if is_full else ""
-        standing = request.standing(venue.roster)
-        advice = ", or ask for the link" if standing == Standing.UNINVITED else ""
-        return f"{WAITING_MAX[standing]} others are already waiting to join: try again soon{advice}"
+        advice = ", or ask for the link" if new.pool == Pool.UNINVITED_COMPUTERS else ""
+        return f"{WAITING_MAX[new.pool]} others are already waiting to join: try again soon{advice}"
 
     def request_by(self, identity: bytes) -> DeskRequest | None:
         """Return the queued request of the applicant with this identity key, or None."""
-        return self._waiting[identity].request if identity in self._waiting else None
+        waiting = self._queue.get(identity)
+        return None if waiting is None else waiting.request
 
-    def free_name(self, venue: Venue, name: str) -> str:
-        """Return `name`, with a number after it if a member or a waiting applicant has it."""
-        held = {name_key(request.applicant.nickname) for request in self.waiting}
-        numbered = (with_suffix(name, f" {number}") for number in itertools.count(2))
+    def free_name(self, venue: Venue, applicant: Member) -> str:
+        """Return the applicant's name, with a number if a member or a waiting applicant has it.
+
+        After 2 to 9, the numbers follow from the applicant's key, so that nobody can make the
+        search long by taking them.
+        """
+        name, identity = applicant.nickname, applicant.identity
+        hashes = (digest("free-name", identity + n.to_bytes(8)) for n in itertools.count())
+        drawn = (int.from_bytes(value) % NAME_NUMBERS for value in hashes)
+        numbered = (with_suffix(name, f" {n}") for n in itertools.chain(range(2, 10), drawn))
         return next(
             free
             for free in itertools.chain([name], numbered)
-            if name_key(free) not in held and venue.membership.slot_named(free) is None
+            if not self._queue.named(free) and venue.membership.slot_named(free) is None
         )
 
     def withdraw(self, identity: bytes) -> None:
         """Drop the request of an applicant. They may ask again, even if they were declined."""
-        if (waiting := self._waiting.pop(identity, None)) is not None:
+        if (waiting := self._queue.pop(identity)) is not None:
             self._clicked.discard(waiting.request.id)
             self._declined.discard(request_id(waiting.request.applicant))
+
+    def _drop_seated(self, identity: bytes) -> None:
+        """Drop the request of a new member, and note the address from which a phone has asked."""
+        if (waiting := self._queue.get(identity)) and waiting.request.applicant.guest:
+            self.addresses.add(identity, waiting.source)
+        self.withdraw(identity)
+
+    def _drop_expired(self, venue: Venue, now_ms: int, keep: bytes) -> None:
+        """Drop the expired requests at the front of each pool, up to the arrival of `keep`."""
+        for pool in Pool:
+            while oldest := next(iter(self._queue.pool(pool)), None):
+                is_renewed = oldest.identity == keep and pool == Pool.ARRIVALS
+                if is_renewed or not _has_expired(venue, oldest, now_ms):
+                    break
+                self.withdraw(oldest.identity)
 
     def expire(self, venue: Venue, now_ms: int) -> None:
         """Drop the join requests whose applicants are now members, or have stopped repeating them.
 
         In a lobby, the request of an invited phone does not expire, because the phone may be
-        asleep.
+        asleep. This passes over all requests, so call it for each step and not for each request.
         """
-        self._drop_ended(venue, now_ms)
+
+        def is_member(identity: bytes) -> bool:
+            return venue.membership.slot_of(key_id(identity)) is not None
+
+        self._follow(venue.roster)
+        for waiting in self._queue:
+            if is_member(waiting.identity):
+                self._drop_seated(waiting.identity)
+            elif _has_expired(venue, waiting, now_ms) or self._is_blocked(waiting):
+                self.withdraw(waiting.identity)
         if self._declined or self._clicked:
             pending = self._all_requests(venue)
             self._declined &= {request_id(request.applicant) for request in pending}
             self._clicked &= {request.id for request in pending}
+        is_awaiting = now_ms < self._awaited_until_ms
+        self._awaited = {key for key in self._awaited if is_awaiting and not is_member(key)}
+        self._held_until_ms = {a: ms for a, ms in self._held_until_ms.items() if now_ms < ms}
+        if now_ms >= self._hall_wanted_until_ms:
+            self._hall_wanted_until_ms = 0
+        self.addresses.trim(lambda key: is_member(key) or self._queue.get(key) is not None)
 
-    def _drop_ended(self, venue: Venue, now_ms: int) -> None:
-        for identity, waiting in list(self._waiting.items()):
-            is_over = now_ms >= waiting.expires_ms
-            if venue.seats:
-                is_over = is_over and not _is_arrival(venue.roster, waiting.request)
-            elif venue.membership.slot_of(key_id(identity)) is not None:
-                is_over = True
-            if is_over:
-                self.withdraw(identity)
+    def _is_blocked(self, waiting: Waiting) -> bool:
+        is_blocked = self.addresses.state_of(waiting.source) == "blocked"
+        is_phone = bool(waiting.request.applicant.guest)
+        return is_phone and (is_blocked or self.addresses.is_blocked(waiting.identity))
 
-    def _refusal(self, venue: Venue, waiting: _Waiting) -> str:
+    def _refusal(self, venue: Venue, new: Waiting) -> str:
         """Return why a join request is refused instead of awaiting a decision, or ""."""
-        request, roster = waiting.request, venue.roster
-        applicant, standing = request.applicant, request.standing(roster)
-        if refusal := self._declined_text(venue, applicant):
+        applicant, host = new.request.applicant, _own_name(venue)
+        if self._is_blocked(new):
+            return f"{host} has removed all phones of your address: ask them to let you back in"
+        if refusal := _table_refusal(venue, applicant) or self._declined_text(venue, applicant):
             return refusal
-        host = _own_name(venue)
-        is_uninvited = standing == Standing.UNINVITED
-        if is_uninvited and self._declines_by_source[waiting.source] >= DECLINES_PER_SOURCE:
+        is_uninvited = new.request.standing(venue.roster) == Standing.UNINVITED
+        if is_uninvited and self._declines_by_source[new.source] >= DECLINES_PER_SOURCE:
             return f"{host} declined your request: ask for the table's link"
-        # An uninvited request holds no name and no seat against one that is invited.
-        name, key = applicant.nickname, name_key(applicant.nickname)
-        rivals = [
-            other.request
-            for identity, other in self._waiting.items()
-            if identity != applicant.identity
-            if not other.request.applicant.guest
-            or name_key(other.request.applicant.nickname) == key
-            if request_id(other.request.applicant) not in self._declined
-            if is_uninvited or other.request.standing(roster) != Standing.UNINVITED
-            if not (request.claims_place and _is_arrival(roster, other.request))
-        ]
-        if any(Entry.of(other.applicant).has_name(name) for other in rivals):
+        if self._exceeds_address(venue, new) and self.addresses.state_of(new.source) == "declined":
+            return f"{host} lets no more phones join {address_text(new.source)}: ask them why"
+        if new.pool == Pool.ARRIVALS and self.request_by(new.identity) == new.request:
+            return ""  # It keeps the name that it has.
+        return self._conflict(venue, new.request)
+
+    def _conflict(self, venue: Venue, request: DeskRequest) -> str:
+        """Return a refusal if other requests hold the name or the last seats, otherwise ""."""
+        roster, applicant, name = venue.roster, request.applicant, request.applicant.nickname
+        is_uninvited = request.standing(roster) == Standing.UNINVITED
+
+        def rivals(others: Iterable[Waiting]) -> list[DeskRequest]:
+            # An uninvited request holds no name and no seat against one that is invited.
+            return [
+                other.request
+                for other in others
+                if other.identity != applicant.identity
+                if venue.membership.slot_of(key_id(other.identity)) is None
+                if request_id(other.request.applicant) not in self._declined
+                if is_uninvited or other.request.standing(roster) != Standing.UNINVITED
+                if not (request.claims_place and _is_arrival(roster, other.request))
+            ]
+
+        if rivals(self._queue.named(name)):
             if applicant.replaces or request.claims_place:
                 return f"someone else is asking for {name}'s seat: tell the table that it isn't you"
             return f"another player is named {name}: choose another name"
-        computers = 1 + sum(rival.standing(roster) != Standing.UNINVITED for rival in rivals)
-        is_full = not applicant.guest and 0 < venue.seats <= computers
+        if applicant.guest or not venue.seats:
+            return ""
+        pools = map(self._queue.pool, (Pool.KNOWN_COMPUTERS, Pool.INVITED_COMPUTERS))
+        is_full = 1 + len(rivals(itertools.chain(*pools))) >= venue.seats
         return f"the table is full: it has {venue.seats} seats" if is_full else ""
 
     def _declined_text(self, venue: Venue, applicant: Member) -> str:
@@ -375,33 +471,24 @@ class Desk:
             return ""
         return f"{names[0]} declined your request: ask them before you try again"
 
-    def _make_room(self, venue: Venue, new: _Waiting, now_ms: int) -> bool:
+    def _make_room(self, venue: Venue, new: Waiting, now_ms: int) -> bool:
         """Make room in the queue of join requests for `new`. Return False if there is none.
 
-        `WAITING_MAX` sets separate limits for known, invited and uninvited applicants. At the
-        limit, an expired request is dropped, such as that of a phone that has gone to sleep. If
-        none has expired, the IP address with the most requests loses its newest one. That address
-        must have at least two more queued requests than the sender of `new`.
+        In a full pool, an expired request is dropped, such as that of a phone that has gone to
+        sleep. If none has expired, an address with many places loses one, but no seat in a lobby.
         """
-        kind, limit = _places_for(venue, new.request)
-        if len(self._waiting) < limit:
+        is_seat = new.pool == Pool.ARRIVALS and bool(venue.seats)
+        limit = venue.membership.guests_max if is_seat else WAITING_MAX[new.pool]
+        others, old = self._queue.pool(new.pool), self._queue.get(new.identity)
+        has_place = old is not None and old.pool == new.pool
+        if len(others) - has_place < limit or (has_place and is_seat):
             return True
-        others = [
-            other
-            for identity, other in self._waiting.items()
-            if identity != new.request.applicant.identity
-            if _places_for(venue, other.request)[0] == kind
-        ]
-        if len(others) < limit:
-            return True
-        places = Counter(other.source for other in others)
-        victim = min(others, key=lambda other: other.expires_ms)
-        if now_ms < victim.expires_ms:
-            victim = max(reversed(others), key=lambda other: places[other.source])
-            if places[victim.source] <= places[new.source] + 1:
-                return False
-        self.withdraw(victim.request.applicant.identity)
-        return True
+        victim: Waiting | None = next(iter(others))
+        if victim and now_ms < victim.expires_ms:
+            victim = None if is_seat else self._queue.crowded_out(new.pool, new.source)
+        if victim is not None:
+            self.withdraw(victim.identity)
+        return victim is not None
 
     # The other members.
 
@@ -424,12 +511,35 @@ class Desk:
         """The `request_id` of each pending request that the player has declined."""
         return tuple(sorted(self._declined))[:DECLINED_MAX]
 
+    def wants_hall(self, venue: Venue) -> bool:
+        """Return True if a phone waits here for a seat, and the player has not declined a hall."""
+        return bool(self._hall_wanted_until_ms) and self._may_become_hall(venue)
+
+    def _may_become_hall(self, venue: Venue) -> bool:
+        return not (self.declines_hall or venue.membership.is_hall or venue.membership.has_ended)
+
     # The player.
+
+    def asks_for_hall(self, venue: Venue) -> bool:
+        """Return True if the player has to decide whether to let a whole hall in."""
+        is_full = venue.membership.guest_count >= PARTY_GUESTS_MAX
+        waits_elsewhere = is_full and any(peer.wants_hall for peer in venue.members.values())
+        is_wanted = bool(self._hall_wanted_until_ms) or waits_elsewhere
+        return is_wanted and venue.may_approve and self._may_become_hall(venue)
+
+    def address_views(self, venue: Venue) -> tuple[AddressView, ...]:
+        """Return the addresses that the player should see, with the phones that have seats."""
+        if venue.seats:
+            arrivals = (waiting for waiting in self._queue if waiting.pool == Pool.ARRIVALS)
+            phones = [waiting.request.applicant for waiting in arrivals]
+        else:
+            phones = venue.membership.guests()
+        return self.addresses.views(phones, self._held_until_ms)
 
     @property
     def waiting(self) -> list[DeskRequest]:
         """The pending join requests that were made to this node, oldest first."""
-        return [waiting.request for waiting in self._waiting.values()]
+        return [waiting.request for waiting in self._queue]
 
     def requests(self, venue: Venue) -> list[DeskRequest]:
         """Return the join requests that the player can approve.
@@ -443,12 +553,13 @@ class Desk:
             for request in self._all_requests(venue)
             if not self._declined_text(venue, request.applicant)
             and not _table_refusal(venue, request.applicant)
+            and not self.addresses.is_blocked(request.applicant.identity)
             and request.applicant.replaces == _seat_named(venue, request.applicant)
         ]
 
     def _all_requests(self, venue: Venue) -> list[DeskRequest]:
         # A member that has missed a removal still honors an invite that has ended.
-        removals = len(venue.membership.removed_guests())
+        removals = len(venue.membership.removed_guests)
         forwarded = (
             request_of(
                 signed if peer.removals == removals else SignedRequest(signed.envelope), venue
@@ -473,22 +584,28 @@ class Desk:
 
         After an approval, the caller adds the applicant to the roster.
         """
+        waiting = self._queue.get(request.applicant.identity)
         if approves:
             self._clicked.add(request.id)
+            if waiting is not None and request.applicant.guest:
+                self.addresses.add(waiting.identity, waiting.source)
             if request.claims_place:
                 self._hand_over(request.applicant)
             return
         self._declined.add(request_id(request.applicant))
-        if (waiting := self._waiting.get(request.applicant.identity)) is not None:
+        if waiting is not None:
+            self._update(waiting, waiting.request)
             self._declines_by_source[waiting.source] += 1
+            if len(self._declines_by_source) > DECLINED_SOURCES_MAX:
+                del self._declines_by_source[next(iter(self._declines_by_source))]
 
     def _hand_over(self, phone: Member) -> None:
         """Make the request of `phone` the only one under its name."""
-        for identity, waiting in list(self._waiting.items()):
-            if identity == phone.identity:
-                waiting.request = replace(waiting.request, claims_place=False)
-            elif Entry.of(waiting.request.applicant).has_name(phone.nickname):
-                self.withdraw(identity)
+        for waiting in self._queue.named(phone.nickname):
+            if waiting.identity == phone.identity:
+                self._update(waiting, replace(waiting.request, claims_place=False))
+            else:
+                self.withdraw(waiting.identity)
 
     def unattended(self, venue: Venue) -> list[Entry]:
         """Return roster entries for the applicants that are admitted without asking the player.
@@ -546,7 +663,8 @@ class Desk:
         if membership.has_ended or not venue.may_approve:
             return []
         requests, approvals = self.requests(venue), []
-        removals = (len(membership.removed_guests()),)
+        is_full = membership.guest_count >= membership.guests_max
+        removals = (len(membership.removed_guests),)
         # A proposal beyond the limit pushes this node's oldest off the chain. If that applicant
         # still waits, it is proposed again, so only those who have gone lose their places.
         room = REQUESTS_PER_VALIDATOR - sum(
@@ -554,6 +672,8 @@ class Desk:
         )
         for request in requests:
             applicant, approvers = request.applicant, request.approvers
+            if is_full and applicant.guest and not applicant.replaces:
+                continue
             # After validators have left, it can take a repeated approval to admit.
             count = sum(map(membership.may_approve, approvers))
             needed = venue.approvals_needed(applicant)
@@ -608,12 +728,9 @@ def _is_arrival(roster: Roster, request: DeskRequest) -> bool:
     return bool(request.applicant.guest) and is_welcome
 
 
-def _places_for(venue: Venue, request: DeskRequest) -> tuple[tuple[Standing, int], int]:
-    """Return the class of places in the queue for which a request competes, and their number."""
-    if _is_arrival(venue.roster, request):
-        return (Standing.INVITED, 1), GUESTS_MAX if venue.seats else ARRIVALS_MAX
-    standing = request.standing(venue.roster)
-    return (standing, request.applicant.guest), WAITING_MAX[standing]
+def _has_expired(venue: Venue, waiting: Waiting, now_ms: int) -> bool:
+    may_sleep = bool(venue.seats) and waiting.pool in {Pool.ARRIVALS, Pool.DECLINED}
+    return now_ms >= waiting.expires_ms and not may_sleep
 
 
 def _own_name(venue: Venue) -> str:
@@ -624,7 +741,8 @@ def _table_refusal(venue: Venue, applicant: Member) -> str:
     """Return why an applicant cannot join even if the validators approve, otherwise "".
 
     If the table has ended, only an applicant who was removed from the group or barred from the
-    table is refused. Any other may wait for the group's next table.
+    table is refused. Any other may wait for the group's next table. A full party is no reason,
+    because it can become a hall.
     """
     membership = venue.membership
     if venue.roster.is_removed(applicant.identity):
@@ -637,7 +755,7 @@ def _table_refusal(venue: Venue, applicant: Member) -> str:
         return describe(Receipt(ReceiptCode.CLOSED_TABLE))
     lock = None if applicant.replaces else membership.admission_refusal()
     receipt = lock or membership.validate_applicant(applicant)
-    return "" if receipt is None else describe(receipt)
+    return "" if receipt is None or receipt.code == ReceiptCode.PARTY_FULL else describe(receipt)
 
 
 def _seat_named(venue: Venue, applicant: Member) -> tuple[int, ...]:

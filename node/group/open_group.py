@@ -26,6 +26,7 @@ from consensus.crypto.signing import key_id
 from node.clock import monotonic_ms, wall_clock_ms
 from node.errors import ErrorCode, OperatorError
 from node.game.registry import validate_params
+from node.group.addresses import SEATS_PER_ADDRESS, load_addresses
 from node.group.copy_warnings import CopyWarnings
 from node.group.desk import Approves, Desk, Venue
 from node.group.lobby import Lobby, Screen, Situation
@@ -65,7 +66,7 @@ from node.storage.internet import (
 from node.storage.keystore import Keys
 from node.storage.store import STORE_FILE
 from node.storage.table_file import Table, params_of, sign_join
-from node.views.lobby import Agreement
+from node.views.lobby import AddressState, Agreement
 from node.watched import Watched
 from transport.base import Counters, LinkFault
 from transport.link import NO_CHAIN
@@ -93,6 +94,7 @@ class LocalPlayer(msgspec.Struct, frozen=True, kw_only=True):
         config: The settings to use.
         votes: Whether the player wants their node to be a validator.
         approves: Whose join requests are approved without asking the player.
+        seats_per_address: How many new phones one address gets without a click, or 0 for any.
         confirms: Whether the node agrees to start a new table without asking the player.
         internet: Overrides the table's and the player's settings for internet play.
         adapter: The Bluetooth adapter, or None if the player does not want Bluetooth.
@@ -104,6 +106,7 @@ class LocalPlayer(msgspec.Struct, frozen=True, kw_only=True):
     config: Config
     votes: bool = True
     approves: Approves = Approves.NOBODY
+    seats_per_address: int = SEATS_PER_ADDRESS
     confirms: bool = False
     internet: InternetOptions = NO_OPTIONS
     adapter: Adapter | None = None
@@ -138,13 +141,14 @@ class OpenGroup:
     ) -> None:
         """Load the group's roster, which lists the devices that the player approved or removed.
 
-        Raises `OperatorError` if the roster file is damaged.
+        Raises `OperatorError` if the file of the roster or of the addresses is damaged.
         """
         self.player, self.id = player, group_id
         self.results, self.events, self.notices = results, events, notices
         self.identity: bytes = player.keys.identity.public_key
         self.roster = load_roster(player.data_dir.roster(group_id))
-        self.desk = Desk(player.approves)
+        addresses = load_addresses(player.data_dir.addresses(group_id), player.seats_per_address)
+        self.desk = Desk(player.approves, addresses)
         self.serves_phones = False
         self.peers = Peers(self._may_stay_linked, self._open_session, self.wake)
         self.place: Place | None = None
@@ -153,8 +157,9 @@ class OpenGroup:
 
     def enter(self, place: "Place") -> None:
         """Make `place` the node's current one, and drop the join requests for the previous one."""
+        guests = () if self.place is None else self.place.phones()
         self.place = place
-        self.desk.clear(self.roster)
+        self.desk.clear(self.roster, (guest.identity for guest in guests), monotonic_ms())
 
     @property
     def internet(self) -> InternetSettings | None:
@@ -190,6 +195,10 @@ class OpenGroup:
             save_roster(self.player.data_dir.roster(self.id), roster)
             self.roster = roster
             self.wake()
+
+    def save_addresses(self) -> None:
+        """Store the desk's addresses if they have changed. Raises `OperatorError`."""
+        self.desk.addresses.save(self.player.data_dir.addresses(self.id))
 
     @property
     def secret(self) -> bytes:
@@ -302,8 +311,9 @@ class Place(ABC):
         self._rules_check = RulesCheck(checked_params, self.step)
         self._counters = Counters()  # Those of the place's link handshakes.
         self._earlier_members = _last_members(group.results, group.id, before=chain_id)
+        self._last_phones = frozenset(e.identity for e in self._earlier_members if e.guest)
         # The devices that count as invited, whichever secret they have.
-        self._invited = {(entry.identity, 1) for entry in self._earlier_members if entry.guest}
+        self._invited = {(identity, 1) for identity in self._last_phones}
         summaries = (result.summary for result in group.results.results(group.id))
         self._revoked = {p.identity for summary in summaries for p in summary.players if p.removed}
         group.enter(self)
@@ -330,6 +340,14 @@ class Place(ABC):
     def venue(self) -> Venue | None:
         """Return the lobby or table that applicants would join, or None if nobody can join now."""
         return None
+
+    def phones(self) -> tuple[Entry, ...]:
+        """Return the phones at this table that the player has neither removed nor blocked."""
+        return ()
+
+    async def _open_hall(self) -> None:
+        """Give the player's approval to making this lobby or table a hall."""
+        raise OperatorError("only the host can let more phones into a lobby")
 
     def knows(self, identity: bytes) -> bool:
         """Return True if the player knows the computer with this identity key.
@@ -436,13 +454,36 @@ class Place(ABC):
         if approves and (is_vouched_for or not request.applicant.guest):
             self._recognize([Entry.of(request.applicant)], self._chain_id)
         if venue.seats and not approves and request.applicant.guest and request.is_invited:
-            # This removes a phone from the lobby. The others stay, although their invite ends.
-            staying = (other.applicant for other in requests if other.is_invited)
-            self._invited.update((member.identity, member.guest) for member in staying)
-            group.reset_invite()
+            self._end_invite(venue)  # This removes a phone from the lobby.
         if not approves:
             self._invited.discard((request.applicant.identity, request.applicant.guest))
         group.desk.decide(request, approves=approves)
+        self.step()
+
+    def _end_invite(self, venue: Venue) -> None:
+        """Replace the invite. Those who are in a lobby stay invited."""
+        if venue.seats:
+            staying = (r.applicant for r in self.group.desk.requests(venue) if r.is_invited)
+            self._invited.update((member.identity, member.guest) for member in staying)
+        else:
+            self.group.desk.end_invites()
+        self.group.reset_invite()
+
+    async def decide_hall(self, *, approves: bool) -> None:
+        """Approve or decline letting a whole hall in. Raises `OperatorError`."""
+        if approves:
+            await self._open_hall()
+        self.group.desk.declines_hall = not approves
+        self.step()
+
+    def decide_address(self, address: str, state: AddressState) -> None:
+        """Set what the phones of an address get. Raises `OperatorError` if it is unknown.
+
+        Blocking it also replaces the invite, which those phones could use from another address.
+        """
+        self.group.desk.addresses.set_state(address, state)
+        if state == "blocked" and (venue := self.venue()) is not None:
+            self._end_invite(venue)
         self.step()
 
     def _recognize(self, devices: Sequence[Entry], table: bytes = b"") -> None:
@@ -599,6 +640,7 @@ class Place(ABC):
         if venue is not None:
             self.reception.drop_departed(venue, answers, now_ms)
             group.set_roster(group.roster.approve(group.desk.unattended(venue)))
+        group.save_addresses()
         if self.next_table is None:
             self._observe()
             situation = self._situation()

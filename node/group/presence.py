@@ -189,6 +189,7 @@ class Presence(Record, frozen=True):
             They can arrive out of order, because a slow link sends small frames first.
         sees_copy: 1 if two programs use the recipient's identity key on their links to the node.
         removals: How many guests its table has removed, as far as the node knows.
+        wants_hall: 1 if a phone waits at the node because the table is not a hall.
     """
 
     sender: Computer
@@ -207,6 +208,7 @@ class Presence(Record, frozen=True):
     serial: Uint = 0
     sees_copy: Bit = 0
     removals: Uint = 0
+    wants_hall: Bit = 0
 
 
 def presence_frame(presence: Presence) -> bytes:

@@ -7,7 +7,7 @@ from weakref import WeakKeyDictionary
 import msgspec
 
 from node.clock import monotonic_ms
-from node.group.desk import Desk, DeskRequest, Standing, Venue, verified_applicant
+from node.group.desk import Desk, Held, Venue, verified_applicant
 from node.group.peers import Peer
 from node.group.presence import (
     REFUSAL_CHARS_MAX,
@@ -16,13 +16,16 @@ from node.group.presence import (
     Presence,
     SignedRequest,
 )
+from node.group.request_queue import DeskRequest, Standing
 from node.network.address_book import AddressEntry
+from node.network.interfaces import address_group
 from node.replica.genesis import RULES_VERSION, MemberKeys
 from node.replica.membership import JOIN_BYTES_MAX
 from node.storage import keystore
-from node.views.lobby import JoinRequestView
+from node.views.lobby import AddressView, JoinRequestView
 from node.views.versions import OTHER_RULES_REFUSAL, versions_text
 from transport.base import BROKER_PATH
+from transport.rate_limit import TokenBucket
 
 log = logging.getLogger(__name__)
 
@@ -35,6 +38,12 @@ PHONE_REQUEST_MS = 30_000
 """How long a phone's join request stays listed after it was last repeated.
 
 A page repeats its request every second, so this leaves room for a short loss of the Wi-Fi.
+"""
+WAKES_PER_SECOND = 2
+WAKES_BURST = 20
+"""Rate limit on the steps that phones' requests cause, because a step passes over all seats.
+
+Beyond it, a request is noticed by the step of the next second, or after the next approval.
 """
 
 
@@ -73,6 +82,7 @@ class Reception:
         self._desk, self._own_name, self._venue = desk, own_name, venue
         self._is_invited, self._invites_phone = is_invited, invites_phone
         self._introduce, self._wake = introduce, wake
+        self._wakes = TokenBucket(WAKES_PER_SECOND, WAKES_BURST)
         self._is_open_to_nearby = False
         self._refusals = WeakKeyDictionary[Peer, str]()  # Each stands until its peer stops asking.
 
@@ -89,6 +99,16 @@ class Reception:
             desk.view(venue, r) for r in desk.requests(venue) if not desk.walks_in(venue, r)
         )
 
+    def addresses(self) -> tuple[AddressView, ...]:
+        """Return the addresses that phones share here, that ask for more, or that are kept out."""
+        venue = self._venue()
+        return () if venue is None else self._desk.address_views(venue)
+
+    def asks_for_hall(self) -> bool:
+        """Return True if the player has to decide whether to let a whole hall in."""
+        venue = self._venue()
+        return venue is not None and self._desk.asks_for_hall(venue)
+
     def receive_phone(
         self,
         envelope: bytes,
@@ -97,14 +117,15 @@ class Reception:
         *,
         withdraws: bool,
         new_seat: bool = False,
-    ) -> DeskRequest | NameTaken | str | None:
-        """Handle a phone's new or repeated join request, from the IP address `source`.
+    ) -> DeskRequest | NameTaken | Held | str | None:
+        """Handle a phone's new or repeated join request, from the IP address `source` or `RELAY`.
 
         `secret` is that of the phone's invite. With `withdraws`, the phone cancels its request.
         With `new_seat`, it does not want a namesake's seat, and is offered a free name instead.
 
         Returns:
-            The request if it awaits approval, the reason if it is refused, and otherwise None.
+            The request if it awaits approval, `Held` if it awaits a seat, the reason if it is
+            refused, and otherwise None.
         """
         venue = self._venue()
         assert venue is not None, "the caller has checked for which table the request is signed"
@@ -116,25 +137,27 @@ class Reception:
         if not applicant.guest:
             return "only a phone can ask here: a computer joins with the table's link"
         desk, identity, name = self._desk, applicant.identity, applicant.nickname
-        before = desk.request_by(identity)
+        before, now_ms = desk.request_by(identity), monotonic_ms()
         signed = SignedRequest(envelope, int(self._invites_phone(identity, secret)))
         answer = (
             None
             if withdraws
-            else desk.receive(venue, signed, source, monotonic_ms(), PHONE_REQUEST_MS)
+            else desk.receive(venue, signed, address_group(source), now_ms, PHONE_REQUEST_MS)
         )
         slot = venue.membership.slot_named(name)
         members = venue.membership.members
         holder = desk.lobby_namesake(venue, applicant) if slot is None else members[slot]
         if answer is None or (new_seat and holder is not None):
             desk.withdraw(identity)
-        if desk.request_by(identity) != before:
+        if desk.request_by(identity) != before and not self._wakes.take(1, now_ms):
             self._wake()
         if answer is None:
             return None
         if new_seat and holder is not None:
-            return NameTaken(holder.nickname, desk.free_name(venue, name), bool(holder.guest))
-        if new_seat and answer.refusal and (free_name := desk.free_name(venue, name)) != name:
+            return NameTaken(holder.nickname, desk.free_name(venue, applicant), bool(holder.guest))
+        if isinstance(answer, Held):
+            return answer
+        if new_seat and answer.refusal and (free_name := desk.free_name(venue, applicant)) != name:
             return NameTaken(name, free_name, may_restore=False)
         return answer.refusal or desk.read(venue, signed)
 
@@ -172,8 +195,10 @@ class Reception:
             return Answer(refusal="this link is no longer valid: ask for the new one")
         if not _is_own_request(envelope, presence.sender, venue.chain_id):
             return Answer(refusal="the join request is not that of this computer")
-        signed, source = SignedRequest(envelope, int(is_invited)), link.remote.rpartition(":")[0]
+        signed = SignedRequest(envelope, int(is_invited))
+        source = address_group(link.remote.rpartition(":")[0].strip("[]"))
         answer = self._desk.receive(venue, signed, source, monotonic_ms(), LINGER_MS)
+        assert not isinstance(answer, Held), "only a phone is held"
         if answer is not None:
             return answer
         members = self._introduce(presence.sender)

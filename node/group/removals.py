@@ -14,7 +14,7 @@ from node.group.notices import Notices
 from node.group.peers import Peers
 from node.group.presence import Presence
 from node.group.roster import NOTED_MAX, REMOVED_MAX, Entry, Roster
-from node.replica.membership import Membership, Remove
+from node.replica.membership import Membership, Remove, RemoveGuests
 from node.replica.names import normalize_name
 from node.runtime.runtime import ProtocolRuntime
 
@@ -49,6 +49,7 @@ class Removals:
         self._suspends_at = math.inf
         self._known_unwelcome: set[bytes] = set()  # Removed keys that need no further warning.
         self._reported: dict[bytes, set[bytes]] = {}  # The key ids that each member has removed.
+        self._voted_out: set[int] = set()  # The slots that `vote_out_blocked` has named.
 
     @property
     def _membership(self) -> Membership:
@@ -89,6 +90,27 @@ class Removals:
             if result.receipt.code:
                 raise OperatorError(describe(result.receipt))
 
+    async def vote_out_blocked(self, is_blocked: Callable[[bytes], bool]) -> None:
+        """Vote to remove the phones of blocked addresses, in one motion. Raises `OperatorError`.
+
+        Each phone is named once, so that a phone that is seated late does not change a motion that
+        others are approving. `forget_votes` lets a motion that has expired be made again.
+        """
+        membership, me = self._membership, self._runtime.replica.player
+        if me is None or not membership.may_approve(me) or membership.has_ended:
+            return
+        members = enumerate(membership.members)
+        blocked = {
+            slot for slot, m in members if m.guest and not m.removed and is_blocked(m.identity)
+        }
+        if slots := blocked - self._voted_out:
+            await self._runtime.submit((RemoveGuests.of(slots),))
+            self._voted_out |= slots
+
+    def forget_votes(self) -> None:
+        """Let the next `vote_out_blocked` name all phones of blocked addresses again."""
+        self._voted_out.clear()
+
     def known(self, members: Iterable[Presence], earlier: Iterable[Entry]) -> dict[bytes, bool]:
         """Return the removals that this node knows of, as `OpenGroup.note_removals` takes them.
 
@@ -103,7 +125,7 @@ class Removals:
         sources: dict[bytes, Iterable[bytes]] = {
             b"": self._runtime.replica.setup.params.barred,
             b"player": roster.removed_ids,
-            b"table": (key_id(guest.identity) for guest in membership.removed_guests()),
+            b"table": map(key_id, map(membership.identity_of, membership.removed_guests)),
             **self._reported,
         }
         seated = (Entry.of(membership.members[slot]) for slot in membership.computer_slots)

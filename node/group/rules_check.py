@@ -21,6 +21,10 @@ class RulesCheck:
         self._checked, self._on_progress = set(checked), on_progress
         self._checking = trio.Lock()
 
+    def trust(self, params: bytes) -> None:
+        """Accept encoded game parameters whose bets are those of parameters that have passed."""
+        self._checked.add(params)
+
     async def require_sound(self, params: bytes) -> None:
         """Raise `OperatorError` if this node must reject the encoded game parameters `params`.
 

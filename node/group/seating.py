@@ -17,9 +17,9 @@ from typing_extensions import override
 
 from consensus.protocol.validators import faults_tolerated
 from node.errors import OperatorError, trying_to
-from node.game.params import decode_params
+from node.game.params import decode_params, encode_params
 from node.group.copy_warnings import COPY_FOUND
-from node.group.desk import DeskRequest, Standing, Venue
+from node.group.desk import Venue
 from node.group.lobby import (
     Situation,
     has_rules,
@@ -33,6 +33,7 @@ from node.group.notices import Notices
 from node.group.open_group import LocalPlayer, OpenGroup, Place
 from node.group.peers import Peer
 from node.group.presence import Computer, Presence, Room, SignedRequest, Terms, presence_frame
+from node.group.request_queue import DeskRequest, Standing
 from node.network import mdns
 from node.network.adapter import hosting_warning
 from node.network.address_book import AddressEntry, load_address_book
@@ -193,7 +194,19 @@ class HostedLobby(Place):
             params=decode_params(self._plan.params), roster=group.roster,
             closing_stacks=group.results.closing_stacks(group.id),
             keeps_stacks=self._plan.keeps_stacks, seats=self._plan.seats,
+            last_phones=self._last_phones,
         )  # fmt: skip
+
+    @override
+    async def _open_hall(self) -> None:
+        """Add the rule `hall`. The other computers agree to it as to any change of the rules."""
+        if self.next_table is not None:
+            raise OperatorError("the game has just started: decide again at the table")
+        params = encode_params(replace(decode_params(self._plan.params), hall=1))
+        self._rules_check.trust(params)
+        self._plan = replace(self._plan, params=params)
+        self._terms = replace(self._terms, params=params)
+        self._membership.open_hall()
 
     async def serve(self, listen: Address, task_status: "trio.TaskStatus[None]") -> None:
         """Accept incoming links over the network, relays and Bluetooth, until cancelled.
@@ -270,7 +283,9 @@ class HostedLobby(Place):
     @override
     def _observe(self) -> None:
         """Sort the requests, in order of arrival. Start approves all but the uninvited ones."""
-        group = self.group
+        group, click = self.group, self._lobby.click
+        if click is not None and click.consent.terms != self._terms:
+            self._lobby.cancel()  # The lobby has become a hall.
         listed = {request.applicant.identity for request in group.desk.requests(self.venue())}
         self._arrivals, self._uninvited = [], []
         for request in group.desk.waiting:
@@ -309,6 +324,7 @@ class HostedLobby(Place):
             players=(LobbyPlayer(self._own.member.nickname, "computer"), *players),
             agreement=self.agreement, invite=self.link, removed_names=group.roster.removed_names,
             requests=tuple(group.desk.view(venue, request) for request in self._uninvited),
+            addresses=self.reception.addresses(), asks_for_hall=self.reception.asks_for_hall(),
             warning=self._relay_warning or self.reception.version_text or bluetooth_warning,
         )  # fmt: skip
         self._show(lobby, "")

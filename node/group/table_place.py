@@ -4,8 +4,8 @@ The commands Play again and Continue open a lobby for the next table. They work 
 table, which is one that has ended or cannot make progress.
 """
 
-from collections.abc import Collection, Sequence
-from contextlib import suppress
+from collections.abc import Collection, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from functools import partial
 
 import msgspec
@@ -16,6 +16,7 @@ from typing_extensions import override
 from consensus.crypto.signing import key_id
 from node.errors import NoTableError, OperatorError
 from node.game.params import decode_params, encode_params
+from node.game.receipts import describe
 from node.group.desk import Venue
 from node.group.lobby import (
     Screen,
@@ -35,8 +36,9 @@ from node.group.roster import Entry
 from node.group.stall_watch import StallWatch
 from node.network.address_book import AddressEntry
 from node.replica.genesis import MEMBERS_MAX, Descriptor
-from node.replica.membership import Member, Membership
+from node.replica.membership import Member, Membership, OpenHall
 from node.replica.names import name_key
+from node.results.people import People
 from node.results.result_exchange import ResultExchange
 from node.results.standings import progress
 from node.results.summary import PlayerResult, Summary, summarize
@@ -46,6 +48,7 @@ from node.runtime.runtime import ProtocolRuntime
 from node.settings.table_rules import change_params, changed_settings
 from node.storage.internet import InternetSettings
 from node.storage.table_file import Table, member_of
+from node.views.lobby import AddressState
 from node.views.next_game import NextGameView, OfferView, next_game_text
 
 ALONE_SECONDS = 7.0
@@ -107,6 +110,7 @@ class TablePlace(Place):
             known_name=self._known_name, has_attended=self._has_attended, own_stack=self._own_stack,
         )  # fmt: skip
         self._summary: Summary | None = None
+        self._stacks: tuple[People, dict[str, int]] | None = None
         self._linked_at = trio.current_time()
         self._continues_when_suspended = False
         exchange.set_live_table(table.chain_id)
@@ -201,9 +205,39 @@ class TablePlace(Place):
         return Venue(
             chain_id=self._chain_id, membership=self._membership, me=runtime.replica.player,
             params=runtime.replica.setup.params, roster=group.roster, members=self._present(),
-            closing_stacks=self._stacks_at(runtime.table.descriptor, self._chain_id),
-            keeps_stacks=True, counts_as=self._counts_as,
+            closing_stacks=self._opening_stacks(), keeps_stacks=True, counts_as=self._counts_as,
+            last_phones=self._last_phones,
         )  # fmt: skip
+
+    def _opening_stacks(self) -> dict[str, int]:
+        """Return `_stacks_at` for this table. Each join request needs it, so it is cached."""
+        people = self.group.results.people(self.group.id)  # A change of the results replaces it.
+        if self._stacks is None or self._stacks[0] is not people:
+            self._stacks = people, self._stacks_at(self._runtime.table.descriptor, self._chain_id)
+        return self._stacks[1]
+
+    @override
+    def phones(self) -> tuple[Entry, ...]:
+        """Return the phones at this table that the player has neither removed nor blocked."""
+        roster, addresses = self.group.roster, self.group.desk.addresses
+        return tuple(
+            Entry.of(guest)
+            for guest in self._membership.guests()
+            if not (roster.is_removed(guest.identity) or addresses.is_blocked(guest.identity))
+        )
+
+    @override
+    async def _open_hall(self) -> None:
+        (result,) = await self._runtime.submit((OpenHall(),))
+        if result.receipt.code:
+            raise OperatorError(describe(result.receipt))
+
+    @override
+    def decide_address(self, address: str, state: AddressState) -> None:
+        """Set what the phones of an address get. Blocking it also votes to remove them."""
+        super().decide_address(address, state)
+        if state == "blocked":
+            self.removals.forget_votes()
 
     def _counts_as(self, identity: bytes, name: str) -> str:
         people = self.group.results.people(self.group.id)
@@ -243,10 +277,11 @@ class TablePlace(Place):
         presence, desk = super()._presence(), self.group.desk
         if self.next_table is not None:
             return presence
+        venue = self.venue()
         return replace(
             presence, is_suspended=int(self._runtime.is_suspended),
-            requests=desk.forwarded(self.venue()), declined=desk.declined,
-            removals=len(self._membership.removed_guests()),
+            requests=desk.forwarded(venue), declined=desk.declined,
+            removals=len(self._membership.removed_guests), wants_hall=int(desk.wants_hall(venue)),
         )  # fmt: skip
 
     @override
@@ -264,7 +299,7 @@ class TablePlace(Place):
         return replace(
             presence, table=(runtime.table.record,), online=tuple(online[:MEMBERS_MAX]),
             house=(members[validators[0]].nickname,) if len(validators) == 1 else (),
-            requests=(), declined=(),
+            requests=(), declined=(), wants_hall=0,
         )  # fmt: skip
 
     async def _follow_members(self) -> None:
@@ -286,22 +321,25 @@ class TablePlace(Place):
         )
 
     async def _submit_approvals(self) -> None:
+        """Submit removals of blocked phones, and approvals. One task orders the two."""
+        group = self.group
         with suppress(NoTableError):
             while True:
                 await self.stepped.changed.wait()
-                self._note_removals()  # A block may have become final since the step.
-                if self._runtime.halted or not (due := self.group.desk.due_approvals(self.venue())):
+                if self._runtime.halted:
                     continue
+                with _unless_results_are_lost():
+                    await self.removals.vote_out_blocked(group.desk.addresses.is_blocked)
+                self._note_removals()  # A block may have become final since the step.
+                if not (due := group.desk.due_approvals(self.venue())):
+                    continue
+                group.save_addresses()
                 before = self._membership.root()
-                try:
+                with _unless_results_are_lost():
                     await self._runtime.submit(due)
-                except NoTableError:
-                    raise
-                except OperatorError:
-                    pass  # State sync lost the results. The next step looks again.
                 pause = BATCH_SECONDS * self._membership.guest_count
                 await trio.sleep(RETRY_SECONDS if self._membership.root() == before else pause)
-                self.group.wake()
+                group.wake()
 
     # Removal.
 
@@ -477,12 +515,11 @@ class TablePlace(Place):
         click, is_stopped = self._lobby.click, self._is_stopped
         if click is None and not is_stopped:
             return situation
-        guests = (m for m in self._membership.members if m.guest and not m.removed)
         offer = self._lobby.offer(situation)
         screen = Screen(
             terms=None if offer is None else offer[0],
             computers=(own, *(presence.sender for presence in present.values())),
-            phones=tuple(Entry.of(m) for m in guests if not group.roster.is_removed(m.identity)),
+            phones=self.phones(),
             offered_by=next((identity for identity, _ in self._other_tables.offers()), b""),
         )
         if self._membership.has_ended:
@@ -567,6 +604,7 @@ class TablePlace(Place):
         return (
             self.next_game, self.offer, self.offer_text, self.reception.version_text,
             self.reception.join_requests(), self.group.roster.removed, self.group.serves_phones,
+            self.reception.addresses(), self.reception.asks_for_hall(),
         )  # fmt: skip
 
     @override
@@ -619,6 +657,17 @@ class TablePlace(Place):
     def _has_attended(self, chain_id: bytes) -> bool:
         """Return True if this node has played at the earlier table with this `chain_id`."""
         return self.group.results.own(chain_id) is not None or self._has_run(chain_id)
+
+
+@contextmanager
+def _unless_results_are_lost() -> Iterator[None]:
+    """Ignore that state sync has lost the results of a submission. The next step looks again."""
+    try:
+        yield
+    except NoTableError:
+        raise
+    except OperatorError:
+        pass
 
 
 def _terms_text(terms: Terms, same_terms: Terms) -> str:

@@ -27,8 +27,10 @@ from node.errors import (
     NodeEndedError,
     NoTableError,
     OperatorError,
+    trying_to,
     unwrap_operator_error,
 )
+from node.group.addresses import SEATS_PER_ADDRESS
 from node.group.desk import Approves
 from node.group.notices import Notices
 from node.group.open_group import LocalPlayer, OpenGroup, Place
@@ -116,6 +118,7 @@ class NodeOptions(msgspec.Struct, frozen=True, kw_only=True):
         has_home: When a lobby or table closes, wait in the stage `AtHome` instead of stopping.
         votes: Ask for a vote, so that this node is a validator.
         approves: Whose join requests are approved without asking the player.
+        seats_per_address: How many new phones one address gets without a click, or 0 for any.
         confirms: Agree to start a new table without asking the player, for use in scripts.
         bluetooth: The first value of `Node.uses_bluetooth`.
         internet: Overrides the stored settings for internet play.
@@ -125,6 +128,7 @@ class NodeOptions(msgspec.Struct, frozen=True, kw_only=True):
     has_home: bool = False
     votes: bool = True
     approves: Approves = Approves.NOBODY
+    seats_per_address: int = SEATS_PER_ADDRESS
     confirms: bool = False
     bluetooth: bool = False
     internet: InternetOptions = NO_OPTIONS
@@ -270,6 +274,7 @@ class Node:
             data_dir=self.data_dir, keys=self.keys, config=config, votes=options.votes,
             approves=options.approves, confirms=options.confirms, internet=options.internet,
             adapter=self.adapter if self.uses_bluetooth.value else None, json_log=options.json_log,
+            seats_per_address=options.seats_per_address,
         )  # fmt: skip
         group = OpenGroup(player, group_id, self.results, self.events, self.notices)
         self.notices.warn_of_copy("")
@@ -449,6 +454,8 @@ class Node:
         """
         self.delete(tables, force=force)
         clear_roster(self.data_dir.roster(tables[0].group))
+        with trying_to(f"delete {(path := self.data_dir.addresses(tables[0].group))}"):
+            path.unlink(missing_ok=True)
         self.results.delete_group(tables[0].group)
 
     @property

@@ -38,6 +38,7 @@ from node.replica.membership import (
     Member,
     OpenHall,
     Remove,
+    RemoveGuests,
     ReportAbsent,
     SetLocked,
     SetVote,
@@ -227,6 +228,8 @@ def operation_text(operation: AnyOperation, rules: GameRules, names: Mapping[int
             return f"report {absent or 'nobody'} as absent"
         case Remove():
             return f"approve removing {target}"
+        case RemoveGuests():
+            return f"approve removing the phones of {len(operation.slots):,} players"
         case EndGame():
             return "approve ending the game"
         case OpenHall():

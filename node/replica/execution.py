@@ -36,7 +36,9 @@ from node.replica.membership import (
     Membership,
     NextKeys,
     PlainOperation,
+    Removal,
     Remove,
+    RemoveGuests,
     is_key_proven,
     needs_one_approval,
     verify_join_request,
@@ -574,7 +576,7 @@ class _Transition:
                 return Receipt(ReceiptCode.KEYS_IN_USE)
             case Admit():
                 return self._admit(player, operation)
-            case Remove():
+            case Remove() | RemoveGuests():
                 return self._remove(player, operation)
             case _ if isinstance(operation, PlainOperation):
                 before, was_due = self.membership.fork(), self._is_validator_change_due()
@@ -587,11 +589,12 @@ class _Transition:
             case _:
                 raise AssertionError(f"{operation} is not a membership operation")
 
-    def _remove(self, player: int, motion: Remove) -> Receipt:
-        if refusal := self.membership.validate_removal(player, motion.slot):
+    def _remove(self, player: int, motion: Removal) -> Receipt:
+        if refusal := self.membership.validate_removal(player, motion):
             return refusal
         if self.membership.would_pass(player, motion, self.time_ms):
-            self.game.evict(motion.slot)
+            for target in self.membership.targets_of(motion):
+                self.game.evict(target)
         self.membership.approve_motion(player, motion, self.time_ms)
         return DONE
 
@@ -608,7 +611,7 @@ class _Transition:
             applicant = verify_join_request(
                 join, self._chain_context.chain_id, self._chain_context.verify
             )
-        is_outdated = any(n != len(self.membership.removed_guests()) for n in operation.removals)
+        is_outdated = any(n != len(self.membership.removed_guests) for n in operation.removals)
         if applicant is None or is_outdated:
             return Receipt(ReceiptCode.JOIN_INVALID)
         if key_id(applicant.identity) in params.barred:

@@ -6,7 +6,7 @@ while no roll is pending. A terminal seal ends the table: it keeps the validator
 follow it. All records are immutable, so a fork shares them with the original until one is replaced.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from itertools import zip_longest
 from typing import Annotated, NamedTuple, TypeAlias, get_args
 
@@ -182,6 +182,32 @@ class Remove(Record, frozen=True, tag=23):
 
     slot: Slot
 
+    @property
+    def slots(self) -> tuple[int, ...]:
+        """The one slot, in the form of `RemoveGuests.slots`."""
+        return (self.slot,)
+
+
+class RemoveGuests(Record, frozen=True, tag=30):
+    """Operation that approves removing several guests at once, each as by `Remove`.
+
+    `guests` is a big-endian integer in which bit n stands for slot n. It takes a majority.
+    """
+
+    guests: Annotated[bytes, msgspec.Meta(max_length=PLAYERS_MAX // 8)]
+
+    @classmethod
+    def of(cls, slots: Iterable[int]) -> "RemoveGuests":
+        """Return the motion to remove the guests in these distinct slots."""
+        bits = sum(1 << slot for slot in slots)
+        return cls(bits.to_bytes((bits.bit_length() + 7) // 8))
+
+    @property
+    def slots(self) -> tuple[int, ...]:
+        """The slots of the guests, in ascending order."""
+        bits = int.from_bytes(self.guests)
+        return tuple(slot for slot in range(bits.bit_length()) if bits >> slot & 1)
+
 
 class EndGame(Record, frozen=True, tag=24):
     """Operation that approves ending the table. It takes a majority of the validators."""
@@ -222,13 +248,14 @@ class OpenHall(Record, frozen=True, tag=29):
     """
 
 
-Motion: TypeAlias = Remove | EndGame | OpenHall
+Removal: TypeAlias = Remove | RemoveGuests
+Motion: TypeAlias = Removal | EndGame | OpenHall
 """An operation that takes effect once enough validators have submitted it."""
 PlainOperation: TypeAlias = (
     NextKeys | SetVote | EndGame | OpenHall | SetLocked | ReportAbsent | RenewEpoch
 )
 """A membership operation that does not change the game's state."""
-MemberOperation: TypeAlias = Admit | Remove | PlainOperation
+MemberOperation: TypeAlias = Admit | Removal | PlainOperation
 MEMBER_OPERATIONS = get_args(MemberOperation)
 
 
@@ -387,6 +414,8 @@ class Membership(msgspec.Struct, eq=False):
     validator_slots: tuple[int, ...]
     """The slots of this epoch's validators, sorted by consensus key."""
     _validators_min: int
+    removed_guests: tuple[int, ...] = ()
+    """The slots of the guests that were removed, except by the restoring of their seats."""
     epoch: int = 0
     start_ms: int = 0
     join_requests: tuple[JoinRequest, ...] = ()
@@ -421,7 +450,10 @@ class Membership(msgspec.Struct, eq=False):
         names = {name_key(m.nickname): slot for slot, m in enumerate(members) if not m.removed}
         computers = tuple(slot for slot, member in enumerate(members) if not member.guest)
         validators_min = min(VALIDATORS_MIN, len(ordered))
-        return cls(tuple(members), slots, names, computers, tuple(ordered), validators_min)
+        restored = {slot: None for member in members for slot in member.replaces}
+        gone = (slot for slot, member in enumerate(members) if member.removed and member.guest)
+        removed = tuple(slot for slot in gone if slot not in restored)
+        return cls(tuple(members), slots, names, computers, tuple(ordered), validators_min, removed)
 
     @classmethod
     def from_leaves(cls, leaves: Sequence[bytes]) -> "Membership":
@@ -521,7 +553,7 @@ class Membership(msgspec.Struct, eq=False):
     def apply(self, slot: int, operation: PlainOperation, time_ms: int) -> Receipt:
         """Apply a membership operation by the member in `slot` at block time `time_ms`.
 
-        `Admit` and `Remove` also change the game, and go through `approve` and `approve_motion`.
+        `Admit` and a `Removal` also change the game, and go through `approve` and `approve_motion`.
         The caller checks `NextKeys` with `is_key_proven`.
         """
         member = self.members[slot]
@@ -654,8 +686,8 @@ class Membership(msgspec.Struct, eq=False):
                 if other.member.identity != applicant.identity
                 and name_key(other.member.nickname) != name_key(applicant.nickname)
             )
-            for replaced in applicant.replaces:
-                self._remove(replaced)
+            if applicant.replaces:
+                self._remove(applicant.replaces)
             return self._add(applicant)
         if slot in request.approvers:
             return Receipt(ReceiptCode.APPROVED_ALREADY)
@@ -677,13 +709,9 @@ class Membership(msgspec.Struct, eq=False):
             self.computer_slots = (*self.computer_slots, slot)
         return slot
 
-    def removed_guests(self) -> list[Member]:
-        """Return the guests that were removed, except by the restoring of their seats."""
-        members = self.members
-        restored = {slot: None for member in members for slot in member.replaces}
-        return [
-            m for slot, m in enumerate(members) if m.removed and m.guest and slot not in restored
-        ]
+    def guests(self) -> list[Member]:
+        """Return the guests who have not been removed."""
+        return [member for member in self.members if member.guest and not member.removed]
 
     @property
     def guest_count(self) -> int:
@@ -767,15 +795,26 @@ class Membership(msgspec.Struct, eq=False):
             if time_ms < approval.time_ms + APPROVAL_MS and self.may_approve(approval.approver)
         )
 
-    def validate_removal(self, slot: int, target: int) -> Receipt | None:
-        """Return a refusal unless the member in `slot` may approve the removal of `target`."""
+    def validate_removal(self, slot: int, motion: Removal) -> Receipt | None:
+        """Return a refusal unless the member in `slot` may approve this removal.
+
+        `RemoveGuests` may name guests who are already removed, as long as one is not.
+        """
         if not self.may_approve(slot):
             return Receipt(ReceiptCode.NOT_A_VALIDATOR)
-        if target >= len(self.members) or self.is_removed(target):
-            return Receipt(ReceiptCode.NO_SUCH_PLAYER, (target,))
-        if target in self.validator_slots and not faults_tolerated(len(self.validator_slots)):
+        last = max(motion.slots, default=0)
+        if last >= len(self.members) or not (targets := self.targets_of(motion)):
+            return Receipt(ReceiptCode.NO_SUCH_PLAYER, (last,))
+        if isinstance(motion, RemoveGuests):
+            computer = next((target for target in targets if not self.members[target].guest), None)
+            return None if computer is None else Receipt(ReceiptCode.NO_SUCH_PLAYER, (computer,))
+        if last in self.validator_slots and not faults_tolerated(len(self.validator_slots)):
             return Receipt(ReceiptCode.VOTE_IS_NEEDED)
         return None
+
+    def targets_of(self, motion: Removal) -> tuple[int, ...]:
+        """Return the slots of the members that a valid motion would still remove."""
+        return tuple(slot for slot in motion.slots if not self.is_removed(slot))
 
     def would_pass(self, slot: int, motion: Motion, time_ms: int) -> bool:
         """Return True if an approval by the validator in `slot` would decide the motion."""
@@ -790,8 +829,11 @@ class Membership(msgspec.Struct, eq=False):
         self._root = None
         if self.would_pass(slot, motion, time_ms):
             match motion:
-                case Remove(target):
-                    self._remove(target)
+                case Remove() | RemoveGuests():
+                    targets = self.targets_of(motion)
+                    guests = (target for target in targets if self.members[target].guest)
+                    self.removed_guests = tuple(sorted((*self.removed_guests, *guests)))
+                    self._remove(targets)
                 case EndGame():
                     self.end()
                 case OpenHall():
@@ -813,12 +855,22 @@ class Membership(msgspec.Struct, eq=False):
         self.is_hall, self._root = True, None
         self._drop_approvals(OpenHall())
 
-    def _remove(self, slot: int) -> None:
-        self._replace(slot, msgspec.structs.replace(self.members[slot], wants_vote=0, removed=1))
-        self._slots_by_name = {name: s for name, s in self._slots_by_name.items() if s != slot}
-        self._drop_approvals(Remove(slot))
-        requests = self.join_requests
-        self.join_requests = tuple(other for other in requests if slot not in other.member.replaces)
+    def _remove(self, slots: Sequence[int]) -> None:
+        members = list(self.members)
+        for slot in slots:
+            members[slot] = msgspec.structs.replace(members[slot], wants_vote=0, removed=1)
+        names = {name: s for name, s in self._slots_by_name.items() if not members[s].removed}
+        self.members, self._slots_by_name, self._root = tuple(members), names, None
+        self.approvals = tuple(
+            approval
+            for approval in self.approvals
+            if not isinstance(approval.motion, Removal) or self.targets_of(approval.motion)
+        )
+        self.join_requests = tuple(
+            request
+            for request in self.join_requests
+            if not any(map(self.is_removed, request.member.replaces))
+        )
 
     def _drop_approvals(self, motion: Motion) -> None:
         self.approvals = tuple(other for other in self.approvals if other.motion != motion)

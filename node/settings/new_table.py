@@ -271,5 +271,12 @@ def table_summary(params: GameParams, rules: GameRules) -> str:
     if params.hands:
         bets = f"Stakes {stake_in_hand(rules, 1):,}-{stake_in_hand(rules, params.hands):,}"
         length = f"{params.hands}-hand match"
-    terms = title, bets, f"Buy-in {params.buy_in:,}", length, dice_text(params)
+    terms = (
+        title,
+        bets,
+        f"Buy-in {params.buy_in:,}",
+        length,
+        "Hall" * params.hall,
+        dice_text(params),
+    )
     return " · ".join(filter(None, terms))

@@ -142,6 +142,10 @@ class DataDir(msgspec.Struct, frozen=True):
         """Return the path of a group's roster: the approved and the removed devices."""
         return self.results / f"{group.hex()}.roster"
 
+    def addresses(self, group: bytes) -> Path:
+        """Return the path of the list of addresses from which a group's phones have joined."""
+        return self.results / f"{group.hex()}.addresses"
+
     @property
     def app_settings(self) -> Path:
         """The path of the private file with the app's ports and its web page's access token."""

@@ -30,6 +30,10 @@ def complete_line(typed: str, view: TableView, rules: GameRules) -> list[str]:
         "admit": [request.name for request in view.join_requests if not request.replaces],
         "restore": [request.name for request in view.join_requests if request.replaces],
         "let back": list(view.removed_names),
+        **{
+            f"address {verb}": [each.address for each in view.addresses]
+            for verb in ("allow", "decline", "remove", "unblock")
+        },
         "remove": [
             player.name for player in view.players if not player.removed and player != view.own
         ],

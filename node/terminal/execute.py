@@ -5,6 +5,7 @@ from io import StringIO
 import msgspec
 
 from node.control.commands import (
+    ListAddresses,
     ListPlayers,
     Play,
     RemoteCommand,
@@ -14,7 +15,10 @@ from node.control.commands import (
 )
 from node.control.control import NodeAccess
 from node.control.requests import (
+    DecideAddress,
+    DecideHall,
     GetInvite,
+    GetLobby,
     GetStandings,
     GetStatus,
     LeaveTable,
@@ -27,9 +31,17 @@ from node.errors import ErrorCode, OperatorError
 from node.game.receipts import Receipt, ReceiptCode, describe
 from node.game.rules import GameRules
 from node.results.standings_text import standings_text
-from node.terminal.status_text import leave_text, removal_text
+from node.terminal.status_text import addresses_text, leave_text, removal_text
+from node.views.lobby import AddressState, address_text
 from node.views.players import PlayerSession, players_text
 from node.views.table import TableView
+
+_ADDRESS_TEXTS: dict[AddressState, str] = {
+    "allowed": "Any number of phones may join {}.",
+    "declined": "No phones beyond the limit may join {}.",
+    "blocked": "No phone may join {} here. If your computer votes, it votes to remove the others.",
+    "limited": "Phones may ask to join {} again.",
+}
 
 
 class Answer(msgspec.Struct, frozen=True):
@@ -107,6 +119,15 @@ async def send_request(node: NodeAccess, command: RequestCommand) -> Answer:
             return Answer(verbatim=f"{invite}\n", note=note)
         case ShowQrCode():
             return Answer(verbatim=qr_code((await node.call(GetInvite())).invite))
+        case ListAddresses():
+            view = await node.call(GetLobby()) or await node.view()
+            return Answer(lines=addresses_text(view.addresses))
+        case DecideAddress(address=address, state=state):
+            await node.call(command)
+            return Answer(_ADDRESS_TEXTS[state].format(address_text(address)))
+        case DecideHall(decision="decline"):
+            await node.call(command)
+            return Answer("Further phones wait for a free seat. `hall open` changes that.")
         case LetBack(name=name):
             await node.call(command)
             return Answer(

@@ -25,6 +25,7 @@ from node.control.commands import (
 from node.control.control import NodeAccess
 from node.control.requests import (
     AgreeToLobby,
+    DecideHall,
     DecideRequest,
     GetDiagnosis,
     GetLobby,
@@ -65,6 +66,7 @@ OUTCOME_SECONDS = 10
 
 That is enough for nodes that agree by themselves. The command remains valid after that.
 """
+_HALL_IS_OPEN = "The table is a hall."
 
 
 async def run_line(node: NodeAccess, line: str) -> Answer:
@@ -116,6 +118,9 @@ async def _run_in_lobby(node: NodeAccess, line: str, lobby: LobbyView) -> Answer
         case DecideRequest():
             await node.call(command)
             return Answer(f"You approved {_request(command, lobby.requests).name}.")
+        case DecideHall(decision="approve"):
+            await node.call(command)
+            return Answer(_HALL_IS_OPEN)
         case StartGame() | AgreeToLobby():
             await node.call(command)
             return Answer(await _lobby_outcome(node))
@@ -141,8 +146,14 @@ async def _outcome(node: NodeAccess, command: RemoteCommand, before: TableView) 
         case Play(operations=(SetLocked(), *_)):
             return f"The table is {'locked' if (await node.view()).locked else 'unlocked'}."
         case Play(operations=(EndGame(), *_)):
-            view = await _wait(node, lambda view: view.ended or bool(_end_motion(view)))
-            return "The game is over." if view.ended else _end_motion(view) or turn_text(view)
+            view = await _wait(
+                node, lambda view: view.ended or bool(_open_motion(view, "end_game"))
+            )
+            if view.ended:
+                return "The game is over."
+            return _open_motion(view, "end_game") or turn_text(view)
+        case DecideHall(decision="approve"):
+            return _open_motion(await node.view(), "open_hall") or _HALL_IS_OPEN
         case Play(operations=(Roll(), *_)):
             view = await _wait(node, lambda view: view.rolls > before.rolls or view.ended)
             names = [player.name for player in view.players]
@@ -175,8 +186,8 @@ async def _wait(node: NodeAccess, condition: Callable[[TableView], bool]) -> Tab
     return await node.view()
 
 
-def _end_motion(view: TableView) -> str:
-    return next((motion_text(motion, view) for motion in view.motions if motion.removes < 0), "")
+def _open_motion(view: TableView, kind: str) -> str:
+    return next((motion_text(motion, view) for motion in view.motions if motion.kind == kind), "")
 
 
 def _request(command: DecideRequest, requests: tuple[JoinRequestView, ...]) -> JoinRequestView:

@@ -4,14 +4,15 @@ from collections.abc import Iterator, Sequence
 
 import msgspec
 
+from node.control.commands import motion_code
 from node.control.requests import LeaveReply, RemoveReply
 from node.replica.genesis import MEMBERS_MAX
+from node.replica.guest_budget import PARTY_GUESTS_MAX
 from node.replica.names import name_key, normalize_name
-from node.views.crowd import some_names
-from node.views.lobby import LobbyView
+from node.views.lobby import AddressView, LobbyView, address_text
 from node.views.next_game import start_without_text
 from node.views.table import MotionView, SessionView, TableView
-from node.views.wording import as_sentence, join_names, plural
+from node.views.wording import align_columns, as_sentence, join_names, plural, some_names
 
 GAME_OVER = "Game over. Type `continue` to play on with the same stacks, or `new game`."
 
@@ -157,13 +158,40 @@ def table_notices(view: TableView) -> list[str]:
     return texts + [motion_text(motion, view) for motion in view.motions]
 
 
+def seat_questions(view: TableView | LobbyView) -> list[str]:
+    """Return a notice for each decision that phones are waiting for, with its commands."""
+    hall = (
+        f"All {PARTY_GUESTS_MAX} seats for phones are taken, and another phone is waiting: type "
+        "`hall open` to let a whole hall in, or `hall decline`."
+    )
+    return [hall] * view.asks_for_hall + [
+        f"{each.keys:,} phones have joined {address_text(each.address)}, and another is waiting: "
+        f"type `address allow {each.address}` or `address decline {each.address}`."
+        for each in view.addresses
+        if each.is_asking
+    ]
+
+
+def addresses_text(addresses: Sequence[AddressView]) -> str:
+    """Return a line for each address that phones share, or that the player keeps out."""
+    rows = [(each.address, each.state, some_names(each.names)) for each in addresses]
+    return f"{align_columns(rows)}\n" if rows else "No phones share an address here.\n"
+
+
 def motion_text(motion: MotionView, view: TableView) -> str:
-    """Return a message with the approvals so far for removing a player or ending the game.
+    """Return a message with the approvals that a motion has so far.
 
     If the local player can still approve `motion`, the message includes the command for that.
     """
-    command = "end game" if motion.removes < 0 else f"remove {view.players[motion.removes].name}"
-    goal = "end the game" if motion.removes < 0 else command
+    match motion.kind:
+        case "remove":
+            goal = command = f"remove {view.players[motion.removes].name}"
+        case "remove_guests":
+            goal, command = f"remove the phones of {motion.names}", f"agree {motion_code(motion)}"
+        case "open_hall":
+            goal, command = f"let more than {PARTY_GUESTS_MAX} phones in", "hall open"
+        case _:
+            goal, command = "end the game", "end game"
     names = join_names([view.players[slot].name for slot in motion.approvers])
     verb = "wants" if len(motion.approvers) == 1 else "want"
     text = f"{names} {verb} to {goal} ({len(motion.approvers)} of {motion.needed} approvals)"

@@ -16,15 +16,16 @@ from node.terminal.status_text import (
     GAME_OVER,
     QUIT_DETACHES,
     removed_text,
+    seat_questions,
     session_changes,
     table_notices,
     waiting_changes,
     waiting_text,
 )
-from node.views.crowd import RAIL_PLAYERS, Ranking, some_names
+from node.views.crowd import RAIL_PLAYERS, Ranking
 from node.views.diagnosis import pause_text
 from node.views.table import BetView, PayoutView, PlayerView, RollView, TableView
-from node.views.wording import as_sentence, fault_tolerance_text, join_names, signed
+from node.views.wording import as_sentence, fault_tolerance_text, join_names, signed, some_names
 
 WIDTH = 78
 """Maximum width of the rendered table, in columns."""
@@ -60,6 +61,11 @@ COMMAND_HELP = (
 )
 DETAILED_HELP = (
     ("ready always", "stay ready for every roll; `ready manually` ends that"),
+    ("hall open", "vote to seat more than 64 phones; `hall decline` says no"),
+    ("address", "list the addresses that several phones share"),
+    ("address allow ADDRESS", "let more phones in from there; `address decline` says no"),
+    ("address remove ADDRESS", "remove its phones, and keep it out until `address unblock`"),
+    ("agree CODE", "join another player's vote to remove several phones"),
     ("let back NAME", "let a removed player ask to join again"),
     ("leave table", "give up your seat and your vote, and stop your node"),
     ("leave table anyway", "do so even if the table then stops"),
@@ -124,7 +130,7 @@ def member_notices(view: TableView) -> list[str]:
         if player.votes and player.inactive
     ]
     texts += [join_request_text(request, view.buy_in) for request in view.join_requests]
-    return [*texts, *table_notices(view)]
+    return [*texts, *seat_questions(view), *table_notices(view)]
 
 
 def _no_seat_text(view: TableView) -> str:
@@ -391,9 +397,12 @@ def _membership_changes(before: TableView, after: TableView) -> list[str]:
     if after.epoch != before.epoch and not after.ended:
         vote = "votes" if len(after.voters) == 1 else "vote"
         texts.append(f"From now on {join_names(after.voters)} {vote}.")
+    if after.hall and not before.hall:
+        texts.append("The table is now a hall, and seats more phones.")
     if before.locked and not after.locked:
         texts.append("The table is unlocked.")
     texts += [text for text in table_notices(after) if text not in table_notices(before)]
+    texts += [text for text in seat_questions(after) if text not in seat_questions(before)]
     approved = {request.id: request.approved for request in before.join_requests}
     for request in after.join_requests:
         if request.id not in approved and not request.approved:

@@ -7,11 +7,9 @@ from collections.abc import Sequence
 import msgspec
 
 from node.views.table import PlayerView, TableView
-from node.views.wording import join_names
 
 RAIL_PLAYERS = 16
 """The most players that fit on a screen. A table with more is a crowd."""
-NAMES_OF_A_CROWD = 3
 
 
 class Totals(msgspec.Struct, frozen=True):
@@ -83,10 +81,3 @@ class Ranking:
             return None
         other = self.slots[rank - 2] if rank > 1 else next(s for s in self.slots if s != slot)
         return Rival(self._players[other].name, self._losses[slot] - self._losses[other])
-
-
-def some_names(names: Sequence[str]) -> str:
-    """Join names as an English list, which for a crowd ends like `carla and 997 others`."""
-    if len(names) > RAIL_PLAYERS:
-        names = *names[:NAMES_OF_A_CROWD], f"{len(names) - NAMES_OF_A_CROWD:,} others"
-    return join_names(names)

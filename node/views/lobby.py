@@ -1,8 +1,40 @@
 """What a player sees of a lobby, and of the requests to join (PROTOCOL 15.3, 15.4)."""
 
-from typing import Literal
+from typing import Literal, TypeAlias
 
 import msgspec
+
+RELAY = "relay"
+"""The one address of all phones that come through a relay, which hides their IP addresses."""
+
+AddressState: TypeAlias = Literal["limited", "allowed", "declined", "blocked"]
+"""What an address gets beyond its first seats: a question to the player, more seats, or none.
+
+A blocked address also loses the seats that it has.
+"""
+
+
+def address_text(address: str) -> str:
+    """Return the words that say where a phone comes from, such as `from 192.0.2.7`."""
+    return "through the relay" if address == RELAY else f"from {address}"
+
+
+class AddressView(msgspec.Struct, frozen=True, kw_only=True):
+    """An address from which phones have joined at this computer. Only its owner sees it.
+
+    Attributes:
+        address: An IPv4 address, an IPv6 /56 prefix, or `relay`.
+        names: The phones from there that have a seat in this lobby or at this table.
+        keys: How many phones have joined from there in all games of the group.
+        state: The owner's decision. `limited` means that there is none.
+        is_asking: A further phone waits for that decision.
+    """
+
+    address: str
+    names: tuple[str, ...] = ()
+    keys: int = 0
+    state: AddressState = "limited"
+    is_asking: bool = False
 
 
 class JoinRequestView(msgspec.Struct, frozen=True, kw_only=True):
@@ -88,6 +120,8 @@ class LobbyView(msgspec.Struct, frozen=True, kw_only=True):
         invite: On the host's side, the link for computers; otherwise "".
         requests: On the host's side, the uninvited players who wait to be let in.
         removed_names: The people that this player has removed from the group and not let back in.
+        addresses: On the host's side, the addresses that phones share, or that it keeps out.
+        asks_for_hall: A phone has found all seats taken, and the host should decide on a hall.
         warning: A problem with the relays, the players' versions or Bluetooth; or "".
     """
 
@@ -100,4 +134,6 @@ class LobbyView(msgspec.Struct, frozen=True, kw_only=True):
     invite: str = ""
     requests: tuple[JoinRequestView, ...] = ()
     removed_names: tuple[str, ...] = ()
+    addresses: tuple[AddressView, ...] = ()
+    asks_for_hall: bool = False
     warning: str = ""

@@ -19,6 +19,7 @@ import trio
 
 from consensus.encoding import digest
 from node.network.site_link import guest_secret
+from node.views.lobby import RELAY
 from node.web.budget import SLICE_SECONDS, Budget, Client, Part, Ticket
 from node.web.http import (
     CONNECTION_BYTES,
@@ -36,7 +37,7 @@ from transport.rate_limit import TokenBucket
 
 log = logging.getLogger(__name__)
 
-NEWCOMERS = "internet"
+NEWCOMERS = RELAY
 """The `HttpRequest.address` shared by all remote guests who have not proven that they have a seat.
 
 A guest proves that with a signature by the key of a guest at the table.

@@ -76,6 +76,11 @@ class Guest(Visitor, frozen=True, kw_only=True):
     server: "GuestServer"
     address: str
 
+    @property
+    def has_seat(self) -> bool:
+        """True if the guest has proven a seat, whose key in hexadecimal is then its `address`."""
+        return len(self.address) == 2 * KEY_BYTES
+
     @override
     def viewer(self, key: str) -> bytes:
         """Decode the hexadecimal identity key that a guest claims, or return `ANONYMOUS`.

@@ -17,7 +17,7 @@ from node.replica.genesis import lobby_id_of
 from node.replica.names import TABLE_MARK
 from node.settings.new_table import table_summary
 from node.views.crowd import RAIL_PLAYERS
-from node.views.lobby import Agreement, JoinRequestView, LobbyPlayer, LobbyView
+from node.views.lobby import AddressView, Agreement, JoinRequestView, LobbyPlayer, LobbyView
 from node.views.wording import as_sentence
 
 NO_PHONES = "Phones cannot join, because this table allows no late arrivals."
@@ -51,6 +51,8 @@ class LobbyState(msgspec.Struct, frozen=True, kw_only=True):
         has_network: False if the host has no IP network, so that its link cannot be sent.
         bluetooth: Whether computers in the host's Bluetooth range can join.
         requests: The uninvited players who wait for the host's approval.
+        addresses: For the host, the addresses that phones share, or that it keeps out.
+        asks_for_hall: For the host, whether to ask if more than 64 phones may join.
         notice: The lobby's warning, or why phones cannot join; otherwise "".
         internet_notice: On a computer, which servers internet play uses, or "" if it is off.
     """
@@ -76,6 +78,8 @@ class LobbyState(msgspec.Struct, frozen=True, kw_only=True):
     has_network: bool = True
     bluetooth: bool = False
     requests: tuple[JoinRequestView, ...] = ()
+    addresses: tuple[AddressView, ...] = ()
+    asks_for_hall: bool = False
     notice: str = ""
     internet_notice: str = ""
 
@@ -136,6 +140,7 @@ def owners_lobby(lobby: LobbyView, group: OpenGroup, guest_address: str) -> Lobb
         return state
     state = replace(
         state, is_host=True, requests=lobby.requests, link=lobby.invite,
+        addresses=lobby.addresses, asks_for_hall=lobby.asks_for_hall,
         bluetooth=group.player.bluetooth is not None and not hosting_warning(),
     )  # fmt: skip
     if not (guest_address or local_networks()):

@@ -14,6 +14,7 @@ from msgspec import Meta
 
 from node.errors import ErrorCode, OperatorError
 from node.game import operations as game
+from node.game.params import PLAYERS_MAX
 from node.game.registry import NUMBERS
 from node.game.rules import BetKey, GameRules
 from node.replica import membership
@@ -134,6 +135,12 @@ class EndGameOperation(_Named, frozen=True, tag="end_game"):
     """Vote to end play at the whole table. It takes a majority of the validators."""
 
 
+class RemoveGuestsOperation(_Named, frozen=True, tag="remove_guests"):
+    """Agree to a motion to remove several phones. `guests` is copied from the view's `motions`."""
+
+    guests: Annotated[str, Meta(pattern=r"^([0-9a-f]{2})*$", max_length=PLAYERS_MAX // 4)]
+
+
 class LockOperation(_Named, frozen=True, tag="lock"):
     """Stop admitting new players."""
 
@@ -154,7 +161,7 @@ NamedOperation: TypeAlias = (
     SitOperation | LeaveOperation | BetOperation | BetsOperation | TakeDownOperation
     | CallOperation | ReadyOperation | RollOperation | PassDiceOperation | FinishSessionOperation
     | OpenSessionOperation | RebuyOperation | EndGameOperation | LockOperation | UnlockOperation
-    | PauseOperation | ResumeOperation
+    | PauseOperation | ResumeOperation | RemoveGuestsOperation
 )  # fmt: skip
 OperationsRequest: TypeAlias = (
     NamedOperation
@@ -210,6 +217,8 @@ def _translate(operation: NamedOperation, rules: GameRules, session: int) -> Any
             return game.Rebuy()
         case EndGameOperation():
             return membership.EndGame()
+        case RemoveGuestsOperation(guests=guests):
+            return membership.RemoveGuests(bytes.fromhex(guests))
         case LockOperation() | UnlockOperation():
             return membership.SetLocked(int(isinstance(operation, LockOperation)))
         case PauseOperation() | ResumeOperation():

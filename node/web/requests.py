@@ -17,8 +17,9 @@ from node.errors import ErrorCode, OperatorError
 from node.game.odds import entry_statistics
 from node.game.receipts import Receipt, describe
 from node.game.rules import CatalogEntry, GameRules
-from node.group.desk import Standing
+from node.group.desk import Held
 from node.group.reception import NameTaken
+from node.group.request_queue import Standing
 from node.replica.guest_budget import GUEST_ACTION_BYTES_MAX
 from node.results.game_report import GameReport
 from node.results.inspection import find_roll
@@ -281,16 +282,18 @@ class JoinReply(msgspec.Struct, frozen=True):
     """The state of a phone's join request.
 
     Attributes:
-        status: `seated` in the lobby, `waiting` for an approval, `refused`, or `done` if the phone
-            is a member or has withdrawn. `moved` means that the node has gone to another lobby or
-            table, so the page must sign a new request for that one.
+        status: `seated` in the lobby, `waiting` for an approval or a seat, `refused`, or `done` if
+            the phone is a member or has withdrawn. `moved` means that the node has gone to another
+            lobby or table, so the page must sign a new request for that one.
         refused: The reason for a refusal, or "".
+        held: A sentence on why the phone has to wait for a seat, or "".
         taken: Present if a request with `new_seat` is refused because of its name.
     """
 
     status: Literal["seated", "waiting", "refused", "done", "moved"]
     refused: str = ""
     taken: NameTaken | msgspec.UnsetType = msgspec.UNSET
+    held: str = ""
 
 
 @ROUTES.add("POST /join", callers=Callers.GUESTS, body="envelope")
@@ -319,6 +322,8 @@ class JoinAsGuest(Request, frozen=True):
         venue = place.venue() if place.next_table is None else None
         if venue is None or venue.chain_id.hex() != self.chain:
             return JoinReply("moved")
+        if caller.has_seat:  # It could otherwise ask for new keys under its seat's address.
+            return JoinReply("done")
         with suppress(ValueError):
             secret = bytes.fromhex(self.invite)
         outcome = place.reception.receive_phone(
@@ -327,6 +332,8 @@ class JoinAsGuest(Request, frozen=True):
         if isinstance(outcome, NameTaken):
             text = f"The name {outcome.name} is taken. Pick another name."
             return JoinReply("refused", text, outcome)
+        if isinstance(outcome, Held):
+            return JoinReply("waiting", held=outcome.reason)
         if outcome is None or isinstance(outcome, str):
             return JoinReply("refused", outcome) if outcome else JoinReply("done")
         is_seated = venue.seats and outcome.standing(venue.roster) != Standing.UNINVITED

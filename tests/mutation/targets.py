@@ -151,8 +151,11 @@ AREAS = {
                 "receive",
                 "_enqueue",
                 "expire",
-                "_drop_ended",
+                "_hold",
+                "_exceeds_address",
+                "_is_blocked",
                 "_refusal",
+                "_conflict",
                 "_declined_text",
                 "_make_room",
                 "requests",
@@ -188,6 +191,8 @@ AREAS = {
         },
         (
             "tests/node/group/test_desk.py",
+            "tests/node/group/test_seats.py",
+            "tests/node/group/test_seats_at_nodes.py",
             "tests/node/group/test_roster.py",
             "tests/node/group/test_peers.py",
             "tests/node/group/test_places.py",
@@ -421,9 +426,6 @@ REASONS: Mapping[str, str] = {
         "node/group/desk.py Desk._declined_text: "
         "self._declined or any((peer.declined for peer in venue.members.values()))"
     ): ("an optimization: if nobody has declined, enough validators are left to approve"),
-    "node/group/desk.py Desk._make_room: len(self._waiting) < limit": (
-        "an optimization: the next check compares a part of the queue with the same limit"
-    ),
     "node/group/roster.py Roster.approve: not new.guest": (
         "an optimization: a phone replaces only the entry of its own key, which is dropped anyway"
     ),

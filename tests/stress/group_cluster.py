@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from consensus.crypto.signing import key_id
 from netsim.cluster.genesis import build_signed_table
 from node.game.params import GameParams, JoinRule, encode_params
-from node.group.desk import Desk, DeskRequest, Venue, verified_applicant
+from node.group.desk import Desk, Venue, verified_applicant
 from node.group.lobby import (
     GRACE_MS,
     Lobby,
@@ -36,6 +36,7 @@ from node.group.presence import (
     parse_presence,
     presence_frame,
 )
+from node.group.request_queue import DeskRequest
 from node.group.roster import Entry, Roster
 from node.replica.genesis import MEMBERS_MAX, NONCE_BYTES, Descriptor, Join, lobby_id_of
 from node.replica.membership import (
@@ -218,7 +219,7 @@ class GroupNode:
             chain_id=self.table.chain_id,
             table=(self.table.record,),
             requests=self.desk.forwarded(venue),
-            removals=len(venue.membership.removed_guests()),
+            removals=len(venue.membership.removed_guests),
         )
 
     def _serve_requests(self, venue: Venue) -> None:

@@ -85,6 +85,7 @@ from node.replica.membership import (
     NextKeys,
     OpenHall,
     Remove,
+    RemoveGuests,
     RenewEpoch,
     ReportAbsent,
     SetLocked,
@@ -340,6 +341,7 @@ OPERATIONS = (
     ReportAbsent((2, 5)),
     RenewEpoch(7),
     OpenHall(),
+    RemoveGuests.of((4, 9)),
 )
 
 

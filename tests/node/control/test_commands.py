@@ -9,8 +9,10 @@ from hypothesis import given, settings, strategies as st
 from msgspec.structs import replace
 
 from node.bots.strategies import SHOOTER_BETS
-from node.control.commands import Command, Play, Refused, parse_line
+from node.control.commands import Command, ListAddresses, Play, Refused, parse_line
 from node.control.requests import (
+    DecideAddress,
+    DecideHall,
     DecideRequest,
     GetInvite,
     LeaveTable,
@@ -445,6 +447,11 @@ NAMED_LIKE_AN_ID = JoinRequestView(id="cccccc03", key="03", name="bbbbbb", stack
         ("admit bbbbbb", DecideRequest(DOUBLE.id, "approve")),
         (f"admit {ANNA.name}", Refused(f"{ANNA.name} is already at the table")),
         ("remove Eva Maria", RemovePlayer("eva maria")),
+        ("hall open", DecideHall("approve")),
+        ("hall decline", DecideHall("decline")),
+        ("address", ListAddresses()),
+        ("address allow 2001:DB8::/56", DecideAddress("2001:db8::/56", "allowed")),
+        ("address remove relay", DecideAddress("relay", "blocked")),
         ("let back Eva Maria", LetBack("eva maria")),
         ("invite", GetInvite()),
         ("invite reset", ResetInvite()),

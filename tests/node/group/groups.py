@@ -106,14 +106,16 @@ class Player:
             NextGame(offer=next_game.offer, shown=next_game.shown, without=next_game.without)
         )
 
-    async def ask_as_phone(self, phone: Keys, name: str, secret: bytes = b"") -> object:
+    async def ask_as_phone(
+        self, phone: Keys, name: str, secret: bytes = b"", address: str = "192.0.2.7"
+    ) -> object:
         """Pass a phone's request to this node, as its guest server does. Return the outcome."""
         place = await self.node.place()
         place.group.serve_phones(serves=True)
         venue = place.venue()
         assert venue is not None
         envelope = sign_join(phone, venue.chain_id, Join(member_of(phone, name), guest=1))
-        return place.reception.receive_phone(envelope, "192.0.2.7", secret, withdraws=False)
+        return place.reception.receive_phone(envelope, address, secret, withdraws=False)
 
 
 class Party:

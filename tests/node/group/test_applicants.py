@@ -11,9 +11,10 @@ from consensus.crypto.signing import key_id
 from node.control.requests import AgreeToLobby, DecideRequest, RemovePlayer, StartGame
 from node.errors import OperatorError
 from node.game.params import JoinRule, encode_params
-from node.group.desk import WAITING_MAX, Standing
+from node.group.desk import WAITING_MAX
 from node.group.notices import WARNINGS_MAX
 from node.group.presence import Consent, Presence, SignedRequest, parse_presence
+from node.group.request_queue import Pool
 from node.group.roster import Entry
 from node.group.seating import NewTable
 from node.lifecycle.node import NodeOptions
@@ -184,7 +185,7 @@ async def test_flood_of_nearby_links_changes_no_list_and_keeps_nobody_out(
     async with party(tmp_path) as group:
         ann, invite = await open_place(group, has_started=has_started)
         (await ann.node.place()).reception.open_to_nearby()
-        limit = WAITING_MAX[Standing.UNINVITED]
+        limit = WAITING_MAX[Pool.UNINVITED_COMPUTERS]
         for number in range(limit + 3):
             peer = await visit(group.nursery, invite, f"p{number}")
             assert bool(await peer.ask(replace(invite, secret=b""))) == (number >= limit)

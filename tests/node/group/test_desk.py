@@ -10,18 +10,19 @@ from consensus.crypto.signing import key_id
 from consensus.encoding import DIGEST_BYTES, digest
 from node.game.params import GUESTS_MAX, OPENING_STACK_MAX, GameParams, JoinRule
 from node.game.receipts import Receipt, ReceiptCode, describe
+from node.group.addresses import Addresses
 from node.group.desk import (
     ARRIVALS_MAX,
     DECLINES_PER_SOURCE,
     WAITING_MAX,
     Approves,
     Desk,
-    DeskRequest,
-    Standing,
+    Held,
     Venue,
     verified_applicant,
 )
 from node.group.presence import FORWARDED_MAX, Answer, Computer, Presence, SignedRequest
+from node.group.request_queue import DeskRequest, Pool, Standing
 from node.group.roster import Entry, Roster
 from node.replica.genesis import Join, MemberKeys
 from node.replica.membership import (
@@ -68,7 +69,7 @@ class Clerk:
 
     def __init__(self, table: "Table", slot: int) -> None:
         self.table, self.slot = table, slot
-        self.desk, self.roster = Desk(), Roster()
+        self.desk, self.roster = Desk(addresses=Addresses(limit=0)), Roster()
         self.changes: dict[str, Any] = {}
 
     @property
@@ -86,17 +87,23 @@ class Clerk:
     @property
     def presence(self) -> Presence:
         own = Computer(member_keys(self.table.membership.members[self.slot].nickname))
+        venue, desk = self._venue({}), self.desk
         return Presence(
-            own, requests=self.desk.forwarded(self._venue({})), declined=self.desk.declined
-        )
+            own, requests=desk.forwarded(venue), declined=desk.declined,
+            wants_hall=int(desk.wants_hall(venue)),
+        )  # fmt: skip
 
-    def receive(self, envelope: bytes, *, invited: bool = True, source: str = "") -> Answer | None:
+    def receive(
+        self, envelope: bytes, *, invited: bool = True, source: str = ""
+    ) -> Answer | Held | None:
         request = SignedRequest(envelope, int(invited))
         return self.desk.receive(self.venue, request, source, self.table.now_ms, LIFETIME_MS)
 
     def ask(self, device: str, guest: int = 0, *, invited: bool = True, source: str = "") -> str:
-        """Pass on a request, and return the refusal, "" while it waits, or "seated"."""
+        """Pass on a request. Return the refusal, "" while it waits, "seated", or why it is held."""
         answer = self.receive(signed(device, guest), invited=invited, source=source)
+        if isinstance(answer, Held):
+            return f"held: {answer.reason}"
         return "seated" if answer is None else answer.refusal
 
     @property
@@ -194,7 +201,7 @@ def test_invalid_request_is_refused_and_never_listed() -> None:
         (signed("Cy", consensus_key=member_keys("Bob").consensus_key), invalid),
     ):
         answer = ann.receive(envelope)
-        assert answer is not None
+        assert isinstance(answer, Answer)
         assert reason in answer.refusal
         forwarded = replace(ann.presence, requests=(SignedRequest(envelope, 1),))
         bob.changes = {"members": {forwarded.sender.identity: forwarded}}
@@ -264,7 +271,7 @@ def test_each_standing_and_role_has_its_own_places(ann: Clerk, full: Standing) -
             ann.know(entry(device, role))
         return ann.ask(device, role, invited=standing == Standing.INVITED)
 
-    limit = WAITING_MAX[full]
+    limit = WAITING_MAX[Pool[f"{full.name}_COMPUTERS"]]
     assert [ask(f"p{number}", full, 0) for number in range(limit)] == [""] * limit
     assert f"{limit} others are already waiting" in ask("late", full, 0)
     assert ask("p0", full, 0) == ask("other role", full, 1) == ""
@@ -273,7 +280,7 @@ def test_each_standing_and_role_has_its_own_places(ann: Clerk, full: Standing) -
 
 
 def test_source_that_fills_the_places_loses_all_but_one_to_others(ann: Clerk) -> None:
-    limit = WAITING_MAX[Standing.UNINVITED]
+    limit = WAITING_MAX[Pool.UNINVITED_COMPUTERS]
     others = [f"other {number}" for number in range(limit - 1)]
     for number in range(limit):
         assert ann.ask(f"p{number}", invited=False) == ""
@@ -314,7 +321,7 @@ def test_phone_waits_outside_a_full_queue(ann: Clerk, invited: bool, limit: int)
 
 
 def test_lobby_is_not_called_full_because_uninvited_phones_fill_their_queue(ann: Clerk) -> None:
-    ann.changes, limit = {"seats": 4}, WAITING_MAX[Standing.UNINVITED]
+    ann.changes, limit = {"seats": 4}, WAITING_MAX[Pool.UNINVITED_PHONES]
     assert {ann.ask(f"p{number}", 1, invited=False) for number in range(limit + 1)} == {""}
     assert len(ann.listed) == limit
 
@@ -397,12 +404,14 @@ def test_code_of_a_member_without_a_vote_counts_until_it_misses_a_removal() -> N
 
 def test_free_name_is_that_of_no_member_and_no_applicant(ann: Clerk) -> None:
     assert ann.ask("Ann 2", 1) == ann.ask("x" * 24, 1) == ""
-    names = [ann.desk.free_name(ann.venue, name) for name in ("Bob", "ANN", "x" * 24)]
+    phones = (new_member(b"key", name, b"", b"", votes=False) for name in ("Bob", "ANN", "x" * 24))
+    names = [ann.desk.free_name(ann.venue, phone) for phone in phones]
     assert names == ["Bob", "ANN 3", "x" * 22 + " 2"]
 
 
 def test_invited_phone_may_sleep_in_a_lobby_until_its_place_is_needed(ann: Clerk) -> None:
     ann.changes = {"seats": 4}
+    ann.table.membership.open_hall()
     phones = [f"p{number}" for number in range(GUESTS_MAX)]
     assert ann.ask("Bob") == ann.ask("Nearby", 1, invited=False) == ""
     for name in phones:

@@ -13,9 +13,10 @@ from node.errors import OperatorError
 from node.game.operations import CreateSession, Sit
 from node.game.params import BARRED_MAX, GameParams, encode_params
 from node.game.receipts import ReceiptCode
-from node.group.desk import ARRIVALS_MAX, DeskRequest
+from node.group.desk import ARRIVALS_MAX
 from node.group.presence import Computer, Presence
 from node.group.removals import REPORTS_PER_MEMBER
+from node.group.request_queue import DeskRequest
 from node.replica.genesis import Join
 from node.replica.membership import JOIN_BYTES_MAX, Admit, EndGame, OpenHall, Remove
 from node.replica.mempool import sign_action
@@ -55,7 +56,8 @@ async def code_of(player: Player) -> bytes:
 
 async def scan(host: Player, number: int, code: bytes) -> None:
     """Repeat a phone's request, as its page does, until it has a seat."""
-    while outcome := await host.ask_as_phone(phone(number), f"guest {number}", code):
+    address = f"192.0.2.{number}"
+    while outcome := await host.ask_as_phone(phone(number), f"guest {number}", code, address):
         assert isinstance(outcome, DeskRequest), outcome
         await trio.sleep(0.5)
 

@@ -36,6 +36,7 @@ from node.replica.membership import (
     NextKeys,
     OpenHall,
     Remove,
+    RemoveGuests,
     RenewEpoch,
     ReportAbsent,
     SetLocked,
@@ -366,7 +367,7 @@ def test_two_of_three_gain_no_vote_through_a_guest_or_by_taking_turns_to_leave()
         assert all(isinstance(membership.approve(own, computer), Receipt) for own in (1, 2))
         membership.seal(NOW_MS)
     assert sorted(membership.validator_slots) == [0, 1, 2]
-    assert membership.validate_removal(1, 0) == Receipt(ReceiptCode.VOTE_IS_NEEDED)
+    assert membership.validate_removal(1, Remove(0)) == Receipt(ReceiptCode.VOTE_IS_NEEDED)
 
 
 def test_validator_with_too_many_pending_join_requests_evicts_only_its_own() -> None:
@@ -609,6 +610,27 @@ def test_guest_beyond_a_party_needs_a_free_seat_or_a_hall_that_a_quorum_has_open
     assert isinstance(membership.approve(0, proposed, is_enough=True), int)
 
 
+def test_majority_removes_several_guests_with_one_motion_that_can_name_no_computer() -> None:
+    members = (*make_membership(5, followers=1).members, *map(phone, range(4)))
+    membership, motion = Membership.genesis(members, range(5)), RemoveGuests.of((6, 7, 9))
+    for slots, named in ((5, 6), 5), ((0, 6), 0), ((6, 10), 10), ((), 0):
+        refusal = Receipt(ReceiptCode.NO_SUCH_PLAYER, (named,))
+        assert membership.validate_removal(0, RemoveGuests.of(slots)) == refusal
+    assert membership.validate_removal(5, motion) == Receipt(ReceiptCode.NOT_A_VALIDATOR)
+    membership.approve_motion(0, motion, NOW_MS)
+    membership.approve_motion(0, Remove(7), NOW_MS)
+    for slot in range(3):
+        membership.approve_motion(slot, Remove(9), NOW_MS)
+    for slot in (1, 2):
+        assert (membership.guest_count, membership.validate_removal(slot, motion)) == (3, None)
+        membership.approve_motion(slot, motion, NOW_MS)
+    assert (membership.guests(), membership.open_motions(NOW_MS)) == ([phone(2)], {})
+    assert membership.validate_removal(0, motion) == Receipt(ReceiptCode.NO_SUCH_PLAYER, (9,))
+    membership.approve(0, replace(phone(5), replaces=(8,)), is_enough=True)
+    copy = Membership.from_leaves(membership.leaves())
+    assert copy.removed_guests == membership.removed_guests == (6, 7, 9)
+
+
 def test_epoch_change_keeps_only_the_approvals_of_remaining_validators() -> None:
     membership = make_membership(5)
     for slot in (0, 1):
@@ -633,18 +655,20 @@ def test_removal_takes_a_quorum_or_for_a_guest_a_majority(target: int, needed: i
     guest = replace(make_member("guest", wants_vote=0), guest=1)
     membership = Membership.genesis((*make_membership(5, followers=1).members, guest), range(5))
     for slot in range(needed):
-        assert membership.validate_removal(slot, target) is None
+        assert membership.validate_removal(slot, Remove(target)) is None
         membership.approve_motion(slot, Remove(target), NOW_MS)
-    assert membership.validate_removal(0, target) == Receipt(ReceiptCode.NO_SUCH_PLAYER, (target,))
+    assert membership.validate_removal(0, Remove(target)) == Receipt(
+        ReceiptCode.NO_SUCH_PLAYER, (target,)
+    )
     assert membership.open_motions(NOW_MS) == {}
     assert target not in membership.next_validators()
 
 
 def test_removal_is_refused_for_followers_strangers_and_one_of_three_validators() -> None:
     membership = make_membership(3, followers=1)
-    assert membership.validate_removal(3, 0) == Receipt(ReceiptCode.NOT_A_VALIDATOR)
-    assert membership.validate_removal(0, 4) == Receipt(ReceiptCode.NO_SUCH_PLAYER, (4,))
-    assert membership.validate_removal(0, 2) == Receipt(ReceiptCode.VOTE_IS_NEEDED)
+    assert membership.validate_removal(3, Remove(0)) == Receipt(ReceiptCode.NOT_A_VALIDATOR)
+    assert membership.validate_removal(0, Remove(4)) == Receipt(ReceiptCode.NO_SUCH_PLAYER, (4,))
+    assert membership.validate_removal(0, Remove(2)) == Receipt(ReceiptCode.VOTE_IS_NEEDED)
 
 
 def test_removal_frees_the_name_but_the_key_is_never_readmitted() -> None:

@@ -11,7 +11,7 @@ from node.game import operations as game
 from node.game.craps.bets import CrapsBet
 from node.game.registry import CRAPS, NUMBERS, encode_choice, rules_of_table
 from node.game.rules import GameRules
-from node.replica.membership import EndGame, SetLocked
+from node.replica.membership import EndGame, RemoveGuests, SetLocked
 from node.replica.mempool import AnyOperation
 from node.web.operations import NamedOperation, to_protocol
 from node.web.requests import ROUTES, SubmitOperations
@@ -46,6 +46,7 @@ TRANSLATIONS: list[tuple[dict[str, object], AnyOperation]] = [
     ({"op": "open_session"}, game.CreateSession(CRAPS)),
     ({"op": "rebuy"}, game.Rebuy()),
     ({"op": "end_game"}, EndGame()),
+    ({"op": "remove_guests", "guests": "0210"}, RemoveGuests.of((4, 9))),
     ({"op": "lock"}, SetLocked(1)),
     ({"op": "unlock"}, SetLocked(0)),
     ({"op": "pause"}, game.SetPaused(1)),

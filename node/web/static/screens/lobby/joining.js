@@ -19,8 +19,9 @@ import { TEXT } from "./texts.js";
 
 const TERMS_SHOWN = 6; // Another game changes dozens of rules, and its name comes first.
 
-let chain = ""; // The id of the lobby or table to which the next four variables belong.
+let chain = ""; // The id of the lobby or table to which the next five variables belong.
 let status = ""; // That of the latest `JoinReply`.
+let held = ""; // Why that reply says that the guest has to wait for a seat.
 let problem = ""; // Why the last request was refused, or not sent.
 /** @type {Api<"NameTaken"> | undefined} Who has the name that was entered, if anybody. */
 let namesake;
@@ -48,14 +49,16 @@ function nameToAsk() {
  * is signed again for each table. Call this after each update of the lobby or table.
  */
 export async function continueJoining() {
-  if (chain !== guest.chain)
-    [chain, status, problem, namesake, isRestoring] = [guest.chain, "", "", undefined, false];
+  if (chain !== guest.chain) {
+    [chain, isRestoring] = [guest.chain, false];
+    [status, held, problem, namesake] = ["", "", "", undefined];
+  }
   if (isAsking) return;
   isAsking = true;
   for (let name; (name = nameToAsk()); ) {
     const [signedFor, reply] = [chain, await guest.join(name)];
     if (signedFor === chain && name === nameToAsk()) {
-      if (reply.status !== "moved") status = reply.status ?? status;
+      if (reply.status !== "moved") [status, held] = [reply.status ?? status, reply.held ?? held];
       if (status === "seated") guest.remember("restoring", "");
       namesake = reply.taken;
       problem = namesake?.may_restore ? fill(TEXT.isThisYou, namesake) : (reply.refused ?? "");
@@ -73,7 +76,7 @@ export async function continueJoining() {
 /** @param {string} name */
 function ask(name, restores = false) {
   guest.remember("restoring", restores ? chain : "");
-  [status, problem, namesake] = ["", "", undefined];
+  [status, held, problem, namesake] = ["", "", "", undefined];
   guest.remember("asking", name);
   continueJoining();
   redraw();
@@ -124,11 +127,13 @@ function renderLobby({ lobby, isOffline = false }) {
   const listed = lobby.players.map(({ name }, index) => [name, index]);
   const players = isOffline || isCrowd ? [] : listed.slice(tables);
   /** @param {StatusKey} key @param {Child} [below] */
-  const screen = (key, below) => guestScreen(lobby.table, greeting(key, lobby, players), below);
+  const screen = (key, below) =>
+    guestScreen(lobby.table, greeting(key, { ...lobby, held }, players), below);
   const you = nameToAsk();
   if (isOffline) return screen("lost");
   if (isDeclined()) return screen("declined");
   if (!you) return screen("form", form(lobby.terms));
+  if (held) return screen("held", h("footer.wood", LEAVE_BUTTON));
   if (status !== "seated" || !(isCrowd || lobby.players.some(({ name }) => name === you)))
     return screen(status === "waiting" ? "waiting" : "sending", h("footer.wood", LEAVE_BUTTON));
   guest.remember("asking", you); // The guest sees the rules here, so Start needs no further tap.
@@ -150,6 +155,7 @@ function statusKey() {
   if (game.view.ended) return guest.recall("asking") || returningName() ? "ended" : "form";
   if (isDeclined()) return "declined";
   if (nameToAsk()) {
+    if (held) return "held";
     if (pending?.replaces.length) return "restoring";
     if (pending?.needed > 1 && pending.approvals) return "voting";
     return pending && !pending.approved ? "waiting" : "sending";
@@ -168,6 +174,7 @@ export function renderJoining() {
   const [key, changed] = [statusKey(), guest.changedTerms(game)];
   const values = {
     ...game.view.join_requests[0],
+    held,
     host: game.host,
     name: returningName(),
     terms: [...changed.slice(0, TERMS_SHOWN), ...(changed[TERMS_SHOWN] ? ["…"] : [])].join(", "),
@@ -192,7 +199,7 @@ function controls(key, values) {
     const labels = TEXT.follow.map((text) => fill(text, values));
     return h("footer.wood", primaryButton(labels, { onclick: () => ask(values.name) }));
   }
-  if (key === "waiting" || key === "restoring") return h("footer.wood", LEAVE_BUTTON);
+  if (["waiting", "held", "restoring"].includes(key)) return h("footer.wood", LEAVE_BUTTON);
   if (key !== "full" && key !== "locked") return null;
   const restore = button("compact plain", TEXT.restore, showForm);
   return h("footer.wood", h("p.problem", { role: "alert" }, problem), restore);

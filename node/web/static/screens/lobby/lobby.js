@@ -11,8 +11,10 @@ import { avatar } from "../../lib/player.js";
 import { app } from "../../lib/store.js";
 import { post } from "../manage/actions.js";
 import { linkReach, networkSwitch } from "../manage/invite.js";
+import { noticeRow } from "../manage/notices.js";
 import { removedList } from "../manage/players.js";
 import { programLinks } from "../manage/program.js";
+import { addressList, seatQuestions } from "../manage/seats.js";
 import { howToPlay } from "../table/help.js";
 import { TAP_GUARD_MS } from "../table/next_step.js";
 import { agreementControls } from "./agreement.js";
@@ -87,9 +89,11 @@ function renderLobby(lobby, { progress, bluetooth_notice: bluetoothNotice }) {
       h(
         "div.scroll",
         { tabindex: 0 },
+        h("div.notices", { "aria-live": "polite" }, [...seatQuestions(lobby)].map(noticeRow)),
         arrivals(lobby, lobby.is_host ? declineButton : undefined),
         removedList(lobby.removed_names),
         requestList(lobby.requests),
+        !lobby.is_table && addressList(lobby.addresses),
         lobby.is_host && lobby.game !== "sicbo" && howToPlay(lobby.game === "crapless"),
       ),
       h(

@@ -10,6 +10,7 @@ import { linkedTable } from "../../lib/site.js";
 import { localStorage } from "../../lib/storage.js";
 import { cleanName, ownNameProblem } from "../../lib/typed.js";
 import { PAGE_ROWS, searchControls } from "../manage/search.js";
+import { sharedAddress } from "../manage/seats.js";
 import { howToPlay } from "../table/help.js";
 import { TEXT } from "./texts.js";
 
@@ -39,13 +40,17 @@ export function statusText(key, values = {}) {
  * @param {LobbyState} lobby
  * @param {(player: Pick<Api<"LobbyPlayer">, "name" | "request">) => Child} [decline]
  */
-export function arrivals({ players, you, is_table: isTable, is_host: isHost }, decline) {
+export function arrivals({ players, you, addresses, is_table: isTable, is_host: isHost }, decline) {
   /** @param {[number, Api<"LobbyPlayer">]} entry */
   const row = ([index, { name, kind, request, note }]) =>
     h(
       "li",
       avatar(name, index),
-      rowText((isHost ? index === 0 : name === you) ? fill(TEXT.you, { name }) : name, "", note),
+      rowText(
+        (isHost ? index === 0 : name === you) ? fill(TEXT.you, { name }) : name,
+        !isTable && sharedAddress(addresses, name), // Everybody sees the table's screen.
+        note,
+      ),
       index === 0 && h("em.tag", TEXT.hostTag),
       h("small.device", icon(kind === "phone" ? "phone" : "laptop"), TEXT.kind[kind]),
       decline?.({ name, request }),

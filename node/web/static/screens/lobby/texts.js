@@ -42,6 +42,7 @@ export const TEXT = {
     form: ["Join {host}’s table.", "Play money only. No app, no account."],
     sending: ["Taking your seat…", ""],
     waiting: ["Waiting for {host} to let you in.", "Keep this page open."],
+    held: ["Waiting for a seat.", "{held} Keep this page open."],
     voting: ["Waiting for approval.", "{approvals} of {needed} approvals so far."],
     restoring: ["Waiting for the table to restore your seat.", "Tell the players it’s you."],
     declined: ["{host} declined your request.", "If that was a mistake, tell {host} and reload."],

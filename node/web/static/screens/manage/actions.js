@@ -3,14 +3,11 @@
 import { isOwner, request } from "../../lib/api.js";
 import { closeSheet, confirm, toast } from "../../lib/dialog.js";
 import { $, h } from "../../lib/dom.js";
-import { fill, formatList, formatNames } from "../../lib/format.js";
+import { capitalize, fill, formatList, formatNames } from "../../lib/format.js";
 import { op, submit } from "../../lib/operations.js";
 import { sessionStorage } from "../../lib/storage.js";
 import { app, game } from "../../lib/store.js";
 import { TEXT } from "./texts.js";
-
-/** The `removes` field of the motion to end the game. */
-export const END_GAME = -1;
 
 /** Return true if the guest has left this game. The page then takes a seat only after a tap. */
 export const hasLeft = () => sessionStorage.getItem("left") === game.chain;
@@ -39,7 +36,7 @@ export async function post(path, body = undefined) {
 }
 
 /**
- * @param {Exclude<keyof typeof TEXT.confirm, "nobody" | "alsoReset" | "newCode" | "votes" | "guests">} question
+ * @param {Exclude<keyof typeof TEXT.confirm, "nobody" | "alsoReset" | "newCode" | "votes" | "noVote" | "guests">} question
  * @param {object} [values]
  * @param {Child} [option]
  */
@@ -72,10 +69,17 @@ export async function approve(request) {
   post(`requests/${request.id}/approve`);
 }
 
-const votesNeeded = () => (game.validators.length > 1 ? TEXT.confirm.votes : "");
+export const votesNeeded = () => (game.validators.length > 1 ? TEXT.confirm.votes : "");
 
 export async function endGame() {
   if (await ask("end", { votes: votesNeeded() })) submit([op.endGame()]);
+}
+
+/** Agree to another player's motion to remove several phones. @param {Api<"MotionView">} motion */
+export async function removeGuests({ guests, names }) {
+  if (!(await ask("removeGuests", { names, votes: votesNeeded() }))) return;
+  const [result] = (await post("operations", { op: "remove_guests", guests })) ?? [];
+  if (result?.refused) toast(capitalize(result.refused));
 }
 
 /**

@@ -10,6 +10,7 @@ import { avatar, colorOf } from "../../lib/player.js";
 import { game } from "../../lib/store.js";
 import * as actions from "./actions.js";
 import { isStalled, openStalled } from "./next_game.js";
+import { openHall, seatQuestions } from "./seats.js";
 import { PROGRAM, TEXT } from "./texts.js";
 
 /**
@@ -20,6 +21,7 @@ import { PROGRAM, TEXT } from "./texts.js";
  * @property {number} [seat] The subject's index for the avatar, or -1 for a newcomer.
  * @property {string} [count] The state of the vote, such as "1 of 2".
  * @property {boolean} [isUrgent] Somebody is waiting for the viewer's decision.
+ * @property {boolean} [isQuestion] Its text takes several lines, so the buttons go below it.
  * @property {boolean} [needsConfirmation] It is left out of a confirmation, as if it opened one.
  * @property {[string, () => unknown] | false} [accept] The main button's label and action.
  * @property {[string, () => unknown] | false} [refuse] Replaces the button that dismisses it.
@@ -63,21 +65,26 @@ function requestNotice(request) {
 }
 
 /** @param {Api<"MotionView">} motion @returns {Notice} */
-function motionNotice({ removes, approvers, needed }) {
+function motionNotice(motion) {
+  const { kind, removes, guests, approvers, needed } = motion;
   const { players, me } = game.view;
   const isUrgent = !approvers.includes(me);
+  const agree = {
+    remove: () => actions.remove(players[removes]),
+    remove_guests: () => actions.removeGuests(motion),
+    end_game: actions.endGame,
+    open_hall: openHall,
+  };
   return {
-    key: `motion ${removes} ${approvers}`,
+    key: `motion ${kind} ${removes} ${guests} ${approvers}`,
     subject: formatList(approvers.map((index) => (index === me ? WORDS.you : players[index].name))),
-    text: removes === actions.END_GAME ? WORDS.end : fill(WORDS.remove, players[removes]),
+    text: fill(WORDS[kind], players[removes] ?? motion),
     seat: approvers[0],
     count: fill(TEXT.count, { approvals: approvers.length, needed }),
     isUrgent,
-    needsConfirmation: true,
-    accept: isUrgent && [
-      WORDS.agree,
-      () => (removes === actions.END_GAME ? actions.endGame() : actions.remove(players[removes])),
-    ],
+    isQuestion: kind === "remove_guests",
+    needsConfirmation: kind !== "open_hall",
+    accept: isUrgent && [WORDS.agree, agree[kind]],
   };
 }
 
@@ -94,6 +101,7 @@ function* allNotices() {
   /** @param {Api<"JoinRequestView">} request */
   const isShown = ({ id, approved }) => !approved || actions.approvedByClick.has(id);
   yield* view.join_requests.filter(isShown).map(requestNotice);
+  yield* seatQuestions(view);
   if (!actions.mayModerate()) return;
   yield* view.motions.map(motionNotice);
   if (game.view.paused_by) {
@@ -136,12 +144,12 @@ function dismiss(key, keys = dismissed) {
 }
 
 /** @param {Notice} notice */
-function noticeRow({ key, subject, text, seat, count, accept, refuse }) {
+export function noticeRow({ key, subject, text, seat, count, isQuestion, accept, refuse }) {
   /** @param {string} style @param {[string, () => unknown]} choice */
   const button = (style, [label, action]) =>
     h(`button.compact ${style}`, { onclick: singleClick(action) }, label);
   return h(
-    "div.request hbox",
+    isQuestion ? "div.request question hbox" : "div.request hbox",
     { role: "group", "aria-label": `${subject} ${text}`.trim() },
     seat !== undefined && avatar(game.view.players[seat]?.name ?? subject, colorOf(seat)),
     h("p", h("b", subject), ` ${text} `, count && h("span.tag", count)),

@@ -11,11 +11,21 @@ import { op, submit } from "../../lib/operations.js";
 import { avatar } from "../../lib/player.js";
 import { app, game } from "../../lib/store.js";
 import { openStandings } from "../results/results.js";
-import { END_GAME, endGame, isNeeded, leave, mayModerate, post, rebuy, remove } from "./actions.js";
+import {
+  endGame,
+  isNeeded,
+  leave,
+  mayModerate,
+  post,
+  rebuy,
+  remove,
+  votesNeeded,
+} from "./actions.js";
 import { openInvite, openRestore } from "./invite.js";
 import { openProblems, quit } from "./program.js";
 import { searchControls } from "./search.js";
-import { BAR, PROGRAM, SEARCH, TEXT } from "./texts.js";
+import { addressList, openHall, sharedAddress } from "./seats.js";
+import { BAR, PROGRAM, SEARCH, SEATS, TEXT } from "./texts.js";
 
 /** @import { IconName } from "../../lib/icons.js" */
 
@@ -55,18 +65,24 @@ export function openPlayers() {
 /** Return true if the table can decide anything now. */
 const isLive = () => !game.view.quorum_shortfall && !game.connectionError && !game.view.ended;
 
+/** Return true if a motion would remove the player with this index. @param {number} index */
+const isUnderVote = (index) =>
+  game.view.motions.some(
+    ({ removes, guests }) => removes === index || (BigInt(`0x0${guests}`) >> BigInt(index)) & 1n,
+  );
+
 /** @param {string} name */
-const isUnderVote = (name) =>
+const isNameUnderVote = (name) =>
   game.view.motions.some(({ removes }) => game.view.players[removes]?.name === name);
 
 /**
  * Return a label followed by the state of its motion, such as "Remove · 1 of 2".
  *
  * @param {string} label
- * @param {number} removes
+ * @param {Api<"MotionView">["kind"]} kind
  */
-function withCount(label, removes) {
-  const motion = game.view.motions.find((open) => open.removes === removes);
+function withCount(label, kind, removes = -1) {
+  const motion = game.view.motions.find((open) => open.kind === kind && open.removes === removes);
   if (!motion) return label;
   const count = fill(TEXT.count, { approvals: motion.approvers.length, needed: motion.needed });
   return [label, " ", h("span.tag", count)];
@@ -80,7 +96,7 @@ function playerControls(player, index) {
     h(
       "button.compact danger",
       { disabled: !mayRemove, onclick: () => remove(player) },
-      withCount(WORDS.remove, index),
+      withCount(WORDS.remove, "remove", index),
     ),
   ];
 }
@@ -92,13 +108,14 @@ function playerRow(player, index, rank = 0) {
   const { net } = player;
   const problem = player.cheated
     ? capitalize(player.offence)
-    : isUnderVote(player.name)
+    : isUnderVote(index)
       ? WORDS.underVote
       : view.offline.includes(player.name) && WORDS.offline;
   const role =
     index === view.shooter ? WORDS.shooter : !player.seated && !player.is_table && WORDS.away;
   const path = view.connections[index];
   const connection = path === "relay" ? WORDS.viaRelay : path && capitalize(path);
+  const shared = player.guest && sharedAddress(view.addresses, player.name);
   const state = problem || [rank && ordinal(rank), role, connection].filter(Boolean).join(" · ");
   // Such as the computer that is used as the table, whose owner plays by phone.
   const plays = player.seated || net || player.bets.length || (isMe && !player.is_table);
@@ -115,6 +132,7 @@ function playerRow(player, index, rank = 0) {
         h(state ? "span.device" : "span", player.guest ? WORDS.phone : WORDS.computer),
         problem ? h("span.down", problem) : state,
       ),
+      shared && h("small", shared),
     ),
     !onlyServes && [
       h("span.amount", h("span.visually-hidden", WORDS.stack), chips(player.bought_in + net)),
@@ -164,7 +182,7 @@ const pauseControl = () =>
     submit([op.setPaused(!game.view.paused_by)]),
   );
 
-const endControl = () => control("flag", withCount(WORDS.end, END_GAME), endGame);
+const endControl = () => control("flag", withCount(WORDS.end, "end_game"), endGame);
 
 /** Return the controls that the table screen shows all the time. */
 export const screenControls = () =>
@@ -185,6 +203,7 @@ function tableControls() {
           submit([op.setLocked(!isLocked)]),
         ),
       pauseControl(),
+      game.party_is_full && control("people", withCount(SEATS.openHall, "open_hall"), openHall),
     ],
     control("chart", WORDS.standings, openStandings, true),
     control("leave", WORDS.leave, leave, isOwner || (game.isSeated && isLive())),
@@ -207,7 +226,8 @@ function playersSheet() {
     WORDS.title,
     game.isCrowd && searchControls(query, found.total ?? 0, notice),
     h("ul.roster", rows),
-    removedList(game.view.removed_names.filter((name) => !isUnderVote(name))),
+    removedList(game.view.removed_names.filter((name) => !isNameUnderVote(name))),
+    addressList(game.view.addresses, mayModerate() ? votesNeeded() : TEXT.confirm.noVote),
     h(
       "div.table-controls wrapping",
       mayRebuy && h("button.rebuy", { onclick: rebuy }, fill(WORDS.rebuy, { n: game.rebuy })),

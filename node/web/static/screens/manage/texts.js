@@ -51,6 +51,32 @@ export const SEARCH = {
   next: "Next page",
 };
 
+export const SEATS = {
+  hall: [
+    "All seats for phones are taken,",
+    "and another is waiting. Let a whole hall in? Bets can be slower in a large crowd.",
+  ],
+  openHall: "Open the hall",
+  askAddress: [
+    "{keys} phones have joined from {address},",
+    "and another is waiting. That may be an office or a second router, or one person. Let more in?",
+  ],
+  askRelay: [
+    "{keys} phones have joined through the relay,",
+    "and another is waiting. Let more in?",
+  ],
+  allow: "Allow more",
+  decline: "Decline",
+  title: "Shared addresses",
+  hint: "Phones with one address may be one person’s private tabs, or friends behind one router. Only you see this.",
+  relay: "The relay",
+  shares: "Shares {address}",
+  sharesRelay: "Via relay",
+  states: { limited: "", allowed: "No limit", declined: "No more phones", blocked: "Kept out" },
+  removeAll: "Remove all",
+  letBack: "Let back in",
+};
+
 export const TEXT = {
   offline: "No connection to the table. Try again in a moment.",
   count: "{approvals} of {needed}",
@@ -65,7 +91,9 @@ export const TEXT = {
     restore: "wants their seat on a new device. Is it really them?",
     approved: "is waiting for approvals",
     remove: "voted to remove {name}",
-    end: "voted to end the game",
+    remove_guests: "voted to remove the phones of {names}",
+    end_game: "voted to end the game",
+    open_hall: "voted to let a whole hall of phones in",
     you: "You",
     paused: "paused the game",
     stuck: ["The game", "can’t go on here"],
@@ -127,6 +155,16 @@ export const TEXT = {
       "This removes all of {name}’s devices from this game and from your later ones. Their result stays in the standings. {votes}",
       "Remove",
     ],
+    removeAddress: [
+      "Remove all phones of this address?",
+      "{name}: this removes {names}, and keeps the address out of your games until you let it back in. Your QR code and link change. {votes}",
+      "Remove all",
+    ],
+    removeGuests: [
+      "Remove these phones?",
+      "This removes {names} from this game. Players marks each of them. {votes}",
+      "Remove all",
+    ],
     removeAndContinue: [
       "Remove {name} and continue at a new table?",
       "This table can’t roll without {name}’s computer, so you continue at a new one with {others}. Stacks carry over, and open bets are cashed out. All of {name}’s devices are removed from your later games too. {house}",
@@ -169,6 +207,7 @@ export const TEXT = {
     quitLobby: ["Quit and close the table?", "The players who have joined are sent away.", "Quit"],
     quitPractice: ["Quit and end the practice game?", "{guests}", "Quit"],
     votes: "Enough other computers have to agree.",
+    noVote: "Those who have a seat keep it, because your computer does not vote.",
     guests: "Phones that play through this computer lose their connection to it.",
   },
   back: "Press Back again to leave BitCraps.",
