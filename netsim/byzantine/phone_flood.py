@@ -31,10 +31,12 @@ BATCH_SIZES = (20, 100, 1_000)
 """The choices for how many actions a wave sends in one tick."""
 TACTIC_SHARE = 0.7
 """The probability that a wave uses each of the attacker's tactics. The first uses all."""
+ROLL_SHARE = 0.6
+"""The probability that a wave that calls has the shooter roll in its midst, not the timer."""
 STREAM_MS = (1_000, 3_000, 8_000)
 """The choices for how long a wave keeps sending, unless it only releases stored actions."""
-LEAD_MS_MIN, LEAD_MS_MAX = 50, 700
-"""How long before the moment that it aims at a wave starts."""
+LEADS_MS = (20, 40, 80, 160, 320, 640)
+"""The choices for how long a wave starts before its moment. A party's flood passes in 100 ms."""
 OVERDUE_MS = 1_000
 """Once the automatic roll is this late, the attack counts as working, and goes on."""
 VARIANTS = 8
@@ -183,7 +185,10 @@ class PhoneFloodAttack:
                 self._omit(_ACTIONS_HIDDEN)
             elif "silent" in wave.tactics:
                 self._omit(self._rng.choice(_SILENCES))
-        yield from self._send(missing, wave)
+        opening = missing or self._fill(self._senders(wave), wave)
+        if self._shooter is not None and "call" in wave.tactics and self._rng.random() < ROLL_SHARE:
+            opening.append(self._sign(self._shooter, (game.Roll(0),)))
+        yield from self._send(opening, wave)
         until_ms = self._network.now_ms + self._rng.choice(STREAM_MS)
         while self._network.now_ms < until_ms:
             if self._actions_left > 0 or self.is_working:
@@ -197,11 +202,11 @@ class PhoneFloodAttack:
         moment_ms = rng.choice((0, params.betting_min_ms, params.betting_max_ms))
         if self._shooter is not None and rng.random() < TACTIC_SHARE:
             moment_ms = params.betting_max_ms  # That is what it holds the dice for.
-        start_ms = max(moment_ms - rng.randint(LEAD_MS_MIN, LEAD_MS_MAX), 0)
+        start_ms = max(moment_ms - rng.choice(LEADS_MS), 0)
         until_ms = self._network.now_ms + params.betting_max_ms  # An early roll can skip it.
         while self._network.now_ms < until_ms and not self.is_working:
             age_ms = self._betting_ms()
-            if age_ms is not None and start_ms <= age_ms < start_ms + LEAD_MS_MAX:
+            if age_ms is not None and start_ms <= age_ms < start_ms + max(LEADS_MS):
                 return
             yield
 
@@ -286,12 +291,13 @@ class PhoneFloodAttack:
             yield
 
     def _conflicting(self, actions: Sequence[Action]) -> list[Action]:
-        """Return other actions with the same sequence numbers."""
+        """Return other actions with the same sequence numbers, except for the shooter's."""
         keys, chain_id = {phone.slot: phone.key for phone in self._phones}, self._cluster.chain_id
         operations = self._trim(self._rng.choice((self._smallest, self._longest))())
         return [
             sign_action(keys[each.player], chain_id, each.player, each.seq, operations)
             for each in actions
+            if each.player in keys
         ]
 
     def _deliver_when_free(self, host: int, actions: Sequence[Action]) -> Script:

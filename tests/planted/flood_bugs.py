@@ -1,6 +1,6 @@
 """Planted bugs with which a flood of phones stops a table. See `bugs`.
 
-Version 0.3.0 had both of them.
+Version 0.3.0 had bugs of both kinds.
 """
 
 from collections.abc import Iterable
@@ -9,7 +9,7 @@ from consensus.protocol.messages import BlockHash
 from consensus.simplex.engine import BuiltBlock
 from netsim.runner.patcher import Patcher
 from node.game.operations import Roll, Tick
-from node.replica import block_space, execution, guest_budget, mempool
+from node.replica import block_space, guest_budget, mempool
 from node.replica.execution import Execution
 from node.replica.state import ChainState
 from tests.planted.declaration import bug
@@ -24,7 +24,7 @@ def _allow_large_actions(patcher: Patcher) -> None:
     patcher.patch(block_space, "GUEST_ACTION_BYTES_MAX", 200 * mempool.OPERATION_BYTES)
 
 
-@bug("backlog-in-one-step", rule="step", scenario="phone-flood", seeds=30)
+@bug("backlog-in-one-step", rule="step", scenario="phone-flood", seeds=60)
 def _backlog_in_one_step(patcher: Patcher) -> None:
     """A sole validator executes all actions at once."""
     build = Execution.build
@@ -38,12 +38,12 @@ def _backlog_in_one_step(patcher: Patcher) -> None:
     patcher.patch(Execution, "build", build_without_pause)
 
 
-@bug("build-for-each-caller", rule="step", scenario="phone-flood", seeds=100)
+@bug("build-for-each-caller", rule="step", scenario="phone-flood", seeds=60)
 def _build_for_each_caller(patcher: Patcher) -> None:
-    """A leader builds again for every few callers.
+    """A leader builds again for each caller.
 
-    Validators insist on more actions than a block holds. A leader whose block would close betting
-    without them omits the callers in that block, and finds further ones in its next attempt.
+    It keeps guests who call the roll out of a closing block, but omits only one in each attempt.
+    The limits on actions stay as they are, so that only the repeated attempts can do harm.
     """
     try_block = Execution._try_block
 
@@ -53,15 +53,14 @@ def _build_for_each_caller(patcher: Patcher) -> None:
         before, held = self.state_of(parent), set(omitted)
         while True:
             body, state = try_block(self, parent, time_ms, view, held)
-            actions = block_space.select_actions(self._mempool, before, time_ms, held)
-            if not (state.result.closed and block_space.is_full(actions, before.membership)):
+            callers = [
+                action.player
+                for action in block_space.select_actions(self._mempool, before, time_ms, held)
+                if before.membership.members[action.player].guest
+                and any(isinstance(operation, Roll | Tick) for operation in action.operations)
+            ]
+            if not state.result.closed or len(set(callers)) < 2:
                 return body, state
-            for action in actions:
-                if any(isinstance(operation, Roll | Tick) for operation in action.operations):
-                    held.add(action.player)
+            held.add(callers[0])
 
-    _allow_large_actions(patcher)
-    refused = tuple(kind for kind in execution.NOT_FOR_GUESTS if kind is not Tick)
-    patcher.patch(execution, "NOT_FOR_GUESTS", refused)
-    patcher.patch(execution, "is_full", lambda *_block: False)
     patcher.patch(Execution, "_try_block", try_until_nobody_calls)
