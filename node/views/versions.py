@@ -28,8 +28,11 @@ def versions_text(computers: Sequence[tuple[str, Version]]) -> str:
     if len(counts := Counter(version for _, version in known)) < 2:
         return ""
     has_same_rules = len({version[0] for version in counts}) == 1
-    effect = "can slow or stop the game" if has_same_rules else "cannot play together"
-    problem = f"different versions of BitCraps {effect}"
+    problem = (
+        "different versions of BitCraps can slow or stop the game"
+        if has_same_rules
+        else "different versions of BitCraps cannot play together"
+    )
     ((common, count),) = counts.most_common(1)
     outdated = [name for name, version in known if version < common]
     if outdated and 2 * count > len(computers):

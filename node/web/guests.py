@@ -78,7 +78,7 @@ class Guest(Visitor, frozen=True, kw_only=True):
 
     @property
     def has_seat(self) -> bool:
-        """True if the guest has proven a seat, whose key in hexadecimal is then its `address`."""
+        """True if the guest has proven a seat through a relay. Its `address` is then its key."""
         return len(self.address) == 2 * KEY_BYTES
 
     @override

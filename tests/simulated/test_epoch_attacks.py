@@ -5,7 +5,7 @@ from random import Random
 
 import pytest
 
-from bench.craps_cluster import CRAPS, CrapsCluster
+from bench.craps_cluster import CRAPS, THINK_MS, CrapsCluster
 from bench.scripted_network import ScriptedNetwork
 from consensus.protocol.effects import Send
 from consensus.protocol.messages import FrameType
@@ -13,7 +13,7 @@ from netsim.byzantine.strategies import adversary_factory
 from netsim.checkers.invariants import InvariantViolationError
 from netsim.model.host import Disk, SimulatedNode
 from node.game.craps.bets import CrapsBet
-from node.game.operations import CreateSession, PlaceBet, Ready, Roll, Sit
+from node.game.operations import CreateSession, Leave, PlaceBet, Ready, Roll, Sit
 from node.game.params import GameParams
 from node.game.receipts import DONE, Receipt, ReceiptCode
 from node.replica.effects import PeerId
@@ -45,6 +45,8 @@ def test_member_toggling_its_validator_status_repeatedly_cannot_prevent_rolls() 
     table = CrapsCluster(5, seed=2)
     table.play(1, limit_ms=300_000)
     network, toggler = table.network, 4
+    # As the shooter, it could leave every roll to the timer, which is not what this test is about.
+    table.submit_and_wait(toggler, Leave(0))
 
     def toggle_vote() -> None:
         replica = table.replicas[toggler]
@@ -55,7 +57,10 @@ def test_member_toggling_its_validator_status_repeatedly_cannot_prevent_rolls() 
 
     network.at(network.now_ms, toggle_vote)
     # Without the minimum epoch duration, no roll would ever complete.
-    table.play(4, limit_ms=60_000)
+    for _ in range(60_000 // THINK_MS):
+        if len(table.rolls) < 4:
+            table.play_turn(THINK_MS, players=range(toggler))
+    assert len(table.rolls) >= 4
     # An epoch without bets may end immediately, which delays no player.
     assert 1 <= table.replicas[0].final.membership.epoch <= 4
 

@@ -413,7 +413,7 @@ def admission() -> list[Golden]:
     request, answer = SignedRequest(join, 1), Answer(1, 3, "the table is full", (example.contact,))
     presence = Presence(
         host, example.chain_id, (example.table.record,), NAMES[:2], NAMES[3:], 1, removed, (room,),
-        (consent,), (request,), SECRET, (digest("golden", b"request"),), (answer,), 9, 1, 2,
+        (consent,), (request,), SECRET, (digest("golden", b"request"),), (answer,), 9, 1, 2, 1,
     )  # fmt: skip
     entries = Entry.of(members[0]), Entry(members[3].identity, "Pia", guest=1)
     records: dict[str, msgspec.Struct] = {
