@@ -108,6 +108,10 @@ class GuestActions:
         envelopes, self.queued = self.queued, []
         return envelopes
 
+    def requeue(self) -> None:
+        """Queue all waiting actions again, for a replica that has started with an empty mempool."""
+        self.queued = [pending.action.envelope for pending in self._pending.values()]
+
     def on_block_executed(self, result: BlockResult, envelopes: Sequence[bytes]) -> None:
         """Give the guests the results of their actions that a newly finalized block contains.
 

@@ -538,6 +538,7 @@ class ProtocolRuntime:
         self.flush()
         self.replica = self._resume()
         self.replica.on_final = self.recent_blocks.add
+        self._guest_actions.requeue()
         self.sync_members()
         effects = self.replica.start(now)
         for slot, peer in enumerate(self.mesh.statistics()):
