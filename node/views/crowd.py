@@ -49,8 +49,9 @@ class Ranking:
     Attributes:
         slots: The players who are not removed, the biggest winner first.
         is_crowd: There are more than `RAIL_PLAYERS` of them.
-        shown: The slots to list, in ascending order. In a crowd, those are the rail (the shooter
-            and the leaders), the computers, the viewer and the subjects of motions.
+        shown: The slots to list, in ascending order. In a crowd, or after one has been removed,
+            those are the rail (the shooter and the leaders), the computers, the viewer and the
+            subjects of motions.
     """
 
     def __init__(self, view: TableView) -> None:
@@ -61,7 +62,7 @@ class Ranking:
         self.slots = sorted(self._losses, key=self._losses.__getitem__)
         self.is_crowd = len(self.slots) > RAIL_PLAYERS
         self.shown: Sequence[int] = range(len(view.players))
-        if self.is_crowd:
+        if self.is_crowd or sum(player.removed for player in view.players) > RAIL_PLAYERS:
             leaders = [slot for slot in self.slots[:RAIL_PLAYERS] if slot != view.shooter]
             rail = view.shooter, *leaders[: RAIL_PLAYERS - (view.shooter >= 0)]
             computers = (slot for slot, player in enumerate(view.players) if not player.guest)
