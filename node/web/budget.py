@@ -9,7 +9,8 @@ work. All of the task's steps are timed and charged to the client. The next turn
 that has recently used the least (start-time fair queuing), so a tap passes any flood.
 
 **Memory.** A ticket also stands for the memory of a connection or a request. Beyond the limit, the
-client that holds the most loses its oldest ticket.
+client that holds the most loses its oldest ticket. Seats with more tickets than a page needs come
+first, so that one large response does not make an honest seat the victim.
 """
 
 import enum
@@ -203,6 +204,13 @@ class _Turns:
         return None
 
 
+class _Rank(NamedTuple):
+    """Orders the clients of a pool. The one with the highest rank loses a ticket first."""
+
+    is_greedy: bool
+    size_steps: int
+
+
 class _Pool:
     """The memory of one part's lasting tickets, or of its others."""
 
@@ -211,9 +219,11 @@ class _Pool:
         self.weight = WEIGHTS[part] * (STREAM_WEIGHT if is_lasting else 1)
         # Addresses are free, so a browser must not lose to those that hold one connection each.
         self._equal_below = 0 if part is Part.SEATS else BROWSER_BYTES
+        self._counts_tickets = part is Part.SEATS and is_lasting
         self._tickets: dict[str, OrderedDict[Ticket, int]] = {}
         self._held: dict[str, int] = {}
-        self._by_rank: dict[int, OrderedDict[str, None]] = {}
+        self._ranks: dict[str, _Rank] = {}
+        self._by_rank: dict[_Rank, OrderedDict[str, None]] = {}
 
     def add(self, name: str, ticket: "Ticket", size: int) -> None:
         self._tickets.setdefault(name, OrderedDict())[ticket] = size
@@ -232,15 +242,14 @@ class _Pool:
     def _change(self, name: str, size: int) -> None:
         self.bytes += size
         if held := self._held.pop(name, 0):
-            del self._by_rank[rank := self._rank(held)][name]
+            del self._by_rank[rank := self._ranks.pop(name)][name]
             if not self._by_rank[rank]:
                 del self._by_rank[rank]
         if held := held + size:
-            self._held[name] = held
-            self._by_rank.setdefault(self._rank(held), OrderedDict())[name] = None
-
-    def _rank(self, size: int) -> int:
-        return max(size, self._equal_below) // SIZE_STEP_BYTES
+            is_greedy = self._counts_tickets and len(self._tickets[name]) > MODEST_CONNECTIONS
+            rank = _Rank(is_greedy, max(held, self._equal_below) // SIZE_STEP_BYTES)
+            self._held[name], self._ranks[name] = held, rank
+            self._by_rank.setdefault(rank, OrderedDict())[name] = None
 
 
 class Ticket:

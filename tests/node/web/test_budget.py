@@ -249,3 +249,14 @@ async def test_most_of_a_flood_of_connections_is_shed_but_not_a_seats(
         assert not any(budget.sheds("home") for _ in range(modest))
         assert budget.sheds("newcomer") == (addresses > 1)
         await trio.sleep(limits.ROUND_SECONDS)
+
+
+def test_seats_with_many_streams_lose_them_before_one_with_a_large_event() -> None:
+    budget, stream_bytes = Budget(24 << 20), 32 << 10
+    for number in range(budget.bytes_max // stream_bytes):
+        hostile = Client(Part.SEATS, f"hostile {number % 14}")
+        Ticket(budget, lambda: None).hold(hostile, stream_bytes, is_lasting=True)
+    honest = Ticket(budget, lambda: None)
+    honest.hold(Client(Part.SEATS, "honest"), 2_500_000, is_lasting=True)
+    assert not honest.is_evicted
+    assert sum(pool.bytes for pool in budget.pools.values()) <= budget.bytes_max
