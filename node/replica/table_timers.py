@@ -31,8 +31,7 @@ ATTEMPTS_STUCK = 8
 """A timer counts as stuck after this many attempts to fire it, which take at least 7 s.
 
 The pause between them doubles from 100 ms up to `REQUEST_RETRY_MS`. A leader who holds the
-block time back could otherwise make this node use up its player's rate limit. A hall adds its
-`backlog_ms`, because a full block closes no betting.
+block time back could otherwise make this node use up its player's rate limit.
 """
 
 
@@ -57,8 +56,7 @@ class TableTimers:
     @property
     def is_stuck(self) -> bool:
         """True if blocks become final, but their time does not reach a timer that has expired."""
-        guests = 0 if self._final is None else self._final.membership.guest_count
-        return self._attempts >= ATTEMPTS_STUCK + backlog_ms(guests) // REQUEST_RETRY_MS
+        return self._attempts >= ATTEMPTS_STUCK
 
     def schedule_check(self, now: Now) -> None:
         """Schedule a check of the game's timers. Call this when a block has become final.
@@ -108,8 +106,10 @@ class TableTimers:
             self.deadline_ms = self._next_attempt_ms
             return None
         self._submitted = (final.height, operation)
-        self._attempts += 1
-        pause_ms = min(SCAN_INTERVAL_MS << min(self._attempts, ATTEMPTS_STUCK), REQUEST_RETRY_MS)
+        if due_ms <= final.time_ms < due_ms + backlog_ms(final.membership.guest_count):
+            return operation  # Blocks are full. A flood could save its budget during a pause.
+        self._attempts = min(self._attempts + 1, ATTEMPTS_STUCK)
+        pause_ms = min(SCAN_INTERVAL_MS << self._attempts, REQUEST_RETRY_MS)
         self._next_attempt_ms = now.mono_ms + pause_ms
         return operation
 

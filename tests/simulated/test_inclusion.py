@@ -21,7 +21,7 @@ from node.game.operations import Operation, PlaceBet, PlaceBets, Ready, Roll, Si
 from node.game.params import GameParams
 from node.game.pause import HEARTBEAT_MS, HEARTBEATS_MAX
 from node.game.receipts import DONE, ReceiptCode
-from node.replica import rebroadcast, replica as replica_module
+from node.replica import execution as execution_module, rebroadcast, replica as replica_module
 from node.replica.effects import BlockExecuted
 from node.replica.execution import Execution
 from node.replica.genesis import Join
@@ -346,6 +346,21 @@ def test_full_block_closes_no_betting_and_a_sole_validator_builds_one_in_a_step(
     forward(table, 0, [sign_action(phones[0], table.chain_id, 0, 6, [Roll(0)]).envelope])
     wait(table, 100)
     assert table.rolls
+
+
+def test_full_block_at_each_attempt_to_fire_a_timer_delays_the_roll_only_briefly(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """The flood has the budget for twelve full blocks, and spends it only on those with a tick."""
+    table = CrapsCluster(1, seed=1, links=LAN, params=PARAMS)
+    invent_phones(table, 0, 65)
+    table.submit_and_wait(0, Sit(0))
+    table.submit_and_wait(0, PlaceBet(0, CrapsBet.PASS, 0, 5))
+    wait(table, PARAMS.betting_max_ms - 1_000)
+    full_blocks = [True] * 12
+    monkeypatch.setattr(execution_module, "is_full", lambda *_: full_blocks and full_blocks.pop())
+    wait(table, 3_000)
+    assert (len(table.rolls), full_blocks) == (1, [])
 
 
 def test_flood_of_actions_brings_the_next_snapshot_forward(monkeypatch: pytest.MonkeyPatch) -> None:
