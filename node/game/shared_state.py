@@ -60,7 +60,6 @@ class SharedState(msgspec.Struct, eq=False):
     failures: list[str] = []
     """Exceptions raised by game rules in this block, formatted for the local log."""
     _operation_counts: dict[int, int] = {}
-    _seqs: tuple[int, ...] | None = None
     _account_tree: MerkleTree = msgspec.field(default_factory=MerkleTree)
     _session_tree: MerkleTree = msgspec.field(default_factory=MerkleTree)
     _touched_accounts: dict[int, None] = {}
@@ -112,14 +111,11 @@ class SharedState(msgspec.Struct, eq=False):
         """Increment and return a player's action sequence number."""
         account = self._writable_account(player)
         account.seq += 1
-        self._seqs = None
         return account.seq
 
     def seqs(self) -> tuple[int, ...]:
         """Return the sequence number of each player's last applied action."""
-        if self._seqs is None:
-            self._seqs = tuple([account.seq for account in self.accounts])
-        return self._seqs
+        return tuple(account.seq for account in self.accounts)
 
     def has_room(self, stack: int) -> bool:
         """Return True if one more player with this opening stack fits within the table's limits."""
@@ -139,7 +135,6 @@ class SharedState(msgspec.Struct, eq=False):
         player, account = len(self.accounts), Account(0)
         self.treasury.buy_in(account, stack)
         self.accounts.append(account)
-        self._seqs = None
         self._touched_accounts[player] = None
         return player
 
