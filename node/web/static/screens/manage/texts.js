@@ -54,7 +54,7 @@ export const SEARCH = {
 export const SEATS = {
   hall: [
     "All seats for phones are taken,",
-    "and another is waiting. Let a whole hall in? Bets can be slower in a large crowd.",
+    "and another is waiting. Let up to 1,000 in? Bets can be slower in a large crowd.",
   ],
   openHall: "Open the hall",
   askAddress: [
@@ -157,7 +157,7 @@ export const TEXT = {
     ],
     removeAddress: [
       "Remove all phones of this address?",
-      "{name}: this removes {names}, and keeps the address out of your games until you let it back in. Your QR code and link change. {votes}",
+      "{name}: this removes {names}, and keeps the address out of your games until you let it back in. Their seats at this table are gone for good. Your QR code and link change. {votes}",
       "Remove all",
     ],
     removeGuests: [
