@@ -10,7 +10,7 @@ from node.results.standings import PlayerStanding
 from node.views.crowd import RAIL_PLAYERS
 from node.watched import Watched
 from node.web.budget import NextTurn
-from node.web.feed import BATCH_SECONDS, HEARTBEAT_SECONDS
+from node.web.feed import BATCH_SECONDS, HEARTBEAT_SECONDS, gets_turn_in_time
 from node.web.lobby import LobbyState, NearbyTable
 from node.web.static_files import build_id
 from transport.wakeup import wait_for_tick
@@ -132,10 +132,12 @@ async def app_events(
         while True:
             state, changed = app.value, app.changed
             yield b"" if state == sent else msgspec.json.encode(state)
-            sent, lobby = state, state.lobby
+            sent, lobby, sent_at = state, state.lobby, trio.current_time()
             if lobby and len(lobby.players) > RAIL_PLAYERS:
                 await trio.sleep(BATCH_SECONDS)
             await wait_for_tick(HEARTBEAT_SECONDS, unless=changed)
-            await next_turn()
+            while not await gets_turn_in_time(next_turn, sent_at):
+                yield b""
+                sent_at = trio.current_time()
     finally:
         viewers.set(viewers.value - 1)
