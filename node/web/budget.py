@@ -47,6 +47,8 @@ CLIENT_STEP_SECONDS_MAX = 0.005
 """The most that a client is charged for one step. A longer one has done work for everybody, such
 as a garbage collection, and the client would have to wait until all others had used as much.
 """
+BILLED_SECONDS_MIN = 0.000_5
+"""Shorter steps are charged together, because a charge takes as long as a step (`bench.crowd`)."""
 STEP_SECONDS_MAX = 0.25
 """The most that the budget is charged for one step. In a longer one, the node was suspended."""
 THREAD_PAUSE_FACTOR = 9
@@ -258,12 +260,14 @@ class Ticket:
     Attributes:
         client: Who holds its memory, and gets its next turn.
         payer: Who is charged for its task's steps: the client that had its last turn.
+        unbilled: The elapsed and the CPU seconds that have not been charged to `payer` yet.
         is_evicted: Whether the budget has taken its memory away.
     """
 
     def __init__(self, budget: "Budget", evict: Callable[[], None]) -> None:
         """Create a ticket without memory. `evict` must end what the ticket stands for."""
         self.client = self.payer = ENTRANCE
+        self.unbilled = 0.0, 0.0
         self._budget, self._evict = budget, evict
         self._pool: _Pool | None = None
         self.is_evicted = self._is_closed = False
@@ -354,12 +358,14 @@ class Budget(trio.abc.Instrument):
                 yield ticket
             finally:
                 self.after_task_step(task)
+                self._bill(ticket)
                 del self._tickets[task]
                 ticket.close()
 
     async def next_turn(self) -> None:
         """Wait for a turn of the calling task's client. Without a ticket, return at once."""
         if (ticket := self._tickets.get(trio.lowlevel.current_task())) is not None:
+            self._bill(ticket)
             await self._turns.wait(ticket.client)
             ticket.payer = ticket.client
 
@@ -452,8 +458,16 @@ class Budget(trio.abc.Instrument):
         """Charge the step to the payer of the task's ticket, if it has one."""
         if (ticket := self._tickets.get(task)) is not None:
             started, cpu_started = self._step_started
-            seconds = min(trio.current_time() - started, STEP_SECONDS_MAX)
-            self._charge(ticket.payer, seconds, self._cpu_clock() - cpu_started)
+            seconds, cpu_seconds = ticket.unbilled
+            seconds += trio.current_time() - started
+            ticket.unbilled = seconds, cpu_seconds + self._cpu_clock() - cpu_started
+            if seconds >= BILLED_SECONDS_MIN:
+                self._bill(ticket)
+
+    def _bill(self, ticket: Ticket) -> None:
+        (seconds, cpu_seconds), ticket.unbilled = ticket.unbilled, (0.0, 0.0)
+        if seconds or cpu_seconds:
+            self._charge(ticket.payer, min(seconds, STEP_SECONDS_MAX), cpu_seconds)
 
     def _charge(self, client: Client, seconds: float, cpu_seconds: float) -> None:
         self._turns.charge(client, seconds, min(cpu_seconds, CLIENT_STEP_SECONDS_MAX))
