@@ -141,7 +141,7 @@ def _patched_attributes() -> list[tuple[object, str]]:
 def test_digest_of_a_run_with_random_faults_does_not_depend_on_python_hash_seed() -> None:
     digests = set()
     for hash_seed in ("1", "2"):
-        args = ("run", "swarm-short", "--seed", "5", "--json", "--no-save")
+        args = ("run", "swarm-short", "--seed", "6", "--json", "--no-save")
         code, out, _ = run_netsim(*args, hash_seed=hash_seed)
         assert code == 0
         digests.add(json.loads(out)["digest"])

@@ -5,17 +5,27 @@ from collections.abc import Awaitable, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from functools import partial
+from pathlib import Path
 from queue import Queue
 from urllib.parse import urlsplit
 
 import pytest
 import trio
+from msgspec.structs import replace
 from playwright.sync_api import expect
 
 from bench.crowd_phones import Guest, take_counts
 from netsim.tiers.browser import Browser
 from tests.node.web.apps import TIMEOUT_SECONDS
-from tests.node.web.conftest import GUEST_INVITES, ROLLED_BY_ANNA, Party, Visit
+from tests.node.web.conftest import (
+    GUEST_INVITES,
+    ROLLED_BY_ANNA,
+    UNTIMED,
+    Party,
+    Visit,
+    single_node_table,
+    start_guest_server,
+)
 from tests.node.web.test_guest_failover import bet_on_field
 from tests.node.web.test_receipts import seated
 
@@ -54,19 +64,27 @@ def running(guests: list[Guest]) -> Iterator[Callable[[Act], None]]:
         phones.result()
 
 
+@pytest.fixture
+def hall(tmp_path: Path) -> Iterator[Party]:
+    """A table that seats any number of phones with its code, also from one address."""
+    rules, options = replace(UNTIMED, hall=1), ("--seats-per-address", "0")
+    with single_node_table(tmp_path / "anna", rules, "join", *options) as (address, _):
+        yield Party(address, start_guest_server(address))
+
+
 def test_page_in_a_crowd_verifies_its_payout_or_says_why_not(
-    visit: Visit, private_party: Party, monkeypatch: pytest.MonkeyPatch
+    visit: Visit, hall: Party, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     # The node must cut no stream. How soon it writes to each is a matter for `bench.crowd`.
     for name in "FIRST_EVENT_SECONDS", "IDLE_SECONDS":
         monkeypatch.setattr(f"netsim.tiers.phone.{name}", TIMEOUT_SECONDS)
-    url = private_party.guest_url
+    url = hall.guest_url
     guests = [Guest(n, (urlsplit(url).netloc, GUEST_INVITES[url]), "127.0.0.1") for n in range(100)]
     for guest in guests:
         guest.phone.browser = Browser()  # It leaves no idle connections open.
     with running(guests) as everyone:
         everyone(Guest.sit)
-        page = seated(visit, private_party, "Ben")
+        page = seated(visit, hall, "Ben")
         expect(page.locator("#crowd")).to_contain_text("of 102")
         rolls = page.locator("#history > *")
 
