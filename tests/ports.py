@@ -10,6 +10,9 @@ from itertools import cycle, islice
 from node.network.interfaces import PORTS
 from transport.base import Address
 
+FIRST_PORT = 10_081
+"""Browsers refuse some ports, of which 10080 is the highest (Fetch standard, "Port blocking")."""
+
 
 def _candidate_ports() -> Iterator[int]:
     """Cycle through this test process's ports, from a random one on.
@@ -19,7 +22,7 @@ def _candidate_ports() -> Iterator[int]:
     """
     worker = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
     workers = int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1"))
-    ports = range(10_000, PORTS.start)[worker % workers :: workers]
+    ports = range(FIRST_PORT, PORTS.start)[worker % workers :: workers]
     return islice(cycle(ports), secrets.randbelow(len(ports)), None)
 
 
