@@ -26,6 +26,14 @@ from tests.node.web.test_lobby_page import ask_for_seat, shows
 
 pytestmark = pytest.mark.extended
 
+HIDDEN_WITH_FOCUS = """(rows) => rows.filter((row) => {
+  row.focus();
+  row.scrollIntoView({ block: "nearest" });
+  const { x, y, width, height } = row.getBoundingClientRect();
+  return !row.contains(document.elementFromPoint(x + width / 2, y + height / 2));
+}).map((row) => row.textContent)"""
+"""Returns the rows that something covers while they have the focus (WCAG 2.4.11)."""
+
 
 def keys_of(name: str) -> Keys:
     return Keys(digest("phone", name.encode()))
@@ -108,6 +116,7 @@ def test_owners_open_the_hall_and_remove_an_address_at_the_table(
     host.locator("#crowd button").click()
     expect(host.get_by_text("Shares 127.0.0.1").first).to_be_visible()
     assert_accessible(host)
+    assert not host.locator(".roster button").evaluate_all(HIDDEN_WITH_FOCUS)
     assert "127.0.0.1" not in json.dumps(ben.call("table")["view"]["addresses"])
     host.get_by_role("button", name="Remove all: 127.0.0.1").click()
     host.locator("#confirm .primary").click()

@@ -224,10 +224,14 @@ function playersSheet() {
     game.rebuy > 0 && game.rebuy >= game.view.buy_in / 2 && !game.isRemoved && isLive();
   return [
     WORDS.title,
-    addressList(game.view.addresses, mayModerate() ? votesNeeded() : TEXT.confirm.noVote),
-    game.isCrowd && searchControls(query, found.total ?? 0, notice),
-    h("ul.roster", rows),
-    removedList(game.view.removed_names.filter((name) => !isNameUnderVote(name))),
+    h(
+      "div.player-lists",
+      { tabindex: 0 },
+      addressList(game.view.addresses, mayModerate() ? votesNeeded() : TEXT.confirm.noVote),
+      game.isCrowd && searchControls(query, found.total ?? 0, notice),
+      h("ul.roster", rows),
+      removedList(game.view.removed_names.filter((name) => !isNameUnderVote(name))),
+    ),
     h(
       "div.table-controls wrapping",
       mayRebuy && h("button.rebuy", { onclick: rebuy }, fill(WORDS.rebuy, { n: game.rebuy })),
