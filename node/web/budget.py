@@ -83,18 +83,21 @@ class Part(enum.IntEnum):
 
     Attributes:
         SEATS: Those who have proven a seat. Each seat is one client.
+        STREAMS: The time for the seats' event streams. The other players cause that work, so it
+            must not delay a seat's own taps. The streams' memory counts toward `SEATS`.
         ENTRANCE: The work before it is known for whom it is, such as accepting a connection.
         KNOWN: Addresses that a seat has used, so that its new connection soon gets to prove it.
         STRANGERS: All other addresses.
     """
 
     SEATS = enum.auto()
+    STREAMS = enum.auto()
     ENTRANCE = enum.auto()
     KNOWN = enum.auto()
     STRANGERS = enum.auto()
 
 
-WEIGHTS = {Part.SEATS: 5, Part.ENTRANCE: 6, Part.KNOWN: 2, Part.STRANGERS: 1}
+WEIGHTS = {Part.SEATS: 8, Part.STREAMS: 4, Part.ENTRANCE: 6, Part.KNOWN: 3, Part.STRANGERS: 1}
 
 
 class Client(NamedTuple):
@@ -258,7 +261,8 @@ class Ticket:
     """What one connection, link or request takes from a `Budget`.
 
     Attributes:
-        client: Who holds its memory, and gets its next turn.
+        client: Who holds its memory.
+        next_payer: Who gets its next turn.
         payer: Who is charged for its task's steps: the client that had its last turn.
         unbilled: The elapsed and the CPU seconds that have not been charged to `payer` yet.
         is_evicted: Whether the budget has taken its memory away.
@@ -266,7 +270,7 @@ class Ticket:
 
     def __init__(self, budget: "Budget", evict: Callable[[], None]) -> None:
         """Create a ticket without memory. `evict` must end what the ticket stands for."""
-        self.client = self.payer = ENTRANCE
+        self.client = self.payer = self.next_payer = ENTRANCE
         self.unbilled = 0.0, 0.0
         self._budget, self._evict = budget, evict
         self._pool: _Pool | None = None
@@ -282,6 +286,8 @@ class Ticket:
         if self._pool is not None:
             self._pool.remove(self.client.name, self)
         self.client, self._pool = client, self._budget.pools[client.part, is_lasting]
+        is_stream = is_lasting and client.part is Part.SEATS
+        self.next_payer = Client(Part.STREAMS, client.name) if is_stream else client
         self._pool.add(client.name, self, size)
         self._budget.evict_surplus()
 
@@ -366,8 +372,8 @@ class Budget(trio.abc.Instrument):
         """Wait for a turn of the calling task's client. Without a ticket, return at once."""
         if (ticket := self._tickets.get(trio.lowlevel.current_task())) is not None:
             self._bill(ticket)
-            await self._turns.wait(ticket.client)
-            ticket.payer = ticket.client
+            await self._turns.wait(ticket.next_payer)
+            ticket.payer = ticket.next_payer
 
     @asynccontextmanager
     async def entrance_turn(self) -> AsyncIterator[None]:

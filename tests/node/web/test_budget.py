@@ -29,11 +29,11 @@ class Load:
     def total(self) -> float:
         return sum(self.used.values())
 
-    async def request(self, client: Client, seconds: float) -> float:
+    async def request(self, client: Client, seconds: float, *, is_stream: bool = False) -> float:
         """Work for `seconds` with a new ticket, and return how long the turn took to come."""
         start = trio.current_time()
         with self.budget.ticket() as ticket:
-            ticket.hold(client, 1)
+            ticket.hold(client, 1, is_lasting=is_stream)
             await self.budget.next_turn()
             waited = trio.current_time() - start
             await trio.lowlevel.checkpoint()  # The work need not be in the turn's first step.
@@ -51,8 +51,8 @@ class Load:
 
     def flood_from_everywhere(self) -> None:
         for number in range(63):
-            self.flood(itertools.repeat(Client(Part.SEATS, str(number))).__next__, 3)
-            self.flood(itertools.repeat(Client(Part.KNOWN, str(number))).__next__, 3)
+            for part in Part.SEATS, Part.STREAMS, Part.KNOWN:
+                self.flood(itertools.repeat(Client(part, str(number))).__next__, 3)
         self.flood(new_addresses(), 300)
         self.flood(lambda: ENTRANCE, 10)
 
@@ -110,6 +110,18 @@ async def test_tap_passes_a_flood_from_everywhere(
         await trio.sleep(8)
         waits = [await load.request(client, MS) for _ in range(5)]
     assert sum(waits) < 0.8  # It takes 1 s to give every seat as much time.
+
+
+@pytest.mark.slow
+async def test_tap_does_not_wait_for_what_the_seats_stream_has_used(
+    autojump_clock: MockClock,
+) -> None:
+    async with loaded(autojump_clock) as load:
+        load.flood_from_everywhere()
+        await trio.sleep(8)
+        for _ in range(6):
+            await load.request(ANN, 5 * MS, is_stream=True)
+        assert await load.request(ANN, MS) < 0.2
 
 
 async def test_seat_that_played_alone_is_not_behind_those_who_start_a_flood(
