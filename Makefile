@@ -116,16 +116,13 @@ bench: $(VENV)/.dev
 	$(BIN)/python -m bench.startup
 	$(BIN)/python -m bench.agreement --validators 4 16 31 --json
 	$(BIN)/python -m bench.game --json
-	$(BIN)/python -m bench.former_members
 	$(BIN)/python -m bench.crowd --guests 64
 	$(BIN)/python -m bench.flood --flood everything
-	$(BIN)/python -m bench.next_game
 	$(BIN)/python -m bench.internet
 	$(BIN)/python -m bench.bluetooth
 	$(BIN)/python -m bench.latency
 	$(BIN)/python -m bench.catch_up --blocks 2500 --processes --json
 	$(BIN)/python -m bench.proofs --json
-	$(BIN)/python -m bench.recorder --json
 	$(BIN)/python -m bench.transports --json
 
 # All Twins scenarios (one validator runs as two nodes) for four validators and three views.
