@@ -22,7 +22,6 @@ from typing import Any
 
 from bench import print_interpreter
 from bench.measures import rounded
-from bench.scripted_network import ScriptedNetwork
 from bench.table import PARAMS, make_keys
 from consensus.crypto.signing import SigningKey, verify
 from consensus.encoding import digest
@@ -40,6 +39,7 @@ from node.replica.key_ring import EpochKeys
 from node.replica.membership import new_member
 from node.replica.replica import Replica, Setup
 from node.storage.keystore import Keys
+from tests.harness.scripted_network import ScriptedNetwork
 
 CHAIN_ID = digest("bench", b"agreement")
 BLOCKS = {4: 300, 16: 100, 31: 50, 64: 20, 100: 10}

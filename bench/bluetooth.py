@@ -2,7 +2,7 @@
 
 Run `python -m bench.bluetooth`, or measure one table with, for example, `--table room 8 20000`.
 
-Full nodes with the product's link code play over `bench.radio`, without any network. The clock
+Full nodes with the product's link code play over `tests.harness.radio` alone. The clock
 starts when the nodes do, so the first roll includes finding each other, connecting, taking seats
 and dealing. Before each roll, every player bets and says that they are ready. A roll counts when
 the last node has settled it. CPU and disk time are not counted.
@@ -26,8 +26,6 @@ import trio.testing
 from typing_extensions import override
 
 from bench import print_interpreter
-from bench.radio import Adapter, Radio
-from bench.runtimes import play
 from consensus.crypto.shamir import ELEMENT_BYTES
 from consensus.crypto.signing import key_id
 from consensus.encoding import DIGEST_BYTES, digest
@@ -47,6 +45,8 @@ from node.runtime.runtime import ProtocolRuntime, replica_setup
 from node.storage.journal import NodeJournal
 from node.storage.keystore import Keys, credentials_of
 from node.storage.table_file import Table
+from tests.harness.radio import Adapter, Radio
+from tests.harness.runtimes import play
 from transport.base import Address
 
 LATER_ROLLS = 100

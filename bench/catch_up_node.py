@@ -9,7 +9,6 @@ from typing_extensions import override
 
 from bench.phases import run_worker
 from bench.processes import read_line
-from bench.runtimes import wait_for_view
 from bench.table import make_keys, make_table
 from consensus.crypto.signing import key_id
 from consensus.protocol.effects import Now
@@ -21,6 +20,7 @@ from node.replica.replica import Replica
 from node.runtime.runtime import ProtocolRuntime, replica_setup
 from node.storage.journal import NodeJournal
 from node.storage.keystore import credentials_of
+from tests.harness.runtimes import wait_for_view
 from transport.base import Address
 
 

@@ -26,9 +26,6 @@ from urllib.parse import urlsplit
 import psutil
 import trio
 
-from bench.crowd_phones import Code, Guest, ask_without_end, never_read, take_counts
-from bench.data_dirs import create_data_dirs
-from bench.homes import ip
 from bench.measures import cpu_seconds, quantile, rounded
 from bench.processes import ROOT, free_ports
 from consensus.protocol.validators import quorum
@@ -46,6 +43,9 @@ from node.storage.config import DataDir, write_config
 from node.storage.keystore import create_keys
 from node.views.diagnosis import Cause
 from node.views.table import TableView
+from tests.harness.crowd_phones import Code, Guest, ask_without_end, never_read, take_counts
+from tests.harness.data_dirs import create_data_dirs
+from tests.harness.homes import ip
 
 COLYSEUS = (
     "@colyseus/core@0.16.26",

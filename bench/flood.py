@@ -22,8 +22,6 @@ import msgspec
 import trio
 
 from bench.crowd import TIMEOUT_SECONDS, Computer, add_lan, report, run_in_namespace
-from bench.crowd_phones import STAKE, Guest
-from bench.data_dirs import create_data_dirs
 from bench.flood_attacks import (
     BUSIEST,
     FLOODS,
@@ -43,6 +41,8 @@ from node.game.params import GUESTS_MAX
 from node.replica.guest_budget import PARTY_GUESTS_MAX
 from node.replica.mempool import sign_action
 from node.settings.table_rules import parse_params
+from tests.harness.crowd_phones import STAKE, Guest
+from tests.harness.data_dirs import create_data_dirs
 
 
 class Kind(NamedTuple):

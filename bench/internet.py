@@ -1,8 +1,8 @@
 """Measure how fast two homes behind NAT routers meet, connect directly and replace a broker.
 
 Run `python -m bench.internet --runs 3` on Linux, with nftables and the servers of
-`bench/servers.py`. `bench/homes.py` describes the network. Each figure is the median of the runs,
-in seconds of wall-clock time:
+`tests/harness/servers.py`. `tests/harness/homes.py` describes the network. Each figure is the
+median of the runs, in seconds of wall-clock time:
 
 - `lobby_s`: from starting `bitcraps join` until it shows the lobby, with the start of Python.
 - `direct_s`: from the start of the game until the link between two cone NATs is direct.
@@ -13,18 +13,16 @@ in seconds of wall-clock time:
 
 import argparse
 import json
-import os
 import signal
 import tempfile
 import time
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
 from bench import print_interpreter
-from bench.homes import (
-    SERVER_IPS,
+from bench.measures import medians
+from tests.harness.homes import (
     Internet,
     Nat,
     Player,
@@ -33,52 +31,13 @@ from bench.homes import (
     roll,
     wait_for_roll,
 )
-from bench.measures import medians
-from bench.netem import IN_NAMESPACE_OPTION, enter_namespace
-from bench.servers import Authority, Server, running_coturn, running_mosquitto, running_nats
-
-TABLE_NAME = "friday night"
-INVITE_PATTERN = r"bitcraps\d+:\S+(?=\s)"
-MANUAL_ROLL_RULES = ("--rule", "betting_min_ms=1", "--rule", "betting_max_ms=600000")
-"""Options of `host` for a table that rolls when, and only when, its shooter says so."""
-
-
-@dataclass(frozen=True, slots=True)
-class Servers:
-    """The servers on the public network, and the options of `host` that name them."""
-
-    authority: Authority
-    brokers: tuple[Server, ...]
-    options: tuple[str, ...]
-
-
-def start_servers(internet: Internet) -> Servers:
-    """Start mosquitto, nats-server and coturn, and have new processes trust their certificates."""
-    authority, enter = Authority(internet.root / "authority"), internet.stack.enter_context
-    os.environ["SSL_CERT_FILE"] = str(authority.file)
-    brokers = (
-        enter(running_mosquitto(authority, SERVER_IPS[0])),
-        enter(running_nats(authority, SERVER_IPS[1])),
-    )
-    options = [f"--relay={broker.url}" for broker in brokers]
-    options += [f"--stun={enter(running_coturn(host)).url}" for host in SERVER_IPS]
-    return Servers(authority, brokers, ("--internet", *options))
-
-
-def host_lobby(host: Player, seats: int, *options: str) -> str:
-    """Open a lobby whose game starts when `seats` players are in it, and return the invite."""
-    host.start("host", "--name", TABLE_NAME, "--seats", str(seats), *MANUAL_ROLL_RULES, *options)
-    return host.wait_for_output(INVITE_PATTERN)
-
-
-def open_table(players: Sequence[Player], *options: str) -> str:
-    """Have the first player host a game with `options` and the others join. Return the invite."""
-    invite = host_lobby(players[0], len(players), *options)
-    for player in players[1:]:
-        player.start("join", invite)
-    for player in players:
-        player.wait_for_output("at the table")
-    return invite
+from tests.harness.internet_tables import (
+    Servers,
+    host_lobby,
+    open_table,
+    start_servers,
+)
+from tests.harness.netem import IN_NAMESPACE_OPTION, enter_namespace
 
 
 def seconds_for(action: Callable[[], object]) -> float:

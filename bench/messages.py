@@ -18,7 +18,6 @@ from random import Random
 from msgspec.structs import replace
 
 from bench import print_interpreter
-from bench.craps_cluster import SCRIPTED_PARAMS, CrapsCluster
 from bench.measures import probe_verify_per_s, rounded
 from consensus.crypto.signing import Signer
 from consensus.encoding import digest
@@ -31,6 +30,7 @@ from node.game.operations import PlaceBet, Sit, TakeDown
 from node.replica.effects import PeerId
 from node.replica.mempool import AnyOperation, sign_action
 from node.storage.journal import NodeJournal
+from tests.harness.craps_cluster import SCRIPTED_PARAMS, CrapsCluster
 
 ROLLS = 10
 FRAMES = 40

@@ -18,8 +18,6 @@ from pathlib import Path
 from typing import TypeVar
 
 from bench import print_interpreter
-from bench.craps_cluster import CrapsCluster
-from bench.data_dirs import chain_of_records
 from bench.measures import rounded
 from consensus.crypto.signing import key_id, verify
 from consensus.encoding import decode_as, encode
@@ -31,6 +29,8 @@ from node.replica.membership import EPOCH_MS_MIN, SetVote
 from node.storage.config import TableDir
 from node.storage.store import NodeStore
 from node.storage.table_file import save_table
+from tests.harness.craps_cluster import CrapsCluster
+from tests.harness.data_dirs import chain_of_records
 
 BLOCKS = 1_000
 VALIDATOR_CHANGES = 2

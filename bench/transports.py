@@ -30,8 +30,14 @@ from typing_extensions import override
 
 from bench import print_interpreter
 from bench.measures import quantile
-from bench.netem import IN_NAMESPACE_OPTION, LOCAL_HOST, REMOTE_HOST, emulated_path, enter_namespace
 from node.storage.keystore import Keys, credentials_of
+from tests.harness.netem import (
+    IN_NAMESPACE_OPTION,
+    LOCAL_HOST,
+    REMOTE_HOST,
+    emulated_path,
+    enter_namespace,
+)
 from transport.base import Address, Counters, LinkClosed, LinkRefused
 from transport.endpoint import LinkListener
 from transport.link import Link, open_link

@@ -20,30 +20,25 @@ from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 from typing import NamedTuple
-from urllib.request import Request, urlopen
 
 import trio
 from playwright.sync_api import Page, ViewportSize, sync_playwright
 
 from bench import print_interpreter
-from bench.browser import CHROMIUM, CHROMIUM_ARGS
 from bench.measures import cpu_seconds, rounded
-from consensus.encoding import digest
 from node.app.demo_table import NAMES, DemoPlan, NodeProcess, open_table, practice_table, prepare
 from node.app.servers import GetLinks, Servers
 from node.control.control import NodeAccess
 from node.control.control_socket import open_control
 from node.game.craps.bets import CrapsBet
-from node.game.operations import CreateSession, Operation, PlaceBet, Roll, Sit
+from node.game.operations import CreateSession, PlaceBet, Roll, Sit
 from node.game.params import KB_PER_MINUTE_MAX
 from node.game.registry import CRAPS
 from node.lifecycle.open_table import OpenTable
-from node.replica.genesis import Join
 from node.replica.membership import Admit
-from node.replica.mempool import sign_action
-from node.storage.keystore import Keys
-from node.storage.table_file import member_of, sign_join
 from node.system import IS_LINUX
+from tests.harness.chromium import CHROMIUM, CHROMIUM_ARGS
+from tests.harness.scripted_guests import ScriptedGuest, start_guest_server
 
 NODES = 4
 PAGES = 5
@@ -66,16 +61,6 @@ frame.
 """
 WIDE = ViewportSize(width=1280, height=800)
 """The most expensive viewport to draw, because it shows the most bets and chips."""
-
-
-def start_guest_server(address: str) -> str:
-    """Start the guest server through the owner's API, and return its loopback link."""
-    base, _, secret = address.partition("#")
-    request = Request(f"{base}api/v1/guests", b"", {"Authorization": f"Bearer {secret}"})
-    with urlopen(request) as response:
-        reply = json.load(response)
-    port = reply["guest_address"].rpartition(":")[2]
-    return f"http://127.0.0.1:{port}/#invite={reply['guest_invite']}"
 
 
 @contextmanager
@@ -174,33 +159,6 @@ def process_id(node: NodeProcess) -> int:
     """Return the process id of a node."""
     assert node.process is not None
     return node.process.pid
-
-
-class ScriptedGuest:
-    """A member without a node that signs its own actions, as a guest's browser does."""
-
-    def __init__(self, number: int, chain_id: bytes) -> None:
-        """Derive the guest's keys and name from `number`."""
-        self.keys = Keys(digest("bench", bytes((number,))))
-        self.name = f"guest {number}"
-        self._chain_id = chain_id
-        self._actions = 0
-
-    @property
-    def join(self) -> bytes:
-        """The guest's signed join request."""
-        return sign_join(self.keys, self._chain_id, Join(member_of(self.keys, self.name), guest=1))
-
-    def sign(self, *operations: Operation) -> bytes:
-        """Return the envelope of the guest's next action."""
-        self._actions += 1
-        signed = sign_action(self.keys.identity, self._chain_id, 0, self._actions, operations)
-        return signed.envelope
-
-    async def submit(self, table: OpenTable, *operations: Operation) -> None:
-        """Forward the guest's next action to `table`, and assert success."""
-        _, receipts = await table.runtime.forward(self.sign(*operations))
-        assert not any(receipt.code for receipt in receipts), receipts
 
 
 async def play_fast(node: NodeAccess, table: OpenTable, guests: list[ScriptedGuest]) -> None:

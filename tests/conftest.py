@@ -12,10 +12,10 @@ from typing import TYPE_CHECKING, Any
 import pytest
 from hypothesis import given, settings, strategies as st
 
-from bench.browser import CHROMIUM, CHROMIUM_ARGS
 from node.network import upnp
 from node.storage.internet import NO_PUBLIC_SERVERS_VARIABLE
 from tests.fork_server import fork_server
+from tests.harness.chromium import CHROMIUM, CHROMIUM_ARGS
 from tests.programs import REQUIREMENTS, is_available
 from tests.servers import SERVER_FIXTURES, authority, coturn, each_broker, mosquitto  # noqa: F401
 
@@ -30,6 +30,16 @@ EXTENDED_MODULE = re.compile(r"^pytestmark = (\[[^]]*|)pytest\.mark\.extended\b"
 """Matches the source of a module whose tests are all `extended`."""
 EXPECT_TIMEOUT_MS = 45_000
 """How long `expect` waits for a page. Playwright's 5 s are too short for a busy machine."""
+
+# By default, pytest shows the values of a failed `assert` only in test modules.
+pytest.register_assert_rewrite(
+    "tests.consensus",
+    "tests.e2e",
+    "tests.netsim",
+    "tests.node",
+    "tests.simulated",
+    "tests.transport",
+)
 
 # Tests start hundreds of Python processes, and each takes twice as long without cached bytecode.
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)

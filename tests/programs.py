@@ -16,8 +16,8 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from bench.browser import CHROMIUM, FULL_CHROMIUM
-from bench.servers import PACKAGES as SERVER_PACKAGES, find_program
+from tests.harness.chromium import CHROMIUM, FULL_CHROMIUM
+from tests.harness.servers import PACKAGES as SERVER_PACKAGES, find_program
 from tests.namespaces import UNSHARE_PREFIX
 
 BIOME = Path(__file__).parent.parent / "node_modules/.bin/biome"

@@ -1,4 +1,4 @@
-"""Fixtures that run the servers of `bench/servers.py` on loopback, for tests of internet play."""
+"""Fixtures that run the servers of `tests/harness/servers.py` on loopback."""
 
 import re
 import tempfile
@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.servers import (
+from tests.harness.servers import (
     BROKERS,
     LOOPBACK,
     USER,

@@ -52,6 +52,7 @@ PROOFS = ("node.proofs", "node.time_format", "node.storage", "node.system", "nod
 PROTOCOL = ("consensus.protocol", "consensus.crypto", "consensus.encoding")
 MODEL = ("netsim.model", "node", "consensus", "transport")
 CLUSTER = ("netsim.cluster", "netsim.checkers", "netsim.scenario", *MODEL)
+HARNESS = ("tests.harness", "netsim", "node", "consensus", "transport")
 # Maps each layer to the project modules that it may import. A module belongs to the first layer
 # whose path contains it.
 LAYERS: dict[str, tuple[str, ...]] = {
@@ -103,8 +104,11 @@ LAYERS: dict[str, tuple[str, ...]] = {
     "node/app": ("node.app", "node.web", "node.bots", "node.terminal", *CLIENT, *LIFECYCLE),
     "node": ("node", "consensus", "transport"),
     "netsim": ("netsim", "node", "consensus", "transport"),
-    "bench": ("bench", "netsim", "node", "consensus", "transport"),
-    "tests": PACKAGES,
+    "tests/harness": HARNESS,
+    "bench": ("bench", *HARNESS),
+    "tests/bench": PACKAGES,
+    "tests/release": PACKAGES,
+    "tests": ("tests", "netsim", "node", "consensus", "transport"),
 }
 SOLE_IMPORTERS = {"cbor2": "consensus/encoding.py", "nacl": "consensus/crypto/signing.py"}
 """Third-party packages that only one module may import. Tests are exempt."""
@@ -156,9 +160,9 @@ PROCESS_DEPENDENT_BUILTINS = {"id", "hash"}
 """Builtins whose results differ between processes."""
 IO_BUILTINS = {"open", "input"}
 SIMULATIONS = (
-    "bench/craps_cluster.py",
-    "bench/scripted_network.py",
     "netsim",
+    "tests/harness/craps_cluster.py",
+    "tests/harness/scripted_network.py",
     "tests/planted",
     "tests/stress",
 )
@@ -219,6 +223,13 @@ def check_layers(module: Module) -> Iterator[str]:
         importer = SOLE_IMPORTERS.get(top)
         if importer is not None and str(path) != importer and not path.is_relative_to("tests"):
             yield f"imports {name}, which only {importer} may import"
+
+
+def check_test_imports(module: Module) -> Iterator[str]:
+    """Report imports of test modules."""
+    for name in imported_names(module):
+        if name.startswith("tests.") and ".test_" in name:
+            yield f"imports {name}; move what tests share to a module that is named for its subject"
 
 
 def check_subprocesses(module: Module) -> Iterator[str]:
@@ -419,6 +430,7 @@ CHECKS: tuple[Check, ...] = (
     check_subprocesses,
     check_platform,
     check_layers,
+    check_test_imports,
     check_pure,
     check_deterministic,
     check_sizes,
@@ -581,6 +593,10 @@ NOT_CODE = '    """A docstring\n    of two lines."""\n\n    # A comment.\n'
         (check_layers, "consensus/simplex/votes.py", "import cbor2"),
         (check_layers, "bench/commit.py", "import nacl.bindings"),
         (check_layers, "consensus/encoding.py", "from nacl import bindings"),
+        (check_layers, "tests/node/test_node.py", "from bench.table import PARAMS"),
+        (check_layers, "tests/harness/homes.py", "from tests.servers import coturn"),
+        (check_test_imports, "tests/node/test_node.py", "from tests.test_docs import ROOT"),
+        (check_test_imports, "tests/node/nodes.py", "from . import test_node"),
         (check_platform, "node/cli/web.py", "is_mac = sys.platform == 'darwin'"),
         (check_platform, "node/storage/wal.py", "from os import fsync"),
         (check_pure, "consensus/simplex/engine.py", "import time"),

@@ -1,4 +1,4 @@
-"""The tests of `tests/transport/ble/test_bluez.py`, with real daemons instead of fake ones."""
+"""The tests of `tests/transport/ble/bluez_contract.py`, with real daemons instead of fake ones."""
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -7,13 +7,9 @@ import pytest
 import trio
 
 from tests.bluetooth_lab.conftest import OpenRoom
-from tests.transport.ble import test_bluez
+from tests.transport.ble.bluez_contract import *  # noqa: F403  (the tests)
 from tests.transport.ble.virtual_radio import Computers, Radio, open_adapters
 from transport.ble.adapter import Bluetooth
-
-globals().update(
-    {name: test for name, test in vars(test_bluez).items() if name.startswith("test_")}
-)
 
 pytestmark = pytest.mark.process
 

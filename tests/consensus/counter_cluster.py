@@ -4,7 +4,6 @@ from collections.abc import Callable, Mapping, Sequence
 
 from typing_extensions import override
 
-from bench.scripted_network import LIVENESS_MS, ScriptedNetwork
 from consensus.encoding import digest
 from consensus.protocol.validators import Validators
 from consensus.simplex.engine import Tip
@@ -15,6 +14,7 @@ from netsim.cluster.fake_signatures import FakeSignatureScheme, FakeSigningKey
 from netsim.model.host import Disk, SimulatedNode
 from netsim.model.network_model import Links
 from tests.consensus.counter_app import CounterNode
+from tests.harness.scripted_network import LIVENESS_MS, ScriptedNetwork
 
 
 class CounterInvariants(Invariants):

@@ -21,16 +21,16 @@ import trio
 from PIL import Image
 from playwright.sync_api import Page, expect, sync_playwright
 
-from bench.browser import CHROMIUM, CHROMIUM_ARGS
 from node.app.demo_table import NodeProcess
 from node.control.control_socket import open_control
 from node.game.craps.bets import CrapsBet
 from node.game.operations import PlaceBet
 from tests.docs.markdown import find_commands
+from tests.harness.chromium import CHROMIUM, CHROMIUM_ARGS
 from tests.node.processes import ROOT
 from tests.node.web.apps import UNTIMED_RULES, App, State
+from tests.node.web.phones import ask_for_seat
 from tests.node.web.screenshots import open_game
-from tests.node.web.test_lobby_page import ask_for_seat
 
 COMMANDS = find_commands((ROOT / "README.md").read_text("utf-8"))
 FRAME_MS = 50

@@ -23,7 +23,7 @@ import wsproto
 from typing_extensions import override
 from wsproto import events
 
-from bench.servers import LOOPBACK, accepts_tcp
+from tests.harness.servers import LOOPBACK, accepts_tcp
 from tests.node.processes import TIMEOUT_SECONDS, Process, wait_until
 from transport.base import Address
 

@@ -8,9 +8,9 @@ import os
 import sys
 from pathlib import Path
 
-from bench.homes import ip
-from bench.servers import Authority
 from tests.e2e.engines import Tab, firefox, webkit
+from tests.harness.homes import ip
+from tests.harness.servers import Authority
 from tests.node.web.apps import UNTIMED_RULES, App, running_app
 from tests.node.web.conftest import ROLLED_BY_ANNA
 from tests.node.web.sites import serving_site

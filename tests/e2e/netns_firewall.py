@@ -17,11 +17,11 @@ import msgspec
 from playwright.sync_api import Browser, Page, expect, sync_playwright
 from typing_extensions import override
 
-from bench.browser import CHROMIUM, CHROMIUM_ARGS
-from bench.homes import ip, new_namespace, run_in_namespace
-from bench.servers import Authority, Server, running_mosquitto
 from node.network.invite import format_invite, parse_invite
 from node.storage.config import DataDir, write_config
+from tests.harness.chromium import CHROMIUM, CHROMIUM_ARGS
+from tests.harness.homes import ip, new_namespace, run_in_namespace
+from tests.harness.servers import Authority, Server, running_mosquitto
 from tests.node.processes import command
 from tests.node.web.accessibility import assert_accessible
 from tests.node.web.apps import TIMEOUT_SECONDS, UNTIMED_RULES, App, roll_once

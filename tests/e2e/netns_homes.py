@@ -2,7 +2,7 @@
 
 Run `python -m tests.e2e.netns_homes GAME DIR` in a new network namespace. `GAME` is a key of
 `GAMES`. The script prints each step, and exits with an error and the nodes' logs if one fails.
-`bench/homes.py` describes the network.
+`tests/harness/homes.py` describes the network.
 """
 
 import base64
@@ -24,8 +24,12 @@ from pathlib import Path
 import trio
 from playwright.sync_api import Page, expect, sync_playwright
 
-from bench.browser import CHROMIUM, CHROMIUM_ARGS
-from bench.homes import (
+from consensus.encoding import encode
+from node.control.control_socket import ControlClient
+from node.control.requests import GetStatus
+from node.network.invite import parse_invite
+from tests.harness.chromium import CHROMIUM, CHROMIUM_ARGS
+from tests.harness.homes import (
     SERVER_IPS,
     TIMEOUT_SECONDS,
     Home,
@@ -37,12 +41,8 @@ from bench.homes import (
     wait_for,
     wait_for_roll,
 )
-from bench.internet import TABLE_NAME, Servers, host_lobby, open_table, start_servers
-from bench.servers import Server
-from consensus.encoding import encode
-from node.control.control_socket import ControlClient
-from node.control.requests import GetStatus
-from node.network.invite import parse_invite
+from tests.harness.internet_tables import TABLE_NAME, Servers, host_lobby, open_table, start_servers
+from tests.harness.servers import Server
 from tests.node.processes import run_checked
 from transport.broker.mqtt import connect_broker
 from transport.broker.session import BrokerError, parse_broker_url

@@ -19,9 +19,14 @@ import trio
 from playwright.sync_api import Page, expect, sync_playwright
 from typing_extensions import override
 
-from bench.browser import CHROMIUM, CHROMIUM_ARGS
-from bench.homes import TIMEOUT_SECONDS, ip, run_in_namespace
-from bench.servers import (
+from node.errors import OperatorError
+from node.network.invite import Invite
+from node.network.invite_dialing import dial_inviter
+from node.network.server_checks import check_servers
+from node.storage.internet import NO_PUBLIC_SERVERS_VARIABLE, PUBLIC_RELAYS
+from tests.harness.chromium import CHROMIUM, CHROMIUM_ARGS
+from tests.harness.homes import TIMEOUT_SECONDS, ip, run_in_namespace
+from tests.harness.servers import (
     Authority,
     Server,
     find_program,
@@ -30,11 +35,6 @@ from bench.servers import (
     running_nats,
     running_server,
 )
-from node.errors import OperatorError
-from node.network.invite import Invite
-from node.network.invite_dialing import dial_inviter
-from node.network.server_checks import check_servers
-from node.storage.internet import NO_PUBLIC_SERVERS_VARIABLE, PUBLIC_RELAYS
 from tests.node.web.apps import running_app
 from tests.servers import running_tinyproxy
 from tests.transport.links import TABLE, A, B, accept_any, credentials

@@ -15,11 +15,11 @@ from urllib.request import urlopen
 import segno
 from playwright.sync_api import Page, expect, sync_playwright
 
-from bench.browser import CHROMIUM, CHROMIUM_ARGS
-from bench.homes import ip, new_namespace
 from node.network.invite import parse_invite
 from node.storage.app_settings import update_app_settings
 from node.storage.config import DataDir
+from tests.harness.chromium import CHROMIUM, CHROMIUM_ARGS
+from tests.harness.homes import ip, new_namespace
 from tests.node.network.netns_addresses import as_friend, connect_wifi
 from tests.node.web.accessibility import assert_accessible
 from tests.node.web.apps import App, create_player

@@ -8,9 +8,11 @@ import re
 import pytest
 from playwright.sync_api import Locator, expect
 
-from tests.e2e.test_game_night import Player, Room, room  # noqa: F401  (a fixture)
+from tests.e2e.rooms import Player, Room, room
 from tests.node.web.accessibility import assert_accessible
 from tests.node.web.apps import UNTIMED_RULES, App, roll_once
+
+__all__ = ["room"]
 
 pytestmark = pytest.mark.extended
 
@@ -52,7 +54,7 @@ def expect_colors(scope: Locator, names: str) -> None:
 
 
 def test_next_game_stays_in_its_group_and_a_new_table_of_that_name_does_not(
-    room: Room,  # noqa: F811
+    room: Room,
 ) -> None:
     anna, app = room.computer("Anna"), room.apps["Anna"]
     group = play_alone(app)
@@ -73,7 +75,7 @@ def test_next_game_stays_in_its_group_and_a_new_table_of_that_name_does_not(
     assert room.errors == []
 
 
-def test_game_and_then_its_group_are_deleted_by_clicks(room: Room) -> None:  # noqa: F811
+def test_game_and_then_its_group_are_deleted_by_clicks(room: Room) -> None:
     anna, app = room.computer("Anna"), room.apps["Anna"]
     play_alone(app, name="Office")
     play_alone(app, group=play_alone(app))
@@ -96,7 +98,7 @@ def test_game_and_then_its_group_are_deleted_by_clicks(room: Room) -> None:  # n
 
 @pytest.mark.long
 def test_device_counts_under_another_name_and_then_under_its_own_again(
-    room: Room,  # noqa: F811
+    room: Room,
 ) -> None:
     anna, _ben = room.computer("Anna"), room.computer("Ben")
     start_table(room, "Anna", "Ben")
@@ -123,7 +125,7 @@ def device_of(app: App, name: str) -> str:
     return str(row["devices"][0][:8])
 
 
-def fill_lobby(room: Room, host: str, *others: str) -> None:  # noqa: F811
+def fill_lobby(room: Room, host: str, *others: str) -> None:
     link = room.apps[host].open_lobby(host, rules=UNTIMED_RULES | {"closed": ""})["lobby"]["link"]
     for name in others:
         room.apps[name].join_lobby(name, link)
@@ -133,7 +135,7 @@ def fill_lobby(room: Room, host: str, *others: str) -> None:  # noqa: F811
         app.call("app/ready", {})
 
 
-def start_table(room: Room, *names: str) -> None:  # noqa: F811
+def start_table(room: Room, *names: str) -> None:
     fill_lobby(room, *names)
     room.apps[names[0]].start_game()
     for name in names:
@@ -142,7 +144,7 @@ def start_table(room: Room, *names: str) -> None:  # noqa: F811
 
 @pytest.mark.long
 def test_continued_game_keeps_each_color_and_names_the_winner_of_both_tables(
-    room: Room,  # noqa: F811
+    room: Room,
 ) -> None:
     anna, ben, carla = (room.computer(name) for name in ("Anna", "Ben", "Carla"))
     ben.page.close()

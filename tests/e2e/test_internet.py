@@ -7,15 +7,16 @@ from pathlib import Path
 
 import pytest
 
-from bench.servers import Authority, Server, running_mosquitto
 from node.network.invite import Invite, format_invite, parse_invite
 from node.storage.config import DataDir, load_internet
 from node.storage.keystore import Keys
 from node.views.table import TableView
-from tests.e2e.test_joining import NodeProcesses, nodes  # noqa: F401  (a fixture)
-from tests.e2e.test_next_game import read_until
+from tests.harness.servers import Authority, Server, running_mosquitto
+from tests.node.node_processes import NodeProcesses, nodes, read_until
 from tests.node.processes import TIMEOUT_SECONDS, read_files
 from tests.node.web.apps import running_app
+
+__all__ = ["nodes"]
 
 pytestmark = pytest.mark.process
 PASSWORD = "correct-horse"
@@ -24,7 +25,7 @@ BOT = ("--bot", "pass", "--rolls", "0")
 
 
 def test_group_plays_on_through_a_relay_without_a_new_invite(
-    nodes: NodeProcesses,  # noqa: F811
+    nodes: NodeProcesses,
     authority: Authority,
 ) -> None:
     def has_three_voters(view: TableView) -> bool:
@@ -72,7 +73,7 @@ def test_group_plays_on_through_a_relay_without_a_new_invite(
 
 
 def test_app_joins_through_the_relay_of_an_invite(
-    nodes: NodeProcesses,  # noqa: F811
+    nodes: NodeProcesses,
     mosquitto: Server,
     tmp_path: Path,
 ) -> None:
@@ -85,7 +86,7 @@ def test_app_joins_through_the_relay_of_an_invite(
 
 
 def test_relay_only_player_does_not_dial_an_invite_without_a_relay(
-    nodes: NodeProcesses,  # noqa: F811
+    nodes: NodeProcesses,
 ) -> None:
     invite = Invite(bytes(16), Keys(bytes(32)).identity.public_key, bytes(16), ("127.0.0.1:9",))
     refusal = nodes.cli("ben", "join", format_invite(invite), "--relay-only", code=1)

@@ -2,18 +2,11 @@
 
 import json
 import re
-import time
-from collections.abc import Iterator
 from contextlib import closing
-from pathlib import Path
-from typing import Any
 
 import pytest
-import trio
 
 from consensus.crypto.signing import key_id
-from node.control.control_socket import open_control
-from node.errors import OperatorError
 from node.network.invite import INVITE_PREFIX
 from node.results.inspection import read_node_summary
 from node.storage.config import DataDir, write_config
@@ -21,105 +14,16 @@ from node.storage.encryption import EncryptedJournal
 from node.storage.journal import NodeJournal
 from node.storage.keystore import load_keys
 from node.storage.table_file import load_table
-from node.views.table import TableView
+from tests.node.node_processes import NodeProcesses, linked, nodes
 from tests.node.processes import (
     TIMEOUT_SECONDS,
-    Process,
-    new_data_dir,
-    run_checked,
-    start,
     wait_until,
 )
-from tests.node.storage.test_encryption import files_with_plaintext, secrets_of
+from tests.node.storage.directories import files_with_plaintext, secrets_of
+
+__all__ = ["nodes"]
 
 pytestmark = pytest.mark.process
-
-
-class NodeProcesses:
-    """The node processes of one test, by player name. The `nodes` fixture kills them afterwards."""
-
-    def __init__(self, root: Path) -> None:
-        self.root = root
-        self.processes: dict[str, Process] = {}
-        self.commands: dict[str, tuple[str, ...]] = {}
-
-    def data_dir(self, name: str) -> Path:
-        path = self.root / name
-        return path if path.exists() else new_data_dir(path)
-
-    def start(self, name: str, *argv: str) -> Process:
-        process = start(*argv, "--data", self.data_dir(name), "--exit-on-eof")
-        self.processes[name], self.commands[name] = process, argv
-        return process
-
-    def open_table(self, names: list[str], *argv: str, bot: tuple[str, ...]) -> None:
-        """Start a table that the first player hosts and the others join, and wait for all."""
-        first, *others = names
-        if bot:  # A stopped bot is never ready, and does not roll.
-            argv += ("--rule", "betting_min_ms=2000", "--rule", "betting_max_ms=4000")
-        host = self.start(
-            first, "host", "--name", "friday", "--seats", str(len(names)), *argv, *bot
-        )
-        assert host.stdout is not None
-        # A one-seat table prints no invite.
-        invite = host.stdout.readline().strip() if others else ""
-        for name in others:
-            self.start(name, "join", invite, *bot)
-        for name in names:
-            self.wait_for(name, lambda view: view.me >= 0)
-
-    def cli(self, name: str, *argv: str, code: int = 0) -> str:
-        """Run a CLI command on a player's data directory and check that it exits with `code`.
-
-        Returns its standard output, or its standard error if `code` is not 0.
-        """
-        output, errors = run_checked(*argv, "--data", self.data_dir(name), code=code)
-        return (errors if code else output).strip()
-
-    def type(self, name: str, line: str, code: int = 0) -> str:
-        """Run one of the prompt's commands at a player's node, as `cli` does."""
-        return self.cli(name, "play", "-c", line, code=code)
-
-    def type_in_background(self, name: str, line: str) -> Process:
-        return start("play", "-c", line, "--data", self.data_dir(name))
-
-    def view(self, name: str) -> TableView | None:
-        async def fetch_view() -> TableView | None:
-            try:
-                async with await open_control(self.data_dir(name)) as client:
-                    return await client.view()
-            except OperatorError:  # The node is not up yet, or is still in the lobby.
-                return None
-
-        return trio.run(fetch_view)
-
-    def wait_for(self, name: str, condition: Any) -> TableView:
-        """Poll a player's node until its table view satisfies `condition`, and return that view."""
-        deadline = time.monotonic() + TIMEOUT_SECONDS
-        while True:
-            view = self.view(name)
-            if view is not None and condition(view):
-                return view
-            process = self.processes[name]
-            if process.poll() is not None:
-                pytest.fail(f"{name} exited: {process.communicate()[1]}")
-            assert time.monotonic() < deadline, f"timed out waiting for {name}: {view}"
-            time.sleep(0.2)  # each poll makes the node build a view
-
-    def stop(self) -> None:
-        for process in self.processes.values():
-            process.terminate()
-        for process in self.processes.values():
-            process.communicate(timeout=TIMEOUT_SECONDS)
-
-
-@pytest.fixture
-def nodes(tmp_path: Path) -> Iterator[NodeProcesses]:
-    processes = NodeProcesses(tmp_path)
-    yield processes
-    for process in processes.processes.values():
-        process.kill()
-        process.communicate()
 
 
 BOT = ("--bot", "pass", "--pace", "3")  # slow enough that six nodes leave CPU time for the test
@@ -244,11 +148,6 @@ def test_bots_come_back_with_their_original_commands_in_any_order_and_keep_their
     nodes.start("carla", *nodes.commands["carla"], "--rolls", "0")
     second = nodes.wait_for("carla", lambda later: later.chain != view.chain and later.me >= 0)
     assert {p.name: p.stack for p in second.players} == {p["name"]: p["stack"] for p in players}
-
-
-def linked(nodes: NodeProcesses, name: str, other: str) -> bool:
-    status = json.loads(nodes.cli(name, "status", "--json"))
-    return any(peer["name"] == other and peer["up"] for peer in status["live"]["peers"])
 
 
 def join_error(nodes: NodeProcesses, name: str, invite: str) -> str:

@@ -17,7 +17,7 @@ from urllib.request import Request, urlopen
 import pytest
 from typing_extensions import override
 
-from bench.servers import LOOPBACK, Server, running_mosquitto
+from tests.harness.servers import LOOPBACK, Server, running_mosquitto
 from tests.node.processes import ROOT
 from tests.node.web.apps import TIMEOUT_SECONDS, App, State, create_player
 from tests.ports import free_address

@@ -1,11 +1,8 @@
 """`continue` and `new game` with node processes, and everything that must outlive the move."""
 
 import json
-import re
-import threading
 import urllib.error
 import urllib.request
-from typing import Any
 
 import pytest
 import trio
@@ -17,43 +14,18 @@ from node.storage.app_settings import load_app_settings
 from node.storage.config import DataDir
 from node.system import IS_WINDOWS
 from node.views.table import TableView
-from tests.e2e.test_joining import NodeProcesses, nodes  # noqa: F401  (a fixture)
+from tests.node.node_processes import NodeProcesses, nodes, read_until, roll_if_dealt, type_line
 from tests.node.processes import (
     TIMEOUT_SECONDS,
-    Process,
     fetch_view,
-    run,
     run_checked,
     start,
     wait_until,
 )
 
+__all__ = ["nodes"]
+
 pytestmark = pytest.mark.process
-
-
-def read_until(stream: Any, pattern: str) -> re.Match[str]:
-    """Read lines until one matches. Fail if the stream ends or `TIMEOUT_SECONDS` pass first."""
-    lines: list[str] = []
-
-    def read() -> None:
-        for line in stream:
-            lines.append(line)
-            if re.search(pattern, line):
-                return
-
-    # After a timeout, the thread ends when the failing test kills the process.
-    reader = threading.Thread(target=read, daemon=True)
-    reader.start()
-    reader.join(TIMEOUT_SECONDS)
-    found = re.search(pattern, lines[-1]) if lines else None
-    assert found, f"{pattern!r} is not in {''.join(lines)}"
-    return found
-
-
-def type_line(terminal: Process, line: str) -> None:
-    assert terminal.stdin is not None
-    terminal.stdin.write(f"{line}\n")
-    terminal.stdin.flush()
 
 
 def fetch(url: str, token: str = "", body: object = None) -> bytes:
@@ -68,20 +40,13 @@ def fetch(url: str, token: str = "", body: object = None) -> bytes:
     return content
 
 
-def roll_if_dealt(data_dir: DataDir) -> bool:
-    """Roll, or return False if the validators are still dealing, which the first bet starts."""
-    result = run("play", "-c", "roll", "--data", data_dir.root)
-    assert not result.returncode or "the dice are not ready yet" in result.stderr, result.stderr
-    return not result.returncode
-
-
 def stacks(view: TableView) -> dict[str, int]:
     return {player.name: player.bought_in for player in view.players}
 
 
 @pytest.mark.smoke
 def test_two_computers_continue_and_roll_after_the_third_is_killed_with_bets_up(
-    nodes: NodeProcesses,  # noqa: F811
+    nodes: NodeProcesses,
 ) -> None:
     nodes.open_table(["anna", "ben", "carla"], "--rule", "betting_min_ms=0", bot=())
     for name in ("anna", "ben"):
@@ -140,7 +105,7 @@ def test_two_computers_continue_and_roll_after_the_third_is_killed_with_bets_up(
 
 
 def test_script_must_agree_again_after_the_others_have_left_out_a_player(
-    nodes: NodeProcesses,  # noqa: F811
+    nodes: NodeProcesses,
 ) -> None:
     nodes.open_table(["anna", "ben", "carla"], bot=())
     for name in ("anna", "ben"):
@@ -162,7 +127,7 @@ def test_script_must_agree_again_after_the_others_have_left_out_a_player(
 
 
 def test_new_game_command_says_that_unusual_rules_are_being_checked(
-    nodes: NodeProcesses,  # noqa: F811
+    nodes: NodeProcesses,
 ) -> None:
     nodes.open_table(["anna"], bot=())
     nodes.type("anna", "end game")
@@ -173,7 +138,7 @@ def test_new_game_command_says_that_unusual_rules_are_being_checked(
 
 
 def test_script_never_agrees_to_rules_that_another_player_proposes(
-    nodes: NodeProcesses,  # noqa: F811
+    nodes: NodeProcesses,
 ) -> None:
     nodes.open_table(["anna", "ben"], bot=())
     assert "(1 of 2 approvals)" in nodes.type("anna", "end game")

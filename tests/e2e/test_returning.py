@@ -6,16 +6,17 @@ import re
 import pytest
 
 from node.storage.config import DataDir
-from tests.e2e.test_joining import NodeProcesses, nodes  # noqa: F401  (a fixture)
-from tests.e2e.test_next_game import read_until, roll_if_dealt, type_line
+from tests.node.node_processes import NodeProcesses, nodes, read_until, roll_if_dealt, type_line
 from tests.node.processes import TIMEOUT_SECONDS, run_checked, start, wait_until
+
+__all__ = ["nodes"]
 
 pytestmark = pytest.mark.process
 NAMES = ["anna", "ben", "carla"]
 
 
 def test_killed_computer_rejoins_with_its_stack_votes_and_has_the_same_standings(
-    nodes: NodeProcesses,  # noqa: F811
+    nodes: NodeProcesses,
 ) -> None:
     nodes.open_table(NAMES, "--rule", "betting_min_ms=0", bot=())
     # Whatever the dice show, the field bet moves her stack by more than the pass bet can.

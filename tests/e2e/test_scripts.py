@@ -6,14 +6,16 @@ from pathlib import Path
 import pytest
 
 from node.network.invite import parse_invite
-from tests.e2e.test_joining import NodeProcesses, nodes  # noqa: F401  (a fixture)
+from tests.node.node_processes import NodeProcesses, nodes
 from tests.node.processes import TIMEOUT_SECONDS, new_data_dir, read_files, run_checked
+
+__all__ = ["nodes"]
 
 pytestmark = pytest.mark.process
 UNTIMED = ("--rule", "betting_min_ms=0", "--rule", "betting_max_ms=600000")
 
 
-def test_command_never_starts_a_node(nodes: NodeProcesses, tmp_path: Path) -> None:  # noqa: F811
+def test_command_never_starts_a_node(nodes: NodeProcesses, tmp_path: Path) -> None:
     nodes.open_table(["anna"], bot=())
     nodes.stop()
     for path in (nodes.data_dir("anna"), new_data_dir(tmp_path / "ben")):
@@ -24,7 +26,7 @@ def test_command_never_starts_a_node(nodes: NodeProcesses, tmp_path: Path) -> No
         assert read_files(path) == before
 
 
-def test_script_opens_a_lobby_plays_a_roll_and_leaves(nodes: NodeProcesses) -> None:  # noqa: F811
+def test_script_opens_a_lobby_plays_a_roll_and_leaves(nodes: NodeProcesses) -> None:
     host = nodes.start("anna", "host", *UNTIMED, "--rule", "max_sessions=2")
     assert host.stdout is not None
     invite = host.stdout.readline().strip()
@@ -52,7 +54,7 @@ def test_script_opens_a_lobby_plays_a_roll_and_leaves(nodes: NodeProcesses) -> N
     assert host.wait(TIMEOUT_SECONDS) == 0
 
 
-def test_leaving_a_table_that_would_stop_needs_anyway(nodes: NodeProcesses) -> None:  # noqa: F811
+def test_leaving_a_table_that_would_stop_needs_anyway(nodes: NodeProcesses) -> None:
     nodes.open_table(["anna", "ben", "carla", "dmitri"], bot=())
     nodes.wait_for("anna", lambda view: not view.offline)
     nodes.processes["dmitri"].kill()
@@ -64,7 +66,7 @@ def test_leaving_a_table_that_would_stop_needs_anyway(nodes: NodeProcesses) -> N
 
 @pytest.mark.parametrize("is_running", [True, False])
 def test_piped_commands_go_on_after_a_refusal_and_then_exit_with_1(
-    nodes: NodeProcesses,  # noqa: F811
+    nodes: NodeProcesses,
     is_running: bool,
 ) -> None:
     nodes.open_table(["anna"], *UNTIMED, bot=())

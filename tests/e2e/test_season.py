@@ -18,7 +18,7 @@ from playwright.sync_api import Locator, Route, expect
 from node.storage.app_settings import update_app_settings
 from node.storage.config import DataDir
 from node.views.wording import plural
-from tests.e2e.test_game_night import (  # noqa: F401  (`room` is a fixture)
+from tests.e2e.rooms import (
     CLICKS_MAX,
     LAPTOP,
     PHONE,
@@ -32,6 +32,8 @@ from tests.e2e.test_game_night import (  # noqa: F401  (`room` is a fixture)
 from tests.node.processes import wait_until
 from tests.node.web.apps import UNTIMED_RULES, App
 from tests.ports import free_ports
+
+__all__ = ["room"]
 
 pytestmark = pytest.mark.extended
 
@@ -141,7 +143,7 @@ class Season:
         seated: The players at the current table, computers first.
     """
 
-    def __init__(self, room: Room) -> None:  # noqa: F811
+    def __init__(self, room: Room) -> None:
         self.room, self.tally = room, Tally()
         self.seated: list[Player] = []
 
@@ -428,7 +430,7 @@ def check_home(player: Player, tally: Tally) -> None:
 
 @pytest.mark.long
 def test_three_nights_end_with_one_row_for_each_person_equal_to_an_independent_tally(
-    room: Room,  # noqa: F811
+    room: Room,
 ) -> None:
     season = Season(room)
     first_night(season)

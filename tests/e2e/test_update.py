@@ -27,9 +27,11 @@ from tests.e2e.freeze import (
     play_two_games,
     start_game,
 )
-from tests.e2e.test_game_night import LAPTOP, Room, join_from_phone, room  # noqa: F401  (a fixture)
+from tests.e2e.rooms import LAPTOP, Room, join_from_phone, room
 from tests.node.processes import ROOT, read_files, run_checked, usage_error, wait_until
 from tests.node.web.apps import TIMEOUT_SECONDS, UNTIMED_RULES, App, roll_once, running_app
+
+__all__ = ["room"]
 
 pytestmark = pytest.mark.extended
 
@@ -128,7 +130,7 @@ def test_two_versions_never_share_a_directory(newer: Path, tmp_path: Path) -> No
 
 def test_open_pages_reload_and_a_phone_keeps_its_key(
     newer: Path,
-    room: Room,  # noqa: F811
+    room: Room,
     tmp_path: Path,
 ) -> None:
     with running_app(tmp_path / "Anna") as old:

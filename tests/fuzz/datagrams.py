@@ -10,7 +10,7 @@ import trio
 
 from node.network import upnp
 from tests.fuzz.target import Sandbox, Target
-from tests.node.network.test_upnp import FakeUpnpRouter, device_description
+from tests.node.network.upnp_router import FakeUpnpRouter, device_description
 from transport.base import Address
 from transport.udp import connection, stun
 from transport.udp.congestion import DATAGRAM_BYTES_MAX

@@ -40,7 +40,7 @@ from tests.fuzz.links import STRANGER, table_of
 from tests.fuzz.structure import Attacker
 from tests.fuzz.target import Sandbox, Target
 from tests.node.nodes import running_node
-from tests.node.web.test_gateway import GROUP_SECRET, NODE, TOPIC, LinkClient
+from tests.node.web.link_client import GROUP_SECRET, NODE, TOPIC, LinkClient
 
 CHAIN_ID = table_of([NODE]).chain_id
 GUEST = Attacker(CHAIN_ID, STRANGER.identity)

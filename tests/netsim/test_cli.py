@@ -9,26 +9,14 @@ from pathlib import Path
 import pytest
 
 from netsim.__main__ import cli, main
-from tests.fork_server import ROOT, run_module
+from tests.netsim.command import run_netsim
+from tests.netsim.scenarios import QUICK_SCENARIO
 
 pytestmark = pytest.mark.process
 
-QUICK_SCENARIO = """
-name = "quick"
-duration = "6s"
-[nodes]
-count = 4
-"""
 INCONCLUSIVE_SCENARIO = (
     QUICK_SCENARIO + '[workload]\nkind = "idle"\n[expect]\ncounters = ["epochs"]\n'
 )
-
-
-def run_netsim(*args: str, hash_seed: str = "", cwd: Path = ROOT) -> tuple[int, str, str]:
-    """Run `netsim` in a subprocess and return its exit code, stdout and stderr."""
-    variables = {"PYTHONHASHSEED": hash_seed} if hash_seed else {}
-    process = run_module(["netsim", *args], cwd=cwd, variables=variables)
-    return process.returncode, process.stdout, process.stderr
 
 
 def test_netsim_has_only_the_seven_commands_that_work_on_scenarios() -> None:

@@ -11,7 +11,7 @@ from netsim.runner import shrink
 from netsim.runner.simulate import simulate
 from netsim.scenario import schema as s
 from netsim.scenario.toml_format import format_scenario
-from tests.netsim.tiers.test_faults import IDLE, NODE_1, fault, scenario_of
+from tests.netsim.scenarios import IDLE, NODE_1, fault, scenario_of
 
 
 @pytest.mark.process

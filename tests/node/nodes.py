@@ -1,18 +1,24 @@
 """Real nodes in the test's own process, each with a data directory and a control socket."""
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
+from pathlib import Path
 
+import pytest
 import trio
 
 from node.app.servers import Servers
+from node.control.control import Control, NodeAccess
 from node.control.control_socket import ControlClient, open_control
+from node.game.craps.bets import CrapsBet
+from node.game.operations import CreateSession, Operation, PlaceBet, Roll, Sit
 from node.game.params import GameParams, encode_params
 from node.group.stored_tables import store_new_table
 from node.lifecycle.node import Node, NodeOptions
 from node.storage.config import Config, DataDir
 from node.storage.keystore import Keys
 from node.storage.table_file import Table
+from node.views.table import TableView
 from tests.node.tables import HOST, LOOPBACK_CONFIG, make_table
 
 
@@ -67,3 +73,35 @@ async def solo_client(data_dir: DataDir, sessions: int = 1) -> AsyncIterator[Con
     """Yield a client of the control socket of a `solo_node`."""
     async with solo_node(data_dir, sessions), await open_control(data_dir.root) as client:
         yield client
+
+
+async def table_after(old: Table, node: Node) -> Table:
+    """Wait until the node has moved on from `old`, and return its new table."""
+    await node.stage.wait_for(lambda _: node.table and node.table.runtime.table != old)
+    return (await node.at_table()).runtime.table
+
+
+async def submit_all(client: Control, *operations: Operation) -> None:
+    assert not any(result.receipt.code for result in await client.submit(operations))
+
+
+async def play_rolls(client: NodeAccess, rolls: int) -> TableView:
+    view = await client.view()
+    if view.session < 0:
+        await client.submit([CreateSession(1), Sit(0)])
+    target = view.rolls + rolls
+    while (view := await client.view()).rolls < target:
+        await client.submit([PlaceBet(0, CrapsBet.PASS, 0, 10), PlaceBet(0, CrapsBet.FIELD, 0, 10)])
+        await client.submit([Roll(0)])
+        await trio.sleep(0.05)
+    return view
+
+
+@pytest.fixture
+def data_dir(tmp_path: Path) -> DataDir:
+    return DataDir(tmp_path / "node")
+
+
+async def until(condition: Callable[[], bool]) -> None:
+    while not condition():  # noqa: ASYNC110
+        await trio.sleep(0.02)

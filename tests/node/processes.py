@@ -154,3 +154,10 @@ def table_root(data_dir: Path) -> Path:
 def read_files(directory: Path) -> dict[Path, bytes]:
     """Return the contents of every file under `directory`, by path."""
     return {path: path.read_bytes() for path in directory.rglob("*") if path.is_file()}
+
+
+def binary_output(*args: object) -> bytes:
+    """Run a command that must succeed, and return the bytes of its standard output."""
+    return subprocess.run(
+        command(*args), cwd=ROOT, check=True, capture_output=True, timeout=TIMEOUT_SECONDS
+    ).stdout

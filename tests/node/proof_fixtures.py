@@ -7,7 +7,6 @@ from typing import Any, TypeAlias
 import msgspec
 import pytest
 
-from bench.craps_cluster import CrapsCluster
 from consensus.crypto.signing import verify
 from consensus.encoding import decode_as, encode
 from consensus.protocol.messages import Body, FrameType, body_leaves, frame
@@ -26,6 +25,7 @@ from node.replica.effects import PeerId
 from node.replica.epoch_change import Leaf, leaf_of
 from node.replica.membership import EPOCH_MS_MIN, SetVote
 from node.replica.mempool import AnyOperation, sign_action
+from tests.harness.craps_cluster import CrapsCluster
 from tests.node.signed_table import SignedTable
 
 FIELD = BetKey(CrapsBet.FIELD, 0)

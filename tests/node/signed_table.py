@@ -6,8 +6,6 @@ from functools import cached_property
 from pathlib import Path
 from typing import Any
 
-from bench.craps_cluster import CrapsCluster
-from bench.data_dirs import chain_of_records
 from consensus.protocol.effects import LogRecord
 from node.group.stored_tables import store_new_table
 from node.proofs.bet_outcome import BetId
@@ -17,6 +15,8 @@ from node.proofs.replay import ReplayedBlock, StoredChain, replay
 from node.storage.config import DataDir
 from node.storage.store import NodeStore
 from node.storage.table_file import Table
+from tests.harness.craps_cluster import CrapsCluster
+from tests.harness.data_dirs import chain_of_records
 
 
 class SignedTable(CrapsCluster):

@@ -5,6 +5,7 @@ from typing import TypeAlias
 
 from netsim.cluster.genesis import build_signed_table, member_keys
 from node.network.address_book import AddressBook, genesis_entries
+from node.network.invite import Invite
 from node.network.mesh import Contact, LinkSetup, Mesh
 from node.storage.config import Config
 from node.storage.keystore import Keys, credentials_of
@@ -18,6 +19,8 @@ LOOPBACK_CONFIG = Config(nickname="player", listen=Address(HOST, 0))
 
 TableSetup: TypeAlias = tuple[Table, list[Keys], list[int]]
 """A table, its members' keys and their listening ports, both in member order."""
+INVITE = Invite(bytes(16), Keys(bytes(32)).identity.public_key, bytes(16), ("10.0.0.1:1",))
+"""A well-formed invite to a table that does not exist."""
 
 
 def make_table(

@@ -118,7 +118,8 @@ PYTEST = (*MODULE, "pytest", "-q", "--require-programs")
 NETSIM = (*MODULE, "netsim")
 PLANTED = (*MODULE, "tests.planted")
 STRESS = (*MODULE, "tests.stress")
-STRESS_CODE = (*PRODUCT_CODE, "tests/stress", "bench/data_dirs.py")
+BENCH_CODE = (*PRODUCT_CODE, "bench", "tests/harness")
+STRESS_CODE = (*PRODUCT_CODE, "tests/stress", "tests/harness/data_dirs.py")
 
 
 # Criteria.
@@ -416,9 +417,9 @@ STEPS = (
     Step("bluetooth", "`make test-bluetooth`", bluetooth_jobs(), count_tests, tuple(LAB_PROGRAMS),
          (*PRODUCT_CODE, "tests/bluetooth_lab", "tests/transport/ble")),
     Step("speed", "The cost of a bet, and the delays to the dice", _SPEED_JOBS, summarize_speed,
-         inputs=(*PRODUCT_CODE, "bench")),
+         inputs=BENCH_CODE),
     Step("crowd", "The crowd benchmark", _CROWD_JOBS, summarize_crowds, ("unshare",),
-         (*PRODUCT_CODE, "bench")),
+         BENCH_CODE),
     Step("planted-bugs", "Planted bugs", list(planted_bug_jobs()), summarize_planted_bugs,
          inputs=(*STRESS_CODE, "tests/planted")),
     stress_step("groups", "Group invariants", on_one_core(*STRESS, "groups")),

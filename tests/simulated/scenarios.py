@@ -7,7 +7,6 @@ the cluster violates safety or liveness.
 import random
 from collections.abc import Callable, Mapping
 
-from bench.scripted_network import ScriptedNetwork
 from consensus.encoding import decode_as
 from consensus.protocol.messages import Certificate, FrameType, VoteKind, VotePayload
 from consensus.protocol.timing import DELTA_MS_MIN
@@ -24,6 +23,7 @@ from netsim.model.distributions import DurationDistribution
 from netsim.model.host import SimulatedNode
 from netsim.model.network_model import Links
 from tests.consensus.counter_cluster import CounterCluster
+from tests.harness.scripted_network import ScriptedNetwork
 
 
 def schedule_increments(

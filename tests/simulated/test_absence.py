@@ -2,26 +2,19 @@
 
 import pytest
 
-from bench.craps_cluster import CrapsCluster
 from consensus.protocol.messages import FrameType
-from netsim.model.distributions import DurationDistribution
-from netsim.model.network_model import Links
 from node.game.operations import Ready
 from node.game.receipts import DONE
 from node.replica.absence import ABSENT_MS, SILENT_BLOCKS_MAX
 from node.replica.membership import EPOCH_MS_MIN, ReportAbsent, SetVote
+from tests.harness.craps_cluster import LAN, CrapsCluster, wait
 from transport.link import IDLE_TIMEOUT_SECONDS
 
 pytestmark = pytest.mark.slow
 
-LAN = Links(latency=DurationDistribution("uniform(1ms,4ms)"), stream=True)
 REPORTED_MS = IDLE_TIMEOUT_SECONDS * 1_000 + ABSENT_MS + 5_000
 """Time after a crash by which the other validators have reported it."""
 PROPOSALS = (FrameType.DRAFT, FrameType.PROPOSAL)
-
-
-def wait(table: CrapsCluster, ms: int) -> None:
-    table.network.run(table.network.now_ms + ms)
 
 
 def leader(table: CrapsCluster, views_ahead: int = 0) -> int:

@@ -8,7 +8,6 @@ import copy
 
 import pytest
 
-from bench.craps_cluster import CrapsCluster
 from consensus.crypto.signing import Domain, sign_envelope
 from consensus.protocol.effects import (
     BlockLogged,
@@ -32,6 +31,7 @@ from node.views.diagnosis import Cause, explain
 from tests.cases import long_cases
 from tests.consensus.counter_cluster import CounterCluster
 from tests.consensus.twins import PartitionSchedule, TwinPair
+from tests.harness.craps_cluster import CrapsCluster
 
 UNKNOWN_FLOOR = SigningFloor(view=None)
 

@@ -11,9 +11,9 @@ from netsim.model.virtual_sockets import HOST, PORT, address_of
 from node.network.address_book import ANNOUNCEMENT_INTERVAL_SECONDS, load_address_book
 from node.network.dial_schedule import EARLY_ROUNDS_MAX, DialSchedule
 from node.network.hole_punching import ObservedAddresses
-from tests.node.network.test_mesh import MeshPeer, in_dial_order
+from tests.node.network.meshes import MeshPeer, in_dial_order
 from tests.node.tables import make_table
-from tests.simulated.test_failover import UdpMesh, run_in_virtual_time
+from tests.simulated.udp_meshes import UdpMesh, run_in_virtual_time
 from transport.base import Address
 from transport.endpoint import NEXT_ADDRESS_SECONDS
 from transport.udp.connection import HELLO_ATTEMPTS_MAX

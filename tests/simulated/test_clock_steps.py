@@ -2,13 +2,13 @@
 
 import pytest
 
-from bench.craps_cluster import CRAPS, CrapsCluster
 from consensus.protocol.messages import BLOCK_TIME_MS_MAX, FrameType
 from consensus.protocol.timing import CLOCK_STEP_MS_MAX
 from node.game.craps.bets import CrapsBet
 from node.game.operations import CreateSession, PlaceBet, Roll, Sit
 from node.game.params import GameParams
 from node.game.receipts import ReceiptCode
+from tests.harness.craps_cluster import CRAPS, CrapsCluster
 
 pytestmark = pytest.mark.slow
 

@@ -6,7 +6,6 @@ from collections.abc import Sequence
 import pytest
 from msgspec.structs import replace
 
-from bench.craps_cluster import CrapsCluster
 from consensus.crypto.signing import Domain, key_id, sign_envelope
 from consensus.encoding import digest, encode
 from node.game.craps.bets import CrapsBet
@@ -21,6 +20,7 @@ from node.runtime.runtime import PAID_BETS_KEPT, ROLLS_KEPT, keep_rolls
 from node.settings.table_rules import parse_params
 from node.storage.keystore import Keys
 from node.storage.table_file import member_of
+from tests.harness.craps_cluster import CrapsCluster
 
 pytestmark = pytest.mark.extended
 

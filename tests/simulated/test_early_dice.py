@@ -3,10 +3,10 @@
 The cluster compares all early dice with the settled ones.
 """
 
-from bench.craps_cluster import CRAPS, CrapsCluster
-from bench.latency import measure
 from node.game.craps.bets import CrapsBet
 from node.game.operations import CreateSession, PlaceBet, Roll, Sit
+from tests.harness.craps_cluster import CRAPS, CrapsCluster
+from tests.harness.latency import measure
 
 
 def test_every_node_has_the_dice_five_delays_after_the_tap() -> None:

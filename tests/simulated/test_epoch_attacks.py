@@ -5,8 +5,6 @@ from random import Random
 
 import pytest
 
-from bench.craps_cluster import CRAPS, THINK_MS, CrapsCluster
-from bench.scripted_network import ScriptedNetwork
 from consensus.protocol.effects import Send
 from consensus.protocol.messages import FrameType
 from netsim.byzantine.strategies import adversary_factory
@@ -22,6 +20,8 @@ from node.replica.membership import (
     MEMBER_VOTE_REQUESTS,
     SetVote,
 )
+from tests.harness.craps_cluster import CRAPS, THINK_MS, CrapsCluster
+from tests.harness.scripted_network import ScriptedNetwork
 
 
 @pytest.mark.slow

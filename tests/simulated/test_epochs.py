@@ -2,12 +2,12 @@
 
 import pytest
 
-from bench.craps_cluster import CrapsCluster
 from consensus.protocol.effects import EpochKeysErased, EpochKeysLogged
 from netsim.model.network_model import Links
 from node.replica.absence import ABSENT_MS
 from node.replica.membership import EPOCH_MS_MIN, SetVote
 from tests.cases import long_cases
+from tests.harness.craps_cluster import CrapsCluster
 from tests.simulated.scenarios import crash_soon
 
 

@@ -2,7 +2,6 @@
 
 import pytest
 
-from bench.craps_cluster import CrapsCluster
 from consensus.crypto.signing import Domain, sign_envelope
 from consensus.encoding import digest
 from consensus.evidence import build_evidence
@@ -12,6 +11,7 @@ from node.game.craps.bets import CrapsBet
 from node.game.operations import PlaceBet
 from node.replica.effects import PeerId, ReplicaEffect
 from node.views.diagnosis import Diagnosis, diagnosis_to_dict, explain
+from tests.harness.craps_cluster import CrapsCluster
 
 OFFENDER = 1
 

@@ -5,13 +5,13 @@ from collections.abc import Callable
 
 import pytest
 
-from bench.craps_cluster import CrapsCluster
-from bench.scripted_network import ScriptedNetwork
 from consensus.protocol.effects import Send
 from consensus.protocol.validators import ValidatorIndex
 from consensus.simplex.dissemination import STATUS_IDLE_MS
 from consensus.simplex.peers import SILENT_ROUNDS_MAX, Peers
 from netsim.model.host import Disk, SimulatedNode
+from tests.harness.craps_cluster import CrapsCluster
+from tests.harness.scripted_network import ScriptedNetwork
 
 
 @pytest.mark.slow

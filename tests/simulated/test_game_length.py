@@ -4,7 +4,6 @@ from pathlib import Path
 
 import pytest
 
-from bench.craps_cluster import CrapsCluster
 from consensus.crypto.signing import verify
 from node.bots.bot import next_moves, operations_of
 from node.bots.strategies import STRATEGIES
@@ -16,7 +15,8 @@ from node.game.registry import CRAPS, valid_rules
 from node.proofs.audit import audit_data_dir
 from node.proofs.verifier import check_bundle
 from node.views.table import build_view
-from tests.node.game.test_match import MATCH
+from tests.harness.craps_cluster import CrapsCluster
+from tests.node.game.real_games import MATCH
 from tests.node.signed_table import SignedTable
 
 pytestmark = [pytest.mark.simulation, pytest.mark.slow]

@@ -3,13 +3,13 @@
 import pytest
 from msgspec.structs import replace
 
-from bench.craps_cluster import CRAPS, CrapsCluster
 from node.game.craps.bets import CrapsBet
 from node.game.operations import CreateSession, PlaceBet, Roll, Sit
 from node.game.pause import HEARTBEAT_MS, HEARTBEATS_MAX
 from node.game.receipts import DONE
 from node.replica.membership import SetVote
 from tests.cases import long_cases
+from tests.harness.craps_cluster import CRAPS, CrapsCluster
 
 
 @pytest.mark.slow

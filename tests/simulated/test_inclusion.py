@@ -8,7 +8,6 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from bench.craps_cluster import CrapsCluster
 from consensus.crypto.signing import Domain, Signer, key_id, sign_envelope
 from consensus.encoding import digest, encode
 from consensus.protocol.messages import FrameType, VoteKind, frame
@@ -31,6 +30,7 @@ from node.replica.mempool import sign_action
 from node.storage.keystore import Keys
 from node.storage.table_file import member_of
 from node.views.diagnosis import Cause, Diagnosis, explain
+from tests.harness.craps_cluster import CrapsCluster
 from tests.simulated.scenarios import is_vote_or_certificate
 
 pytestmark = [pytest.mark.simulation, pytest.mark.slow]

@@ -3,7 +3,6 @@
 import msgspec
 import pytest
 
-from bench.craps_cluster import CRAPS, CrapsCluster
 from consensus.crypto.signing import key_id, parse_envelope
 from consensus.encoding import decode_as
 from consensus.protocol.messages import FrameType, frame
@@ -13,6 +12,7 @@ from node.game.receipts import DONE, ReceiptCode
 from node.replica.effects import PeerId
 from node.replica.membership import EPOCH_MS_MIN, NextKeys, SetVote
 from node.replica.mempool import ActionBody, AnyOperation, sign_action
+from tests.harness.craps_cluster import CRAPS, CrapsCluster
 
 JOINER = 4
 SMALL_ORDER_POINT = bytes(32)

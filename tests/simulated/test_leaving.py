@@ -4,7 +4,6 @@ from functools import partial
 
 import pytest
 
-from bench.craps_cluster import CrapsCluster
 from consensus.protocol.messages import FrameType, VoteKind
 from netsim.model.network_model import Links
 from node.game.craps.bets import CrapsBet
@@ -12,6 +11,7 @@ from node.game.operations import PlaceBet, Roll, Sit
 from node.game.receipts import DONE, ReceiptCode
 from node.replica.membership import EndGame, Remove, SetVote
 from tests.cases import long_cases
+from tests.harness.craps_cluster import CrapsCluster
 from tests.simulated.scenarios import is_vote_or_certificate
 
 

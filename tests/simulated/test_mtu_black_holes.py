@@ -13,8 +13,7 @@ from netsim.scenario.resolve import resolve
 from netsim.scenario.schema import ScenarioError, load_scenario, parse_scenario
 from netsim.tiers.core import CoreTierRun
 from netsim.tiers.network_faults import black_hole_links
-from tests.netsim.model.test_queues import make_network
-from tests.netsim.tiers.test_node import two_host_network
+from tests.netsim.networks import make_network, two_host_network
 
 SCENARIO_TEMPLATE = """
 name = "hole"

@@ -8,9 +8,9 @@ from random import Random
 
 import pytest
 
-from bench.craps_cluster import CrapsCluster
 from netsim.byzantine.strategies import adversary_factory
 from tests.cases import long_cases
+from tests.harness.craps_cluster import CrapsCluster
 
 UNPROVABLE = (
     "false-accuser",

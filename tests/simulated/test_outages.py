@@ -4,13 +4,13 @@ from typing import Any
 
 import pytest
 
-from bench.craps_cluster import CrapsCluster
 from netsim.model.distributions import DurationDistribution
 from netsim.model.network_model import Links
 from node.game.craps.bets import CrapsBet
 from node.game.operations import PlaceBet, Sit
 from node.game.params import GameParams
 from node.game.receipts import DONE
+from tests.harness.craps_cluster import CrapsCluster
 
 pytestmark = [pytest.mark.simulation, pytest.mark.slow]
 

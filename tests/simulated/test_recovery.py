@@ -2,7 +2,6 @@
 
 import pytest
 
-from bench.craps_cluster import CrapsCluster
 from consensus.protocol import messages
 from consensus.protocol.messages import FrameType, VoteKind
 from consensus.simplex import chain
@@ -10,6 +9,7 @@ from netsim.model.distributions import DurationDistribution
 from netsim.model.network_model import Links, pairs_of
 from node.game.operations import Ready
 from node.replica.membership import SetVote
+from tests.harness.craps_cluster import CrapsCluster
 from tests.simulated.scenarios import is_vote_or_certificate
 
 pytestmark = pytest.mark.slow

@@ -9,7 +9,6 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from bench.craps_cluster import CRAPS
 from netsim.checkers.accounting import AccountingChecker
 from netsim.model.broker import BrokerConditions
 from netsim.model.environment import deterministic_environment
@@ -20,6 +19,7 @@ from netsim.tiers.node import NodeTierRun
 from node.game.operations import CreateSession
 from node.runtime.runtime import ProtocolRuntime
 from tests.cases import long_cases
+from tests.harness.craps_cluster import CRAPS
 
 pytestmark = pytest.mark.slow
 

@@ -7,8 +7,8 @@ import trio
 
 from netsim.model.virtual_sockets import PORT
 from node.network import backoff
-from tests.node.network.test_mesh import MeshPeer, in_dial_order
-from tests.simulated.test_failover import UdpMesh, run_in_virtual_time
+from tests.node.network.meshes import MeshPeer, in_dial_order
+from tests.simulated.udp_meshes import UdpMesh, run_in_virtual_time
 
 pytestmark = pytest.mark.slow
 

@@ -4,12 +4,11 @@ import copy
 
 import pytest
 
-from bench.craps_cluster import CrapsCluster
 from consensus.protocol.messages import FrameType
 from consensus.simplex.double_sign_guard import SigningFloor
 from consensus.vss.dealing import BATCH, FIRST_BATCH
 from node.replica.membership import EPOCH_MS_MIN, RenewEpoch, SetVote
-from tests.simulated.test_absence import LAN, wait
+from tests.harness.craps_cluster import LAN, CrapsCluster, wait
 
 pytestmark = pytest.mark.slow
 

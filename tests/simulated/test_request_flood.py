@@ -6,7 +6,6 @@ from pathlib import Path
 import pytest
 import trio
 
-from bench.craps_cluster import CrapsCluster
 from consensus.protocol.messages import DealMessage, FrameType, frame
 from netsim.scenario.resolve import resolve
 from netsim.scenario.schema import parse_scenario
@@ -14,6 +13,7 @@ from netsim.tiers.core import CoreTierRun
 from node.errors import OperatorError
 from node.game.operations import CreateSession
 from node.replica import peer_budget
+from tests.harness.craps_cluster import CrapsCluster
 from tests.stress.flood import FloodRun
 
 UNTIL_MS = 2_500

@@ -4,7 +4,6 @@ from collections.abc import Sequence
 
 import pytest
 
-from bench.craps_cluster import CrapsCluster
 from consensus.crypto.signing import parse_envelope
 from consensus.protocol.messages import FrameType, Status, VoteKind, frame, parse_frame, parse_vote
 from netsim.model.distributions import DurationDistribution
@@ -15,6 +14,7 @@ from node.game.craps.bets import CrapsBet
 from node.game.operations import CreateSession, PlaceBet, Sit
 from node.replica.membership import RenewEpoch, SetVote
 from node.views.diagnosis import Cause, explain
+from tests.harness.craps_cluster import CrapsCluster
 
 pytestmark = pytest.mark.slow
 

@@ -5,10 +5,10 @@ from operator import eq
 
 import pytest
 
-from bench.craps_cluster import CrapsCluster
 from consensus.protocol.messages import FrameType
 from node.game.operations import Ready, Roll, SetPaused
 from node.views.diagnosis import Cause, Diagnosis, explain
+from tests.harness.craps_cluster import CrapsCluster
 
 
 @pytest.fixture

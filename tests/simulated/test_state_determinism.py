@@ -8,9 +8,9 @@ from hashlib import sha256
 
 import pytest
 
-from bench.craps_cluster import CrapsCluster
 from consensus.protocol.effects import Now, Recovered
 from node.replica.replica import Replica
+from tests.harness.craps_cluster import CrapsCluster
 from tests.node.signed_table import SignedTable
 
 ROLLS = 2

@@ -6,7 +6,6 @@ from typing import Any, TypeAlias
 import msgspec
 import pytest
 
-from bench.craps_cluster import CRAPS, CrapsCluster
 from consensus import encoding
 from consensus.encoding import DecodeError, decode_as, encode
 from consensus.light_client import TrustedEpoch
@@ -48,6 +47,7 @@ from node.replica.membership import EndGame, RenewEpoch, SetVote
 from node.replica.state import decode_snapshot
 from node.replica.state_sync import ACCOUNTS, FIRST_TURN_MS, StateServer, StateSync, StateTransfer
 from node.views.diagnosis import Cause, explain
+from tests.harness.craps_cluster import CRAPS, CrapsCluster
 
 LAG_BLOCKS = 24
 SNAPSHOT_INTERVAL = 12

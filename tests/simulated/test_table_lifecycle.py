@@ -4,11 +4,11 @@ import random
 
 import pytest
 
-from bench.craps_cluster import CrapsCluster
 from node.game.params import GameParams, JoinRule
 from node.game.receipts import DONE
 from node.replica.absence import ABSENT_MS
 from node.replica.membership import EPOCH_MS_MIN, SetVote
+from tests.harness.craps_cluster import CrapsCluster
 from tests.simulated.scenarios import crash_soon
 
 ROLL_MS = 30_000

@@ -2,7 +2,6 @@
 
 import pytest
 
-from bench.craps_cluster import CRAPS, CrapsCluster
 from consensus.protocol.messages import FrameType, frame
 from netsim.model.distributions import DurationDistribution
 from netsim.model.network_model import Links
@@ -21,6 +20,7 @@ from node.game.params import GameParams
 from node.game.receipts import DONE
 from node.replica.membership import EPOCH_MS_MIN, SetVote
 from node.replica.mempool import AnyOperation, sign_action
+from tests.harness.craps_cluster import CRAPS, CrapsCluster
 
 pytestmark = pytest.mark.simulation
 

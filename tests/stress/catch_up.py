@@ -15,13 +15,13 @@ from random import Random
 
 from typing_extensions import override
 
-from bench.craps_cluster import CrapsCluster
 from consensus.protocol.effects import Send
 from consensus.protocol.messages import FrameType
 from netsim.byzantine.consensus_attacks import Adversary, HonestStrategy
 from netsim.checkers.invariants import InvariantViolationError
 from netsim.cluster.adversary import AdversaryContext
 from node.replica.membership import EPOCH_MS_MIN, SetVote
+from tests.harness.craps_cluster import CrapsCluster
 
 BLOCKS = 10_000
 CORRUPTING, DROPPED, TOGGLING, OFFLINE, NEWCOMER = range(1, 6)

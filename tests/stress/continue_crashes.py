@@ -22,7 +22,6 @@ from typing import NamedTuple
 
 import trio
 
-from bench.data_dirs import create_data_dirs
 from netsim.checkers.invariants import InvariantViolationError
 from netsim.checkers.store_consistency import StoreChecker, check_final_state
 from node.control.api import Caller, Handled
@@ -38,6 +37,7 @@ from node.storage.store import STORE_FILE
 from node.storage.table_file import Table, load_table
 from node.storage.watermark import WATERMARK_FILE, SigningWatermark
 from node.views.table import TableView
+from tests.harness.data_dirs import create_data_dirs
 from tests.stress.crash_points import OnSweep
 from tests.stress.crash_recovery import (
     INJECTED_CALL,

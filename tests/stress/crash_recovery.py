@@ -27,7 +27,6 @@ from typing import Literal, NamedTuple, TypeAlias
 import trio
 from typing_extensions import override
 
-from bench.data_dirs import create_played_data_dir
 from consensus.crypto.signing import parse_envelope
 from consensus.encoding import decode_as
 from consensus.protocol.effects import VoteLogged
@@ -47,6 +46,7 @@ from node.storage.journal import open_for_reading
 from node.storage.store import STORE_FILE
 from node.storage.wal import WAL_FILE
 from node.storage.watermark import WATERMARK_FILE
+from tests.harness.data_dirs import create_played_data_dir
 from tests.stress import clock_skew
 from tests.stress.bit_rot import flip_bits
 from tests.stress.fork_server import SIGKILL, ForkServer, open_fork_server

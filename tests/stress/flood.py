@@ -19,7 +19,6 @@ from typing import cast
 
 import trio
 
-from bench.data_dirs import create_data_dirs
 from consensus.crypto.signing import verify
 from consensus.protocol.messages import FrameType, GetBlocks, frame
 from netsim.byzantine.consensus_attacks import Adversary, HonestStrategy
@@ -37,6 +36,7 @@ from node.storage.keystore import Keys, credentials_of, load_keys
 from node.storage.store import Store
 from node.storage.table_file import member_of, sign_join
 from node.watched import Watched
+from tests.harness.data_dirs import create_data_dirs
 from transport.base import Address, Counters, LinkClosed, LinkRefused, parse_address
 from transport.endpoint import dial
 from transport.link import Link

@@ -14,8 +14,6 @@ import random
 from collections.abc import Callable, Mapping, Sequence
 from fractions import Fraction
 
-from bench.craps_cluster import CrapsCluster
-from bench.data_dirs import chain_of_records
 from consensus.encoding import digest
 from consensus.protocol.messages import FrameType
 from netsim.checkers import craps_reference
@@ -30,6 +28,8 @@ from node.replica.state import ChainContext, genesis_state
 from node.results import evidence
 from node.results.standings import Decision, HeldResult, Source, counted, merge, standings
 from node.results.summary import Result, Summary, summarize, summary_id
+from tests.harness.craps_cluster import CrapsCluster
+from tests.harness.data_dirs import chain_of_records
 
 ATTACKER, VICTIM = 0, 1
 TRIALS_PER_RUN = 25

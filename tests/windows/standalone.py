@@ -18,8 +18,8 @@ import psutil
 import pytest
 from playwright.sync_api import expect
 
-from bench.servers import Server
 from node.cli.options import DATA_VARIABLE
+from tests.harness.servers import Server
 from tests.node.processes import ROOT, TIMEOUT_SECONDS, Process, wait_until
 from tests.node.web.conftest import Visit, play_one_roll, visit  # noqa: F401  (a fixture)
 from tests.ports import free_ports

@@ -15,7 +15,7 @@ from netsim.checkers.dice_fairness import (
 from netsim.runner.simulate import simulate
 from netsim.runner.sweep import Sweep
 from netsim.scenario.schema import parse_scenario
-from tests.netsim.test_cli import QUICK_SCENARIO
+from tests.netsim.scenarios import QUICK_SCENARIO
 
 
 def roll_dice(rng: random.Random, rolls: int, six_bias: float = 0) -> list[int]:

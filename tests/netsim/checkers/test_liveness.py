@@ -5,7 +5,6 @@ from collections.abc import Iterator, Mapping, Sequence
 import pytest
 from msgspec.structs import replace
 
-from bench.craps_cluster import CrapsCluster
 from consensus.protocol.messages import FrameType
 from netsim.checkers.invariants import InvariantViolationError
 from netsim.checkers.liveness import (
@@ -25,6 +24,7 @@ from node.replica.membership import Membership
 from node.replica.mempool import ActionBody
 from node.replica.peer_budget import PeerBudget
 from node.views import diagnosis
+from tests.harness.craps_cluster import CrapsCluster
 from tests.planted.bugs import load_bug_scenario
 
 pytestmark = pytest.mark.simulation

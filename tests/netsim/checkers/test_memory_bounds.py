@@ -9,7 +9,6 @@ import msgspec
 import pytest
 from typing_extensions import override
 
-from bench.craps_cluster import CrapsCluster
 from consensus.protocol.effects import Send
 from netsim.byzantine.consensus_attacks import Adversary
 from netsim.byzantine.memory_flood import JUNK_BUILDERS, MemoryFlooder, junk_frame
@@ -17,6 +16,7 @@ from netsim.runner.simulate import simulate
 from netsim.scenario.schema import parse_scenario
 from node.replica.effects import PeerId
 from node.replica.replica import Replica
+from tests.harness.craps_cluster import CrapsCluster
 
 pytestmark = pytest.mark.simulation
 

@@ -23,7 +23,8 @@ from netsim.model.environment import deterministic_environment
 from netsim.runner.simulate import simulate
 from netsim.scenario.schema import parse_scenario
 from node.game.state import GameState
-from tests.netsim.test_cli import QUICK_SCENARIO, run_netsim
+from tests.netsim.command import run_netsim
+from tests.netsim.scenarios import QUICK_SCENARIO
 
 EVAL_GLOBALS = {
     "__name__": "node.replica.replica", "dt": dt, "io": io, "os": os, "random": random,

@@ -5,14 +5,11 @@ from random import Random
 
 import pytest
 
-from bench.scripted_network import ScriptedNetwork
-from consensus.protocol.effects import Now
 from netsim.model.distributions import US_PER_S, DurationDistribution
-from netsim.model.host import SimulatedNode
 from netsim.model.network_model import FRAME_OVERHEAD_BYTES, Links, NetworkModel, Rates
 from netsim.runner.simulate import simulate
 from netsim.scenario.schema import parse_scenario
-from node.replica.effects import PeerId
+from tests.netsim.networks import make_network
 from transport.link import IDLE_TIMEOUT_SECONDS
 
 SMALL_QUEUES_SCENARIO = """
@@ -47,61 +44,6 @@ def test_packet_larger_than_queue_limit_passes_only_if_queue_is_empty() -> None:
     assert at_us == 2 * US_PER_S
     assert model.submit(0, 0, 1, size) is None
     assert model.counters.overflowed == 1
-
-
-class RecordingNode:
-    """A simulated node that sends nothing and records received frames and link changes."""
-
-    deadline_ms = None
-
-    def __init__(self) -> None:
-        self.received: list[tuple[int, bytes]] = []
-        self.connected_peers: list[int] = []
-        self.lost_peers: list[int] = []
-
-    def start(self, now: Now) -> Sequence[object]:
-        del now
-        return ()
-
-    def peer_up(self, peer: PeerId, now: Now, *, is_slow: bool = False) -> Sequence[object]:
-        del now
-        self.connected_peers.append(int(peer))
-        return ()
-
-    def peer_down(self, peer: PeerId, now: Now) -> Sequence[object]:
-        del now
-        self.lost_peers.append(int(peer))
-        return ()
-
-    def receive(self, batch: Sequence[tuple[PeerId, bytes]], now: Now) -> Sequence[object]:
-        del now
-        self.received += [(int(sender), data) for sender, data in batch]
-        return ()
-
-    def entropy(self, data: bytes, now: Now) -> Sequence[object]:
-        del data, now
-        return ()
-
-    def handle_deadline(self, now: Now) -> Sequence[object]:
-        del now
-        return ()
-
-
-def make_network(
-    links: Links, rates: Rates | None = None
-) -> tuple[ScriptedNetwork, list[RecordingNode]]:
-    """Return a running network of three `RecordingNode` hosts, and those nodes."""
-    nodes = [RecordingNode(), RecordingNode(), RecordingNode()]
-
-    def boot(host: int, _disk: object) -> SimulatedNode:
-        return nodes[host]
-
-    network = ScriptedNetwork(
-        1, 3, boot, model=NetworkModel(3, Random(1), links=links, rates=rates)
-    )
-    for host in range(3):
-        network.boot(host)
-    return network, nodes
 
 
 def test_heal_restores_a_link_that_was_cut_twice() -> None:

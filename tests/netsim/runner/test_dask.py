@@ -23,7 +23,7 @@ from netsim.model.determinism import PROJECT_PACKAGES
 from netsim.runner import dask_sweep, sweep as sweep_module
 from netsim.runner.sweep import Sweep, run_sweep
 from node.errors import OperatorError
-from tests.netsim.runner.test_sweep import SHORT_SCENARIO
+from tests.netsim.scenarios import SHORT_SCENARIO
 from tests.ports import free_address
 
 pytestmark = [

@@ -13,7 +13,7 @@ from netsim.runner import parallel
 from netsim.runner.simulate import merge_results, simulate
 from netsim.scenario.schema import parse_scenario
 from netsim.tiers.outcome import Outcome, Run, TableResult, Violation
-from tests.netsim.test_cli import run_netsim
+from tests.netsim.command import run_netsim
 
 THREE_TABLES = """
 name = "tables"

@@ -15,16 +15,11 @@ from netsim.runner.report import ReportError, write_report
 from netsim.runner.simulate import simulate
 from netsim.scenario.schema import parse_scenario
 from node.analysis.html_report import MESSAGES_MAX
+from tests.netsim.scenarios import LIVENESS_FAILURE_SCENARIO
 from tests.node.analysis.reports import open_report
 
 pytestmark = pytest.mark.extended
 
-LIVENESS_FAILURE_SCENARIO = (
-    'name = "stuck"\nduration = "4s"\n[nodes]\ncount = 4\n[liveness]\nwithin = "4s"\nrolls = 999\n'
-    '[[byzantine]]\nstrategy = "silent"\nnodes = [0]\n'
-    '[[fault]]\nkind = "partition"\nat = "2s"\n'
-)
-"""A scenario that violates liveness, because no table completes 999 rolls in 4 s."""
 
 LONG_SCENARIO = """
 name = "long"

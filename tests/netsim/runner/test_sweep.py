@@ -33,15 +33,10 @@ from netsim.runner.sweep import (
 from netsim.scenario.schema import parse_scenario
 from node.errors import OperatorError
 from tests.cases import long_cases
-from tests.netsim.runner.test_report import LIVENESS_FAILURE_SCENARIO
-from tests.netsim.test_cli import QUICK_SCENARIO, run_netsim
+from tests.netsim.command import run_netsim
+from tests.netsim.scenarios import LIVENESS_FAILURE_SCENARIO, QUICK_SCENARIO, SHORT_SCENARIO
 
 pytestmark = pytest.mark.extended
-
-SHORT_SCENARIO = (
-    QUICK_SCENARIO.replace('"6s"', '"2s"')
-    + "[expect]\nbets = 0\nrolls = 0\n[liveness]\nrolls = 0\n"
-)
 
 
 def sweep_seeds(seeds: range, text: str = SHORT_SCENARIO) -> Sweep:

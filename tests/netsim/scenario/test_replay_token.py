@@ -7,7 +7,7 @@ import pytest
 
 from netsim.scenario.replay_token import TokenError, encode_scenario, parse_token
 from netsim.scenario.schema import Scenario, load_scenario, parse_scenario
-from tests.netsim.test_cli import QUICK_SCENARIO
+from tests.netsim.scenarios import QUICK_SCENARIO
 
 PARTY = encode_scenario(load_scenario("party"))
 

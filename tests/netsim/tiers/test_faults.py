@@ -17,15 +17,14 @@ from netsim.scenario.resolve import resolve
 from netsim.scenario.toml_format import format_scenario
 from netsim.tiers.core import CoreTierRun
 from netsim.tiers.outcome import Outcome
+from tests.netsim.scenarios import IDLE, NODE_1, fault, scenario_of
 from tests.planted.bugs import BUGS, planted
 
 pytestmark = [pytest.mark.simulation, pytest.mark.slow]
 
-IDLE = '[workload]\nkind = "idle"\n[liveness]\nrolls = 0\n'
 CHEATER = '[[byzantine]]\nstrategy = "scripted"\nnodes = [2]\n'
 NEWCOMER = "[nodes]\nnewcomers = 1\n"
 RELAY = "[relays]\ncount = 1\nonly = true\n"
-NODE_1 = "nodes = [1]\n"
 
 KINDS = {
     "degraded-links": "loss = 0.1\n", "partition": NODE_1, "clog": NODE_1,
@@ -45,15 +44,6 @@ KINDS = {
 NOT_FOR_A_TIME = {
     "reset", "relay-disconnect", "join", "leave", "remove", "end-game", "bit-rot", "distance",
 }  # fmt: skip
-
-
-def scenario_of(text: str, tier: str = "core", duration: str = "4s") -> s.Scenario:
-    head = f'name = "t"\ntier = "{tier}"\nduration = "{duration}"\n'
-    return s.parse_scenario(f"{head}{text}\n[expect]\nbets = 0\nrolls = 0\n")
-
-
-def fault(kind: str, keys: str = NODE_1, at: str = "2s", duration: str = "500ms") -> str:
-    return f'[[fault]]\nkind = "{kind}"\nat = "{at}"\nfor = "{duration}"\n{keys}\n'
 
 
 def spans(outcome: Outcome) -> list[tuple[str, tuple[int, ...], int, int]]:

@@ -22,7 +22,7 @@ from node.results import result_exchange
 from node.storage.config import DataDir
 from node.storage.table_file import load_table, params_of
 from tests.fork_server import ROOT
-from tests.netsim.test_cli import run_netsim
+from tests.netsim.command import run_netsim
 from tests.planted.bugs import BUGS, planted, search_for_bug
 from tests.planted.night_bugs import NIGHT
 

@@ -2,11 +2,8 @@
 
 import json
 import re
-from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager
 from pathlib import Path
 from random import Random
-from typing import TypeAlias
 
 import pytest
 import trio
@@ -14,33 +11,13 @@ from trio.testing import MockClock
 
 from netsim.model.network_model import Links, NetworkModel, Rates
 from netsim.model.trace import read_events
-from netsim.model.virtual_sockets import HOST, PORT, VirtualNetwork, VirtualSocket, address_of
+from netsim.model.virtual_sockets import VirtualNetwork
 from netsim.runner.artifacts import EVENTS_FILE
 from netsim.runner.report import write_report
 from netsim.runner.simulate import simulate
 from netsim.scenario.schema import ScenarioError, load_scenario, parse_scenario
-from tests.netsim.test_cli import run_netsim
-
-Connect: TypeAlias = Callable[[], Awaitable[tuple[VirtualSocket, VirtualSocket]]]
-
-
-@asynccontextmanager
-async def two_host_network(network: VirtualNetwork) -> AsyncIterator[Connect]:
-    """Run a two-host virtual network; yield a function that connects host 0 to host 1."""
-    HOST.set(1)
-    listener = network.socket()
-    listener.listen()
-    HOST.set(0)
-
-    async def connect() -> tuple[VirtualSocket, VirtualSocket]:
-        client = network.socket()
-        await client.connect((address_of(1), PORT))
-        return client, (await listener.accept())[0]
-
-    async with trio.open_nursery() as nursery:
-        nursery.start_soon(network.run)
-        yield connect
-        nursery.cancel_scope.cancel()
+from tests.netsim.command import run_netsim
+from tests.netsim.networks import two_host_network
 
 
 @pytest.mark.long

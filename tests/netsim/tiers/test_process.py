@@ -25,7 +25,7 @@ from netsim.scenario.schema import ScenarioError, parse_scenario
 from netsim.tiers.proxies import LOOPBACK, Proxies
 from node.results.inspection import read_node_summary
 from node.storage.config import TableDir
-from tests.netsim.test_cli import run_netsim
+from tests.netsim.command import run_netsim
 from tests.node.processes import table_root
 
 SCENARIO_HEADER = 'name = "x"\ntier = "process"\nduration = "9s"\n'

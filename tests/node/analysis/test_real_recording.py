@@ -8,7 +8,7 @@ import pytest
 
 from node.analysis import run_cache
 from node.recording import run_summary
-from tests.netsim.test_cli import run_netsim
+from tests.netsim.command import run_netsim
 from tests.node.analysis.recordings import LogCommand, pseudonymized
 
 # The pause is longer than the longest possible idle period, which ends when the dice are rolled

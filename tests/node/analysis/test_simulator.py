@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.netsim.test_cli import run_netsim
+from tests.netsim.command import run_netsim
 from tests.node.analysis.recordings import HEALTHY_SCENARIO, LogCommand, record_scenario
 
 

@@ -15,7 +15,6 @@ import psutil
 import pytest
 from playwright.sync_api import expect
 
-from bench.servers import LOOPBACK, Authority, Server, running_nats
 from node.app.servers import OTHER_VERSION
 from node.clock import wall_clock_ms
 from node.network.invite import parse_invite
@@ -25,10 +24,11 @@ from node.storage.config import DataDir
 from node.storage.keystore import Keys, create_keys
 from node.storage.table_file import member_of, sign_join
 from node.web.server import TOKEN_IDLE_MS_MAX
+from tests.harness.servers import LOOPBACK, Authority, Server, running_nats
 from tests.node.processes import is_node_running, wait_until
 from tests.node.web.apps import TIMEOUT_SECONDS, UNTIMED_RULES, App, roll_once, running_app
 from tests.node.web.conftest import Visit, play_one_roll, read_page_url, start_node, store_table
-from tests.node.web.test_table import sit
+from tests.node.web.playing import sit
 from tests.ports import free_address
 
 pytestmark = pytest.mark.extended

@@ -16,6 +16,7 @@ from tests.node.results.summaries import result_of
 from tests.node.web.accessibility import assert_accessible
 from tests.node.web.apps import TIMEOUT_SECONDS, App, State, roll_once, running_app
 from tests.node.web.conftest import Visit, play_one_roll, store_table
+from tests.node.web.pages import press
 
 pytestmark = pytest.mark.extended
 
@@ -43,10 +44,6 @@ def home(browser: Browser, app: App) -> Iterator[Page]:
         yield page
     app.call("app/home", {})
     assert errors == []
-
-
-def press(page: Page, name: str) -> None:
-    page.get_by_role("button", name=name, exact=True).click()
 
 
 def expect_alert(page: Page, text: str) -> None:

@@ -1,11 +1,9 @@
 """Quit, and how the errors of a program without a terminal reach its player."""
 
-import os
-import subprocess
 import sys
 import zipfile
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 
 import psutil
@@ -13,10 +11,9 @@ import pytest
 from playwright.sync_api import Browser, Error, Page, expect
 
 from node.storage.config import APP_LOG_FILE
-from tests.node.app.test_home import press
-from tests.node.processes import wait_until
-from tests.node.web.apps import TIMEOUT_SECONDS, App, create_player
+from tests.node.web.apps import TIMEOUT_SECONDS, App, create_player, double_click
 from tests.node.web.conftest import Visit, read_page_url, start_node, store_table
+from tests.node.web.pages import press
 
 pytestmark = [pytest.mark.extended, pytest.mark.process]
 
@@ -154,33 +151,6 @@ def test_quit_ends_a_node_that_a_terminal_runs(tmp_path: Path, visit: Visit) -> 
         finally:
             node.kill()
     expect_ended(page)
-
-
-@contextmanager
-def double_click(
-    tmp_path: Path, data_dir: Path, command: Sequence[str] = (sys.executable, "-m", "node")
-) -> Iterator[tuple[subprocess.Popen[str], Callable[[], str]]]:
-    """Run plain `bitcraps`. Yield it, and a function that returns the next link that it opens."""
-    browser, opened = tmp_path / "browser", tmp_path / "opened"
-    browser.write_text(f'#!/bin/sh\necho "$1" > {opened}.new && mv {opened}.new {opened}\n')
-    browser.chmod(0o700)
-
-    def next_link() -> str:
-        wait_until(opened.exists)
-        link = opened.read_text().strip()
-        opened.unlink()
-        return link
-
-    variables = {"BITCRAPS_HOME": str(data_dir), "BROWSER": str(browser), "DISPLAY": ":99"}
-    environment = {**os.environ, **variables}
-    environment.pop("SSH_CONNECTION", None)
-    with subprocess.Popen(
-        command, env=environment, stdin=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True
-    ) as process:
-        try:
-            yield process, next_link
-        finally:
-            process.kill()
 
 
 def read_failure(page: Page, link: str) -> str:

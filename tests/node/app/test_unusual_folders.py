@@ -12,10 +12,16 @@ from typing_extensions import override
 from node import system
 from node.storage.config import APP_LOG_FILE, DataDir
 from node.storage.folder import REDIRECT_FILE, choose_spare, find_folder, find_spare
-from tests.node.app.test_home import press
-from tests.node.app.test_quit_and_errors import double_click
 from tests.node.processes import command, run_checked, usage_error
-from tests.node.web.apps import TIMEOUT_SECONDS, UNTIMED_RULES, App, create_player, roll_once
+from tests.node.web.apps import (
+    TIMEOUT_SECONDS,
+    UNTIMED_RULES,
+    App,
+    create_player,
+    double_click,
+    roll_once,
+)
+from tests.node.web.pages import press
 
 pytestmark = [pytest.mark.extended, pytest.mark.process]
 

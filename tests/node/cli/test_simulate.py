@@ -1,35 +1,20 @@
 """`bitcraps simulate` is deterministic, and its results match the exact odds."""
 
 import json
-from collections.abc import Iterable
 from fractions import Fraction
 from pathlib import Path
-from typing import Any
 
 import pytest
 
-from node.bots.simulation import SimulationPlan, simulate
+from node.bots.simulation import simulate
 from node.bots.strategies import STRATEGIES
 from node.cli.simulate import percentile
 from node.game.odds import analyze_wagers
 from node.game.params import GameParams
-from node.game.registry import CRAPS, SICBO, encode_choice, rules_of_table
+from node.game.registry import CRAPS, SICBO
 from tests.cases import long_cases
+from tests.node.cli.simulation_plans import make_plan
 from tests.node.processes import run_checked, usage_error
-
-
-def make_plan(game: int, names: Iterable[str], **changes: Any) -> SimulationPlan:
-    fields: dict[str, Any] = {
-        "params": GameParams(),
-        "rules": rules_of_table(encode_choice(game)),
-        "names": tuple(names),
-        "hands": 100,
-        "session_hands": 10,
-        "buy_in": 500,
-        "seed": 1,
-        **changes,
-    }
-    return SimulationPlan(**fields)
 
 
 @pytest.mark.slow

@@ -4,6 +4,8 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import TypeAlias
 
+import msgspec
+
 from consensus.crypto.merkle import merkle_root
 from consensus.encoding import Digest, decode_as, digest
 from node.game.game_clock import GameClock
@@ -248,3 +250,12 @@ def seed_for(state: GameState, slot: int, outcome: int) -> bytes:
         if session.rules.outcome(digest("dice", seed + roll_id))[0] == outcome:
             return seed
     raise AssertionError(f"no seed gives outcome {outcome}")
+
+
+def sitting_out(game: GameHarness) -> list[int]:
+    """Return the players who are sitting out."""
+    return [seat.player for seat in game.session().seats if seat is not None and seat.sitting_out]
+
+
+def with_bank(bank: int, **changes: int) -> GameParams:
+    return msgspec.structs.replace(SHORT_TIMERS, bank=bank, **changes)

@@ -6,7 +6,7 @@ from node.game.craps.bets import CrapsBet
 from node.game.operations import PARTS_MAX, PlaceBet, PlaceBets, Ready, bets_of, place
 from node.game.receipts import ReceiptCode
 from node.game.registry import CRAPS
-from tests.node.game.test_craps_table import craps_game
+from tests.node.game.real_games import craps_game
 
 HORN = place(0, [((CrapsBet.HORN, number), 5) for number in (2, 3, 11, 12)])
 

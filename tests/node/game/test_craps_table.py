@@ -1,25 +1,14 @@
 """Craps played through a `GameSession`: hands, vig, rake and the choice of shooter."""
 
-import msgspec
-
 from consensus.encoding import encode
 from node.game.craps.bets import CrapsBet
 from node.game.craps.params import CrapsParams
 from node.game.operations import Leave, PassDice, PlaceBet, Roll, Tick
 from node.game.receipts import ReceiptCode, describe
-from node.game.registry import CRAPS, GAMES, GameChoice, encode_choice, load_games
+from node.game.registry import CRAPS, GameChoice, encode_choice, load_games
 from node.game.session import Phase
+from tests.node.game.real_games import craps_game, outcome_of
 from tests.node.game.tables import SHORT_TIMERS, GameHarness
-
-
-def craps_game(players: int = 3, **changes: object) -> GameHarness:
-    params = msgspec.structs.replace(SHORT_TIMERS, **changes)
-    return GameHarness(players=players, params=params, games=GAMES)
-
-
-def outcome_of(game: GameHarness, low: int, high: int) -> int:
-    """Return the outcome index of a pair of dice."""
-    return list(game.session().rules.outcome_names).index(f"{low}-{high}")
 
 
 def test_empty_game_choice_loads_craps_with_default_rules() -> None:

@@ -4,7 +4,7 @@ from node.game.craps.bets import CrapsBet
 from node.game.operations import Leave, Reduce, TakeDown, Working
 from node.game.receipts import GAME_CODES
 from node.game.registry import CRAPS
-from tests.node.game.test_craps_table import craps_game, outcome_of
+from tests.node.game.real_games import craps_game, outcome_of
 
 
 def test_contract_bet_cannot_be_taken_down_reduced_or_called_off() -> None:

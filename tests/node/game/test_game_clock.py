@@ -8,7 +8,7 @@ from node.game.operations import CreateSession, Finish, Leave, PlaceBet, SetPaus
 from node.game.params import GameParams
 from node.game.registry import validate_params
 from node.game.sicbo.rules import SicboBet
-from tests.node.game.sicbo.test_table import sicbo_game
+from tests.node.game.real_games import sicbo_game
 from tests.node.game.tables import SHORT_TIMERS, GameHarness
 from tests.node.game.tiny import FIELD, GAME, RIDE
 

@@ -10,14 +10,13 @@ from node.game.craps.bets import CrapsBet
 from node.game.craps.dice import outcome_of
 from node.game.craps.match import STAKE_FACTORS
 from node.game.craps.refusals import CrapsRefusal
-from node.game.params import GUESTS_MAX, HANDS_MAX, decode_params
+from node.game.params import GUESTS_MAX, HANDS_MAX
 from node.game.receipts import ReceiptCode
 from node.game.registry import CRAPS, GAMES, SICBO, encode_choice, validate_params
 from node.game.state import GameState
-from node.settings.new_table import TableRequest, table_settings
+from tests.node.game.real_games import MATCH
 from tests.node.game.tables import GameHarness, seed_for
 
-MATCH = decode_params(table_settings(TableRequest("Anna"))[1])
 PASS, FIELD, PLACE = CrapsBet.PASS, CrapsBet.FIELD, CrapsBet.PLACE
 FOUR, SEVEN = outcome_of(1, 3), outcome_of(3, 4)
 OFF = 2

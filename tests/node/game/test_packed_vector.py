@@ -17,8 +17,7 @@ from node.game.operations import (
 from node.game.packed_vector import LANE_BYTES, max_entry, pack, unpack
 from node.game.params import GameParams
 from node.game.state import GameState
-from tests.node.game.tables import GameHarness, roots
-from tests.node.game.test_treasury import with_bank
+from tests.node.game.tables import GameHarness, roots, with_bank
 from tests.node.game.tiny import ACE, FIELD, GAME, LAY, OFF, RIDE, SIDE, STAY
 
 HUGE_PRIZE = 10**12

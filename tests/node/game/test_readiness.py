@@ -22,8 +22,7 @@ from node.game.operations import (
 )
 from node.game.receipts import Receipt, ReceiptCode
 from node.game.state import GameState
-from tests.node.game.tables import SHORT_TIMERS, GameHarness
-from tests.node.game.test_sitting_out import sitting_out
+from tests.node.game.tables import SHORT_TIMERS, GameHarness, sitting_out
 from tests.node.game.tiny import FIELD, GAMES, OFF, RIDE, STAY
 
 FULL_MS, SHORT_MS = 15_000, 3_000

@@ -15,8 +15,7 @@ from node.game.receipts import (
     RollResult,
     describe,
 )
-from tests.node.game.tables import GameHarness
-from tests.node.game.test_treasury import with_bank
+from tests.node.game.tables import GameHarness, with_bank
 from tests.node.game.tiny import FIELD, RIDE, STAY, UNIT
 
 VALUES: dict[ReceiptCode, tuple[int, ...]] = {

@@ -16,15 +16,10 @@ from node.game.operations import (
 )
 from node.game.receipts import ReceiptCode
 from node.game.session import GuardContext, guard_window_over
-from tests.node.game.tables import SHORT_TIMERS, GameHarness
+from tests.node.game.tables import SHORT_TIMERS, GameHarness, sitting_out
 from tests.node.game.tiny import FIELD, OFF, RIDE, STAY
 
 MIN_MS, MAX_MS = SHORT_TIMERS.betting_min_ms, SHORT_TIMERS.betting_max_ms
-
-
-def sitting_out(game: GameHarness) -> list[int]:
-    """Return the players who are sitting out."""
-    return [seat.player for seat in game.session().seats if seat is not None and seat.sitting_out]
 
 
 @pytest.fixture

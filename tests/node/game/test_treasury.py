@@ -1,6 +1,5 @@
 """The bank: required reserves, bets it cannot cover, refunds, vig and rake (R29)."""
 
-import msgspec
 import pytest
 from hypothesis import given, settings, strategies as st
 
@@ -23,12 +22,8 @@ from node.game.registry import CRAPS
 from node.game.rules import BetKey
 from node.game.state import GameState
 from node.game.treasury import FIRST_STACK, LAYOUT
-from tests.node.game.tables import SHORT_TIMERS, GameHarness, count_chips
+from tests.node.game.tables import GameHarness, count_chips, with_bank
 from tests.node.game.tiny import ACE, FIELD, LAY, MOVE, OFF, RIDE, SIDE, SIDES, STAY, TinyGame
-
-
-def with_bank(bank: int, **changes: int) -> GameParams:
-    return msgspec.structs.replace(SHORT_TIMERS, bank=bank, **changes)
 
 
 def brute_force_worst_case(bets: dict[tuple[int, int], int], off: tuple[int, ...] = ()) -> int:

@@ -14,7 +14,8 @@ from node.errors import NoTableError
 from node.game.params import TIMER_MS_MAX, GameParams, encode_params
 from node.group.seating import NewTable
 from node.lifecycle.node import AtHome, Hosting, Joining, Node, NodeOptions
-from node.network.invite import parse_invite
+from node.lifecycle.open_table import OpenTable
+from node.network.invite import Invite, parse_invite
 from node.replica.genesis import Join
 from node.replica.membership import EndGame
 from node.storage.config import Config, DataDir
@@ -30,6 +31,7 @@ PARAMS = GameParams(
     buy_in=1_000, betting_min_ms=0, betting_max_ms=TIMER_MS_MAX, absent_ms=TIMER_MS_MAX
 )
 TIMEOUT_SECONDS = 90
+PLAN = NewTable(name="Friday", params=encode_params(PARAMS))
 
 
 class Player:
@@ -181,3 +183,24 @@ async def party(root: Path) -> AsyncIterator[Party]:
         async with trio.open_nursery() as nursery:
             yield Party(root, nursery)
             nursery.cancel_scope.cancel()
+
+
+async def open_place(group: Party, *, has_started: bool = False) -> tuple[Player, Invite]:
+    ann = await group.player("Ann")
+    invite = parse_invite(await ann.host())
+    if has_started:
+        await start(ann)
+    return ann, invite
+
+
+def player_names(view: TableView) -> list[str]:
+    return sorted(player.name for player in view.players if not player.removed)
+
+
+def table_of(player: Player) -> OpenTable:
+    assert player.node.table is not None
+    return player.node.table
+
+
+async def code_of(player: Player) -> bytes:
+    return (await player.node.place()).group.secret

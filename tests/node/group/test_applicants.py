@@ -16,31 +16,21 @@ from node.group.notices import WARNINGS_MAX
 from node.group.presence import Consent, Presence, SignedRequest, parse_presence
 from node.group.request_queue import Pool
 from node.group.roster import Entry
-from node.group.seating import NewTable
 from node.lifecycle.node import NodeOptions
 from node.network.frames import ServiceFrame
-from node.network.invite import Invite, parse_invite
+from node.network.invite import parse_invite
 from node.replica.genesis import MEMBERS_MAX, Join
 from node.replica.membership import Admit, SetLocked
 from node.storage.keystore import Keys
 from node.storage.table_file import member_of, sign_accept, sign_join
-from tests.node.group.groups import PARAMS, Party, Player, party, start, together
+from tests.node.group.groups import PARAMS, PLAN, Player, open_place, party, start, together
 from tests.node.group.lobbies import KEYS, RawPeer, visit
-from tests.node.results.test_result_keeper import until
+from tests.node.nodes import until
 from transport.endpoint import NON_MEMBER_LINKS_MAX
 
 pytestmark = pytest.mark.slow
 
-PLAN = NewTable(name="Friday", params=encode_params(PARAMS))
 at_each_place = pytest.mark.parametrize("has_started", [False, True], ids=["lobby", "table"])
-
-
-async def open_place(group: Party, *, has_started: bool = False) -> tuple[Player, Invite]:
-    ann = await group.player("Ann")
-    invite = parse_invite(await ann.host())
-    if has_started:
-        await start(ann)
-    return ann, invite
 
 
 async def waiting(player: Player) -> list[str]:

@@ -30,13 +30,9 @@ from node.runtime.events import WarningsChanged
 from node.storage.keystore import Keys
 from node.storage.table_file import member_of, sign_join
 from node.views.table import TableView
-from tests.node.group.groups import PARAMS, Player, end_game, party, start, together
+from tests.node.group.groups import PARAMS, Player, end_game, party, player_names, start, together
 
 GINA, GINA_AGAIN = Keys(b"g" * 32), Keys(b"G" * 32)
-
-
-def names(view: TableView) -> list[str]:
-    return sorted(player.name for player in view.players if not player.removed)
 
 
 async def play_again(first: Player, *others: Player) -> TableView:
@@ -57,7 +53,7 @@ async def test_start_approves_the_lobby_and_its_phones_need_no_further_tap(tmp_p
         assert lobby.agreement.notes == ("New to you: Ann and Gina.",)
         await start(ann, bob)
         await ann.ask_as_phone(GINA, "Gina")
-        await bob.view(lambda view: names(view) == ["Ann", "Bob", "Gina"])
+        await bob.view(lambda view: player_names(view) == ["Ann", "Bob", "Gina"])
 
 
 async def test_nobody_starts_with_a_computer_that_their_screen_did_not_show(tmp_path: Path) -> None:
@@ -85,7 +81,7 @@ async def test_a_request_just_before_start_waits_for_the_table(tmp_path: Path) -
         await ann.lobby(lambda lobby: len(lobby.players) == 2)
         await ann.control.call(StartGame(shown))
         view = await ann.view(lambda view: view.join_requests)
-        assert (names(view), view.join_requests[0].approved) == (["Ann"], False)
+        assert (player_names(view), view.join_requests[0].approved) == (["Ann"], False)
         await ann.approve("Bob")
         await together(ann, bob)
 
@@ -198,7 +194,7 @@ async def test_phone_key_that_is_also_submitted_as_a_computer_gets_only_a_phones
             envelope = sign_join(GINA, chain_id, Join(member_of(GINA, "Gina"), guest))
             await host.control.submit((Admit(envelope, PARAMS.buy_in, ()),))
         for player in (bob, cy):
-            view = await player.view(lambda view: "Gina" in names(view))
+            view = await player.view(lambda view: "Gina" in player_names(view))
             assert view.players[-1].guest
 
 
@@ -212,7 +208,7 @@ async def test_validator_removed_at_a_small_table_stays_out(tmp_path: Path) -> N
         asked = view.next_game
         assert (asked.notes, asked.without) == (("Ann has removed Mal.",), ("Mal",))
         await cy.agree()
-        assert names(await together(ann, cy, after=old)) == ["Ann", "Cy"]
+        assert player_names(await together(ann, cy, after=old)) == ["Ann", "Cy"]
         assert (await mal.view()).offer is None
         with mal.node.events.subscribe(WarningsChanged) as changes:
             while not mal.node.notices.warnings:
@@ -241,7 +237,7 @@ async def test_remover_does_not_continue_without_a_member_that_has_only_just_con
             peer.presence = presence
         await cy.view(lambda view: view.next_game.offer)
         await cy.agree()
-        assert names(await together(ann, cy, after=old)) == ["Ann", "Cy"]
+        assert player_names(await together(ann, cy, after=old)) == ["Ann", "Cy"]
 
 
 async def test_removed_phone_with_a_new_key_needs_a_click_despite_the_old_link(
@@ -251,7 +247,7 @@ async def test_removed_phone_with_a_new_key_needs_a_click_despite_the_old_link(
         (ann,) = await group.table("Ann")
         secret = parse_invite(await ann.link()).secret
         await ann.ask_as_phone(GINA, "Gina", secret)
-        await ann.view(lambda view: "Gina" in names(view))
+        await ann.view(lambda view: "Gina" in player_names(view))
         await ann.control.call(RemovePlayer("gina"))
         assert "has removed you" in str(await ann.ask_as_phone(GINA, "Gina", secret))
         await ann.ask_as_phone(GINA_AGAIN, "Gina", secret)
@@ -266,8 +262,8 @@ async def test_phone_is_seated_at_the_next_table_although_its_host_is_gone(tmp_p
         ann, bob, cy = await group.table("Ann", "Bob", "Cy")
         await ann.ask_as_phone(GINA, "Gina")
         await ann.approve("Gina")
-        await bob.view(lambda view: "Gina" in names(view))
-        old = (await cy.view(lambda view: "Gina" in names(view))).chain
+        await bob.view(lambda view: "Gina" in player_names(view))
+        old = (await cy.view(lambda view: "Gina" in player_names(view))).chain
         await ann.go_home()
         for player in (bob, cy):
             view = await player.view(lambda view: view.next_game.is_possible)
@@ -275,7 +271,7 @@ async def test_phone_is_seated_at_the_next_table_although_its_host_is_gone(tmp_p
             await player.control.call(NextGame(shown=view.next_game.shown))
         await together(bob, cy, after=old)
         await cy.ask_as_phone(GINA, "Gina")
-        await bob.view(lambda view: "Gina" in names(view))
+        await bob.view(lambda view: "Gina" in player_names(view))
 
 
 async def test_reset_link_refuses_strangers_and_still_lets_friends_in(tmp_path: Path) -> None:

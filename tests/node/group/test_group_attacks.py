@@ -17,7 +17,6 @@ from node.group.roster import Roster
 from node.group.seating import NewTable
 from node.group.stall_watch import StallWatch
 from node.lifecycle.node import AtHome, NodeOptions
-from node.lifecycle.open_table import OpenTable
 from node.network.address_book import AddressEntry, genesis_entries
 from node.network.frames import ServiceFrame
 from node.network.invite import parse_invite
@@ -25,22 +24,26 @@ from node.results.stored_games import delete_files, list_games
 from node.storage.internet import InternetSettings, write_internet
 from node.storage.keystore import Keys, credentials_of
 from node.storage.table_file import Table, member_of
-from tests.node.group.groups import PARAMS, Party, Player, end_game, party, start, together
+from tests.node.group.groups import (
+    PARAMS,
+    Party,
+    Player,
+    end_game,
+    party,
+    start,
+    table_of,
+    together,
+)
+from tests.node.group.hostile_hosts import GROUP, MAL, hostile_host
 from tests.node.group.lobbies import RawPeer, visit
-from tests.node.group.test_lobby_joining import GROUP, MAL, hostile_host
-from tests.node.group.test_peers import ANN, open_links
-from tests.node.results.test_result_keeper import until
+from tests.node.group.peer_links import ANN, open_links
+from tests.node.nodes import until
 from transport.base import Counters, parse_address
 from transport.endpoint import NON_MEMBER_LINKS_MAX, dial
 
 pytestmark = pytest.mark.slow
 
 GINA = Keys(b"g" * 32)
-
-
-def table_of(player: Player) -> OpenTable:
-    assert player.node.table is not None
-    return player.node.table
 
 
 def seat_at(table: Table, computer: Computer) -> Answer:

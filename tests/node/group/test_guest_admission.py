@@ -24,8 +24,8 @@ from node.runtime.reporting import table_view
 from node.storage.keystore import Keys
 from node.storage.table_file import member_of, rules_of, sign_join
 from node.views.table import TableView
-from tests.node.group.groups import Player, end_game, party, start, together
-from tests.node.runtime.test_runtime_table import FullMember, running_full_members, started
+from tests.node.group.groups import Player, code_of, end_game, party, start, together
+from tests.node.runtime.members import FullMember, running_full_members, started
 from tests.node.tables import make_table
 
 pytestmark = pytest.mark.slow
@@ -48,10 +48,6 @@ async def ask(host: FullMember, envelope: bytes, *, withdraws: bool = False) -> 
 async def seat(host: FullMember, number: int) -> None:
     (result,) = await host.runtime.submit([Admit(request_of(host, number), 10_000, ())])
     assert not result.receipt.code
-
-
-async def code_of(player: Player) -> bytes:
-    return (await player.node.place()).group.secret
 
 
 async def scan(host: Player, number: int, code: bytes) -> None:

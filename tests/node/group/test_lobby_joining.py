@@ -1,10 +1,7 @@
 """A real node follows an invite to a host that misbehaves (PROTOCOL 15.4 and 15.5)."""
 
 import socket
-from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
 from pathlib import Path
-from typing import Any
 
 import pytest
 import trio
@@ -15,92 +12,28 @@ from consensus.encoding import encode
 from netsim.cluster.genesis import build_signed_table
 from node.errors import OperatorError
 from node.game.params import encode_params
-from node.group.presence import Answer, Consent, Room, Terms
-from node.lifecycle.node import Joining, NodeOptions
-from node.network.address_book import AddressEntry, PeerAddrs, genesis_entries
-from node.network.invite import Invite, format_invite, parse_invite
+from node.group.presence import Answer, Terms
+from node.lifecycle.node import Joining
+from node.network.address_book import AddressEntry, PeerAddrs
+from node.network.invite import parse_invite
 from node.network.invite_dialing import dial_inviter
-from node.replica.genesis import Descriptor, build_descriptor, name_id
-from node.storage.table_file import SignedTable, Table, sign_accept
-from tests.node.group.groups import PARAMS, Player, party
-from tests.node.group.lobbies import KEYS, RawPeer, listening
+from node.replica.genesis import name_id
+from node.storage.table_file import SignedTable
+from tests.node.group.groups import PARAMS, party
+from tests.node.group.hostile_hosts import (
+    GROUP,
+    MAL,
+    NONCE,
+    TABLE,
+    TERMS,
+    Members,
+    hostile_host,
+    send_seat,
+)
+from tests.node.group.lobbies import KEYS
 from transport.base import Address
-from transport.link import Link
 
 pytestmark = pytest.mark.slow
-
-GROUP, NONCE, MAL = b"friday's group 1", b"n" * 16, KEYS[0]
-TERMS = Terms("Friday", encode_params(PARAMS))
-TABLE = build_signed_table([MAL], TERMS.params, nonce=GROUP, nicknames=["Mal"])
-
-
-class Host:
-    """Mal's listener. Bob, who agrees to any lobby as a bot does, has followed her invite."""
-
-    def __init__(self, bob: Player) -> None:
-        self.bob, self.listener_scope = bob, trio.CancelScope()
-        self.closes_links = False
-        self._sender, self._peers = trio.open_memory_channel[RawPeer](100)
-
-    async def serve(self, link: Link) -> None:
-        if not self.closes_links:
-            self._sender.send_nowait(peer := RawPeer(link, MAL, "Mal"))
-            await peer.run()
-
-    async def accept(self) -> None:
-        """Wait for Bob's next link and his request on it."""
-        self.peer = await self._peers.receive()
-        self.joiner = (await self.peer.hear(lambda presence: presence.requests)).sender
-
-    def room(self, **changes: object) -> Room:
-        computers, stacks = (self.peer.own, self.joiner), (PARAMS.buy_in,) * 2
-        return replace(Room(TERMS, 2, computers, stacks, ("Mal", "Bob")), **changes)
-
-    async def draft(self) -> Descriptor:
-        """Show Bob the lobby, and return the descriptor that he expects."""
-        await self.peer.send(room=(self.room(),))
-        (consent,) = (await self.peer.hear(lambda presence: presence.consent)).consent
-        members, nonces = (
-            (self.peer.own.member, self.joiner.member),
-            {self.joiner.identity: consent.nonce},
-        )
-        return build_descriptor(
-            TERMS.name, NONCE, members, TERMS.params, group=GROUP, nonces=nonces
-        )
-
-    async def offer(self, draft: Descriptor) -> None:
-        await self.peer.send(room=(self.room(),), consent=(Consent(TERMS, NONCE, draft=(draft,)),))
-
-    async def signed_table(self) -> Table:
-        """Get Bob's signature, and return the table without telling him."""
-        await self.offer(draft := await self.draft())
-        signed = await self.peer.hear(lambda presence: any(c.accept for c in presence.consent))
-        accepts = tuple(
-            signed.consent[0].accept if member == self.joiner.member else sign_accept(MAL, draft)
-            for member in draft.members
-        )
-        return Table(draft, accepts, ((), ()))
-
-    async def wait_until_handled(self, **fields: Any) -> None:
-        """Send a presence, and wait until Bob has acted on it."""
-        await self.peer.send(room=(self.room(seats=9),), **fields)
-        await self.bob.lobby(lambda lobby: lobby.seats == 9)
-
-    async def error(self) -> str:
-        error = await self.bob.error()
-        assert not self.bob.data_dir.table_ids()
-        return error
-
-
-@asynccontextmanager
-async def hostile_host(root: Path) -> AsyncIterator[Host]:
-    async with party(root) as group:
-        host = Host(await group.player("Bob", options=NodeOptions(confirms=True)))
-        async with listening(MAL, GROUP, host.serve, listener_scope=host.listener_scope) as address:
-            host.bob.join(
-                format_invite(Invite(GROUP, MAL.identity.public_key, NONCE, (str(address),)))
-            )
-            yield host
 
 
 def terms_with(**changes: object) -> Terms:
@@ -185,7 +118,6 @@ def announced(entry: AddressEntry, signer: int, address: str) -> AddressEntry:
     return replace(entry, announcement=build_envelope(key_id(entry.identity), payload, signature))
 
 
-Members = Callable[[AddressEntry, AddressEntry], tuple[AddressEntry, ...]]
 INVALID_MEMBERS: dict[str, tuple[Members, str]] = {
     "invalid name": (lambda mal, bob: (mal, replace(bob, nickname="B  b")), "list: nickname"),
     "invalid address": (lambda mal, bob: (replace(mal, addresses=("far",)), bob), "list: 'far'"),
@@ -197,12 +129,6 @@ INVALID_MEMBERS: dict[str, tuple[Members, str]] = {
     "forged announcement": (lambda mal, bob: (announced(mal, 1, "127.0.0.1:9"), bob), "signature"),
     "announced junk": (lambda mal, bob: (announced(mal, 0, "far"), bob), "invalid address"),
 }
-
-
-async def send_seat(host: Host, table: SignedTable, members: Members) -> None:
-    await host.accept()
-    entries = members(genesis_entries(TABLE)[0], AddressEntry(host.joiner.identity, "Bob", ()))
-    await host.peer.send(table=(table,), answer=(Answer(members=entries),))
 
 
 @pytest.mark.parametrize("case", INVALID_MEMBERS)

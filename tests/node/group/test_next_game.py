@@ -25,7 +25,7 @@ from node.storage.config import DataDir
 from node.storage.keystore import Keys, credentials_of
 from node.storage.table_file import Table, params_of, sign_accept
 from node.storage.watermark import SigningWatermark
-from tests.node.nodes import running_node
+from tests.node.nodes import running_node, table_after
 from tests.node.processes import TIMEOUT_SECONDS
 from tests.node.tables import HOST, make_table
 from transport.base import Address, Counters
@@ -41,12 +41,6 @@ async def running(root: Path, table: Table, keys: Keys) -> AsyncIterator[Node]:
     with trio.fail_after(TIMEOUT_SECONDS):
         async with running_node(DataDir(root), table, keys) as node:
             yield node
-
-
-async def table_after(old: Table, node: Node) -> Table:
-    """Wait until the node has moved on from `old`, and return its new table."""
-    await node.stage.wait_for(lambda _: node.table and node.table.runtime.table != old)
-    return (await node.at_table()).runtime.table
 
 
 def successor(old: Table, keys: Sequence[Keys]) -> Table:

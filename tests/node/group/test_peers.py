@@ -1,8 +1,6 @@
 """The limits on the number, lifetime and traffic of group links (PROTOCOL 15.2)."""
 
 import math
-from collections.abc import AsyncIterator
-from contextlib import aclosing, asynccontextmanager
 
 import pytest
 import trio
@@ -17,7 +15,6 @@ from node.group.peers import (
     LINKS_PER_PEER,
     STRANGER_SECONDS,
     Peer,
-    Peers,
 )
 from node.group.presence import (
     PRESENCE_BYTES_MAX,
@@ -30,52 +27,14 @@ from node.group.presence import (
 from node.network.address_book import AddressEntry
 from node.network.frames import ServiceFrame
 from node.storage.keystore import Keys
-from node.storage.table_file import member_of
-from tests.node.group.lobbies import RawPeer, run_in_virtual_time
-from tests.transport.links import STRANGER, A, B, LinkEnd, credentials, open_link_pair
+from tests.node.group.lobbies import run_in_virtual_time
+from tests.node.group.peer_links import ANN, BOB, open_links
+from tests.transport.links import STRANGER
 
 pytestmark = pytest.mark.trio(run=run_in_virtual_time)
 
-ANN, BOB = Computer(member_of(A, "Ann")), Computer(member_of(B, "Bob"))
 MEMBERS = (AddressEntry(ANN.identity, "Ann", ("x" * 80,) * 8),) * 600
 LARGE = Presence(ANN, answer=(Answer(members=MEMBERS),))
-
-
-class Links:
-    """Bob's links, which Ann dials. `changes` counts the reports to his node."""
-
-    def __init__(self, nursery: trio.Nursery) -> None:
-        self.known: set[bytes] = set()
-        self.peers = Peers(self.known.__contains__, lambda _: None, self._count)
-        self.changes, self._nursery = 0, nursery
-
-    def _count(self) -> None:
-        self.changes += 1
-
-    async def connect(
-        self, program: str = "", delay: float = 0, master: bytes = A.master
-    ) -> tuple[RawPeer, Peer]:
-        """Return both ends of a link from one of Ann's programs. It reaches Bob after `delay` s."""
-        end = LinkEnd(credentials(Keys(master, program.encode())))
-        remote, local = (await open_link_pair(end)).links
-        await trio.sleep(delay)
-
-        async def serve() -> None:
-            async with aclosing(local):
-                await self.peers.serve(local)
-
-        ann = RawPeer(remote, A, "Ann")
-        self._nursery.start_soon(ann.run)
-        self._nursery.start_soon(serve)
-        await trio.sleep(0.001)
-        return ann, list(self.peers)[-1]
-
-
-@asynccontextmanager
-async def open_links() -> AsyncIterator[Links]:
-    async with trio.open_nursery() as nursery:
-        yield Links(nursery)
-        nursery.cancel_scope.cancel()
 
 
 async def test_link_closes_after_a_few_seconds_unless_the_node_extends_it() -> None:

@@ -31,13 +31,21 @@ from node.storage.internet import InternetOptions, InternetSettings
 from node.storage.keystore import Keys, credentials_of
 from node.storage.table_file import member_of, sign_join
 from node.storage.watermark import SigningWatermark
-from tests.node.group.groups import PARAMS, Party, Player, end_game, party, start, together
+from tests.node.group.groups import (
+    PARAMS,
+    PLAN,
+    Party,
+    Player,
+    end_game,
+    open_place,
+    party,
+    start,
+    table_of,
+    together,
+)
+from tests.node.group.hostile_hosts import GROUP, MAL, TABLE, hostile_host, send_seat
 from tests.node.group.lobbies import KEYS, RawPeer, listening, visit
-from tests.node.group.test_applicants import PLAN, open_place
-from tests.node.group.test_group_attacks import table_of
-from tests.node.group.test_lobby_joining import GROUP, MAL, TABLE, hostile_host, send_seat
-from tests.node.nodes import running_node
-from tests.node.results.test_result_keeper import until
+from tests.node.nodes import running_node, until
 from tests.node.tables import make_table
 from transport.base import Counters, parse_address
 from transport.endpoint import dial

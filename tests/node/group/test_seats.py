@@ -10,7 +10,7 @@ from node.group.addresses import KEYS_MAX, SEATS_PER_ADDRESS, Addresses, load_ad
 from node.group.desk import RETURN_MS, Approves
 from node.replica.guest_budget import PARTY_GUESTS_MAX
 from node.replica.membership import Remove
-from tests.node.group.test_desk import CODE, LIFETIME_MS, Clerk, Table, entry
+from tests.node.group.desks import CODE, LIFETIME_MS, Clerk, Table, entry
 
 OFFICE = "192.0.2.7"
 

@@ -29,8 +29,7 @@ from node.storage.table_file import load_table, member_of, sign_join
 from node.terminal.script import run_line
 from node.terminal.table_text import member_notices
 from tests.cases import long_cases
-from tests.node.group.groups import PARAMS, Player, end_game, party, start, together
-from tests.node.group.test_guest_admission import code_of
+from tests.node.group.groups import PARAMS, Player, code_of, end_game, party, start, together
 
 pytestmark = pytest.mark.slow
 

@@ -31,12 +31,10 @@ from node.results.summary import Status
 from node.storage.config import DataDir
 from node.storage.table_file import Table, load_table, member_of
 from node.storage.watermark import SigningWatermark
-from tests.node.group.groups import PARAMS, Player, end_game, party, start, together
+from tests.node.group.groups import PARAMS, Player, end_game, party, player_names, start, together
 from tests.node.group.lobbies import visit
-from tests.node.group.test_group import names
-from tests.node.results.stalled_tables import forge_result
-from tests.node.results.test_result_keeper import until, withhold_reveals
-from tests.node.results.test_score_of_nodes import play
+from tests.node.nodes import submit_all, until
+from tests.node.results.stalled_tables import forge_result, withhold_reveals
 
 pytestmark = pytest.mark.slow
 
@@ -116,14 +114,14 @@ async def test_roll_that_a_removed_validator_withholds_is_on_hold_until_its_shar
         for player in (ann, mal):  # If Mal's honest node had the shares, it would settle the roll.
             withhold_reveals(table_of(player).runtime, monkeypatch)
         monkeypatch.setattr(table_of(mal).place._exchange, "supplied", lambda _: [])
-        await play(ann.control, Sit(0), PlaceBet(0, CrapsBet.PASS, 0, 100))
+        await submit_all(ann.control, Sit(0), PlaceBet(0, CrapsBet.PASS, 0, 100))
         await until(lambda: bool(old.replica.final.beacon.can_close()))
-        await play(ann.control, Roll(0))
+        await submit_all(ann.control, Roll(0))
         await until(lambda: bool(old.replica.final.closed))
         assert (await ann.control.call(RemovePlayer("Mal"))).continues
         assert not old.is_suspended
         view = await together(ann, after=old.table.chain_id.hex())
-        assert (names(view), view.own.stack) == (["Ann"], 900)
+        assert (player_names(view), view.own.stack) == (["Ann"], 900)
         assert "on hold" in view.next_game.cashed_out[0]
 
         def status() -> Status:

@@ -20,12 +20,7 @@ from node.views.wording import as_sentence
 from tests.node.group.groups import party, start
 from tests.node.group.lobbies import KEYS, LOOPBACK, visit
 from tests.node.processes import new_data_dir
-from tests.node.runtime.test_runtime_table import (
-    FullMember,
-    MemberNode,
-    started,
-    wait_for_view,
-)
+from tests.node.runtime.members import FullMember, MemberNode, started, wait_for_view
 from tests.node.tables import make_table
 from transport.base import Counters
 from transport.endpoint import LinkListener

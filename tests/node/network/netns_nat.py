@@ -8,7 +8,7 @@ Run `python -m tests.node.network.netns_nat MODE` in a new network namespace. Th
 - `symmetric`: both NATs are symmetric. Prints the path by which each of the two players finally
   reaches the other.
 
-`bench/homes.py` describes the network.
+`tests/harness/homes.py` describes the network.
 """
 
 import contextlib
@@ -23,10 +23,10 @@ import msgspec
 import trio
 from msgspec.structs import replace
 
-from bench.homes import SERVER_IPS, Nat, emulated_internet
 from node.cli.status import link_text
 from node.network import backoff
-from tests.node.network.test_mesh import MeshPeer
+from tests.harness.homes import SERVER_IPS, Nat, emulated_internet
+from tests.node.network.meshes import MeshPeer
 from tests.node.processes import run
 from tests.node.tables import make_table
 from transport.base import Address

@@ -13,10 +13,10 @@ import sys
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from bench.homes import SERVER_IPS, Internet, emulated_internet, roll
-from bench.internet import MANUAL_ROLL_RULES
-from bench.servers import Authority, running_coturn, running_mosquitto
 from node.network import upnp
+from tests.harness.homes import SERVER_IPS, Internet, emulated_internet, roll
+from tests.harness.internet_tables import MANUAL_ROLL_RULES
+from tests.harness.servers import Authority, running_coturn, running_mosquitto
 from tests.node.processes import read_files
 
 RELAY_PORT = 8884

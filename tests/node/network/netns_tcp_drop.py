@@ -8,7 +8,7 @@ import subprocess
 
 import trio
 
-from tests.node.network.test_mesh import channel_of, running_meshes
+from tests.node.network.meshes import channel_of, running_meshes
 
 DROP_RULES = """
 table ip t {{

@@ -14,11 +14,11 @@ from pathlib import Path
 
 import trio
 
-from bench.homes import Player, ip, run_in_namespace, wait_for
 from node.network import upnp
 from node.network.mdns import GROUP
 from node.storage.internet import NO_PUBLIC_SERVERS_VARIABLE
-from tests.node.network.test_upnp import FakeUpnpRouter, running_router
+from tests.harness.homes import Player, ip, run_in_namespace, wait_for
+from tests.node.network.upnp_router import FakeUpnpRouter, running_router
 from tests.node.processes import command
 from tests.node.web.apps import UNTIMED_RULES, App, create_player
 

@@ -13,7 +13,6 @@ from node.network.address_book import (
     ANNOUNCEMENT_BURST,
     ANNOUNCEMENT_BYTES_MAX,
     ANNOUNCEMENT_INTERVAL_SECONDS,
-    AddressBook,
     AddressEntry,
     PeerAddrs,
     genesis_entries,
@@ -21,15 +20,9 @@ from node.network.address_book import (
 )
 from node.replica.genesis import ADDRESSES_MAX
 from node.storage.keystore import Keys
-from tests.node.tables import make_table
+from tests.node.network.address_books import ANNOUNCER, KEYS, TABLE, make_book
 
-TABLE, KEYS, _ = make_table(3, ports=[7001, 7002, 7003])
 NEW_ADDRESSES = ("192.0.2.7:7100",)
-ANNOUNCER = KEYS[1].identity.public_key
-
-
-def make_book(path: Path | None = None) -> AddressBook:
-    return AddressBook(TABLE.chain_id, genesis_entries(TABLE), path)
 
 
 def make_announcement(

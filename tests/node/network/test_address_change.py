@@ -9,11 +9,13 @@ from node.control.control_socket import open_control
 from node.control.requests import GetStatus
 from node.game.params import GameParams, encode_params
 from node.storage.config import Config, DataDir, write_config
-from tests.e2e.test_joining import NodeProcesses, linked, nodes  # noqa: F401  (a fixture)
+from tests.node.node_processes import NodeProcesses, linked, nodes
 from tests.node.nodes import run_node
 from tests.node.tables import HOST, make_table
 from tests.ports import free_ports
 from transport.base import Address
+
+__all__ = ["nodes"]
 
 TIMEOUT_SECONDS = 60
 
@@ -49,7 +51,7 @@ async def test_two_members_that_change_address_in_turn_reconnect_using_announcem
 
 @pytest.mark.process
 def test_members_that_all_changed_address_at_once_reconnect_using_a_new_invite(
-    nodes: NodeProcesses,  # noqa: F811
+    nodes: NodeProcesses,
 ) -> None:
     nodes.open_table(["anna", "ben"], bot=())
     nodes.stop()

@@ -7,7 +7,7 @@ from trio.testing import MockClock
 from node.network import announcer as announcer_module
 from node.network.address_book import ANNOUNCEMENT_BURST
 from node.network.announcer import AddressAnnouncer
-from tests.node.network.test_address_book import ANNOUNCER, KEYS, TABLE, make_book
+from tests.node.network.address_books import ANNOUNCER, KEYS, TABLE, make_book
 from tests.node.tables import make_mesh
 from transport.base import Address
 

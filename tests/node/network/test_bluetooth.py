@@ -8,7 +8,6 @@ import trio
 
 pytest.importorskip("dbus_fast", reason="BlueZ exists only on Linux")
 
-from bench.runtimes import play
 from node.cli.main import run_command
 from node.control.requests import DecideRequest
 from node.game.params import encode_params
@@ -17,17 +16,17 @@ from node.network.bluetooth import BleLinks, advertised_name, scan_tables
 from node.network.invite import format_invite
 from node.network.mdns import DiscoveredTable
 from node.storage.keystore import credentials_of
+from tests.harness.runtimes import play
 from tests.node.group.groups import party, start
 from tests.node.network.netns_lan import TerminalPlayer
-from tests.node.runtime.test_runtime_table import (
+from tests.node.runtime.members import (
     PARAMS as GAME_PARAMS,
     MemberNode,
     wait_for_agreement,
     wait_for_view,
 )
-from tests.node.tables import make_table
-from tests.node.web.test_waiting_list import INVITE
-from tests.transport.ble.test_bluez import wait_until
+from tests.node.tables import INVITE, make_table
+from tests.transport.ble.streams import wait_until
 from tests.transport.ble.virtual_radio import computers, virtual_radio
 from tests.transport.links import A, B, credentials
 from transport.base import Counters

@@ -21,8 +21,13 @@ from node.storage.internet import InternetOptions, InternetSettings
 from node.storage.keystore import credentials_of
 from tests.node.group.groups import PARAMS, party
 from tests.node.group.lobbies import KEYS, run_in_virtual_time
-from tests.node.network.test_forwarding import block_direct_paths, skip_punching
-from tests.node.network.test_mesh import MeshPeer, channel_of, running_meshes
+from tests.node.network.meshes import (
+    MeshPeer,
+    block_direct_paths,
+    channel_of,
+    running_meshes,
+    skip_punching,
+)
 from tests.node.tables import HOST
 from tests.ports import free_ports
 

@@ -20,33 +20,22 @@ from node.network.nat_traversal import NatTraversal
 from node.runtime.reporting import table_view
 from tests.namespaces import UNSHARE_PREFIX, assert_recovers_before_timeout
 from tests.node.group.lobbies import run_in_virtual_time
-from tests.node.network.test_mesh import MeshPeer, channel_of, running_meshes
-from tests.node.runtime.test_runtime_table import (
-    PARAMS,
-    MemberNode,
-    sit_and_bet,
-    wait_for_agreement,
+from tests.node.network.meshes import (
+    block_direct_paths,
+    channel_of,
+    running_meshes,
+    skip_punching,
 )
+from tests.node.runtime.members import PARAMS, MemberNode, sit_and_bet, wait_for_agreement
 from tests.node.tables import make_table
 from tests.transport.udp.lossy_proxy import LossyProxy
 from transport.endpoint import LinkListener
-
-
-async def skip_punching(_nat: NatTraversal, _peer: object) -> None:
-    """Stub for `keep_punching`. On loopback there is no NAT, so hole punching would succeed."""
 
 
 @pytest.fixture(autouse=True)
 def disable_hole_punching(monkeypatch: pytest.MonkeyPatch) -> None:
     """Disable hole punching, which would replace forwarded links. See `test_hole_punching.py`."""
     monkeypatch.setattr(NatTraversal, "keep_punching", skip_punching)
-
-
-def block_direct_paths(peers: list[MeshPeer], *pairs: tuple[int, int]) -> None:
-    """Remove the addresses that each pair of members has for each other, so neither can dial."""
-    for first, second in pairs:
-        peers[first].set_addresses(peers[second])
-        peers[second].set_addresses(peers[first])
 
 
 @pytest.mark.slow

@@ -19,8 +19,14 @@ from node.network.hole_punching import (
 )
 from node.network.nat_traversal import NatTraversal
 from tests.namespaces import UNSHARE_PREFIX
-from tests.node.network.test_forwarding import block_direct_paths, skip_punching
-from tests.node.network.test_mesh import channel_of, in_dial_order, running_meshes, set_delays
+from tests.node.network.meshes import (
+    block_direct_paths,
+    channel_of,
+    in_dial_order,
+    running_meshes,
+    set_delays,
+    skip_punching,
+)
 from tests.transport.udp.lossy_proxy import LossyProxy
 from transport.base import Address
 from transport.udp.connection import HELLO_ATTEMPTS_MAX, WELCOME_BYTES

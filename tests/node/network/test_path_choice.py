@@ -9,12 +9,12 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from bench.radio import Adapter, Radio
 from node.network.bluetooth import BleLinks
 from node.network.channel import PathRank
 from node.network.path_choice import Path, PathChoice
 from node.storage.keystore import credentials_of
-from tests.node.network.test_mesh import MeshPeer, channel_of
+from tests.harness.radio import Adapter, Radio
+from tests.node.network.meshes import MeshPeer, channel_of
 from tests.node.tables import make_table
 
 RELAY, MEMBER = Path(PathRank.BROKERED, b"relay"), Path(PathRank.FORWARDED, b"member")

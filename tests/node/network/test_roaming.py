@@ -12,7 +12,7 @@ from node.group.stored_tables import store_new_table
 from node.storage.config import DataDir, write_config
 from node.storage.keystore import Keys, create_keys
 from tests.namespaces import assert_recovers_before_timeout
-from tests.node.runtime.test_runtime_table import PARAMS
+from tests.node.runtime.members import PARAMS
 from tests.transport.udp.roaming import FIRST_IP, FRIEND, PORT
 
 

@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from bench.servers import Authority, Server
 from node.network.server_checks import check_servers, describe_nat
+from tests.harness.servers import Authority, Server
 from tests.node.processes import new_data_dir, run, usage_error
 from tests.ports import free_address
 from tests.servers import private_relay

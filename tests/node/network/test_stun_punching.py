@@ -6,11 +6,10 @@ Loopback has no NAT, so the members are kept apart by not knowing each other's a
 import pytest
 import trio
 
-from bench.servers import LOOPBACK, Server
 from node.network.hole_punching import ObservedAddresses, credible_addresses
 from node.storage.internet import InternetSettings
-from tests.node.network.test_forwarding import block_direct_paths
-from tests.node.network.test_mesh import running_meshes
+from tests.harness.servers import LOOPBACK, Server
+from tests.node.network.meshes import block_direct_paths, running_meshes
 from tests.ports import free_address
 from transport.base import Address
 

@@ -15,7 +15,7 @@ from node.replica.membership import Admit, EndGame, Remove, SetLocked
 from node.replica.mempool import AnyOperation
 from node.replica.outbox import PREVIEWED_MAX
 from tests.node.proof_fixtures import assert_refuted, with_fields
-from tests.node.replica.test_execution import signed_join
+from tests.node.replica.memberships import signed_join
 from tests.node.signed_table import SignedTable
 
 pytestmark = pytest.mark.simulation

@@ -13,7 +13,6 @@ from typing import Any, TypeAlias
 import pytest
 from msgspec.structs import replace
 
-from bench.data_dirs import chain_of_records
 from consensus.crypto.signing import verify
 from consensus.encoding import decode_as, encode
 from consensus.protocol.effects import (
@@ -45,6 +44,7 @@ from node.replica.membership import EPOCH_MS_MIN, SetVote
 from node.storage.config import DataDir
 from node.storage.keystore import Keys
 from node.storage.store import STORE_FILE, FinalBlock, _Manifest, _put_meta
+from tests.harness.data_dirs import chain_of_records
 from tests.node.processes import ROOT, command, run_checked, table_root
 from tests.node.signed_table import SignedTable
 

@@ -18,8 +18,8 @@ from node.recording import ring_buffer as ring
 from node.recording.entries import InputKind, RunStart
 from node.recording.ring_buffer import RING_DIR, read_entries, ring_files
 from node.replica import replica as replica_module
-from tests.e2e.test_catching_up import RestartableNode, at_height, fill_blocks, play
 from tests.node.recording.harness import replay_inputs
+from tests.node.restartable_nodes import RestartableNode, at_height, fill_blocks, play
 from tests.node.tables import HOST
 
 SNAPSHOT_INTERVAL = 12

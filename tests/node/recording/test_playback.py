@@ -2,14 +2,14 @@
 
 import pytest
 
-from bench.craps_cluster import CrapsCluster
-from bench.scripted_network import ScriptedNetwork
 from consensus.encoding import decode_as
 from consensus.protocol.effects import EpochKeysLogged, Persist, SharesLogged
 from consensus.vss.dealing import split_digests
 from netsim.scenario.resolve import resolve
 from netsim.scenario.schema import load_scenario
 from netsim.tiers.core import CoreTierRun
+from tests.harness.craps_cluster import CrapsCluster
+from tests.harness.scripted_network import ScriptedNetwork
 from tests.node.recording.harness import RecordedCluster
 
 pytestmark = pytest.mark.simulation

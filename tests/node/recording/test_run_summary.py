@@ -2,11 +2,11 @@
 
 import pytest
 
-from bench.craps_cluster import CrapsCluster
 from node.game.operations import CreateSession
 from node.game.registry import CRAPS
 from node.recording.entries import InputKind
 from node.recording.run_summary import ROUND_BYTES_MAX, RunObserver
+from tests.harness.craps_cluster import CrapsCluster
 
 
 @pytest.mark.simulation

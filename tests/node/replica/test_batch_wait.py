@@ -2,7 +2,6 @@
 
 import pytest
 
-from bench.craps_cluster import CRAPS, CrapsCluster
 from node.game.craps.bets import CrapsBet
 from node.game.operations import CreateSession, PlaceBet, Sit
 from node.game.params import KB_PER_MINUTE_MAX, GameParams
@@ -16,6 +15,7 @@ from node.replica.batch_wait import (
     BatchWait,
 )
 from node.replica.mempool import Mempool
+from tests.harness.craps_cluster import CRAPS, CrapsCluster
 
 COMPUTERS, GUEST = range(4), 4
 BET = PlaceBet(0, CrapsBet.FIELD, 0, 1)

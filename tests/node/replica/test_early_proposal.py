@@ -2,7 +2,6 @@
 
 import pytest
 
-from bench.craps_cluster import CRAPS, CrapsCluster
 from consensus.protocol.effects import ActionLogged, BlockLogged, Persist, Send, VoteLogged
 from consensus.protocol.messages import FrameType, VoteKind
 from netsim.model.distributions import DurationDistribution
@@ -10,6 +9,7 @@ from netsim.model.network_model import Links
 from node.game.operations import CreateSession, Sit
 from node.replica.early_proposal import order_effects
 from node.replica.effects import PeerId, Submission, partition_effects
+from tests.harness.craps_cluster import CRAPS, CrapsCluster
 
 pytestmark = pytest.mark.simulation
 

@@ -2,10 +2,10 @@
 
 import pytest
 
-from bench.craps_cluster import CrapsCluster
 from consensus.evidence import OffenceKind
 from node.replica import evidence_pool
 from node.replica.evidence_pool import EvidencePool
+from tests.harness.craps_cluster import CrapsCluster
 
 
 def test_evidence_beyond_the_block_limit_is_offered_after_the_earlier_conviction(

@@ -38,7 +38,6 @@ from node.game.session import Phase
 from node.replica import block_space, mempool
 from node.replica.batch_wait import BATCH_WAIT_DELTAS, BUSY_STREAK
 from node.replica.execution import MEMBER_OPERATIONS_MAX, SYSTEM_ITEMS_MAX, Execution, _Transition
-from node.replica.genesis import Join, MemberKeys
 from node.replica.membership import (
     EPOCH_MS_MIN,
     Admit,
@@ -48,7 +47,6 @@ from node.replica.membership import (
     ReportAbsent,
     SetVote,
     new_member,
-    prove_key,
     request_id,
     verify_join_request,
 )
@@ -60,8 +58,8 @@ from node.replica.mempool import (
     sign_action,
 )
 from node.replica.state import ChainContext, genesis_state, open_epoch
+from tests.node.replica.memberships import CHAIN, signed_join
 
-CHAIN = digest("test", b"execution")
 PLAYERS = 16
 KEYS = [SigningKey(digest("key", bytes((i,)))) for i in range(PLAYERS)]
 
@@ -455,15 +453,6 @@ def test_removal_returns_removable_bets() -> None:
     assert validator.apply(0, Remove(1)) == ReceiptCode.DONE
     assert validator.execution.final.game.accounts[1].chips == params.buy_in
     assert validator.apply(1, PlaceBet(0, 1, 0, 10)) == ReceiptCode.REMOVED
-
-
-def signed_join(
-    seed: bytes, guest: int = 1, chain_id: bytes = CHAIN, name: str = "bob"
-) -> tuple[SigningKey, bytes]:
-    key, consensus_key = SigningKey(digest("guest", seed)), SigningKey(digest("unused", seed))
-    member = MemberKeys(key.public_key, consensus_key.public_key, digest("box", seed), name)
-    proof = b"" if guest else prove_key(consensus_key, key.public_key, chain_id)
-    return key, sign_envelope(key, Domain.JOIN, chain_id, encode(Join(member, guest, proof)))
 
 
 def test_restoring_a_guests_seat_takes_a_majority_and_transfers_no_chips() -> None:

@@ -15,6 +15,7 @@ from node.replica.execution import Execution
 from node.replica.membership import EPOCH_MS_MIN, Membership, new_member
 from node.replica.mempool import AnyOperation, Mempool, sign_action
 from node.replica.state import ChainContext, ChainState, genesis_state
+from tests.consensus.beacon.dealt_chain import DealtChain, with_first_opening
 from tests.consensus.beacon.harness import (
     CHAIN,
     corrupt_share,
@@ -22,7 +23,6 @@ from tests.consensus.beacon.harness import (
     make_signers,
     open_void_secret,
 )
-from tests.consensus.beacon.test_state import DealtChain, with_first_opening
 
 
 @pytest.mark.parametrize(

@@ -46,6 +46,7 @@ from node.replica.membership import (
     prove_key,
     verify_join_request,
 )
+from tests.node.replica.memberships import key_of, make_member, make_membership
 
 NO_PROOF = bytes(64)
 """Block execution checks the proof of `NextKeys`, so `Membership` ignores it."""
@@ -56,32 +57,10 @@ def is_changing(membership: Membership) -> bool:
     return membership.is_change_due(NOW_MS, in_play=False)
 
 
-def key_of(name: str) -> bytes:
-    return SigningKey(digest("key", name.encode())).public_key
-
-
 def previous_keys(membership: Membership) -> tuple[bytes, ...]:
     previous = membership.previous_validators()
     assert previous is not None
     return previous.keys
-
-
-def make_member(name: str, *, wants_vote: int = 1) -> Member:
-    consensus_key, dealing_key = key_of(f"{name} vote"), digest("box", name.encode())
-    return Member(
-        key_of(name),
-        name,
-        consensus_key,
-        dealing_key,
-        consensus_key,
-        dealing_key,
-        wants_vote=wants_vote,
-    )
-
-
-def make_membership(n: int, *, followers: int = 0) -> Membership:
-    members = [make_member(f"p{i}", wants_vote=int(i < n)) for i in range(n + followers)]
-    return Membership.genesis(members, range(n))
 
 
 def make_inactive(membership: Membership, *slots: int) -> None:

@@ -4,7 +4,6 @@ from collections.abc import Iterable
 
 import pytest
 
-from bench.craps_cluster import CrapsCluster
 from consensus.protocol.messages import FrameType, frame
 from netsim.model.distributions import DurationDistribution
 from netsim.model.network_model import Links
@@ -14,6 +13,7 @@ from node.replica import mempool, rebroadcast
 from node.replica.effects import PeerId
 from node.replica.mempool import ACTIONS_AHEAD_MAX, sign_action
 from node.replica.rebroadcast import RESEND_DELTAS
+from tests.harness.craps_cluster import CrapsCluster
 
 pytestmark = [pytest.mark.simulation, pytest.mark.slow]
 

@@ -2,7 +2,6 @@
 
 import pytest
 
-from bench.craps_cluster import CRAPS, CrapsCluster
 from consensus.crypto.signing import KeyId, build_envelope, parse_envelope
 from consensus.protocol.effects import ActionLogged, PeerFault, Send
 from consensus.protocol.messages import (
@@ -23,6 +22,7 @@ from node.replica.effects import PeerId, Submission
 from node.replica.mempool import sign_action
 from node.replica.outbox import PREVIEWED_MAX
 from node.replica.replica import DEFER_MS_MAX
+from tests.harness.craps_cluster import CRAPS, CrapsCluster
 
 pytestmark = pytest.mark.simulation
 

@@ -2,8 +2,8 @@
 
 import pytest
 
-from bench.craps_cluster import CrapsCluster
 from node.replica.effects import PeerId
+from tests.harness.craps_cluster import CrapsCluster
 
 pytestmark = pytest.mark.simulation
 

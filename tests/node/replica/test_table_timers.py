@@ -4,13 +4,13 @@ from itertools import pairwise
 
 import pytest
 
-from bench.craps_cluster import CRAPS, CrapsCluster
 from netsim.model.distributions import DurationDistribution
 from netsim.model.network_model import Links
 from node.game.craps.bets import CrapsBet
 from node.game.operations import CreateSession, PlaceBet, Sit, TakeDown
 from node.game.params import GameParams
 from node.replica.effects import Submission
+from tests.harness.craps_cluster import CRAPS, CrapsCluster
 
 pytestmark = pytest.mark.simulation
 

@@ -3,9 +3,9 @@
 import random
 from collections.abc import Callable, Sequence
 
+import pytest
 from msgspec.structs import replace
 
-from bench.data_dirs import chain_of_records
 from consensus.crypto.signing import Domain, Signer, parse_envelope, sign_envelope, verify
 from consensus.encoding import encode
 from consensus.light_client import FinalHeader
@@ -14,6 +14,7 @@ from consensus.protocol.validators import bitmap
 from netsim.byzantine.strategies import adversary_factory
 from node.game.params import GameParams
 from node.proofs.replay import finality_of
+from node.replica.effects import PeerId
 from node.replica.state import ChainState, state_roots
 from node.results.evidence import (
     ProvedState,
@@ -23,7 +24,9 @@ from node.results.evidence import (
     verify_result,
 )
 from node.results.summary import Result, Summary, summarize
+from node.runtime.runtime import ProtocolRuntime
 from node.storage.table_file import Table
+from tests.harness.data_dirs import chain_of_records
 from tests.node.signed_table import SignedTable
 
 PARAMS = GameParams(betting_min_ms=200)
@@ -115,3 +118,13 @@ class ResultTable(SignedTable):
         result = merge_result(proved, stored, self.identity_of(host), load)
         assert isinstance(result, Result), result
         return result
+
+
+def withhold_reveals(runtime: ProtocolRuntime, monkeypatch: pytest.MonkeyPatch) -> None:
+    send = runtime.mesh.send
+
+    def send_others(to: PeerId | None, frame: bytes) -> None:
+        if frame[0] not in REVEALS:
+            send(to, frame)
+
+    monkeypatch.setattr(runtime.mesh, "send", send_others)

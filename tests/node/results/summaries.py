@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 
 from consensus.encoding import digest
-from node.results.report import ID_CHARS
+from node.results.report import ID_CHARS, StandingsReport, build_report
 from node.results.result_store import ResultStore
 from node.results.summary import PlayerResult, Result, Status, Summary
 
@@ -65,3 +65,11 @@ def result_of(
         continues=key_of(continues) if continues else b"",
     )
     return Result(summary, evidence)
+
+
+def report_of(store: ResultStore, result: str = "") -> StandingsReport:
+    return build_report(store.all(), None, result=result, labels=store.labels)
+
+
+def nets_of(store: ResultStore) -> dict[str, int]:
+    return {row.name: row.net for row in report_of(store).history.players}

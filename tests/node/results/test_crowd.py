@@ -20,8 +20,7 @@ from node.results.standings_text import standings_csv
 from node.results.summary import EVIDENCE_BYTES_MAX
 from node.views.history import SAMPLES_MAX, GameHistory, Hand
 from tests.node.results.stalled_tables import ResultTable
-from tests.node.results.summaries import key_of, result_of
-from tests.node.results.test_score import report_of
+from tests.node.results.summaries import key_of, report_of, result_of
 
 
 def test_phone_gets_the_leaders_and_its_own_row_and_chart(tmp_path: Path) -> None:

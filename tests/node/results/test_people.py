@@ -16,9 +16,8 @@ from node.results.result_store import LABELS_FILE, ResultStore, Source
 from node.storage.files import write_atomic
 from node.storage.keystore import Keys
 from tests.node.group.groups import PARAMS, Party, Player, end_game, party, start, together
-from tests.node.results.summaries import GROUP, key_of, result_of
-from tests.node.results.test_result_keeper import until
-from tests.node.results.test_score import nets_of, report_of
+from tests.node.nodes import until
+from tests.node.results.summaries import GROUP, key_of, nets_of, report_of, result_of
 
 NEW = key_of("Gina/new")
 APART = f"Gina ({NEW.hex()[:8]})"

@@ -1,7 +1,7 @@
 """Running nodes write their results, and settle a withheld roll over their links."""
 
 import shutil
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, closing
 from pathlib import Path
 
@@ -14,7 +14,6 @@ from node.game.craps.bets import CrapsBet
 from node.game.operations import CreateSession, PlaceBet, Ready, Roll, Sit
 from node.game.params import GameParams, encode_params
 from node.group.stored_tables import read_games, store_new_table
-from node.replica.effects import PeerId
 from node.results.result_exchange import ResultExchange
 from node.results.result_keeper import WRITE_INTERVAL_SECONDS, ResultKeeper
 from node.results.result_store import ResultStore, Source
@@ -24,8 +23,8 @@ from node.storage.config import DataDir
 from node.storage.keystore import Keys
 from node.storage.store import NodeStore
 from node.storage.table_file import Table
-from tests.node.nodes import run_node
-from tests.node.results.stalled_tables import REVEALS, ResultTable
+from tests.node.nodes import run_node, until
+from tests.node.results.stalled_tables import ResultTable, withhold_reveals
 from tests.node.tables import make_table
 
 pytestmark = pytest.mark.slow
@@ -46,21 +45,6 @@ async def running(
         with trio.fail_after(60):
             yield runtimes, stores
         nursery.cancel_scope.cancel()
-
-
-async def until(condition: Callable[[], bool]) -> None:
-    while not condition():  # noqa: ASYNC110
-        await trio.sleep(0.02)
-
-
-def withhold_reveals(runtime: ProtocolRuntime, monkeypatch: pytest.MonkeyPatch) -> None:
-    send = runtime.mesh.send
-
-    def send_others(to: PeerId | None, frame: bytes) -> None:
-        if frame[0] not in REVEALS:
-            send(to, frame)
-
-    monkeypatch.setattr(runtime.mesh, "send", send_others)
 
 
 async def settled_stacks(stores: Sequence[ResultStore], table: Table, height: int) -> object:

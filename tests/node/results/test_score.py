@@ -7,12 +7,11 @@ from msgspec.structs import replace
 
 from node.errors import OperatorError
 from node.results.game_report import build_game_report
-from node.results.report import StandingsReport, build_report
 from node.results.result_store import ResultStore, Source
 from node.results.standings_text import standings_csv, standings_text
 from node.results.summary import NO_COLOR
 from node.views.history import GameHistory, Hand
-from tests.node.results.summaries import GROUP, decide_best, key_of, result_of
+from tests.node.results.summaries import GROUP, decide_best, key_of, nets_of, report_of, result_of
 
 ANN, BEN = key_of("Ann"), key_of("Ben")
 FIRST = result_of("first", {"Ann": -1_000, "Ben": 50, "Cy": 20}, buy_ins={"Ann": 2_000})
@@ -25,14 +24,6 @@ SECOND = result_of(
 def store(tmp_path: Path) -> ResultStore:
     """Ann's results."""
     return ResultStore(tmp_path, ANN)
-
-
-def report_of(store: ResultStore, result: str = "") -> StandingsReport:
-    return build_report(store.all(), None, result=result, labels=store.labels)
-
-
-def nets_of(store: ResultStore) -> dict[str, int]:
-    return {row.name: row.net for row in report_of(store).history.players}
 
 
 def states_of(store: ResultStore) -> list[str]:

@@ -31,11 +31,9 @@ from node.storage.config import DataDir
 from node.storage.keystore import Keys
 from node.storage.table_file import Table, member_of, sign_join
 from node.views.table import TableView
-from tests.node.group.test_next_game import table_after
-from tests.node.group.test_rejoining import BUY_IN, KEYS, identity, running_group
-from tests.node.nodes import run_node
+from tests.node.group.stored_groups import BUY_IN, KEYS, identity, running_group
+from tests.node.nodes import run_node, submit_all, table_after, until
 from tests.node.results.stalled_tables import forge_result
-from tests.node.results.test_result_keeper import until
 from tests.node.tables import make_table
 
 pytestmark = pytest.mark.slow
@@ -48,10 +46,6 @@ LOSING_BET = PlaceBet(0, SicboBet.TOTAL, 4, 1_000)
 """It loses on 71 of 72 rolls, and otherwise wins 1,000."""
 WINNING_BETS = [PlaceBet(0, SicboBet.NUMBER, side, 10) for side in range(1, 7)]
 """Together, they win 60 on every roll."""
-
-
-async def play(client: Control, *operations: Operation) -> None:
-    assert not any(result.receipt.code for result in await client.submit(operations))
 
 
 async def play_as_gina(node: Node, *operations: Operation) -> list[int]:
@@ -77,7 +71,7 @@ async def roll(node: Node) -> TableView:
     """Roll as the shooter, and return the view after the roll."""
     client, runtime = Control(node), (await node.at_table()).runtime
     await until(lambda: bool(runtime.replica.final.beacon.can_close()))
-    await play(client, Roll(0))
+    await submit_all(client, Roll(0))
     return await client.wait_for_view(lambda view: not view.layout)
 
 
@@ -95,13 +89,13 @@ async def test_continued_game_has_one_score_and_one_limit_on_rebuys(tmp_path: Pa
             ]
             anna, ben = clients = [Control(node) for node in nodes]
             await admit_gina(clients, first)
-            await play(anna, Sit(0))
+            await submit_all(anna, Sit(0))
             await play_as_gina(nodes[0], Sit(0))
             while (await anna.view()).own.stack:
-                await play(anna, LOSING_BET)
+                await submit_all(anna, LOSING_BET)
                 await play_as_gina(nodes[0], LOSING_BET)
                 await roll(nodes[0])
-            await play(anna, Rebuy())
+            await submit_all(anna, Rebuy())
             assert await play_as_gina(nodes[0], Rebuy()) == [ReceiptCode.DONE]
             before = await ben.wait_for_view(lambda view: view.players[3].bought_in == 2_000)
             assert scores(before)[ANNA] == (1, 2_000, -1_000)
@@ -115,7 +109,7 @@ async def test_continued_game_has_one_score_and_one_limit_on_rebuys(tmp_path: Pa
             assert await table_after(first, nodes[1]) == second
             await anna.wait_for_view(lambda view: view.own.seated)
             await admit_gina(clients, second)
-            await play(anna, *WINNING_BETS)
+            await submit_all(anna, *WINNING_BETS)
             height = (await roll(nodes[0])).height
             for client in clients:
                 view = await client.wait_for_view(lambda view: view.height >= height)
@@ -197,7 +191,7 @@ async def test_state_that_a_sole_validator_invents_costs_its_victim_nothing(
 
         await group.start("Anna", table)
         carla = await group.start("Carla", table)
-        await play(Control(group.nodes["Carla"]), Sit(0))
+        await submit_all(Control(group.nodes["Carla"]), Sit(0))
         forged = invent_loss(carla, stack, bought_in)
 
         # A node offers the result of a table that it has left.

@@ -13,13 +13,8 @@ from node.control.requests import LeaveReply, LeaveTable
 from node.errors import NoTableError
 from node.runtime.reporting import table_view
 from node.terminal.status_text import QUIT_STOPS_NODE
-from tests.node.runtime.test_runtime_table import (
-    FullMember,
-    running_full_members,
-    sit_and_bet,
-    wait_for_view,
-)
-from tests.node.terminal.test_status_text import TerminalDriver
+from tests.node.runtime.members import FullMember, running_full_members, sit_and_bet, wait_for_view
+from tests.node.terminal.driver import TerminalDriver
 from tests.node.view_fixtures import RULES
 
 pytestmark = pytest.mark.slow

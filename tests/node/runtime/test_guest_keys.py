@@ -10,7 +10,7 @@ from node.replica.genesis import Join
 from node.replica.membership import Admit
 from node.storage.keystore import Keys, credentials_of
 from node.storage.table_file import member_of, sign_join
-from tests.node.runtime.test_runtime_table import MemberNode, running_full_members, running_members
+from tests.node.runtime.members import MemberNode, running_full_members, running_members
 from transport.base import Counters, LinkClosed
 from transport.endpoint import dial
 from transport.link import Link

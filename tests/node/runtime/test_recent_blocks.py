@@ -3,13 +3,13 @@
 import pytest
 from msgspec.structs import replace
 
-from bench.craps_cluster import CrapsCluster
 from consensus.encoding import decode_as, encode
 from consensus.light_client import FinalHeader
 from consensus.protocol.effects import Committed
 from node.replica.state import ChainState
 from node.runtime import recent_blocks
 from node.runtime.recent_blocks import ACTIONS_KEPT_MS, RecentBlocks
+from tests.harness.craps_cluster import CrapsCluster
 
 pytestmark = pytest.mark.slow
 

@@ -4,7 +4,7 @@ import contextlib
 import math
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Sequence
-from typing import Any, cast
+from typing import Any
 
 import pytest
 import trio
@@ -16,9 +16,7 @@ from node.errors import OperatorError, TableClosedError
 from node.game.operations import Ready
 from node.game.receipts import Receipt
 from node.network import mesh as mesh_module
-from node.network.mesh import LinkSetup
 from node.replica.effects import PeerId, SubmissionResult
-from node.replica.replica import Replica
 from node.runtime import peer_limits, submissions
 from node.runtime.events import (
     EVENTS_MAX,
@@ -35,7 +33,11 @@ from node.runtime.runtime import BATCH_FRAMES_MAX, ProtocolRuntime
 from node.runtime.statistics import RuntimeCounters
 from node.storage.keystore import credentials_of
 from tests.node.fake_replicas import AnyReplica, FailingJournal, ListJournal, ScriptedReplica
-from tests.node.tables import HOST, TableSetup, make_table
+from tests.node.runtime.fake_tables import (
+    make_runtime,
+    wait_until_idle,
+)
+from tests.node.tables import HOST, make_table
 from transport.base import Address, Counters
 from transport.endpoint import dial
 from transport.link import Link
@@ -47,28 +49,6 @@ def vote_record(view: int) -> VoteLogged:
     return VoteLogged(kind=1, epoch=0, view=view, digest=bytes(32), envelope=b"")
 
 
-def make_runtime(
-    machine: AnyReplica,
-    *,
-    size: int = 1,
-    me: int = 0,
-    journal: ListJournal | None = None,
-    table: TableSetup | None = None,
-) -> tuple[ProtocolRuntime, Address]:
-    """Return a runtime and the address on which it should listen."""
-    seating = table or make_table(size)
-    signed_table, keys, ports = seating
-    journal = journal or ListJournal()
-    runtime = ProtocolRuntime(
-        cast("Replica", machine),  # The fake implements the methods that the runtime calls.
-        journal,
-        signed_table,
-        LinkSetup(credentials_of(keys[me])),
-        wall_ms=lambda: 7,
-    )
-    return runtime, Address(HOST, ports[me])
-
-
 @contextlib.asynccontextmanager
 async def running(machine: AnyReplica, **kwargs: Any) -> AsyncIterator[ProtocolRuntime]:
     """Run one runtime with `machine` as its replica. Fail after 10 seconds."""
@@ -78,32 +58,6 @@ async def running(machine: AnyReplica, **kwargs: Any) -> AsyncIterator[ProtocolR
             await nursery.start(runtime.run, address)
             yield runtime
             nursery.cancel_scope.cancel()
-
-
-@contextlib.asynccontextmanager
-async def running_table(machines: Sequence[AnyReplica]) -> AsyncIterator[list[ProtocolRuntime]]:
-    """Run one runtime for each fake replica, and wait until all are connected."""
-    table = make_table(len(machines))
-    pairs = [make_runtime(machine, me=i, table=table) for i, machine in enumerate(machines)]
-    with trio.fail_after(20):
-        async with trio.open_nursery() as nursery:
-            for runtime, address in pairs:
-                await nursery.start(runtime.run, address)
-            for runtime, _ in pairs:
-                await wait_until_connected(runtime)
-            yield [runtime for runtime, _ in pairs]
-            nursery.cancel_scope.cancel()
-
-
-async def wait_until_connected(runtime: ProtocolRuntime) -> None:
-    with runtime.events.subscribe() as events:
-        while not all(peer.up for peer in runtime.mesh.statistics()):
-            await events.receive()
-
-
-async def wait_until_idle() -> None:
-    """Wait until all other tasks are blocked on I/O or timers."""
-    await trio.testing.wait_all_tasks_blocked(0.02)
 
 
 class Submitter:

@@ -1,7 +1,6 @@
 """A copied data directory reveals no key or share without the passphrase (PROTOCOL 9.2)."""
 
 import shutil
-from collections.abc import Sequence
 from contextlib import closing
 from pathlib import Path
 
@@ -18,30 +17,10 @@ from node.errors import OperatorError
 from node.storage.encryption import EncryptedJournal
 from node.storage.journal import NodeJournal
 from node.storage.keystore import Keys, create_keys, is_encrypted, load_keys
+from tests.node.storage.directories import files_with_plaintext, secrets_of
 from tests.node.storage.store_child import CHAIN_ID
 
 PASSPHRASE = "seven come eleven"
-
-
-def secrets_of(records: Sequence[LogRecord]) -> list[bytes]:
-    """Return every secret key and share in the journal records."""
-    secrets: list[bytes] = []
-    for record in records:
-        match record:
-            case EpochKeysLogged():
-                secrets += [record.vote_seed, record.box_secret]
-            case SharesLogged():
-                secrets.append(record.shares)
-            case _:
-                pass
-    return secrets
-
-
-def files_with_plaintext(data_dir: Path, secrets: Sequence[bytes]) -> list[str]:
-    """Return the names of files that contain the first or last 32 bytes of any secret."""
-    parts = {part for secret in secrets for part in (secret[:32], secret[-32:])}
-    files = {path.name: path.read_bytes() for path in data_dir.iterdir() if path.is_file()}
-    return sorted(name for name, data in files.items() if any(part in data for part in parts))
 
 
 def epoch_keys(epoch: int) -> EpochKeysLogged:

@@ -11,13 +11,11 @@ from pathlib import Path
 import pytest
 from filelock import lock_descriptor
 
-from netsim.cluster.genesis import build_signed_table
 from node import system
 from node.cli.main import run_command
 from node.cli.options import unlock
 from node.control import control_socket
 from node.errors import OperatorError
-from node.group.stored_tables import store_new_table
 from node.recording import log_setup
 from node.runtime import saved_statistics
 from node.storage.config import (
@@ -30,23 +28,13 @@ from node.storage.config import (
 )
 from node.storage.files import LOCK_FILE, lock_data_dir, read_status_file
 from node.storage.journal import NodeJournal, open_for_reading
-from node.storage.keystore import load_keys
 from node.storage.table_file import load_table
 from tests.node.processes import new_data_dir, table_root
+from tests.node.storage.directories import new_seat
 
 LONG_NAME_CODE = 2 if system.IS_WINDOWS or sys.version_info >= (3, 14) else 1
 """The exit code for an overlong name. Windows and newer Pythons report it like a missing file."""
 needs_symlinks = pytest.mark.posix("creating a symbolic link needs a privilege on Windows")
-
-
-def new_seat(path: Path) -> DataDir:
-    """Create a data directory with a key, a one-player table and an empty store."""
-    data_dir = DataDir(new_data_dir(path))
-    keys = load_keys(data_dir.identity)
-    table = build_signed_table([keys], b"params", addresses=[("127.0.0.1:7000",)])
-    store_new_table(data_dir, table)
-    NodeJournal(table_root(path), table.chain_id, keys.identity.public_key).close()
-    return data_dir
 
 
 @pytest.mark.parametrize("name", ["tables", "results", "lobby.txt", "moved.txt"])

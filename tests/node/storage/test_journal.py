@@ -23,8 +23,8 @@ from node.storage.journal import NodeJournal, open_for_reading
 from node.storage.store import SCHEMA_VERSION, NodeStore, Store
 from node.storage.wal import SECTOR_BYTES, WAL_BYTES, WAL_FILE, WriteAheadLog, read_entries
 from node.storage.watermark import SigningWatermark
+from tests.node.storage.crashed_stores import check_batches
 from tests.node.storage.store_child import CHAIN_ID, OWNER, block_at, make_batch
-from tests.node.storage.test_store_crashes import check_batches
 
 
 @pytest.fixture

@@ -17,7 +17,7 @@ from tests.node.processes import (
     start,
     wait_until,
 )
-from tests.node.storage.test_foreign_files import new_seat
+from tests.node.storage.directories import new_seat
 
 
 @pytest.mark.parametrize("command", ["run", "play", "host", "join"])

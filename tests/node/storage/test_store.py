@@ -45,33 +45,14 @@ from node.errors import OperatorError
 from node.storage import store
 from node.storage.files import LOCK_FILE, lock_data_dir
 from node.storage.store import NodeStore, Store
+from tests.node.storage.records import final, read_everything, roll, snapshot, vote
 from tests.node.storage.store_child import CHAIN_ID, OWNER, block_at
-
-
-def vote(view: int, kind: int = 1, epoch: int = 0, digest: bytes = bytes(32)) -> VoteLogged:
-    return VoteLogged(
-        kind=kind, epoch=epoch, view=view, digest=digest, envelope=b"vote%d" % view + digest
-    )
 
 
 def certificate(view: int, kind: int = 1) -> CertificateLogged:
     return CertificateLogged(
         kind=kind, epoch=0, view=view, digest=bytes(32), certificate=b"certificate%d" % view
     )
-
-
-def final(block: BlockLogged, certificate: bytes = b"proof") -> FinalLogged:
-    return FinalLogged(
-        height=block.height, view=block.view, hash=block.hash, certificate=certificate
-    )
-
-
-def snapshot(block: BlockLogged, size: int = 100) -> SnapshotLogged:
-    return SnapshotLogged(height=block.height, hash=block.hash, state=b"s" * size)
-
-
-def roll(number: int, height: int, session: int = 1) -> RollLogged:
-    return RollLogged(session=session, number=number, height=height, proof=b"dice%d" % number)
 
 
 def sample_records() -> list[LogRecord]:
@@ -570,19 +551,6 @@ def test_load_matches_the_reference_model_after_any_sequence_of_appends(
 
 
 # Corruption.
-
-
-def read_everything(reader: Store) -> tuple[object, Recovered, object]:
-    """Return everything that can be read from a store."""
-    heights = range(reader.final_height() + 1)
-    finals = [reader.final(height) for height in heights]
-    rolls = list(reader.rolls())
-    blocks = [reader.block(final_block.hash) for final_block in finals if final_block is not None]
-    return (
-        (reader.chain_id, reader.owner, reader.snapshot()),
-        reader.load(),
-        (finals, blocks, rolls),
-    )
 
 
 def populated_data_dir(tmp_path: Path) -> Path:

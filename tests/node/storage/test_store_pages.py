@@ -11,11 +11,11 @@ import pytest
 from node.errors import OperatorError
 from node.storage import store
 from node.storage.store import NodeStore, Store
+from tests.node.storage.crashed_stores import FRAME_BYTES, crashed_store, recover_from
+from tests.node.storage.records import final, read_everything, roll, snapshot, vote
 from tests.node.storage.store_child import CHAIN_ID, OWNER, block_at
-from tests.node.storage.test_store import final, read_everything, roll, snapshot, vote
-from tests.node.storage.test_store_crashes import FRAME_BYTES, crashed_store, recover_from
 
-__all__ = ["crashed_store"]  # re-exported so that pytest finds the fixture
+__all__ = ["crashed_store"]
 
 PAGE_BYTES = 4096
 

@@ -10,8 +10,8 @@ from node.game.registry import CRAPS
 from node.results.game_report import Award, DiceTotal, GameCharts, build_game_report
 from node.results.report import build_report
 from node.views.history import SAMPLES_MAX, GameHistory, Hand
+from tests.node.game.real_games import craps_game, outcome_of
 from tests.node.game.tables import GameHarness
-from tests.node.game.test_craps_table import craps_game, outcome_of
 from tests.node.results.summaries import result_of
 
 

@@ -14,7 +14,7 @@ from node.game.session import GameSession
 from node.game.state import GameState
 from node.replica.membership import SetVote
 from node.views.table import PayoutView, PlayerViews, build_view
-from tests.node.replica.test_membership import make_membership
+from tests.node.replica.memberships import make_membership
 
 NAMES = ("anna", "ben")
 

@@ -1,11 +1,12 @@
 """Runs `bitcraps app` as a process, and calls its HTTP API."""
 
 import json
+import os
 import re
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Self
@@ -176,3 +177,54 @@ def running_app(data_dir: Path, *options: str, has_key: bool = True) -> Iterator
         write_config(DataDir(data_dir), data_dir.name, LISTEN)
     with App(data_dir, *options) as app:
         yield app
+
+
+@contextmanager
+def double_click(
+    tmp_path: Path, data_dir: Path, command: Sequence[str] = (sys.executable, "-m", "node")
+) -> Iterator[tuple[subprocess.Popen[str], Callable[[], str]]]:
+    """Run plain `bitcraps`. Yield it, and a function that returns the next link that it opens."""
+    browser, opened = tmp_path / "browser", tmp_path / "opened"
+    browser.write_text(f'#!/bin/sh\necho "$1" > {opened}.new && mv {opened}.new {opened}\n')
+    browser.chmod(0o700)
+
+    def next_link() -> str:
+        wait_until(opened.exists)
+        link = opened.read_text().strip()
+        opened.unlink()
+        return link
+
+    variables = {"BITCRAPS_HOME": str(data_dir), "BROWSER": str(browser), "DISPLAY": ":99"}
+    environment = {**os.environ, **variables}
+    environment.pop("SSH_CONNECTION", None)
+    with subprocess.Popen(
+        command, env=environment, stdin=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True
+    ) as process:
+        try:
+            yield process, next_link
+        finally:
+            process.kill()
+
+
+def fetch(url: str, data: bytes | None = None, **headers: str) -> tuple[int, Any]:
+    try:
+        with urlopen(Request(url, data, headers)) as response:
+            return response.status, json.load(response)
+    except HTTPError as error:
+        with error:
+            return error.code, error.read()
+
+
+def start_together(host: App, *others: App) -> str:
+    """Start a game of these apps, and return its link."""
+    link = str(host.open_lobby(rules=UNTIMED_RULES)["lobby"]["link"])
+    for app in others:
+        app.call("app/join", {"nickname": app.data_dir.name, "link": link})
+    for app in others:
+        app.wait_for(lambda state: state["lobby"] and len(state["lobby"]["players"]) > len(others))
+        app.call("app/ready", {})
+    host.wait_for(lambda state: not state["lobby"]["agreement"]["waiting_for"])
+    host.start_game()
+    for app in others:
+        app.wait_for_stage("table")
+    return link

@@ -15,8 +15,6 @@ from urllib.request import urlopen
 import trio
 from playwright.sync_api import Page, sync_playwright
 
-from bench.browser import CHROMIUM, CHROMIUM_ARGS
-from bench.web import ScriptedGuest, start_guest_server
 from node.app.demo_table import DemoPlan, NodeProcess, open_table, prepare
 from node.app.servers import GetLinks
 from node.control.control import NodeAccess
@@ -28,6 +26,8 @@ from node.replica.effects import BlockExecuted
 from node.replica.membership import Admit
 from node.storage.table_file import load_table
 from node.views.table import TableView
+from tests.harness.chromium import CHROMIUM, CHROMIUM_ARGS
+from tests.harness.scripted_guests import ScriptedGuest, start_guest_server
 
 SIZES = {"laptop": (1280, 800), "phone": (390, 844), "small-phone": (320, 640)}
 COMPUTERS = ("Anna", "Ben", "Carla", "Dev")

@@ -8,10 +8,11 @@ from functools import partial
 from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
+import pytest
 from typing_extensions import override
 
-from bench.servers import LOOPBACK, Authority
 from node.web.site import write_site
+from tests.harness.servers import LOOPBACK, Authority
 
 
 class FileHandler(SimpleHTTPRequestHandler):
@@ -39,3 +40,9 @@ def serving_site(authority: Authority, directory: Path) -> Iterator[str]:
             yield f"https://{LOOPBACK}:{server.server_port}/craps/"
         finally:
             server.shutdown()
+
+
+@pytest.fixture
+def site(authority: Authority, tmp_path: Path) -> Iterator[str]:
+    with serving_site(authority, tmp_path / "www") as address:
+        yield address

@@ -10,7 +10,7 @@ from urllib.request import urlopen
 import pytest
 from playwright.sync_api import Browser, Page, expect
 
-from bench.browser import CHROMIUM_ARGS, FULL_CHROMIUM
+from tests.harness.chromium import CHROMIUM_ARGS, FULL_CHROMIUM
 from tests.node.web.conftest import (
     CONNECTIONS_PER_BROWSER,
     GUEST_INVITES,
@@ -18,15 +18,10 @@ from tests.node.web.conftest import (
     Party,
     Visit,
 )
-from tests.node.web.test_guest_failover import ask_to_restore
+from tests.node.web.pages import SET_HIDDEN_JS
+from tests.node.web.phones import ask_to_restore
 
 pytestmark = pytest.mark.extended
-
-SET_HIDDEN_JS = """(value) => {
-  Object.defineProperty(document, "hidden", { value, configurable: true });
-  document.dispatchEvent(new Event("visibilitychange"));
-}"""
-"""A headless browser never hides a tab by itself."""
 
 
 def qr_link(party: Party) -> str:

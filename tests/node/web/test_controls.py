@@ -19,7 +19,7 @@ from tests.node.web.conftest import (
     start_node,
     store_table,
 )
-from tests.node.web.test_browser_limits import SET_HIDDEN_JS
+from tests.node.web.pages import SET_HIDDEN_JS
 
 pytestmark = pytest.mark.extended
 

@@ -2,11 +2,10 @@
 
 from pathlib import Path
 
-import msgspec
 import pytest
 import trio
 from msgspec.structs import replace
-from playwright.sync_api import Page, expect
+from playwright.sync_api import expect
 
 from node.control.control_socket import open_control
 from node.replica.genesis import Join
@@ -14,48 +13,22 @@ from node.replica.membership import Admit
 from node.storage.keystore import Keys
 from node.storage.table_file import member_of, sign_join
 from node.views.lobby import Agreement, LobbyPlayer
-from node.views.table import PayoutView, TableView
 from node.web.app_state import AppState
-from node.web.feed import TablePart, game_page_state
-from tests.node.view_fixtures import RULES
 from tests.node.web.accessibility import assert_accessible
 from tests.node.web.conftest import Party, Visit
-from tests.node.web.test_screen_sizes import CLIPPED_JS, SIZES
-from tests.node.web.test_translation import TRANSLATE_JS
-from tests.node.web.test_whole_table import (
-    DICE,
-    FULL_TABLE,
+from tests.node.web.layout import CLIPPED_JS, PHONE, SIZES, SMALL, WIDE
+from tests.node.web.pages import TRANSLATE_JS
+from tests.node.web.staged_tables import (
     LOBBY,
-    PHONE,
-    SMALL,
-    WIDE,
     Open,
-    player,
-    rolls,
     show,
+    show_table,
+    table_of,
 )
 
 __all__ = ["show"]
 
 pytestmark = [pytest.mark.extended, pytest.mark.slow]
-
-
-def table_of(size: int, me: int) -> TableView:
-    """Return a table whose players are ranked by slot. Every second one is ready."""
-    players = []
-    for slot in range(size):
-        model = FULL_TABLE.players[slot % len(FULL_TABLE.players)]
-        stakes = {bet.name: bet.stake for bet in model.bets} | {"pass": 10}
-        seated = player(f"{model.name[:20]} {slot}", 900 - 3 * slot, stakes)
-        players.append(
-            replace(seated, color=slot, guest=slot > 0, votes=not slot, ready=slot % 2 == 0)
-        )
-    payouts = tuple(PayoutView(player=slot, name="place 8", chips=slot) for slot in range(size))
-    return replace(
-        FULL_TABLE, me=me, shooter=1, players=tuple(players), validator_slots=(0,),
-        member_keys=("",) * size, connections=("",) * size,
-        recent_rolls=rolls(*DICE, payouts=payouts),
-    )  # fmt: skip
 
 
 def lobby_of(size: int) -> AppState:
@@ -64,16 +37,6 @@ def lobby_of(size: int) -> AppState:
     players = *LOBBY.players, *(LobbyPlayer(name, "phone", name[6:]) for name in names)
     agreement = Agreement(computers=("Anna", "Ben"), phones=names)
     return AppState(stage="lobby", lobby=replace(LOBBY, players=players, agreement=agreement))
-
-
-def show_table(show: Open, view: TableView, query: str = "") -> Page:
-    """Open a page that gets only as much of `view` as a node sends."""
-    part = TablePart(RULES, game_page_state(RULES, replace(view, me=-1)), 0)
-    event = msgspec.json.encode(part.document | {"seat": part.seat(view.me)})
-    page = show(AppState(), query=query)
-    page.evaluate("(json) => sendEvent('table', json)", event.decode())
-    page.locator("#players li").first.wait_for()
-    return page
 
 
 @pytest.mark.parametrize(("size", "rows", "summary"), [(16, 16, 0), (17, 8, 1)])

@@ -14,8 +14,8 @@ import trio
 from msgspec.structs import replace
 from playwright.sync_api import expect
 
-from bench.crowd_phones import Guest, take_counts
 from netsim.tiers.browser import Browser
+from tests.harness.crowd_phones import Guest, take_counts
 from tests.node.web.apps import TIMEOUT_SECONDS
 from tests.node.web.conftest import (
     GUEST_INVITES,
@@ -26,8 +26,8 @@ from tests.node.web.conftest import (
     single_node_table,
     start_guest_server,
 )
-from tests.node.web.test_guest_failover import bet_on_field
-from tests.node.web.test_receipts import seated
+from tests.node.web.phones import seated
+from tests.node.web.playing import bet_on_field
 
 pytestmark = pytest.mark.extended
 

@@ -13,7 +13,6 @@ import trio
 from msgspec.structs import replace
 from playwright.sync_api import Locator, Page, expect
 
-from bench.servers import Server
 from consensus.crypto.signing import parse_envelope
 from consensus.encoding import decode_as
 from node.game.craps.bets import CrapsBet
@@ -24,12 +23,15 @@ from node.replica.mempool import ActionBody
 from node.storage.internet import InternetOptions
 from node.web.guests import GuestServer
 from node.web.http import EventStream, HttpRequest, Response
+from tests.harness.servers import Server
 from tests.node.web.apps import TIMEOUT_SECONDS
 from tests.node.web.guest_host import GuestHost, hosting_lobby
-from tests.node.web.test_guest_failover import bet_on_field
-from tests.node.web.test_lobby_page import ask_for_seat, shows
-from tests.node.web.test_receipts import VERIFIED
-from tests.node.web.test_site import phone, site  # noqa: F401  (fixtures)
+from tests.node.web.pages import shows
+from tests.node.web.phones import VERIFIED, ask_for_seat, phone
+from tests.node.web.playing import bet_on_field
+from tests.node.web.sites import site
+
+__all__ = ["phone", "site"]
 
 pytestmark = pytest.mark.extended
 
@@ -89,8 +91,8 @@ class Liar:
 
 @pytest.fixture
 def liar(
-    phone: Page,  # noqa: F811
-    site: str,  # noqa: F811
+    phone: Page,
+    site: str,
     mosquitto: Server,
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,

@@ -20,19 +20,20 @@ from tests.node.view_fixtures import RULES
 from tests.node.web.accessibility import assert_accessible
 from tests.node.web.apps import UNTIMED_RULES, App
 from tests.node.web.conftest import Visit, play_one_roll
-from tests.node.web.test_crowd_screens import show_table, table_of
-from tests.node.web.test_lobby_page import ask_for_seat, shows
-from tests.node.web.test_whole_table import (
+from tests.node.web.layout import HIDDEN_JS, SMALL
+from tests.node.web.pages import shows
+from tests.node.web.phones import ask_for_seat
+from tests.node.web.staged_tables import (
     DICE,
     FULL_TABLE,
-    HIDDEN_JS,
-    SMALL,
     Open,
     player,
     rolls,
     send,
     send_event,
     show,
+    show_table,
+    table_of,
 )
 
 __all__ = ["show"]

@@ -1,7 +1,6 @@
 """Browser tests of the betting layout: bets, tools, keyboard, screen sizes, accessibility."""
 
 import re
-from collections.abc import Callable
 from pathlib import Path
 from typing import Literal
 
@@ -12,7 +11,7 @@ from playwright.sync_api import FloatRect, Locator, Page, ViewportSize, expect
 from node.game.registry import SICBO, encode_choice
 from tests.node.web.accessibility import accessibility_problems
 from tests.node.web.conftest import PHONE, UNTIMED, Visit, single_node_table
-from tests.node.web.test_table import TAP_ALL_JS, sit, stack
+from tests.node.web.playing import TAP_ALL_JS, Press, roll_once, sit, stack
 
 pytestmark = [pytest.mark.extended, pytest.mark.slow]
 
@@ -32,24 +31,6 @@ it.
 
 def bet_button(page: Page, name: str) -> Locator:
     return page.locator(f"#bet-{name.replace(' ', '-')}:visible")
-
-
-Press = Callable[[Locator], None]
-
-
-def roll_once(page: Page, press: Press = Locator.click) -> None:
-    """Press the primary button until one roll has happened."""
-    primary, die = page.locator("#primary"), page.locator("#dice .die").first
-    # This label is temporary and offers no action yet.
-    expect(primary).not_to_contain_text("roll next")
-    if "Roll" not in primary.inner_text():
-        press(primary)
-        expect(primary).to_contain_text("Roll the dice")
-    last = die.get_attribute("id")
-    assert last is not None
-    press(primary)
-    expect(die).not_to_have_id(last)
-    expect(primary).not_to_contain_text("Rolling")  # The payouts follow the dice.
 
 
 def roll_until(page: Page, *, point: bool, press: Press = Locator.click) -> None:

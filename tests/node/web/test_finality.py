@@ -10,8 +10,6 @@ import msgspec
 import pytest
 from playwright.sync_api import Page
 
-from bench.craps_cluster import CrapsCluster
-from bench.data_dirs import chain_of_records
 from consensus.beacon.block_items import recompute_seed
 from consensus.encoding import decode_as, encode
 from consensus.light_client import FinalHeader
@@ -28,6 +26,8 @@ from node.proofs.replay import ReplayedBlock, StoredChain, finality_of, replay
 from node.replica.epoch_change import build_epoch_change
 from node.replica.membership import EPOCH_MS_MIN, SetVote, genesis_members
 from node.runtime.recent_blocks import KeptBlock, KeptState
+from tests.harness.craps_cluster import CrapsCluster
+from tests.harness.data_dirs import chain_of_records
 
 pytestmark = pytest.mark.extended
 

@@ -2,8 +2,6 @@
 
 import re
 import socket
-import subprocess
-import sys
 from collections.abc import Callable
 from pathlib import Path
 from urllib.request import urlopen
@@ -18,12 +16,10 @@ from node.replica.mempool import sign_action
 from node.storage.app_settings import load_app_settings, update_app_settings
 from node.storage.config import DataDir
 from node.web.guests import PORTS
-from tests.node.processes import run_checked, wait_until
+from tests.node.processes import binary_output, run_checked, wait_until
 from tests.node.web.accessibility import assert_accessible
-from tests.node.web.apps import UNTIMED_RULES, App
+from tests.node.web.apps import App, fetch, start_together
 from tests.node.web.conftest import (
-    ROOT,
-    TIMEOUT_SECONDS,
     FourNodeTable,
     Party,
     Visit,
@@ -31,14 +27,10 @@ from tests.node.web.conftest import (
     play_one_roll,
 )
 from tests.node.web.guest_host import hosting_table
-from tests.node.web.test_guests import fetch, sit_down
+from tests.node.web.phones import ask_to_restore, sit_down, wait_for_fallbacks
+from tests.node.web.playing import bet_on_field
 
 pytestmark = pytest.mark.extended
-
-FRAME_IS_LOADED_JS = """() => {
-  const frames = document.querySelectorAll("iframe");
-  return frames.length === 1 && frames[0].contentDocument?.URL.endsWith("failover-frame");
-}"""
 
 
 async def get_index(port: int) -> bytes:
@@ -68,35 +60,6 @@ async def test_guest_server_moves_from_a_busy_port_and_says_so(tmp_path: Path) -
         (warning,) = (await host.feed.page_state())["warnings"]
         assert warning.startswith(f"Port {old} is in use, so phones now join on port {port}.")
         assert (await get_index(port)).startswith(b"HTTP/1.1 200")
-
-
-def binary_output(*args: object) -> bytes:
-    command = [sys.executable, "-m", "node", *map(str, args)]
-    return subprocess.run(
-        command, cwd=ROOT, check=True, capture_output=True, timeout=TIMEOUT_SECONDS
-    ).stdout
-
-
-def bet_on_field(phone: Page, chips: int) -> None:
-    """Add 5 chips to the field bet, and wait until a stake of `chips` is final."""
-    phone.locator("#bet-field").click()
-    chip = phone.locator("#bet-field .my-chip")
-    expect(chip).to_have_text(str(chips))
-    expect(chip).to_have_class(re.compile(r"^my-chip p[0-7]( striped)?$"))
-
-
-def ask_to_restore(phone: Page, name: str) -> None:
-    phone.locator("#name").fill(name)
-    phone.get_by_role("button", name="Take a seat").click()
-    phone.get_by_role("button", name="ask the table").click()
-    expect(phone.locator("#lobby")).to_contain_text("Waiting for the table to restore your seat.")
-
-
-def wait_for_fallbacks(phone: Page, count: int) -> None:
-    """Wait until the page can reach the guest servers of this many other computers."""
-    store = phone.evaluate_handle("import('/lib/store.js')")
-    phone.wait_for_function(f"({{ game }}) => game?.view.guest_servers.length > {count}", arg=store)
-    phone.wait_for_function(FRAME_IS_LOADED_JS)
 
 
 def test_guest_fails_over_when_serving_node_is_killed(
@@ -170,21 +133,6 @@ def test_computer_serves_phones_without_a_banner_and_remembers_a_refusal(
     assert port not in listening_ports(ben.process.pid)
     run_checked("play", "--data", ben.data_dir, "-c", "guests on")
     wait_until(lambda: served() == ["Anna", "Ben"])
-
-
-def start_together(host: App, *others: App) -> str:
-    """Start a game of these apps, and return its link."""
-    link = str(host.open_lobby(rules=UNTIMED_RULES)["lobby"]["link"])
-    for app in others:
-        app.call("app/join", {"nickname": app.data_dir.name, "link": link})
-    for app in others:
-        app.wait_for(lambda state: state["lobby"] and len(state["lobby"]["players"]) > len(others))
-        app.call("app/ready", {})
-    host.wait_for(lambda state: not state["lobby"]["agreement"]["waiting_for"])
-    host.start_game()
-    for app in others:
-        app.wait_for_stage("table")
-    return link
 
 
 def leave(guest_url: str, phone: Page) -> None:

@@ -13,7 +13,7 @@ from playwright.sync_api import expect
 from node.storage.app_settings import update_app_settings
 from node.storage.config import DataDir
 from tests.node.processes import run_checked
-from tests.node.web.apps import UNTIMED_RULES, App
+from tests.node.web.apps import UNTIMED_RULES, App, fetch
 from tests.node.web.conftest import (
     GUEST_INVITES,
     ROLLED_BY_ANNA,
@@ -24,8 +24,8 @@ from tests.node.web.conftest import (
     start_node,
     store_table,
 )
-from tests.node.web.test_guests import fetch, sit_down
-from tests.node.web.test_lobby_page import ask_for_seat, shows
+from tests.node.web.pages import shows
+from tests.node.web.phones import ask_for_seat, sit_down
 from tests.ports import free_ports
 
 pytestmark = pytest.mark.extended

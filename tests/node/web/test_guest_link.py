@@ -16,7 +16,6 @@ import trio
 from msgspec.structs import replace
 from playwright.sync_api import Browser, Page
 
-from bench.servers import Authority, running_mosquitto, running_nats
 from node.control.control_socket import open_control
 from node.control.requests import DecideRequest
 from node.replica.genesis import Join
@@ -29,8 +28,9 @@ from node.web.guest_gateway import Gateway
 from node.web.guests import PARTY_BYTES
 from node.web.http import JSON, EventStream, HttpRequest, Response
 from tests.fork_server import QuickPopen
+from tests.harness.servers import Authority, running_mosquitto, running_nats
 from tests.node.web.conftest import BITCRAPS, ROOT, TIMEOUT_SECONDS, store_table
-from tests.transport.test_noise_psk import VECTOR
+from tests.vectors import NOISE_PSK_VECTOR
 from transport.broker.session import parse_broker_url
 from transport.link import Credentials
 
@@ -124,8 +124,14 @@ async def approve(data_dir: Path) -> None:
 
 def test_handshake_reproduces_the_transcript_of_an_independent_implementation(phone: Page) -> None:
     fields = ("ciphertext", "payload") * 3
-    expected = [message[field] for message, field in zip(VECTOR["messages"], fields, strict=True)]
-    assert phone.evaluate(TRANSCRIPT_JS, VECTOR) == ["", VECTOR["handshake_hash"], expected]
+    expected = [
+        message[field] for message, field in zip(NOISE_PSK_VECTOR["messages"], fields, strict=True)
+    ]
+    assert phone.evaluate(TRANSCRIPT_JS, NOISE_PSK_VECTOR) == [
+        "",
+        NOISE_PSK_VECTOR["handshake_hash"],
+        expected,
+    ]
 
 
 def test_guest_is_approved_and_then_switches_relay_and_node(

@@ -8,7 +8,7 @@ import pytest
 from playwright.sync_api import Page, expect
 
 from tests.node.processes import run_checked, wait_until
-from tests.node.web.apps import App
+from tests.node.web.apps import App, fetch, start_together
 from tests.node.web.conftest import (
     GUEST_INVITES,
     FourNodeTable,
@@ -16,14 +16,8 @@ from tests.node.web.conftest import (
     play_one_roll,
     table_with_guests,
 )
-from tests.node.web.test_guest_failover import (
-    ask_to_restore,
-    bet_on_field,
-    start_together,
-    wait_for_fallbacks,
-)
-from tests.node.web.test_guests import fetch, sit_down
-from tests.node.web.test_lobby_page import ask_for_seat
+from tests.node.web.phones import ask_for_seat, ask_to_restore, sit_down, wait_for_fallbacks
+from tests.node.web.playing import bet_on_field
 
 pytestmark = pytest.mark.extended
 

@@ -1,14 +1,11 @@
 """Tests of the guest server: each guest controls their own seat and no other."""
 
-import json
 import re
 import socket
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
-from urllib.error import HTTPError
-from urllib.request import Request, urlopen
 
 import pytest
 from playwright.sync_api import Page, expect
@@ -22,8 +19,8 @@ from node.replica.mempool import AnyOperation, sign_action
 from node.storage.keystore import Keys
 from node.storage.table_file import member_of, sign_join
 from tests.node.processes import wait_until
+from tests.node.web.apps import fetch
 from tests.node.web.conftest import (
-    GUEST_INVITES,
     ROLLED_BY_ANNA,
     Party,
     Visit,
@@ -33,18 +30,10 @@ from tests.node.web.conftest import (
     start_guest_server,
     table_with_guests,
 )
-from tests.node.web.test_felt import roll_once as throw_once
+from tests.node.web.phones import sit_down
+from tests.node.web.playing import roll_once as throw_once
 
 pytestmark = pytest.mark.extended
-
-
-def fetch(url: str, data: bytes | None = None, **headers: str) -> tuple[int, Any]:
-    try:
-        with urlopen(Request(url, data, headers)) as response:
-            return response.status, json.load(response)
-    except HTTPError as error:
-        with error:
-            return error.code, error.read()
 
 
 @dataclass
@@ -194,15 +183,6 @@ def send_as_attacker(port: int, data: bytes) -> socket.socket:
     with suppress(OSError):  # The server may close the connection early.
         connection.sendall(data)
     return connection
-
-
-def sit_down(visit: Visit, guest_url: str, name: str) -> Page:
-    phone = visit(f"{guest_url}#invite={GUEST_INVITES[guest_url]}")
-    expect(phone.get_by_role("heading", level=1)).to_have_text("Join Anna’s table.")
-    phone.locator("#name").fill(name)
-    phone.get_by_role("button", name="Take a seat").click()
-    expect(phone.locator("#players .me")).to_contain_text("You")
-    return phone
 
 
 def state_root(page: Page) -> str:

@@ -22,19 +22,10 @@ from tests.node.web.conftest import (
     store_table,
     wait_for_table,
 )
-from tests.node.web.test_guest_failover import bet_on_field, wait_for_fallbacks
-from tests.node.web.test_guests import sit_down
+from tests.node.web.phones import sit_down, wait_for_fallbacks
+from tests.node.web.playing import TAP_JS, TOO_MUCH, place_first_bet, tap
 
 pytestmark = pytest.mark.extended
-
-TAP_JS = """async (chips) => {
-  const { op, submit } = await import("/lib/operations.js");
-  window.accepted ??= [];
-  const index = accepted.push(null) - 1;
-  const operation = chips > 0 ? op.bet("field", chips) : op.reduce("field", -chips);
-  submit([operation]).then((height) => (accepted[index] = height > 0));
-}"""
-TOO_MUCH = 1_000_000
 
 
 @contextmanager
@@ -47,22 +38,10 @@ def suspended(node: subprocess.Popen[str]) -> Iterator[None]:
         process.resume()
 
 
-def tap(page: Page, chips: int) -> None:
-    """Change the field bet, and wait until the node has replied that it has the operation."""
-    with page.expect_response(lambda reply: "brief=" in reply.url or "key=" in reply.url) as sent:
-        page.evaluate(TAP_JS, chips)
-    assert sent.value.ok
-
-
 def assert_results(page: Page, accepted: list[bool], stake: int) -> None:
     page.wait_for_function("() => !accepted.includes(null)")
     assert page.evaluate("accepted") == accepted
     expect(page.locator("#bet-field .my-chip")).to_have_text(str(stake))
-
-
-def place_first_bet(page: Page) -> None:
-    expect(page.locator("#players .me:not(.watching)")).to_be_visible()
-    bet_on_field(page, 5)
 
 
 @pytest.mark.parametrize(

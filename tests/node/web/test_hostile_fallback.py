@@ -19,6 +19,7 @@ from node.group.desk import Approves
 from node.lifecycle.node import Node, NodeOptions
 from node.storage.config import DataDir, read_config
 from node.storage.table_file import load_table
+from tests.node.web.apps import fetch
 from tests.node.web.conftest import (
     GUEST_INVITES,
     TIMEOUT_SECONDS,
@@ -27,9 +28,9 @@ from tests.node.web.conftest import (
     store_table,
     wait_for_table,
 )
-from tests.node.web.test_browser_limits import SET_HIDDEN_JS
-from tests.node.web.test_guest_failover import FRAME_IS_LOADED_JS, bet_on_field
-from tests.node.web.test_guests import fetch, sit_down
+from tests.node.web.pages import SET_HIDDEN_JS
+from tests.node.web.phones import FRAME_IS_LOADED_JS, sit_down
+from tests.node.web.playing import bet_on_field
 
 pytestmark = pytest.mark.extended
 

@@ -24,9 +24,9 @@ from node.runtime import guest_actions
 from node.web.operations import OPERATIONS_MAX
 from tests.node.web.conftest import PHONE, TIMEOUT_SECONDS, UNTIMED, Party, Visit, play_one_roll
 from tests.node.web.guest_host import GuestHost, hosting_lobby
-from tests.node.web.test_held_taps import TOO_MUCH, place_first_bet, tap
-from tests.node.web.test_lobby_page import ask_for_seat, shows
-from tests.node.web.test_receipts import VERIFIED, seated
+from tests.node.web.pages import shows
+from tests.node.web.phones import VERIFIED, ask_for_seat, seated
+from tests.node.web.playing import TOO_MUCH, place_first_bet, tap
 
 pytestmark = pytest.mark.extended
 

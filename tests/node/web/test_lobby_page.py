@@ -12,18 +12,10 @@ from node.storage.config import DataDir
 from tests.node.web.accessibility import assert_accessible
 from tests.node.web.apps import App
 from tests.node.web.conftest import Visit
+from tests.node.web.pages import shows
+from tests.node.web.phones import ask_for_seat
 
 pytestmark = pytest.mark.extended
-
-
-def shows(page: Page, heading: str) -> None:
-    expect(page.get_by_role("heading", name=heading)).to_be_visible()
-
-
-def ask_for_seat(phone: Page, name: str) -> Page:
-    phone.get_by_label("Your name").fill(name)
-    phone.get_by_role("button", name="Take a seat").click()
-    return phone
 
 
 def test_phones_in_the_lobby_are_seated_at_the_start_without_another_tap(

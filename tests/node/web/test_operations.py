@@ -10,14 +10,11 @@ from node.errors import OperatorError
 from node.game import operations as game
 from node.game.craps.bets import CrapsBet
 from node.game.registry import CRAPS, NUMBERS, encode_choice, rules_of_table
-from node.game.rules import GameRules
 from node.replica.membership import EndGame, RemoveGuests, SetLocked
 from node.replica.mempool import AnyOperation
-from node.web.operations import NamedOperation, to_protocol
-from node.web.requests import ROUTES, SubmitOperations
-from tests.node.view_fixtures import RULES
+from node.web.operations import NamedOperation
+from tests.node.web.page_json import SESSION, translate
 
-SESSION = 3
 PLACE = CrapsBet.PLACE
 TRANSLATIONS: list[tuple[dict[str, object], AnyOperation]] = [
     ({"op": "sit"}, game.Sit(SESSION)),
@@ -52,14 +49,6 @@ TRANSLATIONS: list[tuple[dict[str, object], AnyOperation]] = [
     ({"op": "pause"}, game.SetPaused(1)),
     ({"op": "resume"}, game.SetPaused(0)),
 ]
-
-
-def translate(body: object, rules: GameRules = RULES, session: int = SESSION) -> list[AnyOperation]:
-    (route,) = (route for route in ROUTES if route.request is SubmitOperations)
-    request = route.decode({"operations": body})
-    assert isinstance(request, SubmitOperations)
-    named = request.operations if isinstance(request.operations, tuple) else (request.operations,)
-    return [to_protocol(operation, rules, session) for operation in named]
 
 
 def test_every_named_operation_translates_alone_and_in_a_list() -> None:

@@ -5,32 +5,17 @@ from pathlib import Path
 from urllib.parse import parse_qs, urlsplit
 
 import pytest
-from playwright.sync_api import Page, Route, expect
+from playwright.sync_api import Route, expect
 
 from node.storage.keystore import verify_link_signature
 from node.web.guests import pass_digest
-from tests.node.processes import run_checked
-from tests.node.web.apps import App
+from tests.node.processes import binary_output, run_checked
+from tests.node.web.apps import App, start_together
 from tests.node.web.conftest import ROLLED_BY_ANNA, Party, Visit, play_one_roll
-from tests.node.web.test_guest_failover import bet_on_field, binary_output, start_together
-from tests.node.web.test_guests import sit_down
-from tests.node.web.test_lobby_page import ask_for_seat
+from tests.node.web.phones import VERIFIED, ask_for_seat, seated
+from tests.node.web.playing import bet_on_field
 
 pytestmark = pytest.mark.extended
-
-VERIFIED = "Verified on this device: the table signed it."
-
-
-def seated(visit: Visit, party: Party, name: str) -> Page:
-    """Return the page of a guest whose first bet has a verified receipt."""
-    phone = sit_down(visit, party.guest_url, name)
-    expect(phone.locator("#players .me:not(.watching)")).to_be_visible()
-    bet_on_field(phone, 5)
-    phone.locator(".trust").click()
-    expect(phone.locator("#sheet")).to_contain_text(VERIFIED)
-    phone.locator("#sheet .close").click()
-    expect(phone.locator(".trust")).to_contain_text("Anna is the house here")
-    return phone
 
 
 def test_refused_tap_is_signed_once_and_is_no_receipt_for_the_next(

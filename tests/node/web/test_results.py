@@ -31,6 +31,7 @@ from node.web.server import OwnerServer
 from tests.node.processes import run_checked
 from tests.node.results.summaries import key_of, result_of
 from tests.node.web.accessibility import assert_accessible
+from tests.node.web.apps import fetch
 from tests.node.web.conftest import (
     BITCRAPS,
     ROOT,
@@ -39,7 +40,7 @@ from tests.node.web.conftest import (
     play_one_roll,
     table_with_guests,
 )
-from tests.node.web.test_guests import fetch, sit_down
+from tests.node.web.phones import sit_down
 
 pytestmark = pytest.mark.extended
 

@@ -7,42 +7,14 @@ from playwright.sync_api import ViewportSize, expect
 
 from node.game.rules import GameRules
 from tests.node.view_fixtures import RULES
-from tests.node.web.test_whole_table import CRAPLESS, FULL_TABLE, PHONE, SMALL, Open, send, show
+from tests.node.web.layout import CLIPPED_JS, PHONE, SIZES, SMALL
+from tests.node.web.staged_tables import CRAPLESS, FULL_TABLE, Open, send, show
 
 __all__ = ["show"]
 
 pytestmark = [pytest.mark.extended, pytest.mark.slow]
 
-SIZES = {
-    "short phone": ViewportSize(width=375, height=553),
-    "phone on its side": ViewportSize(width=844, height=340),
-    "tablet": ViewportSize(width=768, height=954),
-    "tablet on its side": ViewportSize(width=1024, height=690),
-    "laptop at 200 %": ViewportSize(width=640, height=330),
-    "monitor at 200 %": ViewportSize(width=960, height=470),
-}
 ZOOMED_PHONE = ViewportSize(width=195, height=422)
-
-CLIPPED_JS = """() => {
-  const problems = [];
-  const overflows = (box) =>
-    box.scrollWidth > box.clientWidth + 1 || box.scrollHeight > box.clientHeight + 1;
-  for (const part of document.querySelectorAll("#felt, #seats, #rail, #players button"))
-    if (overflows(part)) problems.push(`${part.id || part.textContent} overflows`);
-  for (const text of document.querySelectorAll("#bar, #headline, #primary strong"))
-    if (text.scrollWidth > text.clientWidth) problems.push(`${text.textContent} is cut off`);
-  for (const parent of document.querySelectorAll("#table, #rail, .stack, #felt .bet")) {
-    const parts = parent.matches(".bet") ? ".name, .pay, .field-numbers, .chips > *" : ":scope > *";
-    const boxes = [...parent.querySelectorAll(parts)].map((part) => part.getBoundingClientRect());
-    const overlap = (a, b) =>
-      Math.min(a.right, b.right) - Math.max(a.left, b.left) > 1 &&
-      Math.min(a.bottom, b.bottom) - Math.max(a.top, b.top) > 1;
-    if (boxes.some((a, index) => boxes.slice(0, index).some((b) => overlap(a, b))))
-      problems.push(`parts of ${parent.id || parent.className} overlap`);
-  }
-  return problems;
-}"""
-"""Returns the parts of the table that overlap, or that do not fit in their box."""
 
 
 @pytest.mark.parametrize("rules", [RULES, CRAPLESS], ids=["craps", "crapless"])

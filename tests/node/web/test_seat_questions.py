@@ -22,7 +22,8 @@ from tests.node.processes import wait_until
 from tests.node.web.accessibility import assert_accessible
 from tests.node.web.apps import TIMEOUT_SECONDS, App
 from tests.node.web.conftest import Visit
-from tests.node.web.test_lobby_page import ask_for_seat, shows
+from tests.node.web.pages import shows
+from tests.node.web.phones import ask_for_seat
 
 pytestmark = pytest.mark.extended
 

@@ -22,19 +22,9 @@ from tests.node.web.conftest import (
     single_node_table,
     start_guest_server,
 )
-from tests.node.web.test_guests import sit_down
-from tests.node.web.test_screen_sizes import CLIPPED_JS, SIZES
-from tests.node.web.test_whole_table import (
-    FULL_TABLE,
-    PHONE,
-    SMALL,
-    WIDE,
-    Open,
-    player,
-    rolls,
-    send,
-    show,
-)
+from tests.node.web.layout import CLIPPED_JS, PHONE, SIZES, SMALL, WIDE
+from tests.node.web.phones import sit_down
+from tests.node.web.staged_tables import FULL_TABLE, Open, player, rolls, send, show
 
 __all__ = ["show"]
 

@@ -6,15 +6,13 @@ import re
 import runpy
 import subprocess
 import sys
-from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
 from urllib.parse import parse_qs, urlsplit
 
 import pytest
-from playwright.sync_api import Browser, Page, expect
+from playwright.sync_api import Page, expect
 
-from bench.servers import LOOPBACK, Authority, Server
 from node.errors import OperatorError
 from node.network.invite import format_invite, parse_invite
 from node.network.site_link import site_link
@@ -22,17 +20,19 @@ from node.replica.genesis import RULES_VERSION
 from node.storage.internet import InternetSettings
 from node.web.site import write_site
 from node.web.static_files import build_id
+from tests.harness.servers import LOOPBACK, Authority, Server
+from tests.node.tables import INVITE
 from tests.node.web.accessibility import assert_accessible
-from tests.node.web.apps import TIMEOUT_SECONDS, running_app
-from tests.node.web.conftest import PHONE, Visit, play_one_roll
-from tests.node.web.sites import serving_site
-from tests.node.web.test_guest_failover import bet_on_field
-from tests.node.web.test_lobby_page import ask_for_seat, shows
-from tests.node.web.test_waiting_list import INVITE
+from tests.node.web.apps import running_app
+from tests.node.web.conftest import Visit, play_one_roll
+from tests.node.web.pages import shows
+from tests.node.web.phones import ask_for_seat, phone
+from tests.node.web.playing import bet_on_field
+from tests.node.web.sites import serving_site, site
+
+__all__ = ["phone", "site"]
 
 pytestmark = pytest.mark.extended
-
-TIMEOUT_MS = TIMEOUT_SECONDS * 1000
 
 
 def test_site_is_written_beside_other_files_and_never_over_them(tmp_path: Path) -> None:
@@ -56,25 +56,6 @@ def test_link_keeps_secrets_in_the_fragment_and_is_an_invite_for_a_computer() ->
     assert tuple(parse_qs(fragment)["relay"]) == relays
     assert internet.secret.hex() not in link
     assert parse_invite(link) == INVITE
-
-
-@pytest.fixture
-def site(authority: Authority, tmp_path: Path) -> Iterator[str]:
-    with serving_site(authority, tmp_path / "www") as address:
-        yield address
-
-
-@pytest.fixture
-def phone(browser: Browser, site: str) -> Iterator[Page]:  # It closes before the site.
-    """An empty tab that accepts the test certificates. A JavaScript error fails the test."""
-    errors: list[str] = []
-    with browser.new_context(
-        viewport=PHONE, reduced_motion="reduce", ignore_https_errors=True
-    ) as context:
-        context.set_default_timeout(TIMEOUT_MS)
-        context.on("weberror", lambda error: errors.append(str(error.error)))
-        yield context.new_page()
-    assert errors == []
 
 
 def dead_link(site: str) -> str:

@@ -18,11 +18,10 @@ from tests.node.web.conftest import (
     single_node_table,
     start_guest_server,
 )
+from tests.node.web.playing import TAP_ALL_JS, sit, stack
 
 pytestmark = pytest.mark.extended
 
-TAP_ALL_JS = "(selectors) => selectors.forEach((css) => document.querySelector(css).click())"
-"""Clicks several elements in one JavaScript task, faster than a person could."""
 
 SUBMIT_JS = """async (operations) =>
   (await import("/lib/api.js")).request("POST", "operations", operations)"""
@@ -33,17 +32,6 @@ HAS_BETS_JS = """async (height) => {
   return store.game.view.layout > 0;
 }"""
 """Waits for a block and for its roll, and returns true if bets remain."""
-
-
-def sit(page: Page) -> None:
-    primary = page.locator("#primary")
-    if "Sit down" in primary.inner_text():
-        primary.click()
-        expect(primary).not_to_contain_text("Sit down")
-
-
-def stack(page: Page) -> int:
-    return int(page.locator(".stack strong").inner_text().replace(",", ""))
 
 
 def test_player_bets_rolls_and_verifies_the_roll(page: Page) -> None:

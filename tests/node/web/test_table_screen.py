@@ -16,9 +16,9 @@ from tests.node.results.summaries import result_of
 from tests.node.web.accessibility import assert_accessible
 from tests.node.web.apps import UNTIMED_RULES, App, State, roll_once
 from tests.node.web.conftest import Visit, play_one_roll
-from tests.node.web.test_lobby_page import ask_for_seat, shows
-from tests.node.web.test_screen_sizes import SIZES
-from tests.node.web.test_whole_table import WIDE
+from tests.node.web.layout import SIZES, WIDE
+from tests.node.web.pages import shows
+from tests.node.web.phones import ask_for_seat
 
 pytestmark = pytest.mark.extended
 

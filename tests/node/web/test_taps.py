@@ -24,7 +24,7 @@ from tests.node.web.conftest import (
     single_node_table,
     start_guest_server,
 )
-from tests.node.web.test_guests import sit_down
+from tests.node.web.phones import sit_down
 
 pytestmark = pytest.mark.extended
 

@@ -4,28 +4,12 @@ import pytest
 from playwright.sync_api import Page, expect
 
 from tests.node.web.conftest import Party, Visit
-from tests.node.web.test_guest_failover import bet_on_field
-from tests.node.web.test_guests import sit_down
+from tests.node.web.pages import TRANSLATE_JS
+from tests.node.web.phones import sit_down
+from tests.node.web.playing import bet_on_field
 
 pytestmark = pytest.mark.extended
 
-TRANSLATE_JS = """() => {
-  const translate = () => {
-    const walker = document.createTreeWalker(document.body, NodeFilter.SHOW_TEXT);
-    const texts = [];
-    while (walker.nextNode()) texts.push(walker.currentNode);
-    for (const text of texts) {
-      if (!text.data.trim() || text.parentElement.closest("font, [translate=no]")) continue;
-      const font = document.createElement("font");
-      font.textContent = text.data.toUpperCase();
-      text.replaceWith(font);
-    }
-  };
-  const changes = { subtree: true, childList: true, characterData: true };
-  new MutationObserver(translate).observe(document.body, changes);
-  translate();
-}"""
-"""Like Chrome, replaces each translatable text node with a `font` element after every change."""
 
 ALTERATIONS = {
     "replace": "node.replaceWith(Object.assign(font, { textContent: node.textContent }))",

@@ -10,7 +10,7 @@ from node.replica import names
 from tests.node.web.accessibility import assert_accessible
 from tests.node.web.apps import App
 from tests.node.web.conftest import Visit
-from tests.node.web.test_typed import CASES
+from tests.vectors import TYPED_CASES
 
 pytestmark = pytest.mark.extended
 
@@ -20,12 +20,12 @@ def test_page_reads_the_same_cases_and_refuses_in_the_same_words(static_page: Pa
         script = "async ([name, text]) => (await import('/lib/typed.js'))[name](text)"
         return static_page.evaluate(script, [function, text])
 
-    for text, name in CASES["names"]:
+    for text, name in TYPED_CASES["names"]:
         assert (call("cleanName", text), call("ownNameProblem", text)) == (name, "")
-    for text, _ in CASES["refused_names"]:
+    for text, _ in TYPED_CASES["refused_names"]:
         problem = names.validate_person_name("Your name", names.normalize_name(text))
         assert call("ownNameProblem", text) == f"{problem}."
-    for text, number in CASES["numbers"]:
+    for text, number in TYPED_CASES["numbers"]:
         assert call("parseAmount", text) == number, text
 
 

@@ -5,13 +5,11 @@ from msgspec.structs import replace
 
 from node.app.nearby import NearbyTables
 from node.errors import OperatorError
-from node.network.invite import Invite, format_invite, parse_invite
+from node.network.invite import format_invite, parse_invite
 from node.network.mdns import DiscoveredTable, parse_advertisement
 from node.network.site_link import guest_link
 from node.replica.genesis import RULES_VERSION
-from node.storage.keystore import Keys
-
-INVITE = Invite(bytes(16), Keys(bytes(32)).identity.public_key, bytes(16), ("10.0.0.1:1",))
+from tests.node.tables import INVITE
 
 
 def test_computer_finds_its_invite_in_the_link_beside_unknown_parameters() -> None:

@@ -9,7 +9,7 @@ from bleak import BleakClient
 
 pytest.importorskip("dbus_fast", reason="BlueZ exists only on Linux")
 
-from tests.transport.ble.test_bluez import (
+from tests.transport.ble.streams import (
     NAME,
     OTHER_NAME,
     assert_echo,

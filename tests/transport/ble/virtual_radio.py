@@ -1,7 +1,7 @@
 """Computers in Bluetooth range of each other, each with a private D-Bus and a fake BlueZ daemon.
 
 The tests use the real bleak and the real GATT server. `tests/bluetooth_lab` offers the same `Radio`
-with real daemons, and runs `test_bluez.py` on it.
+with real daemons, and runs `bluez_contract.py` on it.
 """
 
 import asyncio

@@ -12,7 +12,7 @@ from itertools import chain, repeat
 import pytest
 import trio
 
-from bench.servers import LOOPBACK, Server
+from tests.harness.servers import LOOPBACK, Server
 from tests.ports import free_address
 from tests.servers import running_tinyproxy
 from transport.base import parse_address

@@ -18,7 +18,7 @@ from hypothesis import given, strategies as st
 from trio.testing import MockClock, wait_all_tasks_blocked
 from wsproto import ConnectionType, WSConnection, events
 
-from bench.servers import BROKERS, Authority, Server
+from tests.harness.servers import BROKERS, Authority, Server
 from tests.transport.links import TABLE, A, B, accept_any, credentials
 from transport.base import Counters
 from transport.broker import mqtt

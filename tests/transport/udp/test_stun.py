@@ -8,7 +8,7 @@ import pytest
 import trio
 from hypothesis import given, strategies as st
 
-from bench.servers import LOOPBACK, Server
+from tests.harness.servers import LOOPBACK, Server
 from tests.ports import free_address
 from transport.base import Address
 from transport.dns import NameLookupError

@@ -9,16 +9,10 @@ from node.game.receipts import ReceiptCode, describe
 from node.game.registry import CRAPS, GAMES, SICBO, encode_choice
 from node.game.sicbo.params import SicboParams
 from node.game.sicbo.rules import ROLLS, SicboBet, make_rules
+from tests.node.game.real_games import sicbo_game
 from tests.node.game.tables import SHORT_TIMERS, GameHarness, count_chips
 
 KEYS = [key for entry in make_rules(SicboParams()).bet_catalog() for key, _ in entry.bets]
-
-
-def sicbo_game(players: int = 3, **changes: object) -> GameHarness:
-    params = msgspec.structs.replace(SHORT_TIMERS, rules=encode_choice(SICBO), **changes)
-    return GameHarness(players=players, params=params, games=GAMES).open_session(
-        *range(players), game=SICBO
-    )
 
 
 def test_sic_bo_table_refuses_to_create_a_craps_session() -> None:

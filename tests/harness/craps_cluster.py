@@ -4,7 +4,6 @@ from collections.abc import Callable, Mapping, Sequence
 
 from typing_extensions import override
 
-from bench.scripted_network import LIVENESS_MS, ScriptedNetwork
 from consensus.crypto.signing import (
     Domain,
     key_id,
@@ -15,6 +14,7 @@ from netsim.checkers.invariants import InvariantViolationError
 from netsim.checkers.liveness import have_converged
 from netsim.cluster.adversary import AdversaryContext
 from netsim.cluster.replica_cluster import ReplicaCluster, public_keys_of
+from netsim.model.distributions import DurationDistribution
 from netsim.model.host import Disk, SimulatedNode
 from netsim.model.network_model import Links
 from node.game.craps.bets import CrapsBet
@@ -39,6 +39,7 @@ from node.replica.mempool import AnyOperation
 from node.replica.replica import Replica
 from node.replica.state import ChainContext
 from node.storage.table_file import Accept, Table
+from tests.harness.scripted_network import LIVENESS_MS, ScriptedNetwork
 
 CHAIN_ID = digest("simulated", b"craps")
 CRAPS = 1
@@ -52,6 +53,7 @@ SCRIPTED_PARAMS = GameParams(
 Betting may close early, so that a test can roll soon. The automatic roll comes late, so that it
 rarely precedes the test's own. A test may open further sessions, and act at any rate.
 """
+LAN = Links(latency=DurationDistribution("uniform(1ms,4ms)"), stream=True)
 
 
 class CrapsCluster(ReplicaCluster):
@@ -137,8 +139,8 @@ class CrapsCluster(ReplicaCluster):
         """Reuse the founders' keys from the `earlier` table, and return this table's chain id."""
         hosts = {earlier.identity_of(host): host for host in range(len(earlier.replicas))}
         founders = [hosts[member.identity] for member in descriptor.members]
-        self._keys = [earlier._keys[host] for host in founders]  # noqa: SLF001  (same class)
-        self._box_seeds = [earlier._box_seeds[host] for host in founders]  # noqa: SLF001
+        self._keys = [earlier._keys[host] for host in founders]
+        self._box_seeds = [earlier._box_seeds[host] for host in founders]
         self._members = genesis_members(descriptor)
         return chain_id_of(descriptor)
 
@@ -265,3 +267,7 @@ class CrapsCluster(ReplicaCluster):
             raise InvariantViolationError(
                 f"G6 the ledger holds {chips} chips, but {game.minted} were minted"
             )
+
+
+def wait(table: CrapsCluster, ms: int) -> None:
+    table.network.run(table.network.now_ms + ms)

@@ -1,4 +1,4 @@
-"""The phones of `bench.crowd`: guests who play as the page does, and hostile ones."""
+"""A crowd of phones: guests who play as the page does, and hostile ones."""
 
 import itertools
 import random

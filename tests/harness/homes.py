@@ -17,7 +17,6 @@ from typing import Any, Literal, TypeAlias, TypeVar
 
 import trio
 
-from bench.netem import delay_device
 from node.control.commands import Play, parse_line
 from node.control.control_socket import ControlClient, open_control
 from node.control.requests import GetStatus
@@ -29,6 +28,7 @@ from node.game.receipts import ReceiptCode
 from node.storage.config import DataDir, write_config
 from node.storage.keystore import create_keys
 from node.views.table import TableView
+from tests.harness.netem import delay_device
 
 SERVER_IPS = ("11.0.0.1", "11.0.0.2")
 DELAY_SECONDS = 0.02

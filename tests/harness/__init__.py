@@ -1,0 +1,1 @@
+"""Harnesses that both tests and benchmarks use. They do not depend on pytest."""

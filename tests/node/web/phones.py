@@ -1,0 +1,71 @@
+"""Take a seat from a guest's page, and follow that page to other computers."""
+
+from collections.abc import Iterator
+
+import pytest
+from playwright.sync_api import Browser, Page, expect
+
+from tests.node.web.apps import TIMEOUT_SECONDS
+from tests.node.web.conftest import GUEST_INVITES, PHONE, Party, Visit
+from tests.node.web.playing import bet_on_field
+
+FRAME_IS_LOADED_JS = """() => {
+  const frames = document.querySelectorAll("iframe");
+  return frames.length === 1 && frames[0].contentDocument?.URL.endsWith("failover-frame");
+}"""
+VERIFIED = "Verified on this device: the table signed it."
+TIMEOUT_MS = TIMEOUT_SECONDS * 1000
+
+
+def ask_to_restore(phone: Page, name: str) -> None:
+    phone.locator("#name").fill(name)
+    phone.get_by_role("button", name="Take a seat").click()
+    phone.get_by_role("button", name="ask the table").click()
+    expect(phone.locator("#lobby")).to_contain_text("Waiting for the table to restore your seat.")
+
+
+def wait_for_fallbacks(phone: Page, count: int) -> None:
+    """Wait until the page can reach the guest servers of this many other computers."""
+    store = phone.evaluate_handle("import('/lib/store.js')")
+    phone.wait_for_function(f"({{ game }}) => game?.view.guest_servers.length > {count}", arg=store)
+    phone.wait_for_function(FRAME_IS_LOADED_JS)
+
+
+def sit_down(visit: Visit, guest_url: str, name: str) -> Page:
+    phone = visit(f"{guest_url}#invite={GUEST_INVITES[guest_url]}")
+    expect(phone.get_by_role("heading", level=1)).to_have_text("Join Anna’s table.")
+    phone.locator("#name").fill(name)
+    phone.get_by_role("button", name="Take a seat").click()
+    expect(phone.locator("#players .me")).to_contain_text("You")
+    return phone
+
+
+def ask_for_seat(phone: Page, name: str) -> Page:
+    phone.get_by_label("Your name").fill(name)
+    phone.get_by_role("button", name="Take a seat").click()
+    return phone
+
+
+def seated(visit: Visit, party: Party, name: str) -> Page:
+    """Return the page of a guest whose first bet has a verified receipt."""
+    phone = sit_down(visit, party.guest_url, name)
+    expect(phone.locator("#players .me:not(.watching)")).to_be_visible()
+    bet_on_field(phone, 5)
+    phone.locator(".trust").click()
+    expect(phone.locator("#sheet")).to_contain_text(VERIFIED)
+    phone.locator("#sheet .close").click()
+    expect(phone.locator(".trust")).to_contain_text("Anna is the house here")
+    return phone
+
+
+@pytest.fixture
+def phone(browser: Browser, site: str) -> Iterator[Page]:  # It closes before the site.
+    """An empty tab that accepts the test certificates. A JavaScript error fails the test."""
+    errors: list[str] = []
+    with browser.new_context(
+        viewport=PHONE, reduced_motion="reduce", ignore_https_errors=True
+    ) as context:
+        context.set_default_timeout(TIMEOUT_MS)
+        context.on("weberror", lambda error: errors.append(str(error.error)))
+        yield context.new_page()
+    assert errors == []

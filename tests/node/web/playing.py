@@ -1,0 +1,64 @@
+"""Sit down, bet and roll on the table screen."""
+
+import re
+from collections.abc import Callable
+
+from playwright.sync_api import Locator, Page, expect
+
+Press = Callable[[Locator], None]
+TAP_ALL_JS = "(selectors) => selectors.forEach((css) => document.querySelector(css).click())"
+"""Clicks several elements in one JavaScript task, faster than a person could."""
+TAP_JS = """async (chips) => {
+  const { op, submit } = await import("/lib/operations.js");
+  window.accepted ??= [];
+  const index = accepted.push(null) - 1;
+  const operation = chips > 0 ? op.bet("field", chips) : op.reduce("field", -chips);
+  submit([operation]).then((height) => (accepted[index] = height > 0));
+}"""
+TOO_MUCH = 1_000_000
+
+
+def roll_once(page: Page, press: Press = Locator.click) -> None:
+    """Press the primary button until one roll has happened."""
+    primary, die = page.locator("#primary"), page.locator("#dice .die").first
+    # This label is temporary and offers no action yet.
+    expect(primary).not_to_contain_text("roll next")
+    if "Roll" not in primary.inner_text():
+        press(primary)
+        expect(primary).to_contain_text("Roll the dice")
+    last = die.get_attribute("id")
+    assert last is not None
+    press(primary)
+    expect(die).not_to_have_id(last)
+    expect(primary).not_to_contain_text("Rolling")  # The payouts follow the dice.
+
+
+def sit(page: Page) -> None:
+    primary = page.locator("#primary")
+    if "Sit down" in primary.inner_text():
+        primary.click()
+        expect(primary).not_to_contain_text("Sit down")
+
+
+def stack(page: Page) -> int:
+    return int(page.locator(".stack strong").inner_text().replace(",", ""))
+
+
+def bet_on_field(phone: Page, chips: int) -> None:
+    """Add 5 chips to the field bet, and wait until a stake of `chips` is final."""
+    phone.locator("#bet-field").click()
+    chip = phone.locator("#bet-field .my-chip")
+    expect(chip).to_have_text(str(chips))
+    expect(chip).to_have_class(re.compile(r"^my-chip p[0-7]( striped)?$"))
+
+
+def tap(page: Page, chips: int) -> None:
+    """Change the field bet, and wait until the node has replied that it has the operation."""
+    with page.expect_response(lambda reply: "brief=" in reply.url or "key=" in reply.url) as sent:
+        page.evaluate(TAP_JS, chips)
+    assert sent.value.ok
+
+
+def place_first_bet(page: Page) -> None:
+    expect(page.locator("#players .me:not(.watching)")).to_be_visible()
+    bet_on_field(page, 5)
