@@ -159,7 +159,8 @@ def build_envelope(kid: KeyId, payload: bytes, signature: bytes) -> bytes:
 
 def signed_bytes(kid: KeyId, domain: Domain, chain_id: bytes, payload: bytes) -> bytes:
     """Return the bytes that a signature covers: the COSE Sig_structure for this payload."""
-    return sig_structure(_HEADER + kid, PROTOCOL_NAME + bytes((domain,)) + chain_id, payload)
+    external_aad = PROTOCOL_NAME + bytes((domain,)) + chain_id
+    return sig_structure(_HEADER + kid, external_aad, payload)
 
 
 def domain_and_payload(message: bytes) -> bytes:

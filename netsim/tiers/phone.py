@@ -246,9 +246,10 @@ class Phone:
         async def try_server(source: _Server, address: str) -> None:
             if not await self._has_live_table(address):
                 return
+            is_origin = address == self._origin
             # Nodes gain a quorum at slightly different times.
-            await trio.sleep(0 if address == self._origin else SERVER_CHECK_SECONDS)
-            is_needed = address == self._origin or not await self._has_live_table(source.address)
+            await trio.sleep(0 if is_origin else SERVER_CHECK_SECONDS)
+            is_needed = is_origin or not await self._has_live_table(source.address)
             if is_needed and source is self._server:
                 self._use_server(address)
 

@@ -412,9 +412,11 @@ async def _wait_for_equal_heights(nodes: Sequence[NodeProcess]) -> list[Mapping[
     """Wait up to 10 s for all nodes to reach the same block height, and return their statuses."""
     statuses: list[Mapping[str, Any]] = []
     with trio.move_on_after(SYNC_TIMEOUT_SECONDS):
-        while len({status["height"] for status in statuses}) != 1 or len(statuses) < len(nodes):
+        heights: set[int] = set()
+        while len(heights) != 1 or len(statuses) < len(nodes):
             await trio.sleep(POLL_SECONDS)
             statuses = [status for node in nodes if (status := await _status(node))]
+            heights = {status["height"] for status in statuses}
     return statuses
 
 

@@ -281,8 +281,13 @@ class Home(OwnerPage):
         try:
             invite = self._nearby.invite(nearby) if nearby else _parse_link(link)
         except OtherRulesError as error:
-            group, options = error.invite.group, self._node.options.internet
-            is_hidden = hides_address(self._data_dir, self._games, group, options, config.internet)
+            is_hidden = hides_address(
+                self._data_dir,
+                self._games,
+                error.invite.group,
+                options=self._node.options.internet,
+                saved=config.internet,
+            )
             self._leave_home(
                 partial(_refuse_version, config.nickname, error, is_hidden=is_hidden), ""
             )
@@ -419,7 +424,9 @@ def _describe_group(tables: Sequence[StoredGame], node: Node) -> HomeGroup:
 
     `tables` are the group's tables that the node's player has attended, newest first.
     """
-    group, results, me = tables[0].group, node.results, node.keys.identity.public_key
+    group = tables[0].group
+    results = node.results
+    me = node.keys.identity.public_key
     owner = name_key(_saved_nickname(node.data_dir))
     own_names = {name_key(table.name_of(me)) for table in tables}
 

@@ -185,7 +185,9 @@ class Desk:
         `RETURN_MS`, and so do `guests`, the identity keys of the previous table's phones.
         """
         phones = (request.applicant for request in self.waiting if _is_arrival(roster, request))
-        self._expected = {name_key(p.nickname): p.identity for p in phones if not p.replaces}
+        self._expected = {
+            name_key(phone.nickname): phone.identity for phone in phones if not phone.replaces
+        }
         self._awaited = {*guests} or {*self._expected.values()}
         self._awaited_until_ms = now_ms + RETURN_MS
         self._queue, self.declines_hall, self._hall_wanted_until_ms = RequestQueue(), False, 0

@@ -291,7 +291,9 @@ class Place(ABC):
         settings that will be stored with the group's next table. `checked_params` holds encoded
         game parameters that are known to be sound.
         """
-        self.group, self.internet, self._own = group, internet, own
+        self.group = group
+        self.internet = internet
+        self._own = own
         self.next_table: Table | None = None
         self.agreement = Agreement()
         self.reception = Reception(
@@ -314,8 +316,12 @@ class Place(ABC):
         self._last_phones = frozenset(e.identity for e in self._earlier_members if e.guest)
         # The devices that count as invited, whichever secret they have.
         self._invited = {(identity, 1) for identity in self._last_phones}
-        summaries = (result.summary for result in group.results.results(group.id))
-        self._revoked = {p.identity for summary in summaries for p in summary.players if p.removed}
+        self._revoked = {
+            player.identity
+            for result in group.results.results(group.id)
+            for player in result.summary.players
+            if player.removed
+        }
         group.enter(self)
 
     # What differs between places.

@@ -170,7 +170,8 @@ def store_admitted(
     entries = [own_entry if other is entry else other for other in members]
     AddressBook(table.chain_id, entries, data_dir.table_dir(table.chain_id).address_book).save()
     is_founder = table.slot_of(own.identity) is not None
-    has_played = any((is_founder, entry.announcement, data_dir.last_used(), data_dir.tables()))
+    has_tables = bool(data_dir.last_used() or data_dir.tables())
+    has_played = is_founder or bool(entry.announcement) or has_tables
     store_new_table(data_dir, table, may_have_voted=has_played, internet=internet)
 
 

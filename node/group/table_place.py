@@ -145,7 +145,8 @@ class TablePlace(Place):
         """The record that describes this computer to its peers, under its name at this table."""
         runtime, member = self._runtime, self._member_with(self.group.identity)
         votes = runtime.departure.wants_vote and not (member and member.offence)
-        return Computer(self._own.member, runtime.book.addresses_of(self._own.identity), int(votes))
+        addresses = runtime.book.addresses_of(self._own.identity)
+        return Computer(self._own.member, addresses, int(votes))
 
     @property
     def _membership(self) -> Membership:
@@ -373,9 +374,10 @@ class TablePlace(Place):
     @property
     def _terms_to_play_on(self) -> Terms:
         """The terms of Continue. After the last hand it is a new game, so that the winner stays."""
-        game, terms = self._runtime.replica.final.game, self._same_terms
-        is_over = game.clock.is_over(game.params)
-        return replace(terms, keeps_stacks=1, continues=b"") if is_over else terms
+        game = self._runtime.replica.final.game
+        if game.clock.is_over(game.params):
+            return replace(self._same_terms, keeps_stacks=1, continues=b"")
+        return self._same_terms
 
     async def continue_game(self, offer: str, shown: str, without: Collection[str]) -> None:
         """Agree to continue a stopped game at a new table.
@@ -651,8 +653,9 @@ class TablePlace(Place):
 
     def _own_stack(self, descriptor: Descriptor, chain_id: bytes) -> int:
         """Return the player's opening stack at another table. Raises `DecodeError`."""
-        stacks, name = self._stacks_at(descriptor, chain_id), self._own.member.nickname
-        return stacks.get(name_key(name), decode_params(descriptor.params).buy_in)
+        stacks = self._stacks_at(descriptor, chain_id)
+        buy_in = decode_params(descriptor.params).buy_in
+        return stacks.get(name_key(self._own.member.nickname), buy_in)
 
     def _has_attended(self, chain_id: bytes) -> bool:
         """Return True if this node has played at the earlier table with this `chain_id`."""

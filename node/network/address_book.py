@@ -130,7 +130,9 @@ class AddressBook:
         self._chain_id = chain_id
         self._path = path
         self._entries: dict[bytes, _Entry] = {}
-        self._reported = {one.identity: one.addresses for one in entries if not one.announcement}
+        self._reported = {
+            entry.identity: entry.addresses for entry in entries if not entry.announcement
+        }
         self.members = tuple((member.identity, member.nickname) for member in entries)
         """Identity key and nickname by slot.
 

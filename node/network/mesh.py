@@ -264,9 +264,14 @@ class Mesh:
                 existing.is_follower = contact.is_follower
                 continue
             peer = PeerState(
-                PeerId(contact.slot), contact.identity, contact.name, contact.discharged,
-                contact.guest, contact.is_follower, paths=PathChoice(self._avoided_until),
-            )  # fmt: skip
+                index=PeerId(contact.slot),
+                identity=contact.identity,
+                name=contact.name,
+                discharged=contact.discharged,
+                guest=contact.guest,
+                is_follower=contact.is_follower,
+                paths=PathChoice(self._avoided_until),
+            )
             self._peers[contact.slot] = peer
             if contact.identity == self._credentials.identity:
                 peer.version = self._credentials.version

@@ -314,7 +314,8 @@ def result_of(proved: ProvedState, own: dict[bytes, HeldShares] | None = None) -
     `proved` and from `own`, which maps the Merkle root of each batch of dice secrets to this node's
     shares of it. The evidence in the result keeps only the valid shares of pending rolls.
     """
-    beacon, known = proved.state.beacon, proved.evidence.shares
+    beacon = proved.state.beacon
+    known = proved.evidence.shares
     shares = [_merge_shares(beacon, roll, known, own or {}) for roll in proved.pending_rolls()]
     proved = proved.with_shares(shares)
     state, _ = settle_offline(proved)

@@ -103,8 +103,7 @@ def build_game_report(
     course = _Course(len(standings.game.players))
     for table, history in zip(standings.tables, histories, strict=True):
         course.add(table, history or GameHistory())
-    stride = ceil(len(course.nets) / (SAMPLES_MAX + 1))
-    positions = [*list(course.nets)[:-1:stride][:SAMPLES_MAX], course.rolls]
+    positions = course.sample_positions()
     started_ms = min((history.started_ms for history in seen if history.rolls), default=0)
     ended_ms = max(table.result.time_ms for table in standings.tables)
     charts = GameCharts(
@@ -208,6 +207,13 @@ class _Course:
     def longest_hand(self) -> Hand | None:
         return max(self.hands, key=lambda hand: hand.rolls, default=None)
 
+    def sample_positions(self) -> list[int]:
+        """Return at most `SAMPLES_MAX` evenly spaced positions in `nets`, and the last roll."""
+        stride = ceil(len(self.nets) / (SAMPLES_MAX + 1))
+        earlier = list(self.nets)[:-1]
+        spaced = earlier[::stride]
+        return [*spaced[:SAMPLES_MAX], self.rolls]
+
     def awards(self) -> Iterator[Award]:
         if record := _sole_record(self.best_rolls):
             yield Award("biggest_win", *record)
@@ -254,4 +260,6 @@ def _dice_totals(histories: Sequence[GameHistory]) -> tuple[DiceTotal, ...]:
     ways = Counter(map(sum, product(range(1, SIDES + 1), repeat=dice)))
     counts = sum((Counter(history.totals) for history in histories), Counter[int]())
     expected = {total: counts.total() * ways[total] / ways.total() for total in sorted(ways)}
-    return tuple(DiceTotal(total=n, count=counts[n], expected=mean) for n, mean in expected.items())
+    return tuple(
+        DiceTotal(total=total, count=counts[total], expected=expected[total]) for total in expected
+    )

@@ -244,15 +244,19 @@ def find_inconsistency(summaries: Mapping[str, NodeSummary], rolls: int) -> str 
 
 def _difference(summaries: Mapping[str, NodeSummary], first: str, other: str) -> str | None:
     height = common_height(summaries)
-    rolls, other_rolls = (_rolls_up_to(summaries[name], height) for name in (first, other))
+    rolls = _rolls_up_to(summaries[first], height)
+    other_rolls = _rolls_up_to(summaries[other], height)
     for roll, other_roll in zip(rolls, other_rolls, strict=False):
         if roll != other_roll:
             return f"{_describe_roll(roll)} at {first}, {_describe_roll(other_roll)} at {other}"
     prefix = f"at block {height} {first} has"
     if len(rolls) != len(other_rolls):
         return f"{prefix} {len(rolls)} settled rolls, {other} {len(other_rolls)}"
-    root, other_root = summaries[first].roots[height], summaries[other].roots[height]
-    return None if root == other_root else f"{prefix} state root {root}, {other} {other_root}"
+    root = summaries[first].roots[height]
+    other_root = summaries[other].roots[height]
+    if root != other_root:
+        return f"{prefix} state root {root}, {other} {other_root}"
+    return None
 
 
 def _rolls_up_to(summary: NodeSummary, height: int) -> list[SettledRoll]:

@@ -246,7 +246,8 @@ def _with_current(stored: Sequence[HeldResult], current: Summary) -> list[HeldRe
     same_table = [entry for entry in stored if entry.summary.chain_id == current.chain_id]
     others = [entry for entry in stored if entry.summary.chain_id != current.chain_id]
     floor = next((entry.floor for entry in same_table if entry.source == Source.OWN), 0)
-    result, me = Result(current, b""), own_identity(stored)
+    result = Result(current, b"")
+    me = own_identity(stored)
     live = HeldResult(summary_id(current), result, Source.OWN, Decision.NONE, me, floor)
     return [*others, *merge([*same_table, live])]
 

@@ -179,14 +179,25 @@ class ResultStore:
         row in the standings, once a stored result of the game lists it.
         """
         if chain_id not in self._carried:
-            summaries = (held.summary for held in self._counts(descriptor.group))
-            game = sorted((s for s in summaries if s.game == descriptor.continues), key=table_order)
-            tables = [*map(self.people(descriptor.group).named, game)]
-            rows = standings([table for table in tables if table.chain_id != chain_id]).players
-            totals = {name_key(row.name): (row.bought_in, row.net) for row in rows}
-            row_of = {p.identity: name_key(p.name) for table in tables for p in table.players}
-            self._carried[chain_id] = {k: totals[row] for k, row in row_of.items() if row in totals}
+            self._carried[chain_id] = self._compute_carried(descriptor, chain_id)
         return self._carried[chain_id]
+
+    def _compute_carried(self, descriptor: Descriptor, chain_id: bytes) -> Carried:
+        people = self.people(descriptor.group)
+        summaries = [
+            held.summary
+            for held in self._counts(descriptor.group)
+            if held.summary.game == descriptor.continues
+        ]
+        tables = [people.named(summary) for summary in sorted(summaries, key=table_order)]
+        other_tables = [table for table in tables if table.chain_id != chain_id]
+        totals = {
+            name_key(row.name): (row.bought_in, row.net) for row in standings(other_tables).players
+        }
+        names = {
+            player.identity: name_key(player.name) for table in tables for player in table.players
+        }
+        return {identity: totals[name] for identity, name in names.items() if name in totals}
 
     def get(self, chain_id: bytes) -> Result | None:
         """Return a table's best stored result, even if the standings exclude it, or None."""

@@ -310,9 +310,11 @@ def _bettors(summaries: Sequence[Summary]) -> set[tuple[bytes, str]]:
     """
     bettors: set[tuple[bytes, str]] = set()
     for summary in summaries:
-        is_marked = summary.status == Status.ENDED and any(p.net for p in summary.players)
-        players = (p for p in summary.players if p.net or (is_marked and p.has_played))
-        bettors.update((summary.game, name_key(player.name)) for player in players)
+        has_play = any(player.net for player in summary.players)
+        marks_spectators = summary.status == Status.ENDED and has_play
+        for player in summary.players:
+            if player.net or (marks_spectators and player.has_played):
+                bettors.add((summary.game, name_key(player.name)))
     return bettors
 
 
@@ -325,11 +327,13 @@ def standings(summaries: Sequence[Summary]) -> Standings:
     """
     rows: dict[str, PlayerStanding] = {}
     previous: dict[tuple[bytes, str], PlayerResult] = {}  # A person's last entry in each game.
-    bettors, statuses = _bettors(summaries), {each.game: each.status for each in summaries}
+    bettors = _bettors(summaries)
+    statuses = {summary.game: summary.status for summary in summaries}
     ended = {game for game, _ in sorted(bettors) if statuses[game] == Status.ENDED}
     for summary in summaries:
         for player in summary.players:
-            name, key = player.name, name_key(player.name)
+            name = player.name
+            key = name_key(name)
             has_watched = summary.game in ended and (summary.game, key) not in bettors
             if has_watched or not player.has_played:
                 continue
@@ -367,7 +371,8 @@ def winners(games: Sequence[Sequence[Summary]]) -> list[tuple[str, ...]]:
     """
     names = []
     for tables in games:
-        totals, bettors = standings(tables), _bettors(tables)
+        totals = standings(tables)
+        bettors = _bettors(tables)
         rows = [row for row in totals.players if (tables[0].game, name_key(row.name)) in bettors]
         close = tuple(row.name for row in rows if row.net + totals.on_hold >= rows[0].net)
         is_over = tables[-1].status == Status.ENDED or tables is not games[-1]

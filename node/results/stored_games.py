@@ -174,7 +174,8 @@ def find_group(games: Sequence[StoredGame], group: str) -> StoredGame:
     Raises `OperatorError` unless exactly one group matches.
     """
     matches = [game for game in games if game.group and game.group.hex().startswith(group.lower())]
-    count, last = len({game.group for game in matches}), latest_game(matches)
+    count = len({game.group for game in matches})
+    last = latest_game(matches)
     if count != 1 or last is None:
         raise OperatorError(
             f"{group[:40]!r} names {count} of your groups",
@@ -191,7 +192,8 @@ def previous_params(game: StoredGame, results: ResultStore) -> GameParams | None
     Under other rules, the same bytes may mean something else.
     """
     params = None if game.table is None else params_of(game.table)
-    if (result := results.get(game.chain_id)) and result.summary.rules_version == RULES_VERSION:
+    result = results.get(game.chain_id)
+    if result is not None and result.summary.rules_version == RULES_VERSION:
         with suppress(DecodeError, MissingError, RefutedError):
             state = read_evidence(result.evidence, verify, is_trusted=True).state
             return replace(state.game.params, hall=int(state.membership.is_hall))

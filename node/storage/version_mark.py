@@ -24,7 +24,8 @@ def _read_mark(data_dir: DataDir) -> tuple[int, ...]:
     Raises `OperatorError` if the mark is unreadable, because it may be that of a newer version.
     """
     with suppress(OperatorError):
-        if (mark := read_if_present(data_dir.version_mark, MARK_BYTES_MAX)) is None:
+        mark = read_if_present(data_dir.version_mark, MARK_BYTES_MAX)
+        if mark is None:
             return ()
         if match := re.match(rb"rules (\d+), release (\d+)\.(\d+)\.(\d+)", mark):
             return tuple(map(int, match.groups()))

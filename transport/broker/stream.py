@@ -289,7 +289,8 @@ class BrokeredStream:
 
     def _accept_data(self, segment: Segment, now: float) -> None:
         self._notify()
-        if (known_bytes := self._known_bytes(segment)) < 0:
+        known_bytes = self._known_bytes(segment)
+        if known_bytes < 0:
             if not self._has_gap:
                 wait = REORDER_SECONDS if len(self.brokers) > 1 else 0
                 self._has_gap, self._request_at = True, now + wait
