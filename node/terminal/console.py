@@ -7,7 +7,6 @@ import sys
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from functools import partial
-from io import StringIO
 from typing import TypeAlias
 
 import click
@@ -16,9 +15,10 @@ import trio
 from node.control.commands import LINE_CHARS_MAX
 from node.control.control import NodeAccess
 from node.errors import NoTableError, OperatorError
+from node.qr import NARROW_BORDER, qr_text
 from node.system import is_terminal
 from node.terminal.completion import Complete
-from node.terminal.execute import Answer, qr_code
+from node.terminal.execute import Answer
 from node.terminal.play import Terminal
 from node.terminal.status_text import QuitTexts
 from node.views.wording import plural
@@ -133,7 +133,7 @@ def tell(text: str) -> None:
 def print_invite(invite: str, *, qr: bool) -> None:
     """Print the invite to standard output and, if `qr` is set, a QR code to standard error."""
     if qr:
-        click.echo(qr_code(invite), nl=False, err=True)
+        click.echo(qr_text(invite), nl=False, err=True)
     click.echo(invite)
 
 
@@ -150,13 +150,8 @@ def print_guest_link(link: str) -> None:
 
     The QR code has fixed colors, so that it can be scanned on both light and dark terminals.
     """
-    import segno
-
-    qr_text = StringIO()
-    segno.make_qr(link).terminal(qr_text, border=2, compact=True)
-    lines = [
-        click.style(line, fg="bright_white", bg="black") for line in qr_text.getvalue().splitlines()
-    ]
+    code = qr_text(link, border=NARROW_BORDER)
+    lines = [click.style(line, fg="bright_white", bg="black") for line in code.splitlines()]
     place = "anywhere" if "#node=" in link else "on your Wi-Fi"
     tell("\n".join((f"Guests {place} can join from a phone: {link}", *lines)))
 

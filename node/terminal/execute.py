@@ -1,7 +1,5 @@
 """Send the prompt's commands to the node, for the terminal, its lobby and `play -c`."""
 
-from io import StringIO
-
 import msgspec
 
 from node.control.commands import (
@@ -30,6 +28,7 @@ from node.control.requests import (
 from node.errors import ErrorCode, OperatorError
 from node.game.receipts import Receipt, ReceiptCode, describe
 from node.game.rules import GameRules
+from node.qr import qr_text
 from node.results.standings_text import standings_text
 from node.terminal.status_text import addresses_text, leave_text, removal_text
 from node.views.lobby import AddressState, address_text
@@ -118,7 +117,7 @@ async def send_request(node: NodeAccess, command: RequestCommand) -> Answer:
             note = "The old invite now works only for those who have played with you."
             return Answer(verbatim=f"{invite}\n", note=note)
         case ShowQrCode():
-            return Answer(verbatim=qr_code((await node.call(GetInvite())).invite))
+            return Answer(verbatim=qr_text((await node.call(GetInvite())).invite))
         case ListAddresses():
             view = await node.call(GetLobby()) or await node.view()
             return Answer(lines=addresses_text(view.addresses))
@@ -136,15 +135,6 @@ async def send_request(node: NodeAccess, command: RequestCommand) -> Answer:
         case _:
             await node.call(command)
             return Answer()
-
-
-def qr_code(invite: str) -> str:
-    """Return the lines that draw an invite as a QR code."""
-    import segno
-
-    lines = StringIO()
-    segno.make(invite, error="l").terminal(out=lines, compact=True)
-    return lines.getvalue()
 
 
 def _refusal_text(receipt: Receipt, view: TableView, rules: GameRules) -> str:

@@ -13,6 +13,7 @@ from node.group.open_group import OpenGroup
 from node.network.adapter import hosting_warning
 from node.network.interfaces import local_networks
 from node.network.site_link import guest_link, internet_notice, site_link
+from node.qr import qr_rows
 from node.replica.genesis import lobby_id_of
 from node.replica.names import TABLE_MARK
 from node.settings.new_table import table_summary
@@ -150,11 +151,11 @@ def owners_lobby(lobby: LobbyView, group: OpenGroup, guest_address: str) -> Lobb
     if is_closed or not (phone_link or guest_address):
         return replace(state, notice=state.notice or (NO_PHONES if is_closed else NO_GUEST_SERVER))
     if phone_link:
-        return replace(state, qr=_qr_rows(phone_link))
+        return replace(state, qr=qr_rows(phone_link))
     secret = group.secret.hex()
     return replace(
         state, address=guest_address, link=guest_link(guest_address, secret, lobby.invite),
-        qr=_qr_rows(guest_link(guest_address, secret)), networks=local_networks(),
+        qr=qr_rows(guest_link(guest_address, secret)), networks=local_networks(),
     )  # fmt: skip
 
 
@@ -162,10 +163,3 @@ def owners_lobby(lobby: LobbyView, group: OpenGroup, guest_address: str) -> Lobb
 def _rules(encoded_params: bytes) -> GameRules:
     """Return the game's rules in encoded `GameParams`, which must be valid."""
     return valid_rules(decode_params(encoded_params).rules)
-
-
-@lru_cache(maxsize=1)
-def _qr_rows(link: str) -> tuple[str, ...]:
-    import segno  # Imported here so that the app starts faster.
-
-    return tuple("".join(map(str, row)) for row in segno.make_qr(link).matrix)

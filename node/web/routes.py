@@ -9,8 +9,7 @@ from abc import ABC, abstractmethod
 from collections import defaultdict
 from collections.abc import Callable, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext, suppress
-from functools import cache, lru_cache
-from io import BytesIO
+from functools import cache
 from typing import Any
 from urllib.parse import parse_qsl, unquote
 
@@ -20,6 +19,7 @@ from msgspec.structs import replace
 from node.control.api import ALL_FIELDS, Caller, Callers, Route, decoding
 from node.errors import ErrorCode, OperatorError
 from node.network.site_link import API_VERSION, guest_link
+from node.qr import qr_svg
 from node.results.game_report import Excerpts
 from node.watched import Watched
 from node.web.app_state import AppState
@@ -174,7 +174,7 @@ class BaseServer(ABC):
             link = ""
             with suppress(OperatorError):
                 link = self._qr_link(query_parameters(request))
-            return Response(200, _qr_svg(link) if link else _BLANK_SVG, CONTENT_TYPES[".svg"])
+            return Response(200, qr_svg(link) if link else _BLANK_SVG, CONTENT_TYPES[".svg"])
         return static_response(request) or Response(404, b"not found\n")
 
     def _qr_link(self, query: dict[str, str]) -> str:
@@ -257,12 +257,3 @@ def query_parameters(request: HttpRequest) -> dict[str, str]:
             ErrorCode.INVALID,
         )
     return dict(parse_qsl(request.query, keep_blank_values=True))
-
-
-@lru_cache(maxsize=3)  # The link with the invite, the one without, and the site's.
-def _qr_svg(link: str) -> bytes:
-    import segno  # Imported here so that the app starts faster.
-
-    buffer = BytesIO()
-    segno.make_qr(link).save(buffer, "svg", light="#fff", xmldecl=False, border=2, omitsize=True)
-    return buffer.getvalue()
