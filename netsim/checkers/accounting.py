@@ -8,7 +8,7 @@ the game's reference model and SHA-256. It then compares them with the replicas'
 import hashlib
 from collections.abc import Collection, Iterator, Sequence
 from copy import copy, deepcopy
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from itertools import product
 from math import floor
 from operator import sub
@@ -23,8 +23,10 @@ from netsim.checkers import house_edge
 from netsim.checkers.craps_reference import CrapsReference
 from netsim.checkers.game_reference import GameReference, Resolution
 from netsim.checkers.invariants import InvariantViolationError
-from netsim.checkers.lifecycle import ADMIT, SET_LOCKED, LifecycleChecker
+from netsim.checkers.lifecycle import LifecycleChecker
+from netsim.checkers.operation_tags import Tag
 from netsim.checkers.pauses import PauseChecker
+from netsim.checkers.session_model import BetModel, Key, SessionModel
 from netsim.checkers.sicbo_reference import SicboReference
 from node.game.craps.params import CrapsParams
 from node.game.options import StakeLimits
@@ -35,12 +37,13 @@ from node.game.sicbo.params import SicboParams
 from node.replica.names import name_key
 from node.replica.state import ChainState
 
-CREATE, SIT, LEAVE, PLACE_BET, REDUCE, TAKE_DOWN, WORKING, READY, ROLL, PASS_DICE, TICK = range(
-    1, 12
+BET_CHANGES = frozenset(
+    {Tag.LEAVE, Tag.PLACE_BET, Tag.PLACE_BETS, Tag.REDUCE, Tag.TAKE_DOWN, Tag.WORKING}
 )
-PLACE_BETS, REBUY = 15, 16
-SET_PAUSED = 26
+"""The operations that must be refused once betting has closed."""
 DONE, TOO_LATE = 0, 57
+DONE_BETTING, STAY_READY = 0, 1
+"""Values of the field `stay` of a ready operation."""
 SHORT_WINDOW_MS = 3_000
 """A shortened wait after which the shooter may request a roll (PROTOCOL 12.4).
 
@@ -56,8 +59,12 @@ ACTION_COST_BYTES, OPERATION_COST_BYTES, BURST_ALLOWANCE_MS = 1_000, 100, 60_000
 
 No block may include the player's actions while the bucket holds more than `BURST_ALLOWANCE_MS`.
 """
-GUEST_BYTES_PER_MS, GUEST_SHARES_MIN, GUEST_OPERATION_BYTES = 60, 64, 20
-"""The budget of all guests, its fewest shares, and the least size of an operation."""
+GUEST_BYTES_PER_MS = 60
+"""The budget of all guests together."""
+GUEST_SHARES_MIN = 64
+"""The fewest shares into which that budget is divided."""
+GUEST_OPERATION_BYTES = 20
+"""The least that a guest is charged for an operation."""
 HEARTBEATS_MS = (25_000, 20_000, 15_000, 10_000, 5_000, 0)
 """How long before a game timer expires the table must make a block (PROTOCOL 12.4)."""
 LATE_HEARTBEAT_MS, LATE_DICE_MS = 5_000, 10_000
@@ -70,8 +77,6 @@ A tick, the operation that fires expired timers, restarts a timer that is more o
 STAKE_FACTORS = (2, 4, 8, 12, 20, 30, 40, 50, 60, 80)
 """The stake of each hand of a match, in table minimums (R33)."""
 LINE_BETS = frozenset({(1, 0), (2, 0)})
-
-Key = tuple[int, int]
 
 
 def reference_for(house_rules: object) -> GameReference:
@@ -92,52 +97,6 @@ def reference_in_hand(params: GameParams, hand: int) -> GameReference:
             limits = StakeLimits(min(factor * least, most), min(3 * factor * least, most))
             rules = replace(rules, **{name: limits})
     return reference_for(rules)
-
-
-@dataclass(slots=True)
-class _Bet:
-    stake: int = 0
-    vig: int = 0
-    working: int = 0
-
-
-@dataclass(slots=True)
-class _Session:
-    serial: int
-    point: int = 0
-    rolls: int = 0
-    active_ms: int = 0
-    closed_at: int = 0
-    """The height of the block that closed betting, or 0 while betting is open."""
-    seats: dict[int, dict[Key, _Bet]] = field(default_factory=dict)
-    departed: dict[int, None] = field(default_factory=dict)
-    last_ms: dict[int, int] = field(default_factory=dict)
-    since_ms: int = 0
-    """The block time at which the current betting window opened."""
-    ready: dict[int, None] = field(default_factory=dict)
-    stays_ready: dict[int, bool] = field(default_factory=dict)
-    idle: dict[int, None] = field(default_factory=dict)
-    """The players who did nothing while betting was open for the requested roll."""
-    sitting_out: dict[int, None] = field(default_factory=dict)
-    could_roll: dict[int, None] = field(default_factory=dict)
-    """If a timer requested the roll, the players whose bets would have let them shoot."""
-    is_in_hand: bool = False
-    """True if the last roll did not end the hand."""
-    is_called: bool = False
-    """True from when the shooter or a timer requests a roll until the roll's bets are paid."""
-    caller: int | None = None
-    """The player who requested the last roll, or None if a timer started it."""
-    removed: list[int] = field(default_factory=list)
-    """Players removed from the table, who keep their seat until the requested roll is paid."""
-
-    def bets(self) -> list[tuple[int, Key, _Bet]]:
-        """Return each open bet, with its player and its key."""
-        return [(player, *entry) for player, bets in self.seats.items() for entry in bets.items()]
-
-    def not_ready(self, caller: int | None) -> list[int]:
-        """Return the players at the table, other than `caller`, who are not ready for the roll."""
-        present = (player for player in self.seats if player not in self.departed)
-        return [player for player in present if player != caller and player not in self.ready]
 
 
 @dataclass(slots=True)
@@ -204,7 +163,7 @@ class AccountingChecker:
         self._provisional_stacks: Sequence[int] = ()  # as reported for the previous block
         self._closing: Sequence[int] = ()  # the sessions that close in the current block
         self.height = self._time_ms = 0
-        self._sessions: dict[int, _Session] = {}
+        self._sessions: dict[int, SessionModel] = {}
         self._closes: dict[int, bytes] = {}  # height -> block hash
         self.roll_proofs: dict[tuple[int, int], bytes] = {}
         """The proofs from `record_proof`, by session serial and roll number."""
@@ -254,7 +213,8 @@ class AccountingChecker:
                 f"ledger: block {height} has {len(actions)} actions but reports "
                 f"{len(result.actions)}"
             )
-        index, self._closing = 0, result.closed
+        self._closing = result.closed
+        index = 0
         guests = {slot: None for slot in self.guests if not self.lifecycle.is_removed(slot)}
         for envelope, (player, seq, receipts) in zip(actions, result.actions, strict=True):
             operations = self._verify_action(envelope, player, seq)
@@ -285,7 +245,7 @@ class AccountingChecker:
             raise InvariantViolationError(
                 f"rate-limit: an action of player {player} was included {early_ms} ms too early"
             )
-        weight = sum(len(each[2]) if each[0] == PLACE_BETS else 1 for each in operations)
+        weight = sum(len(each[2]) if each[0] == Tag.PLACE_BETS else 1 for each in operations)
         if player in guests:
             size = max(len(envelope), weight * GUEST_OPERATION_BYTES)
             cost_ms = -(-size * max(len(guests), GUEST_SHARES_MIN) // GUEST_BYTES_PER_MS)
@@ -346,7 +306,7 @@ class AccountingChecker:
         session = self._sessions[slot]
         return not session.not_ready(session.caller)
 
-    def _call_roll(self, session: _Session, caller: int | None) -> None:
+    def _call_roll(self, session: SessionModel, caller: int | None) -> None:
         """Record the request for a roll, and check that betting was open long enough.
 
         Also record which players did nothing while it was open (PROTOCOL 12.4). `caller` is the
@@ -385,7 +345,9 @@ class AccountingChecker:
                 session.since_ms = self._time_ms
         self._resumed_ms = self._time_ms
 
-    def _check_next_shooter(self, session: _Session, roll: RollResult, *, seven_out: bool) -> None:
+    def _check_next_shooter(
+        self, session: SessionModel, roll: RollResult, *, seven_out: bool
+    ) -> None:
         """Check after a roll that the next shooter is not sitting out while others are active.
 
         Before the check, record which idle players now sit out, and whether a hand has ended.
@@ -404,7 +366,11 @@ class AccountingChecker:
         session.sitting_out |= {p: None for p in roll.shooter if p in session.could_roll}
         # Only players who acted in this window are certain not to be sitting out.
         acted = (player for player, ms in session.last_ms.items() if ms >= session.since_ms)
-        active = [p for p in acted if p not in session.departed and p not in session.sitting_out]
+        active = [
+            player
+            for player in acted
+            if player not in session.departed and player not in session.sitting_out
+        ]
         if active and any(player in session.sitting_out for player in roll.next_shooter):
             raise InvariantViolationError(
                 f"dice: the next shooter {roll.next_shooter} is sitting out, while "
@@ -459,7 +425,7 @@ class AccountingChecker:
                 f"{self.height}, but the bank has {self.bank}"
             )
 
-    def _cost_of_roll(self, session: _Session, dice: Sequence[int]) -> int:
+    def _cost_of_roll(self, session: SessionModel, dice: Sequence[int]) -> int:
         """Return what the bank would pay out if a session rolled `dice`, net of sure income.
 
         Only losing contract bets, which cannot be taken down, are subtracted from the payouts.
@@ -486,7 +452,8 @@ class AccountingChecker:
         self.lifecycle.compare(
             host, removed, is_locked=membership.is_locked, ended=membership.has_ended
         )
-        chips, bank = [account.chips for account in state.game.accounts], state.game.bank
+        chips = [account.chips for account in state.game.accounts]
+        bank = state.game.bank
         if chips != self.chips or bank != self.bank:
             raise InvariantViolationError(
                 f"conservation: host {host} has stacks {chips} and bank {bank} at "
@@ -554,80 +521,104 @@ class AccountingChecker:
     # Operations.
 
     def _apply(self, player: int, operation: Sequence[Any], receipt: Receipt, index: int) -> None:
-        code, values = receipt.code, receipt.values
-        if code != DONE:
-            self.tally.refusals += 1
-            if code == TOO_LATE and player in (late := self._sessions[operation[1]]).seats:
-                self._record_activity(player, late, ROLL)  # Like a roll, it keeps `ready`.
-            if code == TOO_LATE and self._pauses.on_player_operation():
-                self._restart_timers(was_manual=False)
+        """Apply the operation at position `index` of the block, unless its receipt refuses it."""
+        if receipt.code != DONE:
+            self._note_refusal(player, operation, receipt)
             return
-        tag, *rest = operation
+        tag, *fields = operation
         removed = self.lifecycle.on_operation(player, operation, self._time_ms)
-        if tag >= ADMIT and tag != SET_PAUSED:
+        is_membership_operation = tag >= Tag.ADMIT and tag != Tag.SET_PAUSED
+        if is_membership_operation:
             self._apply_membership(player, operation, removed)
             return
-        self._follow_pauses(player, tag, rest)
-        if tag == CREATE:
-            (slot,) = values
-            if slot >= self._params.max_sessions:
-                raise InvariantViolationError(f"validity: session {slot} exceeds max_sessions")
-            self._sessions[slot] = _Session(self.height << 16 | index)
+        self._follow_pauses(player, tag, fields)
+        match tag:
+            case Tag.CREATE:
+                (slot,) = receipt.values
+                self._create_session(slot, index)
+            case Tag.SIT if not self._sessions:  # The first player to sit creates the session.
+                self._create_session(0, index)
+                self._apply_in_session(player, operation, receipt)
+            case Tag.REBUY:
+                self._rebuy(player)
+            case Tag.FINISH | Tag.SET_PAUSED:
+                pass  # They change no seat and no bet.
+            case _:
+                self._apply_in_session(player, operation, receipt)
+
+    def _note_refusal(self, player: int, operation: Sequence[Any], receipt: Receipt) -> None:
+        """Count a refusal. An operation that came too late still shows that its player is there."""
+        self.tally.refusals += 1
+        if receipt.code != TOO_LATE:
             return
-        if tag == REBUY:
-            self._rebuy(player)
-            return
-        if tag == SIT and not self._sessions:  # the first player to sit creates the session
-            self._sessions[0] = _Session(self.height << 16 | index)
-        session = self._sessions.get(rest[0]) if rest else None
-        if session is None or (tag > TICK and tag != PLACE_BETS):
+        _, slot, *_ = operation
+        session = self._sessions[slot]
+        if player in session.seats:
+            self._record_activity(player, session, Tag.ROLL)  # Like a roll, it keeps `ready`.
+        if self._pauses.on_player_operation():
+            self._restart_timers(was_manual=False)
+
+    def _create_session(self, slot: int, index: int) -> None:
+        if slot >= self._params.max_sessions:
+            raise InvariantViolationError(f"validity: session {slot} exceeds max_sessions")
+        self._sessions[slot] = SessionModel(serial=self.height << 16 | index)
+
+    def _apply_in_session(self, player: int, operation: Sequence[Any], receipt: Receipt) -> None:
+        """Apply an accepted operation whose first field is the slot of a session."""
+        tag, slot, *fields = operation
+        session = self._sessions.get(slot)
+        if session is None:
             return
         self._record_activity(player, session, tag)
-        if session.closed_at and tag in {LEAVE, PLACE_BET, PLACE_BETS, REDUCE, TAKE_DOWN, WORKING}:
+        if session.closed_at and tag in BET_CHANGES:
             raise InvariantViolationError(
                 f"late-bet: player {player} changed a bet after betting closed"
             )
-        if tag == SIT:
-            session.seats.setdefault(player, {})
-            session.departed.pop(player, None)
-        elif tag == PLACE_BET:
-            self._place_bet(player, session, (rest[1], rest[2]), rest[3])
-        elif tag == PLACE_BETS:
-            for kind, number, amount in rest[1]:
+        match tag, fields:
+            case Tag.SIT, _:
+                session.seats.setdefault(player, {})
+                session.departed.pop(player, None)
+            case Tag.LEAVE, _:
+                self._leave(player, session)
+            case Tag.PLACE_BET, [kind, number, amount, *_]:
                 self._place_bet(player, session, (kind, number), amount)
-        elif tag in {TAKE_DOWN, REDUCE}:
-            amount = rest[3] if tag == REDUCE else None
-            self._take_down(player, session, (rest[1], rest[2]), amount)
-        elif tag == WORKING:
-            session.seats[player][rest[1], rest[2]].working = rest[3]
-        elif tag == READY and rest[1:2] not in ([], [0]):
-            session.stays_ready[player] = rest[1] == 1
-            del session.ready[player]
-        elif tag == LEAVE:
-            self._leave(player, session)
-        elif tag == ROLL:
-            self._call_roll(session, player)
-        elif tag == TICK:
-            self._tick(session, values[0], is_closing=rest[0] in self._closing)
+            case Tag.PLACE_BETS, [parts, *_]:
+                for kind, number, amount in parts:
+                    self._place_bet(player, session, (kind, number), amount)
+            case Tag.REDUCE, [kind, number, amount, *_]:
+                self._take_down(player, session, (kind, number), amount)
+            case Tag.TAKE_DOWN, [kind, number, *_]:
+                self._take_down(player, session, (kind, number), amount=None)
+            case Tag.WORKING, [kind, number, working, *_]:
+                session.seats[player][kind, number].working = working
+            case Tag.READY, [stay, *_] if stay != DONE_BETTING:
+                session.stays_ready[player] = stay == STAY_READY
+                del session.ready[player]
+            case Tag.ROLL, _:
+                self._call_roll(session, player)
+            case Tag.TICK, _:
+                self._tick(session, removed=receipt.values[0], is_closing=slot in self._closing)
+            case _:
+                pass  # The others count only as activity.
 
     def _follow_pauses(self, player: int, tag: int, fields: Sequence[Any]) -> None:
-        if tag == SET_PAUSED:
+        if tag == Tag.SET_PAUSED:
             self.tally.table_pauses += fields[0]
             was_manual = self._pauses.is_manual
             self._pauses.on_set_paused(player, fields[0])
             if not fields[0]:
                 self._restart_timers(was_manual=was_manual)
-        elif tag == TICK:
+        elif tag == Tag.TICK:
             self._pauses.on_tick()
         elif self._pauses.on_player_operation():
-            if tag == ROLL:  # The roll keeps its window, which has been open all along.
+            if tag == Tag.ROLL:  # The roll keeps its window, which has been open all along.
                 self._sessions[fields[0]].is_called = True
             self._restart_timers(was_manual=False)
 
     def _apply_membership(self, player: int, operation: Sequence[Any], removed: int | None) -> None:
-        if operation[0] == ADMIT:
+        if operation[0] == Tag.ADMIT:
             self._approve(player, operation[1], operation[2])
-        elif operation[0] == SET_LOCKED and operation[1]:
+        elif operation[0] == Tag.SET_LOCKED and operation[1]:
             self.tally.locks += 1
         for session in self._sessions.values():
             if removed is not None and removed in session.seats and removed not in session.departed:
@@ -641,24 +632,24 @@ class AccountingChecker:
             while session.removed and not session.closed_at:
                 self._leave(session.removed.pop(), session)
 
-    def _record_activity(self, player: int, session: _Session, tag: int) -> None:
-        if tag == TICK:
+    def _record_activity(self, player: int, session: SessionModel, tag: int) -> None:
+        if tag == Tag.TICK:
             return
         session.last_ms[player] = self._time_ms
         session.sitting_out.pop(player, None)
         session.idle.pop(player, None)
         session.could_roll.pop(player, None)
-        if tag == READY:
+        if tag == Tag.READY:
             session.ready[player] = None
-        elif tag not in {ROLL, PASS_DICE}:
+        elif tag not in {Tag.ROLL, Tag.PASS_DICE}:
             session.ready.pop(player, None)
 
-    def _place_bet(self, player: int, session: _Session, key: Key, amount: int) -> None:
+    def _place_bet(self, player: int, session: SessionModel, key: Key, amount: int) -> None:
         bets = session.seats[player]
         if not any(session.seats.values()):
             session.active_ms = session.since_ms = self._time_ms
             session.is_called = False
-        bet = bets.setdefault(key, _Bet())
+        bet = bets.setdefault(key, BetModel())
         flat = bets.get((self._game.flat_kinds.get(key[0], 0), key[1]))
         stake = bet.stake + amount
         if amount <= 0 or not self._game.is_legal(
@@ -676,7 +667,7 @@ class AccountingChecker:
     def _vig_up_front(self, key: Key, stake: int) -> int:
         return 0 if self._game.vig_on_win else self._game.vig(*key, stake)
 
-    def _take_down(self, player: int, session: _Session, key: Key, amount: int | None) -> None:
+    def _take_down(self, player: int, session: SessionModel, key: Key, amount: int | None) -> None:
         bets = session.seats[player]
         if self._game.is_contract(*key, session.point):
             raise InvariantViolationError(
@@ -693,18 +684,19 @@ class AccountingChecker:
             if flat == key[0] and (odds, key[1]) in bets:
                 self._refund(player, bets, (odds, key[1]))
 
-    def _refund(self, player: int, bets: dict[Key, _Bet], key: Key) -> None:
+    def _refund(self, player: int, bets: dict[Key, BetModel], key: Key) -> None:
         bet = bets.pop(key)
         self.chips[player] += bet.stake + bet.vig
 
-    def _leave(self, player: int, session: _Session) -> None:
+    def _leave(self, player: int, session: SessionModel) -> None:
         bets = session.seats[player]
         for key in [key for key in bets if not self._game.is_contract(*key, session.point)]:
             self._refund(player, bets, key)
-        session.departed[player], session.stays_ready[player] = None, False
+        session.departed[player] = None
+        session.stays_ready[player] = False
         session.ready.pop(player, None)
 
-    def _tick(self, session: _Session, removed: int, *, is_closing: bool) -> None:
+    def _tick(self, session: SessionModel, removed: int, *, is_closing: bool) -> None:
         """Update the checker's model for an accepted tick, which enforces a session's deadlines.
 
         `removed` is the number of absent players that the tick removed (PROTOCOL 12.4).
@@ -724,7 +716,7 @@ class AccountingChecker:
         if not (removed or is_late) or (is_over and is_closing):
             self._call_roll(session, None)
 
-    def _absence_deadlines_ms(self, session: _Session) -> dict[int, int]:
+    def _absence_deadlines_ms(self, session: SessionModel) -> dict[int, int]:
         """Return the block time at which each seated player counts as absent."""
         return {
             player: max(session.last_ms.get(player, 0), session.active_ms) + self._params.absent_ms
@@ -732,7 +724,7 @@ class AccountingChecker:
             if player not in session.departed
         }
 
-    def _remove_absent(self, session: _Session, count: int) -> None:
+    def _remove_absent(self, session: SessionModel, count: int) -> None:
         deadlines_ms = self._absence_deadlines_ms(session)
         absent = [player for player, due_ms in deadlines_ms.items() if due_ms <= self._time_ms]
         if len(absent) != count:
@@ -850,7 +842,7 @@ class AccountingChecker:
                 f"dice: host {host} has a different proof of roll {number} than other hosts"
             )
 
-    def _settle_roll(self, session: _Session, roll: RollResult) -> None:
+    def _settle_roll(self, session: SessionModel, roll: RollResult) -> None:
         session.rolls += 1
         if roll.number != session.rolls:
             raise InvariantViolationError(
@@ -903,7 +895,7 @@ class AccountingChecker:
         """Pay, take and move the bets of a session. Return True if the shooter's hand ends."""
         session = self._sessions[slot]
         for player, bets in session.seats.items():
-            moved: list[tuple[Key, _Bet]] = []
+            moved: list[tuple[Key, BetModel]] = []
             for key, bet in list(bets.items()):
                 resolution = self._game.resolve_bet(*key, bet.working, session.point, dice)
                 if resolution.outcome == "moves":
@@ -911,12 +903,12 @@ class AccountingChecker:
                 elif resolution.outcome != "stays":
                     self._move_chips(player, bets, key, resolution)
             for key, bet in moved:
-                target = bets.setdefault(key, _Bet())
+                target = bets.setdefault(key, BetModel())
                 target.stake, target.vig = target.stake + bet.stake, target.vig + bet.vig
         session.point, seven_out = self._game.next_point(session.point, sum(dice))
         return seven_out
 
-    def _update_edge_sums(self, session: _Session, dice: Sequence[int]) -> None:
+    def _update_edge_sums(self, session: SessionModel, dice: Sequence[int]) -> None:
         """Add a roll to the statistics from which the house edge of some bets is estimated.
 
         `house_edge.BETS` lists these bets.
@@ -929,7 +921,7 @@ class AccountingChecker:
                 sums[:] = [a + b for a, b in zip(sums, increments, strict=True)]
 
     def _move_chips(
-        self, player: int, bets: dict[Key, _Bet], key: Key, resolution: Resolution
+        self, player: int, bets: dict[Key, BetModel], key: Key, resolution: Resolution
     ) -> None:
         """Settle a bet that a roll has decided."""
         bet = bets[key]
@@ -950,7 +942,7 @@ class AccountingChecker:
                 self.bank -= profit - rake - vig
                 self.chips[player] += returned - rake
 
-    def _check_dice(self, session: _Session, roll: RollResult) -> None:
+    def _check_dice(self, session: SessionModel, roll: RollResult) -> None:
         """Check a roll's proof against the block that closed betting, and recompute the dice."""
         proof = self.roll_proofs.get((session.serial, roll.number))
         if proof is None:

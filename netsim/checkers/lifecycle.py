@@ -8,10 +8,16 @@ from collections.abc import Sequence
 from typing import Any
 
 from netsim.checkers.invariants import InvariantViolationError
+from netsim.checkers.operation_tags import Tag
 
-ADMIT, SET_VOTE, REMOVE, END_GAME, SET_LOCKED = 20, 22, 23, 24, 25
-REPORT_ABSENT, RENEW_EPOCH = 27, 28
-VALIDATOR_OPERATIONS = (ADMIT, REMOVE, END_GAME, SET_LOCKED, REPORT_ABSENT, RENEW_EPOCH)
+VALIDATOR_OPERATIONS = (
+    Tag.ADMIT,
+    Tag.REMOVE,
+    Tag.END_GAME,
+    Tag.SET_LOCKED,
+    Tag.REPORT_ABSENT,
+    Tag.RENEW_EPOCH,
+)
 APPROVAL_MS = 5 * 60_000
 VALIDATORS_MIN = 2
 
@@ -67,18 +73,18 @@ class LifecycleChecker:
             raise InvariantViolationError(f"lifecycle: the removed player {player} acted")
         if tag in VALIDATOR_OPERATIONS and player not in self._validators:
             raise InvariantViolationError(f"lifecycle: follower {player} made operation {tag}")
-        if tag == ADMIT and self._is_locked:
+        if tag == Tag.ADMIT and self._is_locked:
             raise InvariantViolationError("lifecycle: a locked table accepted an approval")
-        if tag == SET_LOCKED:
+        if tag == Tag.SET_LOCKED:
             self._is_locked = bool(operation[1])
             if self._is_locked:
                 self._admissions.clear()
-        elif tag == SET_VOTE and operation[1]:
+        elif tag == Tag.SET_VOTE and operation[1]:
             self._without_vote.pop(player, None)
-        elif tag == SET_VOTE:
+        elif tag == Tag.SET_VOTE:
             self._without_vote[player] = None
-        elif tag in {REMOVE, END_GAME} and self._passes(player, tuple(operation), time_ms):
-            if tag == REMOVE:
+        elif tag in {Tag.REMOVE, Tag.END_GAME} and self._passes(player, tuple(operation), time_ms):
+            if tag == Tag.REMOVE:
                 self._removed[operation[1]] = self._without_vote[operation[1]] = None
                 return int(operation[1])
             self.must_end = True
@@ -99,7 +105,7 @@ class LifecycleChecker:
             slot in self._validators and slot not in self._removed and time_ms < at_ms + APPROVAL_MS
             for slot, at_ms in approvals.items()
         )
-        removes_computer = motion[0] == REMOVE and motion[1] not in self._guests
+        removes_computer = motion[0] == Tag.REMOVE and motion[1] not in self._guests
         return self._is_enough(count, needs_quorum=removes_computer)
 
     def _is_enough(self, approvals: int, *, needs_quorum: bool) -> bool:

@@ -1,0 +1,56 @@
+"""The accounting checker's own record of a session (PROTOCOL 12.2)."""
+
+from dataclasses import dataclass, field
+
+Key = tuple[int, int]
+"""The kind and the number of a bet."""
+
+
+@dataclass(slots=True)
+class BetModel:
+    """An open bet. `vig` was paid in advance, and `working` is 0 (default), 1 (on) or 2 (off)."""
+
+    stake: int = 0
+    vig: int = 0
+    working: int = 0
+
+
+@dataclass(slots=True)
+class SessionModel:
+    """The seats, bets and timers of one session. A player is a member's slot."""
+
+    serial: int
+    point: int = 0
+    rolls: int = 0
+    active_ms: int = 0
+    closed_at: int = 0
+    """The height of the block that closed betting, or 0 while betting is open."""
+    seats: dict[int, dict[Key, BetModel]] = field(default_factory=dict)
+    departed: dict[int, None] = field(default_factory=dict)
+    last_ms: dict[int, int] = field(default_factory=dict)
+    since_ms: int = 0
+    """The block time at which the current betting window opened."""
+    ready: dict[int, None] = field(default_factory=dict)
+    stays_ready: dict[int, bool] = field(default_factory=dict)
+    idle: dict[int, None] = field(default_factory=dict)
+    """The players who did nothing while betting was open for the requested roll."""
+    sitting_out: dict[int, None] = field(default_factory=dict)
+    could_roll: dict[int, None] = field(default_factory=dict)
+    """If a timer requested the roll, the players whose bets would have let them shoot."""
+    is_in_hand: bool = False
+    """True if the last roll did not end the hand."""
+    is_called: bool = False
+    """True from when the shooter or a timer requests a roll until the roll's bets are paid."""
+    caller: int | None = None
+    """The player who requested the last roll, or None if a timer started it."""
+    removed: list[int] = field(default_factory=list)
+    """Players removed from the table, who keep their seat until the requested roll is paid."""
+
+    def bets(self) -> list[tuple[int, Key, BetModel]]:
+        """Return each open bet, with its player and its key."""
+        return [(player, *entry) for player, bets in self.seats.items() for entry in bets.items()]
+
+    def not_ready(self, caller: int | None) -> list[int]:
+        """Return the players at the table, other than `caller`, who are not ready for the roll."""
+        present = (player for player in self.seats if player not in self.departed)
+        return [player for player in present if player != caller and player not in self.ready]
