@@ -365,31 +365,6 @@ def test_each_guarantee_names_existing_tests_or_planted_bugs_with_their_invarian
             assert evidence == "the [safety proof](#the-safety-proof)"
 
 
-def test_testing_guide_names_only_existing_tests_and_lists_every_attack_test() -> None:
-    rows = last_cells("Known bugs and attacks")
-    planted_bugs, documented_tests = set[str](), set[str]()
-    for row in rows:
-        planted_bugs.update(re.findall(r"plant `([^`]+)`", row))
-        documented_tests.update(re.findall(r"(?<!plant )`([^`]+)`", row))
-    assert planted_bugs <= {bug.name for bug in BUGS}
-    sources = {path: path.read_text("utf-8") for path in (ROOT / "tests").rglob("*.py")}
-    defined = {
-        name
-        for text in sources.values()
-        for name in re.findall(r"^(?:async )?def (\w+)", text, re.MULTILINE)
-    }
-    assert documented_tests <= defined, documented_tests - defined
-    required_tests = {
-        "simulated/test_mutations.py": r"^def (\w+)\(patch: Patch\)",
-        "consensus/test_known_bugs.py": r"^def (test_\w+)",
-        "consensus/beacon/test_attacks.py": r"^def (test_a\d+_\w+)",
-    }
-    for path, pattern in required_tests.items():
-        matches = set(re.findall(pattern, sources[ROOT / "tests" / path], re.MULTILINE))
-        assert matches, path
-        assert matches <= documented_tests, matches - documented_tests
-
-
 # Measurements.
 
 

@@ -1,7 +1,6 @@
 """Regression tests for bugs that shipped in other BFT systems.
 
-No test of a single protocol rule would catch these bugs. `docs/testing.md` lists all such bugs and
-the systems that had them.
+No test of a single protocol rule would catch these bugs. Each test names the system affected.
 """
 
 from consensus.beacon.block_items import BeaconContext

@@ -1,4 +1,4 @@
-"""Tests of the attacks A1 to A21 on the dice beacon (PROTOCOL 11; listed in docs/testing.md).
+"""Tests of the attacks A1 to A21 on the dice beacon (PROTOCOL 11).
 
 The Byzantine coalition is node 3 of 4, or the last f of n nodes. It has its own shares and all
 published shares, receives every message first, and may send or withhold any message.
