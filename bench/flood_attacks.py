@@ -5,6 +5,7 @@ the node, so it builds a request only once if it can, and parses only the length
 """
 
 import itertools
+import random
 import re
 import socket
 import struct
@@ -18,8 +19,8 @@ import msgspec
 import trio
 
 from consensus.encoding import digest
-from node.game.craps.bets import CrapsBet
-from node.game.operations import Leave, Operation, PlaceBet, Ready, Sit, TakeDown
+from node.game.craps.bets import ALL_KEYS, CrapsBet
+from node.game.operations import Leave, Operation, PlaceBet, Ready, Rebuy, Sit, TakeDown
 from node.replica.genesis import Join
 from node.replica.guest_budget import GUEST_ACTION_OPERATIONS_MAX, GUEST_ACTIONS_AHEAD_MAX
 from node.replica.mempool import sign_action
@@ -35,6 +36,7 @@ STRANGERS = 1_000
 """The addresses without a seat that take part in a flood of requests."""
 HELD_CONNECTIONS = 4_000
 """The connections of a flood that only holds them. That is more than a party has room for."""
+HOLD_SECONDS = 10
 RETRY_SECONDS = 0.1
 SMALLEST: Sequence[Operation] = (Ready(0),)
 BUSIEST: Sequence[Operation] = (
@@ -124,6 +126,25 @@ class Attacker:
                         releasing.start_soon(send, seat, ends, "")
 
         yield work
+
+    def standing_bets(self) -> Iterator[Worker]:
+        """Every seat keeps many different bets up. Strangers watch as these seats, and stall."""
+
+        def actions(seat: int, last: int) -> Iterator[bytes]:
+            rng = random.Random(seat)
+            for seq in itertools.count(last + 1):
+                keys = rng.sample([*ALL_KEYS], GUEST_ACTION_OPERATIONS_MAX - 2)
+                bets = [PlaceBet(0, *key, rng.choice((1, 5, 6))) for key in keys]
+                yield self._action(seat, seq, [Sit(0), Rebuy(), *bets], "")
+
+        async def watch(seat: int, source: str, query: str) -> None:
+            await trio.sleep(random.uniform(0, HOLD_SECONDS))  # Each stalls at another state.
+            key = self._keys[seat].identity.public_key.hex()
+            await self._hold(source, self._stream(f"as={key}&{query}"))
+
+        for seat, last in enumerate(self._plan.seqs):
+            yield partial(self._send, seat_address(seat), actions(seat, last), until=b'"height"')
+        yield from (partial(watch, *client) for client in self._clients())
 
     def resent_actions(self) -> Iterator[Worker]:
         """Everybody repeats an action that is final, and gets its proof."""
@@ -236,10 +257,10 @@ class Attacker:
         return (partial(work, number) for number in range(self._held()))
 
     def everything(self) -> Iterator[Worker]:
-        """The large actions, and a quarter of each other flood."""
+        """The large actions, and a quarter of each flood that sends no actions."""
         yield from self.large_actions()
         for name, flood in FLOODS.items():
-            if name != "everything" and not name.endswith("_actions"):
+            if name != "everything" and not name.endswith(("_actions", "_bets")):
                 yield from itertools.islice(flood(self), 0, None, 4)
 
     def _held(self) -> int:
@@ -315,10 +336,10 @@ class Attacker:
             stream.socket.close()
 
     async def _hold(self, source: str, data: bytes) -> None:
-        """Send `data` on a new connection every 10 s, and read nothing."""
+        """Send `data` on a new connection every `HOLD_SECONDS`, and read nothing."""
         while True:
             with (
-                trio.move_on_after(10),
+                trio.move_on_after(HOLD_SECONDS),
                 suppress(OSError, trio.BrokenResourceError),
                 await self._connect(source, receive_bytes=1) as connection,
             ):
@@ -333,7 +354,7 @@ FLOODS: dict[str, Callable[[Attacker], Iterator[Worker]]] = {
         Attacker.released_actions, Attacker.small_actions, Attacker.large_actions,
         Attacker.resent_actions, Attacker.false_signatures, Attacker.joins, Attacker.streams,
         Attacker.unread, Attacker.views, Attacker.proofs, Attacker.reports, Attacker.files,
-        Attacker.malformed, Attacker.connections, Attacker.everything,
+        Attacker.malformed, Attacker.connections, Attacker.standing_bets, Attacker.everything,
     )
 }  # fmt: skip
 
