@@ -138,7 +138,8 @@ class Attacker:
                 yield self._action(seat, seq, [Sit(0), Rebuy(), *bets], "")
 
         async def watch(seat: int, source: str, query: str) -> None:
-            await trio.sleep(random.uniform(0, HOLD_SECONDS))  # Each stalls at another state.
+            # Each stalls at another state.
+            await trio.sleep(random.Random(source).uniform(0, HOLD_SECONDS))
             key = self._keys[seat].identity.public_key.hex()
             await self._hold(source, self._stream(f"as={key}&{query}"))
 
