@@ -59,7 +59,7 @@ def is_static_path(path: str) -> bool:
 
 @cache
 def read_static_files() -> Mapping[str, bytes]:
-    """Return the content of each static file by its relative name, such as `lib/dom.js`."""
+    """Return the content of each static file by its relative name, such as `ui/dom.js`."""
     files, body = dict(_source_files()), f'<body data-build="{build_id()}">'
     return files | {"index.html": files["index.html"].replace(b"<body>", body.encode())}
 

@@ -21,7 +21,7 @@ PHONE = ViewportSize(width=390, height=844)
 CLICKS = "Number(sessionStorage.clicks ?? 0)"  # The count outlasts a reload.
 COUNT_CLICKS = f"addEventListener('pointerdown', () => sessionStorage.clicks = {CLICKS} + 1, true)"
 REBUY_JS = """async () => {
-  const { op, submit } = await import("/lib/operations.js");
+  const { op, submit } = await import("/game/operations.js");
   const { game } = await import("/lib/store.js");
   return game.rebuy > 0 && Boolean(await submit([op.rebuy()]));
 }"""

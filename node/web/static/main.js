@@ -1,24 +1,27 @@
 /** @file Entry point of the web UI. Chooses the screen from the state of the app and the game. */
 
-import { becomeTableScreen, hasControls, isBigScreen, isOwner, watchApp } from "./lib/api.js";
-import { keepAwake } from "./lib/cues.js";
-import { refreshSheet, toast } from "./lib/dialog.js";
-import { $, keepUntranslated, onRedraw, patch } from "./lib/dom.js";
 import { fill, formatList } from "./lib/format.js";
-import { isLinkSupported } from "./lib/link.js";
 import { isOnSite, linkedTable } from "./lib/site.js";
-import { app, game, setApp } from "./lib/store.js";
+import { app, game, onRedraw, setApp } from "./lib/store.js";
+import { becomeTableScreen, hasControls, isBigScreen, isOwner } from "./lib/viewer.js";
+import { watchApp } from "./net/api.js";
+import { isLinkSupported } from "./net/link.js";
+import { renderOverlay, warningList } from "./panels/notices.js";
+import { endedScreen } from "./panels/program.js";
 import * as home from "./screens/home/home.js";
 import { closeForm } from "./screens/home/new_table.js";
+import { continueJoining } from "./screens/lobby/joining.js";
 import * as lobby from "./screens/lobby/lobby.js";
 import { greeting, guestScreen } from "./screens/lobby/parts.js";
-import * as manage from "./screens/manage/manage.js";
-import { warningList } from "./screens/manage/notices.js";
-import { endedScreen } from "./screens/manage/program.js";
-import { TEXT } from "./screens/manage/texts.js";
 import * as results from "./screens/results/results.js";
 import { arrangeBigScreen } from "./screens/table/big_screen.js";
-import { connect, drawTable, updateModel } from "./screens/table/table.js";
+import { connect } from "./screens/table/connection.js";
+import { drawTable, updateModel } from "./screens/table/table.js";
+import * as topBar from "./screens/table/top_bar.js";
+import { TEXT } from "./texts/panels.js";
+import { keepAwake } from "./ui/cues.js";
+import { refreshSheet, toast } from "./ui/dialog.js";
+import { $, keepUntranslated, patch } from "./ui/dom.js";
 
 function draw() {
   if (!app) return;
@@ -32,12 +35,12 @@ function draw() {
   patch($("screen"), screen);
   $("table").hidden = Boolean(screen);
   if (game && !screen) {
-    if (!isBigScreen) patch($("bar"), manage.render(state));
+    if (!isBigScreen) patch($("bar"), topBar.render(state));
     drawTable();
   }
   if (hasControls) {
     patch($("warnings"), !ended && warningList(state));
-    patch($("overlay"), !ended && manage.renderOverlay(state));
+    patch($("overlay"), !ended && renderOverlay());
   }
   refreshSheet();
   keepAwake(!ended && app.stage !== "home" && !game?.view.ended);
@@ -73,7 +76,11 @@ function onApp(next) {
   if (!wasAtTable && next.stage === "table") {
     if (next.is_table) becomeTableScreen();
     if (isBigScreen) arrangeBigScreen();
-    connect(followApp);
+    connect({
+      comesFromLobby: lobby.hasShownLobby,
+      onGuestUpdate: continueJoining,
+      onDisconnect: followApp,
+    });
   }
   draw();
 }

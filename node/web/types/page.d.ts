@@ -1,8 +1,9 @@
 /** @file The types that several of the web UI's modules share. They are global, and never served. */
-import type { VNode as VirtualNode } from "../static/lib/dom.js";
+
+import type { buildGame } from "../static/game/model.js";
+import type { Outcome } from "../static/game/rolls.js";
 import type { linkedTable } from "../static/lib/site.js";
-import type { Outcome } from "../static/screens/table/calls.js";
-import type { buildGame } from "../static/screens/table/model.js";
+import type { VNode as VirtualNode } from "../static/ui/dom.js";
 
 type Handler<E> = ((event: E) => unknown) | false;
 
@@ -78,7 +79,7 @@ declare global {
 
   /* ---- Verification ---- */
 
-  /** The shapes in lib/bet_codes.js. */
+  /** The shapes in verify/bet_codes.js. */
   type GameCodes = {
     name: string;
     defaults: Record<string, number | number[]>;

@@ -9,7 +9,7 @@ Press = Callable[[Locator], None]
 TAP_ALL_JS = "(selectors) => selectors.forEach((css) => document.querySelector(css).click())"
 """Clicks several elements in one JavaScript task, faster than a person could."""
 TAP_JS = """async (chips) => {
-  const { op, submit } = await import("/lib/operations.js");
+  const { op, submit } = await import("/game/operations.js");
   window.accepted ??= [];
   const index = accepted.push(null) - 1;
   const operation = chips > 0 ? op.bet("field", chips) : op.reduce("field", -chips);

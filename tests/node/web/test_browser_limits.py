@@ -109,7 +109,7 @@ def test_reload_revalidates_the_files_and_fetches_the_state_again(
 
     by_path = {urlsplit(urls[key]).path: responses[key] for key in responses.keys() & urls.keys()}
     files = {path: by_path[path]["statusCode"] for path in by_path if path.endswith(("js", "css"))}
-    assert {"/main.js", "/base.css", "/lib/dom.js"} <= files.keys()
+    assert {"/main.js", "/base.css", "/ui/dom.js"} <= files.keys()
     assert {by_path["/"]["statusCode"], *files.values()} == {304}
     state = by_path["/api/v1/app"]
     assert (state["statusCode"], state["headers"]["Cache-Control"]) == (200, "no-store")
@@ -117,6 +117,6 @@ def test_reload_revalidates_the_files_and_fetches_the_state_again(
 
 @pytest.mark.process
 def test_static_files_do_not_use_up_a_guests_request_limit(party: Party) -> None:
-    for path in ["lib/dom.js"] * 400 + ["api/v1/table"]:
+    for path in ["ui/dom.js"] * 400 + ["api/v1/table"]:
         with urlopen(party.guest_url + path) as response:
             assert response.status == 200

@@ -12,8 +12,9 @@ pytestmark = pytest.mark.extended
 STATIC = resources.files("node.web") / "static"
 PAGE_HTML = '<!doctype html><script type="module" src="page.js"></script><body></body>'
 PAGE_JS = """
-import * as cues from "./lib/cues.js";
-import { h, onRedraw, patch, redraw } from "./lib/dom.js";
+import * as cues from "./ui/cues.js";
+import { h, patch } from "./ui/dom.js";
+import { onRedraw, redraw } from "./lib/store.js";
 
 // Record the calls to browser functions whose effects a test cannot observe.
 Object.assign(window, { cues, vibrations: [], sounds: [], locks: [] });

@@ -137,7 +137,7 @@ def test_computer_serves_phones_without_a_banner_and_remembers_a_refusal(
 
 def leave(guest_url: str, phone: Page) -> None:
     """Leave the game with an action signed by the guest key stored in `phone`."""
-    seed = phone.evaluate("import('/lib/guest.js').then((guest) => guest.recall('seat'))")
+    seed = phone.evaluate("import('/net/guest.js').then((guest) => guest.recall('seat'))")
     key = SigningKey(bytes.fromhex(seed))
     table = fetch(f"{guest_url}api/v1/table?as={key.public_key.hex()}")[1]
     view, chain = table["view"], bytes.fromhex(table["chain"])

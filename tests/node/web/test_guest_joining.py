@@ -152,7 +152,7 @@ def test_join_survives_a_restart_and_another_group_gets_another_key(
 ) -> None:
     (port,) = free_ports(1)
     friday = new_table(tmp_path / "friday", port)
-    identity = "import('/lib/guest.js').then((guest) => guest.identity)"
+    identity = "import('/net/guest.js').then((guest) => guest.identity)"
     with node_with_guests(friday) as guest_url:
         phone = visit(f"{guest_url}#invite={GUEST_INVITES[guest_url]}")
         assert phone.url == guest_url

@@ -38,7 +38,7 @@ pytestmark = pytest.mark.extended
 
 SECRET = bytes(range(16))
 SET_UP_JS = """async () => {
-  for (const name of ["lib/noise", "lib/link", "lib/patches", "verify/proof"])
+  for (const name of ["net/noise", "net/link", "net/patches", "verify/proof"])
     Object.assign(window, await import(`/${name}.js`));
   window.linkTo = (relays, group, node) => {
     const secret = digest("guest-link", fromHex(group)).slice(0, 16);

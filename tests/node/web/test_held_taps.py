@@ -61,7 +61,7 @@ def test_taps_reach_the_node_in_order_at_a_stalled_table(
         wait_for_table(address := read_page_url(anna))
         if viewer == "owner":
             page = visit(address)
-            page.evaluate("import('/lib/operations.js').then((m) => m.submit([m.op.sit()]))")
+            page.evaluate("import('/game/operations.js').then((m) => m.submit([m.op.sit()]))")
         else:
             page = sit_down(visit, start_guest_server(address), "Ben")
         place_first_bet(page)

@@ -32,12 +32,12 @@ pytestmark = pytest.mark.extended
 
 HOPS = [f"hop {low} {high}" for low in range(1, 7) for high in range(low, 7)]
 SUBMIT_JS = """async (calls) => {
-  const { op, submit } = await import("/lib/operations.js");
+  const { op, submit } = await import("/game/operations.js");
   const last = (window.last = { height: null });
   submit(calls.map(([name, ...fields]) => op[name](...fields))).then((n) => (last.height = n));
 }"""
 BET_JS = """async (names) => {
-  const { placeBet } = await import("/screens/table/betting.js");
+  const { placeBet } = await import("/game/betting.js");
   for (const name of names) placeBet(name, 1);
 }"""
 WAITING = "Your move is waiting its turn."

@@ -104,8 +104,8 @@ def test_state_from_before_the_guest_joined_raises_no_alarm_about_a_bet(
 ) -> None:
     """A fallback that is catching up can send such a state, and then the result."""
     script = """async () => {
-      const { op, submit } = await import("/lib/operations.js");
-      const { operationValidity } = await import("/screens/table/checks.js");
+      const { op, submit } = await import("/game/operations.js");
+      const { operationValidity } = await import("/game/checks.js");
       const store = await import("/lib/store.js");
       const bet = op.bet("field", 5);
       await submit([bet]);
@@ -147,7 +147,7 @@ def test_failure_is_stored_although_the_previous_tables_warning_is_still_shown(
 ) -> None:
     script = """async () => {
       (await import("/lib/store.js")).game.verificationFailed = true;
-      (await import("/verify/failure.js")).reportFailedCheck();
+      (await import("/game/failure.js")).reportFailedCheck();
     }"""
     phone = seated(visit, party, "Lea")
     phone.evaluate(script)

@@ -45,7 +45,7 @@ from tests.node.web.phones import sit_down
 pytestmark = pytest.mark.extended
 
 NAMES = ("Anna", "Ben", "<b>Carla<b>", "Dev", "Elena", "Gus", "Maximilian Featherstone", "Priya")
-RESULTS = "import('/screens/results/results.js')"
+RESULTS = "import('/panels/report/report.js')"
 
 
 def downloaded_csv(page: Page) -> bytes:
@@ -164,8 +164,8 @@ def test_summary_gives_the_viewers_place_and_names_a_tie(
 ) -> None:
     ranking = [{"name": NAMES[n], "net": net, "isMe": n == 1} for n, net in enumerate(nets)]
     script = """async (ranking) => {
-        const { summary } = await import('/screens/results/panels.js');
-        const { patch } = await import('/lib/dom.js');
+        const { summary } = await import('/panels/report/sections.js');
+        const { patch } = await import('/ui/dom.js');
         const parent = document.createElement('div');
         patch(parent, summary('Friday', null, ranking, 'final', 0));
         return parent.textContent;
@@ -189,8 +189,8 @@ def test_summary_names_the_best_player_and_never_the_bank(
     ranking = [{"name": NAMES[n], "net": nets[-1], "row": n} for n, nets in enumerate(bankrolls)]
     charts = {"rolls": 2, "gaps": [], "bankrolls": bankrolls}
     script = """async ([charts, ranking]) => {
-        const { summary } = await import('/screens/results/panels.js');
-        const { patch } = await import('/lib/dom.js');
+        const { summary } = await import('/panels/report/sections.js');
+        const { patch } = await import('/ui/dom.js');
         const parent = document.createElement('div');
         patch(parent, summary('Friday', charts, ranking, 'final', 0));
         return parent.querySelector('h1').textContent;
@@ -211,8 +211,8 @@ def test_summary_names_no_leader_or_place_that_chips_on_hold_could_change(
 ) -> None:
     ranking = [{"name": "Anna", "net": -5, "isMe": True}, {"name": "Ben", "net": -500}]
     script = """async ([ranking, onHold]) => {
-        const { summary } = await import('/screens/results/panels.js');
-        const { patch } = await import('/lib/dom.js');
+        const { summary } = await import('/panels/report/sections.js');
+        const { patch } = await import('/ui/dom.js');
         const parent = document.createElement('div');
         patch(parent, summary('Friday', null, ranking, 'open', onHold));
         return parent.textContent;

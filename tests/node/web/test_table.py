@@ -24,7 +24,7 @@ pytestmark = pytest.mark.extended
 
 
 SUBMIT_JS = """async (operations) =>
-  (await import("/lib/api.js")).request("POST", "operations", operations)"""
+  (await import("/net/api.js")).request("POST", "operations", operations)"""
 HAS_BETS_JS = """async (height) => {
   const store = await import("/lib/store.js");
   while (store.game.view.height < height || store.game.rolling)
@@ -81,8 +81,8 @@ def test_owner_page_says_to_restart_when_server_stays_unreachable(page: Page) ->
 def test_roll_reported_without_its_payouts_fails_verification(page: Page, address: str) -> None:
     sit(page)
     script = """async () => {
-      const { request } = await import("/lib/api.js");
-      const { verifyRoll } = await import("/verify/verify.js");
+      const { request } = await import("/net/api.js");
+      const { verifyRoll } = await import("/game/proofs.js");
       const state = await request("GET", "table");
       const { view, game } = state;
       const roll = view.recent_rolls.findLast(

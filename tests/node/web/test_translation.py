@@ -25,7 +25,7 @@ ALTERATIONS = {
 @pytest.mark.parametrize("alteration", ALTERATIONS.values(), ids=ALTERATIONS)
 def test_next_change_restores_an_altered_element(static_page: Page, alteration: str) -> None:
     script = f"""async () => {{
-      const {{ h, patch }} = await import("/lib/dom.js");
+      const {{ h, patch }} = await import("/ui/dom.js");
       const root = document.createElement("div");
       patch(root, "Bet", h("button", {{ onclick: () => (root.title = "old") }}, "old"), "on", "x");
       for (const node of [...root.childNodes]) {{

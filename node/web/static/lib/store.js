@@ -1,4 +1,4 @@
-/** @file The latest state from the node, for event handlers and sheets. */
+/** @file The latest state from the node, and the signal that the page has to be drawn again. */
 
 // Both are undefined at first. Their types leave that out, because most code only runs afterward.
 
@@ -16,3 +16,17 @@ export function setApp(value) {
 export function setGame(value) {
   game = /** @type {Game} */ (value);
 }
+
+let drawPage = () => {};
+
+/**
+ * Set the function that `redraw` calls.
+ *
+ * @param {() => void} draw
+ */
+export function onRedraw(draw) {
+  drawPage = draw;
+}
+
+/** Draw the current screen and the open sheet again. Call this after a change of local state. */
+export const redraw = () => drawPage();

@@ -8,7 +8,7 @@
  * `tests/node/web/test_bet_codes.py` compares the results with those of `node/game/felt.py`.
  */
 
-import { COMBINATIONS, GAMES, MATCH, RULES_FIELD } from "../lib/bet_codes.js";
+import { COMBINATIONS, GAMES, MATCH, RULES_FIELD } from "./bet_codes.js";
 import { decode } from "./cbor.js";
 
 /** @typedef {Record<string, Decoded>} Options A table's house options by name. */

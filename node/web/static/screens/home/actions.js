@@ -1,10 +1,11 @@
 /** @file Sends the requests that leave the home screen, one at a time, and keeps their error. */
 
-import { request } from "../../lib/api.js";
-import { switchButton } from "../../lib/controls.js";
-import { h, redraw } from "../../lib/dom.js";
 import { sentence } from "../../lib/format.js";
-import { HOME } from "./texts.js";
+import { redraw } from "../../lib/store.js";
+import { request } from "../../net/api.js";
+import { HOME } from "../../texts/home.js";
+import { switchButton } from "../../ui/controls.js";
+import { h } from "../../ui/dom.js";
 
 /** True while a request is waiting for its reply. */
 export let isBusy = false;

@@ -1,19 +1,20 @@
 /** @file The home screen: new table, join, practice, and the player's groups. */
 
-import { checkedField, netChips, primaryButton, rowText } from "../../lib/controls.js";
-import { confirm } from "../../lib/dialog.js";
-import { $, h, redraw } from "../../lib/dom.js";
 import { fill, formatNames } from "../../lib/format.js";
-import { die, TOSSED_DICE } from "../../lib/icons.js";
-import { avatar } from "../../lib/player.js";
+import { redraw } from "../../lib/store.js";
 import { cleanName, ownNameProblem } from "../../lib/typed.js";
-import { programLinks } from "../manage/program.js";
-import { PROGRAM } from "../manage/texts.js";
-import { counted } from "../results/format.js";
-import { openResult } from "../results/results.js";
+import { programLinks } from "../../panels/program.js";
+import { counted } from "../../panels/report/format.js";
+import { openResult } from "../../panels/report/report.js";
+import { HOME } from "../../texts/home.js";
+import { PROGRAM } from "../../texts/panels.js";
+import { checkedField, netChips, primaryButton, rowText } from "../../ui/controls.js";
+import { confirm } from "../../ui/dialog.js";
+import { $, h } from "../../ui/dom.js";
+import { die, TOSSED_DICE } from "../../ui/icons.js";
+import { avatar } from "../../ui/player.js";
 import { bluetoothSwitch, errorLine, send, showError } from "./actions.js";
 import { openForm, renderForm } from "./new_table.js";
-import { HOME } from "./texts.js";
 
 /** The number of a group's games that are listed until the player asks for all. */
 const PEOPLE_SHOWN = 32;

@@ -1,13 +1,14 @@
 /** @file The New table form. Its presets, paces and rules come from `GET /api/v1/app/rules`. */
 
-import { request } from "../../lib/api.js";
-import { checkedField, primaryButton, refusal } from "../../lib/controls.js";
-import { $, h, redraw } from "../../lib/dom.js";
 import { chips, fill } from "../../lib/format.js";
-import { icon } from "../../lib/icons.js";
+import { redraw } from "../../lib/store.js";
 import { nameProblem, parseAmount } from "../../lib/typed.js";
+import { request } from "../../net/api.js";
+import { NEW_TABLE as TEXTS } from "../../texts/home.js";
+import { checkedField, primaryButton, refusal } from "../../ui/controls.js";
+import { $, h } from "../../ui/dom.js";
+import { icon } from "../../ui/icons.js";
 import { bluetoothSwitch, errorLine, isBusy, send, showError } from "./actions.js";
-import { NEW_TABLE as TEXTS } from "./texts.js";
 
 /** @typedef {keyof typeof TEXTS.amounts} Amount */
 /** @typedef {Omit<Api<"TableRequest">, Amount> & Record<Amount, string> } Values */

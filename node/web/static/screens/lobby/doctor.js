@@ -1,14 +1,14 @@
 /** @file The sheet "Nobody can connect?": the node's findings, and the switch to internet play. */
 
-import { request } from "../../lib/api.js";
-import { primaryButton } from "../../lib/controls.js";
-import { copyText, openSheet, refreshSheet } from "../../lib/dialog.js";
-import { h } from "../../lib/dom.js";
 import { capitalize } from "../../lib/format.js";
 import { app } from "../../lib/store.js";
-import { post } from "../manage/actions.js";
-import { TEXT as MANAGE_TEXT } from "../manage/texts.js";
-import { DOCTOR, TEXT } from "./texts.js";
+import { request } from "../../net/api.js";
+import { post } from "../../panels/actions.js";
+import { DOCTOR, TEXT } from "../../texts/lobby.js";
+import { TEXT as MANAGE_TEXT } from "../../texts/panels.js";
+import { primaryButton } from "../../ui/controls.js";
+import { copyText, openSheet, refreshSheet } from "../../ui/dialog.js";
+import { h } from "../../ui/dom.js";
 
 /** @type {Partial<Api<"DoctorReply"> & Failure>} Empty while the node is testing. */
 let reply = {};

@@ -5,15 +5,15 @@
  * the guest has had a seat. With either, the page asks by itself, also after a reload.
  */
 
-import { retryDelay } from "../../lib/api.js";
-import { primaryButton } from "../../lib/controls.js";
-import { h, redraw } from "../../lib/dom.js";
+import { outageOf } from "../../game/model.js";
 import { fill } from "../../lib/format.js";
-import * as guest from "../../lib/guest.js";
-import { app, game } from "../../lib/store.js";
-import { outageOf } from "../table/model.js";
+import { app, game, redraw } from "../../lib/store.js";
+import { retryDelay } from "../../net/api.js";
+import * as guest from "../../net/guest.js";
+import { TEXT } from "../../texts/lobby.js";
+import { primaryButton } from "../../ui/controls.js";
+import { h } from "../../ui/dom.js";
 import { arrivals, greeting, guestScreen, nameForm, playerCount, welcome } from "./parts.js";
-import { TEXT } from "./texts.js";
 
 /** @import { StatusKey } from "./parts.js" */
 

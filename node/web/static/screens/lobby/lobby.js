@@ -1,29 +1,28 @@
 /** @file The lobby on a computer, and the choice of screen for a guest who has no seat yet. */
 
-import { isOwner } from "../../lib/api.js";
-import { rowText, singleClick, switchButton } from "../../lib/controls.js";
-import { cue } from "../../lib/cues.js";
-import { confirm, copyText } from "../../lib/dialog.js";
-import { h } from "../../lib/dom.js";
+import { TAP_GUARD_MS } from "../../game/next_step.js";
 import { fill } from "../../lib/format.js";
-import { icon, TOSSED_DICE } from "../../lib/icons.js";
-import { avatar } from "../../lib/player.js";
 import { app } from "../../lib/store.js";
-import { post } from "../manage/actions.js";
-import { linkReach, networkSwitch } from "../manage/invite.js";
-import { noticeRow } from "../manage/notices.js";
-import { removedList } from "../manage/players.js";
-import { programLinks } from "../manage/program.js";
-import { addressList, seatQuestions } from "../manage/seats.js";
-import { howToPlay } from "../table/help.js";
-import { TAP_GUARD_MS } from "../table/next_step.js";
-import { agreementControls } from "./agreement.js";
+import { isOwner } from "../../lib/viewer.js";
+import { post } from "../../panels/actions.js";
+import { agreementControls } from "../../panels/agreement.js";
+import { howToPlay } from "../../panels/help.js";
+import { linkReach } from "../../panels/invite.js";
+import { noticeRow } from "../../panels/notices.js";
+import { removedList } from "../../panels/players.js";
+import { programLinks } from "../../panels/program.js";
+import { lobbyCode, networkSwitch } from "../../panels/qr_code.js";
+import { addressList, seatQuestions } from "../../panels/seats.js";
+import { DOCTOR, TEXT } from "../../texts/lobby.js";
+import { rowText, singleClick, switchButton } from "../../ui/controls.js";
+import { cue } from "../../ui/cues.js";
+import { confirm, copyText } from "../../ui/dialog.js";
+import { h } from "../../ui/dom.js";
+import { icon, TOSSED_DICE } from "../../ui/icons.js";
+import { avatar } from "../../ui/player.js";
 import { openDoctor } from "./doctor.js";
 import { renderJoining } from "./joining.js";
 import { arrivals, guestScreen, statusText, welcome } from "./parts.js";
-import { DOCTOR, TEXT } from "./texts.js";
-
-const QR_MARGIN = 4; // In modules, as ISO/IEC 18004 requires.
 
 /** True if the owner has waited in a lobby on this page, and so wants a seat at the start. */
 export let hasShownLobby = false;
@@ -144,7 +143,7 @@ const invitation = (lobby) =>
 /** @param {LobbyState} lobby */
 const linkAndCode = ({ address, link, networks, qr, internet_notice: notice }) => [
   statusText(qr.length ? "host" : "hostWithoutPhones"),
-  qr.length > 0 && qrCode(qr),
+  qr.length > 0 && lobbyCode(qr),
   h(
     "div.address hbox wrapping",
     networkSwitch(networks, address),
@@ -155,24 +154,6 @@ const linkAndCode = ({ address, link, networks, qr, internet_notice: notice }) =
   h("button.trouble", { onclick: openDoctor }, DOCTOR.title),
   h("span.visually-hidden", { id: "lobby-link", "aria-hidden": "true" }, link),
 ];
-
-/**
- * Return the image of a QR code, given as rows of "0" and "1".
- *
- * @param {string[]} rows
- */
-function qrCode(rows) {
-  const runs = rows.flatMap((row, y) =>
-    [...row.matchAll(/1+/g)].map((run) => `M${run.index} ${y}h${run[0].length}v1H${run.index}z`),
-  );
-  const size = rows.length + 2 * QR_MARGIN;
-  const viewBox = `${-QR_MARGIN} ${-QR_MARGIN} ${size} ${size}`;
-  return h(
-    "svg.qr",
-    { viewBox, role: "img", "aria-label": TEXT.qrCode },
-    h("path", { d: runs.join("") }),
-  );
-}
 
 /** @param {LobbyState} lobby */
 function toleranceText({ players, tolerated }) {

@@ -1,18 +1,19 @@
 /** @file The parts that the lobby's screens share. */
 
-import { isLinkDamaged } from "../../lib/api.js";
-import { checkedField, primaryButton, rowText } from "../../lib/controls.js";
-import { $, h, redraw } from "../../lib/dom.js";
 import { fill, formatList, LISTED_MAX } from "../../lib/format.js";
-import { icon, TOSSED_DICE } from "../../lib/icons.js";
-import { avatar, initial, playerClass } from "../../lib/player.js";
 import { linkedTable } from "../../lib/site.js";
 import { localStorage } from "../../lib/storage.js";
+import { redraw } from "../../lib/store.js";
 import { cleanName, ownNameProblem } from "../../lib/typed.js";
-import { PAGE_ROWS, searchControls } from "../manage/search.js";
-import { sharedAddress } from "../manage/seats.js";
-import { howToPlay } from "../table/help.js";
-import { TEXT } from "./texts.js";
+import { isLinkDamaged } from "../../lib/viewer.js";
+import { howToPlay } from "../../panels/help.js";
+import { PAGE_ROWS, searchControls } from "../../panels/search.js";
+import { sharedAddress } from "../../panels/seats.js";
+import { TEXT } from "../../texts/lobby.js";
+import { checkedField, primaryButton, rowText } from "../../ui/controls.js";
+import { $, h } from "../../ui/dom.js";
+import { icon, TOSSED_DICE } from "../../ui/icons.js";
+import { avatar, initial, playerClass } from "../../ui/player.js";
 
 /** @typedef {keyof typeof TEXT.status} StatusKey */
 

@@ -1,83 +1,29 @@
-/** @file The result of a game: the screen at its end, and the sheet for standings and earlier games. */
+/** @file The screen at the end of a game. */
 
-import { hasControls, isBigScreen, isOwner, request, retryDelay, saveAs } from "../../lib/api.js";
-import { openSheet, toast } from "../../lib/dialog.js";
-import { h, redraw } from "../../lib/dom.js";
 import { fill } from "../../lib/format.js";
-import { icon } from "../../lib/icons.js";
-import { game } from "../../lib/store.js";
-import { joinCode } from "../manage/invite.js";
-import { playAgain } from "../manage/next_game.js";
-import { fileName } from "./format.js";
-import * as panels from "./panels.js";
-import { awards, openPicture, podium } from "./podium.js";
-import { TEXT } from "./texts.js";
+import { game, redraw } from "../../lib/store.js";
+import { hasControls, isBigScreen, isOwner } from "../../lib/viewer.js";
+import { request } from "../../net/api.js";
+import { playAgain } from "../../panels/next_game.js";
+import { joinCode } from "../../panels/qr_code.js";
+import { awards, podium } from "../../panels/report/podium.js";
+import {
+  decisions,
+  drawSummary,
+  hasPodium,
+  openReport,
+  ownKey,
+  pictureButton,
+  Report,
+  setAlias,
+} from "../../panels/report/report.js";
+import * as sections from "../../panels/report/sections.js";
+import { TEXT } from "../../texts/results.js";
+import { toast } from "../../ui/dialog.js";
+import { h } from "../../ui/dom.js";
+import { icon } from "../../ui/icons.js";
 
-const ATTEMPTS_MAX = 30;
 const LAST_ROLL_MS = 3000; // A game's last roll stays on the screen for this long.
-const WIDE_MIN_WIDTH = 1000; // From here results.css has two columns.
-
-const ownKey = () => game.view.member_keys[game.view.me];
-
-/** A `ReportReply` (docs/openapi.json), which is loaded on demand and kept if the node stops. */
-class Report {
-  /** @type {?Api<"ReportReply">} */
-  data = null;
-  error = "";
-  /** @type {?(string | number)} */
-  #version = null;
-
-  /** @param {string} id The id of a result or of its table. A guest always gets the current game. */
-  constructor(id) {
-    this.id = id;
-  }
-
-  /**
-   * Load the report unless that was done for this `version`. Retry if it is older than `height`.
-   *
-   * @param {string | number} version
-   */
-  async load(version, height = 0) {
-    if (version === this.#version) return;
-    this.#version = version;
-    for (let attempt = 0; attempt < ATTEMPTS_MAX && version === this.#version; attempt++) {
-      const viewer = isOwner ? "" : `&as=${ownKey()}`;
-      const reply = await request("GET", `report?result=${encodeURIComponent(this.id)}${viewer}`);
-      if (version !== this.#version) return;
-      const results = reply.standings?.tables.map((table) => table.result);
-      if (
-        results?.some((each) => each.height >= height && [each.id, each.chain].includes(this.id))
-      ) {
-        this.data = /** @type {Api<"ReportReply">} */ (reply);
-        return redraw();
-      }
-      this.error = results ? "" : reply.error || TEXT.unreachable;
-      redraw();
-      await retryDelay();
-    }
-    if (version === this.#version) this.#version = null; // The next redraw tries again.
-  }
-}
-
-/** @param {Api<"StandingsReport">} standings @returns {panels.Phase} */
-const phaseOf = ({ result }) =>
-  ["ended", "superseded"].includes(result.status) ? "final" : "open";
-
-/** @param {Api<"ReportReply">} report */
-const hasPodium = ({ standings }) =>
-  phaseOf(standings) === "final" &&
-  !standings.game.on_hold &&
-  standings.game.players.some(({ net }) => net);
-
-/** @param {Api<"ReportReply">} report @param {string} me */
-function drawSummary({ standings, charts }, me) {
-  const { result, game: totals } = standings;
-  const [ranking, phase] = [panels.rankingOf(totals, me), phaseOf(standings)];
-  return [
-    panels.summary(result.name, charts, ranking, phase, totals.on_hold, totals.omitted?.count),
-    TEXT.status[result.status] && h("p.note", TEXT.status[result.status]),
-  ];
-}
 
 /** Return the content of the screen at the end of a game. @param {Api<"ReportReply">} report */
 function drawEnding(report) {
@@ -93,39 +39,9 @@ function drawEnding(report) {
       h(
         "div",
         isUnmerged && h("p.panel", fill(TEXT.ownRow, { host: game.host, name: game.myName })),
-        hasControls && panels.newDevices(standings.new_devices, setAlias),
+        hasControls && sections.newDevices(standings.new_devices, setAlias),
         joinCode(TEXT.scan),
-        panels.leaders(standings, me),
-      ),
-    ),
-  ];
-}
-
-/** @param {Api<"ReportReply">} report */
-function drawReport(report) {
-  const { standings, charts, owner } = report;
-  const isAtTable = standings.tables.some(({ result }) => result.chain === game?.chain);
-  const me = isBigScreen ? "" : isAtTable ? ownKey() : owner;
-  const { on_hold: onHold, omitted } = standings.game;
-  const ranking = panels.rankingOf(standings.game, me);
-  const chartWidth = innerWidth >= WIDE_MIN_WIDTH ? 652 : Math.min(innerWidth, 640) - 48;
-  return [
-    drawSummary(report, me),
-    standings.tables.map((table) => panels.decision(table.result, decide)),
-    h(
-      "div.columns",
-      h(
-        "div",
-        panels.ledger(ranking, phaseOf(standings), onHold, omitted),
-        hasPodium(report) && awards(report),
-        panels.groupStandings(standings, me),
-      ),
-      h(
-        "div",
-        panels.newDevices(standings.new_devices, setAlias),
-        panels.chartPanels(charts, ranking, chartWidth),
-        panels.gameList(standings, openResult),
-        isOwner && panels.deviceList(standings.history, setAlias),
+        sections.leaders(standings, me),
       ),
     ),
   ];
@@ -150,78 +66,11 @@ function drawLastState(error) {
     .sort((a, b) => b.net - a.net);
   const isSettled = game.view.sessions.every((session) => session.betting);
   return [
-    panels.summary(game.view.table, null, ranking, "final", isSettled ? 0 : Infinity),
+    sections.summary(game.view.table, null, ranking, "final", isSettled ? 0 : Infinity),
     note,
     game.view.layout > 0 && h("p.note", TEXT.faceValue),
-    h("div.columns", h("div", panels.ledger(ranking, "final", 0))),
+    h("div.columns", h("div", sections.ledger(ranking, "final", 0))),
   ];
-}
-
-let decisions = 0; // A decision changes the group's standings in every report.
-
-/** @param {string} id @param {"confirm" | "reject"} choice */
-async function decide(id, choice) {
-  const reply = await request("POST", `results/${id}/${choice}`);
-  if (!reply.result) return toast(reply.error || TEXT.unreachable);
-  decisions++;
-  openResult(reply.result.id);
-}
-
-/** @param {string} device @param {string} name */
-async function setAlias(device, name) {
-  const reply = await request("POST", "aliases", { device, name });
-  if (reply) return toast(reply.error || TEXT.unreachable);
-  decisions++;
-  redraw();
-}
-
-/** @param {Report} report */
-function downloadButton({ data }) {
-  if (!data?.csv) return null;
-  const onclick = () => {
-    // Excel reads the file as UTF-8 only if it starts with a byte order mark.
-    const text = encodeURIComponent(`\ufeff${data.csv}`);
-    saveAs(fileName(data.standings.result.name, "csv"), `data:text/csv;charset=utf-8,${text}`);
-  };
-  return h("button.secondary download hbox", { onclick }, icon("download"), TEXT.download);
-}
-
-/** @param {Report} report */
-function pictureButton({ data }) {
-  if (!(data && hasPodium(data))) return null;
-  const totals = data.standings.game;
-  const headline = panels.headline(panels.rankingOf(totals, ""), "final", totals.omitted?.count);
-  return h("button.secondary", { onclick: () => openPicture(data, headline) }, TEXT.picture);
-}
-
-/** @param {string} title @param {Report} report @param {() => unknown} [load] */
-function openReport(title, report, load) {
-  openSheet(() => {
-    load?.();
-    const body = report.data
-      ? drawReport(report.data)
-      : h("p", { role: "status" }, report.error || TEXT.loading);
-    const files = h("div.pair", pictureButton(report), downloadButton(report));
-    return [title, h("div.result", body, files)];
-  }, "result-sheet");
-}
-
-/**
- * Show a game's result in a sheet. `id` is that of the result or of its table. No node is needed.
- *
- * @param {string} id
- */
-export function openResult(id) {
-  const report = new Report(id);
-  openReport(TEXT.result, report, () => report.load(decisions));
-}
-
-/** Show the standings of the current game in a sheet, which follows the rolls. */
-export function openStandings() {
-  const report = new Report(game.chain);
-  openReport(TEXT.standings, report, () =>
-    report.load(`${game.view.rolls} ${game.view.ended} ${decisions}`, game.view.height),
-  );
 }
 
 /** @type {?Report} */
@@ -238,7 +87,7 @@ async function goHome() {
  *
  * @param {State} state
  */
-export function render(state) {
+export function render({ app }) {
   if (!game?.view.ended) {
     showsLastHand = game?.view.minutes_left === 0 || game?.view.match?.next_stake === 0;
     return null;
@@ -265,12 +114,10 @@ export function render(state) {
       h(
         "footer.wood",
         h("p.saved", icon("check"), saved),
-        state.app.has_home && h("button.secondary", { onclick: goHome }, TEXT.home),
+        app.has_home && h("button.secondary", { onclick: goHome }, TEXT.home),
         report.data && h("button.secondary", { onclick: openDetails }, TEXT.details),
         pictureButton(report),
         playAgain(),
       ),
   );
 }
-
-addEventListener("resize", () => document.querySelector(".result") && redraw());

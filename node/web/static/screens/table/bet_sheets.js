@@ -1,12 +1,5 @@
 /** @file The sheets that list and explain bets. */
 
-import { request } from "../../lib/api.js";
-import { primaryButton, rowText, singleClick } from "../../lib/controls.js";
-import { closeSheet, openSheet, refreshSheet } from "../../lib/dialog.js";
-import { h } from "../../lib/dom.js";
-import { fill, chips as formatChips } from "../../lib/format.js";
-import { op, submit } from "../../lib/operations.js";
-import { game } from "../../lib/store.js";
 import {
   affordableStake,
   combinationStakes,
@@ -16,12 +9,19 @@ import {
   roomOn,
   roundStake,
   totalStake,
-} from "./amounts.js";
-import { callBets, chip, placeBet, takeDown } from "./betting.js";
+} from "../../game/amounts.js";
+import { blockedReason, closedReason, describeBet } from "../../game/bets.js";
+import { callBets, chip, placeBet, takeDown } from "../../game/betting.js";
+import { op, submit } from "../../game/operations.js";
+import { fill, chips as formatChips } from "../../lib/format.js";
+import { game } from "../../lib/store.js";
+import { request } from "../../net/api.js";
+import { TEXT } from "../../texts/table.js";
+import { primaryButton, rowText, singleClick } from "../../ui/controls.js";
+import { closeSheet, openSheet, refreshSheet } from "../../ui/dialog.js";
+import { h } from "../../ui/dom.js";
 import { bettors, chipTray } from "./chips.js";
 import { combinationProperties, moreBetGroups } from "./felt.js";
-import { blockedReason, closedReason, describeBet } from "./next_step.js";
-import { TEXT } from "./texts.js";
 
 /** @param {() => unknown} action */
 const closeThen = (action) => () => {

@@ -5,35 +5,26 @@
  * The table screen looks the same, but it replaces the owner's tab, and so has their controls.
  */
 
-import { BIG_SCREEN_QUERY, isTableScreen } from "../../lib/api.js";
-import { netChips } from "../../lib/controls.js";
-import { $, h, keepUntranslated, patch } from "../../lib/dom.js";
+import { netsOf } from "../../game/rolls.js";
+import { clockText, countdownOf } from "../../game/stickman.js";
 import { fill, signed } from "../../lib/format.js";
-import { icon } from "../../lib/icons.js";
-import { avatar, colorOf, playerClass } from "../../lib/player.js";
-import { isOnSite } from "../../lib/site.js";
 import { game } from "../../lib/store.js";
-import { joinCode } from "../manage/invite.js";
-import { screenControls } from "../manage/players.js";
-import { podium } from "../results/podium.js";
-import { howToPlay } from "./help.js";
-import { netsOf } from "./history.js";
+import { isTableScreen } from "../../lib/viewer.js";
+import { howToPlay } from "../../panels/help.js";
+import { screenControls } from "../../panels/players.js";
+import { joinCode } from "../../panels/qr_code.js";
+import { podium } from "../../panels/report/podium.js";
+import { PLAIN, TEXT } from "../../texts/table.js";
+import { netChips } from "../../ui/controls.js";
+import { $, h, keepUntranslated, patch } from "../../ui/dom.js";
+import { avatar, colorOf, playerClass } from "../../ui/player.js";
 import { dial, LAST_SECONDS } from "./stage.js";
-import { clockText, countdownOf } from "./stickman.js";
-import { PLAIN, TEXT } from "./texts.js";
 
 // The size for which big_screen.css is written.
 const WIDTH_PX = 1280;
 const HEIGHT_PX = 800;
 const NAMES_PER_ROW = 4;
 const LOWEST_TOTAL = 2;
-
-/** Return the button that opens the big screen. The new tab inherits the token or the invite. */
-export function bigScreenButton() {
-  const url = location.pathname + BIG_SCREEN_QUERY + (isOnSite ? location.hash : "");
-  const label = { "aria-label": TEXT.bigScreen.open, title: TEXT.bigScreen.open };
-  return h("button.icon-button", { ...label, onclick: () => window.open(url) }, icon("tv"));
-}
 
 /**
  * Return the line below the table's name that shows the time left, if the game has a length.

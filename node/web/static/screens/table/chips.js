@@ -1,14 +1,14 @@
 /** @file Draws all players' chips on one betting area. */
 
-import { isBigScreen } from "../../lib/api.js";
-import { h } from "../../lib/dom.js";
+import { trayChips } from "../../game/amounts.js";
+import { pending, selectChip, chip as selectedChip } from "../../game/betting.js";
 import { fill, chips as formatChips } from "../../lib/format.js";
-import { colorOf, initial, playerClass } from "../../lib/player.js";
 import { game } from "../../lib/store.js";
-import { trayChips } from "./amounts.js";
-import { pending, selectChip, chip as selectedChip } from "./betting.js";
+import { isBigScreen } from "../../lib/viewer.js";
+import { TEXT } from "../../texts/table.js";
+import { h } from "../../ui/dom.js";
+import { colorOf, initial, playerClass } from "../../ui/player.js";
 import { highlightedIndex } from "./players.js";
-import { TEXT } from "./texts.js";
 
 const COMPACT = new Intl.NumberFormat("en", { notation: "compact" });
 const STAKES_SPOKEN = 8;

@@ -1,16 +1,16 @@
 /** @file Draws the betting areas with everyone's chips. */
 
-import { isBigScreen } from "../../lib/api.js";
-import { $, h, patch } from "../../lib/dom.js";
+import { blockedReason, closedReason, describeBet } from "../../game/bets.js";
+import { pending, placeCombination } from "../../game/betting.js";
+import { areaOf, BOX_NUMBERS, lineOddsBet } from "../../game/model.js";
 import { capitalize, fill, signed } from "../../lib/format.js";
-import { die } from "../../lib/icons.js";
 import { game } from "../../lib/store.js";
-import { pending, placeCombination } from "./betting.js";
+import { isBigScreen } from "../../lib/viewer.js";
+import { TEXT } from "../../texts/table.js";
+import { $, h, patch } from "../../ui/dom.js";
+import { die } from "../../ui/icons.js";
 import { bettors, chipRow, describeStakes, stakesOn } from "./chips.js";
-import { areaOf, BOX_NUMBERS, lineOddsBet } from "./model.js";
-import { blockedReason, closedReason, describeBet } from "./next_step.js";
 import { outlookStrip, standingLine } from "./outlook.js";
-import { TEXT } from "./texts.js";
 
 const MAIN_BETS = ["pass", "dont", "come", "dontcome", "field"];
 const BETS_WITH_PAYS_LABEL = [...MAIN_BETS, "odds", "lay"];

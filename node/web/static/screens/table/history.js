@@ -1,34 +1,24 @@
 /** @file The history of rolls: who won what, and the secrets from which the dice came. */
 
-import { isBigScreen, request } from "../../lib/api.js";
-import { primaryButton } from "../../lib/controls.js";
-import { openSheet, refreshSheet } from "../../lib/dialog.js";
-import { $, h, patch } from "../../lib/dom.js";
+import { describeBet } from "../../game/bets.js";
+import { rollCall } from "../../game/calls.js";
+import { checkListedRoll, historyRolls, rollKey } from "../../game/checks.js";
+import { netsOf, topWins } from "../../game/rolls.js";
 import { fill, formatList, signed } from "../../lib/format.js";
-import { dice as drawDice } from "../../lib/icons.js";
-import { colorOf, initial, playerClass } from "../../lib/player.js";
 import { game } from "../../lib/store.js";
-import { reportFailedCheck } from "../../verify/failure.js";
-import { diceFromProof, fromHex, readProof, toHex } from "../../verify/proof.js";
-import { verifyRoll } from "../../verify/verify.js";
-import { rollCall, total } from "./calls.js";
-import { describeBet } from "./next_step.js";
-import { TEXT } from "./texts.js";
-
-/** How many rolls the strip above the felt shows. The page verifies each of them. */
-export const historyRolls = () => (isBigScreen ? 12 : 7);
+import { total } from "../../lib/total.js";
+import { isBigScreen } from "../../lib/viewer.js";
+import { request } from "../../net/api.js";
+import { TEXT } from "../../texts/table.js";
+import { primaryButton } from "../../ui/controls.js";
+import { openSheet, refreshSheet } from "../../ui/dialog.js";
+import { $, h, patch } from "../../ui/dom.js";
+import { dice as drawDice } from "../../ui/icons.js";
+import { colorOf, initial, playerClass } from "../../ui/player.js";
+import { fromHex, readProof, toHex } from "../../verify/proof.js";
 
 /** @param {string} name */
 const rolledBy = (name) => fill(name ? TEXT.rolledBy : TEXT.rolledByOne, { name });
-
-/**
- * Return the key of a roll in `RollValidity`. It has all that is verified, so that a node cannot
- * change a roll and keep its check mark.
- *
- * @param {Partial<Roll>} [roll]
- */
-export const rollKey = ({ serial, number, dice, payouts } = {}) =>
-  JSON.stringify([serial, number, dice, payouts, game?.view.me]);
 
 /**
  * Return what the page has checked about a roll, or that it could not check.
@@ -71,26 +61,6 @@ export function drawHistory(game) {
 
 /** @param {number[]} dice */
 const smallDice = (dice) => h("span.small-dice", drawDice(dice));
-
-/**
- * Return [player index, net] for each player who won or lost on a roll, largest win first.
- *
- * @param {RollView} roll
- */
-export function netsOf({ payouts }) {
-  /** @type {Map<number, number>} */
-  const nets = new Map();
-  for (const { player, chips } of payouts) nets.set(player, (nets.get(player) ?? 0) + chips);
-  return [...nets].filter(([, net]) => net).sort(([, a], [, b]) => b - a);
-}
-
-/**
- * Return a crowd's largest wins on a roll, such as "Anna +500". No proof covers them.
- *
- * @param {Partial<RollView>} [roll]
- */
-export const topWins = (roll) =>
-  (roll?.top_wins ?? []).map(({ name, chips }) => `${name} ${signed(chips)}`);
 
 /**
  * @typedef {object} ProofEntry
@@ -137,31 +107,6 @@ function loadProof(key, serial, number) {
     });
   }
   return /** @type {ProofEntry} */ (proofCache.get(key));
-}
-
-/**
- * Verify a roll with the secrets that its sheet lists, and report a failure like any other.
- *
- * @param {Game} state
- * @param {ProofEntry} entry
- * @param {Roll | undefined} roll It is missing if the roll is too old to be in the state.
- * @param {Pick<Roll, "serial" | "number" | "game">} id
- * @returns {Promise<"valid" | "validAlone" | "unsigned" | "invalid" | "unavailable">}
- */
-async function checkListedRoll(state, entry, roll, id) {
-  /** @type {Partial<Awaited<ReturnType<typeof verifyRoll>>>} */
-  const { isValid, house, secrets } = roll ? await verifyRoll(state, roll) : {};
-  const [proof, dice] = [entry.proof, roll?.dice ?? entry.dice];
-  // After a change of table, the proof may be from the next game.
-  if (!proof || !dice || state.chain !== game.chain) return "unavailable";
-  const isListed = String(secrets ?? proof) === String(proof);
-  const givesDice = String(diceFromProof(proof, { ...id, dice })) === String(dice);
-  if (isValid === false || !isListed || !givesDice) {
-    reportFailedCheck();
-    return "invalid";
-  }
-  if (!isValid) return "unsigned";
-  return typeof house === "string" ? "validAlone" : "valid";
 }
 
 /**

@@ -1,11 +1,7 @@
 /** @file Handles taps, long presses and keys on the betting areas, and the shooter's swipe. */
 
-import { toast } from "../../lib/dialog.js";
-import { $ } from "../../lib/dom.js";
-import { fill } from "../../lib/format.js";
-import { game } from "../../lib/store.js";
-import { roomOn, roundStake, trayChips } from "./amounts.js";
-import { openBetSheet, openMyBets, openOddsSheet } from "./bet_sheets.js";
+import { roomOn, roundStake, trayChips } from "../../game/amounts.js";
+import { closedReason } from "../../game/bets.js";
 import {
   chip,
   isKnownStake,
@@ -15,11 +11,15 @@ import {
   selectTool,
   takeDown,
   tool,
-} from "./betting.js";
-import { areaOf } from "./model.js";
-import { closedReason } from "./next_step.js";
+} from "../../game/betting.js";
+import { areaOf } from "../../game/model.js";
+import { fill } from "../../lib/format.js";
+import { game } from "../../lib/store.js";
+import { TEXT } from "../../texts/table.js";
+import { toast } from "../../ui/dialog.js";
+import { $ } from "../../ui/dom.js";
+import { openBetSheet, openMyBets, openOddsSheet } from "./bet_sheets.js";
 import { onSwipe } from "./rail.js";
-import { TEXT } from "./texts.js";
 
 const LONG_PRESS_MS = 480;
 const SWIPE_PX = 60; // Far more than a finger slips during a tap.

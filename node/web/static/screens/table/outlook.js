@@ -1,9 +1,9 @@
 /** @file The viewer's rank, and what the next roll wins or loses. Both views show these. */
 
-import { h } from "../../lib/dom.js";
 import { fill, ordinal, signed } from "../../lib/format.js";
+import { PLAIN } from "../../texts/table.js";
+import { h } from "../../ui/dom.js";
 import { shortAmount } from "./chips.js";
-import { PLAIN } from "./texts.js";
 
 /**
  * Return the line with the viewer's rank and gap, and a match's hand and stake.

@@ -1,14 +1,15 @@
 /** @file Draws each player's color, status, stack and net result. */
 
-import { isBigScreen } from "../../lib/api.js";
-import { netClass } from "../../lib/controls.js";
-import { $, h, patch, redraw } from "../../lib/dom.js";
+import { topWins } from "../../game/rolls.js";
 import { chips, fill, ordinal, signed } from "../../lib/format.js";
-import { die } from "../../lib/icons.js";
-import { avatar, playerClass } from "../../lib/player.js";
-import { openPlayers } from "../manage/players.js";
-import { topWins } from "./history.js";
-import { TEXT } from "./texts.js";
+import { redraw } from "../../lib/store.js";
+import { isBigScreen } from "../../lib/viewer.js";
+import { openPlayers } from "../../panels/players.js";
+import { TEXT } from "../../texts/table.js";
+import { netClass } from "../../ui/controls.js";
+import { $, h, patch } from "../../ui/dom.js";
+import { die } from "../../ui/icons.js";
+import { avatar, playerClass } from "../../ui/player.js";
 
 const PLAYERS_WITHOUT_SCROLLING = 8;
 

@@ -1,13 +1,7 @@
 /** @file The rail: the viewer's stack, chips, tools and action buttons. */
 
-import { openSheet } from "../../lib/dialog.js";
-import { $, h, patch } from "../../lib/dom.js";
-import { chips, fill } from "../../lib/format.js";
-import { op, submit } from "../../lib/operations.js";
-import { game } from "../../lib/store.js";
-import { openStalled } from "../manage/next_game.js";
-import { availableChips, chipsInPlay, suggestedStake } from "./amounts.js";
-import { openMyBets } from "./bet_sheets.js";
+import { availableChips, chipsInPlay, suggestedStake } from "../../game/amounts.js";
+import { blockedReason } from "../../game/bets.js";
 import {
   chip,
   hasBetSinceRoll,
@@ -16,16 +10,23 @@ import {
   repeatBets,
   selectTool,
   tool,
-} from "./betting.js";
+} from "../../game/betting.js";
+import { nextStep, updateTapGuard } from "../../game/next_step.js";
+import { op, submit } from "../../game/operations.js";
+import { countdownOf } from "../../game/stickman.js";
+import { chips, fill } from "../../lib/format.js";
+import { game } from "../../lib/store.js";
+import { howToPlay } from "../../panels/help.js";
+import { openStalled } from "../../panels/next_game.js";
+import { PLAIN, TEXT } from "../../texts/table.js";
+import { openSheet } from "../../ui/dialog.js";
+import { $, h, patch } from "../../ui/dom.js";
+import { openMyBets } from "./bet_sheets.js";
 import { chipTray } from "./chips.js";
-import { howToPlay } from "./help.js";
-import { blockedReason, nextStep, updateTapGuard } from "./next_step.js";
 import { switchView } from "./simple.js";
 import { dial, hidesResult, showThrow } from "./stage.js";
-import { countdownOf } from "./stickman.js";
-import { PLAIN, TEXT } from "./texts.js";
 
-/** @import { NextStep, Step } from "./next_step.js" */
+/** @import { NextStep, Step } from "../../game/next_step.js" */
 
 let tapGuard = { actions: "", enabledAt: 0 }; // See `updateTapGuard`.
 /** @type {Timer} */

@@ -5,11 +5,12 @@
  * The animations run in a layer that takes no taps. All of them end within 1.45 s of the result.
  */
 
-import { $, h, patch, redraw } from "../../lib/dom.js";
-import { die } from "../../lib/icons.js";
-import { colorOf, playerClass } from "../../lib/player.js";
+import { areaOf } from "../../game/model.js";
+import { redraw } from "../../lib/store.js";
+import { $, h, patch } from "../../ui/dom.js";
+import { die } from "../../ui/icons.js";
+import { colorOf, playerClass } from "../../ui/player.js";
 import { shortAmount } from "./chips.js";
-import { areaOf } from "./model.js";
 
 const FLIGHT_MS = 650; // From the shooter's hand to the back wall, and back to the middle.
 const LANDING_MS = 350; // The least time in which a spinning die comes to rest.

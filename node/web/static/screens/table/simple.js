@@ -1,20 +1,21 @@
 /** @file The simple view: a few bets as cards in plain words, and what the rolls mean for them. */
 
-import { isBigScreen } from "../../lib/api.js";
-import { netChips } from "../../lib/controls.js";
-import { toast } from "../../lib/dialog.js";
-import { $, h, patch, redraw } from "../../lib/dom.js";
+import { affordableStake, profit, suggestedStake } from "../../game/amounts.js";
+import { blockedReason, describeBet } from "../../game/bets.js";
+import { chip, placeBet, selectTool } from "../../game/betting.js";
+import { lineOddsBet } from "../../game/model.js";
+import { TAP_GUARD_MS } from "../../game/next_step.js";
 import { fill, formatList } from "../../lib/format.js";
 import { localStorage } from "../../lib/storage.js";
-import { app, game } from "../../lib/store.js";
-import { affordableStake, profit, suggestedStake } from "./amounts.js";
-import { chip, placeBet, selectTool } from "./betting.js";
-import { total } from "./calls.js";
+import { app, game, redraw } from "../../lib/store.js";
+import { total } from "../../lib/total.js";
+import { isBigScreen } from "../../lib/viewer.js";
+import { PLAIN, TEXT } from "../../texts/table.js";
+import { netChips } from "../../ui/controls.js";
+import { toast } from "../../ui/dialog.js";
+import { $, h, patch } from "../../ui/dom.js";
 import { chipRow, stakesOn } from "./chips.js";
-import { lineOddsBet } from "./model.js";
-import { blockedReason, describeBet, TAP_GUARD_MS } from "./next_step.js";
 import { outlookStrip, standingLine } from "./outlook.js";
-import { PLAIN, TEXT } from "./texts.js";
 
 const LIKELY_NUMBERS = [6, 8, 5]; // Two of these are offered besides the point.
 

@@ -1,11 +1,15 @@
 /** @file Draws the stickman's call, the dice and the puck, and plays the cues. */
 
-import { hasControls, msUntil } from "../../lib/api.js";
-import { cue } from "../../lib/cues.js";
-import { $, h, patch, redraw } from "../../lib/dom.js";
+import { handLength } from "../../game/rolls.js";
+import { countdownOf, meaningOf, statusOf, usesPlainWords } from "../../game/stickman.js";
 import { capitalize, fill, formatList } from "../../lib/format.js";
-import { die } from "../../lib/icons.js";
-import { handLength } from "./calls.js";
+import { redraw } from "../../lib/store.js";
+import { hasControls } from "../../lib/viewer.js";
+import { msUntil } from "../../net/api.js";
+import { TEXT } from "../../texts/table.js";
+import { cue } from "../../ui/cues.js";
+import { $, h, patch } from "../../ui/dom.js";
+import { die } from "../../ui/icons.js";
 import { drawHistory } from "./history.js";
 import { drawPlayers } from "./players.js";
 import {
@@ -17,8 +21,6 @@ import {
   stopTumbling,
   tumble,
 } from "./roll.js";
-import { countdownOf, meaningOf, statusOf, usesPlainWords } from "./stickman.js";
-import { TEXT } from "./texts.js";
 
 /** @typedef {ReturnType<typeof statusOf>} Status */
 /**

@@ -1,0 +1,222 @@
+/** @file Submits the viewer's bets, and tracks the changes that are not final yet. */
+
+import { fill } from "../lib/format.js";
+import { sessionStorage } from "../lib/storage.js";
+import { game, redraw } from "../lib/store.js";
+import { isOwner } from "../lib/viewer.js";
+import { TEXT } from "../texts/table.js";
+import {
+  availableChips,
+  combinationStakes,
+  repeatableBets,
+  roomOn,
+  roundStake,
+  totalStake,
+  trayChips,
+} from "./amounts.js";
+import { blockedReason, closedReason, describeBet } from "./bets.js";
+import { feedback } from "./feedback.js";
+import { op, submit } from "./operations.js";
+
+/** @typedef {keyof typeof TEXT.toolPrompt} Tool */
+
+const USUAL_CHIP = 5;
+
+export let chip = USUAL_CHIP;
+/** @type {?Tool} The tool that the next tap on a bet applies: "press", "down" or "explain". */
+export let tool = null;
+
+/** @type {Pending} */
+export let pending = {};
+/** @type {[string, number][][]} The `deltas` of each change since the last roll. */
+let undoStack = [];
+/** @type {?{n: number, name: string, roll: number, operation: Operation}} The viewer's last bet. */
+export let receipt = null;
+export let hasBetSinceRoll = false; // A new bet clears the last roll's winnings from the felt.
+
+/** @param {number} n */
+export function selectChip(n) {
+  chip = n;
+  redraw();
+}
+
+/** Select the smallest chip if the tray no longer has the selected one. */
+export function keepChipInTray() {
+  if (!trayChips(game).includes(chip)) [chip] = trayChips(game);
+}
+
+const rebuyItem = () => `rebuy ${game.chain} ${game.view.session}`;
+
+/** Stop suggesting the bets and the chip that have lost the viewer's last stack. */
+export function noteRebuy() {
+  sessionStorage.setItem(rebuyItem(), String(game.view.rolls));
+  chip = USUAL_CHIP;
+}
+
+/** @param {number} roll The roll's number. */
+export const isSinceRebuy = (roll) => roll > Number(sessionStorage.getItem(rebuyItem()));
+
+/** Start a new round of betting after a roll. */
+export function startBettingRound() {
+  hasBetSinceRoll = false;
+  undoStack = [];
+}
+
+/** Drop all changes, because they belong to the previous table. */
+export function forgetBets() {
+  startBettingRound();
+  pending = {};
+  receipt = null;
+  chip = USUAL_CHIP;
+}
+
+/** @param {string} name */
+const stakeItem = (name) => `stake ${game.chain} ${name}`;
+
+/**
+ * Return the stake that this tab's own taps last made on a bet. A node cannot raise it.
+ *
+ * @param {string} name
+ */
+const tappedStake = (name) => Number(sessionStorage.getItem(stakeItem(name)));
+
+/**
+ * Return true if Press and Repeat may bet a stake that the node reports. Their buttons show no
+ * amount, so a guest's node must not be able to make one up.
+ *
+ * @param {string} name
+ * @param {number} stake
+ */
+export const isKnownStake = (name, stake) => isOwner || stake === tappedStake(name);
+
+/**
+ * Submit an operation that changes stakes. The changes are drawn immediately as pending, and are
+ * reverted if the table refuses the operation.
+ *
+ * @param {[string, number][]} deltas Each bet's name, and the chips to add, which may be negative.
+ * @param {Operation} operation
+ */
+async function changeStakes(deltas, operation) {
+  const changes = deltas.map(([name, chips]) => {
+    pending[name] ??= { chips: game.myBets[name] ?? 0, inFlight: 0, height: 0 };
+    const tapped = Math.max(0, Math.min(pending[name].chips, tappedStake(name)));
+    // A refusal reverts this, so it must not take off more than the player has tapped.
+    const added = Math.max(chips, -tapped);
+    sessionStorage.setItem(stakeItem(name), String(tapped + added));
+    pending[name].chips += chips;
+    pending[name].inFlight += 1;
+    return { name, chips, added, change: pending[name] };
+  });
+  const roll = game.view.rolls + 1;
+  undoStack.push(deltas);
+  if (totalStake(deltas) > 0) hasBetSinceRoll = true;
+  feedback.stakeChanged();
+  redraw();
+  const height = await submit([operation]);
+  for (const { name, chips, added, change } of changes) {
+    change.inFlight -= 1;
+    change.height = Math.max(change.height, height);
+    if (!height) change.chips -= chips;
+    else if (chips > 0) receipt = { n: chips, name, roll, operation };
+    if (!height) sessionStorage.setItem(stakeItem(name), String(tappedStake(name) - added));
+  }
+  if (!height) undoStack = undoStack.filter((entry) => entry !== deltas);
+  dropConfirmedChanges();
+  redraw();
+}
+
+/** Remove the pending changes that the current game model already includes. */
+export function dropConfirmedChanges() {
+  for (const [name, change] of Object.entries(pending))
+    if (!change.inFlight && change.height <= game.view.height) delete pending[name];
+}
+
+/**
+ * Add exactly `amount` chips to a bet, or none. The default is one tap of the selected chip.
+ *
+ * @param {string} name
+ * @param {number} [amount]
+ * @param {string} [title] What a screen reader calls the bet.
+ */
+export function placeBet(name, amount, title = describeBet(game, name)[0]) {
+  const reason = closedReason(game, name);
+  if (reason) return feedback.say(reason);
+  const area = /** @type {BettingArea} */ (game.areas.get(name));
+  const stake = game.displayedBets[name] ?? 0;
+  const n = amount ?? roundStake(game, name, chip);
+  if (n > roomOn(game, name)) return feedback.say(fill(TEXT.maxBet, { n: area.max_bet }));
+  if (n > availableChips(game)) return feedback.say(TEXT.notEnoughChips);
+  if (n === (amount ?? chip)) feedback.say(fill(TEXT.placed, { n: stake + n, bet: title }), true);
+  else feedback.say(fill(TEXT.rounded, { n }));
+  return changeStakes([[name, n]], op.bet(name, n));
+}
+
+/**
+ * Bet the selected chip on a combination such as the horn.
+ *
+ * @param {Combination} combination
+ */
+export function placeCombination(combination) {
+  const stakes = combinationStakes(combination, chip);
+  const n = totalStake(stakes);
+  const reason = blockedReason(game) || combination.closed_reason;
+  if (reason) return feedback.say(reason);
+  if (n > availableChips(game)) return feedback.say(TEXT.notEnoughChips);
+  feedback.say(fill(TEXT.placed, { n, bet: combination.title }));
+  return changeStakes(stakes, op.bets(stakes));
+}
+
+/**
+ * Turn the named bets on or off for the coming rolls.
+ *
+ * @param {string[]} names
+ * @param {boolean} isOn
+ */
+export async function callBets(names, isOn) {
+  if (await submit(names.map((name) => op.call(name, isOn))))
+    feedback.say(isOn ? TEXT.myBets.turnedOn : TEXT.myBets.turnedOff, true);
+}
+
+/**
+ * Take `amount` chips off a bet. The default is the whole bet.
+ *
+ * @param {string} name
+ */
+export function takeDown(name, amount = Infinity) {
+  const stake = game.displayedBets[name];
+  if (!stake) return feedback.say(TEXT.noBetHere);
+  feedback.say(TEXT.takenDown, true);
+  return amount < stake
+    ? changeStakes([[name, -amount]], op.reduce(name, amount))
+    : changeStakes([[name, -stake]], op.takeDown(name));
+}
+
+export function repeatBets() {
+  if (blockedReason(game)) return feedback.say(blockedReason(game));
+  const bets = repeatableBets(game);
+  if (!bets.length) feedback.say(TEXT.nothingToRepeat);
+  for (const [name, n] of bets) placeBet(name, n);
+}
+
+/** @param {?Tool} name */
+export function selectTool(name) {
+  tool = name;
+  redraw();
+}
+
+/** @param {string} name */
+export function onToolButton(name) {
+  if (name in TEXT.toolPrompt) {
+    selectTool(tool === name ? null : /** @type {Tool} */ (name));
+    return tool && feedback.say(TEXT.toolPrompt[tool], true);
+  }
+  if (name === "repeat") return repeatBets();
+  const last = undoStack.pop();
+  if (!last) return feedback.say(TEXT.nothingToUndo);
+  const depth = undoStack.length;
+  for (const [bet, chips] of last)
+    if (chips > 0) takeDown(bet, chips);
+    else placeBet(bet, -chips);
+  undoStack.length = depth; // Drop the entries that the undo itself has just pushed.
+  return undefined;
+}

@@ -1,0 +1,208 @@
+/** @file Verifies the node's rolls and results against the table's signatures. */
+
+import { fill } from "../lib/format.js";
+import { game, redraw } from "../lib/store.js";
+import { isBigScreen, isOwner } from "../lib/viewer.js";
+import { TEXT } from "../texts/table.js";
+import { withVerifiedBets } from "../verify/bets.js";
+import { genesisValidators } from "../verify/finality.js";
+import { diceFromProof, fromHex, toHex } from "../verify/proof.js";
+import { hasFailedCheck, reportFailedCheck } from "./failure.js";
+import { feedback } from "./feedback.js";
+import { buildGame } from "./model.js";
+import { verifyAccepted, verifyClaim, verifyRoll } from "./proofs.js";
+import { outcomeOf } from "./rolls.js";
+
+/** @typedef {{chain: string, descriptor: Bytes, validatorSet: ValidatorSet}} GuestTable */
+
+/** @type {Game["rollValidity"]} */
+export let rollValidity = new Map();
+let isVerifying = false;
+/** @type {Timer} Draws a new check mark if no state update does so first. */
+let verifiedRedrawTimer;
+const VERIFIED_REDRAW_MS = 150;
+
+/**
+ * The guest's table, verified from the table id.
+ *
+ * @type {?GuestTable}
+ */
+let table = null;
+let requestedHeight = 0; // The table's height when the validators' proof was last requested.
+
+/** How many rolls the strip above the felt shows. The page verifies each of them. */
+export const historyRolls = () => (isBigScreen ? 12 : 7);
+
+/**
+ * Return the key of a roll in `RollValidity`. It has all that is verified, so that a node cannot
+ * change a roll and keep its check mark.
+ *
+ * @param {Partial<Roll>} [roll]
+ */
+export const rollKey = ({ serial, number, dice, payouts } = {}) =>
+  JSON.stringify([serial, number, dice, payouts, game?.view.me]);
+
+/**
+ * Return the game model for a node's state. The owner's node has verified everything itself. For a
+ * guest, the bets, their limits and the validators are those that the page has verified.
+ *
+ * Throws an Error with a message for the player if the descriptor does not belong to the table.
+ *
+ * @param {TableState} state
+ */
+export function checkedGame(state) {
+  const { chain } = state;
+  const verificationFailed = hasFailedCheck(chain);
+  if (isOwner) return { ...buildGame(state), verificationFailed };
+  if (table?.chain !== chain) {
+    const descriptor = fromHex(state.descriptor);
+    const { table: id, epoch, names } = genesisValidators(descriptor);
+    if (toHex(id) !== chain) throw new Error(TEXT.trust.wrongRules);
+    [table, requestedHeight] = [{ chain, descriptor, validatorSet: { epoch, names } }, 0];
+  }
+  if (state.view.epoch > table.validatorSet.epoch) verifyValidators(table, state);
+  const model = buildGame(withVerifiedBets(state, table.descriptor));
+  return { ...model, verificationFailed, validatorSet: table.validatorSet };
+}
+
+/**
+ * Follow the changes of validators.
+ *
+ * @param {GuestTable} verified
+ * @param {PageState} state
+ */
+async function verifyValidators(verified, state) {
+  if (state.view.height === requestedHeight) return;
+  requestedHeight = state.view.height;
+  const { newestSet, invalid } = await verifyClaim(state, { epoch: state.view.epoch });
+  if (verified !== table) return;
+  if (invalid !== undefined) reportFailedCheck();
+  if (!newestSet) return;
+  game.validatorSet = verified.validatorSet = newestSet;
+  redraw();
+}
+
+/**
+ * The dice that a node has shown and whose settlement has not arrived, oldest first.
+ *
+ * @type {{number: number, dice: number[], chain: string, session: number, serial?: number}[]}
+ */
+let earlyRolls = [];
+
+/**
+ * Set `game.earlyRoll`, and report a node whose dice differ from those that were shown early.
+ *
+ * Early dice have no proof. They are compared with the settled roll, which `verifyRecentRolls`
+ * verifies. They stay on the page if the node restarts or another node takes over.
+ */
+export function trackEarlyRoll() {
+  const { chain, recentRolls, view } = game;
+  const { session } = view;
+  // The serial number of a settled roll is verified, so it takes precedence.
+  const serial = (recentRolls.at(-1) ?? view.early_roll)?.serial;
+  const next = { number: game.view.rolls + 1, dice: view.early_roll?.dice };
+  /** @param {{number: number}} roll */
+  const shownAs = ({ number }) =>
+    earlyRolls.find(
+      (roll) =>
+        roll.chain === chain &&
+        roll.number === number &&
+        (serial === undefined ? roll.session === session : roll.serial === serial),
+    );
+  if (game.rolling && next.dice && !shownAs(next))
+    earlyRolls = [...earlyRolls, { ...next, dice: next.dice, chain, session, serial }].slice(
+      -historyRolls(),
+    );
+  /** @param {{number: number, dice?: number[]}} roll */
+  const differs = (roll) =>
+    roll.dice && JSON.stringify((shownAs(roll) ?? roll).dice) !== JSON.stringify(roll.dice);
+  if (!game.verificationFailed && [...recentRolls, next].some(differs)) reportFailedCheck();
+  const settled = recentRolls.map(shownAs);
+  earlyRolls = earlyRolls.filter((roll) => !settled.includes(roll));
+  const early = shownAs(next);
+  game.earlyRoll = early
+    ? { ...early, outcome: outcomeOf(early.dice, game.pointNumbers, game.point) }
+    : null;
+}
+
+/** Verify the unverified rolls in the history, newest first. */
+export async function verifyRecentRolls() {
+  if (isVerifying) return;
+  isVerifying = true;
+  const nextUnverified = () =>
+    game.recentRolls.slice(-historyRolls()).findLast((roll) => !rollValidity.has(rollKey(roll)));
+  for (let roll = nextUnverified(); roll; roll = nextUnverified()) {
+    const results = rollValidity; // The map may be replaced during the await.
+    const { chain } = game;
+    const key = rollKey(roll);
+    const { isValid, house } = await verifyRoll(game, roll);
+    if (chain !== game.chain) continue; // The proof may be from the next game.
+    results.set(key, isValid && (typeof house === "string" ? { house } : true));
+    if (isValid === false) reportFailedCheck();
+    clearTimeout(verifiedRedrawTimer);
+    verifiedRedrawTimer = setTimeout(redraw, VERIFIED_REDRAW_MS);
+  }
+  isVerifying = false;
+}
+
+/**
+ * For the guest's named operations, whether a verified block has accepted them; null without proof.
+ *
+ * @type {WeakMap<Operation, ?boolean>}
+ */
+export const operationValidity = new WeakMap();
+
+/**
+ * Verify that a block has accepted the operations of a guest's action that the node says it has.
+ *
+ * @param {Game} state The game model when the action was signed. A later one may lack the seat.
+ * @param {Bytes} envelope The signed action.
+ * @param {Operation[]} operations Its operations, in their named form.
+ * @param {Api<"OperationResult">[]} results The node's result for each of them.
+ */
+export async function verifyResults(state, envelope, operations, results) {
+  const positions = [...operations.keys()].filter((position) => !results[position]?.refused);
+  if (!positions.length || state.chain !== game.chain) return;
+  const isAccepted = await verifyAccepted(state, results[0] ?? {}, envelope, positions);
+  if (state.chain !== game.chain) return;
+  if (isAccepted === false) reportFailedCheck();
+  if (isAccepted === null) feedback.say(fill(TEXT.trust.receiptUnchecked, { name: game.host }));
+  for (const position of positions) operationValidity.set(operations[position], isAccepted);
+  feedback.resultsChecked();
+}
+
+/**
+ * Keep only the results for which `shouldKeep(isValid)` is true. The rest are verified again.
+ *
+ * @param {(validity: Validity) => boolean} [shouldKeep]
+ */
+export function resetRollValidity(shouldKeep = (_isValid) => false) {
+  rollValidity = new Map([...rollValidity].filter(([, isValid]) => shouldKeep(isValid)));
+}
+
+export const cancelVerifiedRedraw = () => clearTimeout(verifiedRedrawTimer);
+
+/**
+ * Verify a roll with the secrets that its sheet lists, and report a failure like any other.
+ *
+ * @param {Game} state
+ * @param {{proof?: Bytes, dice: ?number[]}} entry What the node has sent for the sheet.
+ * @param {Roll | undefined} roll It is missing if the roll is too old to be in the state.
+ * @param {Pick<Roll, "serial" | "number" | "game">} id
+ * @returns {Promise<"valid" | "validAlone" | "unsigned" | "invalid" | "unavailable">}
+ */
+export async function checkListedRoll(state, entry, roll, id) {
+  /** @type {Partial<Awaited<ReturnType<typeof verifyRoll>>>} */
+  const { isValid, house, secrets } = roll ? await verifyRoll(state, roll) : {};
+  const [proof, dice] = [entry.proof, roll?.dice ?? entry.dice];
+  // After a change of table, the proof may be from the next game.
+  if (!proof || !dice || state.chain !== game.chain) return "unavailable";
+  const isListed = String(secrets ?? proof) === String(proof);
+  const givesDice = String(diceFromProof(proof, { ...id, dice })) === String(dice);
+  if (isValid === false || !isListed || !givesDice) {
+    reportFailedCheck();
+    return "invalid";
+  }
+  if (!isValid) return "unsigned";
+  return typeof house === "string" ? "validAlone" : "valid";
+}

@@ -1,0 +1,22 @@
+/** @file The warning after a failed check, whichever check that was. A reload does not clear it. */
+
+import { localStorage } from "../lib/storage.js";
+import { game, redraw } from "../lib/store.js";
+import { TEXT } from "../texts/table.js";
+import { feedback } from "./feedback.js";
+
+/**
+ * Return true if a check has failed on this page, or in this browser at the table `chain`.
+ *
+ * @param {string} chain
+ */
+export const hasFailedCheck = (chain) =>
+  game?.verificationFailed || Boolean(localStorage.getItem(`failed ${chain}`));
+
+/** Warn that the node has sent something that contradicts the table's signatures. */
+export function reportFailedCheck() {
+  localStorage.setItem(`failed ${game.chain}`, "1");
+  game.verificationFailed = true;
+  redraw();
+  feedback.say(TEXT.trust.failed.join(" "));
+}

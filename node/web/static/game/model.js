@@ -1,0 +1,224 @@
+/**
+ * @file Builds the game model, from which the page is drawn, out of the state that the node sends.
+ *
+ * The node lists the open bets and their limits in `betting_areas`. A guest's page replaces those
+ * that decide what it signs: see `verify/bets.js`.
+ *
+ * In a crowd, `view.players` has holes, and the lists that are derived from it have only some of the
+ * players. Whatever is said about everybody must then come from `totals`.
+ */
+
+import { LISTED_MAX } from "../lib/format.js";
+import { guestInvite, hasControls, isOwner } from "../lib/viewer.js";
+import { outcomesOf } from "./rolls.js";
+
+export const BOX_NUMBERS = [4, 5, 6, 8, 9, 10];
+
+/**
+ * Return the game model: a `PageState` (docs/openapi.json), with what the page derives from it.
+ *
+ * @param {TableState} state
+ */
+export function buildGame(state) {
+  const { offline, next_game: next } = state.view;
+  const view = {
+    ...state.view,
+    offline: offline.filter((name) => !next.removed_by.includes(name)),
+  };
+  const { game, point, betting_areas: areas, totals } = state;
+  const isCrowd = totals.players > LISTED_MAX;
+  const awaitsArrivals = view.match && !view.rolls; // R33
+  const me = view.players[view.me];
+  const players = view.players
+    .map((player, index) => ({
+      ...player,
+      index,
+      me: index === view.me,
+      stakes: stakesOf(player),
+      status: playerStatus(view, index),
+    }))
+    // The leaders of a crowd keep their places while they are away.
+    .filter(
+      (player) => player.seated || (player.me && !player.is_table) || (isCrowd && player.guest),
+    )
+    .filter((player) => !player.removed);
+  const members = view.players.filter((player) => !player.removed);
+  const lastRoll = view.recent_rolls.at(-1);
+  const hasPuck = game === "craps";
+  const pointNumbers = areas
+    .filter((area) => hasPuck && area.name.startsWith("place "))
+    .map((area) => area.number);
+  const outcomes = outcomesOf(view.recent_rolls, pointNumbers, point);
+  return {
+    ...state,
+    view,
+    guest_invite: state.guest_invite || guestInvite,
+    connectionError: state.node_error,
+    disconnectedAt: Infinity, // In `performance.now()` time.
+    isJoining: view.me < 0 && !isOwner && hasControls,
+    myName: me?.name,
+    stack: me?.stack ?? 0,
+    rebuy: me?.rebuy ?? 0,
+    boughtIn: me?.bought_in ?? 0,
+    isMember: view.me >= 0,
+    isSeated: Boolean(me?.seated),
+    isReady: Boolean(me?.ready || me?.stays_ready),
+    staysReady: Boolean(me?.stays_ready),
+    sitsOut: Boolean(me?.sits_out),
+    isRemoved: Boolean(me?.removed) || (isOwner && next.removed_by.length > 0),
+    isReplaced: view.players.some((player) => player.replaces.includes(view.me)),
+    hasPuck,
+    rolling: view.session >= 0 && !view.betting && !view.ended,
+    pointNumbers,
+    recentRolls: view.recent_rolls.map((roll, i) => ({ ...roll, game, outcome: outcomes[i] })),
+    decision: lastRoll && !point && hasPuck ? outcomes.at(-1) : null,
+    winnings: lastRoll ? winningsByArea(lastRoll, view.me) : {},
+    shooter: players.find((player) => player.index === view.shooter),
+    players,
+    isCrowd,
+    playerCount: isCrowd ? totals.players : members.filter((member) => !member.is_table).length,
+    areOthersReady: !awaitsArrivals && totals.betting <= Number(Boolean(me?.seated && !me.ready)),
+    waitingFor: view.quorum_shortfall > 0 && !view.ended ? view.offline : [],
+    areas: new Map(areas.map((area) => [area.name, area])),
+    betControls: new Map(state.bet_controls.map((control) => [control.name, control])),
+    myBets: me ? stakesOf(me) : {},
+    validators: view.players.filter((player) => player.votes).map((player) => player.name),
+    validatorSet: {
+      epoch: view.epoch,
+      names: view.validator_slots.map((slot) => view.players[slot].name),
+    },
+    names: view.players.map((player) => player.name),
+    members,
+    resolvedBets: lastResolvedBets(view),
+  };
+}
+
+/** @param {PlayerView} player */
+const stakesOf = ({ bets }) => Object.fromEntries(bets.map((bet) => [bet.name, bet.stake]));
+
+/**
+ * Return the status that is shown beside a name, which is also the player's CSS class.
+ *
+ * @param {TableView} view
+ * @param {number} index
+ * @returns {"offline" | "watching" | "shooter" | "sitting-out" | "ready" | "betting"}
+ */
+function playerStatus(view, index) {
+  const player = view.players[index];
+  if (view.offline.includes(player.name)) return "offline";
+  if (!player.seated) return "watching";
+  if (index === view.shooter && !view.shooter_tentative) return "shooter";
+  if (player.sits_out) return "sitting-out";
+  return player.ready || player.stays_ready ? "ready" : "betting";
+}
+
+/**
+ * Return {reason, previous} if the shooter has changed since the last roll, otherwise null.
+ * `before` is the previous game model.
+ *
+ * @param {Game} game
+ * @param {?Game} before
+ * @returns {Game["shooterChange"]}
+ */
+export function detectShooterChange(game, before) {
+  const [previous, current] = [before?.shooter, game.shooter];
+  if (!before || !previous || !current) return null;
+  if (before.view.session !== game.view.session || before.view.rolls !== game.view.rolls)
+    return null;
+  if (previous.name === current.name) return before.shooterChange;
+  const previousNow = game.players.find((player) => player.name === previous.name);
+  const currentBefore = before.players.find((player) => player.name === current.name);
+  if (before.view.shooter_tentative) return null; // That player never held the dice.
+  if (game.isCrowd && !previousNow) return null; // The page cannot tell whether they have left.
+  if (!previousNow?.seated) return { reason: "left", previous };
+  return current.bets.length === (currentBefore?.bets.length ?? 0) && !currentBefore?.sits_out
+    ? { reason: "passed", previous }
+    : null;
+}
+
+/**
+ * Return a player's net win (negative for a loss) on a roll, by betting area.
+ *
+ * @param {RollView} roll
+ * @param {number} player
+ */
+function winningsByArea(roll, player) {
+  /** @type {Stakes} */
+  const winnings = Object.create(null); // A node could hide a loss under the name "__proto__".
+  for (const payout of roll.payouts) {
+    if (payout.player === player && payout.chips)
+      winnings[areaOf(payout.name)] = (winnings[areaOf(payout.name)] ?? 0) + payout.chips;
+  }
+  return winnings;
+}
+
+/**
+ * Return the betting area that displays a bet. Come bets and their odds sit on the box number.
+ *
+ * @param {string} name
+ */
+export function areaOf(name) {
+  const [word, number] = name.split(" ");
+  return number && ["come", "dontcome", "odds", "layodds", "put", "putodds"].includes(word)
+    ? `place ${number}`
+    : name;
+}
+
+/**
+ * Return {bet name: payout} for the viewer's bets from the most recent roll that resolved any.
+ * Bets that are on the layout now are left out.
+ *
+ * @param {TableView} view
+ */
+function lastResolvedBets(view) {
+  /** @param {Api<"PayoutView">} payout */
+  const isResolved = (payout) =>
+    payout.player === view.me &&
+    payout.stake &&
+    !payout.moved_to &&
+    payout.name === areaOf(payout.name);
+  const lastRoll = view.recent_rolls.findLast((roll) => roll.payouts.some(isResolved));
+  const onLayout = new Set(view.players[view.me]?.bets.map((bet) => bet.name));
+  if (!lastRoll) return {};
+  const resolved = lastRoll.payouts.filter((each) => isResolved(each) && !onLayout.has(each.name));
+  const roll = lastRoll.number;
+  return Object.fromEntries(resolved.map((payout) => [payout.name, { ...payout, roll }]));
+}
+
+/**
+ * Return the viewer's stakes by bet name, with the pending changes already applied.
+ *
+ * @param {Game} game
+ * @param {Pending} pending
+ * @returns {Stakes}
+ */
+export function withPendingBets(game, pending) {
+  /** @type {[string, number][]} */
+  const changed = Object.entries(pending).map(([name, change]) => [name, change.chips]);
+  const stakes = { ...game.myBets, ...Object.fromEntries(changed) };
+  return Object.fromEntries(Object.entries(stakes).filter(([, chips]) => chips > 0));
+}
+
+/**
+ * Return the name of the odds bet that goes with the viewer's line bet.
+ *
+ * @param {Game} game
+ */
+export const lineOddsBet = (game) => (game.myBets.dont && !game.myBets.pass ? "lay" : "odds");
+
+// The owner's server is on the same computer, so being unreachable this long means it has exited.
+const EXPIRED_AFTER_MS = 5_000;
+const LOST_AFTER_MS = 15_000; // Enough for a guest's page to try three servers that do not answer.
+
+/**
+ * Return "reconnecting", or "expired" or a guest's "lost" once the viewer has to act; else "".
+ *
+ * @param {Game} game
+ * @returns {"" | "reconnecting" | "expired" | "lost"}
+ */
+export function outageOf({ connectionError, disconnectedAt }) {
+  /** @type {[number, "expired" | "lost"]} */
+  const [limitMs, key] = isOwner ? [EXPIRED_AFTER_MS, "expired"] : [LOST_AFTER_MS, "lost"];
+  if (!connectionError) return "";
+  return performance.now() - disconnectedAt > limitMs ? key : "reconnecting";
+}

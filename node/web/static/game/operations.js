@@ -1,0 +1,269 @@
+/** @file Builds operations (docs/api.md) and submits them in batches that fit an action. */
+
+import { capitalize, fill } from "../lib/format.js";
+import { game, redraw } from "../lib/store.js";
+import { isOwner } from "../lib/viewer.js";
+import { request, retryDelay } from "../net/api.js";
+import * as guest from "../net/guest.js";
+import { TEXT } from "../texts/table.js";
+import { betKey } from "../verify/bets.js";
+import { GUEST_LIMITS, OWNER_LIMITS } from "./action_limits.js";
+import { verifyResults } from "./checks.js";
+import { feedback } from "./feedback.js";
+
+/**
+ * @template {Operation["op"]} Name
+ * @typedef {Extract<Operation, {op: Name}>} Named
+ */
+/**
+ * @typedef {<N extends Operation["op"]>(name: N, fields?: Partial<Named<N>>) => Operation} Builder
+ */
+
+/** @type {Builder} */
+const inGame = (name, fields = {}) =>
+  /** @type {never} */ ({ op: name, session: Math.max(0, game.view.session), ...fields });
+/**
+ * The table refuses such an operation once the roll on the screen is over. 0 would be any roll.
+ *
+ * @type {Builder}
+ */
+const forRoll = (name, fields = {}) =>
+  inGame(name, { roll: Math.max(1, game.view.rolls + 1), ...fields });
+
+/** The named operations of the HTTP API. `bet` is a bet's name. */
+export const op = {
+  sit: () => inGame("sit"),
+  leave: () => inGame("leave"),
+  /** @param {string} bet @param {number} amount */
+  bet: (bet, amount) => forRoll("bet", { bet, amount }),
+  /**
+   * Several bets, all or none. Each stake is [bet, amount].
+   *
+   * @param {[string, number][]} stakes
+   */
+  bets: (stakes) => forRoll("bets", { bets: stakes.map(([bet, amount]) => ({ bet, amount })) }),
+  /** @param {string} bet @param {number} amount */
+  reduce: (bet, amount) => forRoll("take_down", { bet, amount }),
+  /** @param {string} bet */
+  takeDown: (bet) => forRoll("take_down", { bet }),
+  /** @param {string} bet @param {boolean} isOn */
+  call: (bet, isOn) => forRoll("call", { bet, working: isOn ? "on" : "off" }),
+  passDice: () => forRoll("pass_dice"),
+  ready: () => forRoll("ready"),
+  /** @param {boolean} stay */
+  stayReady: (stay) => inGame("ready", { stay, roll: 0 }),
+  roll: () => forRoll("roll"),
+  /** @returns {Operation} */
+  rebuy: () => ({ op: "rebuy" }),
+  /** @returns {Operation} */
+  endGame: () => ({ op: "end_game" }),
+  /** @param {boolean} isLocked @returns {Operation} */
+  setLocked: (isLocked) => ({ op: isLocked ? "lock" : "unlock" }),
+  /** @param {boolean} isPaused @returns {Operation} */
+  setPaused: (isPaused) => ({ op: isPaused ? "pause" : "resume" }),
+};
+
+/**
+ * @template {Operation["op"]} Name
+ * @typedef {{[K in keyof Named<Name>]-?: NonNullable<Named<Name>[K]>}} Signed As `op` builds it.
+ */
+
+/** @typedef {(operation: Operation) => Encodable[]} Form */
+
+/** @param {string} bet */
+const keyOf = (bet) => betKey(game.game, bet);
+/**
+ * The operations that are open to guests, in the form that they sign (PROTOCOL 11.8).
+ *
+ * @type {{[Name in Operation["op"]]?: (operation: Signed<Name>) => Encodable[]}}
+ */
+const PROTOCOL_FORMS = {
+  sit: ({ session }) => [2, session],
+  leave: ({ session }) => [3, session],
+  bet: ({ session, bet, amount }) => [4, session, ...keyOf(bet), amount],
+  take_down: ({ session, bet, amount }) =>
+    amount === undefined ? [6, session, ...keyOf(bet)] : [5, session, ...keyOf(bet), amount],
+  call: ({ session, bet, working }) => [7, session, ...keyOf(bet), working === "on" ? 1 : 2],
+  ready: ({ session, stay }) => [8, session, stay == null ? 0 : stay ? 1 : 2],
+  roll: ({ session }) => [9, session],
+  pass_dice: ({ session }) => [10, session],
+  bets: ({ session, bets }) => [15, session, bets.map((part) => [...keyOf(part.bet), part.amount])],
+  rebuy: () => [16],
+};
+
+/**
+ * Return a named operation in the form that a guest signs.
+ *
+ * @param {Operation & {roll?: number}} operation
+ * @returns {Encodable[]}
+ */
+export const toProtocol = (operation) =>
+  /** @type {Form} */ (PROTOCOL_FORMS[operation.op])(operation).concat(operation.roll ?? []);
+
+/** @typedef {Pick<Api<"OperationResult">, "height" | "refused">} Result */
+/**
+ * @typedef {object} Entry An operation that the player has submitted.
+ * @property {Operation & {session?: number, roll?: number}} operation
+ * @property {Promise<Result>} result
+ * @property {(result: Result) => void} resolve
+ */
+
+const LIMITS = isOwner ? OWNER_LIMITS : GUEST_LIMITS;
+const WAITING_MS = 1_500; // After this time without a result, the page says that a tap is waiting.
+/** Repeating one of these for the same roll changes nothing, but uses up a guest's share. */
+const IDEMPOTENT = ["ready", "roll"];
+
+/** The number of taps that have had no result for `WAITING_MS` or longer. */
+export let waitingTaps = 0;
+/** @type {Entry[]} The operations that have not been sent, oldest first. */
+const outbox = [];
+/** @type {?Entry} The newest operation, for as long as it has no result. */
+let newest = null;
+/** @type {Promise<Result>[]} The results of all that the running event handler has submitted. */
+let tap = [];
+let isSending = false;
+/** @type {Promise<void>[]} For each of the latest batches, resolves once it has its results. */
+const answered = [];
+let resultChecks = Promise.resolve();
+
+/**
+ * Submit operations, which may take several actions. Resolves to the height of the last block with
+ * one of them, or to 0 if one was refused. The page shows the refusal.
+ *
+ * @param {Operation[]} operations
+ * @returns {Promise<number>}
+ */
+export async function submit(operations) {
+  if (!tap.length) queueMicrotask(sendTap);
+  const awaited = operations.map(enqueue);
+  tap.push(...awaited);
+  const results = await Promise.all(awaited);
+  if (results.some((result) => result.refused)) return 0;
+  return Math.max(0, ...results.map((result) => result.height));
+}
+
+/** @param {Operation} operation */
+function enqueue(operation) {
+  const isRepeated = JSON.stringify(newest?.operation) === JSON.stringify(operation);
+  if (newest && isRepeated && IDEMPOTENT.includes(operation.op)) return newest.result;
+  const entry = /** @type {Entry} */ ({ operation });
+  entry.result = new Promise((resolve) => (entry.resolve = resolve));
+  outbox.push(entry);
+  newest = entry;
+  return entry.result;
+}
+
+/** @param {Entry} entry @param {Result} result */
+function settle(entry, result) {
+  if (entry === newest) newest = null;
+  entry.resolve(result);
+}
+
+/** Send what one tap has submitted. Once all of it has a result, say what did not go through. */
+async function sendTap() {
+  const awaited = tap;
+  tap = [];
+  if (!isSending) flushOutbox();
+  const timer = setTimeout(() => countWaitingTap(awaited), WAITING_MS);
+  const results = await Promise.all(awaited);
+  clearTimeout(timer);
+  const refusals = results.filter((result) => result.refused);
+  if (!refusals.length) return;
+  // A reason without a block comes first, because it may say that the outcome is unknown.
+  const reason = capitalize((refusals.find(({ height }) => !height) ?? refusals[0]).refused);
+  const [count, n] = [results.length, results.length - refusals.length];
+  feedback.say(n ? fill(TEXT.partlyRefused, { n, count, reason }) : reason);
+}
+
+/** @param {Promise<Result>[]} results */
+async function countWaitingTap(results) {
+  waitingTaps += 1;
+  redraw();
+  await Promise.all(results);
+  waitingTaps -= 1;
+  redraw();
+}
+
+/**
+ * Send one batch at a time, which keeps the taps in order. The node replies within 0.4 s, with or
+ * without results, so a batch that a cheater holds back does not hold back the next. Only what a
+ * node has is protected by the inclusion rule, so a tap stays here only while the node takes no more.
+ */
+async function flushOutbox() {
+  isSending = true;
+  for (let batch = takeBatch(); batch.length; batch = takeBatch()) {
+    const operations = batch.map((entry) => entry.operation);
+    const state = game;
+    const submitted = isOwner
+      ? await submitAsOwner(operations)
+      : await guest.submit(game, operations.map(toProtocol));
+    // One request at a time waits for results, because a browser has only six connections.
+    const turn = answered.at(-1) ?? Promise.resolve();
+    answered.push(turn.then(() => answer(batch, state, submitted)).catch(reportError));
+    if (answered.length === LIMITS.ahead) await answered.shift();
+  }
+  isSending = false;
+}
+
+/** Remove and return as many of the oldest operations in the outbox as fit into one action. */
+function takeBatch() {
+  // The table would refuse these too, but the bets for the next roll would wait behind them.
+  while (outbox.length && isForPastRoll(outbox[0].operation))
+    settle(/** @type {Entry} */ (outbox.shift()), { height: 0, refused: TEXT.tooLate });
+  const operations = outbox.map((entry) => entry.operation);
+  let count = 1;
+  while (count < operations.length && fitsOneAction(operations.slice(0, count + 1))) count += 1;
+  return outbox.splice(0, count);
+}
+
+/** @param {Entry["operation"]} operation */
+const isForPastRoll = ({ session, roll = 0 }) =>
+  session === game.view.session && roll > 0 && roll <= game.view.rolls;
+
+/** @param {Operation[]} operations */
+function fitsOneAction(operations) {
+  if (isOwner) return operations.length <= OWNER_LIMITS.operations;
+  const counts = operations.map((each) => (each.op === "bets" ? each.bets.length : 1));
+  return (
+    counts.reduce((sum, count) => sum + count) <= GUEST_LIMITS.operations &&
+    guest.actionBytes(operations.map(toProtocol)) <= GUEST_LIMITS.bytes
+  );
+}
+
+/** @param {Operation[]} operations @returns {Promise<Submitted>} */
+async function submitAsOwner(operations) {
+  const key = crypto.getRandomValues(new BigUint64Array(1))[0];
+  const reply = await request("POST", `operations?key=${key}`, operations);
+  const askAgain = async () => {
+    // A table without a quorum can take longer than a request may.
+    for (; ; await retryDelay()) {
+      const results = await request("GET", `operations/${key}`);
+      if (results.error !== "" || game.connectionError) return results;
+    }
+  };
+  return { reply, askAgain };
+}
+
+/**
+ * Wait for a batch's results, and give each operation its own.
+ *
+ * @param {Entry[]} batch
+ * @param {Game} state The game model when it was submitted.
+ * @param {Submitted} submitted
+ */
+async function answer(batch, state, { reply: first, askAgain, envelope }) {
+  const reply = askAgain && Array.isArray(first) && !first.length ? await askAgain() : first;
+  const error = Array.isArray(reply) ? TEXT.outcomeUnknown : reply.error;
+  const failure = { height: 0, refused: error || TEXT.blocked.disconnected };
+  batch.forEach((entry, i) => settle(entry, (Array.isArray(reply) && reply[i]) || failure));
+  const operations = batch.map((entry) => entry.operation);
+  // One at a time, so that the proof of the seat is requested only once.
+  if (envelope && Array.isArray(reply))
+    resultChecks = resultChecks.finally(() => verifyResults(state, envelope, operations, reply));
+}
+
+/** Drop the operations that have not been sent yet, because their table is gone. */
+export function dropOutbox() {
+  for (const entry of outbox.splice(0)) settle(entry, { height: 0, refused: TEXT.previousGame });
+  newest = null;
+}

@@ -1,0 +1,180 @@
+/** @file Chooses the status text and the countdown from the game model. */
+
+import { fill, formatList } from "../lib/format.js";
+import { app } from "../lib/store.js";
+import { total } from "../lib/total.js";
+import { hasControls, isBigScreen } from "../lib/viewer.js";
+import { msUntil } from "../net/api.js";
+import { PLAIN, TEXT } from "../texts/table.js";
+import { stickmanCall } from "./calls.js";
+import { outageOf } from "./model.js";
+
+const AUTO_ROLL_SECONDS = 10; // The automatic roll is counted down only in its last seconds.
+
+/**
+ * Return the texts above the felt.
+ *
+ * @param {Game} game
+ * @returns {{headline: string, result: string, hint: string, net: number, isCall: boolean}}
+ *   `result` states `net`, the viewer's win or loss on the last roll, or is "". `isCall` is true if
+ *   the headline is a stickman's call with a hint that fits on one line.
+ */
+export function statusOf(game) {
+  const amounts = game.rolling || game.connectionError ? [] : Object.values(game.winnings);
+  const net = total(amounts);
+  const resultText = TEXT.hint[net > 0 ? "won" : net ? "lost" : "even"];
+  const result = amounts.length ? fill(resultText, { n: Math.abs(net) }) : "";
+  const key = noticeKey(game);
+  const [headline, hint] = key ? noticeTexts(game, key) : [callOf(game), hintOf(game, result)];
+  if (game.isTapWaiting && !key && !game.rolling)
+    return { headline, result: "", hint: TEXT.hint.tapWaiting, net, isCall: true };
+  // These sentences stay until the viewer's first bet or the first roll of the next game.
+  const cashedOut = hasControls ? game.view.next_game.cashed_out : [];
+  if (cashedOut.length && !game.connectionError && !Object.keys(game.myBets).length) {
+    const sentences = game.isSeated ? cashedOut : [hint, ...cashedOut];
+    return { headline, result: "", hint: sentences.join(" "), net, isCall: false };
+  }
+  const hidesResult = game.view.paused || game.connectionError;
+  return { headline, result: hidesResult ? "" : result, hint, net, isCall: !key };
+}
+
+/**
+ * Return the time left or, once it is up, "Last shooter". It is "" in an open-ended game.
+ *
+ * @param {Game} game
+ */
+export function clockText({ view: { minutes_left: n }, hasPuck }) {
+  if (n === 0) return TEXT.clock[hasPuck ? "lastHand" : "lastRoll"];
+  return n ? fill(TEXT.clock.left, { n }) : "";
+}
+
+let lastCall = { chain: "", rolls: 0 }; // When this page first saw that time is up.
+
+/**
+ * Return true from the moment that time is up until the dice are out again.
+ *
+ * @param {Game} game
+ */
+function isLastCall({ view: { minutes_left: minutesLeft, rolls }, rolling, chain }) {
+  if (minutesLeft !== 0 || rolling) return false;
+  if (lastCall.chain !== chain) lastCall = { chain, rolls };
+  return lastCall.rolls === rolls;
+}
+
+/** Return true if the screen is for people who know no craps. @param {Game} game */
+export const usesPlainWords = (game) => game.isSimple || (isBigScreen && Boolean(game.view.match));
+
+/**
+ * Return what the dice on the stage mean in plain words, or "" while they are out.
+ *
+ * @param {Game} game
+ */
+export function meaningOf({ rolling, earlyRoll, recentRolls, point }) {
+  const roll = rolling ? earlyRoll : recentRolls.at(-1);
+  if (!roll) return rolling ? "" : PLAIN.firstRoll;
+  const isKnown = point || roll.outcome !== "number";
+  return isKnown ? fill(PLAIN.meanings[roll.outcome], { n: total(roll.dice), point }) : "";
+}
+
+/** @param {Game} game */
+function callOf(game) {
+  if (isLastCall(game)) return `${clockText(game)}!`;
+  return stickmanCall({
+    ...game,
+    lastRoll: game.recentRolls.at(-1),
+    hasNewShooter: Boolean(game.shooterChange),
+  });
+}
+
+/**
+ * Return the sentence below the call. It is shorter if it shares its line with a `result`.
+ *
+ * @param {Game} game
+ * @param {string} result
+ */
+function hintOf(game, result) {
+  if (game.rolling) return TEXT.hint.noMoreBets;
+  if (isLastCall(game) && game.hasPuck && !result) return TEXT.hint.lastHand;
+  // A tentative shooter is not named, because another player's bet may still take the dice.
+  const shooter = game.view.shooter_tentative ? null : game.shooter;
+  const values = { name: shooter?.name, n: game.point };
+  if (game.sitsOut && !shooter?.me) return TEXT.hint[result ? "betToRejoin" : "sittingOut"];
+  if (game.shooterChange) {
+    const { reason, previous } = game.shooterChange;
+    return fill(TEXT.shooterChange[reason], { previous: previous.me ? TEXT.you : previous.name });
+  }
+  if (game.point && !usesPlainWords(game)) {
+    const lineBet = game.myBets.pass ? "pass" : game.myBets.dont && "dontPass";
+    if (lineBet && !result) return fill(TEXT.hint[lineBet], values);
+    if (game.recentRolls.at(-1)?.outcome !== "pointSet") return fill(TEXT.hint.point, values);
+  }
+  if (!shooter) return TEXT.hint.placeBets;
+  if (usesPlainWords(game)) return fill(PLAIN.shooter[shooter.me ? "me" : "other"], values);
+  return fill(TEXT.hint[shooter.me ? "hasDiceMe" : "hasDice"], values);
+}
+
+/**
+ * Return [headline, hint] for a key in `TEXT.status`.
+ *
+ * @param {Game} game
+ * @param {keyof typeof TEXT.status} key
+ */
+function noticeTexts(game, key) {
+  const removers = formatList(game.view.next_game.removed_by);
+  const values = { pausedBy: game.view.paused_by, name: removers || formatList(game.waitingFor) };
+  return TEXT.status[key].map((text) => fill(text, values));
+}
+
+/**
+ * Return the running countdown, or null: first the time to bet, then the last seconds before the
+ * automatic roll. `deadline` is in milliseconds on the table's clock.
+ *
+ * @param {Game} game
+ * @returns {?Countdown}
+ */
+export function countdownOf(game) {
+  const isStopped = game.view.paused || game.rolling || game.view.ended || game.waitingFor.length;
+  if (isStopped || game.connectionError || game.isInOtherTab) return null;
+  const isBetting = msUntil(game.view.roll_allowed_ms) > 0;
+  if (isBetting && app?.practice) return null; // The bots wait for the player.
+  const deadline = isBetting ? game.view.roll_allowed_ms : game.view.due_ms;
+  const seconds = Math.ceil(msUntil(deadline) / 1000);
+  if (!deadline || seconds <= 0 || (!isBetting && seconds > AUTO_ROLL_SECONDS)) return null;
+  return { kind: isBetting ? "betting" : "autoRoll", seconds, deadline };
+}
+
+/**
+ * Return the caption that shows the shooter which players are still betting, or else the wait.
+ *
+ * @param {Game} game
+ */
+export function rollWaitText(game) {
+  if (!game.view.roll_allowed_ms) return ""; // The betting timer starts only when a bet is final.
+  const stillBetting = game.players.filter(
+    (player) => !(player.me || player.ready || player.stays_ready || player.sits_out),
+  );
+  const name = game.isCrowd ? "" : formatList(stillBetting.map((player) => player.name));
+  const s = Math.ceil(msUntil(game.view.roll_allowed_ms) / 1000);
+  return fill(TEXT.rollWait[name ? "forPlayers" : "forTimer"], { name, s });
+}
+
+/**
+ * Return the key in `TEXT.status` of the notice that replaces the call, or "" during play.
+ *
+ * @param {Game} game
+ */
+function noticeKey(game) {
+  if (game.isInOtherTab) return "otherTab";
+  if (game.view.next_game.removed_by.length) return game.isRemoved ? "removedBy" : "hostRemoved";
+  if (game.isRemoved) return game.isReplaced ? "replaced" : "removed";
+  if (game.view.match?.is_over) return "matchOver";
+  if (game.view.ended) return game.view.minutes_left === 0 ? "timeUp" : "ended";
+  if (game.connectionError) return outageOf(game);
+  if (!game.isMember && !isBigScreen) return "syncing";
+  if (game.waitingFor.length) return game.view.height ? "paused" : "starting";
+  if (game.view.dice_text && !game.isSeated && !isBigScreen) return "severalDice";
+  if (game.view.session < 0) return "empty";
+  if (game.rolling) return "";
+  if (game.view.paused) return game.view.paused_by ? "pausedByPlayer" : "pausedIdle";
+  return game.isSeated || isBigScreen ? "" : "watching";
+}

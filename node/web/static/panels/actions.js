@@ -1,0 +1,139 @@
+/** @file What the controls send to the node, and the questions that they ask first. */
+
+import { op, submit } from "../game/operations.js";
+import { capitalize, fill, formatList, formatNames } from "../lib/format.js";
+import { sessionStorage } from "../lib/storage.js";
+import { app, game } from "../lib/store.js";
+import { isOwner } from "../lib/viewer.js";
+import { request } from "../net/api.js";
+import { TEXT } from "../texts/panels.js";
+import { closeSheet, confirm, toast } from "../ui/dialog.js";
+import { $, h } from "../ui/dom.js";
+
+/** Return true if the guest has left this game. The page then takes a seat only after a tap. */
+export const hasLeft = () => sessionStorage.getItem("left") === game.chain;
+
+/** Return true if the viewer has a vote on admissions, removals, pauses and the end. */
+export function mayModerate() {
+  const me = game.view.players[game.view.me];
+  return isOwner && Boolean(me?.votes) && !me.removed && !me.cheated && !game.view.ended;
+}
+
+/**
+ * POST to the owner's API. Resolves to the reply, or shows the error and resolves to null.
+ *
+ * @template {string} Path
+ * @param {Path} path
+ * @param {object} [body]
+ * @returns {Promise<?Reply<"POST", Path>>}
+ */
+export async function post(path, body = undefined) {
+  const reply = await request("POST", path, body);
+  // The app's state has an `error` too, which is empty like that of a network error.
+  if (reply?.error === undefined || "stage" in reply)
+    return /** @type {Reply<"POST", Path>} */ (reply);
+  toast(reply.error || TEXT.offline);
+  return null;
+}
+
+/**
+ * @param {Exclude<keyof typeof TEXT.confirm, "nobody" | "alsoReset" | "newCode" | "votes" | "noVote" | "guests">} question
+ * @param {object} [values]
+ * @param {Child} [option]
+ */
+export function ask(question, values, option = undefined) {
+  const [title, text, action] = TEXT.confirm[question].map((part) => fill(part, values));
+  return confirm({ title, text, option, action });
+}
+
+export const stopServing = () => post("guests?serves=false");
+
+export async function rebuy() {
+  if (await ask("rebuy", { n: game.rebuy })) submit([op.rebuy()]);
+}
+
+/**
+ * The ids of the join requests that the player has approved on this page.
+ *
+ * @type {Set<string>}
+ */
+export const approvedByClick = new Set();
+
+/**
+ * Approve a join request. Anyone on the network can make a request for a guest's chips appear.
+ *
+ * @param {Api<"JoinRequestView">} request
+ */
+export async function approve(request) {
+  if (request.replaces.length && !(await ask("restore", request))) return;
+  approvedByClick.add(request.id);
+  post(`requests/${request.id}/approve`);
+}
+
+export const votesNeeded = () => (game.validators.length > 1 ? TEXT.confirm.votes : "");
+
+export async function endGame() {
+  if (await ask("end", { votes: votesNeeded() })) submit([op.endGame()]);
+}
+
+/** Agree to another player's motion to remove several phones. @param {Api<"MotionView">} motion */
+export async function removeGuests({ guests, names }) {
+  if (!(await ask("removeGuests", { names, votes: votesNeeded() }))) return;
+  const [result] = (await post("operations", { op: "remove_guests", guests })) ?? [];
+  if (result?.refused) toast(capitalize(result.refused));
+}
+
+/**
+ * Return true if the dice need this player's computer, so that no vote can remove them.
+ *
+ * @param {PlayerView} player
+ */
+export const isNeeded = (player) => player.votes && !game.view.tolerated;
+
+/**
+ * Remove all devices of a player from the group and from the table (PROTOCOL 15.6).
+ *
+ * @param {PlayerView} player
+ */
+export async function remove(player) {
+  const { name } = player;
+  const others = game.members
+    .map((other) => other.name)
+    .filter((other) => ![name, game.myName].includes(other));
+  const tables = game.members.filter((member) => member.is_table).length;
+  const values = {
+    name,
+    votes: votesNeeded(),
+    others: formatNames(others, game.playerCount + tables - 2) || TEXT.confirm.nobody,
+    house: game.validators.length === 2 ? TEXT.stalled.alone : "",
+  };
+  const box = h("input", { id: "reset-link", type: "checkbox" });
+  const option = player.guest
+    ? h("p", TEXT.confirm.newCode)
+    : h("label.option hbox", box, fill(TEXT.confirm.alsoReset, { name }));
+  if (!(await ask(isNeeded(player) ? "removeAndContinue" : "remove", values, option))) return;
+  if (!player.guest && $("reset-link").checked) await post("invite/reset");
+  await post("remove", { name });
+}
+
+/** Return the warning for phones that may play through this computer, or "" if there are none. */
+export const guestsWarning = () =>
+  isOwner && game.guest_address && (game.isCrowd || game.members.some(({ guest }) => guest))
+    ? TEXT.confirm.guests
+    : "";
+
+/** Give up the seat. The owner also hands the vote back and stops the node. */
+export async function leave() {
+  const endsGame = mayModerate() && game.validators.length <= 2 && !game.view.quorum_shortfall;
+  const question = isOwner && app?.practice ? "leavePractice" : endsGame ? "leaveAndEnd" : "leave";
+  if (!(await ask(question, { guests: guestsWarning() }))) return;
+  closeSheet();
+  if (!isOwner) {
+    if (await submit([op.leave()])) sessionStorage.setItem("left", game.chain);
+    return;
+  }
+  toast(TEXT.leaving);
+  const absent = (await post("leave"))?.stalls_on ?? [];
+  if (absent.length && (await ask("leaveAndStall", { name: formatList(absent) })))
+    post("leave?force=1");
+}

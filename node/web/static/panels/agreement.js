@@ -1,0 +1,87 @@
+/** @file The agreement on a table (PROTOCOL 15.4), for the lobby, Play again and Continue. */
+
+import { fill, formatList, formatNames } from "../lib/format.js";
+import { AGREEMENT as TEXT } from "../texts/lobby.js";
+import { primaryButton, singleClick } from "../ui/controls.js";
+import { h } from "../ui/dom.js";
+import { icon } from "../ui/icons.js";
+
+/** @import { IconName } from "../ui/icons.js" */
+
+/** @typedef {[label: string, caption?: string, fields?: NextGameRequest]} Choice A way to agree. */
+
+/** @param {string} text */
+export const statusLine = (text) => h("p.consent", { role: "status" }, text);
+
+/**
+ * Return who would play, and the notes. Names that the screen has `listed` are not repeated.
+ *
+ * @param {Api<"Agreement">} agreement
+ * @param {string[]} listed
+ */
+function facts({ computers: shown, phones, notes, without }, listed) {
+  const computers = shown.filter((name) => !without.includes(name));
+  const names = [...computers, ...phones];
+  const isListed = String(names.sort()) === String([...listed].sort());
+  /** @param {IconName} symbol @param {string} label @param {string[]} list */
+  const devices = (symbol, label, list) =>
+    list.length > 0 && h("span", icon(symbol), h("small", label), " ", formatNames(list), " ");
+  return h(
+    "div.agreement",
+    { "aria-live": "polite" },
+    !isListed &&
+      h("p", devices("laptop", TEXT.computers, computers), devices("phone", TEXT.phones, phones)),
+    notes.length > 0 && h("p.remarks", icon("info"), notes.join(" ")),
+  );
+}
+
+/**
+ * Return what a click agrees to, and the buttons. Each click names the screen that it was made on.
+ *
+ * @param {Api<"Agreement">} agreement
+ * @param {object} place
+ * @param {Choice[]} place.choices
+ * @param {(fields: NextGameRequest) => unknown} place.send Sends a click.
+ * @param {() => unknown} place.cancel Withdraws the click.
+ * @param {string} [place.awaiting] The status after a click, if only a host can leave someone out.
+ * @param {string[]} [place.absent] Those who are missing already. The labels name them too.
+ * @param {string[]} [place.listed] The names that the screen lists elsewhere.
+ */
+export function agreementControls(agreement, place) {
+  const { choices, send, cancel, awaiting, absent = [], listed = [] } = place;
+  const { shown, has_agreed: hasAgreed, must_confirm: mustConfirm } = agreement;
+  const { without = [], disputed = [], waiting_for: awaited = [] } = awaiting ? {} : agreement;
+  /** @param {string} label @param {() => unknown} action */
+  const button = (label, action) => h("button.secondary", { onclick: singleClick(action) }, label);
+  /** @param {string} label @param {string[]} names */
+  const labelWithout = (label, names) =>
+    names.length ? fill(TEXT.without, { label, name: formatList(names) }) : label;
+  /** @param {Choice} choice */
+  const agree = (choice, index = 0) => {
+    const [label, caption, fields] = choice;
+    const text = labelWithout(label, hasAgreed ? without : [...absent, ...without]);
+    const click = () => send({ ...fields, shown, without });
+    if (index) return button(text, click);
+    return primaryButton([text, caption], { onclick: singleClick(click) });
+  };
+  /** @param {string[]} names */
+  const leaveOut = (names) =>
+    button(labelWithout(TEXT.start, names), () =>
+      send({ ...choices[0][2], shown, without: names }),
+    );
+  const name = formatList(awaited);
+  const status = TEXT[name ? "waiting" : disputed.length ? "choose" : "starting"];
+  const mustChoose = disputed.length > 0 && !without.length; // These cannot all play together.
+  const isWaiting = hasAgreed && !mustConfirm;
+  return [
+    facts(agreement, listed),
+    isWaiting && statusLine(awaiting || fill(status, { name })),
+    !hasAgreed && !mustChoose && choices.map(agree),
+    mustConfirm && agree([...TEXT.confirm, choices[0][2]]),
+    isWaiting && name && leaveOut(awaited),
+    disputed
+      .filter((other) => other !== (isWaiting ? name : formatList(without)))
+      .map((other) => leaveOut([other])),
+    hasAgreed && button(TEXT.cancel, cancel),
+  ];
+}

@@ -1,0 +1,126 @@
+/** @file The sheets that bring a player to a running table: Invite, and Restore seat. */
+
+import { op, submit } from "../game/operations.js";
+import { capitalize, fill, formatList } from "../lib/format.js";
+import { isOnSite, shareLink } from "../lib/site.js";
+import { app, game } from "../lib/store.js";
+import { isOwner } from "../lib/viewer.js";
+import { request } from "../net/api.js";
+import { REACH, TEXT } from "../texts/panels.js";
+import { primaryButton } from "../ui/controls.js";
+import { copyText, openSheet, refreshSheet } from "../ui/dialog.js";
+import { $, h } from "../ui/dom.js";
+import { icon } from "../ui/icons.js";
+import { ask, mayModerate, post, stopServing } from "./actions.js";
+import { qrFigure } from "./qr_code.js";
+
+const WORDS = TEXT.invite;
+
+/** @type {Partial<Api<"InviteReply"> & Failure>} The node's reply with its invite to the group. */
+let reply = {};
+
+export async function openInvite() {
+  reply = {};
+  openSheet(inviteSheet);
+  if (isOwner) reply = await request("GET", "invite");
+  refreshSheet();
+}
+
+async function resetLink() {
+  if (await ask("reset")) reply = (await post("invite/reset")) ?? reply;
+  refreshSheet();
+}
+
+/**
+ * Explain how the guest with this name gets their seat on another phone.
+ *
+ * @param {string} name
+ */
+export function openRestore(name) {
+  const [title, text] = TEXT.restoreSheet.map((part) => fill(part, { name }));
+  openSheet(() => [title, h("p", text), phoneAccess()]);
+}
+
+/** @param {string} label @param {OnClick} onclick */
+const goldButton = (label, onclick) => primaryButton([label], { onclick });
+
+/** Return the way for a phone to reach the table, or what is missing for it. */
+function phoneAccess() {
+  if (isOnSite) return copyable(shareLink());
+  if (game.guest_address || game.site_link) return qrFigure();
+  if (!navigator.onLine) return h("p", WORDS.noNetwork);
+  return goldButton(WORDS.allowPhones, () => post("guests"));
+}
+
+/** @param {string} link @param {Child} [beside] */
+function copyable(link, beside = undefined) {
+  const copy = h("button.secondary", { onclick: () => copyText("invite") }, WORDS.copy);
+  return [h("code", { id: "invite" }, link), h("div.pair", copy, beside)];
+}
+
+/** @param {SubmitEvent & {target: {elements: {site: HTMLInputElement}}}} event */
+async function saveSite(event) {
+  event.preventDefault();
+  await post("app/site", { site: event.target.elements.site.value });
+  reply = await request("GET", "invite");
+  refreshSheet();
+}
+
+/**
+ * Return who can use the host's link and, with internet play, the field for a site.
+ *
+ * @param {string} link
+ * @param {boolean} hasInternet
+ */
+export function linkReach(link, hasInternet) {
+  const site = link.match(/^(https:[^#]*\/)v\d+\/#/)?.[1] ?? "";
+  const reach = fill(REACH[site ? "anywhere" : hasInternet ? "computers" : "local"], { site });
+  const field = h("label.input", REACH.site, h("input", { id: "site", type: "url", value: site }));
+  const form = h("form", { onsubmit: saveSite }, field, h("button.secondary", REACH.save));
+  const summary = h("summary", site ? REACH.changeSite : REACH.addSite, icon("down"));
+  const ontoggle = () => $("site").focus(); // This also scrolls to it.
+  const details = hasInternet && h("details", { ontoggle }, summary, form, h("small", REACH.help));
+  return h("div.reach", h("small", `${reach} ${REACH.paste}`), details);
+}
+
+function linkSection() {
+  if (reply.error !== undefined) return h("p.warning", capitalize(reply.error || TEXT.offline));
+  if (!reply.invite) return null;
+  const { guest_address: address, guest_invite: secret, site_link: siteLink } = game;
+  const link = `http://${address}/#invite=${secret}&table=${reply.invite}`;
+  const reset = h("button.secondary", { onclick: resetLink }, WORDS.reset);
+  return [
+    h("p", address || siteLink ? WORDS.link : WORDS.code),
+    copyable(address && !siteLink ? link : reply.invite, reset), // With a site, that is a link.
+    (address || siteLink) && linkReach(siteLink, Boolean(game.internet_notice)),
+  ];
+}
+
+/** Return advice on what happens to phones if this computer goes offline. */
+function failoverAdvice() {
+  const others = game.view.guest_servers.filter(([, address]) => address !== game.guest_address);
+  const name = formatList(others.map(([host]) => host));
+  return fill(name ? WORDS.failover : WORDS.noFailover, { name });
+}
+
+function inviteSheet() {
+  if (game.view.ended) return [WORDS.title, h("p", WORDS.ended)];
+  if (game.view.locked) {
+    const unlock = goldButton(TEXT.players.unlock, () => submit([op.setLocked(false)]));
+    return [WORDS.title, h("p", WORDS.locked), mayModerate() && unlock];
+  }
+  if (!isOwner)
+    return [WORDS.title, h("p", isOnSite ? WORDS.share : WORDS.scanOnPhone), phoneAccess()];
+  const localAdvice =
+    game.guest_address && !game.site_link ? [WORDS.sameNetwork, failoverAdvice()] : [];
+  return [
+    WORDS.title,
+    game.full && h("p.warning", WORDS.full),
+    game.site_link ? h("p", WORDS.scanAnywhere) : game.guest_address && h("p", WORDS.scan),
+    phoneAccess(),
+    app.bluetooth && !app.practice && h("p", WORDS.bluetooth),
+    linkSection(),
+    [...localAdvice, game.internet_notice].map((text) => text && h("small", text)),
+    game.guest_address && h("button.compact plain", { onclick: stopServing }, WORDS.stopServing),
+  ];
+}

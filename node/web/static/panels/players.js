@@ -1,0 +1,242 @@
+/** @file The players sheet: everyone's chips, and the controls that run the table. */
+
+import { op, submit } from "../game/operations.js";
+import { capitalize, chips, fill, ordinal, signed } from "../lib/format.js";
+import { app, game, redraw } from "../lib/store.js";
+import { isOwner } from "../lib/viewer.js";
+import { request, retryDelay } from "../net/api.js";
+import { BAR, PROGRAM, SEARCH, SEATS, TEXT } from "../texts/panels.js";
+import { netClass, rowText, singleClick } from "../ui/controls.js";
+import { muteButton } from "../ui/cues.js";
+import { openSheet } from "../ui/dialog.js";
+import { h } from "../ui/dom.js";
+import { icon } from "../ui/icons.js";
+import { avatar } from "../ui/player.js";
+import {
+  endGame,
+  isNeeded,
+  leave,
+  mayModerate,
+  post,
+  rebuy,
+  remove,
+  votesNeeded,
+} from "./actions.js";
+import { openInvite, openRestore } from "./invite.js";
+import { openProblems, quit } from "./program.js";
+import { openStandings } from "./report/report.js";
+import { searchControls } from "./search.js";
+import { addressList, openHall, sharedAddress } from "./seats.js";
+
+/** @import { IconName } from "../ui/icons.js" */
+
+const WORDS = TEXT.players;
+
+let expanded = -1; // The index of the player whose controls are shown.
+let query = { search: "", offset: 0 };
+/** @type {OrFailure<Reply<"GET", "players">>} The page of a crowd that the node has sent last. */
+let found;
+let foundFor = ""; // The request and the state of the table to which `found` belongs.
+let isSearching = false;
+
+/** Ask for the page of players if it is outdated. Only one request is open at a time. */
+async function search() {
+  const path = /** @type {const} */ (
+    `players?search=${encodeURIComponent(query.search)}&offset=${query.offset}`
+  );
+  const wanted = `${path} ${game.view.rolls} ${game.totals.players}`;
+  if (isSearching || wanted === foundFor) return;
+  isSearching = true;
+  found = await request("GET", path);
+  foundFor = found.players ? wanted : "";
+  if (!found.players) {
+    redraw();
+    await retryDelay();
+  }
+  isSearching = false;
+  redraw();
+}
+
+export function openPlayers() {
+  [expanded, query] = [-1, { search: "", offset: 0 }];
+  [found, foundFor] = [{ error: SEARCH.loading }, ""];
+  openSheet(playersSheet, "drawer");
+}
+
+/** Return true if the table can decide anything now. */
+const isLive = () => !game.view.quorum_shortfall && !game.connectionError && !game.view.ended;
+
+/** Return true if a motion would remove the player with this index. @param {number} index */
+const isUnderVote = (index) =>
+  game.view.motions.some(
+    ({ removes, guests }) => removes === index || (BigInt(`0x0${guests}`) >> BigInt(index)) & 1n,
+  );
+
+/** @param {string} name */
+const isNameUnderVote = (name) =>
+  game.view.motions.some(({ removes }) => game.view.players[removes]?.name === name);
+
+/**
+ * Return a label followed by the state of its motion, such as "Remove · 1 of 2".
+ *
+ * @param {string} label
+ * @param {Api<"MotionView">["kind"]} kind
+ */
+function withCount(label, kind, removes = -1) {
+  const motion = game.view.motions.find((open) => open.kind === kind && open.removes === removes);
+  if (!motion) return label;
+  const count = fill(TEXT.count, { approvals: motion.approvers.length, needed: motion.needed });
+  return [label, " ", h("span.tag", count)];
+}
+
+/** @param {PlayerView} player @param {number} index */
+function playerControls(player, index) {
+  const mayRemove = isNeeded(player) ? !game.connectionError : isLive();
+  return [
+    player.guest && h("button.compact", { onclick: () => openRestore(player.name) }, WORDS.restore),
+    h(
+      "button.compact danger",
+      { disabled: !mayRemove, onclick: () => remove(player) },
+      withCount(WORDS.remove, "remove", index),
+    ),
+  ];
+}
+
+/** @param {PlayerView} player @param {number} index */
+function playerRow(player, index, rank = 0) {
+  const { view } = game;
+  const isMe = index === view.me;
+  const { net } = player;
+  const problem = player.cheated
+    ? capitalize(player.offence)
+    : isUnderVote(index)
+      ? WORDS.underVote
+      : view.offline.includes(player.name) && WORDS.offline;
+  const role =
+    index === view.shooter ? WORDS.shooter : !player.seated && !player.is_table && WORDS.away;
+  const path = view.connections[index];
+  const connection = path === "relay" ? WORDS.viaRelay : path && capitalize(path);
+  const shared = player.guest && sharedAddress(view.addresses, player.name);
+  const state = problem || [rank && ordinal(rank), role, connection].filter(Boolean).join(" · ");
+  // Such as the computer that is used as the table, whose owner plays by phone.
+  const plays = player.seated || net || player.bets.length || (isMe && !player.is_table);
+  const onlyServes = !player.guest && !plays;
+  const label = onlyServes ? WORDS.computerOf : isMe ? WORDS.you : "{name}";
+  const summary = [
+    avatar(player.name, player.color),
+    h(
+      "span.who",
+      h("b", fill(label, player)),
+      h(
+        "small",
+        icon(player.guest ? "phone" : "laptop"),
+        h(state ? "span.device" : "span", player.guest ? WORDS.phone : WORDS.computer),
+        problem ? h("span.down", problem) : state,
+      ),
+      shared && h("small", shared),
+    ),
+    !onlyServes && [
+      h("span.amount", h("span.visually-hidden", WORDS.stack), chips(player.bought_in + net)),
+      h(`span.net ${netClass(net)}`, h("span.visually-hidden", WORDS.net), signed(net)),
+    ],
+  ];
+  if (isMe || !mayModerate())
+    return h("li", h("div.member hbox", summary, mayModerate() && h("i.icon")));
+  const isOpen = index === expanded;
+  const toggle = () => {
+    expanded = isOpen ? -1 : index;
+    redraw();
+  };
+  const button = { "aria-expanded": String(isOpen), onclick: toggle };
+  return h(
+    "li",
+    { class: isOpen ? "open" : null },
+    h("button.member hbox", button, summary, icon("down")),
+    isOpen && h("div.member-controls", playerControls(player, index)),
+  );
+}
+
+/**
+ * Return the list of removed players, or false if it is empty.
+ *
+ * @param {string[]} names
+ */
+export function removedList(names) {
+  /** @param {string} name */
+  const row = (name) => {
+    const onclick = singleClick(() => post("let-back", { name }));
+    const button = { "aria-label": `${WORDS.letBack}: ${name}`, onclick };
+    const isHere = game?.members.some((member) => member.name === name);
+    const text = rowText(name, isHere && WORDS.stillHere);
+    return h("li", avatar(name, -1), text, h("button.compact", button, WORDS.letBack));
+  };
+  const heading = [h("h3", WORDS.removed), h("small", WORDS.removedHint)];
+  return names.length > 0 && h("div.removed", heading, h("ul.list", names.map(row)));
+}
+
+/** @param {IconName} symbol @param {Child} label @param {OnClick} onclick */
+const control = (symbol, label, onclick, isEnabled = isLive()) =>
+  h("button", { onclick, disabled: !isEnabled }, icon(symbol), h("span", label));
+
+const pauseControl = () =>
+  control("pause", game.view.paused_by ? WORDS.resume : WORDS.pause, () =>
+    submit([op.setPaused(!game.view.paused_by)]),
+  );
+
+const endControl = () => control("flag", withCount(WORDS.end, "end_game"), endGame);
+
+/** Return the controls that the table screen shows all the time. */
+export const screenControls = () =>
+  h(
+    "div.table-controls wrapping",
+    control("people", WORDS.title, openPlayers, true),
+    control("link", BAR.invite, openInvite, true),
+    mayModerate() && [pauseControl(), endControl()],
+    muteButton(),
+  );
+
+function tableControls() {
+  const isLocked = game.view.locked;
+  return [
+    mayModerate() && [
+      (isLocked || !app?.practice) &&
+        control("lock", isLocked ? WORDS.unlock : WORDS.lock, () =>
+          submit([op.setLocked(!isLocked)]),
+        ),
+      pauseControl(),
+      game.party_is_full && control("people", withCount(SEATS.openHall, "open_hall"), openHall),
+    ],
+    control("chart", WORDS.standings, openStandings, true),
+    control("leave", WORDS.leave, leave, isOwner || (game.isSeated && isLive())),
+    mayModerate() && endControl(),
+    isOwner && control("info", PROGRAM.problems, openProblems, true),
+    isOwner && control("close", PROGRAM.quit, quit, true),
+  ];
+}
+
+function playersSheet() {
+  if (game.isCrowd) search();
+  const rows = game.isCrowd
+    ? found.players?.map(({ player, slot, rank }) => playerRow(player, slot, rank))
+    : game.view.players.map((player, slot) => !player.removed && playerRow(player, slot));
+  const notice = found.players ? "" : found.error || TEXT.offline;
+  // Rebuys are limited, so one is offered only once half of the buy-in is lost.
+  const mayRebuy =
+    game.rebuy > 0 && game.rebuy >= game.view.buy_in / 2 && !game.isRemoved && isLive();
+  return [
+    WORDS.title,
+    h(
+      "div.player-lists",
+      { tabindex: 0 },
+      addressList(game.view.addresses, mayModerate() ? votesNeeded() : TEXT.confirm.noVote),
+      game.isCrowd && searchControls(query, found.total ?? 0, notice),
+      h("ul.roster", rows),
+      removedList(game.view.removed_names.filter((name) => !isNameUnderVote(name))),
+    ),
+    h(
+      "div.table-controls wrapping",
+      mayRebuy && h("button.rebuy", { onclick: rebuy }, fill(WORDS.rebuy, { n: game.rebuy })),
+      (isOwner || game.isMember) && tableControls(),
+    ),
+  ];
+}

@@ -1,0 +1,66 @@
+/** @file The owner's controls for the program itself: Quit, and reporting a problem. */
+
+import { fill } from "../lib/format.js";
+import { app, game, redraw } from "../lib/store.js";
+import { download } from "../net/api.js";
+import { PROGRAM } from "../texts/panels.js";
+import { closeSheet, openSheet, toast } from "../ui/dialog.js";
+import { h } from "../ui/dom.js";
+import { ask, guestsWarning, post } from "./actions.js";
+
+/** A tab may not be following the app's state, so it remembers its own Quit. */
+let hasQuit = false;
+let isSaving = false;
+
+/** End the program. Ask first if that can stop other people's game. */
+export async function quit() {
+  const guests = game ? guestsWarning() : "";
+  const hasOthers = game && !game.view.ended && (app.practice ? guests : game.members.length > 1);
+  const hostsOthers = app.lobby?.is_host && app.lobby.players.length > 1;
+  const question = hostsOthers ? "quitLobby" : app.practice ? "quitPractice" : "quit";
+  if ((hasOthers || hostsOthers) && !(await ask(question, { guests }))) return;
+  hasQuit = Boolean(await post("app/quit"));
+  redraw();
+}
+
+/** Return the screen that replaces all others after Quit, or null before that. */
+export function endedScreen() {
+  if (!(hasQuit || app.has_quit)) return null;
+  closeSheet();
+  return h("main.ended", { role: "status" }, h("h1", PROGRAM.ended), h("p", PROGRAM.endedHint));
+}
+
+/**
+ * @param {string} path
+ * @param {string} name
+ */
+async function save(path, name) {
+  const failure = await download(path, name);
+  if (failure) toast(failure.error || fill(PROGRAM.offline, app));
+}
+
+async function saveReport() {
+  if (isSaving) return;
+  isSaving = true;
+  redraw();
+  await save("app/problem-report", "bitcraps-report.zip");
+  isSaving = false;
+  redraw();
+}
+
+const saveLog = () => save("app/log-file", "bitcraps-log.txt");
+
+export const openProblems = () =>
+  openSheet(() => [
+    PROGRAM.problems,
+    h("p.path", fill(PROGRAM.log, app)),
+    h("p", PROGRAM.report),
+    h("button.secondary", { onclick: saveReport }, isSaving ? PROGRAM.saving : PROGRAM.save),
+    h("button.secondary", { onclick: saveLog }, PROGRAM.saveLog),
+  ]);
+
+/** Return both controls as links, for the header of Home or of a lobby. */
+export const programLinks = () => [
+  h("button.link", { onclick: openProblems }, PROGRAM.problems),
+  h("button.link", { onclick: quit }, PROGRAM.quit),
+];

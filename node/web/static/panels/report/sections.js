@@ -1,0 +1,309 @@
+/** @file The parts of a result: headline, ledger, charts and the group's standings. */
+
+import { chips, fill, formatList, ordinal } from "../../lib/format.js";
+import { isOwner } from "../../lib/viewer.js";
+import { TEXT } from "../../texts/results.js";
+import { netChips, rowText, singleClick } from "../../ui/controls.js";
+import { h } from "../../ui/dom.js";
+import { icon } from "../../ui/icons.js";
+import { avatar } from "../../ui/player.js";
+import { bankrollChart, diceHistogram } from "./charts.js";
+import { counted, date, duration } from "./format.js";
+
+/** @typedef {"final" | "open"} Phase */
+/** @typedef {Omit<Ranked, "devices" | "rebuys" | "wins" | "games" | "row" | "place"> & Partial<Ranked>} Line */
+/** @typedef {[heading: string, field: "wins" | "games" | "bought_in" | "stack"]} Column */
+
+const WINNERS_NAMED_MAX = 3;
+const KEY_CHARS = 8; // The digits of the identity key that name a device.
+const GAMES_LISTED_MAX = 30;
+const LEADERS_LISTED = 5; // Nobody can scroll a TV.
+
+/** @param {Column[1]} field */
+const isChips = (field) => field === "bought_in" || field === "stack";
+
+/**
+ * Return the people of a `Standings`, each with their `row` and `isMe`.
+ *
+ * @param {Api<"Standings">} standings
+ * @param {string} myIdentity
+ */
+export const rankingOf = ({ players }, myIdentity) =>
+  players.map((player, row) => ({ ...player, row, isMe: player.devices.includes(myIdentity) }));
+
+/** @param {Line[]} ranking @param {Phase} phase @param {number} omitted */
+export function headline(ranking, phase, omitted = 0) {
+  const best = ranking[0]?.net ?? 0;
+  const names = ranking.filter((player) => player.net === best).map((player) => player.name);
+  const texts = TEXT.headline[phase];
+  if (!ranking.some((player) => player.net)) return texts.even;
+  if (ranking.length + omitted === 1) return fill(TEXT.alone, { name: names[0] });
+  const nextPlace = ranking[names.length]?.place ?? ranking.length + omitted + 1;
+  const count = omitted ? nextPlace - 1 : names.length;
+  if (count > WINNERS_NAMED_MAX) return fill(texts.many, { count });
+  return fill(names.length > 1 ? texts.several : texts.one, { names: formatList(names) });
+}
+
+/**
+ * Return the game's name, its winner and the viewer's place. `phase` is "final" or "open".
+ *
+ * @param {string} name
+ * @param {?GameCharts} charts
+ * @param {Line[]} ranking
+ * @param {Phase} phase
+ * @param {number} onHold The most that an unsettled roll can add to anyone's net. A winner or a
+ *   place that it could change is not named.
+ * @param {number} omitted The number of players left out of `ranking`, in a crowd.
+ */
+export function summary(name, charts, ranking, phase, onHold, omitted = 0) {
+  const me = ranking.find((player) => player.isMe);
+  const facts = [name, charts && counted(charts.rolls, "roll"), duration(charts?.duration_ms ?? 0)];
+  const ahead = ranking.findIndex((player) => player.net === me?.net);
+  const place = me && ordinal((omitted && me.place) || ahead + 1);
+  const count = ranking.length + omitted;
+  const isTied = ranking.filter((player) => player.net === me?.net).length > 1;
+  /** @param {Line} line */
+  const mayMove = (line) =>
+    ranking.some((other) => other !== line && Math.abs(other.net - line.net) <= onHold);
+  const title =
+    onHold && ranking.slice(0, 1).every(mayMove)
+      ? TEXT.undecided
+      : headline(ranking, phase, omitted);
+  const placeText =
+    me && onHold && mayMove(me) ? TEXT.atLeast : TEXT[isTied ? "tied" : "place"][phase];
+  return h(
+    "div.summary",
+    { role: "status" },
+    h("div", h("p.rules", facts.filter(Boolean).join(" · ")), h("h1", title)),
+    me &&
+      h("p.mine", h("span", fill(placeText, { place, count })), me.net !== 0 && netChips(me.net)),
+  );
+}
+
+/**
+ * Return a table of players. Each of `columns` is [heading, field of a player].
+ *
+ * @param {string} label
+ * @param {Line[]} ranking
+ * @param {Column[]} columns
+ * @param {number} onHold
+ * @param {?Api<"Omitted">} [omitted]
+ */
+function playerTable(label, ranking, columns, onHold, omitted) {
+  /** @param {"bought_in" | "stack" | "net"} field */
+  const sum = (field) =>
+    ranking.reduce((total, player) => total + player[field], omitted?.[field] ?? 0);
+  /** @param {Child} title @param {Child[]} cells */
+  const row = (title, cells, isMe = false) => {
+    const data = cells.map((cell) => h("td", cell));
+    return h(isMe ? "tr.me" : "tr", h("th", { scope: "row" }, title), data);
+  };
+  const players = ranking.map((player) => {
+    const { name, color, isMe } = player;
+    const mark = omitted ? h("small", `${player.place}.`) : avatar(name, color);
+    const title = h("div.hbox", mark, h("span", name, isMe && TEXT.youMark));
+    const amounts = columns.map(([, field]) => chips(player[field] ?? 0));
+    return row(title, [...amounts, netChips(player.net)], isMe);
+  });
+  if (omitted) {
+    const amounts = columns.map(([, field]) => isChips(field) && chips(omitted[field]));
+    players.push(row(fill(TEXT.others, omitted), [...amounts, netChips(omitted.net)]));
+  }
+  const titles = [TEXT.player, ...columns.map(([title]) => title), TEXT.net];
+  const headings = titles.map((title) => h("th", { scope: "col" }, title));
+  const totals = columns.map(([, field]) => isChips(field) && chips(sum(field)));
+  const held = onHold > 0 && row(TEXT.onHold, [...columns.map(() => ""), chips(onHold)]);
+  return h(
+    "table",
+    { "aria-label": label },
+    h("thead", h("tr", headings)),
+    h("tbody", players),
+    h("tfoot", row(TEXT.total, [...totals, netChips(sum("net"))]), held),
+  );
+}
+
+/** @param {string} title @param {Child} [hint] */
+const heading = (title, hint) => h("div.heading wrapping", h("h2", title), h("small", hint));
+
+/**
+ * @param {Line[]} ranking
+ * @param {Phase} phase
+ * @param {number} onHold
+ * @param {?Api<"Omitted">} [omitted]
+ */
+export function ledger(ranking, phase, onHold, omitted) {
+  /** @type {Column[]} */
+  const columns = [
+    [TEXT.buyIns, "bought_in"],
+    [TEXT.stack[phase], "stack"],
+  ];
+  return h("section.panel ledger", playerTable(TEXT.ledger, ranking, columns, onHold, omitted));
+}
+
+/**
+ * Return the leaders of the group, or those of the game if that is the group's first.
+ *
+ * @param {Api<"StandingsReport">} standings
+ * @param {string} myIdentity
+ */
+export function leaders({ group, history }, myIdentity) {
+  const isSeason = group.games > 1;
+  const shown = rankingOf(history, myIdentity).filter(
+    ({ row, isMe }) => isMe || row < LEADERS_LISTED,
+  );
+  const items = shown.map(({ place, name, color, wins, net }) => {
+    const score = isSeason && h("b.net", counted(wins, "win"));
+    return h("li", h("small", place), avatar(name, color), rowText(name), score, netChips(net));
+  });
+  const count = history.players.length + (history.omitted?.count ?? 0);
+  const hint = count > shown.length && fill(TEXT.excerpt, { shown: shown.length, count });
+  const title = heading(isSeason ? TEXT.mostWins : TEXT.thisGame, hint);
+  return h("section.panel leaders", title, h("ol.list", items));
+}
+
+/**
+ * Return the two charts for `width` pixels, or a note on why there are none.
+ *
+ * @param {?GameCharts} charts
+ * @param {Ranked[]} ranking
+ * @param {number} width
+ */
+export function chartPanels(charts, ranking, width) {
+  if (!charts?.rolls) {
+    const note = charts && !charts.gaps.length ? TEXT.noRolls : TEXT.noCharts;
+    return h("section.panel", h("p.note", note));
+  }
+  /** @param {string} className @param {string} label */
+  const key = (className, label) => [h("i", { class: `key ${className}` }), label];
+  const rebuyKey = charts.rebuys.length > 0 && key("rebuy", TEXT.rebuy);
+  return [
+    h(
+      "section.panel",
+      heading(TEXT.bankrolls, [TEXT.bankrollsHint, rebuyKey]),
+      bankrollChart(charts, ranking, width),
+      charts.gaps.length > 0 &&
+        h("p.note", fill(TEXT.gaps, { rolls: counted(charts.rolls, "roll") })),
+    ),
+    h(
+      "section.panel",
+      heading(TEXT.dice, [key("bar", TEXT.rolled), key("expected", TEXT.expected)]),
+      diceHistogram(charts.dice, width),
+    ),
+  ];
+}
+
+/**
+ * Return the totals of all games of the group, or null if they equal the ledger.
+ *
+ * @param {Api<"StandingsReport">} standings
+ * @param {string} myIdentity
+ */
+export function groupStandings({ group, history, result }, myIdentity) {
+  if (group.games < 2 && !["waiting", "rejected"].includes(result.state)) return null;
+  /** @type {Column[]} */
+  const columns = [
+    [TEXT.wins, "wins"],
+    [TEXT.games, "games"],
+  ];
+  const ranking = rankingOf(history, myIdentity);
+  const table = playerTable(TEXT.group, ranking, columns, history.on_hold, history.omitted);
+  return h("section.panel all-games", heading(TEXT.group, counted(group.games, "game")), table);
+}
+
+/**
+ * Return the group's other games: first those that wait for a decision, then the latest.
+ *
+ * @param {Api<"StandingsReport">} standings
+ * @param {(id: string) => void} onOpen
+ */
+export function gameList({ results, result: shown }, onOpen) {
+  /** @param {Api<"ResultView">} result */
+  const isWaiting = (result) => Number(result.state === "waiting");
+  const others = results.filter((result) => result.id !== shown.id).reverse();
+  others.sort((a, b) => isWaiting(b) - isWaiting(a));
+  /** @param {Api<"ResultView">} result */
+  const item = (result) => {
+    const title = `${result.name} · ${result.time_ms ? date(result.time_ms) : TEXT.notBegun}`;
+    const action = isWaiting(result) ? TEXT.review : TEXT.view;
+    // The id of a running game's result changes with each block, but that of its table does not.
+    const onclick = () => onOpen(result.state === "played" ? result.chain : result.id);
+    return h(
+      "li",
+      rowText(title, result.trust),
+      h("button.secondary", { "aria-label": `${action} ${title}`, onclick }, action),
+    );
+  };
+  const list = h("ul.list", others.slice(0, GAMES_LISTED_MAX).map(item));
+  return others.length > 0 && h("section.panel", heading(TEXT.gameList), list);
+}
+
+/**
+ * Return how far a result from a peer can be trusted, with the buttons that decide on it.
+ *
+ * @param {Api<"ResultView">} result
+ * @param {(id: string, choice: "confirm" | "reject") => void} onDecide
+ */
+export function decision(result, onDecide) {
+  if (result.state === "played") return null;
+  /** @param {"confirm" | "reject"} choice */
+  const button = (choice) =>
+    h("button.secondary", { onclick: () => onDecide(result.id, choice) }, TEXT[choice]);
+  return h(
+    "section.panel decision hbox wrapping",
+    h("p", { role: "status" }, result.trust),
+    isOwner && ["waiting", "rejected"].includes(result.state) && button("confirm"),
+    isOwner && result.state !== "rejected" && button("reject"),
+  );
+}
+
+/**
+ * Return the devices that have a row of their own, each with the button that merges it.
+ *
+ * @param {Api<"NewDevice">[]} devices
+ * @param {(device: string, name: string) => void} onAlias
+ */
+export function newDevices(devices, onAlias) {
+  const items = devices.map(({ device, name, row }) => {
+    const onclick = singleClick(() => onAlias(device, name));
+    return h("li", rowText(row), h("button.secondary", { onclick }, fill(TEXT.merge, { name })));
+  });
+  const parts = [heading(TEXT.newDevices), h("p.note", TEXT.newDevicesNote), h("ul.list", items)];
+  return items.length > 0 && h("section.panel new-devices", parts);
+}
+
+/**
+ * Return each person's devices, with a choice of the name under which each one counts.
+ *
+ * @param {Api<"Standings">} standings
+ * @param {(device: string, name: string) => void} onAlias
+ */
+export function deviceList({ players }, onAlias) {
+  const names = players.map(({ name }) => name).sort();
+  /** @param {Api<"PlayerStanding">} person */
+  const item = (person) => (/** @type {string} */ device) => {
+    const id = device.slice(0, KEY_CHARS);
+    /** @type {Properties} */
+    const field = {
+      // A browser ignores `selected` after the first choice, so a new id replaces the field.
+      id: `device-${device}-${names.indexOf(person.name)}-${names.length}`,
+      "aria-label": fill(TEXT.countsAs, { id }),
+      onchange: (event) => onAlias(device, event.target.value),
+    };
+    const options = [
+      names.map((name) => h("option", { value: name, selected: name === person.name }, name)),
+      h("option", { value: "" }, TEXT.ownName),
+    ];
+    return h(
+      "li",
+      rowText(person.name, fill(TEXT.device, { id })),
+      h("div.input", h("select", field, options), icon("down")),
+    );
+  };
+  const items = players.flatMap((person) => person.devices.map(item(person)));
+  return h(
+    "details.panel devices",
+    h("summary", h("h2", TEXT.devices), icon("down")),
+    h("p.note", TEXT.devicesNote),
+    h("ul.list", items),
+  );
+}

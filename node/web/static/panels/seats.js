@@ -1,0 +1,99 @@
+/** @file The owner's decisions on many phones at once: a hall, and the phones of one address. */
+
+import { fill, formatNames } from "../lib/format.js";
+import { SEATS } from "../texts/panels.js";
+import { rowText, singleClick } from "../ui/controls.js";
+import { h } from "../ui/dom.js";
+import { ask, post } from "./actions.js";
+
+/** @import { Notice } from "./notices.js" */
+/** @typedef {Api<"AddressView">} Address */
+/** @typedef {{addresses: Address[], asks_for_hall: boolean}} Venue A lobby, or a table's view. */
+
+const RELAY = "relay";
+
+export const openHall = () => post("hall/approve");
+
+/** @param {Address} address @param {Address["state"]} state */
+const decide = ({ address }, state) => post("addresses", { address, state });
+
+/** @param {Address} address */
+const nameOf = ({ address }) => (address === RELAY ? SEATS.relay : address);
+
+/**
+ * Return the questions that waiting phones have raised.
+ *
+ * @param {Venue} venue
+ * @returns {Generator<Notice>}
+ */
+export function* seatQuestions({ addresses, asks_for_hall: asksForHall }) {
+  if (asksForHall) {
+    const [subject, text] = SEATS.hall;
+    yield {
+      key: "hall",
+      subject,
+      text,
+      isUrgent: true,
+      isQuestion: true,
+      accept: [SEATS.openHall, openHall],
+      refuse: [SEATS.decline, () => post("hall/decline")],
+    };
+  }
+  for (const each of addresses.filter(({ is_asking: isAsking }) => isAsking)) {
+    const texts = each.address === RELAY ? SEATS.askRelay : SEATS.askAddress;
+    const [subject, text] = texts.map((part) => fill(part, each));
+    yield {
+      key: `address ${each.address}`,
+      subject,
+      text,
+      isUrgent: true,
+      isQuestion: true,
+      accept: [SEATS.allow, () => decide(each, "allowed")],
+      refuse: [SEATS.decline, () => decide(each, "declined")],
+    };
+  }
+}
+
+/**
+ * Return the remark for a player whose phone shares its address, or "".
+ *
+ * @param {Address[]} addresses
+ * @param {string} name
+ */
+export function sharedAddress(addresses, name) {
+  const found = addresses.find(({ names }) => names.length > 1 && names.includes(name));
+  if (!found) return "";
+  return found.address === RELAY ? SEATS.sharesRelay : fill(SEATS.shares, found);
+}
+
+/**
+ * Return the list of the addresses that phones share or that are kept out, or false if it is empty.
+ *
+ * @param {Address[]} addresses
+ * @param {string} [votes] What the confirmation says about the other computers' votes.
+ */
+export function addressList(addresses, votes = "") {
+  /** @param {Address} each */
+  const row = (each) => {
+    const [name, { names, state }] = [nameOf(each), each];
+    /** @param {string} label @param {() => unknown} action */
+    const button = (label, action, style = "") => {
+      const attributes = { "aria-label": `${label}: ${name}`, onclick: singleClick(action) };
+      return h(`button.compact ${style}`.trim(), attributes, label);
+    };
+    const remove = async () => {
+      const values = { name, names: formatNames(names), votes };
+      if (await ask("removeAddress", values)) decide(each, "blocked");
+    };
+    const who = names.length > 0 && formatNames(names);
+    return h(
+      "li",
+      rowText(name, [SEATS.states[state], who].filter(Boolean).join(" · ")),
+      state === "declined" && button(SEATS.allow, () => decide(each, "allowed")),
+      state === "blocked" && button(SEATS.letBack, () => decide(each, "limited")),
+      names.length > 0 && button(SEATS.removeAll, remove, "danger"),
+    );
+  };
+  const heading = [h("h3", SEATS.title), h("small", SEATS.hint)];
+  return addresses.length > 0 && h("div.addresses", heading, h("ul.list", addresses.map(row)));
+}

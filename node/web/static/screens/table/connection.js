@@ -1,0 +1,129 @@
+/** @file Follows the table's state, and updates the game model and the viewer's seat from it. */
+
+import {
+  dropConfirmedChanges,
+  forgetBets,
+  hasBetSinceRoll,
+  noteRebuy,
+  pending,
+  startBettingRound,
+} from "../../game/betting.js";
+import {
+  checkedGame,
+  resetRollValidity,
+  rollValidity,
+  trackEarlyRoll,
+  verifyRecentRolls,
+} from "../../game/checks.js";
+import { detectShooterChange } from "../../game/model.js";
+import { dropOutbox, op, submit } from "../../game/operations.js";
+import { fill } from "../../lib/format.js";
+import { isOnSite } from "../../lib/site.js";
+import { app, game, redraw, setGame } from "../../lib/store.js";
+import { hasControls, isOwner, isTableScreen } from "../../lib/viewer.js";
+import { hasFailedOver, subscribe } from "../../net/api.js";
+import * as guest from "../../net/guest.js";
+import { hasLeft } from "../../panels/actions.js";
+import { TEXT } from "../../texts/table.js";
+import { closeSheet, toast } from "../../ui/dialog.js";
+import { $ } from "../../ui/dom.js";
+import { houseEdges } from "./bet_sheets.js";
+import { smallScreen, wideScreen } from "./felt.js";
+
+// A guest who returns to the tab or reconnects is seated again, in case the seat has timed out.
+let shouldSit = !isOwner;
+document.addEventListener("visibilitychange", () => (shouldSit ||= !isOwner && !document.hidden));
+
+export let pageHost = ""; // The player whose computer served this page.
+export let failoverNotice = ""; // Shown while the page uses another member's guest server.
+// After a failover the original server is down, so a reload would fail. Ask for confirmation.
+addEventListener("beforeunload", (event) => hasFailedOver() && !isOnSite && event.preventDefault());
+
+let isInOtherTab = false;
+/** False for the owner, and on a big screen that only watches. */
+const hasGuestKey = !isOwner && hasControls;
+
+/** Drop everything that belongs to the previous table. A page on a fallback cannot reload. */
+function forgetTable() {
+  dropOutbox();
+  forgetBets();
+  resetRollValidity();
+  houseEdges.clear();
+  shouldSit = true;
+  closeSheet();
+}
+
+/**
+ * Follow the table's state until the page closes.
+ *
+ * @param {object} options
+ * @param {boolean} options.comesFromLobby The owner has waited in a lobby, and so wants a seat.
+ * @param {() => void} options.onGuestUpdate Called before a guest's new game model is drawn.
+ * @param {() => void} options.onDisconnect Called after each failure.
+ */
+export async function connect({ comesFromLobby, onGuestUpdate, onDisconnect }) {
+  shouldSit ||= !isTableScreen && (comesFromLobby || app.practice);
+  for (const size of [smallScreen, wideScreen])
+    size.addEventListener("change", () => game && redraw());
+  [$("headline").textContent, $("hint").textContent] = TEXT.status.loading;
+  if (hasGuestKey)
+    await guest.loadSeat((message) => {
+      if (message) $("hint").textContent = message;
+      onDisconnect();
+    });
+  /** @param {string} message */
+  const onFailure = (message) => {
+    shouldSit = !isOwner;
+    onDisconnect();
+    if (game) {
+      game.connectionError = message || TEXT.blocked.disconnected;
+      game.disconnectedAt = Math.min(game.disconnectedAt, performance.now());
+      redraw();
+    } else if (message) $("hint").textContent = message;
+  };
+  const onReplaced = () => {
+    isInOtherTab = true;
+    if (game) game.isInOtherTab = true;
+    redraw();
+  };
+  subscribe(guest.identity, (next) => onState(next, onGuestUpdate), onFailure, onReplaced);
+}
+
+/** @param {TableState} next @param {() => void} onGuestUpdate */
+function onState(next, onGuestUpdate) {
+  const hasMoved = game && next.chain !== game.chain;
+  // Another group at this address needs another key.
+  if (hasControls && (isOwner ? hasMoved : next.group !== guest.group)) return location.reload();
+  if (hasMoved) forgetTable();
+  const before = game;
+  const view = hasControls ? next.view : { ...next.view, me: -1, join_requests: [] };
+  setGame({ ...checkedGame({ ...next, view }), isInOtherTab });
+  if (hasGuestKey) guest.useTable(game);
+  pageHost ||= game.host;
+  game.shooterChange = hasMoved ? null : detectShooterChange(game, before);
+  if (before?.server.url && before.server !== game.server) {
+    // The heights that a fallback reported may be forged.
+    for (const change of Object.values(pending)) change.height = 0;
+  }
+  dropConfirmedChanges();
+  if (hasControls && before && before.host !== game.host) {
+    const text = isOnSite ? TEXT.failedOver : `${TEXT.failedOver} ${TEXT.doNotReload}`;
+    failoverNotice = hasFailedOver() ? fill(text, { previous: before.host, name: game.host }) : "";
+    if (failoverNotice) toast(failoverNotice);
+  }
+  // Proofs that were unavailable may be available after reconnecting, so retry those rolls.
+  if (before?.connectionError) resetRollValidity((isValid) => isValid !== null);
+  game.rollValidity = rollValidity;
+  if (before && before.view.rolls !== view.rolls) startBettingRound();
+  if (before?.isMember && game.boughtIn > before.boughtIn) noteRebuy();
+  if (hasBetSinceRoll) game.winnings = {};
+  if (shouldSit && game.isMember && !game.connectionError) {
+    shouldSit = false;
+    if (!(game.isSeated || view.ended || game.isRemoved || hasLeft() || view.dice_text))
+      submit([op.sit()]);
+  }
+  if (hasGuestKey) onGuestUpdate();
+  trackEarlyRoll();
+  redraw();
+  verifyRecentRolls();
+}

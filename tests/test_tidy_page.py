@@ -1,0 +1,81 @@
+"""Rules for the web UI's source that Biome does not cover (docs/architecture.md, "The page").
+
+Each check is also tested on a violating example. The patterns rely on Biome's formatting.
+"""
+
+import posixpath
+import re
+from collections.abc import Callable, Iterator
+from pathlib import Path, PurePosixPath
+from typing import TypeAlias
+
+import pytest
+
+from node.web.static_files import read_static_files
+
+Check: TypeAlias = Callable[[PurePosixPath, str], Iterator[str]]
+
+LAYERS = ("verify", "texts", "lib", "net", "game", "ui", "panels", "screens", "main.js")
+"""The entries of `node/web/static` that hold code, from the lowest."""
+RELATIVE_MODULE = re.compile(r'"(\.\.?/[^"]+\.js)"')
+"""Matches the path in any import, also that of a type or a worker."""
+COMMENT = re.compile(r"/\*[\s\S]*?\*/|(?<!\S)//.*")
+DOM_GLOBAL = re.compile(r"\b(?:document|window|globalThis|matchMedia|addEventListener)\b")
+
+
+def page_modules() -> dict[PurePosixPath, str]:
+    """Return the source of each JavaScript file by its path in `node/web/static`."""
+    files = read_static_files()
+    return {PurePosixPath(name): files[name].decode() for name in files if name.endswith(".js")}
+
+
+def check_layers(path: PurePosixPath, source: str) -> Iterator[str]:
+    """Report imports from a higher layer or from another screen."""
+    layer = path.parts[0]
+    if layer not in LAYERS:
+        yield "belongs to no layer"
+        return
+    allowed = LAYERS[: LAYERS.index(layer) + 1]
+    for relative in RELATIVE_MODULE.findall(source):
+        target = PurePosixPath(posixpath.normpath(path.parent / relative))
+        if target.parts[0] not in allowed:
+            yield f"imports {target}, but its layer may only import {', '.join(allowed)}"
+        elif layer == target.parts[0] == "screens" and target.parts[1] != path.parts[1]:
+            yield f"imports {target} from another screen"
+
+
+def check_game_draws_nothing(path: PurePosixPath, source: str) -> Iterator[str]:
+    """Report game logic that reaches the DOM directly. `check_layers` keeps it from `ui`."""
+    if path.is_relative_to("game"):
+        for name in DOM_GLOBAL.findall(COMMENT.sub("", source)):
+            yield f"uses {name}, but the game's logic draws nothing"
+
+
+@pytest.mark.parametrize("check", [check_layers, check_game_draws_nothing])
+def test_page_follows_the_rule(check: Check) -> None:
+    modules = page_modules()
+    assert {path.parts[0] for path in modules} >= set(LAYERS)
+    assert [f"{path}: {text}" for path in modules for text in check(path, modules[path])] == []
+
+
+def test_architecture_lists_the_layers_in_their_order() -> None:
+    text = (Path(__file__).parent.parent / "docs/architecture.md").read_text("utf-8")
+    section = text.partition("\n## The page\n")[2].partition("\n## ")[0]
+    assert tuple(re.findall(r"^- `([\w.]+)`", section, re.MULTILINE)) == LAYERS
+
+
+@pytest.mark.parametrize(
+    ("check", "path", "source"),
+    [
+        (check_layers, "verify/bets.js", 'import { total } from "../lib/total.js";'),
+        (check_layers, "game/betting.js", 'import {\n  toast,\n} from "../ui/dialog.js";'),
+        (check_layers, "panels/help.js", 'await import("../screens/table/felt.js");'),
+        (check_layers, "screens/table/rail.js", 'import "../lobby/lobby.js";'),
+        (check_layers, "widgets/dial.js", ""),
+        (check_game_draws_nothing, "game/betting.js", 'document.title = ""; // Of the window.'),
+    ],
+)
+def test_check_reports_exactly_one_violation_in_a_bad_example(
+    check: Check, path: str, source: str
+) -> None:
+    assert len(list(check(PurePosixPath(path), source))) == 1
