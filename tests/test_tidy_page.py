@@ -21,6 +21,14 @@ RELATIVE_MODULE = re.compile(r'"(\.\.?/[^"]+\.js)"')
 """Matches the path in any import, also that of a type or a worker."""
 COMMENT = re.compile(r"/\*[\s\S]*?\*/|(?<!\S)//.*")
 DOM_GLOBAL = re.compile(r"\b(?:document|window|globalThis|matchMedia|addEventListener)\b")
+MODULE_VARIABLE = re.compile(r"^(?:export )?(?:let|var) ([^=;]*[^=; ])", re.MULTILINE)
+MODULE_OBJECT = re.compile(
+    r"^(?:export )?const ([a-z]\w*) =\s+(?:/\*\*.*?\*/ \()?(?:[{\[]|new (?:Weak)?(?:Map|Set)\b)",
+    re.MULTILINE,
+)
+"""Matches a container that can hold state. The names of constant tables are in upper case."""
+STATELESS_OBJECTS = {"op"}
+"""Objects that only group functions."""
 
 
 def page_modules() -> dict[PurePosixPath, str]:
@@ -51,7 +59,19 @@ def check_game_draws_nothing(path: PurePosixPath, source: str) -> Iterator[str]:
             yield f"uses {name}, but the game's logic draws nothing"
 
 
-@pytest.mark.parametrize("check", [check_layers, check_game_draws_nothing])
+def check_state(path: PurePosixPath, source: str) -> Iterator[str]:
+    """Report state outside the one object of a screen, a panel or a module of the game."""
+    layer = path.parts[0]
+    if layer not in {"game", "panels", "screens"}:
+        return
+    objects = [name for name in MODULE_OBJECT.findall(source) if name not in STATELESS_OBJECTS]
+    may_have_one = layer != "screens" or path.parts[2:] == ("state.js",)
+    surplus = objects[1:] if may_have_one else objects
+    for name in MODULE_VARIABLE.findall(source) + surplus:
+        yield f"keeps {name} outside its state object"
+
+
+@pytest.mark.parametrize("check", [check_layers, check_game_draws_nothing, check_state])
 def test_page_follows_the_rule(check: Check) -> None:
     modules = page_modules()
     assert {path.parts[0] for path in modules} >= set(LAYERS)
@@ -73,6 +93,11 @@ def test_architecture_lists_the_layers_in_their_order() -> None:
         (check_layers, "screens/table/rail.js", 'import "../lobby/lobby.js";'),
         (check_layers, "widgets/dial.js", ""),
         (check_game_draws_nothing, "game/betting.js", 'document.title = ""; // Of the window.'),
+        (check_state, "screens/table/rail.js", "let timer;"),
+        (check_state, "screens/table/rail.js", "const edges = new Map();"),
+        (check_state, "screens/table/state.js", "export const state = {};\nconst rolls = [];"),
+        (check_state, "panels/invite.js", "const state = {};\nconst a = /** @type {A} */ ({});"),
+        (check_state, "game/betting.js", "export let chip = 5;"),
     ],
 )
 def test_check_reports_exactly_one_violation_in_a_bad_example(

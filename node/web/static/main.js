@@ -13,6 +13,7 @@ import { closeForm } from "./screens/home/new_table.js";
 import { continueJoining } from "./screens/lobby/joining.js";
 import * as lobby from "./screens/lobby/lobby.js";
 import { greeting, guestScreen } from "./screens/lobby/parts.js";
+import { state as lobbyState } from "./screens/lobby/state.js";
 import * as results from "./screens/results/results.js";
 import { arrangeBigScreen } from "./screens/table/big_screen.js";
 import { connect } from "./screens/table/connection.js";
@@ -77,7 +78,7 @@ function onApp(next) {
     if (next.is_table) becomeTableScreen();
     if (isBigScreen) arrangeBigScreen();
     connect({
-      comesFromLobby: lobby.hasShownLobby,
+      comesFromLobby: lobbyState.hasShownLobby,
       onGuestUpdate: continueJoining,
       onDisconnect: followApp,
     });

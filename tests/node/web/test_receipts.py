@@ -105,7 +105,7 @@ def test_state_from_before_the_guest_joined_raises_no_alarm_about_a_bet(
     """A fallback that is catching up can send such a state, and then the result."""
     script = """async () => {
       const { op, submit } = await import("/game/operations.js");
-      const { operationValidity } = await import("/game/checks.js");
+      const { operationValidity } = (await import("/game/checks.js")).checks;
       const store = await import("/lib/store.js");
       const bet = op.bet("field", 5);
       await submit([bet]);

@@ -22,27 +22,33 @@ import { op, submit } from "./operations.js";
 
 const USUAL_CHIP = 5;
 
-export let chip = USUAL_CHIP;
-/** @type {?Tool} The tool that the next tap on a bet applies: "press", "down" or "explain". */
-export let tool = null;
-
-/** @type {Pending} */
-export let pending = {};
-/** @type {[string, number][][]} The `deltas` of each change since the last roll. */
-let undoStack = [];
-/** @type {?{n: number, name: string, roll: number, operation: Operation}} The viewer's last bet. */
-export let receipt = null;
-export let hasBetSinceRoll = false; // A new bet clears the last roll's winnings from the felt.
+/** The viewer's choices, and their changes that are not final. Only this module writes it. */
+export const betting = {
+  chip: USUAL_CHIP,
+  /** @type {?Tool} The tool that the next tap on a bet applies: "press", "down" or "explain". */
+  tool: null,
+  /** @type {Pending} */
+  pending: {},
+  /** @type {[string, number][][]} The `deltas` of each change since the last roll. */
+  undoStack: [],
+  /**
+   * The viewer's last bet.
+   *
+   * @type {?{n: number, name: string, roll: number, operation: Operation}}
+   */
+  receipt: null,
+  hasBetSinceRoll: false, // A new bet clears the last roll's winnings from the felt.
+};
 
 /** @param {number} n */
 export function selectChip(n) {
-  chip = n;
+  betting.chip = n;
   redraw();
 }
 
 /** Select the smallest chip if the tray no longer has the selected one. */
 export function keepChipInTray() {
-  if (!trayChips(game).includes(chip)) [chip] = trayChips(game);
+  if (!trayChips(game).includes(betting.chip)) [betting.chip] = trayChips(game);
 }
 
 const rebuyItem = () => `rebuy ${game.chain} ${game.view.session}`;
@@ -50,7 +56,7 @@ const rebuyItem = () => `rebuy ${game.chain} ${game.view.session}`;
 /** Stop suggesting the bets and the chip that have lost the viewer's last stack. */
 export function noteRebuy() {
   sessionStorage.setItem(rebuyItem(), String(game.view.rolls));
-  chip = USUAL_CHIP;
+  betting.chip = USUAL_CHIP;
 }
 
 /** @param {number} roll The roll's number. */
@@ -58,16 +64,16 @@ export const isSinceRebuy = (roll) => roll > Number(sessionStorage.getItem(rebuy
 
 /** Start a new round of betting after a roll. */
 export function startBettingRound() {
-  hasBetSinceRoll = false;
-  undoStack = [];
+  betting.hasBetSinceRoll = false;
+  betting.undoStack = [];
 }
 
 /** Drop all changes, because they belong to the previous table. */
 export function forgetBets() {
   startBettingRound();
-  pending = {};
-  receipt = null;
-  chip = USUAL_CHIP;
+  betting.pending = {};
+  betting.receipt = null;
+  betting.chip = USUAL_CHIP;
 }
 
 /** @param {string} name */
@@ -98,18 +104,18 @@ export const isKnownStake = (name, stake) => isOwner || stake === tappedStake(na
  */
 async function changeStakes(deltas, operation) {
   const changes = deltas.map(([name, chips]) => {
-    pending[name] ??= { chips: game.myBets[name] ?? 0, inFlight: 0, height: 0 };
-    const tapped = Math.max(0, Math.min(pending[name].chips, tappedStake(name)));
+    betting.pending[name] ??= { chips: game.myBets[name] ?? 0, inFlight: 0, height: 0 };
+    const tapped = Math.max(0, Math.min(betting.pending[name].chips, tappedStake(name)));
     // A refusal reverts this, so it must not take off more than the player has tapped.
     const added = Math.max(chips, -tapped);
     sessionStorage.setItem(stakeItem(name), String(tapped + added));
-    pending[name].chips += chips;
-    pending[name].inFlight += 1;
-    return { name, chips, added, change: pending[name] };
+    betting.pending[name].chips += chips;
+    betting.pending[name].inFlight += 1;
+    return { name, chips, added, change: betting.pending[name] };
   });
   const roll = game.view.rolls + 1;
-  undoStack.push(deltas);
-  if (totalStake(deltas) > 0) hasBetSinceRoll = true;
+  betting.undoStack.push(deltas);
+  if (totalStake(deltas) > 0) betting.hasBetSinceRoll = true;
   feedback.stakeChanged();
   redraw();
   const height = await submit([operation]);
@@ -117,18 +123,23 @@ async function changeStakes(deltas, operation) {
     change.inFlight -= 1;
     change.height = Math.max(change.height, height);
     if (!height) change.chips -= chips;
-    else if (chips > 0) receipt = { n: chips, name, roll, operation };
+    else if (chips > 0) betting.receipt = { n: chips, name, roll, operation };
     if (!height) sessionStorage.setItem(stakeItem(name), String(tappedStake(name) - added));
   }
-  if (!height) undoStack = undoStack.filter((entry) => entry !== deltas);
+  if (!height) betting.undoStack = betting.undoStack.filter((entry) => entry !== deltas);
   dropConfirmedChanges();
   redraw();
 }
 
+/** Stop waiting for the blocks that a server has named for the pending changes. */
+export function forgetPendingHeights() {
+  for (const change of Object.values(betting.pending)) change.height = 0;
+}
+
 /** Remove the pending changes that the current game model already includes. */
 export function dropConfirmedChanges() {
-  for (const [name, change] of Object.entries(pending))
-    if (!change.inFlight && change.height <= game.view.height) delete pending[name];
+  for (const [name, change] of Object.entries(betting.pending))
+    if (!change.inFlight && change.height <= game.view.height) delete betting.pending[name];
 }
 
 /**
@@ -143,10 +154,11 @@ export function placeBet(name, amount, title = describeBet(game, name)[0]) {
   if (reason) return feedback.say(reason);
   const area = /** @type {BettingArea} */ (game.areas.get(name));
   const stake = game.displayedBets[name] ?? 0;
-  const n = amount ?? roundStake(game, name, chip);
+  const n = amount ?? roundStake(game, name, betting.chip);
   if (n > roomOn(game, name)) return feedback.say(fill(TEXT.maxBet, { n: area.max_bet }));
   if (n > availableChips(game)) return feedback.say(TEXT.notEnoughChips);
-  if (n === (amount ?? chip)) feedback.say(fill(TEXT.placed, { n: stake + n, bet: title }), true);
+  if (n === (amount ?? betting.chip))
+    feedback.say(fill(TEXT.placed, { n: stake + n, bet: title }), true);
   else feedback.say(fill(TEXT.rounded, { n }));
   return changeStakes([[name, n]], op.bet(name, n));
 }
@@ -157,7 +169,7 @@ export function placeBet(name, amount, title = describeBet(game, name)[0]) {
  * @param {Combination} combination
  */
 export function placeCombination(combination) {
-  const stakes = combinationStakes(combination, chip);
+  const stakes = combinationStakes(combination, betting.chip);
   const n = totalStake(stakes);
   const reason = blockedReason(game) || combination.closed_reason;
   if (reason) return feedback.say(reason);
@@ -200,23 +212,23 @@ export function repeatBets() {
 
 /** @param {?Tool} name */
 export function selectTool(name) {
-  tool = name;
+  betting.tool = name;
   redraw();
 }
 
 /** @param {string} name */
 export function onToolButton(name) {
   if (name in TEXT.toolPrompt) {
-    selectTool(tool === name ? null : /** @type {Tool} */ (name));
-    return tool && feedback.say(TEXT.toolPrompt[tool], true);
+    selectTool(betting.tool === name ? null : /** @type {Tool} */ (name));
+    return betting.tool && feedback.say(TEXT.toolPrompt[betting.tool], true);
   }
   if (name === "repeat") return repeatBets();
-  const last = undoStack.pop();
+  const last = betting.undoStack.pop();
   if (!last) return feedback.say(TEXT.nothingToUndo);
-  const depth = undoStack.length;
+  const depth = betting.undoStack.length;
   for (const [bet, chips] of last)
     if (chips > 0) takeDown(bet, chips);
     else placeBet(bet, -chips);
-  undoStack.length = depth; // Drop the entries that the undo itself has just pushed.
+  betting.undoStack.length = depth; // Drop the entries that the undo itself has just pushed.
   return undefined;
 }

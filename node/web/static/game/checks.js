@@ -15,20 +15,35 @@ import { outcomeOf } from "./rolls.js";
 
 /** @typedef {{chain: string, descriptor: Bytes, validatorSet: ValidatorSet}} GuestTable */
 
-/** @type {Game["rollValidity"]} */
-export let rollValidity = new Map();
-let isVerifying = false;
-/** @type {Timer} Draws a new check mark if no state update does so first. */
-let verifiedRedrawTimer;
 const VERIFIED_REDRAW_MS = 150;
 
-/**
- * The guest's table, verified from the table id.
- *
- * @type {?GuestTable}
- */
-let table = null;
-let requestedHeight = 0; // The table's height when the validators' proof was last requested.
+/** What the page has verified so far. Only this module writes it. */
+export const checks = {
+  /** @type {Game["rollValidity"]} */
+  rollValidity: new Map(),
+  isVerifying: false,
+  /** @type {Timer} Draws a new check mark if no state update does so first. */
+  verifiedRedrawTimer: undefined,
+  /**
+   * The guest's table, verified from the table id.
+   *
+   * @type {?GuestTable}
+   */
+  table: null,
+  requestedHeight: 0, // The table's height when the validators' proof was last requested.
+  /**
+   * The dice that a node has shown and whose settlement has not arrived, oldest first.
+   *
+   * @type {{number: number, dice: number[], chain: string, session: number, serial?: number}[]}
+   */
+  earlyRolls: [],
+  /**
+   * Whether a verified block has accepted each of the guest's operations; null without proof.
+   *
+   * @type {WeakMap<Operation, ?boolean>}
+   */
+  operationValidity: new WeakMap(),
+};
 
 /** How many rolls the strip above the felt shows. The page verifies each of them. */
 export const historyRolls = () => (isBigScreen ? 12 : 7);
@@ -54,15 +69,16 @@ export function checkedGame(state) {
   const { chain } = state;
   const verificationFailed = hasFailedCheck(chain);
   if (isOwner) return { ...buildGame(state), verificationFailed };
-  if (table?.chain !== chain) {
+  if (checks.table?.chain !== chain) {
     const descriptor = fromHex(state.descriptor);
     const { table: id, epoch, names } = genesisValidators(descriptor);
     if (toHex(id) !== chain) throw new Error(TEXT.trust.wrongRules);
-    [table, requestedHeight] = [{ chain, descriptor, validatorSet: { epoch, names } }, 0];
+    checks.table = { chain, descriptor, validatorSet: { epoch, names } };
+    checks.requestedHeight = 0;
   }
-  if (state.view.epoch > table.validatorSet.epoch) verifyValidators(table, state);
-  const model = buildGame(withVerifiedBets(state, table.descriptor));
-  return { ...model, verificationFailed, validatorSet: table.validatorSet };
+  if (state.view.epoch > checks.table.validatorSet.epoch) verifyValidators(checks.table, state);
+  const model = buildGame(withVerifiedBets(state, checks.table.descriptor));
+  return { ...model, verificationFailed, validatorSet: checks.table.validatorSet };
 }
 
 /**
@@ -72,22 +88,15 @@ export function checkedGame(state) {
  * @param {PageState} state
  */
 async function verifyValidators(verified, state) {
-  if (state.view.height === requestedHeight) return;
-  requestedHeight = state.view.height;
+  if (state.view.height === checks.requestedHeight) return;
+  checks.requestedHeight = state.view.height;
   const { newestSet, invalid } = await verifyClaim(state, { epoch: state.view.epoch });
-  if (verified !== table) return;
+  if (verified !== checks.table) return;
   if (invalid !== undefined) reportFailedCheck();
   if (!newestSet) return;
   game.validatorSet = verified.validatorSet = newestSet;
   redraw();
 }
-
-/**
- * The dice that a node has shown and whose settlement has not arrived, oldest first.
- *
- * @type {{number: number, dice: number[], chain: string, session: number, serial?: number}[]}
- */
-let earlyRolls = [];
 
 /**
  * Set `game.earlyRoll`, and report a node whose dice differ from those that were shown early.
@@ -103,22 +112,23 @@ export function trackEarlyRoll() {
   const next = { number: game.view.rolls + 1, dice: view.early_roll?.dice };
   /** @param {{number: number}} roll */
   const shownAs = ({ number }) =>
-    earlyRolls.find(
+    checks.earlyRolls.find(
       (roll) =>
         roll.chain === chain &&
         roll.number === number &&
         (serial === undefined ? roll.session === session : roll.serial === serial),
     );
   if (game.rolling && next.dice && !shownAs(next))
-    earlyRolls = [...earlyRolls, { ...next, dice: next.dice, chain, session, serial }].slice(
-      -historyRolls(),
-    );
+    checks.earlyRolls = [
+      ...checks.earlyRolls,
+      { ...next, dice: next.dice, chain, session, serial },
+    ].slice(-historyRolls());
   /** @param {{number: number, dice?: number[]}} roll */
   const differs = (roll) =>
     roll.dice && JSON.stringify((shownAs(roll) ?? roll).dice) !== JSON.stringify(roll.dice);
   if (!game.verificationFailed && [...recentRolls, next].some(differs)) reportFailedCheck();
   const settled = recentRolls.map(shownAs);
-  earlyRolls = earlyRolls.filter((roll) => !settled.includes(roll));
+  checks.earlyRolls = checks.earlyRolls.filter((roll) => !settled.includes(roll));
   const early = shownAs(next);
   game.earlyRoll = early
     ? { ...early, outcome: outcomeOf(early.dice, game.pointNumbers, game.point) }
@@ -127,30 +137,25 @@ export function trackEarlyRoll() {
 
 /** Verify the unverified rolls in the history, newest first. */
 export async function verifyRecentRolls() {
-  if (isVerifying) return;
-  isVerifying = true;
+  if (checks.isVerifying) return;
+  checks.isVerifying = true;
   const nextUnverified = () =>
-    game.recentRolls.slice(-historyRolls()).findLast((roll) => !rollValidity.has(rollKey(roll)));
+    game.recentRolls
+      .slice(-historyRolls())
+      .findLast((roll) => !checks.rollValidity.has(rollKey(roll)));
   for (let roll = nextUnverified(); roll; roll = nextUnverified()) {
-    const results = rollValidity; // The map may be replaced during the await.
+    const results = checks.rollValidity; // The map may be replaced during the await.
     const { chain } = game;
     const key = rollKey(roll);
     const { isValid, house } = await verifyRoll(game, roll);
     if (chain !== game.chain) continue; // The proof may be from the next game.
     results.set(key, isValid && (typeof house === "string" ? { house } : true));
     if (isValid === false) reportFailedCheck();
-    clearTimeout(verifiedRedrawTimer);
-    verifiedRedrawTimer = setTimeout(redraw, VERIFIED_REDRAW_MS);
+    clearTimeout(checks.verifiedRedrawTimer);
+    checks.verifiedRedrawTimer = setTimeout(redraw, VERIFIED_REDRAW_MS);
   }
-  isVerifying = false;
+  checks.isVerifying = false;
 }
-
-/**
- * For the guest's named operations, whether a verified block has accepted them; null without proof.
- *
- * @type {WeakMap<Operation, ?boolean>}
- */
-export const operationValidity = new WeakMap();
 
 /**
  * Verify that a block has accepted the operations of a guest's action that the node says it has.
@@ -167,7 +172,7 @@ export async function verifyResults(state, envelope, operations, results) {
   if (state.chain !== game.chain) return;
   if (isAccepted === false) reportFailedCheck();
   if (isAccepted === null) feedback.say(fill(TEXT.trust.receiptUnchecked, { name: game.host }));
-  for (const position of positions) operationValidity.set(operations[position], isAccepted);
+  for (const position of positions) checks.operationValidity.set(operations[position], isAccepted);
   feedback.resultsChecked();
 }
 
@@ -177,10 +182,12 @@ export async function verifyResults(state, envelope, operations, results) {
  * @param {(validity: Validity) => boolean} [shouldKeep]
  */
 export function resetRollValidity(shouldKeep = (_isValid) => false) {
-  rollValidity = new Map([...rollValidity].filter(([, isValid]) => shouldKeep(isValid)));
+  checks.rollValidity = new Map(
+    [...checks.rollValidity].filter(([, isValid]) => shouldKeep(isValid)),
+  );
 }
 
-export const cancelVerifiedRedraw = () => clearTimeout(verifiedRedrawTimer);
+export const cancelVerifiedRedraw = () => clearTimeout(checks.verifiedRedrawTimer);
 
 /**
  * Verify a roll with the secrets that its sheet lists, and report a failure like any other.

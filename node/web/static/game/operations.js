@@ -113,18 +113,21 @@ const WAITING_MS = 1_500; // After this time without a result, the page says tha
 /** Repeating one of these for the same roll changes nothing, but uses up a guest's share. */
 const IDEMPOTENT = ["ready", "roll"];
 
-/** The number of taps that have had no result for `WAITING_MS` or longer. */
-export let waitingTaps = 0;
-/** @type {Entry[]} The operations that have not been sent, oldest first. */
-const outbox = [];
-/** @type {?Entry} The newest operation, for as long as it has no result. */
-let newest = null;
-/** @type {Promise<Result>[]} The results of all that the running event handler has submitted. */
-let tap = [];
-let isSending = false;
-/** @type {Promise<void>[]} For each of the latest batches, resolves once it has its results. */
-const answered = [];
-let resultChecks = Promise.resolve();
+/** The operations on their way to the table. Only this module writes it. */
+export const sending = {
+  /** The number of taps that have had no result for `WAITING_MS` or longer. */
+  waitingTaps: 0,
+  /** @type {Entry[]} The operations that have not been sent, oldest first. */
+  outbox: [],
+  /** @type {?Entry} The newest operation, for as long as it has no result. */
+  newest: null,
+  /** @type {Promise<Result>[]} The results of all that the running event handler has submitted. */
+  tap: [],
+  isSending: false,
+  /** @type {Promise<void>[]} For each of the latest batches, resolves once it has its results. */
+  answered: [],
+  resultChecks: Promise.resolve(),
+};
 
 /**
  * Submit operations, which may take several actions. Resolves to the height of the last block with
@@ -134,9 +137,9 @@ let resultChecks = Promise.resolve();
  * @returns {Promise<number>}
  */
 export async function submit(operations) {
-  if (!tap.length) queueMicrotask(sendTap);
+  if (!sending.tap.length) queueMicrotask(sendTap);
   const awaited = operations.map(enqueue);
-  tap.push(...awaited);
+  sending.tap.push(...awaited);
   const results = await Promise.all(awaited);
   if (results.some((result) => result.refused)) return 0;
   return Math.max(0, ...results.map((result) => result.height));
@@ -144,26 +147,27 @@ export async function submit(operations) {
 
 /** @param {Operation} operation */
 function enqueue(operation) {
-  const isRepeated = JSON.stringify(newest?.operation) === JSON.stringify(operation);
-  if (newest && isRepeated && IDEMPOTENT.includes(operation.op)) return newest.result;
+  const isRepeated = JSON.stringify(sending.newest?.operation) === JSON.stringify(operation);
+  if (sending.newest && isRepeated && IDEMPOTENT.includes(operation.op))
+    return sending.newest.result;
   const entry = /** @type {Entry} */ ({ operation });
   entry.result = new Promise((resolve) => (entry.resolve = resolve));
-  outbox.push(entry);
-  newest = entry;
+  sending.outbox.push(entry);
+  sending.newest = entry;
   return entry.result;
 }
 
 /** @param {Entry} entry @param {Result} result */
 function settle(entry, result) {
-  if (entry === newest) newest = null;
+  if (entry === sending.newest) sending.newest = null;
   entry.resolve(result);
 }
 
 /** Send what one tap has submitted. Once all of it has a result, say what did not go through. */
 async function sendTap() {
-  const awaited = tap;
-  tap = [];
-  if (!isSending) flushOutbox();
+  const awaited = sending.tap;
+  sending.tap = [];
+  if (!sending.isSending) flushOutbox();
   const timer = setTimeout(() => countWaitingTap(awaited), WAITING_MS);
   const results = await Promise.all(awaited);
   clearTimeout(timer);
@@ -177,10 +181,10 @@ async function sendTap() {
 
 /** @param {Promise<Result>[]} results */
 async function countWaitingTap(results) {
-  waitingTaps += 1;
+  sending.waitingTaps += 1;
   redraw();
   await Promise.all(results);
-  waitingTaps -= 1;
+  sending.waitingTaps -= 1;
   redraw();
 }
 
@@ -190,7 +194,7 @@ async function countWaitingTap(results) {
  * node has is protected by the inclusion rule, so a tap stays here only while the node takes no more.
  */
 async function flushOutbox() {
-  isSending = true;
+  sending.isSending = true;
   for (let batch = takeBatch(); batch.length; batch = takeBatch()) {
     const operations = batch.map((entry) => entry.operation);
     const state = game;
@@ -198,15 +202,16 @@ async function flushOutbox() {
       ? await submitAsOwner(operations)
       : await guest.submit(game, operations.map(toProtocol));
     // One request at a time waits for results, because a browser has only six connections.
-    const turn = answered.at(-1) ?? Promise.resolve();
-    answered.push(turn.then(() => answer(batch, state, submitted)).catch(reportError));
-    if (answered.length === LIMITS.ahead) await answered.shift();
+    const turn = sending.answered.at(-1) ?? Promise.resolve();
+    sending.answered.push(turn.then(() => answer(batch, state, submitted)).catch(reportError));
+    if (sending.answered.length === LIMITS.ahead) await sending.answered.shift();
   }
-  isSending = false;
+  sending.isSending = false;
 }
 
 /** Remove and return as many of the oldest operations in the outbox as fit into one action. */
 function takeBatch() {
+  const { outbox } = sending;
   // The table would refuse these too, but the bets for the next roll would wait behind them.
   while (outbox.length && isForPastRoll(outbox[0].operation))
     settle(/** @type {Entry} */ (outbox.shift()), { height: 0, refused: TEXT.tooLate });
@@ -259,11 +264,14 @@ async function answer(batch, state, { reply: first, askAgain, envelope }) {
   const operations = batch.map((entry) => entry.operation);
   // One at a time, so that the proof of the seat is requested only once.
   if (envelope && Array.isArray(reply))
-    resultChecks = resultChecks.finally(() => verifyResults(state, envelope, operations, reply));
+    sending.resultChecks = sending.resultChecks.finally(() =>
+      verifyResults(state, envelope, operations, reply),
+    );
 }
 
 /** Drop the operations that have not been sent yet, because their table is gone. */
 export function dropOutbox() {
-  for (const entry of outbox.splice(0)) settle(entry, { height: 0, refused: TEXT.previousGame });
-  newest = null;
+  for (const entry of sending.outbox.splice(0))
+    settle(entry, { height: 0, refused: TEXT.previousGame });
+  sending.newest = null;
 }

@@ -10,14 +10,16 @@ const worker = new Worker(new URL("../verify/verify_worker.js", import.meta.url)
 });
 /** Resolves if the worker's files could not be loaded. */
 const workerFailure = new Promise((resolve) => (worker.onerror = resolve));
-/** @type {Map<number, (result: Verdict) => void>} By request id. */
-const resolvers = new Map();
-let lastRequestId = 0;
+const requests = {
+  /** @type {Map<number, (result: Verdict) => void>} By request id. */
+  resolvers: new Map(),
+  lastRequestId: 0,
+};
 
 /** @param {MessageEvent<[number, Verdict]>} event */
 worker.onmessage = ({ data: [id, result] }) => {
-  resolvers.get(id)?.(result);
-  resolvers.delete(id);
+  requests.resolvers.get(id)?.(result);
+  requests.resolvers.delete(id);
 };
 
 /**
@@ -32,9 +34,9 @@ export async function verifyClaim({ chain, descriptor, view: { me: slot } }, cla
   /** @type {(seatProof: object) => Promise<Verdict>} */
   const ask = (seatProof) =>
     new Promise((resolve) => {
-      resolvers.set(++lastRequestId, resolve);
+      requests.resolvers.set(++requests.lastRequestId, resolve);
       workerFailure.then(() => resolve({ needsSeatProof: true }));
-      worker.postMessage([lastRequestId, viewer, claim, seatProof]);
+      worker.postMessage([requests.lastRequestId, viewer, claim, seatProof]);
     });
   const verdict = await ask({});
   if (!verdict.needsSeatProof) return verdict;

@@ -48,7 +48,9 @@ export function clockText({ view: { minutes_left: n }, hasPuck }) {
   return n ? fill(TEXT.clock.left, { n }) : "";
 }
 
-let lastCall = { chain: "", rolls: 0 }; // When this page first saw that time is up.
+const state = {
+  lastCall: { chain: "", rolls: 0 }, // When this page first saw that time is up.
+};
 
 /**
  * Return true from the moment that time is up until the dice are out again.
@@ -57,8 +59,8 @@ let lastCall = { chain: "", rolls: 0 }; // When this page first saw that time is
  */
 function isLastCall({ view: { minutes_left: minutesLeft, rolls }, rolling, chain }) {
   if (minutesLeft !== 0 || rolling) return false;
-  if (lastCall.chain !== chain) lastCall = { chain, rolls };
-  return lastCall.rolls === rolls;
+  if (state.lastCall.chain !== chain) state.lastCall = { chain, rolls };
+  return state.lastCall.rolls === rolls;
 }
 
 /** Return true if the screen is for people who know no craps. @param {Game} game */

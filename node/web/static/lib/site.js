@@ -69,7 +69,7 @@ function parseLink(fragment) {
 /** Return the page's fragment. An icon on the home screen may open the page without one. */
 function currentFragment() {
   try {
-    return location.hash.slice(1) || (localStorage.getItem(LAST_LINK) ?? "");
+    return location.hash.slice(1) || (window.localStorage.getItem(LAST_LINK) ?? "");
   } catch {
     return ""; // The browser blocks site data.
   }
@@ -91,7 +91,7 @@ export function rememberLink() {
   if (!linkedTable || isRemembered) return;
   isRemembered = true;
   try {
-    localStorage.setItem(LAST_LINK, linkedTable.fragment);
+    window.localStorage.setItem(LAST_LINK, linkedTable.fragment);
   } catch {
     // The browser blocks site data, and the join form says so.
   }

@@ -16,18 +16,24 @@ import { qrFigure } from "./qr_code.js";
 
 const WORDS = TEXT.invite;
 
-/** @type {Partial<Api<"InviteReply"> & Failure>} The node's reply with its invite to the group. */
-let reply = {};
+const state = {
+  /**
+   * The node's reply with its invite to the group.
+   *
+   * @type {Partial<Api<"InviteReply"> & Failure>}
+   */
+  reply: {},
+};
 
 export async function openInvite() {
-  reply = {};
+  state.reply = {};
   openSheet(inviteSheet);
-  if (isOwner) reply = await request("GET", "invite");
+  if (isOwner) state.reply = await request("GET", "invite");
   refreshSheet();
 }
 
 async function resetLink() {
-  if (await ask("reset")) reply = (await post("invite/reset")) ?? reply;
+  if (await ask("reset")) state.reply = (await post("invite/reset")) ?? state.reply;
   refreshSheet();
 }
 
@@ -62,7 +68,7 @@ function copyable(link, beside = undefined) {
 async function saveSite(event) {
   event.preventDefault();
   await post("app/site", { site: event.target.elements.site.value });
-  reply = await request("GET", "invite");
+  state.reply = await request("GET", "invite");
   refreshSheet();
 }
 
@@ -84,6 +90,7 @@ export function linkReach(link, hasInternet) {
 }
 
 function linkSection() {
+  const { reply } = state;
   if (reply.error !== undefined) return h("p.warning", capitalize(reply.error || TEXT.offline));
   if (!reply.invite) return null;
   const { guest_address: address, guest_invite: secret, site_link: siteLink } = game;

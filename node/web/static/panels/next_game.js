@@ -16,8 +16,10 @@ import { agreementControls, statusLine } from "./agreement.js";
 const { next: NEXT, stalled: STALLED } = TEXT;
 const SHEET_CLASS = "stalled";
 
-let promptedFor = ""; // The situation for which the dialog has opened by itself.
-let isRequested = false; // The player has asked for the dialog before the node allows continuing.
+const state = {
+  promptedFor: "", // The situation for which the dialog has opened by itself.
+  isRequested: false, // The player has asked for the dialog before the node allows continuing.
+};
 
 /** @param {NextGameRequest} fields */
 const send = (fields) => post("next-game", fields);
@@ -138,7 +140,7 @@ function stalledSheet() {
 
 /** Open the dialog. The node offers to continue up to a second after it reports a lost quorum. */
 export function openStalled() {
-  isRequested = !isStalled();
+  state.isRequested = !isStalled();
   if (isStalled()) openSheet(stalledSheet, SHEET_CLASS);
 }
 
@@ -148,18 +150,18 @@ export function openStalled() {
  */
 export function promptIfStalled() {
   if (!isStalled()) {
-    if (!game?.connectionError) promptedFor = "";
-    if (!game?.waitingFor.length) isRequested = false;
+    if (!game?.connectionError) state.promptedFor = "";
+    if (!game?.waitingFor.length) state.isRequested = false;
     if ($("sheet").classList.contains(SHEET_CLASS)) closeSheet();
     return;
   }
-  if (isRequested) openStalled();
+  if (state.isRequested) openStalled();
   const { next_game: next, offer } = game.view;
   const situation =
     isOwner && offer
       ? "moved"
       : next.text && `stalled ${isOwner ? [next.offer, next.must_confirm] : ""}`;
-  if (!situation || situation === promptedFor) return;
-  promptedFor = situation;
+  if (!situation || situation === state.promptedFor) return;
+  state.promptedFor = situation;
   openStalled();
 }

@@ -31,12 +31,15 @@ import { openHall, seatQuestions } from "./seats.js";
 const WORDS = TEXT.notices;
 const PAGE_TITLE = document.title;
 
-/** @type {Set<string>} */
-let dismissed = new Set();
-/** @type {Set<string>} */
-let announced = new Set();
-/** @type {Set<string>} Unlike other notices, these stay dismissed if they return. */
-const dismissedWarnings = new Set();
+const state = {
+  /** @type {Set<string>} */
+  dismissed: new Set(),
+  /** @type {Set<string>} */
+  announced: new Set(),
+  /** @type {Set<string>} Unlike other notices, these stay dismissed if they return. */
+  dismissedWarnings: new Set(),
+  wasRunning: false, // The game had not ended at the last redraw.
+};
 
 /** @param {Api<"JoinRequestView">} request @returns {Notice} */
 function requestNotice(request) {
@@ -122,24 +125,26 @@ const rankOf = ({ isUrgent = false }) => (isUrgent ? 0 : 1);
 
 /** Return the notices that are not dismissed, starting with those that need a decision. */
 const openNotices = () =>
-  [...allNotices()].filter(({ key }) => !dismissed.has(key)).sort((a, b) => rankOf(a) - rankOf(b));
+  [...allNotices()]
+    .filter(({ key }) => !state.dismissed.has(key))
+    .sort((a, b) => rankOf(a) - rankOf(b));
 
 export const urgentNotices = () => openNotices().filter((notice) => notice.isUrgent);
 
 /** Show waiting decisions in the tab's title, and play a sound for each new one. */
 export function announceNotices() {
   const keys = [...allNotices()].map(({ key }) => key);
-  dismissed = new Set(keys.filter((key) => dismissed.has(key)));
+  state.dismissed = new Set(keys.filter((key) => state.dismissed.has(key)));
   const urgent = urgentNotices();
-  if (urgent.some(({ key }) => !announced.has(key))) cue("request");
-  announced = new Set(urgent.map(({ key }) => key));
+  if (urgent.some(({ key }) => !state.announced.has(key))) cue("request");
+  state.announced = new Set(urgent.map(({ key }) => key));
   const [text] = urgent.map((notice) => `${notice.subject} ${notice.text}`);
   const title = (text ? fill(WORDS.title, { n: urgent.length, text }) : "") + PAGE_TITLE;
   if (document.title !== title) document.title = title;
 }
 
 /** @param {string} key */
-function dismiss(key, keys = dismissed) {
+function dismiss(key, keys = state.dismissed) {
   keys.add(key);
   redraw();
 }
@@ -176,34 +181,32 @@ async function replacePlayer() {
 /**
  * Return the node's warnings that the owner has not dismissed, as a live region.
  *
- * @param {State} state
+ * @param {State} latest
  */
 export function warningList({ app, game }) {
   // The page may stop following the app's state while it is at a table.
   const warnings = (isOwner && (game ?? app).warnings) || [];
   const copyWarning = app.has_home && (game ? game.copy_warning : app.copy_warning);
   const rows = (isOwner && app.isOffline ? [fill(PROGRAM.offline, app)] : warnings)
-    .filter((text) => !dismissedWarnings.has(text))
+    .filter((text) => !state.dismissedWarnings.has(text))
     .sort((a, b) => Number(b === copyWarning) - Number(a === copyWarning)) // Only one is visible.
     .map((text) =>
       noticeRow({
         key: text,
         subject: "",
         text,
-        refuse: [WORDS.dismiss, () => dismiss(text, dismissedWarnings)],
+        refuse: [WORDS.dismiss, () => dismiss(text, state.dismissedWarnings)],
         accept: text === copyWarning && [WORDS.newPlayer, replacePlayer],
       }),
     );
   return h("div.notices", { "aria-live": "polite" }, rows);
 }
 
-let wasRunning = false;
-
 /** Return the notices that appear above every screen. Also sets the title and opens prompts. */
 export function renderOverlay() {
   // A sheet that was open during the game would cover its result.
-  if (wasRunning && game?.view.ended) closeSheet();
-  wasRunning = Boolean(game) && !game.view.ended;
+  if (state.wasRunning && game?.view.ended) closeSheet();
+  state.wasRunning = Boolean(game) && !game.view.ended;
   setDialogNotices(noticeList);
   announceNotices();
   promptIfStalled();

@@ -32,34 +32,38 @@ import { addressList, openHall, sharedAddress } from "./seats.js";
 
 const WORDS = TEXT.players;
 
-let expanded = -1; // The index of the player whose controls are shown.
-let query = { search: "", offset: 0 };
-/** @type {OrFailure<Reply<"GET", "players">>} The page of a crowd that the node has sent last. */
-let found;
-let foundFor = ""; // The request and the state of the table to which `found` belongs.
-let isSearching = false;
+const state = {
+  expanded: -1, // The index of the player whose controls are shown.
+  query: { search: "", offset: 0 },
+  /** @type {OrFailure<Reply<"GET", "players">>} The page of a crowd that the node has sent last. */
+  found: { error: SEARCH.loading },
+  foundFor: "", // The request and the state of the table to which `found` belongs.
+  isSearching: false,
+};
 
 /** Ask for the page of players if it is outdated. Only one request is open at a time. */
 async function search() {
   const path = /** @type {const} */ (
-    `players?search=${encodeURIComponent(query.search)}&offset=${query.offset}`
+    `players?search=${encodeURIComponent(state.query.search)}&offset=${state.query.offset}`
   );
   const wanted = `${path} ${game.view.rolls} ${game.totals.players}`;
-  if (isSearching || wanted === foundFor) return;
-  isSearching = true;
-  found = await request("GET", path);
-  foundFor = found.players ? wanted : "";
-  if (!found.players) {
+  if (state.isSearching || wanted === state.foundFor) return;
+  state.isSearching = true;
+  state.found = await request("GET", path);
+  state.foundFor = state.found.players ? wanted : "";
+  if (!state.found.players) {
     redraw();
     await retryDelay();
   }
-  isSearching = false;
+  state.isSearching = false;
   redraw();
 }
 
 export function openPlayers() {
-  [expanded, query] = [-1, { search: "", offset: 0 }];
-  [found, foundFor] = [{ error: SEARCH.loading }, ""];
+  state.expanded = -1;
+  state.query = { search: "", offset: 0 };
+  state.found = { error: SEARCH.loading };
+  state.foundFor = "";
   openSheet(playersSheet, "drawer");
 }
 
@@ -117,7 +121,7 @@ function playerRow(player, index, rank = 0) {
   const path = view.connections[index];
   const connection = path === "relay" ? WORDS.viaRelay : path && capitalize(path);
   const shared = player.guest && sharedAddress(view.addresses, player.name);
-  const state = problem || [rank && ordinal(rank), role, connection].filter(Boolean).join(" · ");
+  const details = problem || [rank && ordinal(rank), role, connection].filter(Boolean).join(" · ");
   // Such as the computer that is used as the table, whose owner plays by phone.
   const plays = player.seated || net || player.bets.length || (isMe && !player.is_table);
   const onlyServes = !player.guest && !plays;
@@ -130,8 +134,8 @@ function playerRow(player, index, rank = 0) {
       h(
         "small",
         icon(player.guest ? "phone" : "laptop"),
-        h(state ? "span.device" : "span", player.guest ? WORDS.phone : WORDS.computer),
-        problem ? h("span.down", problem) : state,
+        h(details ? "span.device" : "span", player.guest ? WORDS.phone : WORDS.computer),
+        problem ? h("span.down", problem) : details,
       ),
       shared && h("small", shared),
     ),
@@ -142,9 +146,9 @@ function playerRow(player, index, rank = 0) {
   ];
   if (isMe || !mayModerate())
     return h("li", h("div.member hbox", summary, mayModerate() && h("i.icon")));
-  const isOpen = index === expanded;
+  const isOpen = index === state.expanded;
   const toggle = () => {
-    expanded = isOpen ? -1 : index;
+    state.expanded = isOpen ? -1 : index;
     redraw();
   };
   const button = { "aria-expanded": String(isOpen), onclick: toggle };
@@ -217,9 +221,9 @@ function tableControls() {
 function playersSheet() {
   if (game.isCrowd) search();
   const rows = game.isCrowd
-    ? found.players?.map(({ player, slot, rank }) => playerRow(player, slot, rank))
+    ? state.found.players?.map(({ player, slot, rank }) => playerRow(player, slot, rank))
     : game.view.players.map((player, slot) => !player.removed && playerRow(player, slot));
-  const notice = found.players ? "" : found.error || TEXT.offline;
+  const notice = state.found.players ? "" : state.found.error || TEXT.offline;
   // Rebuys are limited, so one is offered only once half of the buy-in is lost.
   const mayRebuy =
     game.rebuy > 0 && game.rebuy >= game.view.buy_in / 2 && !game.isRemoved && isLive();
@@ -229,7 +233,7 @@ function playersSheet() {
       "div.player-lists",
       { tabindex: 0 },
       addressList(game.view.addresses, mayModerate() ? votesNeeded() : TEXT.confirm.noVote),
-      game.isCrowd && searchControls(query, found.total ?? 0, notice),
+      game.isCrowd && searchControls(state.query, state.found.total ?? 0, notice),
       h("ul.roster", rows),
       removedList(game.view.removed_names.filter((name) => !isNameUnderVote(name))),
     ),

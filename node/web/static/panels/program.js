@@ -8,9 +8,11 @@ import { closeSheet, openSheet, toast } from "../ui/dialog.js";
 import { h } from "../ui/dom.js";
 import { ask, guestsWarning, post } from "./actions.js";
 
-/** A tab may not be following the app's state, so it remembers its own Quit. */
-let hasQuit = false;
-let isSaving = false;
+const state = {
+  /** A tab may not be following the app's state, so it remembers its own Quit. */
+  hasQuit: false,
+  isSaving: false,
+};
 
 /** End the program. Ask first if that can stop other people's game. */
 export async function quit() {
@@ -19,13 +21,13 @@ export async function quit() {
   const hostsOthers = app.lobby?.is_host && app.lobby.players.length > 1;
   const question = hostsOthers ? "quitLobby" : app.practice ? "quitPractice" : "quit";
   if ((hasOthers || hostsOthers) && !(await ask(question, { guests }))) return;
-  hasQuit = Boolean(await post("app/quit"));
+  state.hasQuit = Boolean(await post("app/quit"));
   redraw();
 }
 
 /** Return the screen that replaces all others after Quit, or null before that. */
 export function endedScreen() {
-  if (!(hasQuit || app.has_quit)) return null;
+  if (!(state.hasQuit || app.has_quit)) return null;
   closeSheet();
   return h("main.ended", { role: "status" }, h("h1", PROGRAM.ended), h("p", PROGRAM.endedHint));
 }
@@ -40,11 +42,11 @@ async function save(path, name) {
 }
 
 async function saveReport() {
-  if (isSaving) return;
-  isSaving = true;
+  if (state.isSaving) return;
+  state.isSaving = true;
   redraw();
   await save("app/problem-report", "bitcraps-report.zip");
-  isSaving = false;
+  state.isSaving = false;
   redraw();
 }
 
@@ -55,7 +57,7 @@ export const openProblems = () =>
     PROGRAM.problems,
     h("p.path", fill(PROGRAM.log, app)),
     h("p", PROGRAM.report),
-    h("button.secondary", { onclick: saveReport }, isSaving ? PROGRAM.saving : PROGRAM.save),
+    h("button.secondary", { onclick: saveReport }, state.isSaving ? PROGRAM.saving : PROGRAM.save),
     h("button.secondary", { onclick: saveLog }, PROGRAM.saveLog),
   ]);
 

@@ -14,7 +14,9 @@ import * as sections from "./sections.js";
 const ATTEMPTS_MAX = 30;
 const WIDE_MIN_WIDTH = 1000; // From here report.css has two columns.
 
-export let decisions = 0; // A decision changes the group's standings in every report.
+export const reports = {
+  decisions: 0, // A decision changes the group's standings in every report.
+};
 
 export const ownKey = () => game.view.member_keys[game.view.me];
 
@@ -112,7 +114,7 @@ function drawReport(report) {
 async function decide(id, choice) {
   const reply = await request("POST", `results/${id}/${choice}`);
   if (!reply.result) return toast(reply.error || TEXT.unreachable);
-  decisions++;
+  reports.decisions++;
   openResult(reply.result.id);
 }
 
@@ -120,7 +122,7 @@ async function decide(id, choice) {
 export async function setAlias(device, name) {
   const reply = await request("POST", "aliases", { device, name });
   if (reply) return toast(reply.error || TEXT.unreachable);
-  decisions++;
+  reports.decisions++;
   redraw();
 }
 
@@ -166,14 +168,14 @@ export function openReport(title, report, load) {
  */
 export function openResult(id) {
   const report = new Report(id);
-  openReport(TEXT.result, report, () => report.load(decisions));
+  openReport(TEXT.result, report, () => report.load(reports.decisions));
 }
 
 /** Show the standings of the current game in a sheet, which follows the rolls. */
 export function openStandings() {
   const report = new Report(game.chain);
   openReport(TEXT.standings, report, () =>
-    report.load(`${game.view.rolls} ${game.view.ended} ${decisions}`, game.view.height),
+    report.load(`${game.view.rolls} ${game.view.ended} ${reports.decisions}`, game.view.height),
   );
 }
 

@@ -6,10 +6,7 @@ import { request } from "../../net/api.js";
 import { HOME } from "../../texts/home.js";
 import { switchButton } from "../../ui/controls.js";
 import { h } from "../../ui/dom.js";
-
-/** True while a request is waiting for its reply. */
-export let isBusy = false;
-let error = { place: "", text: "" };
+import { state } from "./state.js";
 
 /**
  * Show an error beside the controls that caused it. Without arguments, remove it.
@@ -18,7 +15,7 @@ let error = { place: "", text: "" };
  * @param {string} [text]
  */
 export function showError(place = "", text = "") {
-  error = { place, text };
+  state.error = { place, text };
   redraw();
 }
 
@@ -29,7 +26,7 @@ export function showError(place = "", text = "") {
  * @param {string} [fallback] Shown if no part has an error.
  */
 export function errorLine(place, fallback = "") {
-  const text = error.text ? (error.place === place ? error.text : "") : fallback;
+  const text = state.error.text ? (state.error.place === place ? state.error.text : "") : fallback;
   return h("p.error", { role: "alert" }, sentence(text));
 }
 
@@ -43,11 +40,11 @@ export function errorLine(place, fallback = "") {
  * @returns {Promise<?Reply<Method, `app/${Path}`>>}
  */
 export async function send(place, path, body) {
-  if (isBusy) return null;
-  isBusy = true;
+  if (state.isBusy) return null;
+  state.isBusy = true;
   showError();
   const reply = /** @type {Failure} */ (await request(body ? "POST" : "GET", `app/${path}`, body));
-  isBusy = false;
+  state.isBusy = false;
   // A successful reply may be the app's state, whose `error` is empty like that of a network error.
   const hasFailed = "error" in reply && !("stage" in reply);
   showError(place, hasFailed ? reply.error || HOME.offline : "");

@@ -15,26 +15,21 @@ import { die, TOSSED_DICE } from "../../ui/icons.js";
 import { avatar } from "../../ui/player.js";
 import { bluetoothSwitch, errorLine, send, showError } from "./actions.js";
 import { openForm, renderForm } from "./new_table.js";
+import { state } from "./state.js";
 
 /** The number of a group's games that are listed until the player asks for all. */
 const PEOPLE_SHOWN = 32;
 const GAMES_SHOWN = 2;
 
-/** @type {string | null} The name in the field, or null until the player edits the saved one. */
-let typedName = null;
-let link = "";
-/** @type {Set<string>} */
-const expandedGroups = new Set();
-
 /**
  * Return the screen for the stage "home".
  *
- * @param {State} state
+ * @param {State} latest
  */
 export function render({ app }) {
   const form = renderForm(app);
   if (form) return form;
-  const nickname = typedName ?? app.nickname;
+  const nickname = state.typedName ?? app.nickname;
   const lists = [joinForm(nickname), nearbyTables(app, nickname), groupList(app, nickname)];
   const rail = h("section.wood", h("div.middle", lists));
   return h("main.split", { id: "home" }, welcome(app, nickname), rail);
@@ -58,7 +53,7 @@ const withName = (nickname, action) => (event) => {
 function welcome(app, nickname) {
   /** @param {FieldEvent} event */
   const oninput = (event) => {
-    typedName = event.target.value;
+    state.typedName = event.target.value;
     showError();
   };
   const onclick = withName(nickname, (name) => send("start", "practice", { nickname: name }));
@@ -93,8 +88,8 @@ function welcome(app, nickname) {
 /** @param {string} nickname */
 function joinForm(nickname) {
   const onsubmit = withName(nickname, (name) =>
-    link.trim()
-      ? send("join", "join", { nickname: name, link: link.trim() })
+    state.link.trim()
+      ? send("join", "join", { nickname: name, link: state.link.trim() })
       : showError("join", HOME.needsLink),
   );
   const field = {
@@ -102,9 +97,9 @@ function joinForm(nickname) {
     placeholder: HOME.linkHint,
     autocomplete: "off",
     spellcheck: "false",
-    value: link,
+    value: state.link,
     /** @param {FieldEvent} event */
-    oninput: (event) => void (link = event.target.value),
+    oninput: (event) => void (state.link = event.target.value),
   };
   return [
     h("h2", HOME.joinTitle),
@@ -165,11 +160,11 @@ function groupList({ groups }, nickname) {
  */
 function groupCard(group, nickname) {
   const { id, name, people, games } = group;
-  const isExpanded = expandedGroups.has(id);
+  const isExpanded = state.expandedGroups.has(id);
   const shown = games.filter((game, index) => isExpanded || game.can_resume || index < GAMES_SHOWN);
   const rows = shown.map((game) => gameRow(game, isExpanded));
   const toggle = () => {
-    if (!expandedGroups.delete(id)) expandedGroups.add(id);
+    if (!state.expandedGroups.delete(id)) state.expandedGroups.add(id);
     redraw();
   };
   /** @param {Api<"PlayerStanding">} person @param {number} index */

@@ -8,7 +8,8 @@ import { NEW_TABLE as TEXTS } from "../../texts/home.js";
 import { checkedField, primaryButton, refusal } from "../../ui/controls.js";
 import { $, h } from "../../ui/dom.js";
 import { icon } from "../../ui/icons.js";
-import { bluetoothSwitch, errorLine, isBusy, send, showError } from "./actions.js";
+import { bluetoothSwitch, errorLine, send, showError } from "./actions.js";
+import { state } from "./state.js";
 
 /** @typedef {keyof typeof TEXTS.amounts} Amount */
 /** @typedef {Omit<Api<"TableRequest">, Amount> & Record<Amount, string> } Values */
@@ -21,12 +22,7 @@ const AMOUNTS = /** @type {[Amount, string][]} */ (Object.entries(TEXTS.amounts)
 /** The rules that keep their values when the host chooses another format. */
 const KEPT_RULES = ["join_rule", "rebuys_max", "minutes"];
 
-/** @type {Api<"TableForm">} The node's description of the form, once it has been opened. */
-let form;
-/** @type {Values} The form's values, with amounts as typed. Undefined while it is closed. */
-let values;
-/** The first problem that the node has found in the values, or "". */
-let problem = "";
+const { newTable } = state;
 
 /**
  * Show the form, filled in so that it can be sent as it is. With a `group`, it is for its next game.
@@ -37,20 +33,26 @@ let problem = "";
 export async function openForm(nickname, group) {
   const reply = await send(group ? "games" : "start", `rules?group=${group?.id ?? ""}`);
   if (!reply) return;
-  [form, problem] = [reply, ""];
+  newTable.form = reply;
+  newTable.problem = "";
   const host = [...nickname];
-  while (nameProblem(TEXTS.name, host.join("") + form.name_suffix)) host.pop();
-  const name = group?.name ?? host.join("") + form.name_suffix;
-  values = /** @type {never} */ ({ ...form.defaults, nickname, name, group: group?.id ?? "" });
-  for (const [key] of AMOUNTS) values[key] = chips(form.defaults[key]);
+  while (nameProblem(TEXTS.name, host.join("") + reply.name_suffix)) host.pop();
+  const name = group?.name ?? host.join("") + reply.name_suffix;
+  newTable.values = /** @type {never} */ ({
+    ...reply.defaults,
+    nickname,
+    name,
+    group: group?.id ?? "",
+  });
+  for (const [key] of AMOUNTS) newTable.values[key] = chips(reply.defaults[key]);
   showError();
   $("new-table-title").focus();
 }
 
 /** Return to Home. Return false if the form was not open. */
 export function closeForm() {
-  if (!values) return false;
-  values = /** @type {never} */ (undefined);
+  if (!newTable.values) return false;
+  newTable.values = /** @type {never} */ (undefined);
   showError();
   $("open-form")?.focus();
   return true;
@@ -58,13 +60,14 @@ export function closeForm() {
 
 /** @param {Partial<Values>} changes */
 function update(changes) {
-  values = { ...values, ...changes };
+  newTable.values = { ...newTable.values, ...changes };
   redraw();
   check();
 }
 
 /** Return the form's values as the node takes them. An unreadable amount is left out. */
 function requestBody() {
+  const { values } = newTable;
   const entered = Object.entries(values.rules).map(([key, text]) => [key, text.trim()]);
   // An empty limit follows the table's. For other rules, empty is a value, such as no buy numbers.
   /** @param {string[]} entry */
@@ -78,15 +81,17 @@ function requestBody() {
 
 /** Have the node check the values, and show its problem. Return false if they changed meanwhile. */
 async function check() {
-  const [checked, reply] = [values, await request("POST", "app/check-table", requestBody())];
-  if (checked !== values) return false;
-  problem = reply.problem ?? "";
+  const checked = newTable.values;
+  const reply = await request("POST", "app/check-table", requestBody());
+  if (checked !== newTable.values) return false;
+  newTable.problem = reply.problem ?? "";
   redraw();
   return true;
 }
 
 /** Return the node's problem if it is about the field with this label. @param {string} label */
 function errorFor(label) {
+  const { problem } = newTable;
   const [subject] = problem.replace(/^the /, "").split(/:| = | is | has /);
   return subject.toLowerCase() === label.toLowerCase() ? problem : "";
 }
@@ -100,12 +105,15 @@ async function create(event) {
   refused?.scrollIntoView({ block: "center" });
   if (refused) return $(refused.id).focus();
   // The app's next state draws the lobby. Whoever cancels that returns to Home, not to the form.
-  if (await send("create", "tables", requestBody())) values = /** @type {never} */ (undefined);
+  if (await send("create", "tables", requestBody()))
+    newTable.values = /** @type {never} */ (undefined);
 }
 
 const chosenPreset = () =>
-  /** @type {Api<"Preset">} */ (form.presets.find(({ id }) => id === values.preset));
-const gameRules = () => form.rules[values.preset];
+  /** @type {Api<"Preset">} */ (
+    newTable.form.presets.find(({ id }) => id === newTable.values.preset)
+  );
+const gameRules = () => newTable.form.rules[newTable.values.preset];
 const isMatch = () => "hands" in chosenPreset().rules;
 /** A match has stakes in place of limits. @param {Amount} key */
 const isAsked = (key) => key === "buy_in" || !isMatch();
@@ -118,12 +126,13 @@ const timeOf = (pace) => ({ seconds: pace.betting_min_ms / 1000 });
  * @param {string} name
  */
 const ruleValue = (name) =>
-  values.rules[name] ??
+  newTable.values.rules[name] ??
   chosenPreset().rules[name] ??
   gameRules().find((rule) => rule.name === name)?.default;
 
 /** @param {string} preset */
 function choosePreset(preset) {
+  const { values, form } = newTable;
   const kept = Object.entries(values.rules).filter(
     ([name]) => KEPT_RULES.includes(name) && form.rules[preset].some((rule) => rule.name === name),
   );
@@ -136,6 +145,8 @@ function choosePreset(preset) {
  * @param {App} app
  */
 export function renderForm(app) {
+  const { values, form } = newTable;
+  const { isBusy } = state;
   if (!values) return null;
   const back = h("button.back hbox", { onclick: closeForm }, icon("back"), TEXTS.back);
   /** @type {Option<string>[]} */
@@ -177,6 +188,7 @@ export function renderForm(app) {
 
 /** @param {App} app */
 function moreFields(app) {
+  const { form, values } = newTable;
   /** @type {Option<string>[]} */
   const paces = form.paces.map((pace) => [pace.id, pace.label, fill(TEXTS.paceTime, timeOf(pace))]);
   const amounts = AMOUNTS.map(([key, label]) => {
@@ -201,6 +213,7 @@ function moreFields(app) {
 
 /** Return the table's sign, which repeats the form's main values. */
 function sign() {
+  const { values, form } = newTable;
   /** @param {Amount} key */
   const amount = (key) => {
     const value = parseAmount(values[key]);
@@ -237,7 +250,7 @@ function sign() {
 function textField(key, label, ownProblem, inputmode = "text") {
   /** @param {FieldEvent} event */
   const oninput = (event) => update({ [key]: event.target.value });
-  const field = { id: `table-${key}`, value: values[key], autocomplete: "off", oninput };
+  const field = { id: `table-${key}`, value: newTable.values[key], autocomplete: "off", oninput };
   return h("div", checkedField(label, { ...field, inputmode }, ownProblem || errorFor(label)));
 }
 
@@ -252,7 +265,7 @@ function radioGroup(key, legend, options, choose) {
   /** @param {Option<T>} option */
   const option = ([id, title, detail]) => {
     const onchange = () => choose(id);
-    const checked = id === values[key];
+    const checked = id === newTable.values[key];
     return h(
       "label",
       h("input", { type: "radio", name: key, checked, onchange }),
@@ -268,7 +281,8 @@ function ruleField({ name, label, meaning, choices, is_limit: isLimit }) {
   const id = `rule-${name}`;
   const value = ruleValue(name);
   /** @param {FieldEvent} event */
-  const oninput = (event) => update({ rules: { ...values.rules, [name]: event.target.value } });
+  const oninput = (event) =>
+    update({ rules: { ...newTable.values.rules, [name]: event.target.value } });
   const [notes, isRefused] = [`${id}-meaning ${id}-problem`, Boolean(errorFor(label))];
   const field = { id, "aria-describedby": notes, "aria-invalid": String(isRefused), oninput };
   const options = Object.entries(choices).map(([key, text]) =>

@@ -9,14 +9,14 @@ import { TEXT as MANAGE_TEXT } from "../../texts/panels.js";
 import { primaryButton } from "../../ui/controls.js";
 import { copyText, openSheet, refreshSheet } from "../../ui/dialog.js";
 import { h } from "../../ui/dom.js";
+import { state } from "./state.js";
 
-/** @type {Partial<Api<"DoctorReply"> & Failure>} Empty while the node is testing. */
-let reply = {};
+const { doctor } = state;
 
 export async function openDoctor() {
-  reply = {};
+  doctor.reply = {};
   openSheet(doctorSheet, "doctor");
-  reply = await request("POST", "app/doctor");
+  doctor.reply = await request("POST", "app/doctor");
   refreshSheet();
 }
 
@@ -34,7 +34,7 @@ const finding = ({ works, message, advice }) =>
   );
 
 function doctorSheet() {
-  const { findings, error, can_switch: canSwitch, internet_notice: notice } = reply;
+  const { findings, error, can_switch: canSwitch, internet_notice: notice } = doctor.reply;
   const status = error === undefined ? DOCTOR.testing : capitalize(error || MANAGE_TEXT.offline);
   return [
     DOCTOR.title,

@@ -14,19 +14,13 @@ import { TEXT } from "../../texts/lobby.js";
 import { primaryButton } from "../../ui/controls.js";
 import { h } from "../../ui/dom.js";
 import { arrivals, greeting, guestScreen, nameForm, playerCount, welcome } from "./parts.js";
+import { state } from "./state.js";
 
 /** @import { StatusKey } from "./parts.js" */
 
 const TERMS_SHOWN = 6; // Another game changes dozens of rules, and its name comes first.
 
-let chain = ""; // The id of the lobby or table to which the next five variables belong.
-let status = ""; // That of the latest `JoinReply`.
-let held = ""; // Why that reply says that the guest has to wait for a seat.
-let problem = ""; // Why the last request was refused, or not sent.
-/** @type {Api<"NameTaken"> | undefined} Who has the name that was entered, if anybody. */
-let namesake;
-let isRestoring = false; // The guest wants the form although the table takes nobody new.
-let isAsking = false;
+const { joining } = state;
 
 /** @param {string} name */
 const memberNamed = (name) =>
@@ -34,14 +28,21 @@ const memberNamed = (name) =>
 
 /** Return the guest's name from an earlier game, unless it is refused or taken at this table. */
 const returningName = () =>
-  problem || memberNamed(guest.recall("name")) ? "" : guest.recall("name");
+  joining.problem || memberNamed(guest.recall("name")) ? "" : guest.recall("name");
 
 /** Return the name under which the page should ask now, or "". */
 function nameToAsk() {
-  if (problem || !(game ? game.isJoining && !game.isInOtherTab : app.lobby)) return "";
+  if (joining.problem || !(game ? game.isJoining && !game.isInOtherTab : app.lobby)) return "";
   if (game?.view.ended) return ""; // The request waits for the next table.
   const needsTap = game && (game.view.locked || guest.changedTerms(game).length);
   return guest.recall("asking") || (needsTap ? "" : returningName());
+}
+
+function forgetReply() {
+  joining.status = "";
+  joining.held = "";
+  joining.problem = "";
+  joining.namesake = undefined;
 }
 
 /**
@@ -49,34 +50,41 @@ function nameToAsk() {
  * is signed again for each table. Call this after each update of the lobby or table.
  */
 export async function continueJoining() {
-  if (chain !== guest.chain) {
-    [chain, isRestoring] = [guest.chain, false];
-    [status, held, problem, namesake] = ["", "", "", undefined];
+  if (joining.chain !== guest.chain) {
+    joining.chain = guest.chain;
+    joining.isRestoring = false;
+    forgetReply();
   }
-  if (isAsking) return;
-  isAsking = true;
+  if (joining.isAsking) return;
+  joining.isAsking = true;
   for (let name; (name = nameToAsk()); ) {
-    const [signedFor, reply] = [chain, await guest.join(name)];
-    if (signedFor === chain && name === nameToAsk()) {
-      if (reply.status !== "moved") [status, held] = [reply.status ?? status, reply.held ?? held];
-      if (status === "seated") guest.remember("restoring", "");
-      namesake = reply.taken;
-      problem = namesake?.may_restore ? fill(TEXT.isThisYou, namesake) : (reply.refused ?? "");
-      if (problem) guest.remember("asking", "");
+    const signedFor = joining.chain;
+    const reply = await guest.join(name);
+    if (signedFor === joining.chain && name === nameToAsk()) {
+      if (reply.status !== "moved") {
+        joining.status = reply.status ?? joining.status;
+        joining.held = reply.held ?? joining.held;
+      }
+      if (joining.status === "seated") guest.remember("restoring", "");
+      joining.namesake = reply.taken;
+      joining.problem = joining.namesake?.may_restore
+        ? fill(TEXT.isThisYou, joining.namesake)
+        : (reply.refused ?? "");
+      if (joining.problem) guest.remember("asking", "");
       redraw();
     }
-    if (!problem) await retryDelay();
-    const isOver = problem || game?.isMember || game?.isInOtherTab;
+    if (!joining.problem) await retryDelay();
+    const isOver = joining.problem || game?.isMember || game?.isInOtherTab;
     // Only now can no repetition overtake a withdrawal.
     if (!isOver && name !== nameToAsk()) await guest.join(name, true);
   }
-  isAsking = false;
+  joining.isAsking = false;
 }
 
 /** @param {string} name */
 function ask(name, restores = false) {
-  guest.remember("restoring", restores ? chain : "");
-  [status, held, problem, namesake] = ["", "", "", undefined];
+  guest.remember("restoring", restores ? joining.chain : "");
+  forgetReply();
   guest.remember("asking", name);
   continueJoining();
   redraw();
@@ -85,7 +93,8 @@ function ask(name, restores = false) {
 /** @param {string} name */
 function onName(name) {
   if (name) return ask(name);
-  [problem, namesake] = [TEXT.nameMissing, undefined];
+  joining.problem = TEXT.nameMissing;
+  joining.namesake = undefined;
   redraw();
 }
 
@@ -102,13 +111,14 @@ const LEAVE_BUTTON = button("compact plain", TEXT.leave, leave);
 
 /** Return the form for a name, with the ways out if that name is taken. @param {string} terms */
 function form(terms) {
+  const { namesake, problem } = joining;
   const taken = namesake;
   const remedy =
     taken?.may_restore && button("secondary", TEXT.askRestore, () => ask(taken.name, true));
   return nameForm({ onName, problem, freeName: taken?.free_name, remedy, terms });
 }
 
-const isDeclined = () => problem.includes(" declined your request");
+const isDeclined = () => joining.problem.includes(" declined your request");
 
 /**
  * Return the screen of a guest in a lobby. `lobby` is null if this computer does not host it.
@@ -118,8 +128,13 @@ const isDeclined = () => problem.includes(" declined your request");
 function renderLobby({ lobby, isOffline = false }) {
   if (!lobby) return guestScreen("", greeting("connecting"));
   guest.usePlace(lobby);
-  const isFreed = lobby.is_table && namesake?.name === lobby.host && !namesake.may_restore;
-  if (isFreed) [problem, namesake] = ["", undefined]; // The host's computer has become the table.
+  const isFreed =
+    lobby.is_table && joining.namesake?.name === lobby.host && !joining.namesake.may_restore;
+  if (isFreed) {
+    // The host's computer has become the table.
+    joining.problem = "";
+    joining.namesake = undefined;
+  }
   continueJoining();
   const isCrowd = lobby.count > lobby.players.length;
   const tables = Number(lobby.is_table);
@@ -128,14 +143,17 @@ function renderLobby({ lobby, isOffline = false }) {
   const players = isOffline || isCrowd ? [] : listed.slice(tables);
   /** @param {StatusKey} key @param {Child} [below] */
   const screen = (key, below) =>
-    guestScreen(lobby.table, greeting(key, { ...lobby, held }, players), below);
+    guestScreen(lobby.table, greeting(key, { ...lobby, held: joining.held }, players), below);
   const you = nameToAsk();
   if (isOffline) return screen("lost");
   if (isDeclined()) return screen("declined");
   if (!you) return screen("form", form(lobby.terms));
-  if (held) return screen("held", h("footer.wood", LEAVE_BUTTON));
-  if (status !== "seated" || !(isCrowd || lobby.players.some(({ name }) => name === you)))
-    return screen(status === "waiting" ? "waiting" : "sending", h("footer.wood", LEAVE_BUTTON));
+  if (joining.held) return screen("held", h("footer.wood", LEAVE_BUTTON));
+  const isListed = isCrowd || lobby.players.some(({ name }) => name === you);
+  if (joining.status !== "seated" || !isListed) {
+    const key = joining.status === "waiting" ? "waiting" : "sending";
+    return screen(key, h("footer.wood", LEAVE_BUTTON));
+  }
   guest.remember("asking", you); // The guest sees the rules here, so Start needs no further tap.
   const awaiting = h("p.awaiting", fill(TEXT.waitingForStart, lobby));
   const others = isCrowd ? h("h2", playerCount(lobby.count - tables)) : arrivals({ ...lobby, you });
@@ -155,12 +173,12 @@ function statusKey() {
   if (game.view.ended) return guest.recall("asking") || returningName() ? "ended" : "form";
   if (isDeclined()) return "declined";
   if (nameToAsk()) {
-    if (held) return "held";
+    if (joining.held) return "held";
     if (pending?.replaces.length) return "restoring";
     if (pending?.needed > 1 && pending.approvals) return "voting";
     return pending && !pending.approved ? "waiting" : "sending";
   }
-  if (isRestoring) return "form";
+  if (joining.isRestoring) return "form";
   if (game.view.locked) return "locked";
   if (returningName()) return "newRules";
   return game.full ? "full" : "form";
@@ -169,12 +187,12 @@ function statusKey() {
 /** Return the screen of a guest who has no seat, or null to show the table. */
 export function renderJoining() {
   if (app.stage !== "table") return renderLobby(app);
-  if (!game) return chain ? guestScreen("", greeting("sending")) : null;
+  if (!game) return joining.chain ? guestScreen("", greeting("sending")) : null;
   if (!game.isJoining) return null;
   const [key, changed] = [statusKey(), guest.changedTerms(game)];
   const values = {
     ...game.view.join_requests[0],
-    held,
+    held: joining.held,
     host: game.host,
     name: returningName(),
     terms: [...changed.slice(0, TERMS_SHOWN), ...(changed[TERMS_SHOWN] ? ["…"] : [])].join(", "),
@@ -188,7 +206,7 @@ export function renderJoining() {
 }
 
 function showForm() {
-  isRestoring = true;
+  joining.isRestoring = true;
   redraw();
 }
 
@@ -202,5 +220,5 @@ function controls(key, values) {
   if (["waiting", "held", "restoring"].includes(key)) return h("footer.wood", LEAVE_BUTTON);
   if (key !== "full" && key !== "locked") return null;
   const restore = button("compact plain", TEXT.restore, showForm);
-  return h("footer.wood", h("p.problem", { role: "alert" }, problem), restore);
+  return h("footer.wood", h("p.problem", { role: "alert" }, joining.problem), restore);
 }

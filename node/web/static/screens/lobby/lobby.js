@@ -23,14 +23,12 @@ import { avatar } from "../../ui/player.js";
 import { openDoctor } from "./doctor.js";
 import { renderJoining } from "./joining.js";
 import { arrivals, guestScreen, statusText, welcome } from "./parts.js";
-
-/** True if the owner has waited in a lobby on this page, and so wants a seat at the start. */
-export let hasShownLobby = false;
+import { state } from "./state.js";
 
 /**
  * Return the screen, or null to show the table. Also called while the stage is "table".
  *
- * @param {State} state
+ * @param {State} latest
  */
 export function render({ app }) {
   if (!isOwner) return renderJoining();
@@ -61,7 +59,7 @@ function phonesOption() {
 
 /** @param {LobbyState} lobby @param {App} app */
 function renderLobby(lobby, { progress, bluetooth_notice: bluetoothNotice }) {
-  hasShownLobby = true;
+  state.hasShownLobby = true;
   const { has_agreed: hasAgreed, must_confirm: mustConfirm } = lobby.agreement;
   const status = mustConfirm ? "changed" : hasAgreed ? "joined" : "invited";
   const leave = async () => {
@@ -163,26 +161,20 @@ function toleranceText({ players, tolerated }) {
 }
 
 /**
- * For each row, the request's id and when it appeared there.
- *
- * @type {{id: string, enabledAt: number}[]}
- */
-let shownRequests = [];
-
-/**
  * Return the join requests. A row ignores Approve just after another request has moved into it.
  *
  * @param {Api<"JoinRequestView">[]} requests
  */
 function requestList(requests) {
-  if (requests.some(({ id }) => !shownRequests.some((shown) => shown.id === id))) cue("request");
-  shownRequests = requests.map(({ id }, row) => {
-    const previous = shownRequests[row];
+  if (requests.some(({ id }) => !state.shownRequests.some((shown) => shown.id === id)))
+    cue("request");
+  state.shownRequests = requests.map(({ id }, row) => {
+    const previous = state.shownRequests[row];
     if (previous?.id === id) return previous;
     return { id, enabledAt: previous ? performance.now() + TAP_GUARD_MS : 0 };
   });
   const rows = requests.map(({ id, name, guest, note }, row) => {
-    const { enabledAt } = shownRequests[row];
+    const { enabledAt } = state.shownRequests[row];
     /**
      * @param {"approve" | "decline"} decision
      * @param {string} className

@@ -14,12 +14,11 @@ import { checkedField, primaryButton, rowText } from "../../ui/controls.js";
 import { $, h } from "../../ui/dom.js";
 import { icon, TOSSED_DICE } from "../../ui/icons.js";
 import { avatar, initial, playerClass } from "../../ui/player.js";
+import { state } from "./state.js";
 
 /** @typedef {keyof typeof TEXT.status} StatusKey */
 
 const FACES_SHOWN = 6;
-
-const query = { search: "", offset: 0 };
 
 /** @param {number} n */
 export const playerCount = (n) => fill(TEXT.here[n === 1 ? 0 : 1], { n });
@@ -42,6 +41,7 @@ export function statusText(key, values = {}) {
  * @param {(player: Pick<Api<"LobbyPlayer">, "name" | "request">) => Child} [decline]
  */
 export function arrivals({ players, you, addresses, is_table: isTable, is_host: isHost }, decline) {
+  const { query } = state;
   /** @param {[number, Api<"LobbyPlayer">]} entry */
   const row = ([index, { name, kind, request, note }]) =>
     h(
@@ -120,9 +120,6 @@ export const guestScreen = (table, middle, ...below) =>
 const siteNote = () =>
   fill(TEXT.siteNote, { site: location.host, relays: formatList(linkedTable?.relayHosts ?? []) });
 
-let typedName = localStorage.getItem("name") ?? "";
-let isEdited = false; // The name has been changed since it was sent.
-
 /**
  * Return the form in which a guest enters a name.
  *
@@ -134,23 +131,29 @@ let isEdited = false; // The name has been changed since it was sent.
  * @param {Child} [form.remedy] A button that solves the problem.
  */
 export function nameForm({ onName, problem, terms, freeName, remedy }) {
-  const offered = !isEdited && freeName;
+  const offered = !state.isEdited && freeName;
   /** @param {FieldEvent} event */
   const oninput = (event) => {
-    [typedName, isEdited] = [event.target.value, true];
+    state.typedName = event.target.value;
+    state.isEdited = true;
     redraw();
   };
   /** @param {Event} event */
   const onsubmit = (event) => {
     event.preventDefault();
-    if (ownNameProblem(typedName)) return $("name").focus();
-    typedName = (!isEdited && freeName) || cleanName(typedName);
-    isEdited = false;
-    localStorage.setItem("name", typedName);
-    if (!typedName) $("name").focus();
-    onName(typedName);
+    if (ownNameProblem(state.typedName)) return $("name").focus();
+    state.typedName = (!state.isEdited && freeName) || cleanName(state.typedName);
+    state.isEdited = false;
+    localStorage.setItem("name", state.typedName);
+    if (!state.typedName) $("name").focus();
+    onName(state.typedName);
   };
-  const field = { id: "name", value: typedName, autocomplete: "nickname", enterkeyhint: "go" };
+  const field = {
+    id: "name",
+    value: state.typedName,
+    autocomplete: "nickname",
+    enterkeyhint: "go",
+  };
   const labels = offered ? [fill(TEXT.joinAs, { name: offered }), TEXT.orRename] : TEXT.takeSeat;
   /** @param {MouseEvent} event The second tap of a double tap must not accept that name. */
   const onclick = (event) => void (offered && event.detail > 1 && event.preventDefault());
@@ -159,7 +162,7 @@ export function nameForm({ onName, problem, terms, freeName, remedy }) {
     { onsubmit },
     h(
       "div.fields",
-      checkedField(TEXT.name, { ...field, oninput }, ownNameProblem(typedName) || problem),
+      checkedField(TEXT.name, { ...field, oninput }, ownNameProblem(state.typedName) || problem),
       remedy,
       isLinkDamaged && h("p.problem", TEXT.damagedLink),
       localStorage.isTemporary && h("p.problem", TEXT.notSaved),

@@ -8,13 +8,13 @@ import { playAgain } from "../../panels/next_game.js";
 import { joinCode } from "../../panels/qr_code.js";
 import { awards, podium } from "../../panels/report/podium.js";
 import {
-  decisions,
   drawSummary,
   hasPodium,
   openReport,
   ownKey,
   pictureButton,
   Report,
+  reports,
   setAlias,
 } from "../../panels/report/report.js";
 import * as sections from "../../panels/report/sections.js";
@@ -22,6 +22,7 @@ import { TEXT } from "../../texts/results.js";
 import { toast } from "../../ui/dialog.js";
 import { h } from "../../ui/dom.js";
 import { icon } from "../../ui/icons.js";
+import { state } from "./state.js";
 
 const LAST_ROLL_MS = 3000; // A game's last roll stays on the screen for this long.
 
@@ -73,10 +74,6 @@ function drawLastState(error) {
   ];
 }
 
-/** @type {?Report} */
-let finalReport = null;
-let showsLastHand = false;
-
 async function goHome() {
   const { error } = await request("POST", "app/home");
   if (error) toast(error);
@@ -85,24 +82,24 @@ async function goHome() {
 /**
  * Return the screen if the game has ended, otherwise null.
  *
- * @param {State} state
+ * @param {State} latest
  */
 export function render({ app }) {
   if (!game?.view.ended) {
-    showsLastHand = game?.view.minutes_left === 0 || game?.view.match?.next_stake === 0;
+    state.showsLastHand = game?.view.minutes_left === 0 || game?.view.match?.next_stake === 0;
     return null;
   }
   if (game.isJoining) return null; // A newcomer gives a name for the next game instead.
-  if (showsLastHand) {
+  if (state.showsLastHand) {
     setTimeout(() => {
-      showsLastHand = false;
+      state.showsLastHand = false;
       redraw();
     }, LAST_ROLL_MS);
     return null;
   }
-  if (finalReport?.id !== game.chain) finalReport = new Report(game.chain);
-  const report = finalReport;
-  report.load(decisions, game.view.height);
+  if (state.finalReport?.id !== game.chain) state.finalReport = new Report(game.chain);
+  const report = state.finalReport;
+  report.load(reports.decisions, game.view.height);
   const openDetails = () => openReport(TEXT.details, report);
   const saved = isOwner ? TEXT.saved : fill(TEXT.savedAtHost, { host: game.host });
   return h(

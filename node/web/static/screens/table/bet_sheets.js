@@ -11,7 +11,7 @@ import {
   totalStake,
 } from "../../game/amounts.js";
 import { blockedReason, closedReason, describeBet } from "../../game/bets.js";
-import { callBets, chip, placeBet, takeDown } from "../../game/betting.js";
+import { betting, callBets, placeBet, takeDown } from "../../game/betting.js";
 import { op, submit } from "../../game/operations.js";
 import { fill, chips as formatChips } from "../../lib/format.js";
 import { game } from "../../lib/store.js";
@@ -22,6 +22,7 @@ import { closeSheet, openSheet, refreshSheet } from "../../ui/dialog.js";
 import { h } from "../../ui/dom.js";
 import { bettors, chipTray } from "./chips.js";
 import { combinationProperties, moreBetGroups } from "./felt.js";
+import { state } from "./state.js";
 
 /** @param {() => unknown} action */
 const closeThen = (action) => () => {
@@ -36,7 +37,7 @@ const closeThen = (action) => () => {
  */
 function combinationButton(combination) {
   const { name, title, rule } = combination;
-  const cost = fill(TEXT.placeBet, { n: totalStake(combinationStakes(combination, chip)) });
+  const cost = fill(TEXT.placeBet, { n: totalStake(combinationStakes(combination, betting.chip)) });
   const wins = TEXT.combinations[name] ?? rule.replace("place ", "");
   const texts = [h("b", title), " ", h("span", cost), " ", h("small", wins)];
   return h("button", combinationProperties(combination), texts);
@@ -54,15 +55,13 @@ export function moreBetsSheet() {
   ];
 }
 
-/** @type {Map<string, ?string>} Percent by bet name; null until the node has supplied it. */
-export const houseEdges = new Map();
-
 /**
  * Return the text for a bet's house edge. The first call for a bet requests it from the node.
  *
  * @param {string} name
  */
 function houseEdgeText(name) {
+  const { houseEdges } = state;
   const lineOdds = { odds: "odds", lay: "layodds" }[name];
   const bet = lineOdds ? `${lineOdds} ${game.point || 4}` : name.replace("putodds", "odds");
   if (!houseEdges.has(bet)) {
@@ -90,7 +89,7 @@ export function openBetSheet(name, wanted = game.displayedBets[name]) {
   let offer = 0;
   openSheet(() => {
     if (offer <= 0 && roomOn(game, name) > 0)
-      offer = Math.min(wanted ?? roundStake(game, name, chip), roomOn(game, name));
+      offer = Math.min(wanted ?? roundStake(game, name, betting.chip), roomOn(game, name));
     return betSheet(name, offer);
   });
 }

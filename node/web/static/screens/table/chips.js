@@ -1,14 +1,14 @@
 /** @file Draws all players' chips on one betting area. */
 
 import { trayChips } from "../../game/amounts.js";
-import { pending, selectChip, chip as selectedChip } from "../../game/betting.js";
+import { betting, selectChip } from "../../game/betting.js";
 import { fill, chips as formatChips } from "../../lib/format.js";
 import { game } from "../../lib/store.js";
 import { isBigScreen } from "../../lib/viewer.js";
 import { TEXT } from "../../texts/table.js";
 import { h } from "../../ui/dom.js";
 import { colorOf, initial, playerClass } from "../../ui/player.js";
-import { highlightedIndex } from "./players.js";
+import { state } from "./state.js";
 
 const COMPACT = new Intl.NumberFormat("en", { notation: "compact" });
 const STAKES_SPOKEN = 8;
@@ -44,7 +44,7 @@ const EVERYONE = { name: TEXT.crowd.everyone, index: Infinity, me: false };
 export function bettors() {
   const { players, isCrowd, displayedBets, totals } = game;
   const shown = players
-    .filter(({ me, index }) => !isCrowd || me || index === highlightedIndex)
+    .filter(({ me, index }) => !isCrowd || me || index === state.highlightedIndex)
     .map((player) => (player.me ? { ...player, stakes: displayedBets } : player));
   return isCrowd ? [...shown, { ...EVERYONE, stakes: totals.chips }] : shown;
 }
@@ -69,7 +69,7 @@ export function stakesOn(name, oddsName = "") {
         odds,
         mark: game.betControls.get(name)?.is_working === false ? TEXT.off : mark,
         areOddsOff: game.betControls.get(oddsName)?.is_working === false,
-        isPending: Boolean(pending[name] || pending[oddsName]),
+        isPending: Boolean(betting.pending[name] || betting.pending[oddsName]),
         offersOdds: !odds && name.includes(" ") && game.areas.get(oddsName)?.closed_reason === "",
       };
     });
@@ -83,7 +83,7 @@ export function stakesOn(name, oddsName = "") {
  */
 export function chipRow(stakes, room) {
   /** @param {Stake} stake */
-  const rank = ({ player }) => (player.index === highlightedIndex ? 0 : player.me ? 1 : 2);
+  const rank = ({ player }) => (player.index === state.highlightedIndex ? 0 : player.me ? 1 : 2);
   const sorted = [...stakes].sort((a, b) => rank(a) - rank(b));
   const isCrowded = stakes.length > room;
   if (isBigScreen) {
@@ -109,9 +109,9 @@ const DOTS = h("b.folded", "···");
  * @param {Stake["player"]} player
  */
 function colorClass({ index }) {
-  const emphasis = index === highlightedIndex ? " highlighted" : " dimmed";
+  const emphasis = index === state.highlightedIndex ? " highlighted" : " dimmed";
   if (index === EVERYONE.index) return "everyone";
-  return playerClass(colorOf(index)) + (highlightedIndex < 0 ? "" : emphasis);
+  return playerClass(colorOf(index)) + (state.highlightedIndex < 0 ? "" : emphasis);
 }
 
 /** @param {Stake} stake */
@@ -158,7 +158,7 @@ const MATCH_COLORS = [5, 25, 100]; // A match's chips look like the chips with t
 export function chipTray(isDisabled, name = "chip") {
   /** @param {number} n @param {number} index */
   const chipOption = (n, index) => {
-    const radio = { type: "radio", name, value: n, checked: n === selectedChip };
+    const radio = { type: "radio", name, value: n, checked: n === betting.chip };
     const input = h("input", { ...radio, onchange: () => selectChip(n) });
     const color = game.view.match ? MATCH_COLORS[index] : n;
     return h(`label.chip c${color}`, input, h("span.centered", n));

@@ -1,17 +1,17 @@
 /** @file Follows the table's state, and updates the game model and the viewer's seat from it. */
 
 import {
+  betting,
   dropConfirmedChanges,
   forgetBets,
-  hasBetSinceRoll,
+  forgetPendingHeights,
   noteRebuy,
-  pending,
   startBettingRound,
 } from "../../game/betting.js";
 import {
   checkedGame,
+  checks,
   resetRollValidity,
-  rollValidity,
   trackEarlyRoll,
   verifyRecentRolls,
 } from "../../game/checks.js";
@@ -27,19 +27,19 @@ import { hasLeft } from "../../panels/actions.js";
 import { TEXT } from "../../texts/table.js";
 import { closeSheet, toast } from "../../ui/dialog.js";
 import { $ } from "../../ui/dom.js";
-import { houseEdges } from "./bet_sheets.js";
 import { smallScreen, wideScreen } from "./felt.js";
+import { state } from "./state.js";
+
+const { connection } = state;
 
 // A guest who returns to the tab or reconnects is seated again, in case the seat has timed out.
-let shouldSit = !isOwner;
-document.addEventListener("visibilitychange", () => (shouldSit ||= !isOwner && !document.hidden));
+document.addEventListener("visibilitychange", () => {
+  connection.shouldSit ||= !isOwner && !document.hidden;
+});
 
-export let pageHost = ""; // The player whose computer served this page.
-export let failoverNotice = ""; // Shown while the page uses another member's guest server.
 // After a failover the original server is down, so a reload would fail. Ask for confirmation.
 addEventListener("beforeunload", (event) => hasFailedOver() && !isOnSite && event.preventDefault());
 
-let isInOtherTab = false;
 /** False for the owner, and on a big screen that only watches. */
 const hasGuestKey = !isOwner && hasControls;
 
@@ -48,8 +48,8 @@ function forgetTable() {
   dropOutbox();
   forgetBets();
   resetRollValidity();
-  houseEdges.clear();
-  shouldSit = true;
+  state.houseEdges.clear();
+  connection.shouldSit = true;
   closeSheet();
 }
 
@@ -62,7 +62,7 @@ function forgetTable() {
  * @param {() => void} options.onDisconnect Called after each failure.
  */
 export async function connect({ comesFromLobby, onGuestUpdate, onDisconnect }) {
-  shouldSit ||= !isTableScreen && (comesFromLobby || app.practice);
+  connection.shouldSit ||= !isTableScreen && (comesFromLobby || app.practice);
   for (const size of [smallScreen, wideScreen])
     size.addEventListener("change", () => game && redraw());
   [$("headline").textContent, $("hint").textContent] = TEXT.status.loading;
@@ -73,7 +73,7 @@ export async function connect({ comesFromLobby, onGuestUpdate, onDisconnect }) {
     });
   /** @param {string} message */
   const onFailure = (message) => {
-    shouldSit = !isOwner;
+    connection.shouldSit = !isOwner;
     onDisconnect();
     if (game) {
       game.connectionError = message || TEXT.blocked.disconnected;
@@ -82,7 +82,7 @@ export async function connect({ comesFromLobby, onGuestUpdate, onDisconnect }) {
     } else if (message) $("hint").textContent = message;
   };
   const onReplaced = () => {
-    isInOtherTab = true;
+    connection.isInOtherTab = true;
     if (game) game.isInOtherTab = true;
     redraw();
   };
@@ -97,28 +97,30 @@ function onState(next, onGuestUpdate) {
   if (hasMoved) forgetTable();
   const before = game;
   const view = hasControls ? next.view : { ...next.view, me: -1, join_requests: [] };
-  setGame({ ...checkedGame({ ...next, view }), isInOtherTab });
+  setGame({ ...checkedGame({ ...next, view }), isInOtherTab: connection.isInOtherTab });
   if (hasGuestKey) guest.useTable(game);
-  pageHost ||= game.host;
+  connection.pageHost ||= game.host;
   game.shooterChange = hasMoved ? null : detectShooterChange(game, before);
   if (before?.server.url && before.server !== game.server) {
     // The heights that a fallback reported may be forged.
-    for (const change of Object.values(pending)) change.height = 0;
+    forgetPendingHeights();
   }
   dropConfirmedChanges();
   if (hasControls && before && before.host !== game.host) {
     const text = isOnSite ? TEXT.failedOver : `${TEXT.failedOver} ${TEXT.doNotReload}`;
-    failoverNotice = hasFailedOver() ? fill(text, { previous: before.host, name: game.host }) : "";
-    if (failoverNotice) toast(failoverNotice);
+    connection.failoverNotice = hasFailedOver()
+      ? fill(text, { previous: before.host, name: game.host })
+      : "";
+    if (connection.failoverNotice) toast(connection.failoverNotice);
   }
   // Proofs that were unavailable may be available after reconnecting, so retry those rolls.
   if (before?.connectionError) resetRollValidity((isValid) => isValid !== null);
-  game.rollValidity = rollValidity;
+  game.rollValidity = checks.rollValidity;
   if (before && before.view.rolls !== view.rolls) startBettingRound();
   if (before?.isMember && game.boughtIn > before.boughtIn) noteRebuy();
-  if (hasBetSinceRoll) game.winnings = {};
-  if (shouldSit && game.isMember && !game.connectionError) {
-    shouldSit = false;
+  if (betting.hasBetSinceRoll) game.winnings = {};
+  if (connection.shouldSit && game.isMember && !game.connectionError) {
+    connection.shouldSit = false;
     if (!(game.isSeated || view.ended || game.isRemoved || hasLeft() || view.dice_text))
       submit([op.sit()]);
   }

@@ -1,7 +1,7 @@
 /** @file Draws the betting areas with everyone's chips. */
 
 import { blockedReason, closedReason, describeBet } from "../../game/bets.js";
-import { pending, placeCombination } from "../../game/betting.js";
+import { betting, placeCombination } from "../../game/betting.js";
 import { areaOf, BOX_NUMBERS, lineOddsBet } from "../../game/model.js";
 import { capitalize, fill, signed } from "../../lib/format.js";
 import { game } from "../../lib/store.js";
@@ -227,7 +227,7 @@ function moreBetsButton(onclick) {
   /** @param {Stakes} amounts */
   const sum = (amounts) =>
     Object.entries(amounts).reduce((total, [name, n]) => total + (isHidden(name) ? n : 0), 0);
-  const isPending = Object.keys(pending).some(isHidden);
+  const isPending = Object.keys(betting.pending).some(isHidden);
   const stakes = bettors()
     .map((player) => ({
       player,

@@ -16,6 +16,7 @@ import { $, h, patch } from "../../ui/dom.js";
 import { dice as drawDice } from "../../ui/icons.js";
 import { colorOf, initial, playerClass } from "../../ui/player.js";
 import { fromHex, readProof, toHex } from "../../verify/proof.js";
+import { state } from "./state.js";
 
 /** @param {string} name */
 const rolledBy = (name) => fill(name ? TEXT.rolledBy : TEXT.rolledByOne, { name });
@@ -71,9 +72,6 @@ const smallDice = (dice) => h("span.small-dice", drawDice(dice));
  * @property {number} [epoch]
  */
 
-/** @type {Map<string, ProofEntry>} A key includes `rollKey`, so a changed roll loses its message. */
-const proofCache = new Map();
-
 /**
  * Return the fields of a `ProofEntry` for a node's reply, which may be an error or malformed.
  *
@@ -96,6 +94,7 @@ function readSecrets(reply) {
  * @param {number} number
  */
 function loadProof(key, serial, number) {
+  const { proofCache } = state;
   if (!proofCache.has(key)) {
     /** @type {ProofEntry} */
     const entry = { dice: null, secrets: [], message: "" };
@@ -197,17 +196,16 @@ function payoutSection(game, number) {
   ];
 }
 
-let selectedRoll = 0; // The number of the roll that the roll sheet shows.
-
 /** @param {number} number */
 function selectRoll(number) {
-  selectedRoll = number;
+  state.selectedRoll = number;
   if ($("sheet").open) refreshSheet();
   else openSheet(rollSheet);
 }
 
 /** Return the recent rolls with each player's result, newest first. A tap selects a roll. */
 function rollList() {
+  const { selectedRoll } = state;
   /** @param {number[]} entry */
   const result = ([index, net]) =>
     h(
@@ -230,15 +228,15 @@ function rollList() {
 function rollSheet() {
   /** @param {"earlier" | "later"} id @param {number} delta */
   const navButton = (id, delta) => {
-    const target = selectedRoll + delta;
+    const target = state.selectedRoll + delta;
     const onclick = () => selectRoll(target);
     const disabled = target < 1 || target > game.view.rolls;
     return h("button.secondary", { id, onclick, disabled }, TEXT.rollSheet[id]);
   };
   return [
-    ...payoutSection(game, selectedRoll),
+    ...payoutSection(game, state.selectedRoll),
     rollList(),
-    fairnessSection(game, selectedRoll),
+    fairnessSection(game, state.selectedRoll),
     h("div.row", navButton("earlier", -1), navButton("later", 1)),
   ];
 }

@@ -3,14 +3,13 @@
 import { roomOn, roundStake, trayChips } from "../../game/amounts.js";
 import { closedReason } from "../../game/bets.js";
 import {
-  chip,
+  betting,
   isKnownStake,
   onToolButton,
   placeBet,
   selectChip,
   selectTool,
   takeDown,
-  tool,
 } from "../../game/betting.js";
 import { areaOf } from "../../game/model.js";
 import { fill } from "../../lib/format.js";
@@ -20,6 +19,7 @@ import { toast } from "../../ui/dialog.js";
 import { $ } from "../../ui/dom.js";
 import { openBetSheet, openMyBets, openOddsSheet } from "./bet_sheets.js";
 import { onSwipe } from "./rail.js";
+import { state } from "./state.js";
 
 const LONG_PRESS_MS = 480;
 const SWIPE_PX = 60; // Far more than a finger slips during a tap.
@@ -27,7 +27,7 @@ const SWIPE_AREAS = ".may-throw :is(#dice, #primary, #felt:not(.scrolls))"; // A
 
 /** @param {string} name */
 function onBetTap(name) {
-  const selected = tool;
+  const selected = betting.tool;
   if (selected) selectTool(null);
   if (selected) return applyTool(selected, name);
   // A line bet cannot grow once the point is set, so a tap on it asks for its odds.
@@ -36,7 +36,7 @@ function onBetTap(name) {
   const hasOdds = game.areas.get(name)?.flat && !closedReason(game, name) && !$("sheet").open;
   if (hasOdds) return openOddsSheet([name]);
   // The node says how much fits, so the player has to see a lower amount before it is signed.
-  const [n, room] = [roundStake(game, name, chip), roomOn(game, name)];
+  const [n, room] = [roundStake(game, name, betting.chip), roomOn(game, name)];
   return room > 0 && room < n ? openBetSheet(name, n) : placeBet(name);
 }
 
@@ -46,7 +46,7 @@ function onBetTap(name) {
  * @param {number} number
  */
 function onLaneTap(number) {
-  if (tool) selectTool(null);
+  if (betting.tool) selectTool(null);
   const odds = [...game.areas.values()].filter(
     (area) => area.number === number && game.myBets[area.flat],
   );
@@ -82,42 +82,38 @@ const closest = ({ target }, selector) =>
 const targetBet = (event) => closest(event, "[data-bet]")?.dataset.bet;
 /** @param {Event} event */
 const targetLane = (event) => closest(event, "[data-lane]")?.dataset.lane;
-let isGesture = false; // The current or last touch is a long press or a swipe, and so no tap.
-/** @type {?PointerEvent} */
-let swipeStart = null;
-/** @type {Timer} */
-let longPressTimer;
+const { input } = state;
 
 addEventListener("pointerdown", (event) => {
   const name = targetBet(event);
-  isGesture = false;
-  swipeStart = event.isPrimary && closest(event, SWIPE_AREAS) ? event : null; // Two fingers zoom.
-  clearTimeout(longPressTimer);
+  input.isGesture = false;
+  // Two fingers zoom.
+  input.swipeStart = event.isPrimary && closest(event, SWIPE_AREAS) ? event : null;
+  clearTimeout(input.longPressTimer);
   if (name) {
-    longPressTimer = setTimeout(() => {
-      isGesture = true;
+    input.longPressTimer = setTimeout(() => {
+      input.isGesture = true;
       openBetSheet(name);
     }, LONG_PRESS_MS);
   }
 });
 addEventListener("pointermove", ({ clientX, clientY }) => {
-  if (!swipeStart || isGesture) return;
-  const across = clientX - swipeStart.clientX;
-  const distance = Math.hypot(across, clientY - swipeStart.clientY);
+  if (!input.swipeStart || input.isGesture) return;
+  const across = clientX - input.swipeStart.clientX;
+  const distance = Math.hypot(across, clientY - input.swipeStart.clientY);
   if (distance < SWIPE_PX) return;
-  isGesture = true;
-  clearTimeout(longPressTimer);
+  input.isGesture = true;
+  clearTimeout(input.longPressTimer);
   onSwipe(across / distance);
 });
 function endGesture() {
-  clearTimeout(longPressTimer);
-  swipeStart = null;
-  setTimeout(() => (isGesture = false), 400);
+  clearTimeout(input.longPressTimer);
+  input.swipeStart = null;
+  setTimeout(() => (input.isGesture = false), 400);
 }
 for (const type of ["pointerup", "pointercancel", "scroll"])
   addEventListener(type, endGesture, true);
 addEventListener("contextmenu", (event) => targetBet(event) && event.preventDefault());
-let wasSheetOpen = false;
 /**
  * Ignore the click that ends a gesture. It would place a bet, or hit the sheet that has just opened.
  * Likewise, if the first tap of a double tap opens or closes the sheet, the second hits another button.
@@ -125,9 +121,9 @@ let wasSheetOpen = false;
  * @param {MouseEvent} event
  */
 function dropStrayClick(event) {
-  const isStray = event.detail > 1 && $("sheet").open !== wasSheetOpen;
-  if (!isStray) wasSheetOpen = $("sheet").open;
-  if (isStray || isGesture) event.stopPropagation();
+  const isStray = event.detail > 1 && $("sheet").open !== input.wasSheetOpen;
+  if (!isStray) input.wasSheetOpen = $("sheet").open;
+  if (isStray || input.isGesture) event.stopPropagation();
 }
 addEventListener("click", dropStrayClick, true);
 document.addEventListener("click", (event) => {
@@ -143,13 +139,14 @@ const TOOL_KEYS = { i: "explain", p: "press", Delete: "down" };
 const ARROW_KEYS = { ArrowLeft: [-1, 0], ArrowRight: [1, 0], ArrowUp: [0, -1], ArrowDown: [0, 1] };
 
 document.addEventListener("keydown", (event) => {
-  if (event.key === "Escape" && tool) selectTool(null);
+  if (event.key === "Escape" && betting.tool) selectTool(null);
   const name = targetBet(event);
   if (!(name || targetLane(event)) || event.ctrlKey || event.metaKey || event.altKey) return;
   if (event.key in ARROW_KEYS) {
     nearestBet(/** @type {Element} */ (event.target), ARROW_KEYS[event.key])?.focus();
     event.preventDefault();
-  } else if (/^[1-5]$/.test(event.key)) selectChip(trayChips(game)[Number(event.key) - 1] ?? chip);
+  } else if (/^[1-5]$/.test(event.key))
+    selectChip(trayChips(game)[Number(event.key) - 1] ?? betting.chip);
   else if (event.key === "u") onToolButton("undo");
   else if (name && event.key in TOOL_KEYS) applyTool(TOOL_KEYS[event.key], name);
 });

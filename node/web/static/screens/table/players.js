@@ -10,15 +10,13 @@ import { netClass } from "../../ui/controls.js";
 import { $, h, patch } from "../../ui/dom.js";
 import { die } from "../../ui/icons.js";
 import { avatar, playerClass } from "../../ui/player.js";
+import { state } from "./state.js";
 
 const PLAYERS_WITHOUT_SCROLLING = 8;
 
-/** The index of the player whose bets are highlighted on the felt, or -1. */
-export let highlightedIndex = -1;
-
 /** @param {number} index */
 function toggleHighlight(index) {
-  highlightedIndex = index === highlightedIndex ? -1 : index;
+  state.highlightedIndex = index === state.highlightedIndex ? -1 : index;
   redraw();
 }
 
@@ -34,7 +32,8 @@ export function drawPlayers(game) {
   if (isBigScreen || game.isCrowd) players.sort((a, b) => b.net - a.net);
   if (isLong && !isBigScreen) players.sort((a, b) => Number(b.me) - Number(a.me));
   if (game.isCrowd) players.splice(PLAYERS_WITHOUT_SCROLLING);
-  if (!players.some((player) => player.index === highlightedIndex)) highlightedIndex = -1;
+  if (!players.some((player) => player.index === state.highlightedIndex))
+    state.highlightedIndex = -1;
   $("players").className = game.isCrowd ? "leaders" : isLong ? "long" : "";
   patch($("players"), players.map(playerItem));
   patch($("crowd"), game.isCrowd && crowdSummary(game));
@@ -74,7 +73,7 @@ function playerItem({ name, index, color, me, status, bought_in: boughtIn, net }
   ];
   const button = {
     title: `${name}: ${TEXT.highlightBets}`,
-    "aria-pressed": String(index === highlightedIndex),
+    "aria-pressed": String(index === state.highlightedIndex),
     onclick: () => toggleHighlight(index),
   };
   // The stripes of a repeated color would be behind the text, so only the avatar has them.

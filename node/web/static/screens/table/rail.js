@@ -2,15 +2,7 @@
 
 import { availableChips, chipsInPlay, suggestedStake } from "../../game/amounts.js";
 import { blockedReason } from "../../game/bets.js";
-import {
-  chip,
-  hasBetSinceRoll,
-  onToolButton,
-  placeBet,
-  repeatBets,
-  selectTool,
-  tool,
-} from "../../game/betting.js";
+import { betting, onToolButton, placeBet, repeatBets, selectTool } from "../../game/betting.js";
 import { nextStep, updateTapGuard } from "../../game/next_step.js";
 import { op, submit } from "../../game/operations.js";
 import { countdownOf } from "../../game/stickman.js";
@@ -25,15 +17,11 @@ import { openMyBets } from "./bet_sheets.js";
 import { chipTray } from "./chips.js";
 import { switchView } from "./simple.js";
 import { dial, hidesResult, showThrow } from "./stage.js";
+import { state } from "./state.js";
 
 /** @import { NextStep, Step } from "../../game/next_step.js" */
 
-let tapGuard = { actions: "", enabledAt: 0 }; // See `updateTapGuard`.
-/** @type {Timer} */
-let tapGuardTimer;
-let isHandlingTap = false; // True while a tap on the primary or secondary button is handled.
-
-let myChips = { available: 0, inPlay: 0 }; // As shown.
+const { rail } = state;
 
 /** @type {NextStep[2][]} */
 const THROW_STEPS = ["roll", "rollAnyway"];
@@ -50,14 +38,14 @@ export function onSwipe(aim) {
 
 /** @param {Step} step @param {number} [aim] */
 function onStepButton(step, aim = 0.5) {
-  if (performance.now() < tapGuard.enabledAt) return;
-  isHandlingTap = true;
+  if (performance.now() < rail.tapGuard.enabledAt) return;
+  rail.isHandlingTap = true;
   ACTIONS[step]?.(aim);
-  isHandlingTap = false;
+  rail.isHandlingTap = false;
 }
 
 /** @param {string} name */
-const suggestedBet = (name) => () => placeBet(name, suggestedStake(game, name, chip));
+const suggestedBet = (name) => () => placeBet(name, suggestedStake(game, name, betting.chip));
 /** @param {number} aim */
 const throwDice = (aim) => showThrow(game, submit([op.roll()]), aim);
 
@@ -92,7 +80,7 @@ function toolButtons(inert) {
   /** @param {[string, string]} tool */
   const toolButton = ([name, text]) => {
     const onclick = () => onToolButton(name);
-    const isPressed = name in TEXT.toolPrompt && String(tool === name);
+    const isPressed = name in TEXT.toolPrompt && String(betting.tool === name);
     return h("button", { id: `tool-${name}`, "aria-pressed": isPressed, inert, onclick }, text);
   };
   const otherView = PLAIN.views[game.isSimple ? "full" : "simple"];
@@ -105,13 +93,12 @@ function toolButtons(inert) {
 }
 
 export function drawRail() {
-  const ui = { chip, tool, hasBetSinceRoll };
-  const [step, values, secondaryStep] = nextStep(game, ui);
-  tapGuard = updateTapGuard(tapGuard, [step, secondaryStep], isHandlingTap);
-  const guardMs = tapGuard.enabledAt - performance.now();
+  const [step, values, secondaryStep] = nextStep(game, betting);
+  rail.tapGuard = updateTapGuard(rail.tapGuard, [step, secondaryStep], rail.isHandlingTap);
+  const guardMs = rail.tapGuard.enabledAt - performance.now();
   const ariaDisabled = guardMs > 0 ? "true" : null;
-  clearTimeout(tapGuardTimer);
-  if (ariaDisabled) tapGuardTimer = setTimeout(drawRail, guardMs + 1);
+  clearTimeout(rail.tapGuardTimer);
+  if (ariaDisabled) rail.tapGuardTimer = setTimeout(drawRail, guardMs + 1);
   const [label, caption] = TEXT.step[step].map((text) => fill(text, values));
   const mayThrow = THROW_STEPS.includes(step) || THROW_STEPS.includes(secondaryStep);
   $("table").classList.toggle("may-throw", mayThrow);
@@ -121,12 +108,13 @@ export function drawRail() {
     const onclick = () => onStepButton(key);
     return h(`button.${id} ${style}`, { id, "aria-disabled": ariaDisabled, onclick }, content);
   };
-  if (!hidesResult(game)) myChips = { available: availableChips(game), inPlay: chipsInPlay(game) };
-  const { available, inPlay } = myChips;
+  if (!hidesResult(game))
+    rail.myChips = { available: availableChips(game), inPlay: chipsInPlay(game) };
+  const { available, inPlay } = rail.myChips;
   const stackNote = inPlay ? fill(TEXT.inPlay, { n: inPlay }) : TEXT.chips;
   const stack = h("p", h("strong", chips(available)), h("span", stackNote));
   const isBroke = step === "rebuy" && !available;
-  const countdown = !isBlocked && !tool && countdownOf(game);
+  const countdown = !isBlocked && !betting.tool && countdownOf(game);
   // Screen readers get the countdown from the status area.
   const ring =
     countdown &&

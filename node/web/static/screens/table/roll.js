@@ -11,6 +11,7 @@ import { $, h, patch } from "../../ui/dom.js";
 import { die } from "../../ui/icons.js";
 import { colorOf, playerClass } from "../../ui/player.js";
 import { shortAmount } from "./chips.js";
+import { state } from "./state.js";
 
 const FLIGHT_MS = 650; // From the shooter's hand to the back wall, and back to the middle.
 const LANDING_MS = 350; // The least time in which a spinning die comes to rest.
@@ -27,22 +28,16 @@ const MOVING_CHIPS_MAX = 32;
 
 const reducedMotion = matchMedia("(prefers-reduced-motion: reduce)");
 
-/** @type {{element: HTMLElement, spin: Animation}[]} The dice that wait for their result. */
-let tumbling = [];
-let thrownAt = 0;
-let landsAt = 0;
-/** @type {?Animation} Runs from a result until its dice lie still. */
-let landing = null;
-let elementCount = 0; // A new id makes `patch` create a new element, which has no animations.
+const { motion } = state;
 
 /** Return the animation time in ms. It is constant within a redraw, so animations start together. */
 const now = () => Number(document.timeline.currentTime);
 
 /** Return true while dice with a known result are still moving. A redraw follows. */
-export const isLanding = () => landing !== null && landing.playState !== "finished";
+export const isLanding = () => motion.landing !== null && motion.landing.playState !== "finished";
 
 /** Return the milliseconds until the dice of the latest result lie still. */
-export const msUntilLanded = () => Math.max(0, landsAt - now());
+export const msUntilLanded = () => Math.max(0, motion.landsAt - now());
 
 /**
  * Return a point of an element in the layer's pixels, which the big screen zooms.
@@ -70,7 +65,7 @@ const turned = ([x, y, z]) =>
  * @param {Child[]} nodes
  */
 function spawn(part, nodes) {
-  const boxes = nodes.map((node) => h("div", { id: `moving-${elementCount++}` }, node));
+  const boxes = nodes.map((node) => h("div", { id: `moving-${motion.elementCount++}` }, node));
   patch($(part), boxes);
   return /** @type {HTMLElement[]} */ ([...$(part).children]);
 }
@@ -93,11 +88,12 @@ function clearAfter(part, element, animation) {
  * @param {number} aim The direction, from -1 (to the left) to 1 (to the right).
  */
 export function tumble(count, aim) {
-  if (tumbling.length || reducedMotion.matches) return;
-  thrownAt = now();
+  if (motion.tumbling.length || reducedMotion.matches) return;
+  motion.thrownAt = now();
   const faces = [1, 2, 3, 4, 5, 6].map((n) => h("i", die(n)));
   const size = Number.parseFloat(getComputedStyle($("thrown")).fontSize);
-  tumbling = spawn("thrown", Array(count).fill(h("div.cube", faces))).map((element, index) => {
+  const cubes = spawn("thrown", Array(count).fill(h("div.cube", faces)));
+  motion.tumbling = cubes.map((element, index) => {
     element.querySelectorAll("i").forEach((face, side) => {
       const [x, y] = FACE_DEGREES[side + 1];
       face.style.transform = `rotateX(${-x}deg) rotateY(${-y}deg) translateZ(0.49em)`;
@@ -128,8 +124,8 @@ export function tumble(count, aim) {
 
 /** Take away the dice that have no result. */
 export function stopTumbling() {
-  if (tumbling.length) patch($("thrown"));
-  tumbling = [];
+  if (motion.tumbling.length) patch($("thrown"));
+  motion.tumbling = [];
 }
 
 /**
@@ -139,10 +135,10 @@ export function stopTumbling() {
  */
 export function land(faces) {
   tumble(faces.length, 0.5); // The result can arrive without any news of the throw.
-  const duration = Math.max(LANDING_MS, thrownAt + FLIGHT_MS - now());
-  landsAt = now() + duration;
+  const duration = Math.max(LANDING_MS, motion.thrownAt + FLIGHT_MS - now());
+  motion.landsAt = now() + duration;
   if (reducedMotion.matches) return stopTumbling();
-  tumbling.splice(0).forEach(({ element, spin }, index) => {
+  motion.tumbling.splice(0).forEach(({ element, spin }, index) => {
     const progress = spin.effect?.getComputedTiming().progress ?? 0;
     const from = SPIN_DEGREES.map((degrees) => degrees * progress);
     const rest = [...FACE_DEGREES[faces[index]], index % 2 ? 11 : -8];
@@ -163,8 +159,8 @@ export function land(faces) {
     home.animate({ opacity: [0, 0] }, duration + AFTER_LANDING_MS);
   });
   if (isLanding()) return; // A quick series of rolls must not put off the redraw.
-  landing = $("thrown").animate(null, duration);
-  landing.onfinish = redraw;
+  motion.landing = $("thrown").animate(null, duration);
+  motion.landing.onfinish = redraw;
 }
 
 /**

@@ -2,7 +2,7 @@
 
 import { affordableStake, profit, suggestedStake } from "../../game/amounts.js";
 import { blockedReason, describeBet } from "../../game/bets.js";
-import { chip, placeBet, selectTool } from "../../game/betting.js";
+import { betting, placeBet, selectTool } from "../../game/betting.js";
 import { lineOddsBet } from "../../game/model.js";
 import { TAP_GUARD_MS } from "../../game/next_step.js";
 import { fill, formatList } from "../../lib/format.js";
@@ -16,13 +16,11 @@ import { toast } from "../../ui/dialog.js";
 import { $, h, patch } from "../../ui/dom.js";
 import { chipRow, stakesOn } from "./chips.js";
 import { outlookStrip, standingLine } from "./outlook.js";
+import { state } from "./state.js";
 
 const LIKELY_NUMBERS = [6, 8, 5]; // Two of these are offered besides the point.
 
-/** @type {{prices: Stakes, chip: number, stake?: number}} What the cards were last drawn with. */
-let shown = { prices: {}, chip: 0 };
-/** @type {Timer} Runs while the cards ignore taps. */
-let guardTimer;
+const { simple } = state;
 
 const usualView = () => (game.view.match || app?.practice ? "simple" : "full");
 // Each default has its own stored choice, so a switch in a match does not change a Casino table.
@@ -71,11 +69,11 @@ const titleOf = (name) => (plainBet(name) ?? describeBet(game, name))[0];
  */
 function card(area) {
   const { name } = area;
-  const n = shown.prices[name];
+  const n = simple.shown.prices[name];
   const isShort = affordableStake(game, name, Infinity) && !affordableStake(game, name);
   const [limit, advice] = isShort ? PLAIN.tooFewChips : PLAIN.atLimit;
   const refusal = blockedReason(game) || (n ? "" : advice);
-  const isGuarded = Boolean(guardTimer);
+  const isGuarded = Boolean(simple.guardTimer);
   const wins = fill(area.win ? TEXT.odds.wins : PLAIN.winsAtLeast, { n: profit(area, n) || n });
   const mine = stakesOn(name).filter(({ player }) => player.me);
   return h(
@@ -146,16 +144,20 @@ function otherBetsLine(offered) {
  * @param {string[]} offered
  */
 function updatePrices(offered) {
-  const before = shown;
-  const prices = offered.map((name) => [name, suggestedStake(game, name, chip)]);
-  shown = { prices: Object.fromEntries(prices), chip, stake: game.view.match?.stake };
-  const hasChosenChip = chip !== before.chip && shown.stake === before.stake;
+  const before = simple.shown;
+  const prices = offered.map((name) => [name, suggestedStake(game, name, betting.chip)]);
+  simple.shown = {
+    prices: Object.fromEntries(prices),
+    chip: betting.chip,
+    stake: game.view.match?.stake,
+  };
+  const hasChosenChip = betting.chip !== before.chip && simple.shown.stake === before.stake;
   const isSameOrder = String(offered) === String(Object.keys(before.prices));
-  const hasRisen = offered.some((name) => shown.prices[name] > before.prices[name]);
+  const hasRisen = offered.some((name) => simple.shown.prices[name] > before.prices[name]);
   if (isSameOrder && (hasChosenChip || !hasRisen)) return;
-  clearTimeout(guardTimer);
-  guardTimer = setTimeout(() => {
-    guardTimer = undefined;
+  clearTimeout(simple.guardTimer);
+  simple.guardTimer = setTimeout(() => {
+    simple.guardTimer = undefined;
     redraw();
   }, TAP_GUARD_MS);
 }

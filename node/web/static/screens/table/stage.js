@@ -21,11 +21,12 @@ import {
   stopTumbling,
   tumble,
 } from "./roll.js";
+import { state } from "./state.js";
 
 /** @typedef {ReturnType<typeof statusOf>} Status */
 /**
  * @typedef {object} Shown
- * @property {string} chain
+ * @property {?string} chain Null before the first call.
  * @property {number} rolls
  * @property {number} landed
  * @property {boolean} isOut
@@ -37,12 +38,7 @@ const HOT_ROLLS = 6; // A hand glows from this length on.
 const HOTTEST_ROLLS = 18;
 export const LAST_SECONDS = 3;
 
-/** @type {Shown} What the previous call of `drawStage` showed. Cues announce the changes. */
-let shown;
-/** The viewer's last throw. `height` is that of its block, and 0 if the table has refused it. */
-let myThrow = { chain: "", rolls: 0, aim: 0, height: 0 };
-let hand = 0; // The length of the hand, as shown.
-let hasUnshownPayouts = false;
+const { stage } = state;
 
 /**
  * Return true while the chips, the puck and the history stay as they were, so that they do not give
@@ -61,7 +57,7 @@ export const hidesResult = (game) => isLanding() && !game.hasBetSinceRoll;
  */
 export async function showThrow({ chain, view: { rolls } }, answer, aim) {
   const thrown = { chain, rolls, aim, height: Infinity };
-  myThrow = thrown;
+  stage.myThrow = thrown;
   redraw();
   thrown.height = await answer;
   redraw();
@@ -73,6 +69,7 @@ export async function showThrow({ chain, view: { rolls } }, answer, aim) {
  * @param {Game} game
  */
 function areDiceOut(game) {
+  const { myThrow } = stage;
   const isMine = myThrow.chain === game.chain && myThrow.rolls === game.view.rolls;
   return !game.earlyRoll && (game.rolling || (isMine && game.view.height < myThrow.height));
 }
@@ -84,8 +81,8 @@ function areDiceOut(game) {
  */
 export function drawStage(game) {
   const status = statusOf(game);
-  const before = shown?.chain === game.chain ? shown : null;
-  shown = {
+  const before = stage.shown.chain === game.chain ? stage.shown : null;
+  stage.shown = {
     chain: game.chain,
     rolls: game.view.rolls,
     // The dice land before the roll is settled, if the node has reconstructed them.
@@ -94,12 +91,13 @@ export function drawStage(game) {
     turn: turnOf(game),
     seconds: countdownOf(game)?.seconds,
   };
-  const isNewRoll = before?.landed !== shown.landed;
-  $("table").classList.toggle("my-turn", Boolean(shown.turn));
+  const isNewRoll = before?.landed !== stage.shown.landed;
+  $("table").classList.toggle("my-turn", Boolean(stage.shown.turn));
   drawStatus(game, status, isNewRoll);
   drawDice(game);
-  animateRoll(game, before ?? shown);
-  hasUnshownPayouts = before !== null && (hasUnshownPayouts || game.view.rolls > before.rolls);
+  animateRoll(game, before ?? stage.shown);
+  stage.hasUnshownPayouts =
+    before !== null && (stage.hasUnshownPayouts || game.view.rolls > before.rolls);
   if (!hidesResult(game)) drawOutcome(game);
   // A big screen that only watches is silent: it often runs beside a player's tab.
   if (before && hasControls) playCues(game, status, before);
@@ -119,6 +117,7 @@ function turnOf(game) {
 
 /** @param {Game} game @param {Shown} before */
 function animateRoll(game, before) {
+  const { shown, myThrow } = stage;
   const roll = game.earlyRoll ?? game.recentRolls.at(-1);
   const isStuck = game.connectionError || game.waitingFor.length || game.isInOtherTab;
   if (shown.isOut && !isStuck) tumble(game.hasPuck ? 2 : 3, game.rolling ? 0.5 : myThrow.aim);
@@ -130,6 +129,7 @@ function animateRoll(game, before) {
 
 /** @param {Game} game @param {Status} status @param {Shown} before */
 function playCues(game, { net }, before) {
+  const { shown } = stage;
   if (shown.isOut && !before.isOut) cue("throw");
   if (shown.landed > before.landed) cue("roll");
   if (game.view.rolls > before.rolls) {
@@ -155,23 +155,26 @@ function drawStatus(game, { headline, result, hint, net, isCall }, isNewRoll) {
   patch($("hint"), h("b", { class: net < 0 && "down" }, result), ` ${hint}`);
 }
 
-let fullDial = { deadline: 0, seconds: 0 };
-
 /**
  * Return the seconds that are left as a ring, which was full when their deadline first appeared.
  *
  * @param {Countdown} countdown
  */
 export function dial({ deadline, seconds }) {
-  if (deadline !== fullDial.deadline) fullDial = { deadline, seconds };
+  if (deadline !== stage.fullDial.deadline) stage.fullDial = { deadline, seconds };
   const circle = { cx: 20, cy: 20, r: 18 };
-  const arc = { ...circle, pathLength: fullDial.seconds, "stroke-dasharray": `${seconds} 9999` };
+  const arc = {
+    ...circle,
+    pathLength: stage.fullDial.seconds,
+    "stroke-dasharray": `${seconds} 9999`,
+  };
   const attributes = { viewBox: "0 0 40 40", "aria-hidden": "true" };
   return h("svg.dial", attributes, h("circle", circle), h("circle", arc));
 }
 
 /** @param {Game} game */
 function drawDice(game) {
+  const { shown, hand } = stage;
   const roll = shown.isOut ? null : (game.earlyRoll ?? game.recentRolls.at(-1));
   const dice = roll?.dice ?? (game.hasPuck ? [0, 0] : [0, 0, 0]);
   const heat = Math.min(1, Math.max(0, hand - HOT_ROLLS + 1) / (HOTTEST_ROLLS - HOT_ROLLS + 1));
@@ -193,13 +196,13 @@ function drawDice(game) {
  * @param {Game} game
  */
 function drawOutcome(game) {
-  hand = game.hasPuck ? handLength(game.recentRolls) : 0;
+  stage.hand = game.hasPuck ? handLength(game.recentRolls) : 0;
   drawDice(game);
   drawHistory(game);
   drawPlayers(game);
   const roll = game.recentRolls.at(-1);
-  if (hasUnshownPayouts && roll) moveChips(roll, game.view.me);
-  hasUnshownPayouts = false;
+  if (stage.hasUnshownPayouts && roll) moveChips(roll, game.view.me);
+  stage.hasUnshownPayouts = false;
   $("puck").className = game.point ? "is-on" : "";
   patch(
     $("puck"),

@@ -1,17 +1,10 @@
 /** @file The table screen: draws its parts from the game model. */
 
-import {
-  hasBetSinceRoll,
-  isKnownStake,
-  isSinceRebuy,
-  keepChipInTray,
-  pending,
-  tool,
-} from "../../game/betting.js";
+import { betting, isKnownStake, isSinceRebuy, keepChipInTray } from "../../game/betting.js";
 import { cancelVerifiedRedraw } from "../../game/checks.js";
 import { onFeedback } from "../../game/feedback.js";
 import { withPendingBets } from "../../game/model.js";
-import { waitingTaps } from "../../game/operations.js";
+import { sending } from "../../game/operations.js";
 import { game, redraw } from "../../lib/store.js";
 import { isBigScreen } from "../../lib/viewer.js";
 import { msUntil } from "../../net/api.js";
@@ -24,29 +17,29 @@ import { drawFelt } from "./felt.js";
 import { drawRail } from "./rail.js";
 import { drawSimpleView, showsSimpleView } from "./simple.js";
 import { drawStage, hidesResult } from "./stage.js";
+import { state } from "./state.js";
 import "./input.js";
 
 const SECOND_MS = 1000;
-
-/** @type {Timer} Redraws once a second while one of the table's timers is running. */
-let countdownTimer;
 
 onFeedback({ say: toast, stakeChanged: () => cue("bet"), resultsChecked: refreshSheet });
 
 /** Add the state that only the page has to the game model. Precedes the drawing of any screen. */
 export function updateModel() {
   cancelVerifiedRedraw();
-  clearTimeout(countdownTimer);
+  clearTimeout(state.countdownTimer);
   const remaining = [game.view.roll_allowed_ms, game.view.due_ms]
     .map(msUntil)
     .filter((ms) => ms > 0);
-  if (remaining.length)
-    countdownTimer = setTimeout(redraw, Math.min(...remaining.map((ms) => ms % SECOND_MS)) + 1);
+  if (remaining.length) {
+    const untilTickMs = Math.min(...remaining.map((ms) => ms % SECOND_MS));
+    state.countdownTimer = setTimeout(redraw, untilTickMs + 1);
+  }
   game.isSimple = showsSimpleView();
   keepChipInTray();
-  game.displayedBets = withPendingBets(game, pending);
-  game.isTapWaiting = waitingTaps > 0;
-  game.hasBetSinceRoll = hasBetSinceRoll;
+  game.displayedBets = withPendingBets(game, betting.pending);
+  game.isTapWaiting = sending.waitingTaps > 0;
+  game.hasBetSinceRoll = betting.hasBetSinceRoll;
   game.resolvedBets = Object.fromEntries(
     Object.entries(game.resolvedBets).filter(
       ([name, { stake, roll }]) => isKnownStake(name, stake) && isSinceRebuy(roll),
@@ -55,7 +48,7 @@ export function updateModel() {
 }
 
 export function drawTable() {
-  document.body.dataset.tool = tool ?? "";
+  document.body.dataset.tool = betting.tool ?? "";
   drawStage(game);
   if (!hidesResult(game) && !(isBigScreen && game.view.match)) {
     $("table").classList.toggle("simple", game.isSimple);

@@ -1,8 +1,8 @@
 /** @file The top bar, and the sheets that it opens. */
 
 import { describeBet } from "../../game/bets.js";
-import { receipt } from "../../game/betting.js";
-import { operationValidity } from "../../game/checks.js";
+import { betting } from "../../game/betting.js";
+import { checks } from "../../game/checks.js";
 import { clockText } from "../../game/stickman.js";
 import { fill, formatList } from "../../lib/format.js";
 import { isOnSite } from "../../lib/site.js";
@@ -18,14 +18,14 @@ import { openSheet } from "../../ui/dialog.js";
 import { h } from "../../ui/dom.js";
 import { icon } from "../../ui/icons.js";
 import { clockLine } from "./big_screen.js";
-import { failoverNotice, pageHost } from "./connection.js";
 import { wideScreen } from "./felt.js";
 import { fairnessSection } from "./history.js";
+import { state } from "./state.js";
 
 /**
  * Return the content of the top bar.
  *
- * @param {State} state
+ * @param {State} latest
  */
 export function render({ app, game }) {
   const [level, values] = trustLevel(game);
@@ -62,6 +62,9 @@ export function render({ app, game }) {
 }
 
 function trustSheet() {
+  const { pageHost, failoverNotice } = state.connection;
+  const { receipt } = betting;
+  const { operationValidity } = checks;
   const [level, values] = trustLevel(game);
   const [title, text] = TEXT.trust[level].map((template) => fill(template, values));
   const origin = { name: game.host, pageHost, site: location.host };

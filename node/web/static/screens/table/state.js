@@ -1,0 +1,77 @@
+/** @file All that the table screen keeps between two redraws. */
+
+import { isOwner } from "../../lib/viewer.js";
+
+/** @import { ProofEntry } from "./history.js" */
+/** @import { Shown } from "./stage.js" */
+
+export const state = {
+  /** @type {Map<string, ?string>} Percent by bet name; null until the node has supplied it. */
+  houseEdges: new Map(),
+  /**
+   * A key includes `rollKey`, so a changed roll loses its message.
+   *
+   * @type {Map<string, ProofEntry>}
+   */
+  proofCache: new Map(),
+  selectedRoll: 0, // The number of the roll that the roll sheet shows.
+  /** The index of the player whose bets are highlighted on the felt, or -1. */
+  highlightedIndex: -1,
+  /** @type {Timer} Redraws once a second while one of the table's timers is running. */
+  countdownTimer: undefined,
+
+  connection: {
+    shouldSit: !isOwner, // The viewer takes a seat as soon as that is possible.
+    pageHost: "", // The player whose computer served this page.
+    failoverNotice: "", // Shown while the page uses another member's guest server.
+    isInOtherTab: false,
+  },
+
+  input: {
+    isGesture: false, // The current or last touch is a long press or a swipe, and so no tap.
+    /** @type {?PointerEvent} */
+    swipeStart: null,
+    /** @type {Timer} */
+    longPressTimer: undefined,
+    wasSheetOpen: false,
+  },
+
+  motion: {
+    /** @type {{element: HTMLElement, spin: Animation}[]} The dice that wait for their result. */
+    tumbling: [],
+    thrownAt: 0,
+    landsAt: 0,
+    /** @type {?Animation} Runs from a result until its dice lie still. */
+    landing: null,
+    elementCount: 0, // A new id makes `patch` create a new element, which has no animations.
+  },
+
+  rail: {
+    tapGuard: { actions: "", enabledAt: 0 }, // See `updateTapGuard`.
+    /** @type {Timer} */
+    tapGuardTimer: undefined,
+    isHandlingTap: false, // True while a tap on the primary or secondary button is handled.
+    myChips: { available: 0, inPlay: 0 }, // As shown.
+  },
+
+  simple: {
+    /**
+     * What the cards were last drawn with.
+     *
+     * @type {{prices: Stakes, chip: number, stake?: number}}
+     */
+    shown: { prices: {}, chip: 0 },
+    /** @type {Timer} Runs while the cards ignore taps. */
+    guardTimer: undefined,
+  },
+
+  stage: {
+    /** @type {Shown} What the previous call of `drawStage` showed. Cues announce the changes. */
+    shown: { chain: null, rolls: 0, landed: 0, isOut: false, turn: "" },
+    /** The viewer's last throw. `height` is that of its block, and 0 if the table has refused it. */
+    myThrow: { chain: "", rolls: 0, aim: 0, height: 0 },
+    hand: 0, // The length of the hand, as shown.
+    hasUnshownPayouts: false,
+    fullDial: { deadline: 0, seconds: 0 },
+  },
+};
