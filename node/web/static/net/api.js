@@ -416,7 +416,8 @@ export async function subscribe(identity, onState, onDisconnect, onReplaced) {
         if (source !== server || (hasFailedOver() && state.group !== group)) throw new Error("");
         if (state.node_error && fallbacks.length) throw new Error(state.node_error);
         ({ chain, group } = state);
-        [hasState, isStalled] = [true, state.view.quorum_shortfall > 0];
+        hasState = true;
+        isStalled = state.view.quorum_shortfall > 0;
         onData();
         updateFallbacks(state);
         onState({ ...(hasFailedOver() ? withKnownServers(state) : state), server });
@@ -458,7 +459,8 @@ export async function watchApp(onApp) {
     const onData = () => abortAfter(IDLE_TIMEOUT_MS);
     /** @param {App} app */
     const onState = (app) => {
-      [lastApp, failures] = [app, 0];
+      lastApp = app;
+      failures = 0;
       isDone = app.stage === "table" && !app.has_home;
       if (isDone || document.hidden) stream.abort();
       onApp(app);

@@ -25,12 +25,17 @@ import {
 } from "./api.js";
 import { useSeatKey } from "./link.js";
 
-const [ACTION, JOIN] = [2, 6]; // Signature domains.
+// Signature domains.
+const ACTION = 2;
+const JOIN = 6;
+
 const IS_GUEST = 1;
+const SEED_BYTES = 32;
 const SIGNATURE_BYTES = 64;
 const NO_PROOF = new Uint8Array(); // Only a computer proves that it holds its consensus key.
 
-const randomSeed = () => crypto.getRandomValues(new Uint8Array(32));
+const randomSeed = () => crypto.getRandomValues(new Uint8Array(SEED_BYTES));
+
 /** @type {string} The guest's master secret in hexadecimal. */
 let seed;
 /** @type {Bytes} The same in bytes. */
@@ -126,7 +131,8 @@ export function changedTerms(game) {
  * @param {Bytes} [salt]
  */
 function signEnvelope(domain, payload, salt) {
-  return envelopeOf(payload, sign(secret, signedBytes(key, domain, fromHex(chain), payload), salt));
+  const signature = sign(secret, signedBytes(key, domain, fromHex(chain), payload), salt);
+  return envelopeOf(payload, signature);
 }
 
 /** @param {Bytes} payload @param {Bytes} signature */

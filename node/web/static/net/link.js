@@ -349,7 +349,8 @@ class Session {
     const compressed = await /** @type {Keys} */ (this.#keys).receiving.decrypt(sequence, record);
     if (sequence > this.#received++) return this.fail("the relay lost a message");
     if (!compressed.length) return this.fail("the node closed the link");
-    [this.#quietSince, this.#pingedAt] = [Date.now(), 0];
+    this.#quietSince = Date.now();
+    this.#pingedAt = 0;
     await /** @type {WritableStreamDefaultWriter} */ (this.#inflater).write(compressed);
   }
 

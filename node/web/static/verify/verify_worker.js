@@ -37,7 +37,8 @@ function check({ chain, descriptor, slot, identity }, claim, { epoch_steps: step
   if (!epochs.length || toHex(epochs[0].table) !== chain) {
     const genesis = genesisValidators(fromHex(descriptor));
     if (toHex(genesis.table) !== chain) throw new Error("the descriptor belongs to another table");
-    [epochs, provenSeat] = [[genesis], ""];
+    epochs = [genesis];
+    provenSeat = "";
   }
   while (epochs.length <= steps.length)
     epochs.push(nextValidators(epochs[epochs.length - 1], fromHex(steps[epochs.length - 1])));

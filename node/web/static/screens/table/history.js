@@ -118,7 +118,8 @@ export function fairnessSection(game, number) {
   if (!game.recentRolls.length) return null; // The rolls can be gone while the sheet is open.
   const { serial, game: gameName } = game.recentRolls[game.recentRolls.length - 1];
   const roll = game.recentRolls.find((recent) => recent.number === number);
-  const entry = loadProof(`${game.chain} ${serial} ${number} ${rollKey(roll)}`, serial, number);
+  const key = `${game.chain} ${serial} ${number} ${rollKey(roll)}`;
+  const entry = loadProof(key, serial, number);
   const dice = roll?.dice ?? entry.dice;
   // The page knows only the current validators, so it cannot name those of an earlier epoch.
   const { epoch, names } = game.validatorSet;
