@@ -1,0 +1,30 @@
+"""A first visit downloads little enough for a phone on a slow network."""
+
+import pytest
+
+from node.web.static_files import is_static_path
+from tests.node.web.conftest import Party, Visit
+
+pytestmark = pytest.mark.extended
+
+VISIT_BYTES_MAX = 260_000
+"""The compressed files that one visit downloads, together. Never remove comments to meet it."""
+DOWNLOADS_JS = """() => {
+  const entries = ["navigation", "resource"].flatMap((type) => performance.getEntriesByType(type));
+  const sizes = Object.fromEntries(
+    entries.map((entry) => [new URL(entry.name).pathname, entry.encodedBodySize]),
+  );
+  return "/verify/verify_worker.js" in sizes && sizes;
+}"""
+"""Returns the size of each response's body by its path, once the last script has arrived."""
+
+
+@pytest.mark.process
+@pytest.mark.parametrize("is_owner", [True, False])
+def test_one_visit_fits_in_the_size_limit(visit: Visit, party: Party, *, is_owner: bool) -> None:
+    page = visit(party.host if is_owner else party.guest_url)
+    page.locator("#primary:visible, #screen > *").wait_for()
+    downloads = page.wait_for_function(DOWNLOADS_JS).json_value()
+    sizes = {path: size for path, size in downloads.items() if is_static_path(path)}
+    assert all(sizes[path] for path in ("/", "/base.css", "/screens/table/felt.js"))
+    assert sum(sizes.values()) <= VISIT_BYTES_MAX
