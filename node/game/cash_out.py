@@ -25,8 +25,8 @@ import msgspec
 from node.game.odds import components_of, eliminate
 from node.game.rules import Bet, BetKey, Bets, Board, GameRules, Settlement
 from node.game.session import GameSession, Phase
+from node.game.settlement import apply_settlement, rake_of
 from node.game.shared_state import SharedState
-from node.game.stakes import apply_settlement, rake_of
 
 RULES_CACHE_SIZE = 8
 """The most sets of house rules whose solvers are cached."""

@@ -19,7 +19,7 @@ import msgspec
 from node.game.params import BASIS
 from node.game.parsing import tokenize
 from node.game.rules import Bet, BetKey, Board, CatalogEntry, GameRules, Refusal
-from node.game.stakes import rake_of
+from node.game.settlement import rake_of
 
 EDGE_MAX = Fraction(1, 4)
 """The highest house edge that a new table may have on any bet."""

@@ -34,7 +34,7 @@ from node.game.players import Account
 from node.game.receipts import BetResult, Posting
 from node.game.rules import NO_BET, BetKey, Settlement
 from node.game.session import GameSession
-from node.game.stakes import apply_settlement, rake_of
+from node.game.settlement import apply_settlement, rake_of
 
 BANK: Final = 0
 LAYOUT: Final = 1

@@ -97,8 +97,8 @@ AREAS = {
             "node/game/craps/match.py": (),
             "node/game/seat_sets.py": (),
             "node/game/session.py": (),
+            "node/game/settlement.py": (),
             "node/game/shared_state.py": (),
-            "node/game/stakes.py": (),
             "node/game/state.py": (),
         },
         (

@@ -5,7 +5,7 @@ from typing import NamedTuple
 from node.game.craps.dice import SUMS
 from node.game.craps.rules import CrapsRules
 from node.game.rules import Bets, Board, GameRules
-from node.game.stakes import rake_of
+from node.game.settlement import rake_of
 
 
 class NetRange(NamedTuple):

@@ -23,7 +23,7 @@ from node.game.players import Account
 from node.game.receipts import ReceiptCode
 from node.game.rules import Bet, BetKey, Settlement, ordinal
 from node.game.session import GameSession, Phase
-from node.game.stakes import apply_settlement
+from node.game.settlement import apply_settlement
 from node.game.treasury import Payment, TreasuryManager
 from tests.node.game.tables import SHORT_TIMERS, GameHarness, roots
 from tests.node.game.tiny import FIELD, GAME, LAY, MOVE, RIDE, SIDE, STAY, TinyGame
