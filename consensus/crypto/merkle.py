@@ -54,17 +54,22 @@ class MerkleTree:
         tree: MerkleTree = MerkleTree.__new__(MerkleTree)
         below, changed = self._layers[0].copy(), sorted(leaves)
         for index in changed:
-            assert index <= len(below), f"leaf {index} would leave a gap after {len(below)} leaves"
-            below[index : index + 1] = [leaf_digest(leaves[index])]
+            if index < len(below):
+                below[index] = leaf_digest(leaves[index])
+            else:
+                assert index == len(below), (
+                    f"leaf {index} would leave a gap after {len(below)} leaves"
+                )
+                below.append(leaf_digest(leaves[index]))
         tree._layers = [below]
         old_layers = iter(self._layers[1:])
-        while len(below) > 1:
+        while (count := len(below)) > 1:
             above = next(old_layers, []).copy()
-            changed = list(dict.fromkeys(index // 2 for index in changed))
+            above += [b""] * ((count + 1) // 2 - len(above))  # for the parents of appended nodes
+            changed = sorted({index // 2 for index in changed})
             for parent in changed:
-                children = below[2 * parent : 2 * parent + 2]
-                node = _node(*children) if len(children) == 2 else children[0]
-                above[parent : parent + 1] = [node]
+                left, right = 2 * parent, 2 * parent + 1
+                above[parent] = _node(below[left], below[right]) if right < count else below[left]
             tree._layers.append(below := above)
         return tree
 
