@@ -53,7 +53,7 @@ class Guest:
             behavior.slot = self.player
             chosen = behavior.next_operations(cast("Replica", self))
             # A host refuses to forward operations that manage the table.
-            if operations := [each for each in chosen if not isinstance(each, MEMBER_OPERATIONS)]:
+            if operations := [each for each in chosen if type(each) not in MEMBER_OPERATIONS]:
                 key, self._seq, self._sent_at_boot = cluster.key_of(self._index), seq + 1, -1
                 self.pending = (
                     sign_action(key, cluster.chain_id, self.player, seq + 1, operations),

@@ -407,7 +407,7 @@ class PhoneGuest:
         self._behavior.slot = slot
         chosen = self._behavior.next_operations(cast("Replica", _Seat(runtime.replica.final, slot)))
         # A node refuses to forward operations that manage the table.
-        if operations := [each for each in chosen if not isinstance(each, MEMBER_OPERATIONS)]:
+        if operations := [each for each in chosen if type(each) not in MEMBER_OPERATIONS]:
             self.is_waiting = True
             try:
                 envelope, results = await phone.submit(operations)

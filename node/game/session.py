@@ -541,25 +541,23 @@ class GameSession(msgspec.Struct, gc=False):
 
     def price(self, key: BetKey, old: Bet, new: Bet) -> BetChange:
         """Return the change that replaces `old`, a seat's bet at `key`, with `new`."""
-        old_prize = self.rules.prize(key, old.stake) if old.stake else 0
-        new_prize = self.rules.prize(key, new.stake) if new.stake else 0
-        reserve = max(new_prize - new.stake, 0) - max(old_prize - old.stake, 0)
-        return BetChange(key, old, new, new.chips - old.chips, new_prize - old_prize, reserve)
+        # Every bet comes here. Calls of `max` and `Bet.chips` would show in `bench.commit`.
+        chips = prize = reserve = 0
+        if stake := new.stake:
+            win = self.rules.prize(key, stake)
+            chips += stake + new.vig
+            prize += win
+            reserve += win - stake if win > stake else 0
+        if stake := old.stake:
+            win = self.rules.prize(key, stake)
+            chips -= stake + old.vig
+            prize -= win
+            reserve -= win - stake if win > stake else 0
+        return BetChange(key, old, new, chips, prize, reserve)
 
     def price_bets(self, seat: Seat) -> list[BetChange]:
         """Return the changes that would make a seat's bets."""
         return [self.price(key, NO_BET, bet) for key, bet in seat.bets.items()]
-
-    def book(self, seat: Seat, change: BetChange) -> None:
-        """Change a bet of a writable seat, and the session's totals. The caller moves the chips."""
-        if self.exposure_cache is not None:
-            self.set_exposure(self.exposure_after(change))
-        if change.new.stake:
-            seat.bets[change.key] = change.new
-        else:
-            del seat.bets[change.key]
-        self.layout += change.chips
-        self.prizes += change.prize
 
     def exposure_after(self, change: BetChange) -> int:
         """Return what `exposure` would be after `change`."""

@@ -63,7 +63,7 @@ class SharedState(msgspec.Struct, eq=False):
     _account_tree: MerkleTree = msgspec.field(default_factory=MerkleTree)
     _session_tree: MerkleTree = msgspec.field(default_factory=MerkleTree)
     _touched_accounts: dict[int, None] = {}
-    _touched_sessions: dict[int, None] = {}
+    _touched_sessions: dict[int, GameSession | None] = {}
 
     @classmethod
     def genesis(
@@ -290,11 +290,10 @@ class SharedState(msgspec.Struct, eq=False):
         return self.accounts[player]
 
     def _writable_session(self, slot: int) -> GameSession:
-        session = self.session_in(slot)
-        if slot not in self._touched_sessions:
-            self._touched_sessions[slot] = None
-            session = session.copy()
-            self.sessions[slot] = session
+        session = self._touched_sessions.get(slot)
+        if session is None:
+            session = self.session_in(slot).copy()
+            self._put_session(slot, session)
         return session
 
     def _session(self, slot: int) -> GameSession | None:
@@ -303,8 +302,7 @@ class SharedState(msgspec.Struct, eq=False):
     def _put_session(self, slot: int, session: GameSession | None) -> None:
         if slot == len(self.sessions):
             self.sessions.append(None)
-        self.sessions[slot] = session
-        self._touched_sessions[slot] = None
+        self.sessions[slot] = self._touched_sessions[slot] = session
 
     def _fire(self, slot: int, event: SessionEvent, seat: int = NOBODY) -> Refusal | None:
         """Send an event to a session's state machine, and return the refusal if there is one.
@@ -341,8 +339,8 @@ class SharedState(msgspec.Struct, eq=False):
             self._account_tree, self._touched_accounts = self._account_tree.updated(leaves), {}
         if self._touched_sessions:
             leaves = {
-                slot: session.leaf() if (session := self.sessions[slot]) else b""
-                for slot in self._touched_sessions
+                slot: session.leaf() if session else b""
+                for slot, session in self._touched_sessions.items()
             }
             self._session_tree, self._touched_sessions = self._session_tree.updated(leaves), {}
 

@@ -276,11 +276,20 @@ class GameState(SharedState):
 
     def _book(self, session: GameSession, seat: Seat, change: BetChange) -> None:
         """Change a bet of a writable seat, and with it every total that counts the bet."""
-        account, count = self._writable_account(seat.player), len(seat.bets)
-        session.book(seat, change)
-        self.treasury.stake(account, change.chips, change.prize)
+        account = self._writable_account(seat.player)
+        if session.exposure_cache is not None:
+            session.set_exposure(session.exposure_after(change))
+        if change.old is NO_BET:
+            account.open_bets += 1
+        if change.new.stake:
+            seat.bets[change.key] = change.new
+        else:
+            del seat.bets[change.key]
+            account.open_bets -= 1
+        session.layout += change.chips
+        session.prizes += change.prize
         account.reserved += change.reserve
-        account.open_bets += len(seat.bets) - count
+        self.treasury.stake(account, change.chips, change.prize)
 
     def _refund(self, session: GameSession, seat: Seat, key: BetKey) -> int:
         """Remove a bet of a writable seat, and return the chips that the stack gains."""
@@ -288,13 +297,12 @@ class GameState(SharedState):
         self._book(session, seat, change)
         return -change.chips
 
-    def _change_bets(self, slot: int, index: int, *changes: BetChange) -> None:
-        """Make the changes that a seat's player asked for, which counts as activity."""
+    def _change_bet(self, slot: int, index: int, change: BetChange) -> None:
+        """Make a change that a seat's player asked for, which counts as activity."""
         session = self._writable_session(slot)
         seat = session.writable_seat(index)
         self._mark_active(seat)
-        for change in changes:
-            self._book(session, seat, change)
+        self._book(session, seat, change)
         if (session.phase == Phase.OPEN) == bool(session.layout):  # The first or the last bet.
             self._force(slot, SessionEvent.BET if session.layout else SessionEvent.EMPTIED)
 
@@ -306,7 +314,7 @@ class GameState(SharedState):
         change = self._price_bet(session, seat, operation, index)
         if type(change) is Receipt:
             return change
-        self._change_bets(operation.session, seat_index, change)
+        self._change_bet(operation.session, seat_index, change)
         return DONE
 
     def _price_bet(
@@ -325,13 +333,7 @@ class GameState(SharedState):
         stake = old.stake + amount
         bet_id = ordinal(self.height, index) if old is NO_BET else old.id
         change = session.price(key, old, Bet(stake, bet_id, old.working, rules.vig(key, stake)))
-        if change.chips > (stack := self.accounts[seat.player].chips):
-            return Receipt(ReceiptCode.NOT_ENOUGH_CHIPS, (change.chips, stack))
-        return (
-            self._check_bank_reserve(session, change)
-            or self._check_bank_share(session, seat.player, change.reserve)
-            or change
-        )
+        return self._check_funds(session, seat.player, change) or change
 
     def _reduce(self, player: int, operation: op.Reduce | op.TakeDown, _index: int) -> Receipt:
         """Take chips off a bet. Taking down a whole bet also removes the bets that depend on it.
@@ -345,20 +347,19 @@ class GameState(SharedState):
         key, rules = intern_key(operation.kind, operation.number), self._current_rules(session)
         if (bet := seat.bets.get(key)) is None:
             return _NO_BET
-        amount = operation.amount if isinstance(operation, op.Reduce) else bet.stake
+        amount = operation.amount if type(operation) is op.Reduce else bet.stake
         if not 0 < amount <= bet.stake:
             return Receipt(ReceiptCode.EXCEEDS_STAKE, (max(amount, 0), bet.stake))
         if refusal := rules.check_reduce(session.board, seat.bets, key, amount):
             return Receipt(refusal.code, refusal.values)
+        slot, stack = operation.session, self.accounts[player].chips
         if stake := bet.stake - amount:
             reduced = replace(bet, stake=stake, vig=rules.vig(key, stake))
-            changes = [session.price(key, bet, reduced)]
+            self._change_bet(slot, index, session.price(key, bet, reduced))
         else:
-            removed = key, *rules.dependents(seat.bets, key)
-            changes = [session.price(each, seat.bets[each], NO_BET) for each in removed]
-        stack = self.accounts[player].chips
-        self._change_bets(operation.session, index, *changes)
-        return Receipt(ReceiptCode.DONE, (self.accounts[player].chips - stack,))
+            for removed in (key, *rules.dependents(seat.bets, key)):
+                self._change_bet(slot, index, session.price(removed, seat.bets[removed], NO_BET))
+        return Receipt(DONE.code, (self.accounts[player].chips - stack,))
 
     def _place_bets(self, player: int, operation: op.PlaceBets, index: int) -> Receipt:
         """Place several bets atomically. If one is refused, undo the earlier ones."""
@@ -379,21 +380,32 @@ class GameState(SharedState):
                 return _combined_refusal(change, operation, sum(each.chips for each in booked))
             self._book(session, seat, change)
             booked.append(change)
-        self._change_bets(slot, seat_index)  # All changes are booked already.
+        self._mark_active(seat)
+        if session.phase == Phase.OPEN:
+            self._force(slot, SessionEvent.BET)
         return DONE
 
-    def _check_bank_share(self, session: GameSession, player: int, added: int) -> Receipt | None:
-        """Return a refusal if reserving `added` more chips would exceed `bank_share` (R29)."""
-        members = len(self.accounts)
-        if not added or members == 1:
-            return None
-        reserved = added + self.accounts[player].reserved
-        if reserved <= self.treasury.spare_capacity(0) // members:
-            return None  # It fits the smallest possible share, so the players need not be counted.
-        share = self.bank_share(session)
-        return (
-            Receipt(ReceiptCode.EXCEEDS_BANK_SHARE, (reserved, share)) if reserved > share else None
-        )
+    def _check_funds(self, session: GameSession, player: int, change: BetChange) -> Receipt | None:
+        """Return a refusal unless the stack, the bank and the `bank_share` cover `change` (R29).
+
+        The bank's exact exposure and the exact share take a pass over all sessions, so each is
+        computed only if a cheap bound does not settle the question.
+        """
+        account = self.accounts[player]
+        if change.chips > account.chips:
+            return Receipt(ReceiptCode.NOT_ENOUGH_CHIPS, (change.chips, account.chips))
+        capacity = self.treasury.spare_capacity(0)
+        if self.treasury.prizes + change.prize > capacity:
+            spare = capacity - self.total_exposure()
+            added = session.worst_case_of(session.exposure_after(change)) - session.worst_case
+            if added > spare:
+                return Receipt(ReceiptCode.BANK_CANNOT_COVER, (max(added, 0), max(spare, 0)))
+        reserved, members = account.reserved + change.reserve, len(self.accounts)
+        if change.reserve and members > 1 and reserved > capacity // members:
+            share = self.bank_share(session)
+            if reserved > share:
+                return Receipt(ReceiptCode.EXCEEDS_BANK_SHARE, (reserved, share))
+        return None
 
     def bank_share(self, session: GameSession) -> int:
         """Return how many of the bank's chips one player who bets in `session` may reserve (R29).
@@ -422,19 +434,6 @@ class GameState(SharedState):
         exposed = treasury.prizes if treasury.covers(2 * treasury.prizes) else self.total_exposure()
         return treasury.spare_capacity(exposed)
 
-    def _check_bank_reserve(self, session: GameSession, change: BetChange) -> Receipt | None:
-        """Return a refusal if the bank could not cover all bets after `change` (R29)."""
-        if self.treasury.covers(self.treasury.prizes + change.prize):
-            return None  # The exact check cannot fail.
-        exposed, exposure = self.total_exposure(), session.exposure_after(change)
-        added_exposure = session.worst_case_of(exposure) - session.worst_case
-        if self.treasury.covers(exposed + added_exposure):
-            return None
-        return Receipt(
-            ReceiptCode.BANK_CANNOT_COVER,
-            (max(added_exposure, 0), max(self.treasury.spare_capacity(exposed), 0)),
-        )
-
     def _set_working(self, player: int, operation: op.Working, _index: int) -> Receipt:
         slot = operation.session
         seat_or_refusal = self._seat_for_change(player, slot)
@@ -451,9 +450,9 @@ class GameState(SharedState):
         if refusal is not None:
             return Receipt(refusal.code, refusal.values)
         change = session.price(key, bet, replace(bet, working=working))
-        if refused := self._check_bank_reserve(session, change):
+        if refused := self._check_funds(session, player, change):
             return refused
-        self._change_bets(slot, index, change)
+        self._change_bet(slot, index, change)
         return DONE
 
     # The dice.

@@ -63,7 +63,7 @@ MEMBER_OPERATIONS_MAX = 8
 """Maximum membership operations per player and block. Each may require a key or signature check,
 which takes 0.1 ms or more.
 """
-NOT_FOR_GUESTS = (*MEMBER_OPERATIONS, CreateSession, Finish, Tick)
+NOT_FOR_GUESTS = MEMBER_OPERATIONS | {CreateSession, Finish, Tick}
 """The operations that are refused for a guest. No page needs them, and some are costly."""
 _JUSTIFICATION_BYTES = 64 << 10
 _DEAL_CERTIFICATE, _SETTLEMENT = 1, 2
@@ -550,16 +550,17 @@ class _Transition:
         return tuple(receipts)
 
     def _apply_one(self, player: int, operation: AnyOperation, index: int) -> Receipt:
-        if self.membership.is_removed(player):
+        member, kind = self.membership.members[player], type(operation)
+        if member.removed:
             return Receipt(ReceiptCode.REMOVED)
-        if self.membership.members[player].guest and type(operation) in NOT_FOR_GUESTS:
+        if member.guest and kind in NOT_FOR_GUESTS:
             return Receipt(ReceiptCode.GUEST)
-        if type(operation) in MEMBER_OPERATIONS:
+        if kind in MEMBER_OPERATIONS:
             return self._apply_member(player, operation)
-        if type(operation) is SetPaused and not self.membership.may_approve(player):
+        if kind is SetPaused and not self.membership.may_approve(player):
             return Receipt(ReceiptCode.PAUSE_NEEDS_VOTE)
         receipt = self.game.apply(player, operation, index)
-        if receipt.code == ReceiptCode.NO_DICE and self._is_validator_change_due():
+        if receipt.code and receipt.code == ReceiptCode.NO_DICE and self._is_validator_change_due():
             return Receipt(ReceiptCode.VALIDATORS_CHANGING)
         return receipt
 

@@ -256,7 +256,7 @@ PlainOperation: TypeAlias = (
 )
 """A membership operation that does not change the game's state."""
 MemberOperation: TypeAlias = Admit | Removal | PlainOperation
-MEMBER_OPERATIONS = get_args(MemberOperation)
+MEMBER_OPERATIONS = frozenset(get_args(MemberOperation))
 
 
 class Member(Record, frozen=True):

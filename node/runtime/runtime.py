@@ -295,7 +295,7 @@ class ProtocolRuntime:
         action = self.replica.verify_action(envelope)
         if isinstance(action, str):
             raise OperatorError(f"invalid action: {action}", ErrorCode.INVALID)
-        if any(isinstance(operation, MEMBER_OPERATIONS) for operation in action.operations):
+        if any(type(operation) in MEMBER_OPERATIONS for operation in action.operations):
             raise OperatorError(
                 "invalid action: guests cannot vote or manage the table; "
                 "ask a player who runs a node",

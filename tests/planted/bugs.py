@@ -460,7 +460,7 @@ def _on_credit(patcher: Patcher) -> None:
 def _bank_overdrawn(patcher: Patcher) -> None:
     """The bank accepts bets that it could not pay."""
     patcher.patch(TreasuryManager, "covers", lambda *_args: True)
-    patcher.patch(GameState, "_check_bank_share", lambda *_args: None)
+    patcher.patch(TreasuryManager, "spare_capacity", lambda *_args: 2**60)
     patcher.patch(SharedState, "is_solvent", lambda _self: True)
 
 
