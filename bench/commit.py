@@ -1,10 +1,10 @@
 """Benchmark commit throughput and latency, optionally against PySyncObj or an older commit.
 
-Clients are spread evenly over the nodes, and each has one operation in flight. A client alternately
-places a bet and takes it down, in one of 16 sessions at which all players are seated. No dice are
-rolled during the measurement, and refused operations do not count. An operation is complete when it
-is finalized at the client's node. Each node is a separate process with its own store, connected
-over loopback, and every commit is synced to disk.
+Clients are spread evenly over the nodes, and each has one operation in flight. A client makes,
+raises and takes down bets (see `commit_workloads`), in one of 16 sessions at which all players are
+seated. No dice are rolled: `bench.footprint` measures rolls. An operation is complete when it is
+finalized at the client's node, and a refused one does not count. Each node is a separate process
+with its own store, connected over loopback, and every commit is synced to disk.
 
 PySyncObj replicates unsigned 100-byte operations in memory among trusted nodes. It is the usual
 choice in Python, but gives weaker guarantees.
@@ -28,9 +28,11 @@ from typing import Any
 
 from bench import print_interpreter
 from bench.clients import merge_results
+from bench.commit_workloads import WORKLOADS
 from bench.measures import medians, probe_fsync_ms, probe_verify_per_s, rounded
 from bench.processes import ROOT, Processes, free_ports, run_workers
 
+LOAD_GENERATOR = ("bench/clients.py", "bench/commit_load.py", "bench/commit_workloads.py")
 PYSYNCOBJ_NODES = 3
 PYSYNCOBJ_VARIANTS: dict[str, dict[str, object]] = {
     "defaults": {},
@@ -62,13 +64,15 @@ def check_out(commit: str, directory: Path) -> Path:
     subprocess.run(["tar", "-x"], cwd=directory, input=archive.stdout, check=True)
     if not (directory / "bench/commit_node.py").exists():
         raise SystemExit(f"cannot measure against {commit}: it has no bench/commit_node.py")
-    for name in ("bench/clients.py", "bench/commit_load.py"):
+    for name in LOAD_GENERATOR:
         shutil.copy(ROOT / name, directory / name)
     return directory
 
 
 @contextmanager
-def running_table(nodes: int, clients: int, directory: Path, checkout: Path) -> Iterator[Processes]:
+def running_table(
+    nodes: int, clients: int, workload: str, directory: Path, checkout: Path
+) -> Iterator[Processes]:
     """Start a table that runs the code in `checkout`, and seat all players."""
     ports = free_ports(nodes)
     directory.mkdir()
@@ -78,6 +82,7 @@ def running_table(nodes: int, clients: int, directory: Path, checkout: Path) -> 
             "me": me,
             "ports": ports,
             "clients": count,
+            "workload": workload,
             "share": count / clients,
             "folder": str(directory / str(me)),
         }
@@ -159,7 +164,13 @@ def measure(arguments: argparse.Namespace) -> dict[str, object]:
             checkouts["before"] = check_out(arguments.against, directory / "code")
         tables = {
             name: cleanup.enter_context(
-                running_table(arguments.nodes, arguments.clients, directory / name, checkout)
+                running_table(
+                    arguments.nodes,
+                    arguments.clients,
+                    arguments.workload,
+                    directory / name,
+                    checkout,
+                )
             )
             for name, checkout in checkouts.items()
         }
@@ -179,6 +190,7 @@ def measure(arguments: argparse.Namespace) -> dict[str, object]:
         "benchmark": "commit",
         "nodes": arguments.nodes,
         "clients": arguments.clients,
+        "workload": arguments.workload,
         "seconds": arguments.seconds,
         "runs": arguments.runs,
         **rounded(medians(runs["now"])),
@@ -201,7 +213,8 @@ def measure(arguments: argparse.Namespace) -> dict[str, object]:
 def format_results(result: dict[str, Any]) -> str:
     """Format the results as a text table."""
     lines = [
-        f"clients {result['clients']}, runs {result['runs']} of {result['seconds']:g} s, medians",
+        f"clients {result['clients']}, {result['workload']} bets, "
+        f"runs {result['runs']} of {result['seconds']:g} s, medians",
         f"{'':44}{'op/s':>10}{'p50 ms':>10}{'p99 ms':>10}{'cpu-s/1000':>12}",
         *_format_rows(f"BitCraps, {result['nodes']} nodes, signed, durable", result),
     ]
@@ -259,6 +272,7 @@ def parse_arguments(options: Sequence[str] | None = None) -> argparse.Namespace:
     parser.add_argument(
         "--clients", type=positive_int, default=256, help="number of operations in flight"
     )
+    parser.add_argument("--workload", choices=WORKLOADS, default="varied", help="the clients' bets")
     parser.add_argument(
         "--seconds", type=positive_float, default=5.0, help="measurement time per run"
     )

@@ -1,8 +1,7 @@
 """Worker process of `bench.commit`: runs one node under the current load generator.
 
-For `--against`, this file and `clients.py` are copied into the older checkout, so that both
-versions get the same load. They must therefore work with that checkout's other modules, and may use
-only names that exist there too.
+For `--against`, the files in `bench.commit.LOAD_GENERATOR` are copied into the older checkout, so
+that both versions get the same load. They may therefore use only names that version 0.2.0 has too.
 """
 
 import time
@@ -12,8 +11,10 @@ import trio
 
 from bench import commit_node, phases
 from bench.clients import Clients
+from bench.commit_workloads import WORKLOADS
 from bench.processes import read_line
-from node.game.craps.bets import POINTS
+from bench.table import PARAMS
+from node.game.registry import CRAPS, GAMES, load_games
 
 
 class LoadedNode:
@@ -22,11 +23,11 @@ class LoadedNode:
     def __init__(self, config: dict[str, Any]) -> None:
         self._node = node = commit_node.MeasuredNode(config)
         self.runtime, self.journal, self.listen = node.runtime, node.journal, node.listen
-        count = config["clients"]
         # This node's fraction of all clients, and so of an open-loop rate.
         self._load_fraction = config["share"]
-        exclusive = count <= commit_node.SESSIONS * len(POINTS)
-        sources = [commit_node.bets(client, exclusive) for client in range(count)]
+        games = load_games(PARAMS.rules, GAMES)
+        assert not isinstance(games, str), games
+        sources = WORKLOADS[config["workload"]](config["clients"], games[CRAPS], config["me"])
         self._clients = Clients(node.submit, sources)
 
     async def perform(self, phase: dict[str, Any]) -> object:
@@ -59,19 +60,11 @@ class LoadedNode:
             await trio.sleep(seconds)
             after = (time.process_time(), node.frames(), *node.totals())
             clients.stop()
-        while self._has_pending_operations():  # noqa: ASYNC110  (the measurement is over)
+        while node.has_pending_operations():  # noqa: ASYNC110  (the measurement is over)
             await trio.sleep(0.05)
         names = ("cpu_s", "frames", "commits", "signed", "verified", "blocks")
         return {name: b - a for name, a, b in zip(names, before, after, strict=True)}
 
-    def _has_pending_operations(self) -> bool:
-        if hasattr(self._node, "has_pending_operations"):
-            return self._node.has_pending_operations()
-        old_runtime: Any = self.runtime  # Commit 3590b3f and earlier.
-        return bool(old_runtime.statistics().waiting)
-
 
 if __name__ == "__main__":
-    # Commit 3590b3f and earlier name the function `run_led`.
-    run_worker = getattr(phases, "run_led", None) or phases.run_worker
-    run_worker(LoadedNode(read_line()))
+    phases.run_worker(LoadedNode(read_line()))

@@ -4,7 +4,7 @@
 or a phase or configuration key, breaks `bench.commit --against`.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -16,8 +16,7 @@ from bench.clients import Done
 from bench.table import make_keys, make_table
 from consensus.crypto.signing import PublicKey, Signer, key_id, verify
 from consensus.protocol.effects import LogRecord
-from node.game.craps.bets import POINTS, CrapsBet
-from node.game.operations import CreateSession, Operation, PlaceBet, Reduce, Sit, TakeDown
+from node.game.operations import CreateSession, Operation, Sit
 from node.game.registry import CRAPS
 from node.network.mesh import LinkSetup
 from node.replica.effects import PeerId, SubmissionResult
@@ -72,27 +71,6 @@ class CountedSigner:
         """Count one signature and sign `message`."""
         self._counts.signed += 1
         return self._signer.sign(message)
-
-
-def bets(client: int, exclusive: bool) -> Iterator[Operation]:
-    """Yield an endless sequence of operations that make a place bet and take it down.
-
-    Args:
-        client: The client's index, which selects the session and the place number.
-        exclusive: True if no other client at the node uses the same bet. Otherwise the client
-            removes only its own stake.
-    """
-    session = client % SESSIONS
-    number = POINTS[client // SESSIONS % len(POINTS)]
-    place = PlaceBet(session, CrapsBet.PLACE, number, STAKE)
-    take_down = (
-        TakeDown(session, CrapsBet.PLACE, number)
-        if exclusive
-        else Reduce(session, CrapsBet.PLACE, number, STAKE)
-    )
-    while True:
-        yield place
-        yield take_down
 
 
 class MeasuredNode:

@@ -10,7 +10,14 @@ import pytest
 
 from bench.clients import merge_results
 from bench.commit import PYSYNCOBJ_VARIANTS, distribute_clients, main, measure_pysyncobj
+from bench.commit_node import SESSIONS
+from bench.commit_workloads import VARIED_BETS, WORKLOADS
 from bench.measures import medians, probe_fsync_ms, quantile
+from bench.table import PARAMS
+from consensus.encoding import ENCODING_CACHE_SIZE
+from node.game.operations import CreateSession, Operation, PlaceBet, Sit
+from node.game.registry import CRAPS
+from node.game.state import GameState
 
 ROOT = Path(__file__).parent.parent.parent
 COMMIT_FIELDS = {
@@ -91,6 +98,31 @@ def test_runtime_benchmark_measures_bets_at_the_largest_table() -> None:
     assert result["sessions"] == 1_000
     assert result["players"] == 1_000
     assert result["block_operations"] == 1_000
+
+
+def play_workload(name: str, clients: int) -> list[Operation]:
+    """Return 5,000 operations of a node's clients, after checking that the game accepts each."""
+    state = GameState.genesis(PARAMS, 4)
+    state.begin_block(1, 1, can_close=False)
+    for session in range(SESSIONS):
+        state.apply(0, CreateSession(CRAPS), session)
+        state.apply(0, Sit(session), session)
+    sources = WORKLOADS[name](clients, state.session_in(0).rules, 1)
+    operations = [next(sources[turn % clients]) for turn in range(5_000)]
+    assert [each for each in operations if state.apply(0, each, 0).code] == []
+    return operations
+
+
+@pytest.mark.parametrize("clients", [1, 64, 512, 1_024])
+def test_varied_workload_makes_every_bet_and_fits_no_cache(clients: int) -> None:
+    bets = {each for each in play_workload("varied", clients) if isinstance(each, PlaceBet)}
+    assert {(bet.kind, bet.number) for bet in bets} == {*VARIED_BETS}
+    assert len(bets) > ENCODING_CACHE_SIZE
+
+
+@pytest.mark.parametrize(("clients", "bets"), [(64, 64), (512, 96)])
+def test_repeated_workload_has_two_operations_for_each_bet(clients: int, bets: int) -> None:
+    assert len({*play_workload("repeated", clients)}) == 2 * bets
 
 
 def test_clients_are_distributed_evenly_over_nodes() -> None:
