@@ -23,6 +23,7 @@ from typing import Any
 from bench import print_interpreter
 from bench.measures import rounded
 from bench.table import PARAMS, make_keys
+from bench.targets import Target, exit_if_missed
 from consensus.crypto.signing import SigningKey, verify
 from consensus.encoding import digest
 from consensus.protocol.effects import Now
@@ -278,12 +279,6 @@ def measure(sizes: Sequence[int]) -> dict[str, Any]:
         "benchmark": "agreement",
         "sizes": rows,
         "catch_up": rounded(measure_catch_up(4)),
-        "ratio_max": RATIO_MAX,
-        "meets_target": all(
-            row["ratio"] <= RATIO_MAX  # type: ignore[operator]
-            for row in rows
-            if row["validators"] in TARGET_SIZES
-        ),
     }
 
 
@@ -305,8 +300,6 @@ def format_results(result: dict[str, Any]) -> str:
         f"catching up, {late['blocks']} blocks of {late['validators']} validators: "
         f"{late['blocks_per_s']:.4g} blocks/s of CPU time, "
         f"{late['serving_ms_per_block']:.2g} ms per block at the serving nodes",
-        f"ratio at {' and '.join(map(str, TARGET_SIZES))} validators is "
-        f"{'at most' if result['meets_target'] else 'NOT at most'} {result['ratio_max']:g}",
     ]
     return "\n".join(lines)
 
@@ -327,6 +320,12 @@ def main() -> None:
     arguments = parser.parse_args()
     result = measure(arguments.validators)
     print(json.dumps(result, indent=2) if arguments.json else format_results(result))
+    targets = [
+        Target(f"the ratio at {row['validators']} validators", row["ratio"], RATIO_MAX)
+        for row in result["sizes"]
+        if row["validators"] in TARGET_SIZES
+    ]
+    exit_if_missed(*targets)
 
 
 if __name__ == "__main__":

@@ -26,6 +26,7 @@ import trio.testing
 from typing_extensions import override
 
 from bench import print_interpreter
+from bench.targets import Target, exit_if_missed
 from consensus.crypto.shamir import ELEMENT_BYTES
 from consensus.crypto.signing import key_id
 from consensus.encoding import DIGEST_BYTES, digest
@@ -237,6 +238,7 @@ def main() -> None:
     logging.disable(logging.WARNING)  # Refused forwarders are part of finding a route.
     columns = f"{'s':>7} {'target':>6} {'sent kB':>8} {'least kB':>8}"
     print(f"{'':24}{'first roll':^32}    {'later rolls':^32}\n{'table':24}{columns}    {columns}")
+    targets = []
     for setting in settings:
         with tempfile.TemporaryDirectory(prefix="bitcraps-") as directory:
             run = trio.run(
@@ -244,6 +246,12 @@ def main() -> None:
                 clock=trio.testing.MockClock(autojump_threshold=0),
             )  # fmt: skip
         print(describe(setting, run), flush=True)
+        if setting in TARGETS:
+            first_max, later_max = TARGETS[setting]
+            targets.append(Target(f"first_roll_s of {setting}", run.marks[0][0], first_max))
+            if options.rolls >= LATER_ROLLS:  # In a shorter run, one dealing dominates the mean.
+                targets.append(Target(f"later_roll_s of {setting}", run.later_roll()[0], later_max))
+    exit_if_missed(*targets)
 
 
 if __name__ == "__main__":

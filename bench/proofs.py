@@ -15,10 +15,11 @@ from collections.abc import Callable
 from contextlib import closing
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
+from typing import Any, TypeVar
 
 from bench import print_interpreter
 from bench.measures import rounded
+from bench.targets import Target, exit_if_missed
 from consensus.crypto.signing import key_id, verify
 from consensus.encoding import decode_as, encode
 from node.game.receipts import ReceiptCode
@@ -101,7 +102,6 @@ def measure(blocks: int) -> dict[str, object]:
         "verified_blocks_per_s": audit.blocks / audit_s,
         "signatures_per_block": audit.signatures / audit.blocks,
         "store_bytes_per_block": store_bytes / audit.blocks,
-        "meets_target": len(data) < BUNDLE_BYTES,
     }
 
 
@@ -113,9 +113,10 @@ def main() -> None:
     parser.add_argument("--blocks", type=int, default=BLOCKS, help="length of the chain")
     parser.add_argument("--json", action="store_true", help="print one JSON object")
     arguments = parser.parse_args()
-    result = rounded(measure(arguments.blocks))
+    result: dict[str, Any] = rounded(measure(arguments.blocks))
     lines = [f"{name}: {value}" for name, value in result.items()]
     print(json.dumps(result, indent=2) if arguments.json else "\n".join(lines))
+    exit_if_missed(Target("bundle_bytes", result["bundle_bytes"], BUNDLE_BYTES))
 
 
 if __name__ == "__main__":

@@ -16,6 +16,7 @@ from bench import print_interpreter
 from bench.commit_node import STAKE
 from bench.measures import quantile, rounded
 from bench.table import PARAMS, SESSIONS_MAX, make_keys
+from bench.targets import Target, exit_if_missed
 from consensus.crypto.signing import verify
 from consensus.encoding import Digest, digest
 from consensus.protocol.messages import BlockHash
@@ -34,7 +35,7 @@ BETS = 20_000
 BLOCKS = 30
 BLOCK_OPERATIONS = 1_000
 ROOTS = 300
-BET_P99_MS_MAX = 1.0
+BET_P99_US_MAX = 1_000
 """Target for the p99 time of one bet, low enough that a player never notices it."""
 
 
@@ -156,18 +157,12 @@ def measure_roots() -> dict[str, object]:
     return {"players": MANY_PLAYERS, **summarize("fork", forks), **summarize("root", roots)}
 
 
-def measure() -> dict[str, object]:
+def measure() -> dict[str, Any]:
     """Run all measurements and return the results."""
     gc.collect()
     gc.freeze()
     metrics = {**measure_bets(), **measure_blocks(), **measure_roots()}
-    bet_p99_ms = float(metrics["bet_p99_us"]) / 1000  # type: ignore[arg-type]
-    return {
-        "benchmark": "runtime",
-        **rounded(metrics),
-        "bet_p99_ms_max": BET_P99_MS_MAX,
-        "meets_target": bet_p99_ms < BET_P99_MS_MAX,
-    }
+    return {"benchmark": "runtime", **rounded(metrics)}
 
 
 def format_results(result: dict[str, Any]) -> str:
@@ -184,8 +179,7 @@ def format_results(result: dict[str, Any]) -> str:
         lines.append(
             f"{label:34}{result[f'{name}_p50_us']:>10.4g}{result[f'{name}_p99_us']:>10.4g}"
         )
-    verdict = "below" if result["meets_target"] else "NOT below"
-    return "\n".join([*lines, f"one bet is {verdict} {result['bet_p99_ms_max']} ms at p99"])
+    return "\n".join(lines)
 
 
 def main() -> None:
@@ -197,6 +191,7 @@ def main() -> None:
     arguments = parser.parse_args()
     result = measure()
     print(json.dumps(result, indent=2) if arguments.json else format_results(result))
+    exit_if_missed(Target("bet_p99_us", result["bet_p99_us"], BET_P99_US_MAX))
 
 
 if __name__ == "__main__":

@@ -27,6 +27,7 @@ import psutil
 
 from bench import print_interpreter
 from bench.processes import ROOT
+from bench.targets import Target, exit_if_missed
 from node.system import OWN_COMMAND
 
 COMMAND_LINES = ("--help", "host --help", "join --help", "status --help", "run --help")
@@ -82,8 +83,7 @@ def compare_standalone(file: Path, runs: range) -> None:
     installed, standalone = map(statistics.median, zip(*samples, strict=True))
     figures = {"installed": installed, "standalone": standalone, "ratio": standalone / installed}
     print(json.dumps({name: round(value, 2) for name, value in figures.items()}))
-    if figures["ratio"] > STANDALONE_RATIO_MAX:
-        sys.exit(f"the ratio must be at most {STANDALONE_RATIO_MAX}")
+    exit_if_missed(Target("ratio", figures["ratio"], STANDALONE_RATIO_MAX))
 
 
 def compare_checkouts(other: Path, runs: range) -> None:

@@ -19,13 +19,14 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import trio
 from playwright.sync_api import Page, ViewportSize, sync_playwright
 
 from bench import print_interpreter
 from bench.measures import cpu_seconds, rounded
+from bench.targets import Target, exit_if_missed
 from node.app.demo_table import NAMES, DemoPlan, NodeProcess, open_table, practice_table, prepare
 from node.app.servers import GetLinks, Servers
 from node.control.control import NodeAccess
@@ -54,11 +55,8 @@ BETS = tuple(
     for kind, number in ((CrapsBet.FIELD, 0), (CrapsBet.ANY_SEVEN, 0), (CrapsBet.HORN, 11))
 )
 """The bets that each player places before each roll. Every roll resolves all of them."""
-NODE_OVERHEAD_MAX = 0.25
-MAIN_THREAD_MS_MAX = 16
-"""Targets: five pages add at most 25% to a node's CPU time, and a roll is drawn within one
-frame.
-"""
+TARGETS = {"pages_part": 0.25, "main_thread_ms": 16}
+"""Five pages add at most 25% to a node's CPU time, and a roll is drawn within one frame."""
 WIDE = ViewportSize(width=1280, height=800)
 """The most expensive viewport to draw, because it shows the most bets and chips."""
 
@@ -226,22 +224,18 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--only", choices=BENCHMARKS, help="run only this benchmark")
     parser.add_argument("--seconds", type=float, default=20, help="duration of each measurement")
-    parser.add_argument("--json", action="store_true", help="print only the JSON object")
     options = parser.parse_args()
     if not IS_LINUX:
         parser.error("this benchmark needs Linux, because it reads CPU times from /proc")
-    figures: dict[str, object] = {"load": os.getloadavg()[0]}  # type: ignore[attr-defined, unused-ignore]
+    figures: dict[str, Any] = {"load": os.getloadavg()[0]}  # type: ignore[attr-defined, unused-ignore]
     with tempfile.TemporaryDirectory(prefix="bitcraps-") as temp_dir:
         for name in [options.only] if options.only else BENCHMARKS:
             root = Path(temp_dir) / name
             root.mkdir()
             figures |= trio.run(BENCHMARKS[name], root, options.seconds)
-    if not options.json:
-        print(
-            f"targets: node overhead {NODE_OVERHEAD_MAX}, main thread {MAIN_THREAD_MS_MAX} ms "
-            "per roll"
-        )
     print(json.dumps(rounded(figures)))
+    targets = [Target(name, figures[name], TARGETS[name]) for name in figures if name in TARGETS]
+    exit_if_missed(*targets)
 
 
 if __name__ == "__main__":

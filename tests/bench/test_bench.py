@@ -14,6 +14,7 @@ from bench.commit_node import SESSIONS
 from bench.commit_workloads import VARIED_BETS, WORKLOADS
 from bench.measures import medians, probe_fsync_ms, quantile
 from bench.table import PARAMS
+from bench.targets import Target, exit_if_missed
 from consensus.encoding import ENCODING_CACHE_SIZE
 from node.game.operations import CreateSession, Operation, PlaceBet, Sit
 from node.game.registry import CRAPS
@@ -92,12 +93,29 @@ def test_pysyncobj_benchmark_completes_operations_without_refusals() -> None:
 
 @pytest.mark.process
 @pytest.mark.slow
-def test_runtime_benchmark_measures_bets_at_the_largest_table() -> None:
-    result: dict[str, Any] = run_benchmark("bench.runtime")
+def test_runtime_benchmark_measures_the_largest_table_and_fails_if_it_misses_its_target() -> None:
+    program = "from bench import runtime; runtime.BET_P99_US_MAX = 0; runtime.main()"
+    process = subprocess.run(
+        [sys.executable, "-c", program, "--json"],
+        cwd=ROOT, capture_output=True, text=True, check=False,
+    )  # fmt: skip
+    result = json.loads(process.stdout)
+    assert process.returncode == 1
+    assert f"bet_p99_us is {result['bet_p99_us']:g}, but" in process.stderr
     assert 0 < result["bet_p50_us"] <= result["bet_p99_us"]
     assert result["sessions"] == 1_000
     assert result["players"] == 1_000
     assert result["block_operations"] == 1_000
+
+
+def test_benchmark_exits_only_beyond_a_target_and_names_each_miss() -> None:
+    exit_if_missed(Target("met", 2, 2))
+    with pytest.raises(SystemExit) as raised:
+        exit_if_missed(Target("ratio", 2.01, 2), Target("met", 1, 2), Target("bytes", 9, 8))
+    assert str(raised.value).splitlines() == [
+        "missed a target: ratio is 2.01, but must be at most 2",
+        "missed a target: bytes is 9, but must be at most 8",
+    ]
 
 
 def play_workload(name: str, clients: int) -> list[Operation]:
@@ -185,7 +203,7 @@ def test_catch_up_benchmark_syncs_an_empty_node_in_simulation_and_as_a_process()
 @pytest.mark.slow
 def test_proofs_benchmark_keeps_a_bet_proof_under_16_kib_across_three_epochs() -> None:
     result = run_benchmark("bench.proofs", "--blocks", "60")
-    assert result["meets_target"] is True
+    assert result["bundle_bytes"] < 16 << 10  # type: ignore[operator]
     assert result["epochs"] == 3
     assert result["bundle_max_seals"] >= 5  # type: ignore[operator]
 

@@ -381,6 +381,14 @@ _SPEED_JOBS = [
     Job("bets", (*MODULE, "bench.commit", "--clients=1", "--rate=5", "--runs=5", "--json")),
     Job("latency", (*MODULE, "bench.latency", "--links", "direct")),
 ]
+_TARGET_JOBS = [
+    Job("runtime", (*MODULE, "bench.runtime")),
+    Job("agreement", (*MODULE, "bench.agreement", "--validators", "16", "31")),
+    Job("proofs", (*MODULE, "bench.proofs")),
+    Job("bluetooth", (*MODULE, "bench.bluetooth")),
+    Job("flood", (*MODULE, "bench.flood")),
+    Job("web", (*MODULE, "bench.web")),
+]
 _CROWD_JOBS = [
     Job(f"phones-{size}", (*MODULE, "bench.crowd", "--guests", str(size))) for size in CROWD_SIZES
 ]
@@ -422,6 +430,9 @@ STEPS = (
          BENCH_CODE),
     Step("planted-bugs", "Planted bugs", list(planted_bug_jobs()), summarize_planted_bugs,
          inputs=(*STRESS_CODE, "tests/planted")),
+    Step("targets", "The benchmarks that have targets", _TARGET_JOBS,
+         lambda results: f"{len(results)} benchmarks met their targets", ("chromium", "unshare"),
+         BENCH_CODE),
     stress_step("groups", "Group invariants", on_one_core(*STRESS, "groups")),
     stress_step("stopping", "Stopping a game", on_one_core(*STRESS, "stopping"),
                 lambda _: "no strategy gains chips"),

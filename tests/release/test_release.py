@@ -333,6 +333,17 @@ def test_plan_has_valid_arguments_and_runs_every_stress_test_and_planted_bug() -
     assert bugs == {bug.name for bug in BUGS}
 
 
+def test_plan_runs_every_benchmark_that_has_a_target() -> None:
+    with_targets = {
+        f"bench.{path.stem}"
+        for path in (ROOT / "bench").glob("*.py")
+        if "from bench.targets import" in path.read_text("utf-8")
+    }
+    arguments = {word for step in plan.STEPS for job in step.jobs for word in job.command}
+    assert "bench.runtime" in with_targets
+    assert with_targets <= arguments
+
+
 def test_step_that_runs_a_package_of_tests_starts_again_when_that_package_changes() -> None:
     for step in plan.STEPS:
         modules = {job.command[2] for job in step.jobs if tuple(job.command[:2]) == plan.MODULE}
