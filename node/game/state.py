@@ -185,7 +185,9 @@ class GameState(SharedState):
             return self.sessions.index(None)
         if len(self.sessions) < self.params.max_sessions:
             return len(self.sessions)
-        for slot, session in enumerate(self.sessions if self.params.max_sessions > 1 else ()):
+        if self.params.max_sessions == 1:
+            return None
+        for slot, session in enumerate(self.sessions):
             if session is not None and session.is_idle(self.time_ms, self.params):
                 return slot
         return None
