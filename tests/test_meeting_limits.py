@@ -11,7 +11,7 @@ from consensus.beacon.participant import ITEMS_BYTES_MAX
 from consensus.beacon.state import PENDING_ROLLS_MAX
 from consensus.crypto.shamir import ELEMENT_BYTES
 from consensus.crypto.signing import KID_BYTES, SIGNATURE_BYTES, KeyId, build_envelope
-from consensus.encoding import DIGEST_BYTES, encode
+from consensus.encoding import DIGEST_BYTES, ITEMS_MAX, encode
 from consensus.light_client import HEADER_BYTES_MAX, PATH_MAX
 from consensus.protocol.messages import (
     ACTION_BYTES_MAX,
@@ -29,9 +29,12 @@ from consensus.simplex.block_sync import BLOCKS_BYTES_MAX
 from consensus.simplex.double_sign_guard import ABSTAIN_VIEWS
 from consensus.simplex.engine import CLOCK_LEAD_MS_MAX, NOTARIZATION_TIMEOUT_DELTAS
 from consensus.vss.dealing import BATCH, OUTER_PATH_LENGTH
-from node.game.params import GUESTS_MAX, SESSIONS_MAX, GameParams
+from node.game.params import GUESTS_MAX, PLAYERS_MAX, SESSIONS_MAX, GameParams
 from node.game.players import BURST_ALLOWANCE_MS, action_cost_ms
 from node.game.state import INDEX_MAX
+from node.group.presence import PRESENCE_BYTES_MAX
+from node.group.roster import Entry
+from node.network.address_book import AddressEntry
 from node.network.mesh import OUTBOX_BYTES_MAX
 from node.network.peer import INBOX_BYTES_MAX
 from node.replica.absence import SILENT_BLOCKS_MAX
@@ -42,6 +45,8 @@ from node.replica.genesis import ADDRESS_CHARS_MAX, Join, MemberKeys
 from node.replica.guest_budget import (
     GUEST_ACTION_BYTES_MAX,
     GUEST_ACTIONS_AHEAD_MAX,
+    GUEST_BURST_BYTES,
+    GUEST_BYTES_PER_SECOND,
     GUESTS_PART_BYTES,
     HALL_BACKLOG_MS,
     PARTY_GUESTS_MAX,
@@ -49,6 +54,7 @@ from node.replica.guest_budget import (
 )
 from node.replica.membership import (
     EPOCH_MS_MIN,
+    GUEST_SLOTS_MAX,
     JOIN_BYTES_MAX,
     NAME_BYTES_MAX,
     TABLE_VALIDATORS_MAX,
@@ -60,6 +66,8 @@ from node.replica.mempool import (
 from node.replica.names import NAME_CHARS_MAX
 from node.replica.replica import SNAPSHOT_BLOCKS
 from node.replica.state_sync import CHUNK_BYTES, EPOCH_CHANGES_BYTES_MAX, SEATS
+from node.results.summary import PlayerResult
+from node.storage.table_file import TABLE_BYTES_MAX
 from transport import link
 from transport.base import HOST_CHARS_MAX
 
@@ -115,8 +123,26 @@ PAIRS = {
         GUESTS_PART_BYTES,
     ),
     "guest's largest action is paid for before a hall's backlog ends": (
-        guest_charge_ms(GUEST_ACTION_BYTES_MAX, max(GUESTS_MAX, 5_000)),
+        guest_charge_ms(GUEST_ACTION_BYTES_MAX, GUESTS_MAX),
         HALL_BACKLOG_MS,
+    ),
+    "an hour of guests' actions fits in 0.25 GB, even if every guest is replaced": (
+        3_600 * GUEST_BYTES_PER_SECOND
+        + 2 * GUEST_SLOTS_MAX * (GUEST_BURST_BYTES + GUEST_ACTION_BYTES_MAX),
+        250_000_000,
+    ),
+    "hall's lobby fits in a presence, with 64 KiB for its computers and rules": (
+        GUESTS_MAX * len(encode(Entry(bytes(32), "a" * NAME_BYTES_MAX, 1))) + (64 << 10),
+        PRESENCE_BYTES_MAX,
+    ),
+    "table and its members fit in the answer to a newcomer": (
+        PLAYERS_MAX * len(encode(AddressEntry(bytes(32), "a" * NAME_BYTES_MAX, ())))
+        + TABLE_BYTES_MAX,
+        link.MESSAGE_BYTES_MAX,
+    ),
+    "results of all members fit in one value": (
+        PLAYERS_MAX * (1 + len(PlayerResult.__struct_fields__)) + 3 * TABLE_VALIDATORS_MAX,
+        ITEMS_MAX,
     ),
     "every operation of a block has an index": (
         (COMPUTERS_PART_BYTES + GUESTS_PART_BYTES) // OPERATION_BYTES,

@@ -111,7 +111,7 @@ class PhoneFloodAttack:
     def is_working(self) -> bool:
         """True while the automatic roll is overdue."""
         age_ms = self._betting_ms()
-        return age_ms is not None and age_ms > self._cluster.params.betting_max_ms + OVERDUE_MS
+        return age_ms is not None and age_ms > self._window_ms() + OVERDUE_MS
 
     def _attack(self) -> Script:
         yield from self._seat_phones()
@@ -199,11 +199,11 @@ class PhoneFloodAttack:
     def _wait_for_moment(self) -> Script:
         """Wait until betting opens, until the shooter may roll, or until the automatic roll."""
         params, rng = self._cluster.params, self._rng
-        moment_ms = rng.choice((0, params.betting_min_ms, params.betting_max_ms))
+        moment_ms = rng.choice((0, params.betting_min_ms, self._window_ms()))
         if self._shooter is not None and rng.random() < TACTIC_SHARE:
-            moment_ms = params.betting_max_ms  # That is what it holds the dice for.
+            moment_ms = self._window_ms()  # That is what it holds the dice for.
         start_ms = max(moment_ms - rng.choice(LEADS_MS), 0)
-        until_ms = self._network.now_ms + params.betting_max_ms  # An early roll can skip it.
+        until_ms = self._network.now_ms + self._window_ms()  # An early roll can skip it.
         while self._network.now_ms < until_ms and not self.is_working:
             age_ms = self._betting_ms()
             if age_ms is not None and start_ms <= age_ms < start_ms + max(LEADS_MS):
@@ -336,6 +336,12 @@ class PhoneFloodAttack:
     def _clock_ms(self) -> int:
         host = self._cluster.honest[0]
         return self._cluster.replicas[host].engine.timing.table_clock(self._network.clock(host))
+
+    def _window_ms(self) -> int:
+        """Return the time from the start of betting to the automatic roll."""
+        state = self._final.game
+        session = state.sessions[0] if state.sessions else None
+        return session.window_ms(state.params) if session else state.params.betting_max_ms
 
     def _betting_ms(self) -> int | None:
         """Return for how long betting has been open, or None if no timer runs."""

@@ -6,7 +6,7 @@ the game's reference model and SHA-256. It then compares them with the replicas'
 """
 
 import hashlib
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from copy import copy, deepcopy
 from dataclasses import dataclass
 from itertools import product
@@ -26,6 +26,7 @@ from netsim.checkers.invariants import InvariantViolationError
 from netsim.checkers.lifecycle import LifecycleChecker
 from netsim.checkers.operation_tags import Tag
 from netsim.checkers.pauses import PauseChecker
+from netsim.checkers.rate_limit import RateLimitChecker
 from netsim.checkers.session_model import BetModel, Key, SessionModel
 from netsim.checkers.sicbo_reference import SicboReference
 from node.game.craps.params import CrapsParams
@@ -54,17 +55,6 @@ the last operation of any of them, or at the start of betting if that is later.
 CLOCK_STEP_MS = 30_000
 """In a game with a time limit, the most playing time that one block can use up."""
 FIRST_DEALING_SECRETS, LATER_DEALING_SECRETS = 8, 64
-ACTION_COST_BYTES, OPERATION_COST_BYTES, BURST_ALLOWANCE_MS = 1_000, 100, 60_000
-"""The parameters of the leaky bucket that limits each player's actions (PROTOCOL 11.9).
-
-No block may include the player's actions while the bucket holds more than `BURST_ALLOWANCE_MS`.
-"""
-GUEST_BYTES_PER_MS = 60
-"""The budget of all guests together."""
-GUEST_SHARES_MIN = 64
-"""The fewest shares into which that budget is divided."""
-GUEST_OPERATION_BYTES = 20
-"""The least that a guest is charged for an operation."""
 HEARTBEATS_MS = (25_000, 20_000, 15_000, 10_000, 5_000, 0)
 """How long before a game timer expires the table must make a block (PROTOCOL 12.4)."""
 LATE_HEARTBEAT_MS, LATE_DICE_MS = 5_000, 10_000
@@ -149,7 +139,7 @@ class AccountingChecker:
         self._rebuys = [self._earlier_rebuys(nickname) for nickname in nicknames]
         self._applicants: dict[bytes, tuple[bytes, str, int]] = {}  # identity, nickname, is guest
         self.seqs = [0] * len(identities)
-        self._rate_clocks_ms: dict[int, int] = {}
+        self._rate_limit = RateLimitChecker(params.kb_per_minute, self.guests)
         self.bank = params.bank
         self.tally = PlayCounts()
         self.outcome_counts = [0] * 36
@@ -223,10 +213,16 @@ class AccountingChecker:
                     f"ledger: an action has {len(operations)} operations but "
                     f"{len(receipts)} receipts"
                 )
-            self._charge(player, envelope, operations, guests)
+            size, charged = len(envelope), []
             for operation, receipt in zip(operations, receipts, strict=True):
+                guest_count = len(self.guests)
                 self._apply(player, operation, receipt, index)
                 index += 1
+                if len(self.guests) > guest_count:
+                    size -= len(operation[1])  # The approval that adds a guest is free.
+                else:
+                    charged.append(operation)
+            self._rate_limit.charge(player, size, charged, guests, time_ms)
         for slot in result.closed:
             self._sessions[slot].closed_at = height
         if result.closed:
@@ -236,30 +232,10 @@ class AccountingChecker:
             self._dealers_at[height] = self._consume_secrets()
         self._check_conservation()
 
-    def _charge(
-        self, player: int, envelope: bytes, operations: Sequence[Any], guests: Collection[int]
-    ) -> None:
-        """Count an action against the rate limit. `guests` had a share before this block."""
-        clock_ms = max(self._rate_clocks_ms.get(player, 0), self._time_ms)
-        if (early_ms := clock_ms - BURST_ALLOWANCE_MS - self._time_ms) > 0:
-            raise InvariantViolationError(
-                f"rate-limit: an action of player {player} was included {early_ms} ms too early"
-            )
-        weight = sum(len(each[2]) if each[0] == Tag.PLACE_BETS else 1 for each in operations)
-        if player in guests:
-            size = max(len(envelope), weight * GUEST_OPERATION_BYTES)
-            cost_ms = -(-size * max(len(guests), GUEST_SHARES_MIN) // GUEST_BYTES_PER_MS)
-        elif player in self.guests:
-            raise InvariantViolationError(f"rate-limit: the removed guest {player} has an action")
-        else:
-            cost_bytes = len(envelope) + ACTION_COST_BYTES + weight * OPERATION_COST_BYTES
-            cost_ms = cost_bytes * 60 // self._params.kb_per_minute
-        self._rate_clocks_ms[player] = clock_ms + cost_ms
-
     def _advance_time(self, time_ms: int) -> None:
         """Take the time of a new block, and restart the timers if it ends an outage."""
         parent_ms, self._time_ms = self._time_ms, time_ms
-        timers_ms = [ms + self._params.betting_max_ms for ms in self._window_starts_ms()]
+        timers_ms = [each.since_ms + self._window_ms(each) for each in self._betting_sessions()]
         for session in self._sessions.values():
             if session.is_called:
                 if time_ms - parent_ms > LATE_DICE_MS:
@@ -272,10 +248,13 @@ class AccountingChecker:
             if any(parent_ms < ms < time_ms - LATE_HEARTBEAT_MS for ms in heartbeats_ms):
                 self._restart_timers(was_manual=False)
 
-    def _window_starts_ms(self) -> list[int]:
-        """Return when betting opened in each session that has bets and no requested roll."""
+    def _window_ms(self, session: SessionModel) -> int:
+        return max(self._params.betting_max_ms, session.crowd_ms)
+
+    def _betting_sessions(self) -> list[SessionModel]:
+        """Return the sessions that have bets and no requested roll."""
         uncalled = (session for session in self._sessions.values() if not session.is_called)
-        return [session.since_ms for session in uncalled if any(session.seats.values())]
+        return [session for session in uncalled if any(session.seats.values())]
 
     def _run_clock(self, time_ms: int) -> None:
         """In a game with a time limit, count the playing time up to a new block (PROTOCOL 12.4).
@@ -295,7 +274,8 @@ class AccountingChecker:
                 slot
                 for slot in (begun if self._last_hands is None else self._last_hands)
                 if slot in with_bets
-                or max(sessions[slot].since_ms, self._resumed_ms) + params.betting_max_ms > time_ms
+                or max(sessions[slot].since_ms, self._resumed_ms) + self._window_ms(sessions[slot])
+                > time_ms
             ]
 
     def is_everyone_ready(self, slot: int) -> bool:
@@ -312,17 +292,19 @@ class AccountingChecker:
         Also record which players did nothing while it was open (PROTOCOL 12.4). `caller` is the
         shooter, or None for an automatic roll.
         """
-        is_oldest = all(ms >= session.since_ms for ms in self._window_starts_ms())
+        is_oldest = all(each.since_ms >= session.since_ms for each in self._betting_sessions())
         self._pauses.on_roll(is_counted=caller is None and is_oldest)
         waiting = session.not_ready(caller)
         needed_ms = self._params.betting_min_ms if waiting else 0
         if all(p in session.sitting_out or session.stays_ready.get(p) for p in waiting):
             last_ms = max([session.since_ms, *(session.last_ms[p] for p in waiting)])
             needed_ms = min(needed_ms, last_ms - session.since_ms + SHORT_WINDOW_MS)
+        if waiting:
+            needed_ms = max(needed_ms, session.crowd_ms)
         if self._params.hands and not session.rolls:
-            needed_ms = self._params.betting_min_ms
+            needed_ms = max(self._params.betting_min_ms, session.crowd_ms)
         if caller is None:
-            needed_ms = self._params.betting_max_ms
+            needed_ms = self._window_ms(session)
         if (open_ms := self._time_ms - session.since_ms) < needed_ms:
             raise InvariantViolationError(
                 f"window: a roll was called after {open_ms} ms of block time instead of {needed_ms}"
@@ -335,6 +317,7 @@ class AccountingChecker:
             player: None
             for player, bets in session.seats.items()
             if caller is None
+            and (not session.crowd_ms or session.crowd_ms < self._params.betting_max_ms)
             and (session.point or (bets.keys() & LINE_BETS if needs_line_bet else bets))
         }
 
@@ -578,6 +561,8 @@ class AccountingChecker:
             case Tag.SIT, _:
                 session.seats.setdefault(player, {})
                 session.departed.pop(player, None)
+                if not session.is_called and any(session.seats.values()):
+                    session.crowd_ms = max(session.crowd_ms, session.time_for_crowd_ms())
             case Tag.LEAVE, _:
                 self._leave(player, session)
             case Tag.PLACE_BET, [kind, number, amount, *_]:
@@ -648,7 +633,7 @@ class AccountingChecker:
         bets = session.seats[player]
         if not any(session.seats.values()):
             session.active_ms = session.since_ms = self._time_ms
-            session.is_called = False
+            session.is_called, session.crowd_ms = False, session.time_for_crowd_ms()
         bet = bets.setdefault(key, BetModel())
         flat = bets.get((self._game.flat_kinds.get(key[0], 0), key[1]))
         stake = bet.stake + amount
@@ -701,7 +686,7 @@ class AccountingChecker:
 
         `removed` is the number of absent players that the tick removed (PROTOCOL 12.4).
         """
-        window_ms = self._params.betting_max_ms
+        window_ms = self._window_ms(session)
         deadlines_ms = list(self._absence_deadlines_ms(session).values())
         # Without dice, the window does not make a tick late. Such a tick is accepted only if it
         # removes a player, which a late tick never does.
@@ -886,7 +871,7 @@ class AccountingChecker:
             self._refund_returned(returned)
         self._check_next_shooter(session, roll, seven_out=seven_out)
         session.closed_at, session.is_called, session.ready = 0, False, {}
-        session.since_ms = self._time_ms
+        session.since_ms, session.crowd_ms = self._time_ms, session.time_for_crowd_ms()
         self.tally.rolls += 1
         self.tally.seven_outs += bool(point) and seven_out
         self.tally.points_made += bool(point) and not session.point and not seven_out

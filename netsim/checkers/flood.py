@@ -53,7 +53,8 @@ class FloodChecker:
         """Apply the limits of a table with this many guests."""
         self._limits = PARTY if guests <= PARTY_GUESTS_MAX else HALL
         self._taps: dict[int, list[_Tap]] = {}  # by host, those that are not final
-        self._windows: dict[int, tuple[int, int]] = {}  # host -> rolls so far, and start of betting
+        # host -> rolls so far, start of betting, and time to bet
+        self._windows: dict[int, tuple[int, int, int]] = {}
         self._guest_bytes = 0
         self.worst = dict.fromkeys(("tap_ms", "late_roll_ms", "step_ms"), 0)
         """The longest times so far."""
@@ -76,16 +77,19 @@ class FloodChecker:
         taps[:] = (tap for tap in taps if not tap.is_final())
 
         # The simulator keeps its own time, because a table that stalls also restarts its timers.
-        game = final.game
+        game, opened_ms = final.game, now_ms
         if host in self._windows:
-            late_ms = now_ms - self._windows[host][1] - game.params.betting_max_ms
+            _, opened_ms, window_ms = self._windows[host]
+            late_ms = now_ms - opened_ms - window_ms
             text = f"flood: the roll at host {host} is late by"
             self._check("late_roll_ms", late_ms, self._limits.late_roll_ms, text)
         session = game.sessions[0] if game.sessions else None
         if session is None or session.phase is Phase.OPEN or game.pause.is_paused:
             self._windows.pop(host, None)
-        elif host not in self._windows or self._windows[host][0] != session.rolls:
-            self._windows[host] = session.rolls, now_ms
+            return
+        if host in self._windows and self._windows[host][0] != session.rolls:
+            opened_ms = now_ms
+        self._windows[host] = session.rolls, opened_ms, session.window_ms(game.params)
 
     def check_node(self, host: int, replica: Replica) -> None:
         """Check that a node does not claim that actions are kept out, and weigh its mempool."""

@@ -30,6 +30,8 @@ class SessionModel:
     last_ms: dict[int, int] = field(default_factory=dict)
     since_ms: int = 0
     """The block time at which the current betting window opened."""
+    crowd_ms: int = 0
+    """The largest `time_for_crowd_ms` since then."""
     ready: dict[int, None] = field(default_factory=dict)
     stays_ready: dict[int, bool] = field(default_factory=dict)
     idle: dict[int, None] = field(default_factory=dict)
@@ -49,6 +51,10 @@ class SessionModel:
     def bets(self) -> list[tuple[int, Key, BetModel]]:
         """Return each open bet, with its player and its key."""
         return [(player, *entry) for player, bets in self.seats.items() for entry in bets.items()]
+
+    def time_for_crowd_ms(self) -> int:
+        """Return a second for every 160 seated players, up to 30 s (PROTOCOL 12.4)."""
+        return 1_000 * min((len(self.seats) - len(self.departed)) // 160, 30)
 
     def not_ready(self, caller: int | None) -> list[int]:
         """Return the players at the table, other than `caller`, who are not ready for the roll."""

@@ -65,6 +65,13 @@ class Guest:
             network.perform(self.host, replica.forward(envelopes, network.clock(self.host)))
         return operations
 
+    def rate_limit_wait_ms(self) -> int:
+        """Return how long the guest's next action has to wait for its share of the budget."""
+        assert self.player is not None, "only a member has actions"
+        replica, now = self._cluster.replicas[self.host], self._cluster.network.clock(self.host)
+        free_ms = replica.final.game.accounts[self.player].free_ms
+        return max(free_ms - replica.engine.timing.table_clock(now), 0)
+
     def is_last_action_final(self) -> bool:
         """Return True if the guest's host has finalized all that the guest has signed."""
         accounts = self._cluster.replicas[self.host].final.game.accounts

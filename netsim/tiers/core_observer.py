@@ -195,12 +195,13 @@ class EffectObserver:
         - A quorum of validators is faulty or has restarted since betting opened. That quorum can
           close betting although no honest validator has timed the whole period.
         """
-        now_ms, minimum_ms = self._network.now_ms, self._cluster.params.betting_min_ms
+        now_ms, params = self._network.now_ms, self._cluster.params
         for slot in result.closed if state.height == result.height else ():
             session = state.game.sessions[slot]
+            minimum_ms = max(params.betting_min_ms, session.crowd_ms if session else 0)
             if session is None or result.time_ms < session.since_ms + minimum_ms:
                 continue
-            is_timer_due = result.time_ms >= session.since_ms + self._cluster.params.betting_max_ms
+            is_timer_due = result.time_ms >= session.since_ms + session.window_ms(params)
             if not is_timer_due and self._ledger.is_everyone_ready(slot):
                 continue
             opened_ms = self._stored_ms_by_block_time[session.since_ms]

@@ -94,7 +94,8 @@ class PlayerDriver:
             if guest.host not in self._run.faulty and self._is_responsive(guest.host):
                 if operations := guest.take_turn(player if self.is_playing else None):
                     if not guest.is_last_action_final():  # A sole validator takes no second step.
-                        self.inclusion.on_submitted(slot, guest.host, operations, tapped_ms)
+                        due_ms = tapped_ms + guest.rate_limit_wait_ms()  # PROTOCOL 12.5
+                        self.inclusion.on_submitted(slot, guest.host, operations, due_ms)
                     self.on_tap(slot, guest.host, tapped_ms, guest.is_last_action_final)
             else:
                 network.trace.count("guest_outages")

@@ -32,8 +32,8 @@ REQUESTS_MAX = 64
 """Maximum concurrent requests per client. At the limit, reading pauses until one completes."""
 LINE_BYTES_MAX = 256 << 10
 """Size limit of one request line. It is enough for more operations than one signed action holds."""
-REPLY_BYTES_MAX = 4 << 20
-"""The largest reply that a client accepts. It is enough for a table view with every bet placed."""
+REPLY_BYTES_MAX = 128 << 20
+"""The largest reply that a client accepts. It is enough for a full hall with every bet placed."""
 WRITE_TIMEOUT_SECONDS = 10
 """A client that reads nothing for this long is disconnected. It may reconnect."""
 BUFFERED_EVENTS_MAX = 256

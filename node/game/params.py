@@ -15,10 +15,13 @@ from node.game.options import NO_YES, Bit, RuleHelp
 
 CHIPS_MAX = 2**53 - 1
 """The most chips a table can have in total: the largest safe integer in JavaScript."""
-GUESTS_MAX = 1_000
+GUESTS_MAX = 5_000
 """The most phones that have a seat in a hall at the same time."""
-PLAYERS_MAX = 2_048
-"""The most members that a table can ever have. A removed or restored seat keeps its slot."""
+PLAYERS_MAX = 6_144
+"""The most members that a table can ever have. A removed or restored seat keeps its slot.
+
+A list of that many still fits into one frame, and their results into one encoded value.
+"""
 OPENING_STACK_MAX = CHIPS_MAX // (2 * PLAYERS_MAX)
 """The most chips that a player who joins late may start with, unless the buy-in is larger.
 

@@ -40,6 +40,13 @@ SHORT_WINDOW_MS = 3_000
 It is enough to see the payout and tap a bet (PROTOCOL 12.4). If the table's `betting_min_ms` is
 shorter, that applies instead.
 """
+PLAYERS_PER_SECOND = 160
+"""A betting window lasts at least one second for every so many seated players (PROTOCOL 12.4).
+
+One core serves that many phones in a second. A party has fewer, so its timers never change.
+"""
+CROWD_MS_MAX = 30_000
+"""The longest time to bet that a crowd gets, and so the longest that invented phones can cause."""
 
 
 class Phase(enum.IntEnum):
@@ -190,6 +197,7 @@ class _SessionLeaf(Record, frozen=True):
     idle_ms: Uint
     seats_root: Bytes32
     held: Bit
+    crowd_ms: Uint
 
 
 class GameSession(msgspec.Struct, gc=False):
@@ -224,6 +232,8 @@ class GameSession(msgspec.Struct, gc=False):
     """The seat that requested the roll in the current block, or NOBODY."""
     since_ms: int = 0
     """The block time at which the current betting window started."""
+    crowd_ms: int = 0
+    """The least length of this betting window, for the most players that were seated during it."""
     active_ms: int = 0
     """The block time at which a bet was last placed on an empty layout, or a pause ended."""
     idle_ms: int = 0
@@ -290,6 +300,7 @@ class GameSession(msgspec.Struct, gc=False):
     def start_timers(self, context: GuardContext) -> None:
         """Start the betting window and the absence timers."""
         self.since_ms = self.active_ms = context.time_ms
+        self.crowd_ms = self._time_for_crowd_ms()
 
     def take_dice(self, context: GuardContext) -> None:
         """Give the dice to the shooter, and record whether the shooter has a qualifying bet.
@@ -320,7 +331,8 @@ class GameSession(msgspec.Struct, gc=False):
         A shooter who could have rolled, but left that to the timer, sits out too. A player who has
         asked never to be waited for (`stays_ready`) is exempt, except as the shooter.
         """
-        if self.held and self.caller == NOBODY:
+        had_time_to_roll = not self.crowd_ms or self.crowd_ms < context.params.betting_max_ms
+        if self.held and self.caller == NOBODY and had_time_to_roll:
             self.writable_seat(self.dice).sitting_out = True
         sets = self.sets
         acted = sets.last_active(self.since_ms, INT_MAX)
@@ -337,7 +349,7 @@ class GameSession(msgspec.Struct, gc=False):
 
     def open_window(self, context: GuardContext) -> None:
         """Start the next betting window: clear the ready flags and free vacated seats (R7)."""
-        self.since_ms = context.time_ms
+        self.since_ms, self.crowd_ms = context.time_ms, self._time_for_crowd_ms()
         for index, seat in enumerate(self.seats):
             if seat is None:
                 continue
@@ -384,6 +396,8 @@ class GameSession(msgspec.Struct, gc=False):
             self._occupy(index, Seat(player, time_ms))
         seat = self.writable_seat(index)
         seat.riding, seat.sitting_out, seat.last_ms = False, False, time_ms
+        if self.phase == Phase.BETTING:
+            self.crowd_ms = max(self.crowd_ms, self._time_for_crowd_ms())
         return index
 
     def _occupy(self, index: int, seat: Seat) -> None:
@@ -641,26 +655,36 @@ class GameSession(msgspec.Struct, gc=False):
 
     # Timers.
 
+    def _time_for_crowd_ms(self) -> int:
+        if len(self.seat_of) < PLAYERS_PER_SECOND:
+            return 0  # A party does not pay for an update of `sets`.
+        return min(self.sets.seated.bit_count() // PLAYERS_PER_SECOND * 1_000, CROWD_MS_MAX)
+
+    def window_ms(self, params: GameParams) -> int:
+        """Return the time from the start of this betting window to the automatic roll."""
+        return max(params.betting_max_ms, self.crowd_ms)
+
     def roll_allowed_ms(self, shooter: int, params: GameParams) -> int:
         """Return the block time from which seat `shooter` may roll although others are not ready.
 
         That is normally `betting_min_ms` after the betting window started. It can be earlier if all
         players who are not ready are sitting out, or have asked never to be waited for. They get
         only `SHORT_WINDOW_MS`, counted from the window's start or their last operation, whichever
-        is later.
+        is later. Neither time is shorter than `crowd_ms`.
         """
-        full_ms = self.since_ms + params.betting_min_ms
+        full_ms = self.since_ms + max(params.betting_min_ms, self.crowd_ms)
         sets, others = self.sets, self._not_ready(shooter)
         is_anybody_awaited = others & ~sets.sitting_out & ~sets.stays_ready
         if self.awaits_arrivals(params) or is_anybody_awaited or not others:
             return full_ms
         # The short window that follows an older activity is over already.
         last_ms = sets.newest_activity_ms(others, within_ms=SHORT_WINDOW_MS) or 0
-        return min(full_ms, max(self.since_ms, last_ms) + SHORT_WINDOW_MS)
+        short_ms = max(self.since_ms, last_ms) + SHORT_WINDOW_MS
+        return min(full_ms, max(short_ms, self.since_ms + self.crowd_ms))
 
     def window_over_ms(self, params: GameParams) -> int | None:
         """Return the block time of the automatic roll, or None if no timers are running."""
-        return self.since_ms + params.betting_max_ms if self.phase == Phase.BETTING else None
+        return self.since_ms + self.window_ms(params) if self.phase == Phase.BETTING else None
 
     def restart_timers(self, time_ms: int, *, with_window: bool) -> None:
         """Restart at `time_ms` the timers that mark idle players as absent.
@@ -716,7 +740,9 @@ class GameSession(msgspec.Struct, gc=False):
         origin = self.game, self.serial, self.creator
         play = self.board, int(self.phase), self.rolls, self.dice
         times = self.since_ms, self.active_ms, self.idle_ms
-        return encode_values((*origin, *play, *times, self.tree.root(), int(self.held)))
+        return encode_values(
+            (*origin, *play, *times, self.tree.root(), int(self.held), self.crowd_ms)
+        )
 
     def seat_leaves(self) -> tuple[bytes, ...]:
         """Return the Merkle leaf of each seat; a free seat has an empty leaf."""

@@ -272,12 +272,15 @@ class SharedState(msgspec.Struct, eq=False):
         clock = GameClock(self.clock.played_ms + min(step_ms, CLOCK_STEP_MS_MAX))
         if clock.is_up(params) and not self.clock.is_up(params):
             hands = tuple(slot for slot, s in enumerate(self.sessions) if s and s.is_in_hand())
-        lapsed_ms, resumed_ms = time_ms - params.betting_max_ms, self.pause.resumed_ms
+        resumed_ms = self.pause.resumed_ms
         live = (
             slot
             for slot in hands
             if (session := self._session(slot))
-            and (session.layout or max(session.since_ms, resumed_ms) > lapsed_ms)
+            and (
+                session.layout
+                or max(session.since_ms, resumed_ms) + session.window_ms(params) > time_ms
+            )
         )
         self.clock = replace(clock, last_hands=tuple(live))
 

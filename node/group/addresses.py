@@ -12,7 +12,7 @@ from pathlib import Path
 from consensus.encoding import Bytes32, Record, encode
 from node.errors import ErrorCode, OperatorError
 from node.game.params import PLAYERS_MAX
-from node.replica.membership import Member
+from node.replica.membership import Member, Membership
 from node.storage.files import read_record, write_atomic
 from node.views.lobby import AddressState, AddressView
 
@@ -61,6 +61,16 @@ class Addresses:
             self._addresses[identity] = address
             self._counts[address] += 1
             self._is_saved = False
+
+    def add_phones_of_removed(self, membership: Membership) -> None:
+        """Give the phones that a removed computer has let in an address that stands for it.
+
+        It may have invented them, and the player can then remove all of them at once.
+        """
+        for guest in membership.guests():
+            for sponsor in filter(membership.is_removed, guest.sponsor):
+                key = membership.identity_of(sponsor)
+                self.add(guest.identity, f"removed-computer-{key[:3].hex()}")
 
     def trim(self, is_present: Callable[[bytes], bool]) -> None:
         """Forget the oldest keys beyond `KEYS_MAX`, except those that have or await a seat."""

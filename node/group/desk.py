@@ -26,7 +26,6 @@ from node.replica.execution import MEMBER_OPERATIONS_MAX
 from node.replica.genesis import MEMBERS_MAX, Join
 from node.replica.guest_budget import PARTY_GUESTS_MAX
 from node.replica.membership import (
-    REQUESTS_PER_VALIDATOR,
     Admit,
     Member,
     Membership,
@@ -46,8 +45,10 @@ as the player declines them.
 """
 DECLINED_SOURCES_MAX = 1_024
 """The most addresses whose declines are counted. Each took a click, and the oldest is dropped."""
-ARRIVALS_MAX = 64
-"""About as many phones as a table seats in the second after which the others ask again."""
+ARRIVALS_MAX = PARTY_GUESTS_MAX
+"""The most invited phones that wait at a party. It has no more seats."""
+HALL_ARRIVALS_MAX = 512
+"""About as many phones as a hall seats in the second after which the others ask again."""
 WAITING_MAX = {
     Pool.KNOWN_COMPUTERS: 24,
     Pool.INVITED_COMPUTERS: MEMBERS_MAX,
@@ -56,7 +57,7 @@ WAITING_MAX = {
     Pool.RESTORES: 16,
     Pool.UNINVITED_PHONES: 8,
 }
-"""The most join requests in each pool. A lobby has a place for each seat of its table's phones."""
+"""The most join requests in each pool. The lobby of a hall has a place for each phone."""
 RETURN_MS = 30_000
 """How long a new table keeps seats for the phones of the lobby or table before it."""
 NAME_NUMBERS = 10_000
@@ -480,7 +481,9 @@ class Desk:
         sleep. If none has expired, an address with many places loses one, but no seat in a lobby.
         """
         is_seat = new.pool == Pool.ARRIVALS and bool(venue.seats)
-        limit = venue.membership.guests_max if is_seat else WAITING_MAX[new.pool]
+        limit = WAITING_MAX[new.pool]
+        if new.pool == Pool.ARRIVALS and venue.membership.is_hall:
+            limit = GUESTS_MAX if is_seat else HALL_ARRIVALS_MAX
         others, old = self._queue.pool(new.pool), self._queue.get(new.identity)
         has_place = old is not None and old.pool == new.pool
         if len(others) - has_place < limit or (has_place and is_seat):
@@ -669,7 +672,7 @@ class Desk:
         removals = (len(membership.removed_guests),)
         # A proposal beyond the limit pushes this node's oldest off the chain. If that applicant
         # still waits, it is proposed again, so only those who have gone lose their places.
-        room = REQUESTS_PER_VALIDATOR - sum(
+        room = membership.requests_max - sum(
             bool(request.envelope) for request in requests if request.approvers[:1] == (me,)
         )
         for request in requests:
@@ -683,12 +686,14 @@ class Desk:
                 me in approvers and count < needed,
                 not approvers and needed > 1,
             )
-            if has_approved or (is_proposal and not room) or not self._is_approved(venue, request):
+            if has_approved or (is_proposal and room < 1) or not self._is_approved(venue, request):
                 continue
             room -= is_proposal
             join = request_id(applicant) if approvers else request.envelope
             approvals.append(Admit(join, applicant.opening_stack, applicant.replaces, removals))
-        return approvals[:MEMBER_OPERATIONS_MAX]
+            if len(approvals) == MEMBER_OPERATIONS_MAX:
+                break
+        return approvals
 
     def view(self, venue: Venue, request: DeskRequest) -> JoinRequestView:
         """Return the details of a join request, for display to this node's player."""

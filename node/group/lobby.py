@@ -507,8 +507,9 @@ class Lobby:
         # A device that arrives after the click is not marked, unless another click is due.
         new = self.click.screen.new if self.click and not differences else None
         screen = replace(screen, new=self._new_devices(screen, situation) if new is None else new)
-        self._screens.pop(screen.id, None)
-        self._screens[screen.id] = screen
+        shown = screen.id
+        self._screens.pop(shown, None)
+        self._screens[shown] = screen
         if len(self._screens) > SCREENS_KEPT:
             del self._screens[next(iter(self._screens))]
         names = {c.identity: c.member.nickname for c in (*self._listed.values(), *screen.computers)}
@@ -524,7 +525,7 @@ class Lobby:
             return tuple(sorted(names[key] for key in keys if key in names))
 
         return Agreement(
-            shown=screen.id,
+            shown=shown,
             computers=named(computer.identity for computer in screen.computers),
             phones=tuple(phone.name for phone in screen.phones),
             notes=(*differences, *disputes.values(), *self._notes(screen, situation)),
@@ -786,7 +787,7 @@ def rebuys_after(
     """
     params = decode_params(descriptor.params)
     counts = dict(params.rebuys_used)
-    for player in players:
+    for player in (player for player in players if player.rebuys):
         counts[name_id(player.name)] = max(player.rebuys, counts.get(name_id(player.name), 0))
     limited = ((key, min(count, params.rebuys_max)) for key, count in counts.items())
     return tuple((key, count) for key, count in limited if count)[:PLAYERS_MAX]
@@ -868,7 +869,8 @@ def _all_must_vote(draft: Descriptor, computers: Iterable[Computer]) -> bool:
 
 
 def _entries_among(roster: Roster, key_ids: Collection[bytes]) -> tuple[Entry, ...]:
-    return tuple(entry for entry in roster.entries if key_id(entry.identity) in key_ids)
+    entries = roster.entries if key_ids else ()
+    return tuple(entry for entry in entries if key_id(entry.identity) in key_ids)
 
 
 def _clashing(computers: Collection[Computer]) -> list[bytes]:

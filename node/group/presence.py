@@ -42,12 +42,12 @@ from node.replica.names import validate_name
 from node.storage.table_file import SignedTable, validate_addresses
 from transport.link import NO_CHAIN
 
-PRESENCE_BYTES_MAX = 384 << 10
+PRESENCE_BYTES_MAX = 768 << 10
 """Size limit of a peer's status message (`Presence`).
 
-The largest valid message takes about 340 KiB, unless it lists the members of a table. That list may
-come from a peer outside this node's table to which this node is sending a join request, so the
-limit does not apply to such a peer.
+It has room for the lobby of a full hall. Only the list of a table's members can be larger. That
+list comes from a peer to which this node is sending a join request, so the limit does not apply to
+such a peer.
 """
 FORWARDED_MAX = 16
 """The most join requests that a node forwards to the other members of its table at a time.

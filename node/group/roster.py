@@ -34,7 +34,7 @@ REMOVED_MAX = 32
 """The number of removed keys that are remembered. The oldest is dropped first."""
 NOTED_MAX = 3 * PLAYERS_MAX
 """The most entries of `Roster.noted_removals`. A removal takes up to three for each source."""
-_FILE_BYTES_MAX = 512 << 10
+_FILE_BYTES_MAX = 2 << 20
 _TAG = "roster"
 
 

@@ -60,8 +60,8 @@ that long before it dials (`backoff.DIRECT`).
 """
 RETRY_SECONDS = 1.0
 """Pause before this node resubmits its approval of a join request that the table has refused."""
-BATCH_SECONDS = 0.000_25
-"""Pause between two batches of approvals, for each guest. A batch costs more at a larger table."""
+BATCH_SECONDS = 0.1
+"""Pause between two batches of approvals in a hall, where a batch costs a pass over all seats."""
 GAME_IS_LIVE = "this game is still running: end the game for everyone first"
 
 
@@ -313,6 +313,7 @@ class TablePlace(Place):
             removed = {key_id(m.identity) for m in self._membership.members if m.removed}
             if removed:
                 group.set_roster(group.roster.forget(removed))
+                group.desk.addresses.add_phones_of_removed(self._membership)
             group.wake()
             await changed.wait()
 
@@ -323,24 +324,30 @@ class TablePlace(Place):
 
     async def _submit_approvals(self) -> None:
         """Submit removals of blocked phones, and approvals. One task orders the two."""
-        group = self.group
         with suppress(NoTableError):
             while True:
                 await self.stepped.changed.wait()
-                if self._runtime.halted:
-                    continue
-                with _unless_results_are_lost():
-                    await self.removals.vote_out_blocked(group.desk.addresses.is_blocked)
-                self._note_removals()  # A block may have become final since the step.
-                if not (due := group.desk.due_approvals(self.venue())):
-                    continue
-                group.save_addresses()
-                before = self._membership.root()
-                with _unless_results_are_lost():
-                    await self._runtime.submit(due)
-                pause = BATCH_SECONDS * self._membership.guest_count
-                await trio.sleep(RETRY_SECONDS if self._membership.root() == before else pause)
-                group.wake()
+                # A step passes over all seats, so further batches do not wait for one.
+                while not self._runtime.halted and await self._submit_batch():
+                    self.group.wake()
+
+    async def _submit_batch(self) -> bool:
+        """Submit what is due and fits into one block. Return False if no approval was due."""
+        group = self.group
+        with _unless_results_are_lost():
+            await self.removals.vote_out_blocked(group.desk.addresses.is_blocked)
+        self._note_removals()  # A block may have become final since the step.
+        if not (due := group.desk.due_approvals(self.venue())):
+            return False
+        group.save_addresses()
+        before = self._membership.root()
+        with _unless_results_are_lost():
+            await self._runtime.submit(due)
+        if self._membership.root() == before:
+            await trio.sleep(RETRY_SECONDS)
+        elif self._membership.is_hall:
+            await trio.sleep(BATCH_SECONDS)
+        return True
 
     # Removal.
 

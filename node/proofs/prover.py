@@ -179,7 +179,8 @@ class Prover:
         data = MAGIC + encode(bundle)
         if len(data) > BUNDLE_BYTES_MAX:
             raise OperatorError(
-                f"after {epochs} changes of validators, this proof would have {len(data)} bytes, "
+                f"with {len(last.state.game.accounts):,} players and {epochs} changes of "
+                f"validators, this proof would have {len(data)} bytes, "
                 f"but the limit is {BUNDLE_BYTES_MAX}; verify the data directory instead"
             )
         return data

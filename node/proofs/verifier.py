@@ -41,6 +41,8 @@ from node.replica.state import StateRoots, chain_digest, decode_chain_leaf
 from node.storage.table_file import Table
 
 MAGIC = b"bitcraps proof 4\n"
+BUNDLE_EXTRA_ITEMS = 1 << 21
+"""The further items that a bundle or its roll's result may have. That allows 150,000 paid bets."""
 BUNDLE_BYTES_MAX = 8 << 20
 """Limit on the size of a proof. It has room for about 16,000 epochs of four validators."""
 ROLLS_MAX = 64
@@ -167,7 +169,7 @@ def check_bundle(data: bytes, verify: Verify) -> VerifiedBundle:
     if not data.startswith(MAGIC):
         raise MissingError("this is not a BitCraps proof, or its format version is not 4")
     try:
-        bundle = decode_as(data[len(MAGIC) :], Bundle)
+        bundle = decode_as(data[len(MAGIC) :], Bundle, extra_items=BUNDLE_EXTRA_ITEMS)
     except DecodeError as error:
         raise MissingError(f"the proof is truncated or corrupt: {error}") from None
     try:
@@ -302,7 +304,7 @@ class _BundleVerifier:
             raise RefutedError(
                 f"the result is not under the receipts root of block {settle.height}"
             )
-        result = decode_as(part.result.content, RollResult)
+        result = decode_as(part.result.content, RollResult, extra_items=BUNDLE_EXTRA_ITEMS)
         if proved.session is None:
             raise RefutedError(
                 f"the session had ended in block {proved.height}, which closed its roll"

@@ -10,9 +10,14 @@ from itertools import chain
 
 from msgspec.structs import replace
 
-from node.game.players import action_cost_ms
-from node.replica.guest_budget import GUEST_ACTION_BYTES_MAX, GUESTS_PART_BYTES, guest_charge_ms
-from node.replica.membership import Membership
+from node.game.players import BURST_ALLOWANCE_MS, Account, action_cost_ms
+from node.replica.guest_budget import (
+    GUEST_ACTION_BYTES_MAX,
+    GUEST_BURST_BYTES,
+    GUESTS_PART_BYTES,
+    guest_charge_ms,
+)
+from node.replica.membership import Admit, Membership
 from node.replica.mempool import OPERATION_BYTES, Action, Mempool, actions_ahead_max
 from node.replica.state import ChainState
 
@@ -30,12 +35,22 @@ class RateLimit:
         """Divide the guests' budget among the guests of `parent`."""
         self._members, self._params = parent.membership.members, parent.game.params
         self._guests = parent.membership.guest_count
+        burst_ms = guest_charge_ms(GUEST_BURST_BYTES, self._guests)
+        self._withheld_ms = max(BURST_ALLOWANCE_MS - burst_ms, 0)  # from a guest's allowance
 
-    def charge_ms(self, action: Action) -> int:
-        """Return the time by which an action advances its player's `Account.owed_ms`."""
+    def charge(
+        self, account: Account, action: Action, time_ms: int, seating: Sequence[Admit] = ()
+    ) -> None:
+        """Charge `account` for an action in the block at `time_ms`.
+
+        `seating` has the action's operations that have added a guest. The table's slots bound
+        those, so they are free, and a hall that arrives does not delay its host's own actions.
+        """
         if self._members[action.player].guest:
-            return guest_charge_ms(action.size, self._guests)
-        return action_cost_ms(len(action.envelope), action.weight, self._params)
+            account.charge(guest_charge_ms(action.size, self._guests), time_ms + self._withheld_ms)
+            return
+        size = len(action.envelope) - sum(len(admit.join) for admit in seating)
+        account.charge(action_cost_ms(size, action.weight - len(seating), self._params), time_ms)
 
 
 def required_actions(mempool: Mempool, parent: ChainState, time_ms: int) -> list[Action]:
@@ -92,7 +107,7 @@ def _allowed_actions(
             if charged.free_ms > time_ms:
                 break
             allowed.append(action)
-            charged.charge(rate_limit.charge_ms(action), time_ms)
+            rate_limit.charge(charged, action, time_ms)
         (guests if member.guest else computers).append(allowed)
     return guests, computers
 

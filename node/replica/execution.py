@@ -24,7 +24,7 @@ from consensus.simplex.engine import BuiltBlock
 from node.game.operations import CreateSession, Finish, Roll, SetPaused, Tick
 from node.game.params import OPENING_STACK_MAX, JoinRule
 from node.game.receipts import DONE, BlockResult, Receipt, ReceiptCode, RollResult
-from node.game.session import SHORT_WINDOW_MS, GameSession
+from node.game.session import CROWD_MS_MAX, SHORT_WINDOW_MS, GameSession
 from node.replica.batch_wait import BatchWait
 from node.replica.block_space import BlockSpace, RateLimit, is_full, rotation, select_actions
 from node.replica.genesis import rebuys_used
@@ -59,9 +59,9 @@ SYSTEM_ITEMS_MAX = 256
 That is enough for two deal certificates (each for one batch of dice secrets) from every validator,
 plus the settlements of rolls.
 """
-MEMBER_OPERATIONS_MAX = 8
+MEMBER_OPERATIONS_MAX = 64
 """Maximum membership operations per player and block. Each may require a key or signature check,
-which takes 0.1 ms or more.
+which takes 0.1 ms or more. A full hall is seated in 79 blocks.
 """
 NOT_FOR_GUESTS = MEMBER_OPERATIONS | {CreateSession, Finish, Tick}
 """The operations that are refused for a guest. No page needs them, and some are costly."""
@@ -237,6 +237,7 @@ class Execution:
             return 0
         open_ms, betting_min_ms = time_ms - session.since_ms, self.context.params.betting_min_ms
         needed_ms = betting_min_ms if open_ms >= betting_min_ms else SHORT_WINDOW_MS
+        needed_ms = max(needed_ms, session.crowd_ms)
         if not 0 < needed_ms <= open_ms:
             return 0  # A close before the needed time is valid only if all players are ready.
         if session.since_ms > self.final.time_ms:
@@ -256,7 +257,7 @@ class Execution:
             session = state.game.sessions[slot]
             assert session is not None, "a session exists until its roll is paid"
             # Until the automatic roll is due, only the shooter can close betting.
-            is_called = state.time_ms < session.since_ms + self.context.params.betting_max_ms
+            is_called = state.time_ms < session.since_ms + session.window_ms(self.context.params)
             if not (is_called and session.is_everyone_ready(session.dice, self.context.params)):
                 times_ms[slot] = self.close_ms(session, state.time_ms)
         return times_ms
@@ -334,7 +335,9 @@ class Execution:
 
     def _note_time_of_finality(self) -> None:
         """Remember that a block has just become final, for as long as `close_ms` needs that."""
-        times_ms, cutoff_ms = self._finalized_ms, self._now_ms - self.context.params.betting_min_ms
+        crowd_ms = CROWD_MS_MAX if self.final.membership.is_hall else 0
+        cutoff_ms = self._now_ms - max(self.context.params.betting_min_ms, crowd_ms)
+        times_ms = self._finalized_ms
         while times_ms and times_ms[oldest := next(iter(times_ms))] <= cutoff_ms:
             del times_ms[oldest]
         times_ms[self.final.time_ms] = self._now_ms
@@ -446,6 +449,7 @@ class _Transition:
         self._roll_proofs: list[RollLogged] = []
         self._actions: list[tuple[int, int, tuple[Receipt, ...]]] = []
         self._member_operations: dict[int, int] = {}
+        self._seating: list[Admit] = []  # the current action's operations that have added a guest
 
     def apply_item(self, item: bytes) -> str | None:
         """Apply a block entry other than an action. If invalid, change nothing and return why."""
@@ -545,8 +549,9 @@ class _Transition:
         game, player, operations = self.game, action.player, action.operations
         numbered = enumerate(operations, first)
         receipts = [self._apply_one(player, operation, index) for index, operation in numbered]
-        cost_ms = self._rate_limit.charge_ms(action)
-        game.accounts[player].charge(cost_ms, self.time_ms)  # `next_seq` has copied this account.
+        account = game.accounts[player]  # `next_seq` has copied it.
+        self._rate_limit.charge(account, action, self.time_ms, self._seating)
+        self._seating.clear()
         return tuple(receipts)
 
     def _apply_one(self, player: int, operation: AnyOperation, index: int) -> Receipt:
@@ -632,6 +637,8 @@ class _Transition:
         admitted = self.game.admit(stack)
         assert admitted == slot, f"account {admitted} was created for member {slot}"
         self.game.accounts[slot].rebuys = rebuys_used(params, applicant.nickname)
+        if applicant.guest:
+            self._seating.append(operation)
         return DONE
 
     def _restore_seat(self, player: int, applicant: Member) -> Receipt:

@@ -16,7 +16,7 @@ from node.game.options import Bit
 from node.game.params import CHIPS_MAX, NAME_ID_BYTES, PEOPLE_MAX, Chips, GameParams, decode_params
 from node.replica.names import NAME_CHARS_MAX, name_key, validate_name
 
-RULES_VERSION = 13
+RULES_VERSION = 14
 """Version of all rules that determine a table's state. Descriptors and invites contain it, so nodes
 with different versions report the mismatch instead of diverging.
 """
@@ -38,7 +38,7 @@ Indices = Annotated[
 ]
 
 
-ParamsBytes = Annotated[bytes, msgspec.Meta(max_length=34 << 10)]
+ParamsBytes = Annotated[bytes, msgspec.Meta(max_length=86 << 10)]
 """An encoded `GameParams`. The lobby treats it as opaque bytes, and the game decodes it."""
 
 
@@ -131,7 +131,8 @@ def name_id(nickname: str) -> bytes:
 
 def rebuys_used(params: GameParams, nickname: str) -> int:
     """Return the rebuys that a person has made at the earlier tables of this game."""
-    return dict(params.rebuys_used).get(name_id(nickname), 0)
+    wanted = name_id(nickname)
+    return next((count for name, count in reversed(params.rebuys_used) if name == wanted), 0)
 
 
 def color_order(descriptor: Descriptor, nicknames: Iterable[str]) -> dict[str, str]:

@@ -17,6 +17,12 @@ GUEST_BYTES_PER_SECOND = 60_000
 
 It is about the least that lets each of 5,000 guests send its largest action within 30 s.
 """
+GUEST_BURST_BYTES = 2_048
+"""The most of its share that a guest can save up: about 20 taps, or a whole layout of bets.
+
+Each admission and each removal can add about this much to the budget, and a table has few enough
+slots that the sum stays below 30 MB.
+"""
 GUESTS_PART_BYTES = 256 << 10
 """The part of a block that holds the guests' actions.
 

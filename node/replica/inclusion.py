@@ -146,8 +146,9 @@ class InclusionList:
             return ()
         long_ago_ms = self._now_ms - _patience_ms(final)
         # Honest leaders hold back a player who calls the roll early, for up to the time to bet.
+        crowd_ms = max((each.crowd_ms for each in final.game.sessions if each), default=0)
         held_ms = {
-            player: final.game.params.betting_min_ms
+            player: max(final.game.params.betting_min_ms, crowd_ms)
             for (player, _), entry in self._entries.items()
             if any(isinstance(operation, Roll | Tick) for operation in entry.action.operations)
         }

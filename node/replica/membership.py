@@ -7,6 +7,7 @@ follow it. All records are immutable, so a fork shares them with the original un
 """
 
 from collections.abc import Iterable, Sequence
+from functools import lru_cache
 from itertools import zip_longest
 from typing import Annotated, NamedTuple, TypeAlias, get_args
 
@@ -53,6 +54,11 @@ epoch before the first roll.
 REQUESTS_PER_VALIDATOR = 4
 """Maximum pending join requests per validator. A further request replaces that validator's oldest
 one, so no validator can displace the requests of others.
+"""
+HALL_REQUESTS_MAX = REQUESTS_PER_VALIDATOR * TABLE_VALIDATORS_MAX
+"""The pending join requests that the validators of a hall share equally.
+
+A phone that keeps its stack needs a majority, and a hall would take too long four at a time.
 """
 APPROVALS_PER_VALIDATOR = 4
 """Maximum number of undecided motions that one validator can have approved. A further approval
@@ -283,6 +289,7 @@ class Member(Record, frozen=True):
             this member a full burst of requests, or 0 before its first request.
         opening_stack: The chips with which the member started at this table.
         replaces: The slot of the guest whose seat this member took over, if any.
+        sponsor: For a guest, the slot of the validator that first approved it.
     """
 
     identity: Bytes32
@@ -301,6 +308,7 @@ class Member(Record, frozen=True):
     vote_owed_ms: Uint = 0
     opening_stack: Chips = 0
     replaces: OptionalSlot = ()
+    sponsor: OptionalSlot = ()
 
     @property
     def is_table(self) -> bool:
@@ -327,6 +335,7 @@ def new_member(
     return Member(identity, nickname, *keys, *keys, wants_vote=int(votes), opening_stack=stack)
 
 
+@lru_cache(maxsize=4 * HALL_REQUESTS_MAX)  # Each approval by id searches the pending requests.
 def request_id(applicant: Member) -> Digest:
     """Return the id of a join request: a hash of the applicant's keys, name and guest flag."""
     # As in a `Member`, the name follows the identity key. Pseudonyms in recordings rely on that.
@@ -688,14 +697,15 @@ class Membership(msgspec.Struct, eq=False):
             )
             if applicant.replaces:
                 self._remove(applicant.replaces)
-            return self._add(applicant)
+            sponsor = approvers[:1] if applicant.guest else ()
+            return self._add(msgspec.structs.replace(applicant, sponsor=sponsor))
         if slot in request.approvers:
             return Receipt(ReceiptCode.APPROVED_ALREADY)
         if not request.approvers:
             own_requests = [
                 other.member for other in pending.values() if other.approvers[0] == slot
             ]
-            for oldest in own_requests[: max(len(own_requests) - REQUESTS_PER_VALIDATOR + 1, 0)]:
+            for oldest in own_requests[: max(len(own_requests) - self.requests_max + 1, 0)]:
                 del pending[oldest]
         self.join_requests = (*pending.values(), JoinRequest(applicant, approvers))
         return DONE
@@ -722,6 +732,13 @@ class Membership(msgspec.Struct, eq=False):
     def guests_max(self) -> int:
         """The most guests that the table seats at the same time (PROTOCOL 13.3)."""
         return GUESTS_MAX if self.is_hall else PARTY_GUESTS_MAX
+
+    @property
+    def requests_max(self) -> int:
+        """The most pending join requests of which one validator can be the first approver."""
+        if not self.is_hall:
+            return REQUESTS_PER_VALIDATOR
+        return HALL_REQUESTS_MAX // len(self.validator_slots)
 
     def may_approve(self, slot: int) -> bool:
         """Return True if the member is a validator that is neither convicted nor removed."""
@@ -1016,7 +1033,9 @@ class Membership(msgspec.Struct, eq=False):
         self.has_ended = self.is_ending
         next_slots = previous_slots if self.has_ended else self.next_validators()
         self.members = members = tuple(
-            msgspec.structs.replace(
+            member
+            if member.guest
+            else msgspec.structs.replace(
                 member,
                 previous_key=member.consensus_key if slot in previous_slots else b"",
                 consensus_key=member.next_consensus_key,

@@ -10,6 +10,8 @@ from itertools import groupby
 from typing import Literal
 from unicodedata import ucd_3_2_0 as frozen
 
+from node.game.params import PLAYERS_MAX
+
 NAME_CHARS_MAX = 24
 STACKED_MARKS_MAX = 4
 """Maximum number of combining marks on one character, as in Unicode Technical Standard 39, 5.4.
@@ -117,7 +119,7 @@ def _normalize(form: Literal["NFC", "NFKD"], text: str) -> str:
     )
 
 
-@lru_cache(maxsize=4_096)  # Each step of a lobby or a queue of requests compares all names again.
+@lru_cache(maxsize=2 * PLAYERS_MAX)  # Each step of a lobby compares all names again.
 def name_key(name: str) -> str:
     """Return a comparison key that is equal for names that are easily mistaken for each other.
 
@@ -155,13 +157,19 @@ def validate_name(label: str, name: str) -> str | None:
     """
     if not 1 <= len(name) <= NAME_CHARS_MAX:
         return f"{label} has {len(name)} characters; it must have 1 to {NAME_CHARS_MAX}"
+    problem = _problem_with_characters(name)
+    return None if problem is None else f"{label} {problem}"
+
+
+@lru_cache(maxsize=2 * PLAYERS_MAX)  # Each snapshot and each lobby message has all names again.
+def _problem_with_characters(name: str) -> str | None:
     unjoined = _JOINED.sub(r"\1", name)
     if _INVISIBLE.search(_EMOJI_SEQUENCE.sub("", unjoined)):
-        return f"{label} has an unprintable character; delete the name and type it again"
+        return "has an unprintable character; delete the name and type it again"
     if normalize_name(name) != name:
-        return f"{label} {name!r} has extra spaces, or is not in Unicode normal form (NFC)"
+        return f"{name!r} has extra spaces, or is not in Unicode normal form (NFC)"
     if any(_is_mark(word[0]) for word in name.split(" ")):
-        return f"{label} has an accent without a visible character before it; remove that accent"
+        return "has an accent without a visible character before it; remove that accent"
     if any(mark and len([*run]) > STACKED_MARKS_MAX for mark, run in groupby(unjoined, _is_mark)):
-        return f"{label} has more than {STACKED_MARKS_MAX} accents on one character; remove some"
+        return f"has more than {STACKED_MARKS_MAX} accents on one character; remove some"
     return None

@@ -464,8 +464,10 @@ class Replica:
         is_syncing = self._transfer.is_syncing
         if isinstance(message, Status) and not is_syncing:
             self.deadline_ms = None  # A STATUS can adjust the table clock, and thus the deadline.
-            if self._transfer.should_start(message.final_height, self.final.height):
-                self._transfer.begin(self._trusted_epoch())
+            if self._transfer.sync is None:
+                claimed = max(self._transfer.claimed_height, message.final_height)
+                self._transfer.claimed_height = claimed
+                self._start_state_sync_if_behind()
         match message:
             case Envelope() if frame_type is FrameType.ACTION:
                 return self._mempool.add_from_peer(message, data[1:], self.final.membership)
@@ -511,6 +513,7 @@ class Replica:
             # The only input may have been a postponed frame, which still needs a deadline.
             self.deadline_ms = earliest(self.deadline_ms, self.budget.deadline_ms)
             return []
+        self._start_state_sync_if_behind()  # The blocks may have turned out to be large.
         if self._transfer.sync is not None:
             self._advance_state_sync(now)
         due_ms = None if self._transfer.is_syncing else self._advance_components(now)
@@ -520,6 +523,10 @@ class Replica:
         due_ms = earliest(due_ms, self._transfer.deadline_ms, self.budget.deadline_ms)
         self.deadline_ms = earliest(due_ms, self._flush_ms)
         return effects
+
+    def _start_state_sync_if_behind(self) -> None:
+        if self._transfer.should_start(self._transfer.claimed_height, self.final.height):
+            self._transfer.begin(self._trusted_epoch())
 
     def _advance_state_sync(self, now: Now) -> None:
         self._collect(self._transfer.advance(self.final.height, now), now)
@@ -644,11 +651,10 @@ class Replica:
             self._flush_ms = now.mono_ms
         sealed = state.position.flags == BlockFlag.SEAL
         self._bytes_since_snapshot += sum(map(len, block.body.actions))
-        if (
-            sealed
-            or block.height >= self.snapshot_height + SNAPSHOT_BLOCKS
-            or self._bytes_since_snapshot >= SNAPSHOT_ACTION_BYTES
-        ):
+        interval = block.height - self.snapshot_height
+        are_large = self._bytes_since_snapshot >= SNAPSHOT_ACTION_BYTES
+        if sealed or are_large or interval >= SNAPSHOT_BLOCKS:
+            self._transfer.set_snapshot_interval(interval if are_large else None)
             self.snapshot_height, self._bytes_since_snapshot = block.height, 0
             snapshot = encode_snapshot(state)
             self._records.append(

@@ -67,7 +67,8 @@ from node.replica.state import (
 
 SYNC_LAG_BLOCKS = 2_000
 """Number of blocks by which a node must be behind to start state sync. This is two snapshot
-intervals, or about half a minute of block execution.
+intervals, or about half a minute of block execution. While large blocks make that interval
+shorter, the lag shrinks with it.
 """
 CHUNK_BYTES = 64 << 10
 """Maximum size of the leaves and Merkle paths in a chunk. A larger leaf gets its own chunk."""
@@ -278,6 +279,8 @@ class StateSync:
         self._trusted = trusted
         self.base = trusted.height
         """The height of this node's final block. The caller keeps it up to date."""
+        self.lag_blocks = SYNC_LAG_BLOCKS
+        """A snapshot is worth its download if it is half this many blocks above `base`."""
         self._linked = linked
         self._peer = _NO_PEER  # the peer whose turn it is
         self._is_downloading = False  # that peer is asked for the target, not for an anchor
@@ -421,7 +424,7 @@ class StateSync:
         self._turn_ms = min(2 * self._turn_ms, TIMER_MS_MAX)
 
     def _is_far_ahead(self, height: int) -> bool:
-        return height >= self.base + SYNC_LAG_BLOCKS // 2
+        return height >= self.base + self.lag_blocks // 2
 
     def on_response(self, sender: int, message: Anchor | StateChunk | Blocks) -> str:
         """Process a state sync response; return an error message or "". Ignore an unexpected one.
@@ -662,6 +665,9 @@ class StateTransfer:
         self.server = StateServer(recovered)
         self.sync: StateSync | None = None
         self._linked = linked
+        self._lag_blocks = SYNC_LAG_BLOCKS
+        self.claimed_height = 0
+        """The greatest final height that a peer has reported since the last `begin`."""
         self.is_complete = False
         """True once the downloaded state is in the journal. The replica must then be recreated."""
 
@@ -691,11 +697,18 @@ class StateTransfer:
 
     def should_start(self, peer_height: int, height: int) -> bool:
         """Return True if a peer's claimed height is far enough above `height` to start a sync."""
-        return self.sync is None and peer_height >= height + SYNC_LAG_BLOCKS
+        return self.sync is None and peer_height >= height + self._lag_blocks
+
+    def set_snapshot_interval(self, blocks: int | None) -> None:
+        """Note how many blocks had a snapshot's worth of actions, or None if they had less."""
+        self._lag_blocks = SYNC_LAG_BLOCKS if blocks is None else 2 * blocks
+        if self.sync is not None:
+            self.sync.lag_blocks = self._lag_blocks
 
     def begin(self, trusted: TrustedEpoch) -> None:
         """Start state sync from this node's newest final block, described by `trusted`."""
         self.sync = StateSync(self._chain_context, trusted, self._linked)
+        self.sync.lag_blocks, self.claimed_height = self._lag_blocks, 0
 
     def on_epoch_entered(self, trusted: TrustedEpoch) -> list[LogRecord]:
         """Restart any running state sync from the epoch just entered; return the records to store.

@@ -137,5 +137,5 @@ def _may_close(game: GameState, slot: int, due_ms: int) -> bool:
     session = game.sessions[slot] if 0 <= slot < len(game.sessions) else None
     if session is None:
         return False
-    is_heartbeat = due_ms + HEARTBEAT_MS <= session.since_ms + game.params.betting_max_ms
+    is_heartbeat = due_ms + HEARTBEAT_MS <= session.since_ms + session.window_ms(game.params)
     return not (is_heartbeat and game.may_restart_window(session))

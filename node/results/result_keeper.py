@@ -220,6 +220,8 @@ class ResultKeeper:
             later = read_evidence(best.evidence, verify, is_trusted=True)
             conflict = conflict or find_conflict(proved, later)
         if len(result.evidence) > EVIDENCE_BYTES_MAX:
+            reason = f"it has {len(result.evidence)} bytes; the limit is {EVIDENCE_BYTES_MAX}"
+            log.warning("result has no evidence height=%d reason=%s", state.height, reason)
             result = Result(result.summary, b"")
         return result, conflict
 

@@ -58,7 +58,7 @@ It is at least the size of the longest encoding of one player's entry.
 """
 FILE_BYTES_MAX = EVIDENCE_BYTES_MAX + 2 * PLAYER_BYTES * ENTRIES_MAX
 LABELS_BYTES_MAX = 64 << 20
-"""Room for a thousand games, in each of which a thousand phones have new keys."""
+"""Room for 200 games, in each of which all phones of a hall have new keys."""
 STACKS_CACHED = 8
 """The most return values of `ResultStore.closing_stacks` that are cached.
 

@@ -18,8 +18,8 @@ from node.replica.state import ChainState
 
 ENTRIES_MAX = PLAYERS_MAX
 """The most players or validators in a summary."""
-EVIDENCE_BYTES_MAX = 4 << 20
-"""Size limit of a result's evidence, most of which is one snapshot."""
+EVIDENCE_BYTES_MAX = 16 << 20
+"""Size limit of a result's evidence, in which a player with 64 bets takes about 2.2 kB."""
 NO_COLOR = 2_047
 """The value of `PlayerResult.color` that marks a member who is not a player.
 

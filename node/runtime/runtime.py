@@ -30,7 +30,6 @@ from consensus.protocol.effects import (
 from consensus.vss.keys import BoxKey
 from node.clock import monotonic_ms, wall_clock_ms
 from node.errors import ErrorCode, OperatorError, RemovedError, TableClosedError
-from node.game.params import GUESTS_MAX
 from node.game.receipts import Receipt, ReceiptCode, RollResult
 from node.network.address_book import AddressBook, genesis_entries
 from node.network.announcer import AddressAnnouncer
@@ -83,8 +82,10 @@ STEPS_WITHOUT_YIELD_MAX = 4
 ENTROPY_BYTES_MAX = 1024
 ROLLS_KEPT = 256
 """The number of recent rolls kept for table views, for all sessions together."""
-PAID_BETS_KEPT = 32 * GUESTS_MAX
+PAID_BETS_KEPT = 32_000
 """If the kept rolls have decided more bets than this, only the last `ROLLS_SHOWN` need to stay."""
+PAID_BETS_MAX = 4 * PAID_BETS_KEPT
+"""Beyond this many, only the last roll needs to stay. With its view, a bet takes 300 bytes."""
 SHUTDOWN_LINGER_SECONDS = 1
 """How long the node of a removed member keeps its links open once it is no longer needed.
 
@@ -131,10 +132,11 @@ def replica_setup(table: Table, keys: Keys, *, slots: int = 0) -> Setup:
 
 
 def keep_rolls(kept: deque[RollResult], new: Iterable[RollResult]) -> None:
-    """Append `new` to `kept`, and drop the oldest rolls beyond `PAID_BETS_KEPT`."""
+    """Append `new` to `kept`, and drop the oldest rolls beyond the limits on their bets."""
     kept.extend(new)
-    while len(kept) > ROLLS_SHOWN and sum(len(roll.bets) for roll in kept) > PAID_BETS_KEPT:
-        kept.popleft()
+    for rolls_min, bets_max in (ROLLS_SHOWN, PAID_BETS_KEPT), (1, PAID_BETS_MAX):
+        while len(kept) > rolls_min and sum(len(roll.bets) for roll in kept) > bets_max:
+            kept.popleft()
 
 
 class ProtocolRuntime:

@@ -37,8 +37,8 @@ from transport.wakeup import next_tick, wait_for_tick
 log = logging.getLogger(__name__)
 
 STATISTICS_FILE = "statistics.json"
-FILE_BYTES_MAX = 16 << 20
-"""Size limit of the statistics file; fits the kept rolls with room to spare."""
+FILE_BYTES_MAX = 64 << 20
+"""Size limit of the statistics file; fits the kept rolls and charts of a hall."""
 SAVE_INTERVAL_SECONDS = 20
 """Interval between saves, which bounds the counts that are lost if the node is killed."""
 

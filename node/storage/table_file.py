@@ -43,7 +43,7 @@ from node.storage.files import read_checksummed, write_atomic
 from node.storage.keystore import Keys
 from transport.base import parse_address
 
-TABLE_BYTES_MAX = 64 << 10
+TABLE_BYTES_MAX = 128 << 10
 TABLE_TAG = "table-file"
 
 

@@ -173,7 +173,7 @@ def join_and_start(reader: Reader, host: Terminal, invite: str, *, is_new_player
         ben.type("ben")
     ben.read("Invite")
     ben.type(invite)
-    ben.read("Rules of friday: craps, bank 100,000,000, buy-in 1,000")
+    ben.read("Rules of friday: craps, bank 500,000,000, buy-in 1,000")
     ben.read("New to you: anna. Type `ready` to agree." if is_new_player else "Type `ready`")
     ben.type("ready")
     host.read("In the lobby: anna, ben")

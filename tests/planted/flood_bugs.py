@@ -22,6 +22,7 @@ def _allow_large_actions(patcher: Patcher) -> None:
         patcher.patch(module, "GUEST_ACTION_OPERATIONS_MAX", 200)
         patcher.patch(module, "GUEST_ACTIONS_AHEAD_MAX", 16)
     patcher.patch(block_space, "GUEST_ACTION_BYTES_MAX", 200 * mempool.OPERATION_BYTES)
+    patcher.patch(block_space, "GUEST_BURST_BYTES", 64 << 10)
 
 
 @bug("backlog-in-one-step", rule="step", scenario="phone-flood", seeds=60)

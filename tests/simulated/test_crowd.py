@@ -1,4 +1,4 @@
-"""A table with the most guests plays, rolls on the clock, restarts and syncs its state."""
+"""A table with many guests plays, rolls on the clock, restarts and syncs its state."""
 
 from collections import deque
 from collections.abc import Sequence
@@ -10,7 +10,7 @@ from consensus.crypto.signing import Domain, key_id, sign_envelope
 from consensus.encoding import digest, encode
 from node.game.craps.bets import CrapsBet
 from node.game.operations import Operation, PlaceBet, Ready, Sit
-from node.game.params import GUESTS_MAX, KB_PER_MINUTE_MAX
+from node.game.params import KB_PER_MINUTE_MAX
 from node.replica import replica as replica_module, state_sync
 from node.replica.execution import MEMBER_OPERATIONS_MAX
 from node.replica.genesis import Join
@@ -24,23 +24,24 @@ from tests.harness.craps_cluster import CrapsCluster
 
 pytestmark = pytest.mark.extended
 
+GUESTS = 1_000
 PARAMS = replace(parse_params("craps", ["hall=1"])[0], kb_per_minute=KB_PER_MINUTE_MAX)
 BETS = PlaceBet(0, CrapsBet.PASS, 0, 25), PlaceBet(0, CrapsBet.HORN, 12, 100)
 
 
 class Crowd(CrapsCluster):
-    """Computers with the app's default rules, and `GUESTS_MAX` seated guests."""
+    """Computers with the app's default rules, and `GUESTS` seated guests."""
 
     def __init__(self, computers: int) -> None:
         super().__init__(computers, seed=1, params=PARAMS)
-        seeds = [digest("guest", number.to_bytes(2)) for number in range(GUESTS_MAX)]
+        seeds = [digest("guest", number.to_bytes(2)) for number in range(GUESTS)]
         self.guests, self.seq = [*map(self._make_signer, seeds)], 0
         admissions = []
         for number, (seed, key) in enumerate(zip(seeds, self.guests, strict=True)):
             member = replace(member_of(Keys(seed), f"guest {number}"), identity=key.public_key)
             join = sign_envelope(key, Domain.JOIN, self.chain_id, encode(Join(member, guest=1)))
             admissions.append(Admit(join, PARAMS.buy_in, ()))
-        for first in range(0, GUESTS_MAX, MEMBER_OPERATIONS_MAX):
+        for first in range(0, GUESTS, MEMBER_OPERATIONS_MAX):
             self.submit(0, *admissions[first : first + MEMBER_OPERATIONS_MAX])
             self.run_until(lambda: not self.replicas[0].pending)
         self.tap([Sit(0)], hosts=1)
@@ -58,7 +59,7 @@ class Crowd(CrapsCluster):
                 ]
                 effects = self.replicas[host].forward(envelopes, self.network.clock(host))
                 self.network.perform(host, effects)
-        self.run_until(lambda: min(self.replicas[0].final.game.seqs()[-GUESTS_MAX:]) == self.seq)
+        self.run_until(lambda: min(self.replicas[0].final.game.seqs()[-GUESTS:]) == self.seq)
         actions = [action for result in self.results[height:] for action in result.actions]
         assert not any(receipt.code for *_, receipts in actions for receipt in receipts)
 
@@ -78,13 +79,15 @@ def test_crowd_that_bets_all_at_once_is_paid_on_the_clock(computers: int, hosts:
     table.submit(0, Sit(0))  # This player is never ready, and the shooter never rolls.
     table.network.run(start_ms + PARAMS.betting_max_ms + 5_000)
     (roll,) = table.rolls
-    assert len({bet.player for bet in roll.bets}) == GUESTS_MAX
+    assert len({bet.player for bet in roll.bets}) == GUESTS
     assert not roll.returned
     assert table.agrees()
     assert not table.network.counts.faults
     kept = deque([roll])
     keep_rolls(kept, [roll] * ROLLS_KEPT)
     assert len(kept) == PAID_BETS_KEPT // len(roll.bets)
+    keep_rolls(kept, [replace(roll, bets=roll.bets * 200)] * 3)
+    assert len(kept) == 1
 
 
 @pytest.mark.long
@@ -106,4 +109,4 @@ def test_crowd_survives_a_state_sync_and_a_restart(monkeypatch: pytest.MonkeyPat
     table.network.recover(4)
     table.tap([Ready(0)], hosts=4)
     table.run_until(lambda: bool(table.rolls) and table.agrees())
-    assert len({bet.player for bet in table.rolls[0].bets}) == GUESTS_MAX
+    assert len({bet.player for bet in table.rolls[0].bets}) == GUESTS

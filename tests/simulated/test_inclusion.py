@@ -278,7 +278,7 @@ def invent_phones(table: CrapsCluster, validator: int, count: int) -> list[Signe
         member = replace(member_of(Keys(seed), f"phone {number}"), identity=key.public_key)
         join = sign_envelope(key, Domain.JOIN, table.chain_id, encode(Join(member, guest=1)))
         admissions.append(Admit(join, PARAMS.buy_in, ()))
-    for start in range(0, count, 8):  # A block takes no more from one member.
+    for start in range(0, count, 8):
         table.submit(validator, *admissions[start : start + 8])
         table.run_until(lambda: not table.replicas[validator].pending)
     assert [answer.receipt for answer in table.answers[validator][-count:]] == [DONE] * count
@@ -370,6 +370,22 @@ def test_flood_of_actions_brings_the_next_snapshot_forward(monkeypatch: pytest.M
     assert table.replicas[0].snapshot_height == 0
     forward(table, 0, flood_of(table, phones))
     assert table.replicas[0].snapshot_height == table.replicas[0].final.height
+
+
+def test_node_that_has_missed_a_flood_syncs_the_state_although_it_took_few_blocks(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(replica_module, "SNAPSHOT_ACTION_BYTES", 2_000)
+    monkeypatch.setattr("consensus.simplex.block_sync.BLOCKS_BYTES_MAX", 8_000)
+    table = CrapsCluster(4, seed=1, links=LAN, params=PARAMS)
+    (phone,) = invent_phones(table, 0, 1)
+    table.network.crash(3)
+    for seq in range(1, 151):
+        forward(table, 0, [sign_action(phone, table.chain_id, 4, seq, [BET] * 16).envelope])
+        wait(table, 1_000)
+    table.network.boot(3)
+    table.run_until(lambda: table.replicas[3].final.height >= 150)
+    assert table.state_synced == [3]
 
 
 def test_leader_builds_a_block_at_most_twice_however_many_phones_call_the_roll_early(

@@ -43,10 +43,10 @@ def send_action(table: CrapsCluster, *operations: AnyOperation) -> None:
         table.network.transmit(CHEATER, host, data, may_drop=False)
 
 
-def table_with_dice() -> CrapsCluster:
+def table_with_dice(params: GameParams = PARAMS) -> CrapsCluster:
     """Return an idle table with dice but no bets. The cheater is the shooter of session 0."""
     links = Links(latency=DurationDistribution("2ms"))
-    table = CrapsCluster(4, seed=1, params=PARAMS, links=links, damaged=[CHEATER])
+    table = CrapsCluster(4, seed=1, params=params, links=links, damaged=[CHEATER])
     for player in CHEATER, 0, 1, 2:
         table.submit_and_wait(player, Sit(0))
     table.submit_and_wait(CHEATER, PASS_BET)
@@ -57,12 +57,14 @@ def table_with_dice() -> CrapsCluster:
     return table
 
 
-def open_backdated_window(age_ms: int, *, may_restart: bool = False) -> CrapsCluster:
+def open_backdated_window(
+    age_ms: int, *, may_restart: bool = False, params: GameParams = PARAMS
+) -> CrapsCluster:
     """Return a table whose window has just opened, `age_ms` ago by the silent cheater's block.
 
     Unless `may_restart` is true, that block also ends a pause, which uses up the window's restart.
     """
-    table = table_with_dice()
+    table = table_with_dice(params)
     replica = table.replicas[CHEATER]
     slots = replica.final.membership.validator_slots
     while slots[replica.validators.leader(replica.engine.view)] != CHEATER:
@@ -86,6 +88,19 @@ def test_backdated_window_does_not_put_off_the_automatic_roll(age_ms: int) -> No
     opened_ms = table.network.now_ms
     table.run_until(lambda: bool(table.rolls))
     assert PARAMS.betting_min_ms < table.network.now_ms - opened_ms < PARAMS.betting_max_ms + 1_000
+
+
+def test_backdated_window_does_not_shorten_the_time_of_a_crowd(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr("node.game.session.PLAYERS_PER_SECOND", 1)  # Four players get 4 s.
+    table = open_backdated_window(4_000, params=GameParams(betting_min_ms=500, hall=1))
+    opened_ms = table.network.now_ms
+    wait(table, 600)
+    assert table.submit_and_wait(0, FIELD_BET) == DONE
+    send_action(table, Roll(0))
+    table.run_until(lambda: bool(table.rolls))
+    assert 3_800 < table.network.now_ms - opened_ms < 5_500
 
 
 @pytest.mark.parametrize("caller", ["the cheater", "the honest validators' timers"])

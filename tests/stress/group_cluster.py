@@ -319,7 +319,7 @@ class GroupCluster:
             return
         self._approvers[table.chain_id, applicant].add(approver)
         if isinstance(admitted := membership.approve(slot, applicant), int):
-            member = membership.members[admitted]
+            member = replace(membership.members[admitted], sponsor=())  # The table adds that.
             count, n = len(self._approvers[table.chain_id, member]), len(membership.validator_slots)
             is_agreed = 2 * count > n if member.guest else 3 * count > 2 * n
             require(is_agreed, f"approvals: too few have approved {member.nickname} like this")

@@ -1,6 +1,7 @@
 """Names, command syntax and help texts of the craps bets."""
 
 from collections.abc import Mapping, Sequence
+from functools import lru_cache
 
 from node.game.craps.bets import (
     ALL_KEYS,
@@ -30,6 +31,7 @@ def kinds_by_word() -> Mapping[str, tuple[int, ...]]:
     return kinds
 
 
+@lru_cache(maxsize=1_024)  # A view of a hall names every bet of every player (`bench.crowd`).
 def bet_name(key: BetKey) -> str:
     """Return the command that makes a bet, without the amount, such as `place 6`."""
     kind, number = CrapsBet(key.kind), key.number

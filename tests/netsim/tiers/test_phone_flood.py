@@ -117,6 +117,20 @@ def test_each_limit_fails_if_it_is_too_low(
     assert finish(start_flood("store", "hold-dice")).startswith(text)
 
 
+def test_bet_beyond_a_guests_share_may_miss_the_roll(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("node.replica.guest_budget.PARTY_GUESTS_MAX", 5_000)
+    monkeypatch.setattr(flood, "PARTY", flood.HALL)
+    text = """name = "x"
+duration = "30s"
+nodes = {count = 4}
+link = {latency = "2ms", stream = true}
+table = {rules = ["betting_min_ms=2000", "betting_max_ms=4000"], guests = [0, 0]}
+workload = {think = "1500ms"}
+fault = [{kind = "phone-flood", at = "0s", for = "29s", phones = [1], actions = [1]}]
+"""
+    assert not finish(CoreTierRun(resolve(s.parse_scenario(text), 1), 1))
+
+
 def test_guests_that_exceed_the_budget_fail(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(flood, "GUEST_BYTES_PER_HOUR", 200_000)
     assert finish(start_flood()).startswith("flood: guests have added")

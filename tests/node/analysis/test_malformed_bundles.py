@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from node.analysis import run_cache
 from node.analysis.bundle import write_bundle
 from node.analysis.divergence import signed_text
-from node.analysis.pseudonyms import generate_pseudonyms
+from node.analysis.pseudonyms import PLAYER_RECORDS_MAX, generate_pseudonyms
 from node.analysis.run_cache import runs_of
 from node.analysis.run_summaries import slow_validators
 from node.analysis.sources import find_sources
@@ -257,7 +257,8 @@ def test_tiny_runs_do_not_fill_the_cache(cache_dir: Path, log: LogCommand, tmp_p
 
 
 def test_bundle_refuses_to_replace_thousands_of_names(log: LogCommand, tmp_path: Path) -> None:
-    members = b"".join(b"\x58\x20%032d\x63ann" % number for number in range(9_000))
+    numbers = range(PLAYER_RECORDS_MAX + 2)  # The last is no record, because no key follows it.
+    members = b"".join(b"\x58\x20%032d\x63ann" % number for number in numbers)
     segment = start_segment("0.0", (BARE_INPUT, 2, 1, 1_000, ((0, members),)))
     code, text = log("bundle", tmp_path / "new.zip", bundle_of([segment], tmp_path))
     assert (code, "use --names" in text) == (2, True)

@@ -25,4 +25,4 @@ def test_two_nodes_play_sicbo_and_every_roll_can_be_recomputed(tmp_path: Path) -
         )
         assert json.loads(result.stdout) == roll["dice"]
     status, _ = run_checked("status", "--data", tmp_path / "table" / "anna")
-    assert "rules   sicbo, bank 100,000,000" in status
+    assert "rules   sicbo, bank 500,000,000" in status

@@ -14,7 +14,7 @@ from typing_extensions import override
 
 from node.game import operations as op
 from node.game.craps.bets import CrapsBet
-from node.game.params import PLAYERS_MAX, GameParams
+from node.game.params import GameParams
 from node.game.receipts import ReceiptCode as Code
 from node.game.registry import CRAPS
 from node.game.seat import Seat
@@ -22,7 +22,7 @@ from node.game.state import GameState
 from tests.node.game.tables import seed_for
 from tests.work import count_lines
 
-FEW, MANY = 100, PLAYERS_MAX
+FEW, MANY = 200, 2_048
 PARAMS = GameParams(bank=10**9, betting_min_ms=4_000, betting_max_ms=5_000)
 LAST = -1
 """The last player. Each player has the seat with their own number."""
@@ -34,6 +34,12 @@ PLACE_SIX = op.PlaceBet(0, CrapsBet.PLACE, 6, 6)
 
 Step: TypeAlias = tuple[int, op.Operation, Code]
 """A player, their operation and its expected result."""
+
+
+@pytest.fixture(autouse=True)
+def same_time_to_bet(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Give both crowds the same timers, so that the same operations have the same results."""
+    monkeypatch.setattr("node.game.session.CROWD_MS_MAX", 0)
 
 
 class Table:

@@ -57,7 +57,7 @@ def test_table_parameters_out_of_bounds_fail_to_decode(changes: dict[str, object
     ("changes", "players", "message"),
     [
         ({}, 0, "0 players"),
-        ({}, 2_049, "2049 players"),
+        ({}, 6_145, "6145 players"),
         ({"bank": CHIPS_MAX - 10, "buy_in": 6}, 2, "chips in total"),
         ({"bank": 0, "buy_in": 0}, 2, "0 chips in total"),
         ({"betting_min_ms": 30_001}, 2, "betting_max_ms is 30000"),
@@ -75,7 +75,7 @@ def test_invalid_table_parameters_return_an_error_message(
     ("changes", "players"),
     [
         ({}, 1),
-        ({}, 2_048),
+        ({}, 6_144),
         ({"bank": CHIPS_MAX - 12, "buy_in": 6}, 2),
         ({"betting_min_ms": 20_000, "betting_max_ms": 20_000}, 2),
     ],

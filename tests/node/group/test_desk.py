@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from consensus.crypto.signing import key_id
-from node.game.params import GUESTS_MAX, OPENING_STACK_MAX, GameParams, JoinRule
+from node.game.params import OPENING_STACK_MAX, GameParams, JoinRule
 from node.game.receipts import Receipt, ReceiptCode, describe
 from node.group.desk import (
     ARRIVALS_MAX,
@@ -20,7 +20,6 @@ from node.group.request_queue import DeskRequest, Pool, Standing
 from node.group.roster import Entry, Roster
 from node.replica.genesis import Join
 from node.replica.membership import (
-    GUEST_SLOTS_MAX,
     REQUESTS_PER_VALIDATOR,
     Admit,
     Member,
@@ -198,6 +197,18 @@ def test_invited_phone_that_asks_late_keeps_a_place_that_was_not_yet_dropped(ann
     assert ann.listed == ["Gina", "Hal"]
 
 
+GUESTS_MAX, GUEST_SLOTS_MAX = 100, 150
+
+
+@pytest.fixture
+def small_hall(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Lower the limits of a hall, so that a test fills it quickly."""
+    monkeypatch.setattr("node.group.desk.GUESTS_MAX", GUESTS_MAX)
+    monkeypatch.setattr("node.replica.membership.GUESTS_MAX", GUESTS_MAX)
+    monkeypatch.setattr("node.replica.membership.GUEST_SLOTS_MAX", GUEST_SLOTS_MAX)
+
+
+@pytest.mark.usefixtures("small_hall")
 def test_removal_frees_a_seat_of_a_full_table_and_the_last_slots_are_for_computers(
     ann: Clerk,
 ) -> None:
@@ -274,6 +285,7 @@ def test_free_name_is_that_of_no_member_and_no_applicant(ann: Clerk) -> None:
     assert names == ["Bob", "ANN 3", "x" * 22 + " 2"]
 
 
+@pytest.mark.usefixtures("small_hall")
 def test_invited_phone_may_sleep_in_a_lobby_until_its_place_is_needed(ann: Clerk) -> None:
     ann.changes = {"seats": 4}
     ann.table.membership.open_hall()

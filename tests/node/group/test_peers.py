@@ -33,7 +33,7 @@ from tests.transport.links import STRANGER
 
 pytestmark = pytest.mark.trio(run=run_in_virtual_time)
 
-MEMBERS = (AddressEntry(ANN.identity, "Ann", ("x" * 80,) * 8),) * 600
+MEMBERS = (AddressEntry(ANN.identity, "Ann", ("x" * 80,) * 8),) * 1_200
 LARGE = Presence(ANN, answer=(Answer(members=MEMBERS),))
 
 

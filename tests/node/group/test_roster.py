@@ -6,7 +6,15 @@ import pytest
 
 from consensus.crypto.signing import key_id
 from node.errors import OperatorError
-from node.group.roster import ENTRIES_MAX, REMOVED_MAX, Entry, Roster, load_roster, save_roster
+from node.group.roster import (
+    ENTRIES_MAX,
+    NOTED_MAX,
+    REMOVED_MAX,
+    Entry,
+    Roster,
+    load_roster,
+    save_roster,
+)
 
 
 def device(number: int, name: str = "", *, guest: int = 0) -> Entry:
@@ -77,7 +85,8 @@ def test_largest_roster_is_stored_and_a_damaged_one_is_refused(tmp_path: Path) -
     path = tmp_path / "results" / "group.roster"
     assert load_roster(path) == Roster()
     entries = tuple(device(number, "\U0001f3b2" * 24) for number in range(ENTRIES_MAX))
-    save_roster(path, roster := Roster(entries, entries[:REMOVED_MAX], bytes(16)))
+    noted = (bytes(8),) * NOTED_MAX
+    save_roster(path, roster := Roster(entries, entries[:REMOVED_MAX], bytes(16), 1, noted))
     assert load_roster(path) == roster
     path.write_bytes(path.read_bytes()[:-1])
     with pytest.raises(OperatorError, match="the list of this group's people is damaged"):

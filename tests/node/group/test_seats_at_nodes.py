@@ -12,9 +12,9 @@ import trio
 from msgspec.structs import replace
 
 from consensus.encoding import digest, encode
-from node.control.requests import DecideAddress, DecideHall, NextGame
+from node.control.requests import DecideAddress, DecideHall, NextGame, RemovePlayer
 from node.game.operations import Sit
-from node.game.params import GUESTS_MAX, decode_params, encode_params
+from node.game.params import decode_params, encode_params
 from node.group.addresses import SEATS_PER_ADDRESS
 from node.group.desk import Held
 from node.group.reception import WAKES_BURST
@@ -131,7 +131,7 @@ async def test_headless_host_can_raise_the_limit_of_an_address(tmp_path: Path) -
         assert [player.name for player in (await ann.lobby()).players] == ["Ann"]
 
 
-@pytest.mark.parametrize("size", [100, *long_cases(GUESTS_MAX - 100)])
+@pytest.mark.parametrize("size", [100, *long_cases(900)])
 async def test_one_click_removes_a_flood_that_is_still_arriving(tmp_path: Path, size: int) -> None:
     async with party(tmp_path) as group:
         ann = await group.player("Ann")
@@ -175,6 +175,22 @@ async def test_other_computers_agree_to_the_removal_of_an_address_with_one_comma
         assert [p.name for p in view.players if p.guest and not p.removed] == ["guest 99"]
         (await cy.node.place()).step()
         assert await code_of(cy) != code
+
+
+async def test_phones_of_a_removed_computer_are_removed_together(tmp_path: Path) -> None:
+    async with party(tmp_path) as group:
+        *honest, eve = await group.table("Ann", "Bob", "Cy", "Eve")
+        ann, bob, _ = honest
+        await seat(eve, range(5))
+        await seat(bob, [98, 99])
+        assert (await ann.view(lambda view: len(view.players) == 11)).addresses == ()
+        for player in honest:
+            await player.control.call(RemovePlayer("Eve"))
+        for player in ann, bob:
+            view = await player.view(lambda view: view.addresses and len(view.validator_slots) == 3)
+            await run_line(player.control, f"address remove {view.addresses[0].address}")
+        view = await ann.view(lambda view: view.players[4].removed)
+        assert [p.name for p in view.players[4:] if not p.removed] == ["guest 98", "guest 99"]
 
 
 def cost_of(action: Callable[[], object]) -> tuple[int, int]:

@@ -7,8 +7,8 @@ from functools import cache
 import pytest
 from msgspec.structs import replace
 
-from consensus.crypto.signing import Signer
-from consensus.encoding import digest
+from consensus.crypto.signing import Domain, Signer, sign_envelope
+from consensus.encoding import digest, encode
 from consensus.protocol.messages import BlockHash, Body, Header
 from consensus.simplex.engine import genesis
 from netsim.cluster.fake_signatures import FakeSignatureScheme
@@ -18,8 +18,9 @@ from node.game.receipts import ReceiptCode
 from node.replica import block_space
 from node.replica.block_space import is_full, required_actions, rotation, select_actions
 from node.replica.execution import Execution
+from node.replica.genesis import Join, MemberKeys
 from node.replica.guest_budget import guest_charge_ms
-from node.replica.membership import Member, Membership, Remove, SetVote, new_member
+from node.replica.membership import Admit, Member, Membership, Remove, SetVote, new_member
 from node.replica.mempool import Action, AnyOperation, Mempool, sign_action
 from node.replica.state import ChainContext, ChainState, genesis_state
 
@@ -183,6 +184,29 @@ def test_guests_together_get_60_kb_a_second_after_their_burst(guests: int) -> No
     assert 0.99 * budget <= sum(sizes) <= budget + 320 * guests
 
 
+@pytest.mark.parametrize(("guests", "actions"), [(1, 7), (500, 7), (5_000, 3)])
+def test_new_guest_has_a_burst_of_at_most_2_kb(guests: int, actions: int) -> None:
+    node = Validator(guests)
+    for seq in range(1, 10):
+        node.add([action(GUEST, seq, 16)])
+        node.commit()
+    assert node.final.game.accounts[GUEST].seq == actions
+
+
+def test_only_the_approvals_that_add_a_guest_are_free() -> None:
+    node, admissions, charges_ms = Validator(), [], []
+    for slot in range(GUEST, GUEST + 64):
+        key = key_of(slot)
+        join = Join(MemberKeys(key.public_key, key.public_key, bytes(32), f"p{slot}"), guest=1)
+        admissions.append(Admit(sign_envelope(key, Domain.JOIN, CHAIN, encode(join)), 10_000, ()))
+    for seq in (1, 2):  # The second time, all are refused.
+        node.add([action(0, seq, admissions)])
+        node.commit(seq * START_MS)
+        assert node.final.membership.guest_count == 64
+        charges_ms.append(node.final.game.accounts[0].owed_ms - seq * START_MS)
+    assert charges_ms[0] < 200 < 1_900 < charges_ms[1]
+
+
 def test_guest_among_5000_pays_8_s_for_a_tap_and_27_s_for_its_largest_action() -> None:
     assert [guest_charge_ms(size, 5_000) for size in (96, 320)] == [8_000, 26_667]
 
@@ -200,7 +224,7 @@ def test_removed_guest_has_no_share() -> None:
     for each in node, without:
         each.add([action(GUEST, 1, 16), action(GUEST + 1, 2), action(0, 1, [Remove(GUEST + 1)])])
         each.commit()
-        assert each.final.game.accounts[GUEST].owed_ms == START_MS + 534
+        assert each.final.game.accounts[GUEST].free_ms == START_MS - 3_414 + 534
     assert len(node.pool) == 0
     error = f"block has an action of removed guest {GUEST + 1}"
     assert node.error_in([action(GUEST + 1, 1)]) == error

@@ -23,9 +23,10 @@ from tests.node.results.stalled_tables import ResultTable
 from tests.node.results.summaries import key_of, report_of, result_of
 
 
+@pytest.mark.slow
 def test_phone_gets_the_leaders_and_its_own_row_and_chart(tmp_path: Path) -> None:
-    store, nets = ResultStore(tmp_path, b""), {f"P{n}": n - 1_000 for n in range(PLAYERS_MAX)}
-    assert store.add(result_of("fair", nets), Source.OWN)
+    store, nets = ResultStore(tmp_path, b""), {f"P{n}": n - 4_000 for n in range(PLAYERS_MAX)}
+    assert store.add(result_of("fair", nets, buy_ins=dict.fromkeys(nets, 4_000)), Source.OWN)
     history = GameHistory(
         height=1, rolls=SAMPLES_MAX, dice=2, samples=[(*nets.values(),)] * (SAMPLES_MAX - 1),
         rebuys=[(5, 1), (700, 2)], longest=Hand(shooter=99, start=0), best_rolls={50: 9},
@@ -40,7 +41,7 @@ def test_phone_gets_the_leaders_and_its_own_row_and_chart(tmp_path: Path) -> Non
     assert [row.name for row in game.players[LEADERS:]] == ["P701", "P700", "P699", "P99", "P50"]
     assert [game.players[award.row].name for award in charts.awards] == ["P50"]
     own = LEADERS + 1
-    assert (game.players[own].place, charts.bankrolls[own][1]) == (PLAYERS_MAX - 700, -300)
+    assert (game.players[own].place, charts.bankrolls[own][1]) == (PLAYERS_MAX - 700, -3_300)
     assert (charts.rebuys, game.players[charts.longest_hand.shooter].name) == (((own, 2),), "P99")
     assert sum(row.net for row in game.players) + game.omitted.net + game.bank == 0
     assert len(msgspec.json.encode(report)) < 30_000
@@ -50,7 +51,7 @@ def test_phone_gets_the_leaders_and_its_own_row_and_chart(tmp_path: Path) -> Non
     )
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_peer_verifies_and_stores_a_full_table_that_stalled_in_a_roll(tmp_path: Path) -> None:
     table = ResultTable(2)
     table.stall()

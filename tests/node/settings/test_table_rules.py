@@ -41,9 +41,9 @@ def test_changed_rules_keep_the_others_and_another_game_drops_the_house_rules() 
 
     first = parse_params("craps", ["rake_bp=5", "crapless=1"])[0]
     second = change_params(first, ["buy_in=500"])
-    assert described(second) == "craps, bank 100,000,000, buy-in 500, rake_bp=5, crapless=1"
+    assert described(second) == "craps, bank 500,000,000, buy-in 500, rake_bp=5, crapless=1"
     third = change_params(second, ["game=sicbo", "rake_bp=7"])
-    assert described(third) == "sicbo, bank 100,000,000, buy-in 500, rake_bp=7"
+    assert described(third) == "sicbo, bank 500,000,000, buy-in 500, rake_bp=7"
     with pytest.raises(OperatorError, match="unknown game 'poker'"):
         change_params(GameParams(), ["game=poker"])
 

@@ -9,7 +9,6 @@ import pytest
 import trio
 import trio.testing
 
-from node.game.params import GUESTS_MAX
 from node.system import raise_open_files_limit
 from node.web import http
 from node.web.budget import Budget
@@ -281,9 +280,9 @@ async def test_many_hostile_seats_cannot_evict_the_stream_of_another() -> None:
 
 @pytest.mark.slow
 async def test_full_table_behind_one_address_keeps_its_streams() -> None:
-    raise_open_files_limit(3 * GUESTS_MAX)
+    raise_open_files_limit(3_000)
     async with running_server(bytes_max=HALL_BYTES) as connect, AsyncExitStack() as stack:
-        phones = [await hold(stack, connect, "127.0.0.1", EVENTS) for _ in range(GUESTS_MAX)]
+        phones = [await hold(stack, connect, "127.0.0.1", EVENTS) for _ in range(1_000)]
         assert all(map(is_open, phones))
 
 

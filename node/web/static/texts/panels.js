@@ -54,7 +54,7 @@ export const SEARCH = {
 export const SEATS = {
   hall: [
     "All seats for phones are taken,",
-    "and another is waiting. Let up to 1,000 in? Bets can be slower in a large crowd.",
+    "and another is waiting. Let up to 5,000 in? Bets can be slower in a large crowd.",
   ],
   openHall: "Open the hall",
   askAddress: [

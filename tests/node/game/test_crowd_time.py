@@ -1,0 +1,58 @@
+"""The time to bet grows with the number of seated players (PROTOCOL 12.4)."""
+
+import pytest
+
+from node.game.craps.bets import CrapsBet
+from node.game.operations import STAY_READY, Leave, Operation, PlaceBet, Ready, Roll, Sit, Tick
+from node.game.params import PLAYERS_MAX, GameParams
+from node.game.receipts import Receipt, ReceiptCode
+from node.game.state import GameState
+
+PARAMS = GameParams(betting_min_ms=500, betting_max_ms=6_000)
+
+
+def run(state: GameState, time_ms: int, operation: Operation, *players: int) -> Receipt:
+    """Execute a block in which each of `players` makes `operation`. Return the last receipt."""
+    state.begin_block(state.height + 1, time_ms, can_close=True)
+    receipts = [state.apply(player, operation, 0) for player in players]
+    state.end_block()
+    return receipts[-1]
+
+
+def table_of(players: int, params: GameParams = PARAMS) -> GameState:
+    """Return a table whose window opened at time 0, when only the shooter had a seat."""
+    state = GameState.genesis(params, players)
+    run(state, 0, Sit(0), 0)
+    run(state, 0, PlaceBet(0, CrapsBet.PASS, 0, 10), 0)
+    run(state, 0, Sit(0), *range(1, players))
+    return state
+
+
+@pytest.mark.parametrize(
+    ("players", "roll_ms", "tick_ms"),
+    [(159, 500, 6_000), (160, 1_000, 6_000), (1_200, 7_000, 7_000), (PLAYERS_MAX, 30_000, 30_000)],
+)
+def test_crowd_gets_a_second_for_160_players(players: int, roll_ms: int, tick_ms: int) -> None:
+    state = table_of(players)
+    assert run(state, 0, Roll(0), 0) == Receipt(ReceiptCode.TOO_EARLY, (roll_ms,))
+    assert run(state, tick_ms - 1, Tick(0), 1) == Receipt(ReceiptCode.NOT_DUE, (1,))
+    assert not run(state, tick_ms, Tick(0), 1).code
+    assert state.session_in(0).sits_out(0) == (roll_ms < tick_ms)
+
+
+def test_players_who_leave_shorten_only_the_next_window() -> None:
+    state = table_of(480)
+    run(state, 0, Leave(0), *range(160, 480))
+    state = GameState.from_leaves(PARAMS, state.leaves())
+    assert run(state, 2_999, Roll(0), 0).code == ReceiptCode.TOO_EARLY
+    assert not run(state, 3_000, Roll(0), 0).code
+    state.settle(0, bytes(32))
+    assert state.session_in(0).crowd_ms == 1_000
+
+
+def test_crowd_that_stays_ready_keeps_its_time_unless_all_are_ready() -> None:
+    state = table_of(800, GameParams())
+    run(state, 0, Ready(0, STAY_READY), *range(800))
+    assert run(state, 0, Roll(0), 0) == Receipt(ReceiptCode.TOO_EARLY, (5_000,))
+    run(state, 0, Ready(0), *range(800))
+    assert not run(state, 0, Roll(0), 0).code
