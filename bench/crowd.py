@@ -43,6 +43,7 @@ from node.storage.config import DataDir, write_config
 from node.storage.keystore import create_keys
 from node.views.diagnosis import Cause
 from node.views.table import TableView
+from node.web.feed import HEARTBEAT_SECONDS, LARGE_CROWD, LARGE_STALE_SECONDS
 from tests.harness.crowd_phones import Code, Guest, ask_without_end, never_read, take_counts
 from tests.harness.data_dirs import create_data_dirs
 from tests.harness.homes import ip
@@ -58,6 +59,7 @@ RULES = "betting_min_ms=0", "betting_max_ms=600000", "absent_ms=3600000", "hall=
 TIMEOUT_SECONDS = 180
 """Limit of each wait. It only ends a run that has failed."""
 POLL_SECONDS = 0.5
+ARRIVALS_PER_SECOND = 5_000 / 60
 
 Reply = TypeVar("Reply")
 
@@ -135,14 +137,15 @@ class Evening:
         codes = codes if options.spread else codes[:1]
         for number in range(options.guests + options.hostile):
             self._guests.append(Guest(number, codes[number % len(codes)], self._source(number)))
+        numbers = {guest: number for number, guest in enumerate(self._guests)}
 
         async def arrive(guest: Guest) -> None:
-            await trio.sleep(self._guests.index(guest) * 60 / GUESTS_MAX)
+            await trio.sleep(numbers[guest] / ARRIVALS_PER_SECOND)
             nursery.start_soon(guest.phone.run)
             await guest.sit()
 
         seconds = await self._everyone(arrive)
-        arrivals = (len(self._guests) - 1) * 60 / GUESTS_MAX
+        arrivals = (len(self._guests) - 1) / ARRIVALS_PER_SECOND
         self._report("seating", arrivals_s=arrivals, seated_after_last_arrival_s=seconds - arrivals)
         for number, guest in enumerate(self._guests[options.guests :], options.guests):
             query = guest.query if number % 2 else ""  # Half of them pose as strangers.
@@ -313,9 +316,16 @@ def measure_colyseus(root: Path, options: argparse.Namespace) -> Json:
     install = ["npm", "install", "--silent", "--ignore-scripts", "--prefix", str(root), *COLYSEUS]
     subprocess.run(install, check=True)
     script = shutil.copy(Path(__file__).with_name("crowd_colyseus.cjs"), root)
-    arguments = "node", script, options.guests, options.rolls, options.seconds, *free_ports(1)
-    result: Json = json.loads(subprocess.check_output([*map(str, arguments)]).splitlines()[-1])
-    report("colyseus", **result)
+    arguments = "node", script, options.guests, options.rolls, options.seconds
+
+    def run(totals_ms: int) -> Json:
+        output = subprocess.check_output([*map(str, (*arguments, *free_ports(1), totals_ms))])
+        results: Json = json.loads(output.splitlines()[-1])
+        return results
+
+    report("colyseus", **(result := run(totals_ms=0)))
+    seconds = LARGE_STALE_SECONDS if options.guests >= LARGE_CROWD else HEARTBEAT_SECONDS
+    report("colyseus at our rate", **run(totals_ms=1_000 * seconds))
     return result
 
 

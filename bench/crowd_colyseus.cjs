@@ -1,10 +1,12 @@
-// The load of `bench.crowd` on a Colyseus room: node crowd_colyseus.cjs GUESTS ROLLS SECONDS PORT
+// The load of `bench.crowd` on a Colyseus room:
+//   node crowd_colyseus.cjs GUESTS ROLLS SECONDS PORT TOTALS_MS
 // The room runs in a child process. It sends each client its own player and the totals.
+// The totals change every TOTALS_MS or, if that is 0, with each bet.
 const { fork } = require("node:child_process");
 const { on } = require("node:events");
 const { setTimeout: sleep } = require("node:timers/promises");
 
-const [guests, rolls, seconds, port] = process.argv.slice(2).map(Number);
+const [guests, rolls, seconds, port, totalsMs] = process.argv.slice(2).map(Number);
 const STAKE = 5;
 const PATCH_MS = 200;
 
@@ -21,6 +23,8 @@ async function serve() {
     onCreate() {
       this.state = Object.assign(new Table(), { rolls: 0 });
       this.patchRate = PATCH_MS;
+      this.totals = totalsMs ? new Map() : this.state.totals;
+      if (totalsMs) setInterval(() => this.publishTotals(), totalsMs);
       this.onMessage("bet", (client, area) => this.bet(client.userData, area));
       this.onMessage("ready", (client) => (client.userData.ready = true));
       this.onMessage("roll", () => this.roll());
@@ -36,7 +40,11 @@ async function serve() {
 
     bet(seat, area) {
       seat.stack -= STAKE;
-      for (const map of [seat.bets, this.state.totals]) map.set(area, (map.get(area) ?? 0) + STAKE);
+      for (const map of [seat.bets, this.totals]) map.set(area, (map.get(area) ?? 0) + STAKE);
+    }
+
+    publishTotals() {
+      for (const [area, chips] of this.totals) this.state.totals.set(area, chips);
     }
 
     roll() {
@@ -45,6 +53,7 @@ async function serve() {
         seat.bets.clear();
         seat.ready = false;
       }
+      this.totals.clear();
       this.state.totals.clear();
       this.state.rolls += 1;
       this.broadcastPatch();

@@ -1,7 +1,7 @@
 """Flood one real node as somebody who has its QR code, and check what it promises. Needs Linux.
 
 The attacker has all seats but one, and any number of addresses. Meanwhile an honest phone taps,
-in turn on an open connection and on a new one, and the owner's page asks for the table. Each flood
+in turn on its open socket and on a new one, and the owner's page asks for the table. Each flood
 prints one JSON object. The exit status is 1 if a bound is missed. All floods hit the same node, in
 a network namespace of its own.
 """
@@ -12,7 +12,7 @@ import subprocess
 import sys
 import tempfile
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
 from typing import NamedTuple
@@ -33,7 +33,8 @@ from bench.flood_attacks import (
     seat_address,
 )
 from bench.measures import cpu_seconds
-from netsim.tiers.browser import Browser, RefusedError
+from netsim.tiers.browser import Browser
+from netsim.tiers.live_protocol import RefusedError
 from node.app.servers import GetLinks
 from node.game.craps.bets import CrapsBet
 from node.game.operations import PlaceBet
@@ -41,8 +42,11 @@ from node.game.params import GUESTS_MAX
 from node.replica.guest_budget import PARTY_GUESTS_MAX
 from node.replica.mempool import sign_action
 from node.settings.table_rules import parse_params
+from node.web.guests import PORTS
 from tests.harness.crowd_phones import STAKE, Guest
 from tests.harness.data_dirs import create_data_dirs
+from tests.harness.proxies import nginx_without_tls
+from transport.base import Address
 
 
 class Kind(NamedTuple):
@@ -61,7 +65,8 @@ ACTIONS_SAVED_SECONDS = 60
 RULES = "betting_min_ms=0", "betting_max_ms=10000", "absent_ms=3600000"
 """The dice roll by themselves, so that every flood meets a roll."""
 OWNER_PAUSE_SECONDS = 0.5
-SEATED_TOGETHER = 48
+PROXY_ADDRESS = Address("127.0.0.1", 8443)
+SEATED_TOGETHER = 256
 
 
 class Table:
@@ -72,7 +77,8 @@ class Table:
         self._options, self._kind = options, HALL if options.hall else PARTY
         rules = (*RULES, "hall=1") if options.hall else RULES
         table, (data_dir,) = create_data_dirs([root / "host"], parse_params("craps", rules)[0])
-        self.host = Computer("host", data_dir, ("run", "--data", str(data_dir.root)))
+        public = ("--public-url", f"https://{PROXY_ADDRESS}") if options.nginx else ()
+        self.host = Computer("host", data_dir, ("run", "--data", str(data_dir.root), *public))
         self._chain = table.chain_id
         self._seats = options.seats or self._kind.guests - 1
         self._action_bytes = 0
@@ -80,17 +86,24 @@ class Table:
     async def seat(self, nursery: trio.Nursery) -> None:
         """Start the node, let the honest phone play a roll, and seat the attacker's phones."""
         await self.host.start()
-        self._code = server, invite = await self.host.show_code()
+        address, invite = await self.host.show_code()
+        server = str(PROXY_ADDRESS) if self._options.nginx else address
+        self._code = server, invite
         self._guest = Guest(0, self._code, "127.1.0.1")
         nursery.start_soon(self._guest.phone.run)
         numbers = iter(range(self._seats))
 
         async def join() -> None:
-            path = f"join?chain={self._chain.hex()}&invite={invite}"
             for number in numbers:
-                browser, request = Browser(seat_address(number)), join_request(number, self._chain)
-                while (await browser.fetch(server, "POST", path, request))["status"] != "done":  # noqa: ASYNC110  (as a page does)
-                    await trio.sleep(0.5)
+                fields = {"chain": self._chain.hex(), "envelope": join_request(number, self._chain)}
+                hello = {"key": invented_keys(number).identity.public_key.hex(), "invite": invite}
+                async with (
+                    Browser(seat_address(number)).open_live(server, hello) as socket,
+                    trio.open_nursery() as asking,
+                ):
+                    asking.start_soon(partial(socket.request, "join", invite=invite, **fields))
+                    while (await socket.receive()).get("result", {}).get("status") != "done":
+                        pass
 
         with trio.fail_after(TIMEOUT_SECONDS):
             await self._guest.sit()
@@ -113,6 +126,8 @@ class Table:
             _reset_peak(node.pid)
             start, cpu_s, disk = trio.current_time(), cpu_seconds(node.pid), self._disk_bytes()
             prepared_cpu_s = cpu_seconds(attacker.pid)
+            browser = self._guest.phone.browser
+            browser.sockets_ended = 0
             taps, answers = await self._watch()
             seconds, cpu_s = trio.current_time() - start, cpu_seconds(node.pid) - cpu_s
             attacker_cpu_s = cpu_seconds(attacker.pid) - prepared_cpu_s
@@ -136,7 +151,7 @@ class Table:
             worst_tap_on_new_connection_s=max(taps[1::2])[0],
             worst_tap_node_cpu_s=max(cpu_s for _, cpu_s in taps),
             worst_owner_s=max(answers)[0],
-            streams_cut=self._guest.phone.browser.streams_ended.pop("table", 0),
+            sockets_cut=browser.sockets_ended - len(taps[1::2]),
             peak_memory_mb=memory_mb,
             actions_per_s=actions / seconds,
             actions_gb_per_hour=actions * len(action.envelope) / seconds * 3_600 / 1e9,
@@ -151,19 +166,19 @@ class Table:
         """Return the seconds, and the node's CPU seconds, of each tap and each owner's request."""
         end, pid = trio.current_time() + self._options.seconds, self.host.usage.pid
         link, phone = urlsplit((await self.host.call(GetLinks())).owner), self._guest.phone
-        owner, kept = Browser(token=link.fragment, keeps_alive=True), phone.browser
-        browsers = itertools.cycle((kept, Browser("127.1.0.1")))
+        owner = Browser(token=link.fragment, keeps_alive=True)
+        reconnects = itertools.cycle((False, True))
 
         async def tap() -> None:
+            if next(reconnects):
+                phone.reconnect()
             height = 0
             while not height:
                 await self._guest.see()
                 line = CrapsBet.COME if phone.state["point"] else CrapsBet.PASS
-                phone.browser = next(browsers)
                 with suppress(RefusedError):
                     _, (result,) = await phone.submit([PlaceBet(0, line, 0, STAKE)])
                     height = result["height"]
-                phone.browser = kept
 
         async def repeat(
             act: Callable[[], Awaitable[object]], pause: float, times: list[tuple[float, float]]
@@ -226,6 +241,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(prog="python -m bench.flood", description=__doc__)
     add = parser.add_argument
     add("--hall", action="store_true", help=f"{HALL.guests} phones instead of {PARTY.guests}")
+    add("--nginx", action="store_true", help="all phones come through nginx, without TLS")
     add("--flood", action="append", choices=FLOODS, help="run only this flood; can be repeated")
     add("--seconds", type=float, default=20, help="length of each flood")
     add("--seats", type=int, help="fewer seats for the attacker")
@@ -236,7 +252,9 @@ def main() -> None:
     if not options.inside:
         sys.exit(run_in_namespace("bench.flood", *sys.argv[1:], "--inside"))
     add_lan()
-    with tempfile.TemporaryDirectory(prefix="bitcraps-") as directory:
+    with tempfile.TemporaryDirectory(prefix="bitcraps-") as directory, ExitStack() as stack:
+        if options.nginx:
+            stack.enter_context(nginx_without_tls(PROXY_ADDRESS, PORTS[0]))
         sys.exit(0 if trio.run(measure, options.dir or Path(directory), options) else 1)
 
 

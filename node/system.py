@@ -288,7 +288,7 @@ def raise_open_files_limit(wanted: int) -> int:
             try:
                 resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
             except (OSError, ValueError):  # macOS has a further limit.
-                return soft
+                return max(soft, raise_open_files_limit(wanted * 3 // 4))
     return wanted
 
 

@@ -76,7 +76,7 @@ REQUIREMENTS = {
         "WebKitGTK's WebKitWebDriver, and Xvfb",
         {"WebKitWebDriver": "webkit2gtk-driver", "Xvfb": "xvfb"},
     ),
-    "servers": Requirement("mosquitto, nats-server, nginx and coturn", SERVER_PACKAGES),
+    "servers": Requirement("mosquitto, nats-server, nginx, Caddy and coturn", SERVER_PACKAGES),
     "tinyproxy": Requirement("tinyproxy", {"tinyproxy": "tinyproxy-bin"}),
     "dnsmasq": Requirement("dnsmasq", {"dnsmasq": "dnsmasq-base"}),
     "strace": Requirement(

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.harness.proxies import nginx_with
 from tests.harness.servers import (
     BROKERS,
     LOOPBACK,
@@ -15,7 +16,6 @@ from tests.harness.servers import (
     Authority,
     Server,
     mosquitto_with,
-    require_program,
     running_coturn,
     running_mosquitto,
     running_server,
@@ -26,15 +26,6 @@ from transport.base import Address
 SERVER_FIXTURES = frozenset({"authority", "coturn"})
 """A test that uses one of these, directly or through another fixture, needs the servers."""
 HOW_TO = Path(__file__).parent.parent / "docs/how-to/play-over-the-internet.md"
-NGINX_CONFIG = """
-    daemon off; master_process off; user root; pid nginx.pid; events {{}}
-    http {{
-        access_log off; client_body_temp_path tmp; proxy_temp_path tmp;
-        fastcgi_temp_path tmp; scgi_temp_path tmp; uwsgi_temp_path tmp;
-        {server}
-    }}
-"""
-"""Replaces Debian's `nginx.conf`, so that nginx is one process and writes only to its directory."""
 
 
 @contextmanager
@@ -48,7 +39,7 @@ def private_relay(authority: Authority, password: str) -> Iterator[Server]:
     broker, proxy = re.findall(r"<<'EOF'\n(.*?)\nEOF", guide, re.DOTALL)
     inner = free_address()
     broker = re.sub(r"/(etc|var/lib)/mosquitto/", "", broker).replace("8885", str(inner.port))
-    with mosquitto_with(broker, inner, password), tempfile.TemporaryDirectory() as directory:
+    with mosquitto_with(broker, inner, password):
         outer = free_address()
         certificate, _ = authority.issue(LOOPBACK)
         proxy = (
@@ -57,11 +48,7 @@ def private_relay(authority: Authority, password: str) -> Iterator[Server]:
             .replace("listen 8884", f"listen {outer}")
             .replace("/etc/letsencrypt/live/relay.example.org", str(certificate.parent))
         )
-        Path(directory, "nginx.conf").write_text(NGINX_CONFIG.format(server=proxy))
-        command = [require_program("nginx"), "-p", directory, "-c", "nginx.conf", "-e", "stderr"]
-        with running_server(
-            command, directory, outer, f"wss://{USER}:{password}@{outer}"
-        ) as server:
+        with nginx_with(proxy, outer, f"wss://{USER}:{password}@{outer}") as server:
             yield server
 
 

@@ -25,7 +25,7 @@ class BatchListener(trio.abc.Listener[trio.SocketStream]):
         *,
         room: Callable[[], int] = lambda: BATCH_MAX,
         turn: Callable[[], AbstractAsyncContextManager[object]] = nullcontext,
-        sheds: Callable[[str], bool] | None = None,
+        sheds: Callable[[str, socket.socket], bool] | None = None,
     ) -> None:
         """Take ownership of `listener`.
 
@@ -34,7 +34,7 @@ class BatchListener(trio.abc.Listener[trio.SocketStream]):
             room: Returns the most connections to accept in this step. One is always accepted.
             turn: Returns a context that is entered for each batch, and may delay it.
             sheds: Is asked while the queue is longer than a batch. If it returns True for an IP
-                address, that connection is closed at once, which costs a fraction of serving it.
+                address and its connection, that is closed at once, for a fraction of the cost.
         """
         self._listener, self._room, self._turn, self._sheds = listener, room, turn, sheds
         self._accepted = deque[trio.SocketStream]()
@@ -57,7 +57,7 @@ class BatchListener(trio.abc.Listener[trio.SocketStream]):
             duplicate.setblocking(False)
             for _ in range(1, self._room()):
                 connection, address = duplicate.accept()
-                if sheds and sheds(address[0]):
+                if sheds and sheds(address[0], connection):
                     connection.close()
                 else:
                     wrapped = trio.socket.from_stdlib_socket(connection)

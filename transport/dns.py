@@ -34,7 +34,7 @@ async def look_up(address: Address, family: int = socket.AF_UNSPEC) -> list[Addr
         is_silent = getattr(error, "errno", 0) == socket.EAI_AGAIN
         is_silent |= isinstance(error, trio.TooSlowError)
         reason = "no DNS server answered" if is_silent else "DNS gave no address"
-        message = f"this computer could not look up the name {address.host}, because {reason}"
+        message = f"this computer could not look up the name {address.host} ({reason})"
         raise NameLookupError(message) from None
     found: list[Address] = []
     for each_family, *_, sockaddr in results:

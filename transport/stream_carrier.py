@@ -57,7 +57,7 @@ class UserspaceStream(MonitoredPath, Protocol):
         ...
 
 
-def _system_socket(stream: object) -> socket.socket | None:
+def system_socket(stream: object) -> socket.socket | None:
     """Return the non-blocking system socket inside a trio TCP stream, or None if there is none.
 
     A simulated stream, for example, has none. This reads a private attribute, because trio has no
@@ -79,7 +79,7 @@ class StreamCarrier:
         `remote` is the peer's address, or a function that returns the peer's current address.
         """
         self._stream = stream
-        self._socket = _system_socket(stream)
+        self._socket = system_socket(stream)
         self._reader = FrameReader(RECORD_BYTES_MAX)
         self._ready: list[bytes] = []
         self._unsent = b""

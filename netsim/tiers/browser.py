@@ -1,39 +1,107 @@
-"""The HTTP client of a simulated phone, on virtual or real sockets."""
+"""The HTTP and WebSocket client of a simulated phone, on virtual or real sockets."""
 
-from collections import Counter, defaultdict
-from collections.abc import AsyncGenerator
-from contextlib import aclosing
+from collections import defaultdict
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager, closing
 from http import HTTPStatus
+from itertools import count
 from typing import Any, TypeAlias
 
 import h11
 import msgspec
 import trio
 
-from node.web.http import JSON
-from node.web.routes import API, EVENT_STREAM
+from netsim.tiers.live_protocol import LiveProtocol, RefusedError
+from node.watched import Watched
+from node.web.routes import API
 from transport.base import parse_address
 
-_NETWORK_ERRORS = (OSError, trio.BrokenResourceError, h11.RemoteProtocolError)
+_NETWORK_ERRORS = (
+    OSError,
+    trio.BrokenResourceError,
+    trio.ClosedResourceError,
+    h11.RemoteProtocolError,
+)
 
 Json: TypeAlias = dict[str, Any]
 
 
-class RefusedError(Exception):
-    """A request has no result. `status` is that of the response, or 0 if there was none."""
+class LiveSocket:
+    """An open live socket. Its methods raise `RefusedError` once it has ended.
 
-    def __init__(self, status: int = 0) -> None:
-        """Create the error."""
-        super().__init__(status)
-        self.status = status
+    Requests are answered only while somebody calls `receive`.
+    """
+
+    def __init__(self, browser: "Browser", stream: trio.SocketStream, address: str) -> None:
+        """Use a new connection of `browser`."""
+        self._browser, self._stream, self._protocol = browser, stream, LiveProtocol(address)
+        self._sending = trio.StrictFIFOLock()
+        self._unread: Iterator[Json] = iter(())
+        self._ids = count(1)
+        self._answers: dict[int, Watched[Json | None]] = {}
+
+    async def open(self, hello: Json) -> None:
+        """Make the handshake, and send a `hello` with these fields."""
+        await self._write(self._protocol.handshake)
+        while not self._protocol.is_open:
+            self._unread = iter([*await self._read()])
+        await self.send({"type": "hello"} | hello)
+
+    def close(self) -> None:
+        """Close the connection, and fail the requests that wait."""
+        self._stream.socket.close()
+        for answer in self._answers.values():
+            answer.set(answer.value or {"code": ""})
+
+    async def receive(self) -> Json:
+        """Return the node's next message."""
+        while (message := next(self._unread, None)) is None:
+            self._unread = await self._read()
+        if answer := self._answers.get(message.get("id", 0)):
+            answer.set(message)
+        return message
+
+    async def send(self, message: Json) -> None:
+        """Send a message."""
+        await self._write(self._protocol.encode(message))
+
+    async def request(self, kind: str, **fields: object) -> Any:  # noqa: ANN401  (JSON)
+        """Make a request, and return its result."""
+        number = next(self._ids)
+        self._answers[number] = Watched(None)
+        try:
+            await self.send({"type": kind, "id": number} | fields)
+            answer = await self._answers[number].wait_for(bool) or {}
+        finally:
+            del self._answers[number]
+        if "code" in answer:
+            raise RefusedError(answer["code"])
+        return answer["result"]
+
+    async def _read(self) -> Iterator[Json]:
+        if pongs := self._protocol.take_pongs():
+            await self._write(pongs)
+        try:
+            data = await self._stream.receive_some()
+        except _NETWORK_ERRORS:
+            raise RefusedError from None
+        self._browser.received += len(data)
+        return self._protocol.decode(data)
+
+    async def _write(self, data: bytes) -> None:
+        try:
+            async with self._sending:
+                await self._stream.send_all(data)
+        except _NETWORK_ERRORS:
+            raise RefusedError from None
 
 
 class Browser:
     """Makes API requests. Each raises `RefusedError` unless its response has the status 200.
 
     Attributes:
-        received: The bytes of all responses, with their headers.
-        streams_ended: How many event streams have ended, by their path without the query.
+        received: The bytes of all responses and messages, with their headers.
+        sockets_ended: How many live sockets have ended.
     """
 
     def __init__(
@@ -44,7 +112,7 @@ class Browser:
         `keeps_alive` reuses connections, and needs real sockets.
         """
         self.received = 0
-        self.streams_ended = Counter[str]()
+        self.sockets_ended = 0
         self._source, self._keeps_alive = source, keeps_alive
         self._headers = [("Authorization", f"Bearer {token}")] if token else []
         self._idle = defaultdict[str, list[trio.SocketStream]](list)
@@ -53,22 +121,19 @@ class Browser:
         """Make a request, and return the decoded JSON of its response."""
         return msgspec.json.decode(await self.download(address, method, path, body))
 
-    async def download(self, address: str, method: str, path: str, body: bytes = b"") -> bytes:
-        """Make a request, and return the body of its response."""
-        async with aclosing(self._read_body(address, method, path, body, JSON)) as pieces:
-            return b"".join([piece async for piece in pieces])
-
-    async def read_events(self, address: str, path: str) -> AsyncGenerator[Json, None]:
-        """Yield each server-sent event, and {} for a heartbeat."""
-        rest = b""
+    @asynccontextmanager
+    async def open_live(self, address: str, hello: Json) -> AsyncIterator[LiveSocket]:
+        """Yield a live socket that has sent a `hello` with these fields."""
         try:
-            async with aclosing(self._read_body(address, "GET", path, b"", EVENT_STREAM)) as pieces:
-                async for piece in pieces:
-                    *events, rest = (rest + piece).split(b"\n\n")
-                    for event in events:
-                        yield msgspec.json.decode(event[6:]) if event.startswith(b"data: ") else {}
+            stream = await trio.open_tcp_stream(*parse_address(address), local_address=self._source)
+        except OSError:
+            raise RefusedError from None
+        try:
+            with closing(LiveSocket(self, stream, address)) as socket:
+                await socket.open(hello)
+                yield socket
         finally:
-            self.streams_ended[path.partition("?")[0]] += 1
+            self.sockets_ended += 1
 
     async def _connect(self, address: str) -> trio.SocketStream:
         while self._idle[address]:
@@ -78,11 +143,10 @@ class Browser:
             await stream.aclose()  # The server has closed it.
         return await trio.open_tcp_stream(*parse_address(address), local_address=self._source)
 
-    async def _read_body(
-        self, address: str, method: str, path: str, body: bytes, accept: str
-    ) -> AsyncGenerator[bytes, None]:
-        client = h11.Connection(h11.CLIENT)
-        headers = [("Host", address), ("Accept", accept), ("Content-Length", str(len(body)))]
+    async def download(self, address: str, method: str, path: str, body: bytes = b"") -> bytes:
+        """Make a request, and return the body of its response."""
+        client, response = h11.Connection(h11.CLIENT), bytearray()
+        headers = [("Host", address), ("Content-Length", str(len(body)))]
         request = h11.Request(
             method=method, target=f"{API}/{path}", headers=headers + self._headers
         )
@@ -92,12 +156,12 @@ class Browser:
             await stream.send_all(client.send(request) + client.send(h11.Data(body)))
             while not isinstance(event := client.next_event(), h11.EndOfMessage):
                 if isinstance(event, h11.Data):
-                    yield bytes(event.data)
+                    response += event.data
                 elif not isinstance(event, h11.Response):
                     client.receive_data(data := await stream.receive_some())
                     self.received += len(data)
                 elif event.status_code != HTTPStatus.OK:
-                    raise RefusedError(event.status_code)
+                    raise RefusedError(f"status {event.status_code}")
         except _NETWORK_ERRORS:
             raise RefusedError from None
         finally:
@@ -105,3 +169,4 @@ class Browser:
                 self._idle[address].append(stream)
             elif stream is not None:
                 await stream.aclose()
+        return bytes(response)

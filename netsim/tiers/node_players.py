@@ -22,8 +22,9 @@ from netsim.cluster.players import Behavior, PacedPlayer
 from netsim.model.distributions import US_PER_S
 from netsim.model.virtual_sockets import HOST, host_at
 from netsim.scenario import schema as s
-from netsim.tiers.browser import Json, RefusedError
+from netsim.tiers.browser import Json
 from netsim.tiers.computer import Computer
+from netsim.tiers.live_protocol import RefusedError
 from netsim.tiers.node_tables import ObservedTable, ObservedTables
 from netsim.tiers.phone import Phone
 from node.app import requests as app
@@ -392,7 +393,7 @@ class PhoneGuest:
 
     @property
     def runtime(self) -> ProtocolRuntime | None:
-        """The event loop of the node from which the phone has an event stream."""
+        """The event loop of the node from which the phone gets its state."""
         if self.phone is None or not self.phone.state:
             return None
         return self._party.players[host_at(parse_address(self.phone.server).host)].computer.runtime
@@ -412,14 +413,16 @@ class PhoneGuest:
             try:
                 envelope, results = await phone.submit(operations)
             except RefusedError as error:
-                self.refused_at = tables.of(runtime) if error.status else None
+                self.refused_at = tables.of(runtime) if error.code else None
             else:
                 self.refused_at = None
                 self._check_results(tables.of(runtime), envelope, results)
                 tables.trace.count("failovers", phone.has_failed_over and results[0]["height"] > 0)
             self.is_waiting = False
 
-    def _check_state(self, state: Json) -> None:
+    def _check_state(self) -> None:
+        assert self.phone is not None, "only a phone reports states"
+        state = self.phone.state
         view, key = state["view"], self._keys.identity.public_key.hex()
         keys = view["member_keys"]
         listed = keys.items() if isinstance(keys, dict) else enumerate(keys)
@@ -428,7 +431,6 @@ class PhoneGuest:
             self._fail(f"is shown the seat {view['me']}, but has the seat {slot}")
         if state["guest_invite"] or state["warnings"] or view["removed_names"]:
             self._fail("is shown what only the owner of the node may see")
-        assert self.phone is not None, "only a phone reports states"
         tables, server = self._party.tables, host_at(parse_address(self.phone.server).host)
         table = tables.by_chain[bytes.fromhex(state["chain"])].number
         text = f"{'watches' if slot < 0 else 'plays at'} table {table} through node {server}"

@@ -1,11 +1,11 @@
-"""A phone: a client of the guest server's HTTP API that behaves like the page (PROTOCOL 11.8).
+"""A phone: a client of the guest server's API that behaves like the page (PROTOCOL 11.8).
 
 It follows `node/web/static/net/api.js` and `guest.js`, with the same timeouts. It loads no files,
 and checks no proofs.
 """
 
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import aclosing, contextmanager, suppress
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from functools import cache
 from random import Random
@@ -13,25 +13,27 @@ from typing import Any
 
 import trio
 
-from netsim.tiers.browser import Browser, Json, RefusedError
+from netsim.tiers.browser import Browser, Json, LiveSocket
+from netsim.tiers.live_protocol import RefusedError, next_document
 from node.replica.genesis import Join
 from node.replica.mempool import AnyOperation, sign_action
 from node.storage.keystore import Keys
 from node.storage.table_file import member_of, sign_join
 from node.watched import Watched
 from node.web.guests import pass_digest
-from node.web.patches import apply_patch, assemble
+from node.web.patches import assemble
 
 RETRY_SECONDS = 1.0
 BACKOFF_MAX = 4
 HISTORY_ROLLS = 7
 FIRST_EVENT_SECONDS = 5.0
 IDLE_SECONDS = 4.5
-"""An event stream is dead if not even a heartbeat arrives for this long."""
+"""A socket is dead if not even a heartbeat arrives for this long."""
 ACTION_SECONDS = 25.0
 """A request is sent again if it has no response for this long."""
 SERVER_CHECK_SECONDS = 3.0
 """After a failover, the interval between two searches for a better server."""
+RETRIED_CODES = "", "rate_limited", "unavailable", "node_ended"
 
 
 @dataclass(slots=True, eq=False)
@@ -51,28 +53,33 @@ class Phone:
     """A guest's browser. It asks for a seat at each table that it is shown, and fails over.
 
     Attributes:
-        state: The latest `PageState` as JSON, or {} while the phone has no event stream.
+        document: The table's document of docs/api.md, or {} while the phone is shown none.
         fallbacks: The addresses of the other members' guest servers.
         browser: Makes the requests. It may be replaced before `run`.
         proofs_missing: The number of results and rolls for which it could not get a proof.
     """
 
     def __init__(
-        self, keys: Keys, name: str, address: str, invite: str, on_state: Callable[[Json], None]
+        self, keys: Keys, name: str, address: str, invite: str, on_state: Callable[[], object]
     ) -> None:
         """Open the link with the guest server `address` and the hexadecimal secret `invite`.
 
-        `on_state` is called with `state` after each update.
+        `on_state` is called after each update of `state`.
         """
-        self.state: Json = {}
+        self.document: Json = {}
+        self._state: Json = {}
+        self._socket = Watched[LiveSocket | None](None)
         self.fallbacks: list[str] = []
         self.browser = Browser()
         self._keys, self._member, self._invite = keys, member_of(keys, name), invite
         self._origin, self._server, self._on_state = address, _Server(address), on_state
-        self._chain = self._group = self._lobby = ""
+        self._chain = self._group = ""
         self._is_stalled = False
         self.proofs_missing = self._failures = 0
-        self._has_table = Watched(value=False)
+        self._wanted = Watched("")  # The lobby or table at which the phone lacks a seat.
+        self._join_status = Watched("")
+        self._moved = trio.Event()  # Set once the phone has changed servers.
+        self._proof_basis: object = None
         self._unproven = trio.Event()  # Set by a state that may call for a request.
         self._proven_seat: object = None
         self._proven_rolls: set[tuple[str, int, int]] = set()
@@ -80,6 +87,21 @@ class Phone:
         self._pass = cache(
             lambda at: (self._member.identity + keys.sign_link(pass_digest(at))).hex()
         )
+
+    @property
+    def state(self) -> Json:
+        """The latest `PageState` as JSON, or {} while the phone is shown no table."""
+        if self.document and not self._state:
+            self._state = assemble(self.document)
+        return self._state
+
+    @property
+    def view(self) -> Json:
+        """The document's view with the seat's fields in place of its own. It needs a `document`.
+
+        This is much cheaper than `state`, so that one process can run thousands of phones.
+        """
+        return {**self.document["view"], **self.document["seat"]["view"]}
 
     @property
     def server(self) -> str:
@@ -94,16 +116,14 @@ class Phone:
     async def run(self) -> None:
         """Follow the lobby or the table until cancelled."""
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._follow_lobby)
-            nursery.start_soon(self._keep_joining)
+            nursery.start_soon(self._keep_proving)
             nursery.start_soon(self._look_for_better_server)
             while True:
                 server = self._server
                 with suppress(RefusedError), self._using(server):
-                    await self._follow_table()
-                had_state, self.state = bool(self.state), {}
-                self._has_table.set(value=False)
-                self._unproven.set()
+                    await self._connect()
+                had_state, self.document, self._state = bool(self.document), {}, {}
+                self._socket.set(None)
                 if server is self._server and (had_state or not self._try_next_server()):
                     self._failures = 0 if had_state else self._failures + 1
                     await self._retry_delay(self._failures)
@@ -113,21 +133,22 @@ class Phone:
 
     async def fetch_proofs(self) -> None:
         """Request what the page needs beside the proofs in its state and its results."""
-        state, view = self.state, self.state["view"]
-        query = f"chain={state['chain']}&slot={view['me']}"
+        state, view = self.document, self.view
+        query = {"chain": state["chain"], "slot": view["me"]}
         if (query, view["epoch"]) != self._proven_seat:
             self._proven_seat = query, view["epoch"]
-            await self._fetch_proof(f"seat?{query}", "member")
-        for roll in view["recent_rolls"][-HISTORY_ROLLS:]:
+            await self._fetch_proof("seat_proof", query, "member")
+        for roll in [*state["view"]["recent_rolls"].values()][-HISTORY_ROLLS:]:
             serial, number = roll["serial"], roll["number"]
             if (state["chain"], serial, number) not in self._proven_rolls:
-                await self._fetch_proof(f"payout?{query}&session={serial}&roll={number}", "proof")
+                fields = query | {"session": serial, "roll": number}
+                await self._fetch_proof("payout_proof", fields, "proof")
             self._proven_rolls.add((state["chain"], serial, number))
 
-    async def _fetch_proof(self, path: str, needed: str) -> None:
+    async def _fetch_proof(self, kind: str, fields: Json, needed: str) -> None:
         reply: Json = {}
         with suppress(RefusedError):
-            reply = await self._request("GET", f"proofs/{path}", b"")
+            reply = await self._request(kind, **fields)
         self.proofs_missing += not reply.get(needed)
 
     async def submit(self, operations: Sequence[AnyOperation]) -> tuple[bytes, list[Json]]:
@@ -139,16 +160,16 @@ class Phone:
         Raises:
             RefusedError: The action is invalid, or its outcome is unknown.
         """
-        chain, view, source = self.state["chain"], self.state["view"], self._server
+        chain, view, source = self._chain, self.view, self._server
         seq = max(view["seq"], source.answered[1] if source.answered[0] == chain else 0) + 1
         action = sign_action(self._keys.identity, bytes.fromhex(chain), view["me"], seq, operations)
         # What a fallback has shown may be forged, so an action based on it goes nowhere else.
         failures = 0
         while source.address == self._origin or source is self._server:
             try:
-                results = await self._request("POST", "actions", action.envelope)
+                results = await self._request("action", envelope=action.envelope)
             except RefusedError as error:
-                if error.status not in {0, 429, 503}:
+                if error.code not in RETRIED_CODES:
                     raise
                 await self._retry_delay(failures)
                 failures += 1
@@ -160,72 +181,98 @@ class Phone:
                 return action.envelope, results
         raise RefusedError
 
-    async def _follow_table(self) -> None:
-        path = f"table?as={self._member.identity.hex()}&pass={self._pass(self.server)}"
-        document: Json = {}
+    async def _connect(self) -> None:
+        """Use one socket until it ends or falls silent, or its server is of no use."""
+        invite = "" if self.has_failed_over else self._invite
+        hello = {
+            "invite": invite,
+            "key": self._member.identity.hex(),
+            "pass": self._pass(self.server),
+        }
         patience = 1 if self.fallbacks else _backoff(self._failures)
+        self._wanted.set("")
         with trio.move_on_after(FIRST_EVENT_SECONDS * patience) as watchdog:
-            async with aclosing(self.browser.read_events(self.server, path)) as events:
-                async for event in events:
-                    if event:
-                        document = apply_patch(document, event)
-                        state = assemble(document)
-                        is_foreign = self.has_failed_over and state["group"] != self._group
-                        if is_foreign or (state["node_error"] and self.fallbacks):
-                            return
-                        self._show(state)
-                    # A server without a table sends only heartbeats, and must not hold the phone.
-                    if self.state or not self.fallbacks:
-                        watchdog.relative_deadline = IDLE_SECONDS
-
-    def _show(self, state: Json) -> None:
-        before, view = self.state.get("view", {}), state["view"]
-        if any(view[key] != before.get(key) for key in ("chain", "me", "epoch", "rolls")):
-            self._unproven.set()
-        for roll in state.get("proof", {}).get("rolls", ()) if state.get("account_proof") else ():
-            self._proven_rolls.add((state["chain"], roll["session"], roll["number"]))
-        self._has_table.set(value=True)
-        self.state, self._chain, self._group = state, state["chain"], state["group"]
-        self._is_stalled = state["view"]["quorum_shortfall"] > 0
-        if not self.has_failed_over:
-            listed = (address for _, address in state["view"]["guest_servers"])
-            self.fallbacks = [address for address in listed if address != state["guest_address"]]
-        self._on_state(state)
-
-    async def _follow_lobby(self) -> None:
-        """While the phone has no table, watch for a lobby at the original server."""
-        while True:
-            if not self.state:
-                with suppress(RefusedError), trio.move_on_after(IDLE_SECONDS) as watchdog:
-                    async with aclosing(self.browser.read_events(self._origin, "app")) as events:
-                        async for app in events:
-                            watchdog.relative_deadline = IDLE_SECONDS
-                            if app and app["stage"] == "table":
-                                break
-                            if app and app["lobby"]:  # The page reloads.
-                                self._lobby, self.fallbacks = app["lobby"]["chain"], []
-                                self._use_server(self._origin)
-                self._lobby = ""
-            await self._has_table.wait_for(lambda has_table: not has_table)
-            await trio.sleep(RETRY_SECONDS)
-
-    async def _keep_joining(self) -> None:
-        """Every second, ask for a seat if the phone lacks one, and after a roll for proofs."""
-        while True:
-            view = self.state.get("view")
-            may_ask = view and view["me"] < 0 and not (view["ended"] or view["locked"])
-            if chain := self._lobby or (self._chain if may_ask else ""):
-                envelope = sign_join(self._keys, bytes.fromhex(chain), Join(self._member, guest=1))
-                invite = "" if self.has_failed_over else self._invite
+            async with (
+                self.browser.open_live(self.server, hello) as socket,
+                trio.open_nursery() as nursery,
+            ):
+                self._socket.set(socket)
+                nursery.start_soon(self._keep_joining, socket, invite)
                 with suppress(RefusedError):
-                    await self._request("POST", f"join?chain={chain}&invite={invite}", envelope)
-            elif view and view["me"] >= 0 and view["seq"] and not view["ended"]:
-                self._unproven = trio.Event()
+                    while self._accept(await socket.receive()):
+                        # A server without a table sends heartbeats, and must not hold the phone.
+                        if self.document or not self.fallbacks:
+                            watchdog.relative_deadline = IDLE_SECONDS
+                nursery.cancel_scope.cancel()
+
+    def _accept(self, message: Json) -> bool:
+        """Take in a message. Return False if the phone has to leave this server."""
+        match message:
+            case {"type": "table"}:
+                document = message["patch"]  # A copy of a whole one takes long (`bench.crowd`).
+                if not message.get("reset"):
+                    document = next_document(self.document, message)
+                is_foreign = self.has_failed_over and document["group"] != self._group
+                if is_foreign or (document["seat"].get("node_error") and self.fallbacks):
+                    return False
+                self._show(document)
+            case {"type": "app", "state": {"lobby": {"chain": chain}}}:
+                if self.has_failed_over:
+                    return False
+                self.fallbacks = []  # The page reloads.
+                self._wanted.set(chain)
+            case {"result": {"status": status}}:
+                self._join_status.set(status)
+            case _:
+                pass
+        return True
+
+    def _show(self, document: Json) -> None:
+        view, seat = document["view"], document["seat"]
+        self.document, self._state = document, {}
+        self._chain, self._group = document["chain"], document["group"]
+        me, seq = seat["view"].get("me", -1), seat["view"].get("seq", 0)
+        self._wanted.set("" if me >= 0 or view["ended"] or view["locked"] else self._chain)
+        if "account_proof" in seat:
+            for roll in document.get("proof", {}).get("rolls", ()):
+                self._proven_rolls.add((self._chain, roll["session"], roll["number"]))
+        basis = self._chain, me, view["epoch"], view["rolls"]
+        if seq and not view["ended"] and basis != self._proof_basis:
+            self._proof_basis = basis
+            self._unproven.set()
+        self._is_stalled = view["quorum_shortfall"] > 0
+        if not self.has_failed_over:
+            listed = (address for _, address in view["guest_servers"])
+            self.fallbacks = [address for address in listed if address != document["guest_address"]]
+        self._on_state()
+
+    async def _keep_joining(self, socket: LiveSocket, invite: str) -> None:
+        """Ask once at each lobby or table where the phone lacks a seat, and after a refusal."""
+        while True:
+            chain = await self._wanted.wait_for(bool)
+            envelope = sign_join(self._keys, bytes.fromhex(chain), Join(self._member, guest=1))
+            with suppress(RefusedError):
+                await socket.request("join", envelope=envelope, chain=chain, invite=invite)
+                await self._join_status.wait_for(lambda status: status not in {"seated", "waiting"})
+            with trio.move_on_after(RETRY_SECONDS):
+                await self._wanted.wait_for(chain.__ne__)
+
+    async def _keep_proving(self) -> None:
+        while True:
+            await self._unproven.wait()
+            await trio.sleep(RETRY_SECONDS)  # A roll's proof may come with the next state.
+            self._unproven = trio.Event()
+            if self.document and self.view["me"] >= 0:
                 await self.fetch_proofs()
-                await self._unproven.wait()
-            await trio.sleep(RETRY_SECONDS)
 
     # Failover.
+
+    def reconnect(self) -> None:
+        """Close the socket and open another at once, as a page does that becomes visible again."""
+        for request in self._server.requests:
+            request.cancel()
+        self._server = _Server(self.server, answered=self._server.answered)
+        self._socket.set(None)
 
     def _use_server(self, address: str) -> None:
         """Send further requests to `address`, and abort those that are still unanswered."""
@@ -233,6 +280,8 @@ class Phone:
             for request in self._server.requests:
                 request.cancel()
             self._server = _Server(address)
+            self._socket.set(None)
+            self._moved.set()
 
     def _try_next_server(self) -> bool:
         """Switch to the next server in turn. Return False if that is the original one again."""
@@ -255,6 +304,7 @@ class Phone:
 
         async with trio.open_nursery() as nursery:
             while True:
+                await self._moved.wait()
                 await trio.sleep(SERVER_CHECK_SECONDS)
                 if self.has_failed_over:
                     for address in self._origin, *(self.fallbacks if self._is_stalled else ()):
@@ -269,10 +319,11 @@ class Phone:
             return bool(is_current and not state["view"]["quorum_shortfall"])
         return False
 
-    async def _request(self, method: str, path: str, body: bytes) -> Any:  # noqa: ANN401  (JSON)
-        path += f"{'&' if '?' in path else '?'}pass={self._pass(self.server)}"
+    async def _request(self, kind: str, **fields: object) -> Any:  # noqa: ANN401  (JSON)
         with self._using(self._server), trio.move_on_after(ACTION_SECONDS):
-            return await self.browser.fetch(self.server, method, path, body)
+            socket = await self._socket.wait_for(bool)
+            assert socket is not None, "it was awaited"
+            return await socket.request(kind, **fields)
         raise RefusedError
 
     @contextmanager

@@ -22,8 +22,8 @@ from node.web.app_state import AppState
 from node.web.feed import TableFeed
 from node.web.guests import GuestServer
 from node.web.lobby import owners_lobby
-from node.web.routes import Visitor
 from node.web.server import OwnerServer, listen_again, page_link
+from node.web.visitor import Visitor
 
 QUIT_DELAY_SECONDS = 0.5
 """The delay between Quit and stopping, so that open tabs get the reply and the last state."""
@@ -86,7 +86,7 @@ class NodePages:
     @property
     def guest_link(self) -> str:
         """The URL at which phones join: on the group's website if any, else on the guest server."""
-        return self.feed.site_link or guest_link(self.feed.guest_address, self.feed.guest_invite)
+        return self.feed.site_link or guest_link(self.feed.shown_address, self.feed.guest_invite)
 
 
 class Owner(Visitor, frozen=True, kw_only=True):

@@ -10,10 +10,12 @@ from node.app.home import Home
 from node.app.page import Owner
 from node.control import requests as control
 from node.control.api import ALL_FIELDS, Request, Routes
-from node.errors import OperatorError, invalid_input, trying_to
+from node.errors import ErrorCode, OperatorError, invalid_input, trying_to
 from node.group.seating import HostedLobby
 from node.network.diagnostics import DiagnosticResult, check_local_network
-from node.network.site_link import internet_notice
+from node.network.invite import format_invite
+from node.network.public_url import parse_public_url
+from node.network.site_link import guest_link, internet_notice
 from node.recording.log_setup import log_failure
 from node.settings.new_table import TableForm, TableRequest, parse_form
 from node.storage.internet import InternetOptions
@@ -201,6 +203,8 @@ class CheckConnections(Request, frozen=True):
 
     async def handle(self, caller: Owner) -> DoctorReply:
         lobby, findings = _hosted_lobby(caller), []
+        if public := await caller.page.shown.require_guests().check_public_url():
+            findings.append(public)
         if addresses := [*map(parse_address, lobby.invite().addresses)]:
             guests = caller.feed.guest_address
             host, port = parse_address(guests) if guests else ("", 0)
@@ -323,6 +327,47 @@ class HostGuests(Request, frozen=True):
         else:
             await control.ServePhones(serves=False).handle(caller)
         return GuestsReply(caller.feed.guest_address, caller.feed.guest_invite)
+
+
+class PublicReply(msgspec.Struct, frozen=True):
+    """What the owner needs to set a proxy up.
+
+    Attributes:
+        port: The guest server's port, at which the proxy must point, or 0 if it is closed.
+        local_link: The link for computers and for phones on this network, or "" if it is closed.
+        finding: Whether the public address works, or None without one.
+    """
+
+    port: int
+    local_link: str
+    finding: DiagnosticResult | None
+
+
+@ROUTES.add("POST /guests/check")
+class CheckPublicUrl(Request, frozen=True):
+    """Try the public address, if there is one. This can take several seconds."""
+
+    async def handle(self, caller: Owner) -> PublicReply:
+        finding = await caller.page.shown.require_guests().check_public_url()
+        invite = (await caller.node.place()).invite()
+        if not (address := caller.feed.guest_address):
+            return PublicReply(0, "", finding)
+        link = guest_link(address, invite.secret.hex(), format_invite(invite))
+        return PublicReply(parse_address(address).port, link, finding)
+
+
+@ROUTES.add("POST /guests/public", body=ALL_FIELDS)
+class SetPublicUrl(Request, frozen=True):
+    """Set the `https://NAME` at which a reverse proxy serves this group's phones. "" removes it."""
+
+    url: str
+
+    async def handle(self, caller: Owner) -> None:
+        try:
+            url = self.url.strip() and parse_public_url(self.url)
+        except ValueError as error:
+            raise OperatorError(str(error), ErrorCode.INVALID) from None
+        await caller.page.shown.require_guests().set_public_url(url)
 
 
 @ROUTES.add("POST /guests/network", body=ALL_FIELDS)

@@ -28,7 +28,9 @@ from node.errors import (
     OperatorError,
     install_hint,
 )
+from node.group.addresses import SEATS_PER_ADDRESS
 from node.lifecycle.node import AtTable, Node, NodeOptions, Starting, Stopped
+from node.network.public_url import NOT_PUBLIC, PublicOptions
 from node.recording.log_setup import app_log
 from node.runtime.events import Event, EventsDropped, GroupChanged, Notice, StageChanged
 from node.storage.app_settings import load_app_settings
@@ -41,6 +43,7 @@ from node.storage.version_mark import require_no_other_version
 from node.system import has_desktop, is_terminal
 from node.terminal.console import Keyboard, keyboard, print_guest_link, run_terminal, tell
 from node.terminal.status_text import QUIT_STOPS_NODE, QuitTexts
+from node.views.wording import as_sentence
 
 if TYPE_CHECKING:
     from node.app.demo_table import DemoPlan
@@ -194,12 +197,14 @@ async def _invite_guests(
 ) -> None:
     """Admit guests, and print their link now and whenever it changes."""
     print_guest_link(link := await pages.invite_guests())
-    address = pages.require_guests().address
+    server = pages.require_guests()
     with pages.feed.node.events.subscribe(GroupChanged) as changes:
         task_status.started()
+        if finding := await server.check_public_url():
+            tell(as_sentence(finding.message))
         while True:
             await changes.receive()
-            if address.value and pages.feed.guest_invite and pages.guest_link != link:
+            if server.address.value and pages.feed.guest_invite and pages.guest_link != link:
                 print_guest_link(link := pages.guest_link)
 
 
@@ -224,6 +229,8 @@ async def run_app(
     keys: Keys | None,
     internet: InternetOptions,
     *,
+    public: PublicOptions = NOT_PUBLIC,
+    seats_per_address: int = SEATS_PER_ADDRESS,
     port: int = 0,
     opens_browser: bool = True,
     demo: "tuple[DemoPlan, bool] | None" = None,
@@ -234,6 +241,8 @@ async def run_app(
         data_dir: The player's data directory.
         keys: The player's keys, if the player has typed their passphrase.
         internet: Overrides the configuration file's settings for internet play.
+        public: The public address for phones, and its proxy.
+        seats_per_address: See `NodeOptions`.
         port: The page's loopback port, or 0 for the previous one if that is free.
         opens_browser: Whether to open the link as well as print it.
         demo: Start at this practice table, with or without guests. The terminal plays the
@@ -244,7 +253,14 @@ async def run_app(
     """
     check_folder(data_dir)
     bluetooth = load_app_settings(data_dir).bluetooth
-    node = Node(data_dir, NodeOptions(has_home=True, bluetooth=bluetooth, internet=internet), keys)
+    options = NodeOptions(
+        has_home=True,
+        bluetooth=bluetooth,
+        internet=internet,
+        public=public,
+        seats_per_address=seats_per_address,
+    )
+    node = Node(data_dir, options, keys)
     async with AsyncExitStack() as stack:
         stack.enter_context(app_log(data_dir.root))
         await stack.enter_async_context(_printing(node, lambda _change: None))
@@ -256,6 +272,8 @@ async def run_app(
                 raise OperatorError("the app is already running: run `bitcraps` to open it")
             if link := await _ask_for_link(data_dir):
                 tell("BitCraps is already running.")
+                if public != NOT_PUBLIC:
+                    tell("Quit it first, or enter the public address beside its QR code.")
                 await _show_link(link, opens_browser=opens_browser)
                 return
         servers = Servers(node, nursery)

@@ -16,6 +16,7 @@ from node.errors import OperatorError
 from node.lifecycle.node import Node
 from node.lifecycle.open_table import OpenTable
 from node.network.channel import PathRank
+from node.network.diagnostics import DiagnosticResult
 from node.network.interfaces import ADDRESS_POLL_SECONDS, is_in_own_subnet, is_on_local_network
 from node.storage.keystore import VERSION
 from transport.base import parse_address
@@ -84,7 +85,7 @@ class Servers:
         while True:
             if group.may_open_guest_port and not table.runtime.book.guest_address:
                 host = _neighboring_host(table)
-                if host or (group.serves_phones and not has_site):
+                if host or (group.serves_phones and (group.public_url or not has_site)):
                     try:
                         await (await self.page.shown.wait_for_guests()).open_unasked(host)
                     except OperatorError as error:
@@ -114,6 +115,17 @@ class LocalCaller(Caller, frozen=True, kw_only=True):
     """A client of the local socket, which is another process of the user who runs the node."""
 
     servers: Servers
+
+
+@ROUTES.add()
+class GetPublicFinding(Request, frozen=True):
+    """Try the node's public address. The reply is None if it serves none."""
+
+    async def handle(self, caller: LocalCaller) -> DiagnosticResult | None:
+        """Run the check, which can take several seconds."""
+        if caller.node.group is None or not caller.node.group.public_url:
+            return None
+        return await caller.servers.page.shown.require_guests().check_public_url()
 
 
 class Links(msgspec.Struct, frozen=True):

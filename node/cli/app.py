@@ -9,8 +9,17 @@ import click
 from node.app import requests  # noqa: F401  (the pages load faster while `main` collects no garbage)
 from node.app.run import run_app
 from node.app.signals import run_until_ended
-from node.cli.options import WholeNumber, data_option, input_validation, internet_options, unlock
+from node.cli.options import (
+    WholeNumber,
+    data_option,
+    input_validation,
+    internet_options,
+    public_options,
+    unlock,
+)
+from node.cli.run_options import seats_per_address_option
 from node.errors import OperatorError
+from node.network.public_url import PublicOptions
 from node.storage.config import DataDir
 from node.storage.files import is_locked
 from node.storage.internet import InternetOptions
@@ -25,9 +34,17 @@ from node.system import is_terminal
     help="Serve the page on this loopback port. Default: the same port as last time.",
 )  # fmt: skip
 @click.option("--no-browser", is_flag=True, help="Only print the link.")
+@public_options
+@seats_per_address_option
 @internet_options
 def app(
-    data_dir: DataDir, *, port: int | None, no_browser: bool, internet: InternetOptions
+    data_dir: DataDir,
+    *,
+    port: int | None,
+    no_browser: bool,
+    internet: InternetOptions,
+    proxied: PublicOptions,
+    seats_per_address: int,
 ) -> None:
     """Open the app in your browser. This is what plain `bitcraps` does.
 
@@ -36,9 +53,10 @@ def app(
     the app is already running, this command only opens it.
     """
     keys = ask_for_passphrase(data_dir)
-    run_until_ended(
-        partial(run_app, data_dir, keys, internet, port=port or 0, opens_browser=not no_browser)
+    run = partial(
+        run_app, data_dir, keys, internet, public=proxied, seats_per_address=seats_per_address
     )
+    run_until_ended(partial(run, port=port or 0, opens_browser=not no_browser))
 
 
 def ask_for_passphrase(data_dir: DataDir) -> Keys | None:

@@ -10,6 +10,7 @@ import click
 import msgspec
 import trio
 
+from node.app.servers import GetPublicFinding
 from node.cli.options import data_option, input_validation, internet_options
 from node.control.control_socket import query_node
 from node.control.requests import GetInvite, GetStatus
@@ -78,6 +79,8 @@ async def _run_checks(
     if internet is not None:
         click.echo(internet.notice, err=True)
         show(*await check_servers(internet.brokers, internet.stun_servers))
+    if public := await query_node(data_dir.root, GetPublicFinding()):
+        show(public)
     show(*check_paths(() if live is None else live["peers"]))
     return int(not any(result.is_sufficient and result.works for result in results))
 

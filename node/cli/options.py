@@ -20,6 +20,7 @@ from node.game.parsing import parse_amount
 from node.network.adapter import Adapter, bluetooth_notice
 from node.network.invite import INVITE_CHARS_MAX, Invite, OtherRulesError, parse_invite
 from node.network.mdns import DiscoveredTable, browse_tables, distinct_games, lan_address
+from node.network.public_url import IpNetwork, PublicOptions, parse_proxy, parse_public_url
 from node.storage.config import DataDir, TableDir
 from node.storage.folder import find_folder
 from node.storage.internet import InternetOptions
@@ -95,6 +96,28 @@ def input_validation() -> Iterator[None]:
         yield
     except OperatorError as error:
         raise click.UsageError(error.terminal_text) from None
+
+
+def public_options(command: Callable[..., R]) -> Callable[..., R]:
+    """Add the options of `PublicOptions` to a command, collected in the parameter `proxied`."""
+
+    @click.option(
+        "--public-url", type=parse_public_url, metavar="https://NAME",
+        help="Let phones join from anywhere, through your reverse proxy or tunnel at this address.",
+    )  # fmt: skip
+    @click.option(
+        "--trusted-proxy", "proxies", type=parse_proxy, multiple=True, metavar="IP[/BITS]",
+        help="Where that proxy connects from, if not from loopback; repeatable.",
+    )  # fmt: skip
+    @wraps(command)
+    def with_public(
+        *args: object, public_url: str | None, proxies: tuple[IpNetwork, ...], **rest: object
+    ) -> R:
+        if public_url and click.get_current_context().params.get("relay_only"):
+            raise click.UsageError("--relay-only opens no port for the proxy of --public-url")
+        return command(*args, proxied=PublicOptions(public_url or "", proxies), **rest)
+
+    return with_public
 
 
 def internet_options(command: Callable[..., R]) -> Callable[..., R]:

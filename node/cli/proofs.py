@@ -326,8 +326,10 @@ def _result_text(result: dict[str, Any]) -> str:
         lines += [
             f"blocks  {result['blocks']:,} re-executed, in {plural(result['epochs'], 'epoch')}; "
             "all are final",
-            f"signed  {result['signatures']:,} signatures; {result['actions']:,} actions",
-            f"rolls   {result['rolls']:,} rolls and {result['payouts']:,} payouts recomputed",
+            f"signed  {plural(result['signatures'], 'signature')}; "
+            f"{plural(result['actions'], 'action')}",
+            f"rolls   {plural(result['rolls'], 'roll')} and "
+            f"{plural(result['payouts'], 'payout')} recomputed",
             f"chips   {result['chips']:,} after every block, equal to the number issued",
         ]
         for conviction in result["convictions"]:
@@ -366,7 +368,7 @@ def _roll_text(roll: dict[str, Any], session: object) -> str:
     if roll["failure"]:
         return f"{name} was voided {when}: the game hit an error, and all bets were returned"
     dice, payouts = " ".join(map(str, roll["dice"])), roll["payouts"]
-    return f"{name} is {dice}, {when}; {payouts} payouts recomputed"
+    return f"{name} is {dice}, {when}; {plural(payouts, 'payout')} recomputed"
 
 
 def _bet_text(bet: dict[str, Any]) -> str:

@@ -12,11 +12,12 @@ from node.app.run import RunOptions
 from node.app.table_services import BotOptions
 from node.bots.strategies import STRATEGIES, is_strategy_file
 from node.bots.strategies.user_file import check_strategy_file
-from node.cli.options import WholeNumber, input_validation, internet_options
+from node.cli.options import WholeNumber, input_validation, internet_options, public_options
 from node.game.params import PLAYERS_MAX
 from node.group.addresses import SEATS_PER_ADDRESS
 from node.group.desk import Approves
 from node.lifecycle.node import NodeOptions
+from node.network.public_url import PublicOptions
 from node.storage.internet import InternetOptions
 
 R = TypeVar("R")
@@ -27,7 +28,8 @@ OPTION_SECTIONS = {
     "Options for bots": ("bot", "rolls", "pace"),
     "Options for operators": (
         "listen", "public", "page_port", "relays", "stun", "site", "no_vote", "admit_all",
-        "seats_per_address", "standby", "exit_on_eof", "metrics", "log_format",
+        "public_url", "proxies", "seats_per_address", "standby", "exit_on_eof", "metrics",
+        "log_format",
     ),
 }  # fmt: skip
 """The parameters that most players never need, by the title of their section in the help."""
@@ -83,10 +85,11 @@ guests_option = click.option(
 """Adds the `--guests` option to a command."""
 
 
-_seats_per_address_option = click.option(
+seats_per_address_option = click.option(
     "--seats-per-address", type=WholeNumber(0, PLAYERS_MAX), default=SEATS_PER_ADDRESS, metavar="N",
     help="Ask before more than N phones join from one address. 0 is no limit.",
 )  # fmt: skip
+"""Adds the `--seats-per-address` option to a command."""
 
 
 bluetooth_option = click.option(
@@ -171,7 +174,7 @@ def run_options(command: Callable[..., R]) -> Callable[..., R]:
         is_flag=True,
         help="Approve every request to join. A bot approves those who have an invite.",
     )
-    @_seats_per_address_option
+    @seats_per_address_option
     @click.option(
         "--metrics",
         type=WholeNumber(0, 65_535),
@@ -188,6 +191,7 @@ def run_options(command: Callable[..., R]) -> Callable[..., R]:
     @no_vote_option
     @bluetooth_option
     @guests_option
+    @public_options
     @wraps(command)
     def with_options(
         *args: object,
@@ -200,6 +204,7 @@ def run_options(command: Callable[..., R]) -> Callable[..., R]:
         guests: bool,
         bluetooth: bool,
         internet: InternetOptions,
+        proxied: PublicOptions,
         log_format: str,
         metrics: int | None,
         **rest: object,
@@ -212,12 +217,13 @@ def run_options(command: Callable[..., R]) -> Callable[..., R]:
                 seats_per_address=seats_per_address,
                 bluetooth=bluetooth,
                 internet=internet,
+                public=proxied,
                 json_log=log_format == "json",
             ),
             bot=bot,
             exit_on_eof=exit_on_eof,
             page_port=page_port,
-            guests=guests,
+            guests=guests or bool(proxied.url),
             metrics=metrics,
         )
         return command(*args, options=options, **rest)

@@ -1,10 +1,9 @@
 """How a request of the API is declared.
 
-A request is a struct with the method `handle`, whose return type is the type of the reply. A
-request that can also be streamed has the method `events`. The decorator `Routes.add` says where it
-is served and who may call it. Routing, decoding and the OpenAPI file all follow from that
-declaration. HTTP, the guest link and the local socket only carry requests. `requests.py` has
-examples.
+A request is a struct with the method `handle`, whose return type is the type of the reply. The
+decorator `Routes.add` says where it is served and who may call it. Routing, decoding and the
+OpenAPI file all follow from that declaration. HTTP, the live socket, the guest link and the local
+socket only carry requests. `requests.py` has examples.
 """
 
 import enum
@@ -89,11 +88,11 @@ class Route(msgspec.Struct, frozen=True):
 
     Attributes:
         request: The type of the request. Its name identifies it on the local socket.
-        method: The HTTP method, or "" if only the local socket serves the request.
+        method: The HTTP method, or "" if the local socket or the live socket serves it.
         path: The URL path below the API's root. A segment `{name}` is a field of the request.
         callers: Who may make the request.
-        body: The name of the request field that is sent as the HTTP body: raw if it is `bytes`,
-            otherwise as JSON. `ALL_FIELDS` puts all fields in the body, and "" means no body.
+        body: The name of the request field that is sent as the HTTP body, as JSON.
+            `ALL_FIELDS` puts all fields in the body, and "" means no body.
             Fields that are not in the body are parameters in the URL.
         media_type: The media type of a reply that is not JSON, or "".
     """
@@ -125,8 +124,8 @@ class Routes(list[Route]):
     ) -> Callable[[RequestType], RequestType]:
         """Return a class decorator that registers a type of request as a route.
 
-        `http` is the HTTP method and path, such as `GET /table`, or "" if only the local socket
-        serves the request. `Route` describes the other arguments.
+        `http` is the HTTP method and path, such as `GET /table`, or "" if the request has
+        none. `Route` describes the other arguments.
         """
         method, _, path = http.partition(" ")
 

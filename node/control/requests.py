@@ -165,12 +165,12 @@ class Submit(Request, frozen=True):
 
     operations: Annotated[tuple[AnyOperation, ...], Meta(max_length=OPERATIONS_MAX)]
 
-    async def handle(self, caller: Caller, key: str = "") -> tuple[tuple[int, Receipt], ...]:
+    async def handle(self, caller: Caller) -> tuple[tuple[int, Receipt], ...]:
         runtime = (await caller.node.at_table()).runtime
         caller.charge(len(self.operations))
         if runtime.departure.is_leaving:
             raise OperatorError("you are leaving the table: join it again to play")
-        answers = await runtime.submissions.submit(self.operations, key)
+        answers = await runtime.submit(self.operations)
         return tuple((answer.height, answer.receipt) for answer in answers)
 
 
@@ -304,7 +304,7 @@ class ResetInvite(Request, frozen=True):
 
     async def handle(self, caller: Caller) -> InviteReply:
         place = await caller.node.place()
-        place.group.reset_invite()
+        place.reset_links()
         return InviteReply(place.link)
 
 

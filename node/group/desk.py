@@ -35,7 +35,7 @@ from node.replica.membership import (
     verify_join_request,
 )
 from node.replica.names import TABLE_MARK, name_key, table_nickname, with_suffix
-from node.views.lobby import AddressView, JoinRequestView, address_text
+from node.views.lobby import AddressView, JoinRequestView
 
 DECLINES_PER_SOURCE = 3
 """After this many declined join requests, an address needs an invite to ask again.
@@ -138,7 +138,7 @@ class Venue(msgspec.Struct, frozen=True, kw_only=True):
 class Held(msgspec.Struct, frozen=True):
     """The answer to a phone that has to wait for a seat, with the reason as a sentence or "".
 
-    Its request is not queued, so any number of phones can wait. They ask again each second.
+    Its request is not queued, so any number of phones can wait. The guest server repeats it.
     """
 
     reason: str = ""
@@ -285,7 +285,7 @@ class Desk:
         if self._exceeds_address(venue, new):
             self._held_until_ms[new.source] = new.expires_ms
             return Held(
-                f"Many phones have joined {address_text(new.source)}, so {host} has been asked "
+                f"Many phones have joined from your address, so {host} has been asked "
                 "to let more in."
             )
         if new.pool != Pool.ARRIVALS or membership.is_hall:
@@ -420,7 +420,7 @@ class Desk:
         if is_uninvited and self._declines_by_source[new.source] >= DECLINES_PER_SOURCE:
             return f"{host} declined your request: ask for the table's link"
         if self._exceeds_address(venue, new) and self.addresses.state_of(new.source) == "declined":
-            return f"{host} lets no more phones join {address_text(new.source)}: ask them why"
+            return f"{host} lets no more phones join from your address: ask them why"
         if new.pool == Pool.ARRIVALS and self.request_by(new.identity) == new.request:
             return ""  # It keeps the name that it has.
         return self._conflict(venue, new.request)

@@ -99,6 +99,7 @@ class LocalPlayer(msgspec.Struct, frozen=True, kw_only=True):
         internet: Overrides the table's and the player's settings for internet play.
         adapter: The Bluetooth adapter, or None if the player does not want Bluetooth.
         json_log: Whether `node.log` is written as JSON lines.
+        public_url: Overrides the group's stored public address, unless it is "".
     """
 
     data_dir: DataDir
@@ -111,6 +112,7 @@ class LocalPlayer(msgspec.Struct, frozen=True, kw_only=True):
     internet: InternetOptions = NO_OPTIONS
     adapter: Adapter | None = None
     json_log: bool = False
+    public_url: str = ""
 
     @property
     def bluetooth(self) -> LocalLinkFactory | None:
@@ -126,6 +128,7 @@ class OpenGroup:
         roster: The devices that the player has approved or removed. Change it with `set_roster`.
         desk: The queue of join requests.
         serves_phones: Whether phones can join through this node. See `serve_phones`.
+        public_url: The https address at which a proxy serves this node's phones, or "".
         peers: The links to the other computers.
         place: The lobby or table that the node is at or is joining, or None at first.
         copy_warnings: The warnings that two computers have the same keys.
@@ -150,6 +153,7 @@ class OpenGroup:
         addresses = load_addresses(player.data_dir.addresses(group_id), player.seats_per_address)
         self.desk = Desk(player.approves, addresses)
         self.serves_phones = False
+        self.public_url = player.public_url or self.roster.public_url
         self.peers = Peers(self._may_stay_linked, self._open_session, self.wake)
         self.place: Place | None = None
         self._woken = trio.Event()
@@ -208,6 +212,26 @@ class OpenGroup:
     def is_secret(self, secret: bytes) -> bool:
         """Return True if `secret` is that of this node's current invite."""
         return hmac.compare_digest(secret, self.secret)
+
+    @property
+    def phone_secret(self) -> bytes:
+        """The secret in the QR code.
+
+        A public address has its own, which invites no computer and outlasts a removal.
+        """
+        if not self.public_url:
+            return self.secret
+        return self.player.keys.invite_secret(self.id, b"public" + self.roster.public_salt)
+
+    def is_phone_secret(self, secret: bytes) -> bool:
+        """Return True if `secret` invites a phone."""
+        return hmac.compare_digest(secret, self.phone_secret) or self.is_secret(secret)
+
+    def set_public_url(self, url: str) -> None:
+        """Store and use a public address, or none if `url` is "". Raises `OperatorError`."""
+        self.set_roster(replace(self.roster, public_url=url))
+        self.public_url = url
+        self.events.publish(GroupChanged())
 
     def reset_invite(self) -> None:
         """Replace the secret in the invite, which invalidates earlier invites.
@@ -466,6 +490,15 @@ class Place(ABC):
         group.desk.decide(request, approves=approves)
         self.step()
 
+    def reset_links(self) -> None:
+        """Replace the invite and the public link. Raises `OperatorError`."""
+        group, venue = self.group, self.venue()
+        if group.public_url and venue is not None:
+            self._end_invite(venue)  # From outside, an uninvited phone could not see its lobby.
+        else:
+            group.reset_invite()
+        group.set_roster(replace(group.roster, public_salt=group.roster.invite_salt))
+
     def _end_invite(self, venue: Venue) -> None:
         """Replace the invite. Those who are in a lobby stay invited."""
         if venue.seats:
@@ -502,8 +535,18 @@ class Place(ABC):
         No invite covers a key that has lost its seat. It may be stolen, and it would get its
         person's row and stack.
         """
-        has_invite = self.group.is_secret(secret) and identity not in self._revoked
+        has_invite = self.group.is_phone_secret(secret) and identity not in self._revoked
         return has_invite or (identity, 1) in self._invited
+
+    def expects_phone(self, identity: bytes) -> bool:
+        """Return True if a phone has a seat here, or may take one without an invite."""
+        roster, venue = self.group.roster, self.venue()
+        if roster.is_removed(identity):
+            return False
+        if venue is not None and (slot := venue.membership.slot_of(key_id(identity))) is not None:
+            member = venue.membership.members[slot]
+            return member.identity == identity and bool(member.guest) and not member.removed
+        return (identity, 1) in self._invited or roster.has_phone(identity)
 
     def _may_watch(self, peer: Peer) -> bool:
         """Return True if a peer may receive this node's status.

@@ -37,7 +37,7 @@ Otherwise a flood of short connections would change the list faster than anyone 
 PHONE_REQUEST_MS = 30_000
 """How long a phone's join request stays listed after it was last repeated.
 
-A page repeats its request every second, so this leaves room for a short loss of the Wi-Fi.
+The guest server repeats it while the phone is connected. This outlasts a short loss of the Wi-Fi.
 """
 WAKES_PER_SECOND = 2
 WAKES_BURST = 20

@@ -70,7 +70,8 @@ class Roster(Record, frozen=True, dict=True, gc=True):
     The secret in the player's invites is derived from `invite_salt`, so a new salt invalidates all
     earlier invites. `declines_phones` is 1 if the player has declined to let the group's phones
     connect to this computer. `noted_removals` identifies the removals, by any player, that the
-    node has learned of, so that each replaces the salt only once.
+    node has learned of, so that each replaces the salt only once. `public_url` is the public
+    address that the player has entered, and `public_salt` is the salt of the secret in its link.
     """
 
     entries: Annotated[tuple[Entry, ...], msgspec.Meta(max_length=ENTRIES_MAX)] = ()
@@ -78,6 +79,8 @@ class Roster(Record, frozen=True, dict=True, gc=True):
     invite_salt: bytes = b""
     declines_phones: Bit = 0
     noted_removals: Annotated[tuple[BarredId, ...], msgspec.Meta(max_length=NOTED_MAX)] = ()
+    public_url: str = ""
+    public_salt: bytes = b""
 
     @cached_property
     def _by_key(self) -> dict[bytes, Entry]:
@@ -98,6 +101,10 @@ class Roster(Record, frozen=True, dict=True, gc=True):
         """Return True if the player has approved this key under this name and in this role."""
         known = self._by_key.get(entry.identity)
         return known is not None and known.guest == entry.guest and known.has_name(entry.name)
+
+    def has_phone(self, identity: bytes) -> bool:
+        """Return True if the player has approved a phone with this key."""
+        return identity in self._by_key and bool(self._by_key[identity].guest)
 
     def is_removed(self, identity: bytes) -> bool:
         """Return True if the player has removed this key, and has not let it back in."""
@@ -174,4 +181,5 @@ def clear_roster(path: Path) -> None:
     `OperatorError`.
     """
     if path.exists():
-        save_roster(path, Roster(invite_salt=os.urandom(SECRET_BYTES)))
+        salt = os.urandom(SECRET_BYTES)
+        save_roster(path, Roster(invite_salt=salt, public_salt=salt))

@@ -35,6 +35,7 @@ from node.group.removals import Removals
 from node.group.roster import Entry
 from node.group.stall_watch import StallWatch
 from node.network.address_book import AddressEntry
+from node.replica.execution import MEMBER_OPERATIONS_MAX
 from node.replica.genesis import MEMBERS_MAX, Descriptor
 from node.replica.membership import Member, Membership, OpenHall
 from node.replica.names import name_key
@@ -62,6 +63,8 @@ RETRY_SECONDS = 1.0
 """Pause before this node resubmits its approval of a join request that the table has refused."""
 BATCH_SECONDS = 0.1
 """Pause between two batches of approvals in a hall, where a batch costs a pass over all seats."""
+FILL_SECONDS_PER_SEAT = 0.000_2
+"""After a batch that was not full, the pause grows with the hall, so that the next one fills."""
 GAME_IS_LIVE = "this game is still running: end the game for everyone first"
 
 
@@ -346,7 +349,8 @@ class TablePlace(Place):
         if self._membership.root() == before:
             await trio.sleep(RETRY_SECONDS)
         elif self._membership.is_hall:
-            await trio.sleep(BATCH_SECONDS)
+            seats = self._membership.guest_count if len(due) < MEMBER_OPERATIONS_MAX else 0
+            await trio.sleep(max(BATCH_SECONDS, seats * FILL_SECONDS_PER_SEAT))
         return True
 
     # Removal.

@@ -47,6 +47,7 @@ from node.lifecycle.handover import Handover
 from node.lifecycle.open_table import MakeRuntime, OpenTable, open_table
 from node.network.adapter import Adapter, bluetooth_notice
 from node.network.invite import Invite
+from node.network.public_url import NOT_PUBLIC, PublicOptions
 from node.replica.genesis import NONCE_BYTES
 from node.results.result_store import ResultStore
 from node.results.stored_games import StoredGame, delete_empty_games, delete_files, list_games
@@ -122,6 +123,7 @@ class NodeOptions(msgspec.Struct, frozen=True, kw_only=True):
         confirms: Agree to start a new table without asking the player, for use in scripts.
         bluetooth: The first value of `Node.uses_bluetooth`.
         internet: Overrides the stored settings for internet play.
+        public: The public address for phones, and its proxy.
         json_log: Write `node.log` as JSON lines.
     """
 
@@ -132,6 +134,7 @@ class NodeOptions(msgspec.Struct, frozen=True, kw_only=True):
     confirms: bool = False
     bluetooth: bool = False
     internet: InternetOptions = NO_OPTIONS
+    public: PublicOptions = NOT_PUBLIC
     json_log: bool = False
 
 
@@ -274,7 +277,7 @@ class Node:
             data_dir=self.data_dir, keys=self.keys, config=config, votes=options.votes,
             approves=options.approves, confirms=options.confirms, internet=options.internet,
             adapter=self.adapter if self.uses_bluetooth.value else None, json_log=options.json_log,
-            seats_per_address=options.seats_per_address,
+            seats_per_address=options.seats_per_address, public_url=options.public.url,
         )  # fmt: skip
         group = OpenGroup(player, group_id, self.results, self.events, self.notices)
         self.notices.warn_of_copy("")
@@ -472,9 +475,14 @@ class Node:
 
     async def place(self) -> Place:
         """Return the lobby or table that the node is at, or else raise `NoTableError`."""
-        is_in_lobby = isinstance(self.stage.value, Hosting | Joining)
-        place = self.group.place if is_in_lobby and self.group else None
-        return place or (await self.at_table()).place
+        return self.current_place or (await self.at_table()).place
+
+    @property
+    def current_place(self) -> Place | None:
+        """The lobby or table that the node is at in this moment, or None."""
+        if isinstance(self.stage.value, Hosting | Joining):
+            return self.group.place if self.group else None
+        return self.table.place if self.table else None
 
     @property
     def table(self) -> OpenTable | None:

@@ -46,6 +46,7 @@ def site_link(
 def guest_link(address: str, invite: str, table_invite: str = "") -> str:
     """Return the URL with which players join through the guest server at `address`.
 
+    `address` is `host:port`, or a public address with its `https://`.
     `invite` is the secret that a phone presents to the server after it opens the URL.
     `table_invite` is the invite that another computer's node uses when its player pastes the URL.
 
@@ -54,7 +55,8 @@ def guest_link(address: str, invite: str, table_invite: str = "") -> str:
     """
     parameters = {"invite": invite, "table": table_invite}
     fragment = "&".join(f"{name}={value}" for name, value in parameters.items() if value)
-    return f"http://{address}/#{fragment}".removesuffix("#")
+    origin = address if address.startswith("https://") else f"http://{address}"
+    return f"{origin}/#{fragment}".removesuffix("#")
 
 
 def internet_notice(internet: InternetSettings | None, *, is_host: bool) -> str:

@@ -514,6 +514,11 @@ class Membership(msgspec.Struct, eq=False):
             self._hashed, self._root = (self.members, tree), tree.root()
         return self._root
 
+    def tree(self) -> MerkleTree:
+        """Return the members tree, which shares its work with that of the previous state."""
+        self.root()
+        return self._hashed[1]
+
     def slot_of(self, kid: KeyId) -> int | None:
         """Return the slot of the member whose identity key has this key id, or None."""
         return self._slots_by_key_id.get(kid)
@@ -722,6 +727,11 @@ class Membership(msgspec.Struct, eq=False):
     def guests(self) -> list[Member]:
         """Return the guests who have not been removed."""
         return [member for member in self.members if member.guest and not member.removed]
+
+    @property
+    def removed_count(self) -> int:
+        """The number of members who were removed, also by the restoring of their seats."""
+        return len(self.members) - len(self._slots_by_name)
 
     @property
     def guest_count(self) -> int:

@@ -18,7 +18,6 @@ from node.game.receipts import BlockResult, Receipt, ReceiptCode
 from node.replica.guest_budget import GUEST_ACTION_BYTES_MAX, GUEST_ACTIONS_AHEAD_MAX
 from node.replica.membership import Membership
 from node.replica.mempool import Action
-from node.runtime.submissions import BRIEF_WAIT_SECONDS
 
 RESULT_TIMEOUT_SECONDS = 20
 """How long a node waits for the result of an action that it forwards for a guest (a browser).
@@ -26,6 +25,8 @@ RESULT_TIMEOUT_SECONDS = 20
 The wait is limited because the guest may have disconnected. A guest that has not can resend the
 action.
 """
+GAP_TIMEOUT_SECONDS = 0.4
+"""The wait instead if this node lacks an earlier action of the guest, which may be lost."""
 
 RESULT_UNKNOWN = (
     "this node does not know the result; check the table to see whether your request went through"
@@ -42,36 +43,35 @@ class _PendingAction:
     action: Action
     done: trio.Event = field(default_factory=trio.Event)
     outcome: Outcome | None = None
+    wait: trio.CancelScope | None = None
 
 
 class GuestActions:
     """Tracks the actions that this node forwards for guests (players in a browser) until final.
 
     It holds at most one action per member and sequence number, and only for the sequence numbers
-    that may execute next. A member's new request ends the wait of their previous one of the same
-    kind, brief or not. Otherwise a guest could keep any number of requests open.
+    that may execute next. A resent action ends the earlier wait for it. Otherwise one block could
+    end any number of waits at once.
     """
 
     def __init__(self, wake: Callable[[], None]) -> None:
         """Call `wake` whenever an action is queued."""
         self._wake = wake
         self._pending: dict[tuple[int, int], _PendingAction] = {}
-        self._waits: dict[tuple[int, bool], trio.CancelScope] = {}
         self._last_results: dict[tuple[int, int], tuple[int, bytes, Outcome]] = {}
         """By member, and sequence number modulo `GUEST_ACTIONS_AHEAD_MAX`."""
         self.queued: list[bytes] = []
         """The signed actions that `take` will return."""
 
-    async def forward(self, action: Action, final_seq: int, *, is_brief: bool = False) -> Outcome:
+    async def forward(self, action: Action, final_seq: int) -> Outcome:
         """Forward a verified action and wait until it is finalized.
 
         Args:
             action: The action, with its signature already verified.
             final_seq: The sequence number of the signer's last finalized action.
-            is_brief: Return no receipts if the action is not final after `BRIEF_WAIT_SECONDS`.
 
         Raises:
-            OperatorError: The wait timed out or was ended by a newer request from the signer. In
+            OperatorError: The wait timed out or was ended by a copy of the same action. In
                 these cases the caller may resend the action.
                 The error code `REFUSED` means instead that this node cannot tell whether the action
                 has executed or will execute.
@@ -91,15 +91,16 @@ class GuestActions:
         if pending is None or not pending.action.is_same(action.envelope):
             # This node does not forward the action, but another one may have.
             raise OperatorError(RESULT_UNKNOWN)
-        if earlier := self._waits.get((action.player, is_brief)):
-            earlier.cancel()
-        is_next = action.seq == final_seq + 1
-        seconds = RESULT_TIMEOUT_SECONDS if is_next and not is_brief else BRIEF_WAIT_SECONDS
-        with trio.move_on_after(seconds) as self._waits[action.player, is_brief]:
+        if pending.wait is not None:
+            pending.wait.cancel()
+        earlier = range(final_seq + 1, action.seq)
+        has_gap = any((action.player, seq) not in self._pending for seq in earlier)
+        seconds = GAP_TIMEOUT_SECONDS if has_gap else RESULT_TIMEOUT_SECONDS
+        with trio.move_on_after(seconds) as pending.wait:
             await pending.done.wait()
-        if pending.outcome or is_brief:
-            return pending.outcome or (0, ())
-        if not is_next:  # An earlier action may be lost, and the guest would then resend forever.
+        if pending.outcome:
+            return pending.outcome
+        if has_gap:  # The guest would otherwise resend forever.
             raise OperatorError(RESULT_UNKNOWN)
         raise OperatorError("the action is not final yet; send it again", ErrorCode.UNAVAILABLE)
 

@@ -109,10 +109,6 @@ class KeptState:
         return state_roots(state.position, state.closed, state.game, state.membership, state.beacon)
 
     @cached_property
-    def _members(self) -> _Tree:
-        return _Tree(self.state.membership.leaves())
-
-    @cached_property
     def rolls_proof(self) -> bytes:
         """The `page-rolls-proof` of the rolls that the block settled."""
         result, receipts = self.block.result, self.block.receipts
@@ -129,9 +125,12 @@ class KeptState:
 
     def member_proof(self, slot: int) -> bytes:
         """Return the `page-member-proof` of a slot, or b"" if this state has no such member."""
-        if slot >= len(self.state.membership.members):
+        membership = self.state.membership
+        if slot >= len(membership.members):
             return b""
-        return encode((self.block.finality, self._roots, self._members.prove(slot)))
+        tree = membership.tree()
+        leaf = Leaf(len(tree), slot, encode(membership.members[slot]), tree.proof(slot))
+        return encode((self.block.finality, self._roots, leaf))
 
 
 class RecentBlocks:

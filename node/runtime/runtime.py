@@ -284,11 +284,10 @@ class ProtocolRuntime:
         """
         return await self.submissions.submit(operations)
 
-    async def forward(self, envelope: bytes, *, is_brief: bool = False) -> Outcome:
+    async def forward(self, envelope: bytes) -> Outcome:
         """Forward an action that a member signed elsewhere, and return its finalized result.
 
-        The same envelope may be sent again, because it executes at most once. `is_brief` is as for
-        `GuestActions.forward`.
+        The same envelope may be sent again, because it executes at most once.
 
         Raises:
             OperatorError: The action is invalid, contains membership operations, or was not
@@ -309,7 +308,7 @@ class ProtocolRuntime:
             return refusal(action, Receipt(ReceiptCode.GAME_OVER))
         if action.seq > final_seq and final.membership.members[action.player].is_removed_guest:
             return refusal(action, Receipt(ReceiptCode.REMOVED))
-        return await self._guest_actions.forward(action, final_seq, is_brief=is_brief)
+        return await self._guest_actions.forward(action, final_seq)
 
     def submit_nowait(self, operation: AnyOperation, callback: Callback) -> int:
         """Submit an operation without waiting, and return the ticket number of its result.

@@ -5,27 +5,21 @@ submission times.
 """
 
 import time
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Callable, Sequence
 from itertools import groupby
-from math import inf
 from typing import TypeAlias
 
 import trio
 
 from node.errors import ErrorCode, OperatorError
 from node.replica.effects import Submission, SubmissionResult
-from node.replica.mempool import ACTIONS_AHEAD_MAX, AnyOperation
+from node.replica.mempool import AnyOperation
 from node.runtime.statistics import RuntimeCounters
 
 PENDING_MAX = 65_536
 """Maximum number of operations submitted at this node that may await their results.
 
 A table could not finalize more than this in the time that a player is willing to wait.
-"""
-BRIEF_WAIT_SECONDS = 0.4
-"""How long a page's request waits for results before the node replies without them.
-
-The page's next taps wait for that reply. A cheater can delay the results until betting closes.
 """
 RESULT_UNKNOWN = (
     "this node was far behind and downloaded the current table; check the table to see "
@@ -44,8 +38,6 @@ class PendingSubmissions:
         self._wake = wake
         self._counters = counters
         self._pending: dict[int, tuple[Callback, int]] = {}
-        self.late_results: dict[str, Callable[[], Awaitable[list[SubmissionResult]]]] = {}
-        """By key, a function that waits for the results that `submit` did not return."""
         self.queued: list[Submission] = []
         """Submissions that have not been passed to the replica yet."""
         self._last_ticket = self._batch_started_ns = 0
@@ -54,14 +46,8 @@ class PendingSubmissions:
     def __len__(self) -> int:
         return len(self._pending)
 
-    async def submit(
-        self, operations: Sequence[AnyOperation], key: str = ""
-    ) -> list[SubmissionResult]:
-        """Submit operations, and return their results in order once each is refused or final.
-
-        A call with a `key` returns an empty list after `BRIEF_WAIT_SECONDS`. `late_results` has
-        the last `ACTIONS_AHEAD_MAX` calls that did so.
-        """
+    async def submit(self, operations: Sequence[AnyOperation]) -> list[SubmissionResult]:
+        """Submit operations, and return their results in order once each is refused or final."""
         tickets: list[int] = []
         answers: dict[int, SubmissionResult] = {}
         done = trio.Event()
@@ -72,23 +58,16 @@ class PendingSubmissions:
             if answer is None or len(answers) == len(operations):
                 done.set()
 
-        async def results() -> list[SubmissionResult]:
-            if tickets:
-                await done.wait()
-            if len(answers) < len(tickets):
-                raise self._make_error() if self._make_error else OperatorError(RESULT_UNKNOWN)
-            return [answers[ticket] for ticket in tickets]
-
         try:
             tickets.extend(self.submit_nowait(operation, on_answer) for operation in operations)
-            with trio.move_on_after(BRIEF_WAIT_SECONDS if key else inf):
-                return await results()
-        except BaseException:
+            if tickets:
+                await done.wait()
+        finally:
             for ticket in tickets:
                 self._pending.pop(ticket, None)
-            raise
-        self.late_results = dict([*self.late_results.items(), (key, results)][-ACTIONS_AHEAD_MAX:])
-        return []
+        if len(answers) < len(tickets):
+            raise self._make_error() if self._make_error else OperatorError(RESULT_UNKNOWN)
+        return [answers[ticket] for ticket in tickets]
 
     def submit_nowait(self, operation: AnyOperation, callback: Callback) -> int:
         """Submit one operation without waiting, and return the ticket number of its result.

@@ -152,7 +152,7 @@ def print_guest_link(link: str) -> None:
     """
     code = qr_text(link, border=NARROW_BORDER)
     lines = [click.style(line, fg="bright_white", bg="black") for line in code.splitlines()]
-    place = "anywhere" if "#node=" in link else "on your Wi-Fi"
+    place = "anywhere" if "#node=" in link or link.startswith("https:") else "on your Wi-Fi"
     tell("\n".join((f"Guests {place} can join from a phone: {link}", *lines)))
 
 

@@ -165,7 +165,8 @@ def seat_questions(view: TableView | LobbyView) -> list[str]:
         "`hall open` to let a whole hall in, or `hall decline`."
     )
     return [hall] * view.asks_for_hall + [
-        f"{each.keys:,} phones have joined {address_text(each.address)}, and another is waiting: "
+        f"{plural(each.keys, 'phone')} {'has' if each.keys == 1 else 'have'} joined "
+        f"{address_text(each.address)}, and another is waiting: "
         f"type `address allow {each.address}` or `address decline {each.address}`."
         for each in view.addresses
         if each.is_asking

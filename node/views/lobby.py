@@ -6,6 +6,8 @@ import msgspec
 
 RELAY = "relay"
 """The one address of all phones that come through a relay, which hides their IP addresses."""
+PROXY = "proxy"
+"""The one address of all phones from outside for which no trusted proxy gives an IP address."""
 
 AddressState: TypeAlias = Literal["limited", "allowed", "declined", "blocked"]
 """What an address gets beyond its first seats: a question to the player, more seats, or none.
@@ -16,7 +18,7 @@ A blocked address also loses the seats that it has.
 
 def address_text(address: str) -> str:
     """Return the words that say where a phone comes from, such as `from 192.0.2.7`."""
-    return "through the relay" if address == RELAY else f"from {address}"
+    return f"through the {address}" if address in {RELAY, PROXY} else f"from {address}"
 
 
 class AddressView(msgspec.Struct, frozen=True, kw_only=True):

@@ -1,19 +1,12 @@
-"""The state that tells the page which screen to show, and its stream of updates."""
+"""The state that tells the page which screen to show."""
 
-from collections.abc import AsyncGenerator
 from typing import Literal
 
 import msgspec
-import trio
 
 from node.results.standings import PlayerStanding
-from node.views.crowd import RAIL_PLAYERS
-from node.watched import Watched
-from node.web.budget import NextTurn
-from node.web.feed import BATCH_SECONDS, HEARTBEAT_SECONDS, gets_turn_in_time
 from node.web.lobby import LobbyState, NearbyTable
 from node.web.static_files import build_id
-from transport.wakeup import wait_for_tick
 
 
 class EarlierGame(msgspec.Struct, frozen=True, kw_only=True):
@@ -115,29 +108,3 @@ class AppState(msgspec.Struct, frozen=True, kw_only=True):
     bluetooth_problem: str = ""
     nearby: tuple[NearbyTable, ...] = ()
     groups: tuple[HomeGroup, ...] = ()
-
-
-async def app_events(
-    app: Watched[AppState], viewers: Watched[int], next_turn: NextTurn
-) -> AsyncGenerator[bytes, None]:
-    """Yield the app's whole state as JSON, now and after each change.
-
-    The counter `viewers` is one higher while this generator runs. A slow consumer skips
-    intermediate states. An empty value is a heartbeat. In a crowded lobby, a computer's changes
-    are batched. `next_turn` is awaited before each further event.
-    """
-    sent = None
-    viewers.set(viewers.value + 1)
-    try:
-        while True:
-            state, changed = app.value, app.changed
-            yield b"" if state == sent else msgspec.json.encode(state)
-            sent, lobby, sent_at = state, state.lobby, trio.current_time()
-            if lobby and len(lobby.players) > RAIL_PLAYERS:
-                await trio.sleep(BATCH_SECONDS)
-            await wait_for_tick(HEARTBEAT_SECONDS, unless=changed)
-            while not await gets_turn_in_time(next_turn, sent_at):
-                yield b""
-                sent_at = trio.current_time()
-    finally:
-        viewers.set(viewers.value - 1)

@@ -6,7 +6,8 @@ What one does not use goes to the others. It knows no protocol.
 
 **Time.** A task that works for a client holds a `Ticket`, and waits for a turn before each piece of
 work. All of the task's steps are timed and charged to the client. The next turn goes to the one
-that has recently used the least (start-time fair queuing), so a tap passes any flood.
+that has recently used the least (start-time fair queuing), so a tap passes any flood. Work that
+never waits can be a `Job` instead, which takes its turn without the cost of a task.
 
 **Memory.** A ticket also stands for the memory of a connection or a request. Beyond the limit, the
 client that holds the most loses its oldest ticket. Seats with more tickets than a page needs come
@@ -37,6 +38,8 @@ TURNS_PER_PASS = 16
 """The most turns that start together. What they cost is known only afterwards."""
 TURN_SECONDS = 0.000_05
 """What a turn costs in the scheduler, outside the steps that are timed."""
+JOB_SECONDS = 0.000_02
+"""What a job costs in the queue."""
 PART_TURN_SECONDS = 0.000_5
 """What each turn adds in the comparison of the parts. They then alternate within a pass, instead of
 one taking all turns and then waiting for long.
@@ -49,6 +52,8 @@ as a garbage collection, and the client would have to wait until all others had 
 """
 BILLED_SECONDS_MIN = 0.000_5
 """Shorter steps are charged together, because a charge takes as long as a step (`bench.crowd`)."""
+CPU_READING_SECONDS = 0.002
+"""The CPU clock is read only this often, because that is a system call (`bench.crowd`)."""
 STEP_SECONDS_MAX = 0.25
 """The most that the budget is charged for one step. In a longer one, the node was suspended."""
 THREAD_PAUSE_FACTOR = 9
@@ -62,7 +67,7 @@ CLIENTS_REMEMBERED = 8_192
 KNOWN_SECONDS = 600
 """How long an address stays known after a seat has used it. That outlasts a change of tables."""
 MODEST_CONNECTIONS = 3
-"""A page that plays opens no more at a time: one for its event stream, and those for its taps."""
+"""A page that plays opens no more at a time: its live socket, and two for other requests."""
 ROUND_CONNECTIONS, ROUND_SECONDS = 4_096, 10
 """The allowances of `Budget.sheds` are renewed after a whole listen queue, or after this time."""
 SIZE_STEP_BYTES = 16 << 10
@@ -76,6 +81,8 @@ Key = TypeVar("Key")
 Item = TypeVar("Item")
 NextTurn: TypeAlias = Callable[[], Awaitable[None]]
 """A function that waits for the caller's next turn."""
+Job: TypeAlias = Callable[[], None]
+"""Work for one turn. It must not raise."""
 
 
 class Part(enum.IntEnum):
@@ -83,8 +90,8 @@ class Part(enum.IntEnum):
 
     Attributes:
         SEATS: Those who have proven a seat. Each seat is one client.
-        STREAMS: The time for the seats' event streams. The other players cause that work, so it
-            must not delay a seat's own taps. The streams' memory counts toward `SEATS`.
+        STREAMS: The time for what is pushed to the seats. The other players cause that work, so
+            it must not delay a seat's own taps. Its memory counts toward `SEATS`.
         ENTRANCE: The work before it is known for whom it is, such as accepting a connection.
         KNOWN: Addresses that a seat has used, so that its new connection soon gets to prove it.
         STRANGERS: All other addresses.
@@ -159,22 +166,29 @@ class _FairQueue(Generic[Key, Item]):
 
 
 class _Turns:
-    """The tasks that wait for a turn, in fair order by part and then by client."""
+    """The tasks and jobs that wait for a turn, in fair order by part and then by client."""
 
     def __init__(self) -> None:
         self._parts = _FairQueue[Part, None]()
-        self._clients = {part: _FairQueue[str, Task]() for part in Part}
+        self._clients = {part: _FairQueue[str, Task | Job]() for part in Part}
         self._arrival = trio.lowlevel.ParkingLot()
+
+    def add(self, client: Client, work: Task | Job) -> None:
+        self._clients[client.part].add(client.name, work)
+        self._parts.add(client.part, None)
+        if self._arrival:
+            self._arrival.unpark()
+
+    def discard(self, client: Client, work: Task | Job) -> None:
+        self._clients[client.part].discard(client.name, work)
 
     async def wait(self, client: Client) -> None:
         """Wait until `grant` chooses the calling task."""
-        task, queue = trio.lowlevel.current_task(), self._clients[client.part]
-        queue.add(client.name, task)
-        self._parts.add(client.part, None)
-        self._arrival.unpark()
+        task = trio.lowlevel.current_task()
+        self.add(client, task)
 
         def abort(_raise_cancel: object) -> trio.lowlevel.Abort:
-            queue.discard(client.name, task)
+            self.discard(client, task)
             return trio.lowlevel.Abort.SUCCEEDED
 
         await trio.lowlevel.wait_task_rescheduled(abort)
@@ -186,21 +200,23 @@ class _Turns:
         else:
             await self._arrival.park()
 
-    def grant(self) -> Client | None:
-        """Wake the next task and return its client, or None if no task waits."""
+    def grant(self) -> tuple[Client, Job | None] | None:
+        """Wake the next task or take the next job. Return its client, or None if nothing waits."""
         if (first := self._first()) is None:
             return None
-        client, task = first
-        self._clients[client.part].discard(client.name, task)
+        client, work = first
+        self.discard(client, work)
         self._parts.charge(client.part, PART_TURN_SECONDS / WEIGHTS[client.part])
-        trio.lowlevel.reschedule(task)
-        return client
+        if isinstance(work, Task):
+            trio.lowlevel.reschedule(work)
+            return client, None
+        return client, work
 
     def charge(self, client: Client, seconds: float, client_seconds: float) -> None:
         self._parts.charge(client.part, seconds / WEIGHTS[client.part])
         self._clients[client.part].charge(client.name, client_seconds)
 
-    def _first(self) -> tuple[Client, Task] | None:
+    def _first(self) -> tuple[Client, Task | Job] | None:
         while first_part := self._parts.first():
             part, _ = first_part
             if first := self._clients[part].first():
@@ -257,12 +273,33 @@ class _Pool:
             self._by_rank.setdefault(rank, OrderedDict())[name] = None
 
 
+class _Stopwatch:
+    """Times one step after another. Its CPU time is up to `CPU_READING_SECONDS` too high."""
+
+    def __init__(self, cpu_clock: Callable[[], float]) -> None:
+        self._cpu_clock = cpu_clock
+        self._started = self._read_at = self._reading = -math.inf
+
+    def start(self) -> None:
+        self._started = trio.current_time()
+        if self._started - self._read_at > CPU_READING_SECONDS:
+            self._reading = self._cpu_clock()
+            # The system often switches to another program in that call.
+            self._started = self._read_at = trio.current_time()
+
+    def stop(self) -> tuple[float, float]:
+        """Return the elapsed and the CPU seconds since `start`."""
+        seconds = trio.current_time() - self._started
+        if seconds <= CPU_READING_SECONDS:
+            return seconds, seconds
+        return seconds, min(seconds, self._cpu_clock() - self._reading)
+
+
 class Ticket:
     """What one connection, link or request takes from a `Budget`.
 
     Attributes:
-        client: Who holds its memory.
-        next_payer: Who gets its next turn.
+        client: Who holds its memory, and gets its next turn.
         payer: Who is charged for its task's steps: the client that had its last turn.
         unbilled: The elapsed and the CPU seconds that have not been charged to `payer` yet.
         is_evicted: Whether the budget has taken its memory away.
@@ -270,7 +307,7 @@ class Ticket:
 
     def __init__(self, budget: "Budget", evict: Callable[[], None]) -> None:
         """Create a ticket without memory. `evict` must end what the ticket stands for."""
-        self.client = self.payer = self.next_payer = ENTRANCE
+        self.client = self.payer = ENTRANCE
         self.unbilled = 0.0, 0.0
         self._budget, self._evict = budget, evict
         self._pool: _Pool | None = None
@@ -279,15 +316,13 @@ class Ticket:
     def hold(self, client: Client, size: int, *, is_lasting: bool = False) -> None:
         """Hold `size` bytes for `client` from now on. This may evict any ticket, also this one.
 
-        `is_lasting` is for an event stream or a link. A flood of requests evicts no such ticket.
+        `is_lasting` is for a live socket or a link. A flood of requests evicts no such ticket.
         """
         if self._is_closed:
             return
         if self._pool is not None:
             self._pool.remove(self.client.name, self)
         self.client, self._pool = client, self._budget.pools[client.part, is_lasting]
-        is_stream = is_lasting and client.part is Part.SEATS
-        self.next_payer = Client(Part.STREAMS, client.name) if is_stream else client
         self._pool.add(client.name, self, size)
         self._budget.evict_surplus()
 
@@ -319,7 +354,7 @@ class Budget(trio.abc.Instrument):
         seconds of `cpu_clock`, by default this thread's CPU time, so that it does not pay for other
         programs or threads.
         """
-        self._cpu_clock = cpu_clock or time.thread_time
+        self._stopwatch = _Stopwatch(cpu_clock or time.thread_time)
         self.bytes_max = bytes_max
         self.pools = {
             (part, is_lasting): _Pool(part, is_lasting=is_lasting)
@@ -329,7 +364,6 @@ class Budget(trio.abc.Instrument):
         self._turns, self._thread_turns = _Turns(), _Turns()
         self._thread_done = trio.Event()
         self._tickets: dict[Task, Ticket] = {}
-        self._step_started = 0.0, 0.0  # On both clocks.
         self._spent_until = -math.inf
         self._slice_left = 0.0
         self._screened, self._round_ends = 0, -math.inf
@@ -354,11 +388,12 @@ class Budget(trio.abc.Instrument):
         return Client(Part.SEATS, seat)
 
     @contextmanager
-    def ticket(self) -> Iterator[Ticket]:
+    def ticket(self, client: Client = ENTRANCE) -> Iterator[Ticket]:
         """Charge the calling task's steps to a new ticket, whose eviction cancels the context."""
         task = trio.lowlevel.current_task()
         with trio.CancelScope() as scope:
             ticket = self._tickets[task] = Ticket(self, scope.cancel)
+            ticket.client = ticket.payer = client
             self.before_task_step(task)
             try:
                 yield ticket
@@ -372,8 +407,16 @@ class Budget(trio.abc.Instrument):
         """Wait for a turn of the calling task's client. Without a ticket, return at once."""
         if (ticket := self._tickets.get(trio.lowlevel.current_task())) is not None:
             self._bill(ticket)
-            await self._turns.wait(ticket.next_payer)
-            ticket.payer = ticket.next_payer
+            await self._turns.wait(ticket.client)
+            ticket.payer = ticket.client
+
+    def submit(self, client: Client, job: Job) -> None:
+        """Run `job` in a turn of `client`, and charge it that time."""
+        self._turns.add(client, job)
+
+    def withdraw(self, client: Client, job: Job) -> None:
+        """Forget a job that was submitted, unless it has run."""
+        self._turns.discard(client, job)
 
     @asynccontextmanager
     async def entrance_turn(self) -> AsyncIterator[None]:
@@ -437,16 +480,29 @@ class Budget(trio.abc.Instrument):
             if self._spent_until > trio.current_time():
                 await trio.sleep_until(self._spent_until)
             self._slice_left = min(self._slice_left, 0) + SLICE_SECONDS
-            for _ in range(TURNS_PER_PASS if self._slice_left > 0 else 0):
-                if (client := self._turns.grant()) is None:
-                    break
-                self._charge(client, TURN_SECONDS, TURN_SECONDS)
+            tasks = 0
+            while tasks < TURNS_PER_PASS and self._slice_left > 0 and (turn := self._turns.grant()):
+                client, job = turn
+                if job is None:
+                    tasks += 1
+                    self._charge(client, TURN_SECONDS, TURN_SECONDS)
+                else:
+                    self._run_job(client, job)
+
+    def _run_job(self, client: Client, job: Job) -> None:
+        self._stopwatch.start()
+        job()
+        seconds, cpu_seconds = self._stopwatch.stop()
+        self._charge(
+            client, min(seconds + JOB_SECONDS, STEP_SECONDS_MAX), cpu_seconds + JOB_SECONDS
+        )
 
     async def _grant_thread_turns(self) -> None:
         while True:
             await self._thread_turns.wait_for_arrival()
             self._thread_done, started = trio.Event(), trio.current_time()
-            if (client := self._thread_turns.grant()) is not None:
+            if (turn := self._thread_turns.grant()) is not None:
+                client, _ = turn
                 await self._thread_done.wait()
                 seconds = max(trio.current_time() - started, TURN_SECONDS)
                 self._thread_turns.charge(client, seconds, seconds)
@@ -457,17 +513,15 @@ class Budget(trio.abc.Instrument):
     def before_task_step(self, task: Task) -> None:
         """Start the stopwatch if the task has a ticket."""
         if task in self._tickets:
-            self._step_started = trio.current_time(), self._cpu_clock()
+            self._stopwatch.start()
 
     @override
     def after_task_step(self, task: Task) -> None:
         """Charge the step to the payer of the task's ticket, if it has one."""
         if (ticket := self._tickets.get(task)) is not None:
-            started, cpu_started = self._step_started
-            seconds, cpu_seconds = ticket.unbilled
-            seconds += trio.current_time() - started
-            ticket.unbilled = seconds, cpu_seconds + self._cpu_clock() - cpu_started
-            if seconds >= BILLED_SECONDS_MIN:
+            seconds, cpu_seconds = self._stopwatch.stop()
+            ticket.unbilled = ticket.unbilled[0] + seconds, ticket.unbilled[1] + cpu_seconds
+            if ticket.unbilled[0] >= BILLED_SECONDS_MIN:
                 self._bill(ticket)
 
     def _bill(self, ticket: Ticket) -> None:

@@ -11,24 +11,28 @@ import enum
 import logging
 import os
 import zlib
+from collections import deque
 from collections.abc import Callable, Sequence
-from contextlib import aclosing, suppress
+from contextlib import suppress
 from struct import Struct
 
 import trio
+from msgspec.structs import replace
+from typing_extensions import override
 
 from consensus.encoding import digest
 from node.network.site_link import guest_secret
 from node.views.lobby import RELAY
 from node.web.budget import SLICE_SECONDS, Budget, Client, Part, Ticket
+from node.web.channel import Channel, Message, text_of
 from node.web.http import (
     CONNECTION_BYTES,
     COPIES,
-    STREAM_BYTES,
-    EventStream,
     Handler,
     HttpRequest,
+    Upgrade,
 )
+from node.web.routes import LIVE_PATH
 from transport.broker.session import BrokerError, BrokerSession, BrokerUrl, ConnectBroker
 from transport.link import Credentials
 from transport.noise import KEY_BYTES, NoiseError
@@ -45,10 +49,12 @@ A guest proves that with a signature by the key of a guest at the table.
 LINK_BYTES = 256 << 10
 """The memory of a link: its compressor, and the output that waits for a turn to be published."""
 REQUESTS_MAX = 16
-"""The most open requests on one guest's link, including event streams.
+"""The most open requests on one guest's link, including live sockets.
 
 A link that exceeds this is closed, because queuing an error reply for each would need memory too.
 """
+UNREAD_MAX = 32
+"""The most messages of a live socket that wait for their turns. One more closes the link."""
 HELLO_REPLIES_MAX = 4
 """The most times that the node sends its reply to one handshake.
 
@@ -91,8 +97,8 @@ RECONNECT_SECONDS = (0.5, 1, 2, 4, 8, 15)
 """Delays before successive attempts to connect to a broker. The last one is repeated."""
 HANDSHAKE = 0xFFFF_FFFF
 """The sequence number of both handshake messages."""
-EVENT, END = 0, 1
-"""The frame kinds with which the node sends one event of a stream, and ends the stream.
+MESSAGE, END = 0, 1
+"""The frame kinds with which the node sends one message of a live socket, and closes that.
 
 In any other frame from the node, the kind is the HTTP status of a response.
 """
@@ -110,8 +116,8 @@ class FrameKind(enum.IntEnum):
 
     PING = 0
     GET = 1
-    POST = 2
-    STREAM = 3
+    MESSAGE = 2
+    LIVE = 3
     CANCEL = 4
     SEAT = 5
 
@@ -119,6 +125,14 @@ class FrameKind(enum.IntEnum):
 def guest_topic(secret: bytes, identity: bytes) -> str:
     """Return the topic on which the node with this identity key receives from guests."""
     return f"bitcraps/{digest('guest-link/topic', secret + identity)[:16].hex()}"
+
+
+class _Inbox:
+    """The messages of a live socket that have not had their turns."""
+
+    def __init__(self, first: bytes) -> None:
+        self.messages = deque([first])
+        self.arrival = trio.lowlevel.ParkingLot()
 
 
 class GuestLink:
@@ -138,6 +152,8 @@ class GuestLink:
         self.publisher = publisher
         """Wakes the task that publishes to this link's broker, when the link has output."""
         self.requests: dict[int, trio.CancelScope] = {}
+        self.inboxes: dict[int, _Inbox] = {}
+        """The unread messages of those requests that are live sockets."""
         self.received_at = trio.current_time()
         self.last_turn = 0
         self.is_closing = False
@@ -198,6 +214,16 @@ class GuestLink:
         self.received_at = trio.current_time()
         return frame
 
+    def deliver(self, request_id: int, message: bytes) -> None:
+        """Pass a message to a live socket, unless the node has closed that."""
+        if (inbox := self.inboxes.get(request_id)) is None:
+            return
+        if len(inbox.messages) < UNREAD_MAX:
+            inbox.messages.append(message)
+            inbox.arrival.unpark()
+        else:
+            self.close()
+
     async def send(self, request_id: int, kind: int, body: bytes) -> None:
         """Queue a frame for the guest, but first wait while `RECORD_BYTES_MAX` are queued."""
         while len(self._output) >= RECORD_BYTES_MAX:
@@ -230,6 +256,65 @@ class GuestLink:
         return sequence.to_bytes(4) + self._sending.encrypt(
             sequence, b"" if self.is_closing else data
         )
+
+
+class _LinkChannel(Channel):
+    """A live socket that is one request on a link. It sends while `run` runs."""
+
+    def __init__(
+        self, link: GuestLink, request_id: int, inbox: _Inbox, budget: Budget, ticket: Ticket
+    ) -> None:
+        super().__init__(ticket)
+        self._link, self._id, self._inbox, self._budget = link, request_id, inbox, budget
+        self._unsent = deque[tuple[int, bytes]]()
+        self._is_behind = False
+        self._has_output = trio.lowlevel.ParkingLot()
+
+    @override
+    def _buffered_bytes(self) -> int:
+        return COPIES * sum(len(body) + NODE_FRAME.size for _, body in self._unsent)
+
+    @property
+    @override
+    def is_behind(self) -> bool:
+        return self._is_behind
+
+    @override
+    def send(self, message: Message) -> None:
+        self._queue(MESSAGE, text_of(message))
+
+    def close(self) -> None:
+        self._queue(END, b"")
+
+    def _queue(self, kind: int, body: bytes) -> None:
+        self._unsent.append((kind, body))
+        self._is_behind = True
+        self._hold_buffers()
+        self._has_output.unpark()
+
+    async def run(self) -> None:
+        """Pass the messages to the link, and return once `close` has been passed too."""
+        while True:
+            while self._unsent:
+                await self._link.send(self._id, *self._unsent[0])
+                if self._unsent.popleft()[0] == END:
+                    return
+            await self._link.drain()  # A link that must wait to publish skips states.
+            if not self._unsent:
+                self._is_behind = False
+                self._hold_buffers()
+                self.on_drained()
+                await self._has_output.park()
+
+    @override
+    async def receive(self) -> bytes:
+        while len(self._unsent) > UNREAD_MAX:  # The guest asks faster than the link answers.
+            await self._link.drain()
+            await self._budget.next_turn()
+        if not self._inbox.messages:
+            await self._inbox.arrival.park()
+        await self._budget.next_turn()
+        return self._inbox.messages.popleft()
 
 
 class Gateway:
@@ -394,7 +479,8 @@ class Gateway:
         client = (
             Client(Part.SEATS, link.key.hex()) if is_seated else Client(Part.STRANGERS, NEWCOMERS)
         )
-        link.ticket.hold(client, LINK_BYTES, is_lasting=True)
+        unread = sum(len(text) for inbox in link.inboxes.values() for text in inbox.messages)
+        link.ticket.hold(client, LINK_BYTES + unread, is_lasting=True)
         return client
 
     def _drop(self, link_id: bytes) -> None:
@@ -410,12 +496,17 @@ class Gateway:
                 link.send_record()
             case FrameKind.CANCEL:
                 link.requests.pop(request_id, trio.CancelScope()).cancel()
+                link.inboxes.pop(request_id, None)
+            case FrameKind.MESSAGE:
+                link.deliver(request_id, content)
             case FrameKind.SEAT:
                 link.key = self._proven_key(content, link.handshake_hash)
-            case FrameKind.GET | FrameKind.POST | FrameKind.STREAM if (
+            case FrameKind.GET | FrameKind.LIVE if (
                 request_id not in link.requests and len(link.requests) < REQUESTS_MAX
             ):
                 scope = link.requests[request_id] = trio.CancelScope()
+                if kind == FrameKind.LIVE:
+                    link.inboxes[request_id] = _Inbox(content)
                 nursery.start_soon(self._serve, link, frame, scope)
             case _:
                 link.close()
@@ -432,38 +523,39 @@ class Gateway:
                 link.close()
         if link.requests.get(request_id) is scope:
             del link.requests[request_id]
+            link.inboxes.pop(request_id, None)
             if ticket.is_evicted:
                 link.close()
 
     async def _respond(self, link: GuestLink, frame: bytes, ticket: Ticket) -> None:
         kind, request_id = GUEST_FRAME.unpack_from(frame)
-        is_stream = kind == FrameKind.STREAM
-        size = (STREAM_BYTES if is_stream else CONNECTION_BYTES) + COPIES * len(frame)
-
-        async def send(kind: int, body: bytes) -> None:
-            ticket.hold(self._identify(link), size + COPIES * len(body), is_lasting=is_stream)
-            await link.send(request_id, kind, body)
-
-        ticket.hold(link.ticket.client, size, is_lasting=is_stream)
+        size, inbox = CONNECTION_BYTES + COPIES * len(frame), link.inboxes.get(request_id)
+        ticket.hold(link.ticket.client, size)
         await self._budget.next_turn()
-        request = _parse_request(kind, frame[GUEST_FRAME.size :], ticket.client.name)
+        target = (
+            LIVE_PATH if kind == FrameKind.LIVE else frame[GUEST_FRAME.size :].decode("latin-1")
+        )
+        path, _, query = target.partition("?")
+        request = HttpRequest(
+            method="GET", path=path, query=query, headers={}, body=b"", address=ticket.client.name
+        )
         response = await self._handler(request)
-        if not isinstance(response, EventStream):
-            await send(response.status, response.body)
-            return
-        await send(EVENT, b"")
-        async with aclosing(response.events) as events:
-            async for event in events:
-                await send(EVENT, event)
-                await link.drain()  # A link that must wait to publish skips the states in between.
-        await send(END, b"")
+        if not isinstance(response, Upgrade):
+            ticket.hold(self._identify(link), size + COPIES * len(response.body))
+            await link.send(request_id, response.status, response.body)
+        elif inbox is None:
+            link.close()
+        else:
+            channel = _LinkChannel(link, request_id, inbox, self._budget, ticket)
+            channel.own_bytes += len(frame)
+            await self._serve_live(link, channel, response)
 
+    async def _serve_live(self, link: GuestLink, channel: _LinkChannel, upgrade: Upgrade) -> None:
+        def identify(request: HttpRequest) -> tuple[Client, HttpRequest]:
+            client = self._identify(link)
+            return client, replace(request, address=client.name)
 
-def _parse_request(kind: int, content: bytes, address: str) -> HttpRequest:
-    target, _, body = content.partition(b"\n")
-    path, _, query = target.decode("latin-1").partition("?")
-    accepts = "text/event-stream" if kind == FrameKind.STREAM else "application/json"
-    return HttpRequest(
-        method="POST" if kind == FrameKind.POST else "GET", path=path, query=query,
-        headers={"accept": accepts}, body=body, address=address,
-    )  # fmt: skip
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(channel.run)
+            await upgrade.serve(channel, identify)
+            channel.close()

@@ -16,7 +16,7 @@ lists IP addresses. CSP 3 specifies only host names there, but Chromium, Firefox
 
 import logging
 import re
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import AbstractAsyncContextManager, suppress
 from functools import lru_cache
 
@@ -31,6 +31,7 @@ from node.game.params import GUESTS_MAX
 from node.group.open_group import OpenGroup
 from node.lifecycle.node import AtTable, Hosting, Joining
 from node.lifecycle.open_table import OpenTable
+from node.network.diagnostics import DiagnosticResult
 from node.network.interfaces import (
     ADDRESS_POLL_SECONDS,
     is_on_local_network,
@@ -46,27 +47,42 @@ from node.system import raise_open_files_limit
 from node.watched import Watched
 from node.web.app_state import AppState
 from node.web.budget import Budget
+from node.web.channel import SOCKET_BYTES
 from node.web.feed import ANONYMOUS, KEY_BYTES, TableFeed
 from node.web.guest_gateway import Gateway
-from node.web.http import CONNECTION_BYTES, LOOPBACK_BYTES_MAX, HttpRequest, HttpServer
+from node.web.http import (
+    CONNECTION_BYTES,
+    LOOPBACK_BYTES_MAX,
+    WRONG_HOST,
+    HttpRequest,
+    HttpServer,
+    Response,
+    Upgrade,
+)
+from node.web.live import REQUEST_BYTES
 from node.web.lobby import public_lobby
-from node.web.routes import API, BaseServer, Visitor
+from node.web.proxy import ReverseProxy
+from node.web.routes import API, LIVE_PATH, BaseServer
 from node.web.shared_report import SharedReport
+from node.web.visitor import Visitor
 from transport.base import parse_address
 from transport.wakeup import wait_for_tick
 
 log = logging.getLogger(__name__)
 
-PARTY_BYTES, HALL_BYTES = 24 << 20, 128 << 20
-"""The memory for all connections and links. A phone that plays needs about 50 kB of it."""
+PARTY_BYTES, HALL_BYTES = 24 << 20, 256 << 20
+"""The memory for all connections and links. No flood takes the seats' half of it."""
 OTHER_FILES = 768
 """The open files that phones must leave to the journal, the links and the other servers."""
+HALL_FILES = HALL_BYTES // CONNECTION_BYTES + OTHER_FILES
 PORTS = range(7777, 7877)
 """Ports to try in order; the first is easy to type. The chosen port is reused after a restart,
 because browser storage is tied to the origin and open pages reconnect to that port.
 """
 LOBBY_PAUSE_SECONDS = 0.002
 """The pause between two updates of a lobby, for each player to whom they are sent."""
+NEEDS_LINK = "this table opens only with its current link: ask the host for it"
+_INVITE = re.compile("(?:^|&)invite=((?:[0-9a-fA-F]{2})+)(?:&|$)")
 _PASS = re.compile(f"(?:^|&)pass=([0-9a-fA-F]{{{2 * (KEY_BYTES + SIGNATURE_BYTES)}}})(?:&|$)")
 
 
@@ -93,6 +109,12 @@ class Guest(Visitor, frozen=True, kw_only=True):
         return ANONYMOUS
 
     @override
+    async def wait_for_table(self) -> None:
+        """Wait for the table. In a lobby, the error must not be the one for the owner."""
+        _require_game(self.app.value)
+        await self.node.at_table()
+
+    @override
     async def next_turn(self) -> None:
         """Wait for a turn in the guests' budget."""
         await self.server.budget.next_turn()
@@ -116,33 +138,35 @@ class GuestServer(BaseServer):
     Attributes:
         feed: The feed of the node's table.
         address: The `host:port` that guests open, or "" while the server is closed.
-        budget: The time and memory that all phones share, on the local network and through relays.
+        proxy: The reverse proxy that serves the group's public address, if it has one.
         is_backup: True if the server opened by itself, for the guests of another member.
     """
 
     def __init__(self, feed: TableFeed, routes: Sequence[Route], group: OpenGroup) -> None:
         """Create the server for the feed's node, without listening yet."""
-        super().__init__(routes, Callers.GUESTS, lambda: feed)
+        super().__init__(routes, Callers.GUESTS, lambda: feed, Budget(PARTY_BYTES))
         self.feed, self._node, self._group = feed, feed.node, group
         self.address = Watched("")
         self.is_backup = False
         has_lobby = isinstance(self._node.stage.value, Joining | Hosting)
         self._app = Watched(AppState(stage="lobby" if has_lobby else "table"))
-        self._rate = operation_rate()
+        self._rate, self._viewers = operation_rate(), Watched(0)
         self._verify = lru_cache(2 * GUESTS_MAX)(verify_link_signature)
         self._port = 0
         self._network = load_app_settings(self._node.data_dir).guest_network
         self._opening = trio.Lock()
         self._listeners: list[trio.SocketListener] = []
+        self.proxy = ReverseProxy(lambda: group.public_url, self._node.options.public.proxies)
         self.report = SharedReport()
-        self.budget = Budget(PARTY_BYTES)
         self._hall_bytes = HALL_BYTES  # Less if this process may open only a few files.
+        self._is_hall = False
 
     async def run(self) -> None:
         """Serve remote guests if the group has internet play, and local ones after `open`."""
         try:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self.budget.run)
+                nursery.start_soon(self.live.run, self._app)
                 nursery.start_soon(self._show_lobby)
                 nursery.start_soon(self._node.for_each_table, self._follow_table)
                 nursery.start_soon(self._serve_remote_guests)
@@ -220,6 +244,27 @@ class GuestServer(BaseServer):
         self._network = interface
         self._announce(f"{self._lan_host()}:{self._port}")
 
+    async def set_public_url(self, url: str) -> None:
+        """Serve phones at a result of `parse_public_url`, or only locally if `url` is "".
+
+        Raises:
+            OperatorError: The server cannot open, or a file cannot be written.
+        """
+        if url:
+            if self._group.is_hidden:
+                raise OperatorError("while your IP address is hidden, no port is open for a proxy")
+            await self.open()
+        self._group.set_public_url(url)
+        self.feed.discard_parts()
+
+    async def check_public_url(self) -> DiagnosticResult | None:
+        """Try the public address, which can take seconds. Return None if none is served."""
+        if not (self._group.public_url and self._port):
+            return None
+        from node.web.public_check import check_public_url  # Slow to import.
+
+        return await check_public_url(self.proxy, self._port)
+
     def _lan_host(self) -> str:
         """Return this computer's address for phones, as the host part of a URL.
 
@@ -275,7 +320,18 @@ class GuestServer(BaseServer):
         await runtime.members_changed.wait_for(
             lambda _: runtime.replica.final.membership.guest_count > PARTY_GUESTS_MAX
         )
+        self._make_room_for_hall()
+
+    def _make_room_for_hall(self) -> None:
+        """Raise the budget, and tell the owner once if too few files may be open for a hall."""
         self.budget.bytes_max = self._hall_bytes
+        phones = self._hall_bytes // (SOCKET_BYTES + REQUEST_BYTES)
+        if phones < GUESTS_MAX and not self._is_hall:
+            self._node.notices.warn(
+                f"This system limits open files, so only about {phones:,} phones fit on this "
+                f"computer. For more, raise the limit (`ulimit -n`) to {HALL_FILES}."
+            )
+        self._is_hall = True
 
     async def _show_lobby(self) -> None:
         """Show phones the lobby that the node hosts, until its first table starts."""
@@ -284,12 +340,12 @@ class GuestServer(BaseServer):
             if isinstance(stage := self._node.stage.value, Hosting):
                 self._app.set(AppState(stage="lobby", lobby=public_lobby(stage.lobby, self._group)))
                 if len(stage.lobby.players) > PARTY_GUESTS_MAX + 1:
-                    self.budget.bytes_max = self._hall_bytes
+                    self._make_room_for_hall()
                 await trio.sleep(len(stage.lobby.players) * LOBBY_PAUSE_SECONDS)
             await changed.wait()
 
     async def _serve_local_guests(self) -> None:
-        files = raise_open_files_limit(HALL_BYTES // CONNECTION_BYTES + OTHER_FILES)
+        files = raise_open_files_limit(HALL_FILES)
         if (room := (files - OTHER_FILES) * CONNECTION_BYTES) < HALL_BYTES:
             log.warning("the limit of %d open files leaves less room for phones", files)
             self._hall_bytes = max(room, LOOPBACK_BYTES_MAX)
@@ -299,6 +355,7 @@ class GuestServer(BaseServer):
             self.budget,
             seat_of=self._seat_of,
             allows_address=is_on_local_network,
+            proxy=self.proxy,
         )
         await server.serve(self._listeners)
 
@@ -307,7 +364,8 @@ class GuestServer(BaseServer):
         while self._group.may_open_guest_port:
             with suppress(OperatorError):  # The network is down.
                 address = f"{self._lan_host()}:{self._port}"
-                if address != self.address.value and not self.feed.site_link:
+                is_in_code = not (self.feed.site_link or self._group.public_url)
+                if address != self.address.value and is_in_code:
                     self._node.notices.warn(
                         "This computer's address has changed, so guests need the new QR code."
                     )
@@ -343,11 +401,15 @@ class GuestServer(BaseServer):
 
     def _seat_of(self, request: HttpRequest) -> str:
         """Return the key, in hexadecimal, of the seated guest whose pass a request has, or ""."""
+        return self._proven_key(request, self._is_seated)
+
+    def _proven_key(self, request: HttpRequest, is_wanted: Callable[[bytes], bool]) -> str:
+        """Return the key of a request's pass in hexadecimal if it is wanted and valid, or ""."""
         if (match := _PASS.search(request.query)) is None:
             return ""
         proof = bytes.fromhex(match[1])
         key, signature = proof[:KEY_BYTES], proof[KEY_BYTES:]
-        is_proven = self._is_seated(key) and self._verify(
+        is_proven = is_wanted(key) and self._verify(
             key, pass_digest(request.server_address), signature
         )
         return key.hex() if is_proven else ""
@@ -361,19 +423,46 @@ class GuestServer(BaseServer):
         member = membership.members[slot]
         return member.identity == key and bool(member.guest) and not member.removed
 
+    def _admits(self, request: HttpRequest) -> bool:
+        """Return True if a request is local, or has the code or a seat at the public address."""
+        group = self._group
+        if not request.is_outside:
+            return True
+        if group.place is None or f"https://{request.server_address}" != group.public_url:
+            return False
+        invite = _INVITE.search(request.query)
+        if invite and group.is_phone_secret(bytes.fromhex(invite[1])):
+            return True
+        return bool(self._proven_key(request, group.place.expects_phone))
+
+    @override
+    async def handle_api(self, request: HttpRequest) -> Response | Upgrade:
+        """Serve an API route, but send nothing to the outside once the address has changed."""
+        url = self._group.public_url
+        response = await super().handle_api(request)
+        return WRONG_HOST if request.is_outside and url != self._group.public_url else response
+
+    @override
+    def admission_version(self) -> object:
+        """Return what changes with the public address, with a reset, and when a seat is lost."""
+        lost_seats = 0
+        if (table := self._node.table) is not None:
+            lost_seats = table.runtime.replica.final.membership.removed_count
+        return self._group.public_url, self._group.roster.invite_salt, lost_seats
+
     @override
     def visitor(self, request: HttpRequest) -> Guest:
         """Return the guest who makes a request.
 
         Before the game starts, this raises `OperatorError` for any request except those that show
-        or join the lobby.
+        or join the lobby. It also does for one from outside that has neither the code nor a seat.
         """
-        if self._app.value.stage == "lobby" and request.path not in {f"{API}/app", f"{API}/join"}:
-            raise OperatorError(
-                "the game has not started: wait for the host", ErrorCode.UNAVAILABLE
-            )
+        if not self._admits(request):
+            raise OperatorError(NEEDS_LINK, ErrorCode.UNAUTHORIZED)
+        if request.path not in {f"{API}/app", LIVE_PATH}:
+            _require_game(self._app.value)
         return Guest(
-            self._node, self._rate, feed=self.feed, app=self._app, app_viewers=Watched(0),
+            self._node, self._rate, feed=self.feed, app=self._app, app_viewers=self._viewers,
             server=self, address=request.address,
         )  # fmt: skip
 
@@ -388,6 +477,11 @@ class GuestServer(BaseServer):
         with suppress(ValueError):
             return is_on_local_network(parse_address(origin.removeprefix("http://")).host)
         return False
+
+
+def _require_game(app: AppState) -> None:
+    if app.stage == "lobby":
+        raise OperatorError("the game has not started: wait for the host", ErrorCode.UNAVAILABLE)
 
 
 def pass_digest(server_address: str) -> bytes:

@@ -1,7 +1,7 @@
 """Small HTTP/1.1 server for the web UI, built on h11 and trio.
 
-Each connection handles one request at a time. The reply is a complete response or a stream of
-server-sent events. This module limits the size and duration of a request. A `Budget` limits the
+Each connection handles one request at a time. The reply is a complete response or the upgrade to a
+WebSocket. This module limits the size and duration of a request. A `Budget` limits the
 time and memory of all requests together, so handlers need no limits of their own. It may evict a
 connection, so a handler may be cancelled at any time.
 
@@ -14,11 +14,11 @@ import logging
 import math
 import re
 import socket
-from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
-from contextlib import aclosing, closing, suppress
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import closing
 from functools import lru_cache
 from http import HTTPStatus
-from typing import TypeAlias
+from typing import Protocol, TypeAlias
 
 import h11
 import msgspec
@@ -26,7 +26,9 @@ import trio
 
 from node.errors import ErrorCode
 from node.network.interfaces import address_group
-from node.web.budget import Budget, Part, Ticket
+from node.web.budget import Budget, Client, Part, Ticket
+from node.web.channel import Channel
+from node.web.websocket import READ_BYTES, WRITE_TIMEOUT_SECONDS, HandshakeError, WebSocket
 from transport.accepting import BatchListener
 from transport.base import Address
 
@@ -37,12 +39,8 @@ HEAD_BYTES_MAX = 16 << 10
 HEADERS_MAX = 64
 """A browser sends about 15. Each takes time and memory, however short it is."""
 BODY_BYTES_MAX = 64 << 10
-READ_BYTES = 2 << 10
-"""The most that is read in one turn. The web UI's requests are smaller."""
 CONNECTION_BYTES = 16 << 10
 """The memory of an idle connection."""
-STREAM_BYTES = 32 << 10
-"""The memory of a connection with an event stream, which remembers what it has sent."""
 COPIES = 3
 """The memory of a request, or of a response that is not sent yet, as a multiple of its size."""
 LOOPBACK_BYTES_MAX = 256 * CONNECTION_BYTES
@@ -52,23 +50,27 @@ REQUEST_TIMEOUT_SECONDS = 30
 IDLE_TIMEOUT_SECONDS = 60
 SEAT_IDLE_TIMEOUT_SECONDS = 600
 """A seat keeps its connections for longer, because a flood can delay new ones."""
-WRITE_TIMEOUT_SECONDS = 30
-"""A client that does not accept a write within this time is disconnected."""
 SEND_BUFFER_BYTES = 64 << 10
 """Without this limit, the system buffers megabytes for each client that does not read."""
 
+FORWARDING_HEADERS = frozenset(
+    {"forwarded", "x-forwarded-for", "x-forwarded-host", "x-forwarded-proto", "x-real-ip"}
+)
+_BEHIND_PROXY = Client(Part.ENTRANCE, "proxy")
+"""Pays for a proxy's connection between requests, because the next one may be anybody's."""
+
 JSON = "application/json"
+POLICY = (
+    "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; "
+    "connect-src 'self'; frame-src 'self'; "
+    "base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
+)
 DEFAULT_HEADERS = (
     ("Cache-Control", "no-store"),
     ("X-Content-Type-Options", "nosniff"),
     ("Referrer-Policy", "no-referrer"),
     ("Cross-Origin-Resource-Policy", "same-origin"),
-    (
-        "Content-Security-Policy",
-        "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; "
-        "connect-src 'self'; frame-src 'self'; "
-        "base-uri 'none'; form-action 'none'; frame-ancestors 'none'",
-    ),
+    ("Content-Security-Policy", POLICY),
 )
 """Headers of every response that does not override them. They allow only same-origin scripts and
 styles, and forbid framing and caching.
@@ -85,6 +87,8 @@ class HttpRequest(msgspec.Struct, frozen=True, kw_only=True):
     """The client's IP address, or what stands for it on a link through a relay."""
     server_address: str = ""
     """The `host:port` at which the connection arrived. Unlike `Host`, it cannot be forged."""
+    is_outside: bool = False
+    """True if it may come from the internet. `server_address` is then the public name."""
     method: str
     path: str
     query: str
@@ -101,14 +105,17 @@ class Response(msgspec.Struct, frozen=True):
     headers: Headers = ()
 
 
-class EventStream(msgspec.Struct, frozen=True):
-    """A streaming response of server-sent events (HTML standard 9.2), each a line of JSON."""
-
-    events: AsyncGenerator[bytes, None]
-    headers: Headers = ()
+Identify: TypeAlias = Callable[[HttpRequest], tuple[Client, HttpRequest]]
+"""Returns who is charged for a request now, and the request as a handler would get it now."""
 
 
-Handler = Callable[[HttpRequest], Awaitable[Response | EventStream]]
+class Upgrade(msgspec.Struct, frozen=True):
+    """The answer to a request that opens a live socket. `serve` runs for as long as that lasts."""
+
+    serve: Callable[[Channel, Identify], Awaitable[None]]
+
+
+Handler = Callable[[HttpRequest], Awaitable[Response | Upgrade]]
 
 
 class ErrorReply(msgspec.Struct, frozen=True):
@@ -143,9 +150,10 @@ WRONG_HOST = Response(
     421,
     b"BitCraps does not answer under this name, because a web site could use such a name to reach "
     b"your table. Open the page with the computer's IP address, its name ending in .local, or "
-    b"localhost.\n",
+    b"localhost. Behind a proxy, the host must enter its public address beside the QR code, and "
+    b"point the proxy at the port that is shown there.\n",
 )
-"""The response to a request whose Host header fails `is_local_host`."""
+"""The response to a request that fails `has_own_host`."""
 
 
 def is_local_host(host: str) -> bool:
@@ -162,6 +170,34 @@ def is_local_host(host: str) -> bool:
     return True
 
 
+def is_forwarded(request: HttpRequest) -> bool:
+    """Return True if a request says that it has passed a reverse proxy."""
+    return not FORWARDING_HEADERS.isdisjoint(request.headers)
+
+
+def has_own_host(request: HttpRequest) -> bool:
+    """Return False if a request is for a foreign name, or has passed an unexpected proxy."""
+    host = request.headers.get("host", "")  # HTTP/1.0 does not require the header.
+    if not request.is_outside:
+        return is_local_host(host) and not is_forwarded(request)
+    # Some proxies drop the port, and some name the address to which they connect.
+    is_public = host.lower().partition(":")[0] == request.server_address.partition(":")[0]
+    return is_public or is_local_host(host)
+
+
+class Proxy(Protocol):
+    """A reverse proxy, each of whose connections carries the requests of many clients."""
+
+    def has_address(self, address: str) -> bool:
+        """Return True if the proxy connects from this IP address."""
+
+    def sender_of(self, start: bytes) -> str:
+        """Return the client's address from the first bytes of a request, without parsing them."""
+
+    def resolve(self, request: HttpRequest) -> HttpRequest:
+        """Return a request as its client has made it."""
+
+
 class HttpServer:
     """Serves HTTP connections concurrently. A failure ends only the affected connection.
 
@@ -169,6 +205,7 @@ class HttpServer:
         handler: Returns the response to a request. If it raises, the connection is closed.
         budget: Grants the turns. Somebody must run it.
         seat_of: Returns the name of the seat that a request proves, or "".
+        proxy: The reverse proxy that may be in front of this server.
     """
 
     def __init__(
@@ -178,22 +215,31 @@ class HttpServer:
         *,
         seat_of: Callable[[HttpRequest], str] = lambda _request: "",
         allows_address: Callable[[str], bool] = lambda _address: True,
+        proxy: Proxy | None = None,
     ) -> None:
         """Create the server. A connection is closed unread unless it `allows_address`."""
         self.handler, self.budget, self.seat_of = handler, budget, seat_of
-        self._allows_address = allows_address
+        self._allows_address, self.proxy = allows_address, proxy
+
+    def is_proxy(self, address: str) -> bool:
+        """Return True if this IP address is that of the server's proxy."""
+        return self.proxy is not None and self.proxy.has_address(address)
 
     async def serve(self, listeners: Sequence[trio.SocketListener]) -> None:
         """Serve connections until cancelled, and then close the listeners."""
-        budget = self.budget
-
-        def sheds(address: str) -> bool:
-            return budget.sheds(address_group(address))
-
+        turn = self.budget.entrance_turn
         await trio.serve_listeners(
-            self.handle,
-            [BatchListener(each, turn=budget.entrance_turn, sheds=sheds) for each in listeners],
+            self.handle, [BatchListener(each, turn=turn, sheds=self._sheds) for each in listeners]
         )
+
+    def _sheds(self, address: str, connection: socket.socket) -> bool:
+        if self.proxy is not None and self.proxy.has_address(address):
+            connection.setblocking(False)
+            try:
+                address = self.proxy.sender_of(connection.recv(READ_BYTES, socket.MSG_PEEK))
+            except OSError:
+                return False  # Its request has not arrived yet.
+        return self.budget.sheds(address_group(address))
 
     async def handle(self, stream: trio.SocketStream) -> None:
         """Serve one connection until it closes or the budget evicts it."""
@@ -202,28 +248,24 @@ class HttpServer:
                 connection = _Connection(stream, self, ticket)
             except OSError:
                 return  # The client has already disconnected.
-            if not self._allows_address(connection.address):
+            if not (self.is_proxy(connection.address) or self._allows_address(connection.address)):
                 return
             try:
                 with connection.scope:
                     await connection.run()
-            except* (trio.BrokenResourceError, trio.ClosedResourceError):
-                pass  # The client disconnected.
+            except* (trio.BrokenResourceError, trio.ClosedResourceError, trio.TooSlowError):
+                pass  # The client has disconnected, or does not read.
             except* Exception:
                 # A failed request must not crash the node.
                 log.exception("web request failed")
 
 
-async def serve_on_loopback(
-    handler: Handler,
-    listener: trio.SocketListener,
-    seat_of: Callable[[HttpRequest], str] = lambda _request: "",
-) -> None:
+async def serve_on_loopback(handler: Handler, listener: trio.SocketListener) -> None:
     """Serve until cancelled, with a budget of which phones can use nothing. See `HttpServer`."""
     budget = Budget(LOOPBACK_BYTES_MAX)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(budget.run)
-        await HttpServer(handler, budget, seat_of=seat_of).serve([listener])
+        await HttpServer(handler, budget).serve([listener])
 
 
 class _RefusedError(Exception):
@@ -244,17 +286,18 @@ class _Connection:
         stream.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, SEND_BUFFER_BYTES)
         self.address = str(stream.socket.getpeername()[0])
         self.scope = trio.CancelScope()
-        self._address_group = address_group(self.address)
         self._server_address = str(Address(*stream.socket.getsockname()[:2]))
         self._stream, self._server, self._ticket = stream, server, ticket
         self._budget = server.budget
-        self._client = self._budget.client("", self._address_group)
+        self._client = self._budget.client("", address_group(self.address))
         self._request_bytes = 0
-        self._omits_body = self._is_streaming = False
+        self._omits_body = False
         self._http = h11.Connection(h11.SERVER, max_incomplete_event_size=HEAD_BYTES_MAX)
 
     async def run(self) -> None:
         while True:
+            if self._server.is_proxy(self.address):
+                self._client = _BEHIND_PROXY
             self._hold()
             try:
                 request = await self._next_request()
@@ -264,12 +307,11 @@ class _Connection:
                 return
             if request is None:
                 return
-            self._identify(request)
             if self._client != self._ticket.payer:
                 await self._budget.next_turn()
             response = await self._server.handler(request)
-            if isinstance(response, EventStream):
-                await self._stream_events(request, response)
+            if isinstance(response, Upgrade):
+                await self._upgrade(request, response)
                 return
             await self._send_response(response)
             if self._http.our_state is not h11.DONE or self._http.their_state is not h11.DONE:
@@ -281,17 +323,18 @@ class _Connection:
             if self._http.trailing_data[0]:  # The next request has been read with the last.
                 await self._budget.next_turn()
 
-    def _identify(self, request: HttpRequest) -> None:
-        self._client = self._budget.client(self._server.seat_of(request), self._address_group)
-        self._hold()
+    def _identify(self, request: HttpRequest) -> tuple[Client, HttpRequest]:
+        if self._server.proxy is not None and not request.is_outside:
+            request = self._server.proxy.resolve(request)
+        seat = self._server.seat_of(request)
+        return self._budget.client(seat, address_group(request.address)), request
 
     def _hold(self, unsent_bytes: int = 0) -> None:
         """Tell the budget how much memory the connection needs now."""
-        size = STREAM_BYTES if self._is_streaming else CONNECTION_BYTES
-        size += COPIES * self._request_bytes
+        size = CONNECTION_BYTES + COPIES * self._request_bytes
         # A download that is larger than the budget, such as the owner's log, must not evict itself.
         size += min(unsent_bytes, self._budget.bytes_max // 8)
-        self._ticket.hold(self._client, size, is_lasting=self._is_streaming)
+        self._ticket.hold(self._client, size)
 
     async def _next_request(self) -> HttpRequest | None:
         """Return the next request, or None to disconnect. Raises `_RefusedError`."""
@@ -308,6 +351,13 @@ class _Connection:
             }
             if "transfer-encoding" in headers:  # Tiny chunks take long to parse.
                 raise _RefusedError(411, "send the body with a Content-Length, not in chunks")
+            path, _, query = head.target.decode("ascii").partition("?")
+            request = HttpRequest(
+                method=head.method.decode("ascii"), path=path, query=query, headers=headers,
+                body=b"", address=self.address, server_address=self._server_address,
+            )  # fmt: skip
+            self._client, request = self._identify(request)
+            self._hold()
             body = bytearray()
             while isinstance(data := await self._next_event(timeout), h11.Data):
                 body += data.data
@@ -315,11 +365,7 @@ class _Connection:
                     raise _RefusedError(413, f"request body exceeds {BODY_BYTES_MAX} bytes")
             if not isinstance(data, h11.EndOfMessage):
                 return None
-            path, _, query = head.target.decode("ascii").partition("?")
-            return HttpRequest(
-                method=head.method.decode("ascii"), path=path, query=query, headers=headers,
-                body=bytes(body), address=self.address, server_address=self._server_address,
-            )  # fmt: skip
+            return msgspec.structs.replace(request, body=bytes(body))
         return None
 
     async def _next_event(self, scope: trio.CancelScope) -> object:
@@ -332,6 +378,8 @@ class _Connection:
                 request_deadline = trio.current_time() + REQUEST_TIMEOUT_SECONDS
                 scope.deadline = min(scope.deadline, request_deadline)
                 self._request_bytes += len(data)
+                if self._client is _BEHIND_PROXY and (proxy := self._server.proxy):
+                    self._client = self._budget.client("", address_group(proxy.sender_of(data)))
                 self._hold()
                 await self._budget.next_turn()
             self._http.receive_data(data)
@@ -348,26 +396,16 @@ class _Connection:
         body = [h11.Data(data=response.body)] if response.body and not self._omits_body else []
         await self._send(head, *body, h11.EndOfMessage())
 
-    async def _stream_events(self, request: HttpRequest, response: EventStream) -> None:
-        """Send events until the stream ends or the client disconnects."""
-        self._is_streaming = True
-        headers = (("Content-Type", "text/event-stream"), ("Connection", "close"))
-        all_headers = [*headers, *_with_default_headers(response.headers)]
-        await self._send(h11.Response(status_code=200, headers=all_headers))
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._cancel_on_disconnect, nursery.cancel_scope)
-            async with aclosing(response.events) as stream:
-                async for event in stream:
-                    await self._send(h11.Data(b"data: " + event + b"\n\n" if event else b":\n\n"))
-                    del event  # An idle stream must not hold its memory.
-                    self._identify(request)  # A phone gains and loses its seat while it watches.
-            nursery.cancel_scope.cancel()
-
-    async def _cancel_on_disconnect(self, scope: trio.CancelScope) -> None:
-        """Cancel `scope` on EOF or on any data. A browser sends nothing after a stream request."""
-        with suppress(trio.BrokenResourceError):
-            await self._stream.receive_some(1)
-        scope.cancel()
+    async def _upgrade(self, request: HttpRequest, upgrade: Upgrade) -> None:
+        try:
+            channel = WebSocket(self._stream, request.headers, self._budget, self._ticket)
+        except HandshakeError as error:
+            text = f"this route is a WebSocket: {error}"
+            await self._send_response(error_response(ErrorCode.INVALID, text))
+            return
+        channel.own_bytes += COPIES * max(0, self._request_bytes - READ_BYTES)
+        async with channel.opened(self._http.trailing_data[0]):
+            await upgrade.serve(channel, self._identify)
 
     async def _send(self, *events: h11.Event) -> None:
         data = b"".join(self._http.send(event) or b"" for event in events)

@@ -46,7 +46,8 @@ class LobbyState(msgspec.Struct, frozen=True, kw_only=True):
         agreement: On a computer, what Start or Ready would agree to, and the missing players.
         removed_names: On a computer, the names on its player's removed list.
         link: The link for phones and computers, or only the invite if phones cannot join.
-        address: The guest server's `host:port`, or "" if phones cannot join or use the site.
+        address: The guest server's `host:port` or public address, or "" if phones cannot join or
+            use the site. With a public address, `link` is only for phones.
         networks: The host's address on each interface. Any of them can become that of `address`.
         qr: The QR code for phones as rows of "0" and "1", without a margin.
         has_network: False if the host has no IP network, so that its link cannot be sent.
@@ -150,6 +151,10 @@ def owners_lobby(lobby: LobbyView, group: OpenGroup, guest_address: str) -> Lobb
     phone_link = site_link(internet, group.identity, group.secret)
     if is_closed or not (phone_link or guest_address):
         return replace(state, notice=state.notice or (NO_PHONES if is_closed else NO_GUEST_SERVER))
+    if group.public_url and guest_address:
+        # The invite for computers is left out, because it lists this computer's addresses.
+        link = guest_link(group.public_url, group.phone_secret.hex())
+        return replace(state, address=group.public_url, link=link, qr=qr_rows(link))
     if phone_link:
         return replace(state, qr=qr_rows(phone_link))
     secret = group.secret.hex()

@@ -18,7 +18,7 @@ from node.control.requests import GetDiagnosis, GetStatus
 from node.errors import OperatorError, trying_to
 from node.runtime.events import BlockFinalized
 from node.views.diagnosis import Cause
-from node.web.http import WRONG_HOST, HttpRequest, Response, is_local_host, serve_on_loopback
+from node.web.http import WRONG_HOST, HttpRequest, Response, has_own_host, serve_on_loopback
 
 COUNTERS = {
     "blocks": "Finalized blocks",
@@ -65,7 +65,7 @@ async def serve_metrics(
     """
 
     async def handle(request: HttpRequest) -> Response:
-        if not is_local_host(request.headers.get("host", "")):
+        if not has_own_host(request):
             return WRONG_HOST
         try:
             match request.method, request.path:

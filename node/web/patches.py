@@ -1,4 +1,4 @@
-"""The format of the table's event stream: JSON merge patches (RFC 7386) to one document.
+"""The format of the table's live state: JSON merge patches (RFC 7386) to one document.
 
 docs/api.md specifies the document. `static/net/patches.js` is the page's side.
 """
@@ -33,7 +33,7 @@ def apply_patch(old: object, patch: Json) -> Json:
 
 
 def assemble(document: Json) -> Json:
-    """Return the `PageState` in a stream's document. A `BY_SLOT` list with gaps is a dict."""
+    """Return the `PageState` in a live socket's document. A `BY_SLOT` list with gaps is a dict."""
     state = apply_patch(document, document["seat"] | {"seat": None})
     view = state["view"] | {"recent_rolls": _in_order(state["view"]["recent_rolls"])}
     for name in BY_SLOT:

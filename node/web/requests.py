@@ -1,10 +1,10 @@
 """The API requests, with their handlers, that the owner's and guests' pages use at a table."""
 
-from collections.abc import AsyncGenerator, Iterable
+from collections.abc import Iterable
 from contextlib import suppress
 from fractions import Fraction
 from functools import lru_cache
-from typing import Annotated, Literal, cast
+from typing import Annotated, cast
 
 import msgspec
 import trio
@@ -17,21 +17,23 @@ from node.errors import ErrorCode, OperatorError
 from node.game.odds import entry_statistics
 from node.game.receipts import Receipt, describe
 from node.game.rules import CatalogEntry, GameRules
-from node.group.desk import Held
+from node.group.desk import Held, verified_applicant
+from node.group.open_group import Place
 from node.group.reception import NameTaken
 from node.group.request_queue import Standing
 from node.replica.guest_budget import GUEST_ACTION_BYTES_MAX
+from node.replica.membership import JOIN_BYTES_MAX
 from node.results.game_report import GameReport
 from node.results.inspection import find_roll
 from node.results.standings_text import standings_csv
-from node.runtime.guest_actions import RESULT_UNKNOWN
-from node.web.app_state import AppState, app_events
+from node.web.app_state import AppState
 from node.web.feed import PageState, PlayersPage
 from node.web.guests import Guest
 from node.web.http import Response
+from node.web.messages import JoinReply, LiveRequest, ShortText
 from node.web.operations import OperationsRequest, needs_default_session, to_protocol
 from node.web.proofs import PayoutProof, RollReply, SeatProof
-from node.web.routes import Visitor
+from node.web.visitor import Visitor
 
 ROUTES = Routes()
 ODDS_KEPT = 1_024
@@ -43,21 +45,15 @@ Slot = Annotated[int, Meta(ge=-1, le=2**53 - 1)]
 
 @ROUTES.add("GET /app", callers=Callers.EVERYONE)
 class GetApp(Request, frozen=True):
-    """Get the `AppState`, which determines the screen that the web page shows.
-
-    If it is requested as an event stream, each new state is sent as an event.
-    """
+    """Get the `AppState`, which determines the screen that the web page shows."""
 
     async def handle(self, caller: Visitor) -> AppState:
         return caller.app.value
 
-    def events(self, caller: Visitor) -> AsyncGenerator[bytes, None]:
-        return app_events(caller.app, caller.app_viewers, caller.next_turn)
-
 
 @ROUTES.add("GET /table", callers=Callers.EVERYONE)
 class GetTable(Request, frozen=True):
-    """Get the table's state, or stream it and its changes as events.
+    """Get the table's state.
 
     A guest passes their identity key in hexadecimal as `as`. It is not authenticated, because
     players at a table have no private state.
@@ -68,9 +64,6 @@ class GetTable(Request, frozen=True):
     async def handle(self, caller: Visitor) -> PageState:
         state = await caller.feed.page_state(caller.viewer(self.viewer), caller.next_turn)
         return cast("PageState", state)
-
-    def events(self, caller: Visitor) -> AsyncGenerator[bytes, None]:
-        return caller.feed.events(caller.viewer(self.viewer), caller.next_turn)
 
 
 @ROUTES.add("GET /players", callers=Callers.EVERYONE)
@@ -142,8 +135,8 @@ class GetRoll(Request, frozen=True):
         return RollReply(roll.session, roll.number, roll.height, roll.dice, roll.proof.hex())
 
 
-@ROUTES.add("GET /proofs/payout", callers=Callers.EVERYONE)
-class GetPayoutProof(Request, frozen=True):
+@ROUTES.add(callers=Callers.EVERYONE)
+class GetPayoutProof(LiveRequest, frozen=True, tag="payout_proof"):
     """Get the proof of a recent roll, and of its result for the player in `slot`.
 
     `session` is a serial number. The reply is empty unless `chain` is the id of the node's table.
@@ -161,8 +154,8 @@ class GetPayoutProof(Request, frozen=True):
         return caller.feed.proofs(table).payout(self.session, self.roll, self.slot)
 
 
-@ROUTES.add("GET /proofs/seat", callers=Callers.EVERYONE)
-class GetSeatProof(Request, frozen=True):
+@ROUTES.add(callers=Callers.EVERYONE)
+class GetSeatProof(LiveRequest, frozen=True, tag="seat_proof"):
     """Get the proofs of the table's validators, and of the identity key in `slot`.
 
     The reply is empty unless `chain` is the id of the node's table.
@@ -249,12 +242,10 @@ def _results(
 class SubmitOperations(Request, frozen=True):
     """Submit operations and wait until each is final or refused.
 
-    If one of them is invalid, none is submitted. With a `key`, which the client chooses anew for
-    each request, the reply is an empty list if the results take more than 0.4 s.
+    If one of them is invalid, none is submitted.
     """
 
     operations: OperationsRequest
-    key: str = ""
 
     async def handle(self, caller: Caller) -> tuple[OperationResult, ...]:
         named = self.operations if isinstance(self.operations, tuple) else (self.operations,)
@@ -262,45 +253,24 @@ class SubmitOperations(Request, frozen=True):
         if any(map(needs_default_session, named)):
             session = max(0, table.view().session)  # Sitting at 0 opens a session.
         operations = tuple(to_protocol(operation, table.rules, session) for operation in named)
-        return _results(await Submit(operations).handle(caller, self.key), table.rules)
+        return _results(await Submit(operations).handle(caller), table.rules)
 
 
-@ROUTES.add("GET /operations/{key}")
-class GetLateResults(Request, frozen=True):
-    """Wait for the results of one of the last 16 `POST /operations` that got an empty list."""
+@ROUTES.add()
+class SendOperations(LiveRequest, frozen=True, tag="operations"):
+    """Submit operations as `POST /operations` does."""
 
-    key: str
+    operations: OperationsRequest
 
     async def handle(self, caller: Caller) -> tuple[OperationResult, ...]:
-        table = await caller.node.at_table()
-        if (results := table.runtime.submissions.late_results.get(self.key)) is None:
-            raise OperatorError(RESULT_UNKNOWN, ErrorCode.NOT_FOUND)
-        return _results(((one.height, one.receipt) for one in await results()), table.rules)
+        return await SubmitOperations(self.operations).handle(caller)
 
 
-class JoinReply(msgspec.Struct, frozen=True):
-    """The state of a phone's join request.
-
-    Attributes:
-        status: `seated` in the lobby, `waiting` for an approval or a seat, `refused`, or `done` if
-            the phone is a member or has withdrawn. `moved` means that the node has gone to another
-            lobby or table, so the page must sign a new request for that one.
-        refused: The reason for a refusal, or "".
-        held: A sentence on why the phone has to wait for a seat, or "".
-        taken: Present if a request with `new_seat` is refused because of its name.
-    """
-
-    status: Literal["seated", "waiting", "refused", "done", "moved"]
-    refused: str = ""
-    taken: NameTaken | msgspec.UnsetType = msgspec.UNSET
-    held: str = ""
-
-
-@ROUTES.add("POST /join", callers=Callers.GUESTS, body="envelope")
-class JoinAsGuest(Request, frozen=True):
+@ROUTES.add(callers=Callers.GUESTS)
+class JoinAsGuest(LiveRequest, frozen=True, tag="join"):
     """Submit a guest's signed join request to this node (PROTOCOL 15.3).
 
-    The guest repeats the request until they are a member. A request that uses the name of a guest
+    The node repeats the request until it is decided. A request that uses the name of a guest
     who is already at the table asks to take over that guest's seat.
 
     Attributes:
@@ -313,17 +283,32 @@ class JoinAsGuest(Request, frozen=True):
 
     envelope: bytes
     chain: str
-    invite: str = ""
+    invite: ShortText = ""
     withdraw: bool = False
     new_seat: bool = False
 
     async def handle(self, caller: Guest) -> JoinReply:
-        place, secret = await caller.node.place(), b""
+        return self._ask(await caller.node.place(), caller)
+
+    def renew(self, caller: Guest) -> JoinReply | None:
+        """Repeat the request, and return its result, or None while the node changes tables."""
+        place = caller.node.current_place
+        return None if place is None else self._ask(place, caller)
+
+    def signer(self) -> bytes:
+        """Return the key of a valid request, or else `b""`. `chain` must have been checked."""
+        if len(self.envelope) > JOIN_BYTES_MAX:
+            return b""
+        applicant = verified_applicant(self.envelope, bytes.fromhex(self.chain))
+        return b"" if isinstance(applicant, str) else applicant.identity
+
+    def _ask(self, place: Place, caller: Guest) -> JoinReply:
         venue = place.venue() if place.next_table is None else None
         if venue is None or venue.chain_id.hex() != self.chain:
             return JoinReply("moved")
         if caller.has_seat:  # It could otherwise ask for new keys under its seat's address.
             return JoinReply("done")
+        secret = b""
         with suppress(ValueError):
             secret = bytes.fromhex(self.invite)
         outcome = place.reception.receive_phone(
@@ -340,17 +325,15 @@ class JoinAsGuest(Request, frozen=True):
         return JoinReply("seated" if is_seated else "waiting")
 
 
-@ROUTES.add("POST /actions", callers=Callers.GUESTS, body="envelope")
-class ForwardAction(Request, frozen=True):
+@ROUTES.add(callers=Callers.GUESTS)
+class ForwardAction(LiveRequest, frozen=True, tag="action"):
     """Forward an action that a guest has signed (PROTOCOL 11.8), and wait until it is final.
 
     A resent action executes at most once. It gets the same reply if the node still has its result,
-    and otherwise the error `refused`, which means that it may or may not have executed. With
-    `brief`, the reply is an empty list if the action is not final after 0.4 s.
+    and otherwise the error `refused`, which means that it may or may not have executed.
     """
 
     envelope: bytes
-    brief: bool = False
 
     async def handle(self, caller: Guest) -> tuple[OperationResult, ...]:
         if (size := len(self.envelope)) > GUEST_ACTION_BYTES_MAX:
@@ -359,7 +342,7 @@ class ForwardAction(Request, frozen=True):
                 ErrorCode.INVALID,
             )
         table = await caller.node.at_table()
-        height, receipts = await table.runtime.forward(self.envelope, is_brief=self.brief)
+        height, receipts = await table.runtime.forward(self.envelope)
         await caller.next_turn()
         results = _results(((height, receipt) for receipt in receipts), table.rules)
         proof = table.runtime.recent_blocks.action_proof(height, self.envelope)
@@ -375,11 +358,15 @@ class GetFailoverFrame(Request, frozen=True):
 
     async def handle(self, caller: Guest) -> Response:
         servers = await caller.feed.guest_servers()
-        sources = " ".join(_csp_source(address) for _, address in servers)
+        sources = " ".join(
+            f"{scheme}://{_csp_host(address)}"
+            for _, address in servers
+            for scheme in ("http", "ws")
+        )
         policy = f"default-src 'none'; connect-src {sources}; frame-ancestors 'self'"
         return Response(200, headers=(("Content-Security-Policy", policy),))
 
 
-def _csp_source(address: str) -> str:
-    """Return a CSP source that matches `address`. For IPv6, CSP can only restrict the port."""
-    return f"http://*:{address.rpartition(':')[2]}" if "[" in address else f"http://{address}"
+def _csp_host(address: str) -> str:
+    """Return the CSP host and port for `address`. For IPv6, CSP can only restrict the port."""
+    return f"*:{address.rpartition(':')[2]}" if "[" in address else address

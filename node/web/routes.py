@@ -4,89 +4,62 @@ Every request must have an accepted Host header, which prevents DNS rebinding. I
 same-origin or come from an allowed origin, which keeps out other sites' scripts.
 """
 
+import logging
+import re
 import secrets
 from abc import ABC, abstractmethod
 from collections import defaultdict
 from collections.abc import Callable, Sequence
-from contextlib import AbstractAsyncContextManager, nullcontext, suppress
-from functools import cache
+from contextlib import suppress
+from functools import cache, partial
 from typing import Any
 from urllib.parse import parse_qsl, unquote
 
 import msgspec
 from msgspec.structs import replace
 
-from node.control.api import ALL_FIELDS, Caller, Callers, Route, decoding
-from node.errors import ErrorCode, OperatorError
+from node.control.api import ALL_FIELDS, Callers, Route, decoding
+from node.errors import UNEXPECTED_ERROR, ErrorCode, OperatorError
 from node.network.site_link import API_VERSION, guest_link
 from node.qr import qr_svg
-from node.results.game_report import Excerpts
-from node.watched import Watched
-from node.web.app_state import AppState
+from node.web.budget import Budget
 from node.web.feed import TableFeed
 from node.web.http import (
     JSON,
+    POLICY,
     WRONG_HOST,
-    EventStream,
     HttpRequest,
     Response,
+    Upgrade,
     error_response,
-    is_local_host,
+    has_own_host,
 )
+from node.web.live import LiveSessions
 from node.web.static_files import CONTENT_TYPES, static_response
+from node.web.visitor import Visitor
+
+log = logging.getLogger(__name__)
 
 API = f"/api/{API_VERSION}"
-EVENT_STREAM = "text/event-stream"
+LIVE_PATH = f"{API}/live"
 QUERY_CHARS_MAX = 2 << 10
 """It takes up to 2 ms to parse a query of this size. The longest one of the page holds a link."""
 _BLANK_SVG = b'<svg xmlns="http://www.w3.org/2000/svg"/>'
 """Stands in for the QR code of a link that ended after the page had asked for its picture."""
 
 
-class Visitor(Caller, frozen=True, kw_only=True):
-    """A browser that makes a request.
+class BaseServer(ABC):
+    """Base class of the owner's and the guests' web servers. Subclasses identify the caller.
 
-    The methods here serve this node's own player. `Guest` overrides them for other players' phones.
+    Attributes:
+        budget: The time and memory that all clients share. The subclass runs it.
+        live: The live sockets. The subclass runs them.
     """
 
-    feed: TableFeed
-    app: Watched[AppState]
-    app_viewers: Watched[int]
-    """The number of browser tabs that stream the app's state. A hidden tab closes its stream."""
-
-    def viewer(self, _key: str) -> bytes:
-        """Return the identity key of the player whose view of the table this browser gets.
-
-        This base class returns `b""`, which stands for this node's own player. `Guest` overrides
-        the method to use `_key`, the hexadecimal identity key that the request claims.
-        """
-        return b""
-
-    async def next_turn(self) -> None:
-        """Wait until this browser may cause more work. The owner never waits.
-
-        A handler calls it after a wait that ends for many browsers at the same time.
-        """
-
-    def thread_turn(self) -> AbstractAsyncContextManager[None]:
-        """Return a context to hold while a thread works for this browser. The owner never waits."""
-        return nullcontext()
-
-    async def game_report(self, result: str) -> Excerpts:
-        """Return a game's standings and charts.
-
-        `result` is the id of a game result or of a table, or "" for the current or latest game.
-        """
-        return Excerpts(await self.node.reports.game_report(result))
-
-
-class BaseServer(ABC):
-    """Base class of the owner's and the guests' web servers. Subclasses identify the caller."""
-
     def __init__(
-        self, routes: Sequence[Route], role: Callers, feed: Callable[[], TableFeed]
+        self, routes: Sequence[Route], role: Callers, feed: Callable[[], TableFeed], budget: Budget
     ) -> None:
-        """Create a server for the `routes` that have an HTTP method.
+        """Create a server for the `routes` that HTTP or the live socket carries.
 
         All callers of this server have `role`. A route that does not allow that role is refused.
         `feed` returns the feed of the table that the server shows.
@@ -96,40 +69,59 @@ class BaseServer(ABC):
             if route.method:
                 self._routes[_first_segment(route.path)].append(route)
         self._role, self._current_feed = role, feed
+        self.budget, self.live = budget, LiveSessions(self, routes)
 
     @abstractmethod
     def visitor(self, request: HttpRequest) -> Visitor:
-        """Return the caller of an API request. Raises `OperatorError` to refuse it."""
+        """Return the caller of a request or a `hello`. Raises `OperatorError` to refuse it."""
 
     @abstractmethod
     def allows_origin(self, origin: str) -> bool:
         """Return True if pages from `origin` may make cross-origin API requests."""
 
-    async def handle_request(self, request: HttpRequest) -> Response | EventStream:
+    def admission_version(self) -> object:
+        """Return a value that changes when `visitor` may refuse a client that it has admitted."""
+        return None
+
+    def check_caller(self, route: Route) -> None:
+        """Raise `OperatorError` unless this server's callers may use `route`."""
+        if self._role not in route.callers:
+            callers = "the player who runs this node" if self._role is Callers.GUESTS else "a guest"
+            raise OperatorError(f"only {callers} may do that", ErrorCode.FORBIDDEN)
+
+    def report_bug(self, error: Exception) -> OperatorError:
+        """Log an unexpected exception of a request, and return what its caller is told."""
+        log.error("web request failed", exc_info=error)
+        return OperatorError(UNEXPECTED_ERROR, ErrorCode.INTERNAL)
+
+    async def handle_request(self, request: HttpRequest) -> Response | Upgrade:
         """Check the Host and Origin headers, then serve a file or an API route.
 
         An `OperatorError` becomes an error response. Any other exception is a bug. Unless a
         subclass answers it, `HttpServer` logs it and closes only that connection.
         """
-        host = request.headers.get("host", "")  # HTTP/1.0 does not require the header.
-        if not is_local_host(host):
+        if not has_own_host(request):
             return WRONG_HOST
         is_api = request.path.startswith(f"{API}/")
         origin = request.headers.get("origin", "")
-        if origin in {"", f"http://{host}"}:
+        if origin in {"", _own_origin(request)}:
             return await self.handle_api(request) if is_api else self._serve_file(request)
-        if not (is_api and self.allows_origin(origin)):
+        if request.is_outside or not (is_api and self.allows_origin(origin)):
             return error_response(
                 ErrorCode.FORBIDDEN,
                 "other web sites may not use this table: open its link directly",
             )
         response = await self.handle_api(request)
+        if isinstance(response, Upgrade):
+            return response
         return replace(
             response, headers=(*response.headers, ("Access-Control-Allow-Origin", origin))
         )
 
-    async def handle_api(self, request: HttpRequest) -> Response | EventStream:
+    async def handle_api(self, request: HttpRequest) -> Response | Upgrade:
         """Serve an API route, whatever the Host and Origin headers are."""
+        if (request.method, request.path) == ("GET", LIVE_PATH):
+            return Upgrade(partial(self.live.serve, request))  # Its `hello` says who calls.
         try:
             return await self._route(request, self.visitor(request))
         except OperatorError as error:
@@ -137,7 +129,7 @@ class BaseServer(ABC):
             headers = (("WWW-Authenticate", "Bearer"),) if is_unauthorized else ()
             return error_response(error.code, str(error), headers)
 
-    async def _route(self, request: HttpRequest, visitor: Visitor) -> Response | EventStream:
+    async def _route(self, request: HttpRequest, visitor: Visitor) -> Response:
         path = request.path.removeprefix(API)
         matches = {
             route.method: (route, parameters)
@@ -151,14 +143,10 @@ class BaseServer(ABC):
             text = f"this route takes {allowed}, not {request.method[:20]}"
             return error_response(ErrorCode.WRONG_METHOD, text, (("Allow", allowed),))
         route, parameters = matches[request.method]
-        if self._role not in route.callers:
-            callers = "the player who runs this node" if self._role is Callers.GUESTS else "a guest"
-            raise OperatorError(f"only {callers} may do that", ErrorCode.FORBIDDEN)
+        self.check_caller(route)
         decoded: Any = route.decode(
             _fields_of(route, query_parameters(request) | parameters, request.body)
         )
-        if hasattr(decoded, "events") and EVENT_STREAM in request.headers.get("accept", ""):
-            return EventStream(decoded.events(visitor))
         reply = await decoded.handle(visitor)
         if isinstance(reply, Response):
             charset = "; charset=utf-8" if route.media_type.startswith("text/") else ""
@@ -170,12 +158,16 @@ class BaseServer(ABC):
             return Response(405, headers=(("Allow", "GET, HEAD"),))
         if request.path.startswith("/%23"):  # A messenger has percent-encoded the link's `#`.
             return Response(302, headers=(("Location", request.path.replace("%23", "#", 1)),))
-        if request.path == "/guests.svg":
+        if request.path == "/guests.svg" and not request.is_outside:
             link = ""
             with suppress(OperatorError):
                 link = self._qr_link(query_parameters(request))
             return Response(200, qr_svg(link) if link else _BLANK_SVG, CONTENT_TYPES[".svg"])
-        return static_response(request) or Response(404, b"not found\n")
+        response = static_response(request) or Response(404, b"not found\n")
+        if request.path in {"/", "/index.html"}:
+            policy = "Content-Security-Policy", _page_policy(request)
+            return replace(response, headers=(*response.headers, policy))
+        return response
 
     def _qr_link(self, query: dict[str, str]) -> str:
         """Return the join link to encode in the QR code that phones scan, or "" if there is none.
@@ -187,7 +179,21 @@ class BaseServer(ABC):
         if link := query.get("link"):
             return link if secrets.compare_digest(link.encode(), feed.site_link.encode()) else ""
         is_known = secrets.compare_digest(invite.encode(), feed.guest_invite.encode())
-        return feed.guest_address and guest_link(feed.guest_address, invite if is_known else "")
+        return feed.shown_address and guest_link(feed.shown_address, invite if is_known else "")
+
+
+def _own_origin(request: HttpRequest) -> str:
+    if request.is_outside:
+        return f"https://{request.server_address}"
+    return f"http://{request.headers['host']}"
+
+
+def _page_policy(request: HttpRequest) -> str:
+    """Return the page's policy. Before Safari 15.4, `'self'` does not cover a WebSocket."""
+    # A proxy may have replaced the Host header with a local address.
+    host = request.server_address if request.is_outside else request.headers["host"]
+    sockets = f" ws://{host} wss://{host}" if re.fullmatch(r"[a-zA-Z0-9.:-]{1,260}", host) else ""
+    return POLICY.replace("connect-src 'self'", f"connect-src 'self'{sockets}")
 
 
 def _first_segment(path: str) -> str:
@@ -241,7 +247,7 @@ def _fields_of(route: Route, parameters: dict[str, str], body: bytes) -> dict[st
         if route.body == ALL_FIELDS:
             return msgspec.json.decode(body or b"{}", type=dict[str, object])
         if route.body and body:  # Without it, the required field is missing.
-            fields[route.body] = body if body_type(route) is bytes else msgspec.json.decode(body)
+            fields[route.body] = msgspec.json.decode(body)
     return fields
 
 

@@ -18,8 +18,17 @@ from node.errors import UNEXPECTED_ERROR, ErrorCode, OperatorError
 from node.recording.log_setup import log_failure
 from node.storage.app_settings import load_app_settings, update_app_settings
 from node.storage.config import DataDir
-from node.web.http import EventStream, HttpRequest, Response, error_response, serve_on_loopback
-from node.web.routes import BaseServer, Visitor
+from node.web.budget import Budget
+from node.web.http import (
+    LOOPBACK_BYTES_MAX,
+    HttpRequest,
+    HttpServer,
+    Response,
+    Upgrade,
+    error_response,
+)
+from node.web.routes import LIVE_PATH, BaseServer
+from node.web.visitor import Visitor
 
 TOKEN_IDLE_MS_MAX = 24 * 3_600_000
 """The longest time since the last start of the app or a game for which the token is reused.
@@ -84,21 +93,25 @@ class OwnerServer(BaseServer):
 
         `owner` returns the `Visitor` that handles that player's requests at the displayed table.
         """
-        super().__init__(routes, Callers.OWNER, lambda: owner().feed)
+        super().__init__(routes, Callers.OWNER, lambda: owner().feed, Budget(LOOPBACK_BYTES_MAX))
         self._secret, self._owner = token, owner
 
     async def run(self, listener: trio.SocketListener) -> None:
         """Serve on a listener from `listen_on_loopback` until cancelled."""
         # All local programs and web sites share the owner's address, so they must not be able to
         # use up its budget. Without the token, they get only a file from memory or a refusal.
-        await serve_on_loopback(
+        server = HttpServer(
             self.handle_request,
-            listener,
-            lambda request: "owner" if self._has_token(request) else "",
+            self.budget,
+            seat_of=lambda request: "owner" if self._has_token(request) else "",
         )
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self.budget.run)
+            nursery.start_soon(self.live.run, self._owner().app)
+            await server.serve([listener])
 
     @override
-    async def handle_api(self, request: HttpRequest) -> Response | EventStream:
+    async def handle_api(self, request: HttpRequest) -> Response | Upgrade:
         """Serve an API route, and answer an unexpected exception with an error response.
 
         Simply closing the connection would mislead the player, because the web page would then
@@ -107,9 +120,14 @@ class OwnerServer(BaseServer):
         try:
             return await super().handle_api(request)
         except Exception as error:  # noqa: BLE001  # The page shows it.
-            log_failure(error)
-            text = f"{UNEXPECTED_ERROR}: the details are in {self._owner().app.value.log_file}"
-            return error_response(ErrorCode.INTERNAL, text)
+            return error_response(ErrorCode.INTERNAL, str(self.report_bug(error)))
+
+    @override
+    def report_bug(self, error: Exception) -> OperatorError:
+        """Log an unexpected exception, and return an error that names the log file."""
+        log_failure(error)
+        text = f"{UNEXPECTED_ERROR}: the details are in {self._owner().app.value.log_file}"
+        return OperatorError(text, ErrorCode.INTERNAL)
 
     @override
     def allows_origin(self, _origin: str) -> bool:
@@ -123,6 +141,8 @@ class OwnerServer(BaseServer):
             return self._owner()
         if "authorization" in request.headers:
             problem = "this link has expired: start BitCraps again to get a new one"
+        elif request.path == LIVE_PATH:
+            problem = "send the `token` in the `hello`; it follows # in the link"
         else:
             problem = "send `Authorization: Bearer TOKEN`; TOKEN follows # in the link"
         raise OperatorError(problem, ErrorCode.UNAUTHORIZED)

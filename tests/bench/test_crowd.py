@@ -19,6 +19,6 @@ def test_crowd_benchmark_plays_an_evening_without_a_loss() -> None:
         for count in "taps_lost", "proofs_missing", "bets_lost_or_doubled":
             assert phases[phase][count] == 0, phases[phase]
     assert phases["play"]["kb_per_phone_and_roll"] > 0
-    assert phases["play"]["streams_cut"] == 0
-    assert phases["restart"]["streams_cut"] >= 3
+    assert phases["play"]["sockets_cut"] == 0
+    assert phases["restart"]["sockets_cut"] >= 3
     assert phases["end"]["guests_in_csv"] == 3

@@ -11,9 +11,14 @@ from bench.processes import ROOT
 
 @pytest.mark.namespace
 @pytest.mark.needs("namespaces")
-def test_flood_benchmark_floods_a_node_and_fails_exactly_if_a_bound_is_missed() -> None:
+@pytest.mark.parametrize(
+    "way", [(), pytest.param(("--nginx",), marks=pytest.mark.needs("servers"))]
+)
+def test_flood_benchmark_floods_a_node_and_fails_exactly_if_a_bound_is_missed(
+    way: tuple[str, ...],
+) -> None:
     floods = "released_actions", "resent_actions", "everything"
-    options = "--seconds", "2", "--seats", "3", "--strangers", "8"
+    options = "--seconds", "2", "--seats", "3", "--strangers", "8", *way
     result = subprocess.run(
         [sys.executable, "-m", "bench.flood", *options, *(f"--flood={name}" for name in floods)],
         cwd=ROOT, stdout=subprocess.PIPE, check=False,

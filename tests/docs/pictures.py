@@ -76,7 +76,7 @@ class Film:
         sessions = {page: page.context.new_cdp_session(page) for page in self._pages}
         for page, session in sessions.items():
             session.send("Animation.setPlaybackRate", {"playbackRate": 0})
-            page.clock.pause_at(page.evaluate("Date.now()") / 1000 + 2)
+            page.clock.pause_at(page.evaluate("Date.now()") / 1000 + 1)
             page.emulate_media(reduced_motion="no-preference")
         yield
         for page, session in sessions.items():
@@ -86,7 +86,8 @@ class Film:
 
     def record(self, hold_ms: int) -> None:
         """Record until no animation runs, and show the last frame for `hold_ms`."""
-        self._pages[0].wait_for_timeout(700)  # Until the pages have the table's state.
+        # Until the pages have the table's state, and a heartbeat has restarted their timeouts.
+        self._pages[0].wait_for_timeout(3200)
         running = 1
         while running:
             left, right = (Image.open(io.BytesIO(page.screenshot())) for page in self._pages)

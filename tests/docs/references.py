@@ -73,7 +73,7 @@ def http_reference() -> Iterator[str]:
     yield "# HTTP requests and types"
     yield (
         "This page is generated from the [OpenAPI file](../openapi.json). The "
-        "[HTTP API](../api.md) explains authentication, event streams and limits. Paths are "
+        "[HTTP API](../api.md) explains authentication, the socket and limits. Paths are "
         f"relative to `{api['servers'][0]['url']}`. A request that fails returns an "
         "[ErrorReply](#errorreply)."
     )

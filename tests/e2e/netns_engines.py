@@ -11,14 +11,23 @@ from pathlib import Path
 from tests.e2e.engines import Tab, firefox, webkit
 from tests.harness.homes import ip
 from tests.harness.servers import Authority
+from tests.node.processes import wait_until
 from tests.node.web.apps import UNTIMED_RULES, App, running_app
 from tests.node.web.conftest import ROLLED_BY_ANNA
+from tests.node.web.phones import FRAME_IS_LOADED_JS
 from tests.node.web.sites import serving_site
 from tests.servers import private_relay
 
 LAPTOP, PHONE = (1280, 720), (390, 664)
 WIFI_ADDRESS = "192.168.77.10"
 """A page from here is an insecure context, as on a real phone. One from loopback is not."""
+REACH_FALLBACK_JS = """void import("/net/servers.js").then(({ openChannel, serverUrls }) =>
+  openChannel(serverUrls()[1], {
+    signal: new AbortController().signal,
+    onOpen: (send) => send('{"type": "hello"}'),
+    onMessage: (text) => (window.isReached ||= text.includes('"host":"Carl"')),
+  }))"""
+"""Opens a socket to Carl's computer, which only the policy of the failover frame allows."""
 
 
 def ask_for_seat(guest: Tab, link: str) -> None:
@@ -55,6 +64,9 @@ def play_on_wifi(root: Path, owner: Tab, guest: Tab) -> None:
         roll(anna, Anna=owner, Ben=guest)
         for tab in owner, guest:
             tab.wait_for("#history li.verified")
+        wait_until(lambda: guest.evaluate(f"({FRAME_IS_LOADED_JS})()"))
+        guest.evaluate(REACH_FALLBACK_JS)
+        wait_until(lambda: guest.evaluate("window.isReached"))
         owner.click("#open-players")
         owner.click("#sheet button", "End game")
         owner.click("#confirm button", "End game")

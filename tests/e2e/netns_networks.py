@@ -180,8 +180,8 @@ def first_name_server_is_dead(network: Network) -> None:
 
 def no_name_server_works(network: Network) -> None:
     network.name_server.kill()
-    cause = f"this computer could not look up the name {NAME}, because no DNS server answered"
-    expect_cause(network, cause, "DNS settings")
+    cause = f"this computer could not look up the name {NAME} (no DNS server answered)"
+    expect_cause(network, re.escape(cause), "DNS settings")
     (result,) = trio.run(check_servers, [], [Address("stun.example", 3478)])
     assert "could not look up the name stun.example" in result.message
     invite = Invite(bytes(16), B.identity.public_key, b"", ("peer.example:4000",))

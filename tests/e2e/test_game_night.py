@@ -109,7 +109,7 @@ def test_three_computers_and_three_phones_play_a_game_night(room: Room) -> None:
     play_one_roll([*computers, *phones])
     assert rebuy(anna) or rebuy(dev)
 
-    anna.press("Players", ".*Finn", "Remove", "Remove", "Close")
+    anna.press("Players", ".*Finn", "Remove$", "Remove", "Close")
     ben.press("Agree", "Remove")
     finn.sees("removed you")
 

@@ -12,7 +12,7 @@ from pathlib import Path
 from statistics import median_low
 from typing import Any
 from urllib.parse import urlsplit
-from urllib.request import Request, urlopen
+from urllib.request import urlopen
 
 import pytest
 from typing_extensions import override
@@ -20,6 +20,7 @@ from typing_extensions import override
 from tests.harness.servers import LOOPBACK, Server, running_mosquitto
 from tests.node.processes import ROOT
 from tests.node.web.apps import TIMEOUT_SECONDS, App, State, create_player
+from tests.node.web.live_client import LiveClient
 from tests.ports import free_address
 
 POLL_SECONDS = 0.07
@@ -119,20 +120,16 @@ def opening_lobbies(players: Players) -> Rounds:
 
 
 def opening_pages(players: Players) -> Rounds:
-    """The host and a guest load the page, and close it while its event streams are open."""
+    """The host and a guest load the page, and close it while its live socket is open."""
     app = players.start("Anna")
     guest_port = urlsplit(app.open_lobby()["lobby"]["link"]).port
     app.start_game()
-    guest_page, accept = f"http://{LOOPBACK}:{guest_port}/", {"Accept": "text/event-stream"}
-    streams = [app.request(path, **accept) for path in ("app", "table")]
-    streams += [Request(f"{guest_page}api/v1/{path}", headers=accept) for path in ("app", "table")]
+    guest_page = f"http://{LOOPBACK}:{guest_port}/"
     while True:
         with ExitStack() as connections:
             for page in (app.link, guest_page):
                 connections.enter_context(urlopen(page, timeout=TIMEOUT_SECONDS))
-            for stream in streams:
-                events = connections.enter_context(urlopen(stream, timeout=TIMEOUT_SECONDS))
-                assert any(line.startswith(b"data:") for line in events)
+                connections.enter_context(LiveClient(page)).next("table")
         yield
 
 

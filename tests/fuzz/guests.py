@@ -1,6 +1,7 @@
-"""Targets: a guest's requests to a running node, over HTTP and through a relay (PROTOCOL 14.7)."""
+"""Targets: a guest's requests to a running node: over HTTP, a WebSocket and a relay."""
 
 import random
+from base64 import b64encode
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, suppress
 from typing import Annotated, NamedTuple
@@ -39,6 +40,7 @@ from node.web.routes import API
 from tests.fuzz.links import STRANGER, table_of
 from tests.fuzz.structure import Attacker
 from tests.fuzz.target import Sandbox, Target
+from tests.harness import raw_socket as raw
 from tests.node.nodes import running_node
 from tests.node.web.link_client import GROUP_SECRET, NODE, TOPIC, LinkClient
 
@@ -46,31 +48,45 @@ CHAIN_ID = table_of([NODE]).chain_id
 GUEST = Attacker(CHAIN_ID, STRANGER.identity)
 BODY_LENGTH = b"<length>"
 """In a request's head, this stands for the length of its body."""
+ENVELOPE = b"<envelope>"
+"""In a message, this stands for the body in base64."""
 INVITE = NODE.invite_secret(table_of([NODE]).descriptor.group, b"").hex()
 REQUEST_SECONDS = 0.4
 REQUESTS_MAX = 20
 
 
 class GuestRequest(NamedTuple):
-    """Over HTTP, `head` is the head of a request. Through a relay, it is its path and query."""
+    """A request. `head` is the head of an HTTP request, a path and query, or a message.
+
+    `kind` is a link's `FrameKind`, or the first byte of a WebSocket frame, or 0 for no framing.
+    """
 
     kind: Annotated[int, msgspec.Meta(ge=0, le=255)]
     head: bytes
     body: bytes
 
+    @property
+    def message(self) -> bytes:
+        """The head, with the signed body in it."""
+        return self.head.replace(ENVELOPE, b64encode(GUEST.sign(self.body)), 1)
+
 
 def _requests() -> Iterator[list[GuestRequest]]:
-    def request(kind: int, target: str, body: bytes = b"") -> GuestRequest:
-        return GuestRequest(kind, f"{API}/{target}".encode(), GUEST.unsign(body))
+    def message(kind: str, body: bytes = b"", **fields: object) -> GuestRequest:
+        fields |= {"envelope": ENVELOPE.decode()} if body else {}
+        text = msgspec.json.encode({"type": kind} | fields)
+        frame_kind = FrameKind.LIVE if kind == "hello" else FrameKind.MESSAGE
+        return GuestRequest(frame_kind, text, GUEST.unsign(body))
 
     def action(seq: int, *operations: AnyOperation) -> GuestRequest:
         envelope = sign_action(STRANGER.identity, CHAIN_ID, 1, seq, operations).envelope
-        return request(FrameKind.POST, "actions", envelope)
+        return message("action", envelope, id=seq)
 
     join = sign_join(STRANGER, CHAIN_ID, Join(member_of(STRANGER, "Sam"), guest=1))
-    viewer, place = f"as={STRANGER.identity.public_key.hex()}", (0, CrapsBet.PLACE, 6)
+    key, chain, place = STRANGER.identity.public_key.hex(), CHAIN_ID.hex(), (0, CrapsBet.PLACE, 6)
     yield [
-        request(FrameKind.POST, f"join?chain={CHAIN_ID.hex()}&invite={INVITE}&withdraw=0", join),
+        message("hello", key=key, invite=INVITE),
+        message("join", join, id=4, chain=chain, invite=INVITE, withdraw=False),
         action(1, Sit(0), PlaceBet(0, CrapsBet.PASS, 0, 10)),
         action(
             2,
@@ -79,15 +95,13 @@ def _requests() -> Iterator[list[GuestRequest]]:
             Working(*place, 1),
         ),
         action(3, TakeDown(*place), Ready(0), Roll(0), Rebuy(), PassDice(0), Leave(0)),
-        request(FrameKind.STREAM, f"table?{viewer}"),
+        message("seat_proof", id=5, chain=chain, slot=1),
+        message("payout_proof", id=6, chain=chain, slot=1, session=0, roll=1),
     ]
-    targets = ("app", f"table?{viewer}", "odds?bet=field", "report", "standings.csv")
+    targets = ("app", f"table?as={key}", "odds?bet=field", "report", "standings.csv")
     yield [
-        *(
-            request(FrameKind.GET, target)
-            for target in (*targets, "rolls/1?session=0", "proofs/seat?chain=00&slot=1")
-        ),
-        request(FrameKind.GET, "failover-frame"),
+        GuestRequest(FrameKind.GET, f"{API}/{target}".encode(), b"")
+        for target in (*targets, "rolls/1?session=0", "failover-frame")
     ]
 
 
@@ -111,22 +125,53 @@ async def _guest_server(sandbox: Sandbox) -> AsyncIterator[tuple[GuestServer, tr
 
 
 def _http_seeds() -> Iterator[list[GuestRequest]]:
-    def as_http(kind: int, target: bytes, body: bytes) -> GuestRequest:
-        method = b"POST" if kind == FrameKind.POST else b"GET"
-        accepts = b"text/event-stream" if kind == FrameKind.STREAM else b"*/*"
+    def as_http(target: bytes, body: bytes = b"") -> GuestRequest:
         head = (
             b"%b %b HTTP/1.1\r\nHost: [::1]:7777\r\nOrigin: http://[::1]:7777\r\n"
-            b"Accept: %b\r\nContent-Length: %b\r\n\r\n"
-        ) % (method, target, accepts, BODY_LENGTH)
+            b"Content-Length: %b\r\n\r\n"
+        ) % (b"POST" if body else b"GET", target, BODY_LENGTH)
         return GuestRequest(0, head, body)
 
-    playing, reading = _requests()
-    reading.append(GuestRequest(FrameKind.GET, f"/guests.svg?invite={INVITE}".encode(), b""))
-    for requests in (playing, reading):
-        yield [as_http(*request) for request in requests]
+    _, reading = _requests()
+    yield [
+        *(as_http(request.head) for request in reading),
+        as_http(f"/guests.svg?invite={INVITE}".encode()),
+        as_http(f"{API}/operations".encode(), b'{"op":"sit"}'),
+    ]
 
 
 def _feed_http(requests: list[GuestRequest], sandbox: Sandbox) -> bool:
+    writes = [head.replace(BODY_LENGTH, b"%d" % len(body)) + body for _, head, body in requests]
+    responses = _exchange(writes, sandbox)
+    # A well-formed request can still be for a roll that does not exist, or for the owner's route.
+    return b"HTTP/1.1 200" in responses and b"HTTP/1.1 400" not in responses
+
+
+def _socket_seeds() -> Iterator[list[GuestRequest]]:
+    playing, _ = _requests()
+    for offer, flag in ("", 0), (raw.OFFERS_DEFLATE, raw.DEFLATED):
+        yield [
+            GuestRequest(0, raw.handshake("[::1]:7777", offer), b""),
+            *(request._replace(kind=raw.FINAL | flag | raw.TEXT) for request in playing),
+            GuestRequest(
+                0, raw.frame(b'{"type":', raw.TEXT) + raw.frame(b'"hello"}', raw.FINAL), b""
+            ),
+            GuestRequest(raw.FINAL | raw.PING, b"still open", b""),
+            GuestRequest(raw.FINAL | raw.CLOSE, (1000).to_bytes(2), b""),
+        ]
+
+
+def _feed_socket(requests: list[GuestRequest], sandbox: Sandbox) -> bool:
+    def framed(request: GuestRequest) -> bytes:
+        payload = raw.deflate(request.message) if request.kind & raw.DEFLATED else request.message
+        return raw.frame(payload, request.kind) if request.kind else payload
+
+    responses = _exchange([*map(framed, requests)], sandbox)
+    return b"still open" in responses and b'"type":"error"' not in responses
+
+
+def _exchange(writes: list[bytes], sandbox: Sandbox) -> bytearray:
+    """Make the writes on one connection, and return all that the node has sent."""
     responses = bytearray()
 
     async def read(stream: trio.SocketStream) -> None:
@@ -140,25 +185,20 @@ def _feed_http(requests: list[GuestRequest], sandbox: Sandbox) -> bool:
             address = await sandbox.serve(http.handle, nursery)
             async with await trio.open_tcp_stream(*address) as stream:
                 nursery.start_soon(read, stream)
-                for _, head, body in requests[:REQUESTS_MAX]:
-                    signed = GUEST.sign(body)
+                for data in writes[:REQUESTS_MAX]:
                     with suppress(trio.BrokenResourceError), trio.move_on_after(REQUEST_SECONDS):
-                        await stream.send_all(
-                            head.replace(BODY_LENGTH, b"%d" % len(signed)) + signed
-                        )
+                        await stream.send_all(data)
                     await trio.sleep(REQUEST_SECONDS)
 
     sandbox.run_async(main)
-    # A well-formed request can still be for a roll that does not exist, or for the owner's route.
-    return b"HTTP/1.1 200" in responses and b"HTTP/1.1 400" not in responses
+    return responses
 
 
 def _gateway_seeds() -> Iterator[list[GuestRequest]]:
     playing, reading = _requests()
     control = (FrameKind.PING, FrameKind.SEAT, FrameKind.CANCEL)
     yield [
-        playing[0],
-        playing[-1],
+        *playing[:3],
         *reading,
         *(GuestRequest(kind, bytes(96), b"") for kind in control),
     ]
@@ -175,15 +215,18 @@ def _feed_gateway(requests: list[GuestRequest], sandbox: Sandbox) -> bool:
             nursery.start_soon(gateway.run)
             await trio.sleep(1)
             client = await LinkClient(STRANGER).connect(session)
-            for kind, head, body in requests[:REQUESTS_MAX]:
+            for request in requests[:REQUESTS_MAX]:
+                kind, head, body = request
+                request_id = -1 if kind == FrameKind.GET else REQUESTS_MAX
                 session.publish(TOPIC, client.id + head + body)  # Anyone can publish this.
                 session.publish(TOPIC, GUEST_HEADER.pack(head, HANDSHAKE) + body)
-                client.send(kind, head + b"\n" + GUEST.sign(body))  # type: ignore[arg-type]
+                client.send(kind, request.message, request_id)  # type: ignore[arg-type]
                 await trio.sleep(REQUEST_SECONDS)
             return len(gateway._links) == 1
 
     return sandbox.run_async(main)
 
 
-GUEST_HTTP = Target(list[GuestRequest], _http_seeds, _feed_http, weight=3)
+GUEST_HTTP = Target(list[GuestRequest], _http_seeds, _feed_http, weight=2)
+GUEST_SOCKET = Target(list[GuestRequest], _socket_seeds, _feed_socket, weight=3)
 GUEST_GATEWAY = Target(list[GuestRequest], _gateway_seeds, _feed_gateway, weight=2)

@@ -34,6 +34,7 @@ TARGETS: dict[str, Target[Any]] = {
     "mqtt": relays.MQTT,
     "rendezvous": relays.RENDEZVOUS,
     "guest-http": guests.GUEST_HTTP,
+    "guest-socket": guests.GUEST_SOCKET,
     "guest-gateway": guests.GUEST_GATEWAY,
     "invites": invites.INVITES,
     "discovery": invites.DISCOVERY,

@@ -6,17 +6,19 @@ from collections import Counter
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import TypeAlias
+from urllib.parse import parse_qsl
 
 import trio
 
 from consensus.encoding import digest
-from netsim.tiers.browser import Browser, Json, RefusedError
+from netsim.tiers.browser import Browser, Json
+from netsim.tiers.live_protocol import RefusedError
 from netsim.tiers.phone import Phone
 from node.game.craps.bets import CrapsBet
 from node.game.operations import Operation, PlaceBet, Ready, Roll, Sit
 from node.storage.keystore import Keys
 from node.web.guests import pass_digest
-from node.web.routes import API, EVENT_STREAM
+from tests.harness.raw_socket import opening
 from transport.base import parse_address
 
 STAKE = 5
@@ -41,20 +43,18 @@ class Guest:
         keys = Keys(digest("crowd", number.to_bytes(2)))
         key = keys.identity.public_key.hex()
         self.query = f"as={key}&pass={key}{keys.sign_link(pass_digest(code[0])).hex()}"
-        self.phone = Phone(keys, f"Guest {number}", *code, lambda _state: self._changed.set())
-        self.phone.browser = Browser(source, keeps_alive=True)
+        self._changed, self._rng = trio.lowlevel.ParkingLot(), random.Random(number)
+        self.phone = Phone(keys, f"Guest {number}", *code, self._changed.unpark_all)
+        self.phone.browser = Browser(source)
         self.problems = Counter[str]()
         self.taps: list[tuple[float, float]] = []
-        self._changed, self._rng = trio.Event(), random.Random(number)
         self._height = 0  # That of the block with the last tap.
 
     async def see(self, condition: Callable[[Json], object] = bool) -> Json:
         """Wait until the phone shows a table view that satisfies `condition`, and return it."""
-        while not (self.phone.state and condition(self.phone.state["view"])):
-            self._changed = trio.Event()
-            await self._changed.wait()
-        view: Json = self.phone.state["view"]
-        return view
+        while not (self.phone.document and condition(self.phone.view)):
+            await self._changed.park()
+        return self.phone.view
 
     async def sit(self) -> None:
         """Wait to be admitted to a running table, and sit down."""
@@ -67,7 +67,7 @@ class Guest:
         """Make two bets and press Ready, at random moments within `seconds`."""
         start, before = trio.current_time(), await self.see()
         roll, expected = before["rolls"] + 1, _stakes(before)
-        line = CrapsBet.COME if self.phone.state["point"] else CrapsBet.PASS
+        line = CrapsBet.COME if self.phone.document["point"] else CrapsBet.PASS
         bets = [PlaceBet(0, kind, 0, STAKE, roll) for kind in (line, CrapsBet.FIELD)]
         taps: list[Operation] = [*bets, Ready(0, 0, roll)]
         moments = sorted(self._rng.uniform(0, seconds) for _ in taps)
@@ -84,9 +84,9 @@ class Guest:
         if view["shooter"] == view["me"] and view["rolls"] < roll:
             await self._tap(Roll(0, roll))
         await self.see(lambda view: view["rolls"] >= roll)
-        state = self.phone.state
+        state = self.phone.document
         is_proved = state.get("proof") and state["proof"]["height"] >= self._height
-        self.problems["proofs_missing"] += not (is_proved and state.get("account_proof"))
+        self.problems["proofs_missing"] += not (is_proved and "account_proof" in state["seat"])
 
     async def _tap(self, operation: Operation) -> bool:
         start = trio.current_time()
@@ -94,7 +94,7 @@ class Guest:
         try:
             _, (result,) = await self.phone.submit([operation])
         except RefusedError as error:
-            result = {"refused": f"status {error.status}"}
+            result = {"refused": f"error {error.code}"}
         if result["refused"]:
             self.problems.update(("taps_lost", f"tap: {result['refused']}"))
             return False
@@ -104,18 +104,19 @@ class Guest:
 
 
 def _stakes(view: Json) -> int:
-    return sum(bet["stake"] for bet in view["players"][view["me"]]["bets"])
+    return sum(bet["stake"] for bet in view["players"][str(view["me"])]["bets"])
 
 
 async def never_read(address: str, source: str, query: str) -> None:
-    """Open another event stream every second with `query`, and read none of them."""
-    request = f"GET {API}/table?{query} HTTP/1.1\r\nHost: {address}\r\nAccept: {EVENT_STREAM}"
+    """Open another live socket every second with `query`, and read none of them."""
+    fields = dict(parse_qsl(query))
+    request = opening(address, {"key": fields.get("as", ""), "pass": fields.get("pass", "")})
 
     async def hold() -> None:
         with suppress(OSError, trio.BrokenResourceError):
             stream = await trio.open_tcp_stream(*parse_address(address), local_address=source)
             async with stream:
-                await stream.send_all(f"{request}\r\n\r\n".encode())
+                await stream.send_all(request)
                 await trio.sleep(60)
 
     async with trio.open_nursery() as nursery:
@@ -134,13 +135,13 @@ async def ask_without_end(address: str, source: str, query: str) -> None:
 
 
 def take_counts(guests: Sequence[Guest]) -> Counter[str]:
-    """Return the guests' problems, `streams_cut` and `bytes` since the last call."""
-    counts = Counter(streams_cut=0, taps_lost=0, proofs_missing=0, bets_lost_or_doubled=0)
+    """Return the guests' problems, `sockets_cut` and `bytes` since the last call."""
+    counts = Counter(sockets_cut=0, taps_lost=0, proofs_missing=0, bets_lost_or_doubled=0)
     for guest in guests:
         browser = guest.phone.browser
-        counts.update(guest.problems, streams_cut=browser.streams_ended.pop("table", 0))
+        counts.update(guest.problems, sockets_cut=browser.sockets_ended)
         counts["bytes"] += browser.received
         counts["proofs_missing"] += guest.phone.proofs_missing
-        browser.received = guest.phone.proofs_missing = 0
+        browser.received = browser.sockets_ended = guest.phone.proofs_missing = 0
         guest.problems.clear()
     return counts

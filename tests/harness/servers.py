@@ -30,6 +30,7 @@ START_TIMEOUT_SECONDS = 30
 POLL_SECONDS = 0.02
 BINDING_REQUEST = bytes.fromhex("000100002112a442") + bytes(12)
 PACKAGES = {
+    "caddy": "caddy",
     "mosquitto": "mosquitto",
     "nats-server": "nats-server",
     "nginx": "nginx",

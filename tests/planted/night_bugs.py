@@ -14,6 +14,7 @@ from node.group.table_place import TablePlace
 from node.results import standings
 from node.results.result_exchange import ResultExchange
 from node.web.app_state import AppState
+from node.web.channel import Message
 from node.web.feed import TableFeed, Viewer
 from node.web.guests import Guest, GuestServer
 from node.web.requests import ForwardAction
@@ -105,19 +106,23 @@ def _fallback_unannounced(patcher: Patcher) -> None:
     async def start_table(self: GuestServer, _table: object) -> None:
         self._app.set(AppState())
 
-    patcher.patch(GuestServer, "_start_table", start_table)
+    patcher.patch(GuestServer, "_follow_table", start_table)
 
 
 @bug("stream-stays-behind", rule="phone", scenario=NIGHT, seeds=5)
 def _stream_stays_behind(patcher: Patcher) -> None:
-    """An open event stream keeps showing the table that has ended."""
-    next_event = TableFeed._next_event
+    """An open live socket keeps showing the table that has ended."""
+    next_message, ended = TableFeed.next_message, list[Viewer]()
 
-    def keep_ended(self: TableFeed, member: bytes, viewer: Viewer) -> bytes:
-        has_ended = member and viewer.table and viewer.table["view"]["ended"]
-        return b"" if has_ended else next_event(self, member, viewer)
+    def keep_ended(self: TableFeed, viewer: Viewer) -> Message:
+        if any(each is viewer for each in ended):
+            return ()
+        message = next_message(self, viewer)
+        if viewer.member and (table := viewer.table()) and table["view"]["ended"]:
+            ended.append(viewer)
+        return message
 
-    patcher.patch(TableFeed, "_next_event", keep_ended)
+    patcher.patch(TableFeed, "next_message", keep_ended)
 
 
 @bug("stacks-not-carried", rule="standings", scenario=NIGHT, seeds=5)

@@ -35,7 +35,7 @@ node combines some of these. One more of a kind at each idle node exceeds its li
 CROWD_SIZES = (16, 64, 256, 1_000)
 PHONE_KB_MAX = 50
 """What a phone may receive for each roll, in a crowd of any size."""
-CROWD_LOSSES = ("streams_cut", "taps_lost", "proofs_missing", "bets_lost_or_doubled")
+CROWD_LOSSES = ("sockets_cut", "taps_lost", "proofs_missing", "bets_lost_or_doubled")
 MUTATED_AREAS = tuple(area for area in AREAS if area not in {"consensus", "replica"})
 """The planted bugs and Twins test the checks of those two. `make mutants` covers all areas."""
 KILLS_MIN = 1_000
@@ -96,7 +96,7 @@ SINGLE_RUNS = ("processes", "thousand", "tenthousand")
 
 TEST_PROGRAMS = (
     "npm", "chromium", "firefox-esr", "WebKitWebDriver", "Xvfb", "nft", "mosquitto", "nats-server",
-    "nginx", "turnserver", "strace",
+    "nginx", "caddy", "turnserver", "strace",
 )  # fmt: skip
 """Without one of these, the extended tests would fail, hours after the check has started."""
 

@@ -23,7 +23,7 @@ async def listener_with_queue(stack: ExitStack) -> tuple[trio.SocketListener, li
 async def test_waiting_connections_are_accepted_in_one_step(batch_max: int) -> None:
     with ExitStack() as stack:
         plain, clients = await listener_with_queue(stack)
-        async with BatchListener(plain, room=lambda: batch_max, sheds=bool) as listener:
+        async with BatchListener(plain, room=lambda: batch_max, sheds=lambda *_: True) as listener:
             streams = [await listener.accept()]
             with trio.CancelScope() as scope:
                 scope.cancel()  # The next checkpoint ends the loop.
@@ -37,7 +37,7 @@ async def test_waiting_connections_are_accepted_in_one_step(batch_max: int) -> N
 async def test_connections_are_shed_only_while_the_queue_is_longer_than_a_batch() -> None:
     with ExitStack() as stack:
         plain, clients = await listener_with_queue(stack)
-        async with BatchListener(plain, room=lambda: 60, sheds=bool) as listener:
+        async with BatchListener(plain, room=lambda: 60, sheds=lambda *_: True) as listener:
             for _ in range(61):
                 stack.enter_context((await listener.accept()).socket)
             assert {client.recv(1) for client in clients[61:]} == {b""}

@@ -38,6 +38,10 @@ def describe(error: BaseException) -> str:
             return describe(error.exceptions[0])
         case ssl.SSLCertVerificationError():
             return f"its certificate is not trusted ({getattr(error, 'verify_message', error)})"
+        case ssl.SSLError(reason="WRONG_VERSION_NUMBER" | "RECORD_LAYER_FAILURE"):
+            return "it does not use TLS (https) on that port"
+        case ssl.SSLError(reason=str(reason)):
+            return f"the TLS connection failed ({reason.lower().replace('_', ' ')})"
         case ConnectionRefusedError():
             return "it refused the connection"
         case ProtocolError():

@@ -4,8 +4,8 @@ import { fill, formatList } from "./lib/format.js";
 import { isOnSite, linkedTable } from "./lib/site.js";
 import { app, game, onRedraw, setApp } from "./lib/store.js";
 import { becomeTableScreen, hasControls, isBigScreen, isOwner } from "./lib/viewer.js";
-import { watchApp } from "./net/api.js";
 import { isLinkSupported } from "./net/link.js";
+import { followApp } from "./net/live.js";
 import { renderOverlay, warningList } from "./panels/notices.js";
 import { endedScreen } from "./panels/program.js";
 import * as home from "./screens/home/home.js";
@@ -77,23 +77,9 @@ function onApp(next) {
   if (!wasAtTable && next.stage === "table") {
     if (next.is_table) becomeTableScreen();
     if (isBigScreen) arrangeBigScreen();
-    connect({
-      comesFromLobby: lobbyState.hasShownLobby,
-      onGuestUpdate: continueJoining,
-      onDisconnect: followApp,
-    });
+    connect({ comesFromLobby: lobbyState.hasShownLobby, onGuestUpdate: continueJoining });
   }
   draw();
-}
-
-let isFollowing = false;
-
-/** Follow the app's state. A lost connection to the table may mean that the stage has changed. */
-async function followApp() {
-  if (isFollowing) return;
-  isFollowing = true;
-  await watchApp(onApp);
-  isFollowing = false;
 }
 
 /** Of the features that the page needs, these came last to Chrome, Firefox and Safari. */
@@ -105,10 +91,15 @@ const isBrowserSupported = () =>
 /** Follow the app, or say why the page cannot. On a static site, say which relays it contacts. */
 async function start() {
   const isSupported = isBrowserSupported() && (!linkedTable || (await isLinkSupported()));
-  if (isSupported && !isOnSite) return followApp();
+  const listener = {
+    onApp,
+    onBlocked: () => showGreeting("noSocket"),
+    onShutOut: () => (app ? location.reload() : showGreeting("noLink")),
+  };
+  if (isSupported && !isOnSite) return followApp(listener);
   const key = !isSupported ? "unsupported" : linkedTable ? "searching" : "noLink";
   showGreeting(key);
-  if (key === "searching") followApp();
+  if (key === "searching") followApp(listener);
 }
 
 /** @param {Parameters<typeof greeting>[0]} key */

@@ -46,6 +46,19 @@ declare global {
       ? (T & { error?: undefined }) | (Failure & { [index: number]: undefined })
       : Either<T, Failure>;
 
+  type NodeMessage = Api<"NodeMessage">;
+  type ClientMessage<Type> = Partial<Extract<Schemas["ClientMessage"], { type: Type }>>;
+  /** The fields that the sender of a request on the live socket chooses. */
+  type SocketRequest<Type> = Omit<ClientMessage<Type>, "type" | "id">;
+  /** The result of each type of request. */
+  interface SocketResults {
+    operations: Api<"OperationResult">[];
+    action: Api<"OperationResult">[];
+    join: Api<"JoinReply">;
+    payout_proof: Api<"PayoutProof">;
+    seat_proof: Api<"SeatProof">;
+  }
+
   type Operation = Extract<Schemas[keyof Schemas], { op: string }>;
   type NextGameRequest = Partial<Schemas["NextGame"]>;
 

@@ -39,6 +39,15 @@ declare global {
   type App = Api<"AppState"> & { isOffline?: boolean };
   /** A server of the API. The object is replaced whenever the page switches servers. */
   type Server = { url: string; requests: AbortController };
+  /** The page's end of what carries a live socket: a WebSocket, or a link through a relay. */
+  interface Channel {
+    /** Closes the channel. No message arrives after that. */
+    signal: AbortSignal;
+    onOpen: (send: (text: string) => void) => void;
+    onMessage: (text: string) => void;
+    onClose: () => void;
+    isAwaitingReply: () => boolean;
+  }
   type TableState = PageState & { server: Server };
   /** The table in the link, which every page on a static site has once it has started. */
   type LinkedTable = NonNullable<typeof linkedTable>;
@@ -125,10 +134,8 @@ declare global {
 
   /** A batch of operations that a node has replied to. */
   interface Submitted {
-    /** One result for each operation, or none if they are not final yet. */
-    reply: OrFailure<Api<"OperationResult">[]>;
-    /** Waits for the results. */
-    askAgain?: () => Promise<Submitted["reply"]>;
+    /** One for each operation. */
+    results: OrFailure<Api<"OperationResult">[]>;
     /** A guest's signed action. */
     envelope?: Bytes;
   }

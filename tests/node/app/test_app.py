@@ -8,7 +8,7 @@ import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from urllib.error import HTTPError
-from urllib.parse import urlsplit
+from urllib.parse import parse_qs, urlsplit
 from urllib.request import urlopen
 
 import psutil
@@ -28,6 +28,7 @@ from tests.harness.servers import LOOPBACK, Authority, Server, running_nats
 from tests.node.processes import is_node_running, wait_until
 from tests.node.web.apps import TIMEOUT_SECONDS, UNTIMED_RULES, App, roll_once, running_app
 from tests.node.web.conftest import Visit, play_one_roll, read_page_url, start_node, store_table
+from tests.node.web.live_client import call_once
 from tests.node.web.playing import sit
 from tests.ports import free_address
 
@@ -68,8 +69,9 @@ def test_name_from_the_lobby_is_not_approved_in_the_next_game(start_app: StartAp
 
     def ask_as_gus(keys: Keys, chain: str) -> None:
         join = sign_join(keys, bytes.fromhex(chain), Join(member_of(keys, "Gus"), guest=1))
-        url = f"http://127.0.0.1:{link.port}/api/v1/join?chain={chain}&{link.fragment}"
-        urlopen(url, join, timeout=TIMEOUT_SECONDS).close()
+        (invite,) = parse_qs(link.fragment)["invite"]
+        url = f"http://127.0.0.1:{link.port}/"
+        assert call_once(url, "join", chain=chain, invite=invite, envelope=join)["status"]
 
     ask_as_gus(Keys(bytes([1] * 32)), lobby["chain"])
     ben.join_lobby("Ben", lobby["link"])
@@ -260,8 +262,9 @@ def test_phone_and_computer_that_joined_before_the_switch_to_internet_play_stay(
 
     def ask_as_gus(chain: str) -> None:
         join = sign_join(gus, bytes.fromhex(chain), Join(member_of(gus, "Gus"), guest=1))
-        url = f"http://127.0.0.1:{link.port}/api/v1/join?chain={chain}&{link.fragment}"
-        urlopen(url, join, timeout=TIMEOUT_SECONDS).close()
+        (invite,) = parse_qs(link.fragment)["invite"]
+        url = f"http://127.0.0.1:{link.port}/"
+        assert call_once(url, "join", chain=chain, invite=invite, envelope=join)["status"]
 
     ben.join_lobby("Ben", lobby["link"])
     ask_as_gus(lobby["chain"])

@@ -118,7 +118,7 @@ def test_address_gets_its_seats_only_once(way: str) -> None:
     if way == "next table":
         ann.desk.clear(ann.roster)
         pass_time(ann, RETURN_MS)
-    assert f"joined from {OFFICE}, so Ann has been asked" in ask("late")
+    assert "joined from your address, so Ann has been asked" in ask("late")
     assert ("late" in ann.listed, asking(ann)) == (False, [OFFICE])
     assert ask("p0") == ann.ask("other", 1, source="192.0.2.8") == ""
     ann.desk.addresses.set_state(OFFICE, "declined")

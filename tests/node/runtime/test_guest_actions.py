@@ -12,8 +12,7 @@ from node.game.receipts import DONE, BlockResult, ReceiptCode
 from node.replica.guest_budget import GUEST_ACTION_BYTES_MAX, GUEST_ACTIONS_AHEAD_MAX
 from node.replica.membership import Membership, new_member
 from node.replica.mempool import Action, sign_action
-from node.runtime.guest_actions import GuestActions
-from node.runtime.submissions import BRIEF_WAIT_SECONDS
+from node.runtime.guest_actions import GAP_TIMEOUT_SECONDS, RESULT_TIMEOUT_SECONDS, GuestActions
 
 KEY = SigningKey(b"k" * 32)
 GUEST = 3
@@ -55,23 +54,21 @@ async def test_executed_action_whose_result_is_forgotten_is_not_reported_as_drop
     assert running.take() == restarted.take() == []
 
 
-async def test_one_request_of_each_kind_waits_and_none_for_long_behind_a_gap(
+async def test_one_request_for_each_action_waits_and_none_for_long_behind_a_gap(
     autojump_clock: trio.abc.Clock,
 ) -> None:
     guest_actions = GuestActions(lambda: None)
 
-    async def forward_briefly(action: Action) -> None:
-        assert await guest_actions.forward(action, final_seq=0, is_brief=True) == (0, ())
-
     async with trio.open_nursery() as nursery:
         for seq in (2, 2, 3):
             nursery.start_soon(assert_result_is_unknown, guest_actions, make_action(seq, Sit(0)), 0)
-            nursery.start_soon(forward_briefly, make_action(seq, Sit(0)))
         await trio.testing.wait_all_tasks_blocked()
         assert len(nursery.child_tasks) == 2
-    assert trio.current_time() == BRIEF_WAIT_SECONDS
-    await forward_briefly(make_action(1, Sit(0)))
-    assert trio.current_time() == 2 * BRIEF_WAIT_SECONDS
+    assert trio.current_time() == GAP_TIMEOUT_SECONDS
+    for seq in 1, 3:  # The first closes the gap.
+        with pytest.raises(OperatorError, match="send it again"):
+            await guest_actions.forward(make_action(seq, Sit(0)), final_seq=0)
+    assert trio.current_time() == pytest.approx(GAP_TIMEOUT_SECONDS + 2 * RESULT_TIMEOUT_SECONDS)
 
 
 @pytest.mark.parametrize("is_replaced", [False, True])

@@ -5,7 +5,6 @@ import os
 import re
 import subprocess
 import sys
-import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
@@ -16,9 +15,9 @@ from urllib.request import Request, urlopen
 from node.storage.app_settings import update_app_settings
 from node.storage.config import DataDir, write_config
 from node.storage.keystore import Keys, create_keys
-from node.web.patches import apply_patch, assemble
 from tests.fork_server import QuickPopen
 from tests.node.processes import wait_until
+from tests.node.web.live_client import LiveClient
 from tests.ports import free_ports
 
 TIMEOUT_SECONDS = 40
@@ -91,14 +90,10 @@ class App:
     def wait_for(self, condition: Callable[[State], object]) -> State:
         """Return the first state of the app that satisfies `condition`."""
         state: State = {}
-        heartbeats = 0
-        with urlopen(self.request("app", Accept="text/event-stream")) as events:
-            for line in events:
-                if line.startswith(b"data:") and condition(state := json.loads(line[5:])):
+        with LiveClient(self.link) as client:
+            for message in client.messages(TIMEOUT_SECONDS):
+                if message["type"] == "app" and condition(state := message["state"]):
                     return state
-                heartbeats += line.startswith(b":")
-                if heartbeats > 14:
-                    break
         raise AssertionError(f"the app stays in the state {state}")
 
     def wait_for_stage(self, stage: str) -> State:
@@ -107,16 +102,10 @@ class App:
     def wait_for_view(self, condition: Callable[[State], object]) -> State:
         """Return the first view of the table that satisfies `condition`."""
         view: State = {}
-        document: State = {}
-        deadline = time.monotonic() + TIMEOUT_SECONDS
-        with urlopen(self.request("table", Accept="text/event-stream")) as events:
-            for line in events:
-                if line.startswith(b"data:"):
-                    document = apply_patch(document, json.loads(line[5:]))
-                    if condition(view := assemble(document)["view"]):
-                        return view
-                if time.monotonic() > deadline:
-                    break
+        with LiveClient(self.link) as client:
+            for message in client.messages(TIMEOUT_SECONDS):
+                if message["type"] == "table" and condition(view := client.state["view"]):
+                    return view
         raise AssertionError(f"the table stays in the state {view}")
 
     def open_lobby(self, nickname: str = "Anna", **settings: object) -> State:

@@ -28,6 +28,7 @@ from node.storage.config import DataDir
 from node.storage.keystore import Keys
 from tests.fork_server import QuickPopen
 from tests.node.web.apps import App, create_player, running_app
+from tests.node.web.live_client import LiveClient
 from tests.ports import free_ports
 
 if TYPE_CHECKING:
@@ -38,6 +39,8 @@ TIMEOUT_SECONDS = 40
 PHONE: ViewportSize = {"width": 390, "height": 760}
 CONNECTIONS_PER_BROWSER = 6
 """The number of connections that a browser opens to one server."""
+NETWORK_ERROR = re.compile("net::ERR_|Connection closed before receiving a handshake response")
+"""What Chromium logs for a request or a WebSocket whose connection fails."""
 BITCRAPS = (sys.executable, "-m", "node")
 GUEST_INVITES: dict[str, str] = {}
 """The guest invite of each guest server that a fixture has started, by the server's URL."""
@@ -102,10 +105,8 @@ def single_node_table(
 
 def wait_for_table(address: str) -> None:
     """Block until the web server at `address` has received the table from its node."""
-    base, _, secret = address.partition("#")
-    headers = {"Authorization": f"Bearer {secret}", "Accept": "text/event-stream"}
-    with urlopen(Request(f"{base}api/v1/table", headers=headers)) as events:
-        assert any(line.startswith(b"data:") for line in events)
+    with LiveClient(address) as client:
+        client.next("table")
 
 
 def roll_count(address: str) -> int:
@@ -247,7 +248,7 @@ def visit(browser: Browser) -> Iterator[Visit]:
             # Some tests cause network errors on purpose.
             lambda message: errors.extend(
                 [f"{message.text} {message.location}"]
-                if message.type == "error" and "net::ERR_" not in message.text
+                if message.type == "error" and not NETWORK_ERROR.search(message.text)
                 else []
             ),
         )

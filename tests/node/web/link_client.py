@@ -51,7 +51,7 @@ class LinkClient:
         self._receiving, self._sending = self._noise.split()
         return self
 
-    def send(self, kind: FrameKind, content: bytes = b"/\n", request_id: int = -1) -> bytes:
+    def send(self, kind: FrameKind, content: bytes = b"/", request_id: int = -1) -> bytes:
         header = GUEST_FRAME.pack(kind, self.sent if request_id < 0 else request_id)
         record = self._sending.encrypt(self.sent, header + content)
         datagram = GUEST_HEADER.pack(self.id, self.sent) + record

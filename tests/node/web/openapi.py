@@ -1,14 +1,17 @@
 """Generates the OpenAPI document of the HTTP API from the declarations of its requests."""
 
 import inspect
+import operator
 from collections.abc import Iterator, Sequence
+from functools import reduce
 from typing import Any
 
 import msgspec
 
 from node.control.api import ALL_FIELDS, Callers, Route, reply_type
 from node.web.http import JSON, STATUSES, ErrorReply
-from node.web.routes import API, EVENT_STREAM, body_type, url_fields
+from node.web.messages import Hello, LiveRequest, NodeMessage
+from node.web.routes import API, body_type, url_fields
 
 _SECURITY: dict[Callers, list[dict[str, list[str]]]] = {
     Callers.OWNER: [{"token": []}],
@@ -18,9 +21,12 @@ _SECURITY: dict[Callers, list[dict[str, list[str]]]] = {
 
 
 def openapi(routes: Sequence[Route]) -> dict[str, Any]:
-    """Return the OpenAPI document of the routes that have an HTTP method."""
+    """Return the OpenAPI document of the routes that have an HTTP method, and of messages."""
     served = [route for route in routes if route.method]
     types = [ErrorReply, *(kind for route in served for kind in _types_of(route))]
+    live = [route.request for route in routes if issubclass(route.request, LiveRequest)]
+    messages = {"ClientMessage": reduce(operator.or_, live, Hello), "NodeMessage": NodeMessage}
+    types += [*messages.values(), *map(reply_type, live)]
     schemas, components = msgspec.json.schema_components(
         types, ref_template="#/components/schemas/{name}"
     )
@@ -28,6 +34,7 @@ def openapi(routes: Sequence[Route]) -> dict[str, Any]:
         if "description" in component:
             component["description"] = inspect.cleandoc(component["description"])
     schema_of = dict(zip(map(repr, types), schemas, strict=True))
+    components |= {name: schema_of[repr(kind)] for name, kind in messages.items()}
     paths: dict[str, dict[str, object]] = {}
     for route in served:
         paths.setdefault(route.path, {})[route.method.lower()] = _operation(route, schema_of)
@@ -55,7 +62,7 @@ def openapi(routes: Sequence[Route]) -> dict[str, Any]:
 
 def _types_of(route: Route) -> Iterator[object]:
     yield from (field.type for field in url_fields(route))
-    if body_type(route) not in {None, bytes}:
+    if body_type(route) is not None:
         yield body_type(route)
     if not route.media_type:
         yield reply_type(route.request)
@@ -70,8 +77,6 @@ def _operation(route: Route, schema_of: dict[str, Any]) -> dict[str, object]:
         if route.media_type
         else {JSON: {"schema": schema_of[repr(reply_type(route.request))]}}
     )
-    if hasattr(route.request, "events"):
-        content[EVENT_STREAM] = text
     errors = {str(status): {"$ref": "#/components/responses/Error"} for status in STATUSES.values()}
     operation: dict[str, object] = {
         "operationId": route.request.__name__,
@@ -90,13 +95,7 @@ def _operation(route: Route, schema_of: dict[str, Any]) -> dict[str, object]:
         ],
         "responses": {"200": {"description": summary, "content": content}, **errors},
     }
-    if (body := body_type(route)) is bytes:
-        binary = {"schema": {"type": "string", "format": "binary"}}
-        operation["requestBody"] = {
-            "required": True,
-            "content": {"application/octet-stream": binary},
-        }
-    elif body is not None:
+    if (body := body_type(route)) is not None:
         fields = msgspec.structs.fields(route.request)
         operation["requestBody"] = {
             "required": route.body != ALL_FIELDS or any(field.required for field in fields),

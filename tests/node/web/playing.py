@@ -5,6 +5,8 @@ from collections.abc import Callable
 
 from playwright.sync_api import Locator, Page, expect
 
+from tests.node.web.interception import Interceptor
+
 Press = Callable[[Locator], None]
 TAP_ALL_JS = "(selectors) => selectors.forEach((css) => document.querySelector(css).click())"
 """Clicks several elements in one JavaScript task, faster than a person could."""
@@ -15,6 +17,7 @@ TAP_JS = """async (chips) => {
   const operation = chips > 0 ? op.bet("field", chips) : op.reduce("field", -chips);
   submit([operation]).then((height) => (accepted[index] = height > 0));
 }"""
+ROUND_TRIP_JS = "import('/net/requests.js').then((m) => m.askOnce('seat_proof', { chain: '' }))"
 TOO_MUCH = 1_000_000
 
 
@@ -52,11 +55,11 @@ def bet_on_field(phone: Page, chips: int) -> None:
     expect(chip).to_have_class(re.compile(r"^my-chip p[0-7]( striped)?$"))
 
 
-def tap(page: Page, chips: int) -> None:
-    """Change the field bet, and wait until the node has replied that it has the operation."""
-    with page.expect_response(lambda reply: "brief=" in reply.url or "key=" in reply.url) as sent:
-        page.evaluate(TAP_JS, chips)
-    assert sent.value.ok
+def tap(wire: Interceptor, chips: int, kind: str = "action") -> None:
+    """Change the field bet, and wait until the node has answered a request that was sent later."""
+    with wire.expect(kind):
+        wire.page.evaluate(TAP_JS, chips)
+    assert "error" not in wire.page.evaluate(ROUND_TRIP_JS)
 
 
 def place_first_bet(page: Page) -> None:

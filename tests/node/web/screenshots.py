@@ -3,14 +3,12 @@
 The script runs four nodes and four scripted guests, and shows Anna's seat in a browser.
 """
 
-import json
 import sys
 import tempfile
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 from pathlib import Path
-from urllib.request import urlopen
 
 import trio
 from playwright.sync_api import Page, sync_playwright
@@ -28,6 +26,7 @@ from node.storage.table_file import load_table
 from node.views.table import TableView
 from tests.harness.chromium import CHROMIUM, CHROMIUM_ARGS
 from tests.harness.scripted_guests import ScriptedGuest, start_guest_server
+from tests.node.web.live_client import call_once
 
 SIZES = {"laptop": (1280, 800), "phone": (390, 844), "small-phone": (320, 640)}
 COMPUTERS = ("Anna", "Ben", "Carla", "Dev")
@@ -49,10 +48,9 @@ ROLLS_MIN = 5
 ANIMATION_MS = 700
 
 
-def post_action(guest_link: str, envelope: bytes) -> None:
+def send_action(guest_link: str, envelope: bytes) -> None:
     """Send a guest's action to a guest server, and assert success."""
-    with urlopen(f"{guest_link.partition('#')[0]}api/v1/actions", envelope) as response:
-        results = json.load(response)
+    results = call_once(guest_link, "action", envelope=envelope)
     assert not any(result["refused"] for result in results), results
 
 
@@ -68,7 +66,7 @@ class Players:
     async def _submit(self, slot: int, *operations: Operation) -> None:
         name = (await self._node.view()).players[slot].name
         if name in self._guests:
-            post_action(self._guest_link, self._guests[name].sign(*operations))
+            send_action(self._guest_link, self._guests[name].sign(*operations))
         else:
             await self._nodes[name].submit(operations)
 
@@ -173,7 +171,7 @@ async def open_game(
             guest.name = name
             for node in nodes.values():
                 await node.submit((Admit(guest.join, (await node.view()).buy_in, ()),))
-            post_action(guest_link, guest.sign(Sit(0)))
+            send_action(guest_link, guest.sign(Sit(0)))
         yield address, Players(nodes, guests, guest_link), processes
 
 

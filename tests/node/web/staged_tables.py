@@ -1,4 +1,4 @@
-"""Invented tables, and an event stream that shows them on a page without a node."""
+"""Invented tables, and a live socket that shows them on a page without a node."""
 
 from collections.abc import Callable, Iterator
 from importlib import resources
@@ -26,26 +26,52 @@ BET_KEYS = {
     area.name: (area.kind, area.number) for area in game_page_state(RULES, TABLE).betting_areas
 }
 DICE = ((3, 2), (6, 1), (2, 2), (3, 1), (4, 2), (5, 4), (4, 4))
-STREAMS_JS = """
-const streams = {};
-const open = (name) =>
-  (streams[name] ??= new TransformStream({}, {}, { highWaterMark: Infinity }));
-window.sendEvent = (name, json) => {
-  const writer = open(name).writable.getWriter();
-  writer.write(new TextEncoder().encode(`data: ${json}\\n\\n`));
-  writer.releaseLock();
-};
-window.posted = [];
-window.fetch = async (url, { method, body } = {}) => {
-  const path = url.replace("/api/v1/", "").split("?key=")[0];
-  if (method === "POST") posted.push([path, JSON.parse(body ?? "{}")]);
-  const [, name] = /v1.(app|table)(?:\\?|$)/.exec(url) ?? [];
-  return name ? new Response(open(name).readable) : Response.json({ error: "" });
-};
-window.vibrations = [];
-navigator.vibrate = (pattern) => vibrations.push([pattern].flat()[0]);
+STAGED_NODE_JS = """(() => {
+  const states = [];
+  let socket;
+  const push = (message) => socket?.onmessage({ data: JSON.stringify(message) });
+  window.sendEvent = (type, json) => {
+    const reset = !states.some((earlier) => earlier.type === "table");
+    const state = JSON.parse(json);
+    states.push(type === "app" ? { type, state } : { type, patch: state, reset });
+    push(states.at(-1));
+  };
+  window.posted = [];
+  window.holdsReplies = false;
+  window.WebSocket = class {
+    constructor() {
+      queueMicrotask(() => this.onopen());
+      this.heartbeats = setInterval(() => push({ type: "heartbeat" }), 1000);
+    }
+    async send(text) {
+      const { type, id, operations, envelope } = await JSON.parse(text);
+      if (type === "hello") {
+        socket = this;
+        return states.forEach(push);
+      }
+      if (operations || envelope) {
+        posted.push([type, operations ?? envelope]);
+        window.reply = (result) => push({ type: "reply", id, result: [result] });
+        if (holdsReplies) return;
+      }
+      push({ type: "error", id, error: "", code: "refused" });
+    }
+    close() {
+      socket = undefined;
+      clearInterval(this.heartbeats);
+    }
+  };
+  window.fetch = async (url, { method, body } = {}) => {
+    if (method === "POST") posted.push([url.replace("/api/v1/", ""), JSON.parse(body ?? "{}")]);
+    return Response.json({ error: "" });
+  };
+  window.vibrations = [];
+  navigator.vibrate = (pattern) => vibrations.push([pattern].flat()[0]);
+})()"""
+"""Replaces the network. `sendEvent` sends a state, and `posted` lists what the page submits.
+
+Every request fails at once. With `holdsReplies`, a tap instead waits for a call of `reply`.
 """
-"""Replaces the network with event streams that `sendEvent` writes to, and records what is sent."""
 Open = Callable[..., Page]
 LOBBY = LobbyState(
     table="Friday", group="", chain="", host="Anna", you="Anna", is_host=True, terms="Craps",
@@ -99,8 +125,8 @@ FULL_TABLE = replace(
 )
 
 
-def send_event(page: Page, stream: str, state: AppState | PageState) -> None:
-    page.evaluate("(event) => sendEvent(...event)", [stream, msgspec.json.encode(state).decode()])
+def send_event(page: Page, kind: str, state: AppState | PageState) -> None:
+    page.evaluate("(event) => sendEvent(...event)", [kind, msgspec.json.encode(state).decode()])
 
 
 def send(
@@ -135,7 +161,7 @@ def show(browser: Browser) -> Iterator[Open]:
         return page
 
     context.route("**", serve)
-    context.add_init_script(STREAMS_JS)
+    context.add_init_script(STAGED_NODE_JS)
     yield open_page
     context.close()
     assert errors == []

@@ -5,7 +5,7 @@ import re
 import socket
 import subprocess
 import sys
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from http.client import parse_headers
 from pathlib import Path
 from urllib.error import HTTPError
@@ -15,8 +15,10 @@ from urllib.request import Request, urlopen
 import pytest
 from msgspec.structs import replace
 
+from netsim.tiers.live_protocol import RefusedError
 from node.app.requests import ROUTES
 from tests.node.processes import is_node_running, wait_until
+from tests.node.web.apps import App
 from tests.node.web.conftest import (
     BITCRAPS,
     ROOT,
@@ -26,6 +28,7 @@ from tests.node.web.conftest import (
     start_node,
     store_table,
 )
+from tests.node.web.live_client import LiveClient
 from tests.node.web.openapi import openapi
 
 DOCS = Path(__file__).parents[3] / "docs"
@@ -54,19 +57,10 @@ def test_request_without_a_token_is_told_how_to_send_one(address: str) -> None:
         assert "Authorization: Bearer" in json.load(response)["error"]
 
 
-@pytest.mark.process
-@pytest.mark.smoke
-def test_example_bot_in_api_docs_plays_a_game(address: str) -> None:
+def assert_example_bot_plays(address: str) -> None:
     text = (DOCS / "api.md").read_text(encoding="utf-8")
     match = re.search(r"<!-- example bot -->\n```python\n(.*?)```", text, re.DOTALL)
     assert match is not None
-    # The bot names no session, so its operations must go to the game in which it has a seat.
-    base, _, secret = address.partition("#")
-    second_session = [{"op": "open_session"}, {"op": "open_session"}, {"op": "sit", "session": 1}]
-    headers = {"Authorization": f"Bearer {secret}"}
-    request = Request(f"{base}api/v1/operations", json.dumps(second_session).encode(), headers)
-    with urlopen(request) as response:
-        assert [result["refused"] for result in json.load(response)] == [""] * 3
     bot_run = subprocess.run(
         [sys.executable, "-c", match[1], address],
         capture_output=True,
@@ -76,6 +70,27 @@ def test_example_bot_in_api_docs_plays_a_game(address: str) -> None:
     )
     assert re.fullmatch(r"stack \d+\n", bot_run.stdout), bot_run.stderr
     assert bot_run.stderr == ""  # Alone at the table, the bot is never refused.
+
+
+@pytest.mark.process
+@pytest.mark.smoke
+def test_example_bot_in_api_docs_plays_a_game(address: str) -> None:
+    # The bot names no session, so its operations must go to the game in which it has a seat.
+    base, _, secret = address.partition("#")
+    second_session = [{"op": "open_session"}, {"op": "open_session"}, {"op": "sit", "session": 1}]
+    headers = {"Authorization": f"Bearer {secret}"}
+    request = Request(f"{base}api/v1/operations", json.dumps(second_session).encode(), headers)
+    with urlopen(request) as response:
+        assert [result["refused"] for result in json.load(response)] == [""] * 3
+    assert_example_bot_plays(address)
+
+
+@pytest.mark.process
+def test_example_bot_follows_the_stakes_of_a_match(start_app: Callable[..., App]) -> None:
+    anna = start_app("Anna")
+    anna.open_lobby(preset="match", min_bet=25, rules={"betting_min_ms": "0"})
+    anna.start_game()
+    assert_example_bot_plays(anna.link)
 
 
 def http_status(url: str, headers: Mapping[str, str], data: bytes | None = None) -> int:
@@ -125,7 +140,10 @@ def test_every_route_needs_the_token(address: str) -> None:
         ("api/v1/rolls/0", {}, None, 404),
         ("api/v1/rolls/0", {}, b"", 405),
         ("api/v1/operations", {}, None, 405),
-        ("api/v1/actions", {}, b"", 403),
+        ("api/v1/failover-frame", {}, None, 403),
+        ("api/v1/live", {}, None, 400),
+        ("api/v1/live", {"Origin": "http://bank.example"}, None, 403),
+        ("api/v1/live", {"Host": "bank.example"}, None, 421),
         ("api/v1/standings", {}, None, 200),
         ("api/v1/standings?group=nowhere", {}, None, 404),
         ("api/v1/results/0123456789abcdef/confirm", {}, b"", 404),
@@ -176,3 +194,25 @@ def test_requests_without_the_token_do_not_use_up_the_owners_budget(address: str
             statuses.append(int(responses.readline().split()[1]))
             responses.read(int(parse_headers(responses)["Content-Length"]))
     assert statuses[-10:] == [200] * 10
+
+
+@pytest.mark.process
+@pytest.mark.parametrize("token", ["", "wrong"])
+def test_live_socket_without_the_token_gets_only_a_refusal(address: str, token: str) -> None:
+    with LiveClient(address, token=token) as client:
+        assert next(client.messages())["code"] == "unauthorized"
+        with pytest.raises(RefusedError):
+            next(client.messages())
+
+
+@pytest.mark.process
+def test_operations_that_are_sent_without_waiting_execute_in_their_order(address: str) -> None:
+    with LiveClient(address) as client:
+        for last in ("lock", "unlock") * 3:
+            for op in *("lock", "unlock") * 4, last:
+                client.send({"type": "operations", "id": 1, "operations": {"op": op}})
+            for _ in range(9):
+                client.next("reply")
+            with LiveClient(address) as fresh:
+                fresh.next("table")
+                assert fresh.state["view"]["locked"] == (last == "lock")

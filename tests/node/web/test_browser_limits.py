@@ -1,6 +1,7 @@
 """The page must work, or say why not, in a browser with blocked features or many tabs."""
 
 import json
+from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
 from typing import Any
@@ -8,9 +9,10 @@ from urllib.parse import urlsplit
 from urllib.request import urlopen
 
 import pytest
-from playwright.sync_api import Browser, Page, expect
+from playwright.sync_api import Browser, Page, WebSocket, expect
 
 from tests.harness.chromium import CHROMIUM_ARGS, FULL_CHROMIUM
+from tests.node.web.apps import App
 from tests.node.web.conftest import (
     CONNECTIONS_PER_BROWSER,
     GUEST_INVITES,
@@ -18,8 +20,9 @@ from tests.node.web.conftest import (
     Party,
     Visit,
 )
-from tests.node.web.pages import SET_HIDDEN_JS
-from tests.node.web.phones import ask_to_restore
+from tests.node.web.interception import Interceptor
+from tests.node.web.pages import SET_HIDDEN_JS, shows
+from tests.node.web.phones import ask_for_seat, ask_to_restore
 
 pytestmark = pytest.mark.extended
 
@@ -71,23 +74,62 @@ def test_guest_sits_down_with_six_tabs_open(visit: Visit, party: Party) -> None:
     join(page, "Tabitha")
 
 
-def test_hidden_guest_tab_and_replaced_owner_tab_close_their_event_streams(
+def socket_after_reload(page: Page) -> WebSocket:
+    with page.expect_websocket() as opened:
+        page.reload()
+    page.locator("#primary:visible, #name").wait_for()
+    return opened.value
+
+
+def test_page_says_so_for_as_long_as_no_websocket_opens(visit: Visit, party: Party) -> None:
+    page = visit(qr_link(party))
+    page.add_init_script("""
+      window.isBlocked = true;
+      window.WebSocket = class extends WebSocket {
+        constructor(url) {
+          super(url);
+          if (isBlocked) this.close();
+        }
+      };""")
+    page.reload()
+    expect(page.get_by_text("blocks WebSockets")).to_be_visible()
+    page.evaluate("isBlocked = false")
+    shows(page, "Join Anna’s table.")
+
+
+def test_phone_asks_once_for_a_seat_and_waits_for_it_in_a_hidden_tab(
+    visit: Visit, start_app: Callable[[str], App]
+) -> None:
+    anna = start_app("Anna")
+    phone = visit(anna.open_lobby()["lobby"]["link"].partition("#")[0])
+    socket, wire = socket_after_reload(phone), Interceptor(phone)
+    shows(ask_for_seat(phone, "Ben"), "Waiting for Anna to let you in.")
+    phone.evaluate(SET_HIDDEN_JS, arg=True)
+    socket.wait_for_event("framereceived", lambda text: "heartbeat" in text)
+    (request,) = anna.call("app")["lobby"]["requests"]
+    anna.call(f"requests/{request['id']}/approve", {})
+    shows(phone, "You’re in, Ben.")
+    assert len(wire.sent("join")) == 1
+
+
+def test_hidden_guest_tab_and_replaced_owner_tab_close_their_sockets(
     visit: Visit, party: Party
 ) -> None:
     page = visit(qr_link(party))
-    with page.expect_event("requestfailed", lambda request: "/table" in request.url):
+    with socket_after_reload(page).expect_event("close"):
         page.evaluate(SET_HIDDEN_JS, arg=True)
-    with page.expect_response("**/api/v1/table*"):
+    with page.expect_websocket() as reopened:
         page.evaluate(SET_HIDDEN_JS, arg=False)
+    reopened.value.wait_for_event("framereceived")
     page = visit(party.host)
-    with page.expect_event("requestfailed", lambda request: "/table" in request.url):
+    with socket_after_reload(page).expect_event("close"):
         page.context.new_page().goto(party.host)
     expect(page.locator("#headline")).to_have_text("You’re playing in another tab.")
 
 
 @pytest.mark.process
 @pytest.mark.parametrize("is_owner", [True, False])
-def test_reload_revalidates_the_files_and_fetches_the_state_again(
+def test_reload_revalidates_the_files_and_no_state_is_stored(
     visit: Visit, party: Party, *, is_owner: bool
 ) -> None:
     page = visit(party.host if is_owner else party.guest_url)
@@ -106,6 +148,7 @@ def test_reload_revalidates_the_files_and_fetches_the_state_again(
     network.send("Network.enable")
     page.reload()
     page.locator("#primary:visible, #screen > *").wait_for()
+    page.evaluate("import('/net/api.js').then((api) => api.request('GET', 'app'))")
 
     by_path = {urlsplit(urls[key]).path: responses[key] for key in responses.keys() & urls.keys()}
     files = {path: by_path[path]["statusCode"] for path in by_path if path.endswith(("js", "css"))}

@@ -4,6 +4,7 @@ import itertools
 from collections import Counter
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
+from functools import partial
 
 import pytest
 import trio
@@ -29,11 +30,11 @@ class Load:
     def total(self) -> float:
         return sum(self.used.values())
 
-    async def request(self, client: Client, seconds: float, *, is_stream: bool = False) -> float:
+    async def request(self, client: Client, seconds: float) -> float:
         """Work for `seconds` with a new ticket, and return how long the turn took to come."""
         start = trio.current_time()
         with self.budget.ticket() as ticket:
-            ticket.hold(client, 1, is_lasting=is_stream)
+            ticket.hold(client, 1)
             await self.budget.next_turn()
             waited = trio.current_time() - start
             await trio.lowlevel.checkpoint()  # The work need not be in the turn's first step.
@@ -120,8 +121,28 @@ async def test_tap_does_not_wait_for_what_the_seats_stream_has_used(
         load.flood_from_everywhere()
         await trio.sleep(8)
         for _ in range(6):
-            await load.request(ANN, 5 * MS, is_stream=True)
+            await load.request(Client(Part.STREAMS, ANN.name), 5 * MS)
         assert await load.request(ANN, MS) < 0.2
+
+
+async def test_jobs_are_charged_and_a_tap_passes_them(autojump_clock: MockClock) -> None:
+    done: list[int] = []
+
+    def work(number: int) -> None:
+        autojump_clock.jump(4 * MS)
+        done.append(number)
+
+    async with loaded(autojump_clock) as load:
+        client, jobs = Client(Part.STREAMS, "Ben"), [partial(work, n) for n in range(3_000)]
+        for job in jobs:
+            load.budget.submit(client, job)
+        load.budget.withdraw(client, jobs[0])
+        await trio.sleep(10)
+        assert await load.request(ANN, MS) < 0.05
+    assert done[0] == 1
+    assert len(done) * 4 * MS / (10 + limits.BURST_SECONDS) == pytest.approx(
+        limits.TIME_SHARE, abs=0.02
+    )
 
 
 async def test_seat_that_played_alone_is_not_behind_those_who_start_a_flood(

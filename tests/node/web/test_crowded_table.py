@@ -26,6 +26,7 @@ from tests.node.web.conftest import (
     single_node_table,
     start_guest_server,
 )
+from tests.node.web.interception import Interceptor
 from tests.node.web.phones import seated
 from tests.node.web.playing import bet_on_field
 
@@ -36,7 +37,7 @@ ALTER_EVENTS = """([pattern, replacement]) => {
     window.parse ??= JSON.parse;
     JSON.parse = (text) => window.parse(text.replaceAll(new RegExp(pattern, "g"), replacement));
 }"""
-"""Changes the text that the page receives. Playwright cannot intercept an event stream."""
+"""Changes the text of the states that the page receives."""
 
 
 @contextmanager
@@ -75,7 +76,7 @@ def hall(tmp_path: Path) -> Iterator[Party]:
 def test_page_in_a_crowd_verifies_its_payout_or_says_why_not(
     visit: Visit, hall: Party, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    # The node must cut no stream. How soon it writes to each is a matter for `bench.crowd`.
+    # The node must cut no socket. How soon it writes to each is a matter for `bench.crowd`.
     for name in "FIRST_EVENT_SECONDS", "IDLE_SECONDS":
         monkeypatch.setattr(f"netsim.tiers.phone.{name}", TIMEOUT_SECONDS)
     url = hall.guest_url
@@ -98,12 +99,13 @@ def test_page_in_a_crowd_verifies_its_payout_or_says_why_not(
 
         bet_on_field(page, 5)
         page.evaluate(ALTER_EVENTS, ['"account_proof"', '"withheld"'])
-        page.route("**/proofs/payout*", lambda route: route.fulfill(json={}))
+        wire = Interceptor(page)
+        wire.on_sent["payout_proof"] = lambda sent: sent.reply({})
         roll(2)
         expect(page.locator("#history .unchecked")).to_have_count(1)
         expect(page.locator(".trust")).not_to_contain_text("Verification failed")
 
-        page.unroute_all()
+        wire.on_sent.clear()
         bet_on_field(page, 5)
         page.evaluate(ALTER_EVENTS, [r'"name":"field","chips":-?\d+', '"name":"field","chips":77'])
         roll(3)

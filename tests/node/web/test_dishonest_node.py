@@ -2,7 +2,8 @@
 
 import json
 import re
-from collections.abc import AsyncGenerator, Callable, Iterator
+from base64 import b64decode
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from queue import Queue
@@ -12,6 +13,7 @@ import pytest
 import trio
 from msgspec.structs import replace
 from playwright.sync_api import Locator, Page, expect
+from typing_extensions import override
 
 from consensus.crypto.signing import parse_envelope
 from consensus.encoding import decode_as
@@ -21,8 +23,9 @@ from node.game.operations import PlaceBet, PlaceBets, Ready
 from node.network.site_link import site_link
 from node.replica.mempool import ActionBody
 from node.storage.internet import InternetOptions
+from node.web.channel import Channel, Message, Piece, text_of
 from node.web.guests import GuestServer
-from node.web.http import EventStream, HttpRequest, Response
+from node.web.http import HttpRequest, Identify, Response, Upgrade
 from tests.harness.servers import Server
 from tests.node.web.apps import TIMEOUT_SECONDS
 from tests.node.web.guest_host import GuestHost, hosting_lobby
@@ -43,36 +46,44 @@ class Liar:
     """The modified part of the host's node, and Ben's page, which reaches it through a broker.
 
     Attributes:
-        replies: The false reply to each kind of request, such as "actions".
+        replies: The false reply to each kind of request, such as "action".
         requests: The requests that got a false reply.
     """
 
     def __init__(self, page: Page) -> None:
         self.page = page
         self.replies: dict[str, object] = {}
-        self.requests: Queue[HttpRequest] = Queue()
+        self.requests: Queue[dict[str, Any]] = Queue()
         self._lie: tuple[int, Forge] = (0, lambda _state: None)
 
-    async def answer(self, server: GuestServer, request: HttpRequest) -> Response | EventStream:
-        kind = request.path.split("/")[3]
-        if kind in self.replies:
-            self.requests.put(request)
-            return Response(200, json.dumps(self.replies[kind]).encode())
-        if kind == "table" and request.headers.get("accept") == "text/event-stream":
-            return EventStream(self._states(server, replace(request, headers={})))
-        return await HONEST_API(server, request)
+    async def answer(self, server: GuestServer, request: HttpRequest) -> Response | Upgrade:
+        honest = await HONEST_API(server, request)
+        if isinstance(honest, Response):
+            return honest
 
-    async def _states(
-        self, server: GuestServer, request: HttpRequest
-    ) -> AsyncGenerator[bytes, None]:
+        async def serve(channel: Channel, identify: Identify) -> None:
+            lying = LyingChannel(channel, self)
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(self._send_states, server, request, lying)
+                await honest.serve(lying, identify)
+                nursery.cancel_scope.cancel()
+
+        return Upgrade(serve)
+
+    async def _send_states(
+        self, server: GuestServer, request: HttpRequest, channel: "LyingChannel"
+    ) -> None:
+        await channel.is_at_table.wait()
         while True:
-            response = await HONEST_API(server, request)
+            key = channel.key
+            get_table = replace(request, path="/api/v1/table", query=f"as={key}")
+            response = await HONEST_API(server, get_table)
             assert isinstance(response, Response)
-            if response.status == 200:
+            if response.status == 200 and not channel.inner.is_behind:
                 state, (number, forge) = json.loads(response.body), self._lie
                 state["view"]["table"] = f"Lie {number}"
                 forge(state)
-                yield json.dumps(state).encode()
+                channel.forge(type="table", patch=state, reset=True, key=key)
             await trio.sleep(0.25)
 
     def tell(self, forge: Forge, shown: str = "") -> None:
@@ -83,10 +94,49 @@ class Liar:
     def signed_by(self, button: Locator) -> object:
         """Tap a button, and return the operation of the next action that the page has signed."""
         button.click()
-        envelope = parse_envelope(self.requests.get(timeout=TIMEOUT_SECONDS).body)
+        envelope = parse_envelope(b64decode(self.requests.get(timeout=TIMEOUT_SECONDS)["envelope"]))
         (operation,) = decode_as(envelope.payload, ActionBody).operations
         expect(self.page.locator(".my-chip.pending")).to_have_count(0)
         return operation
+
+
+class LyingChannel(Channel):
+    """Withholds a node's true states from the page, and gives the liar's replies."""
+
+    def __init__(self, inner: Channel, liar: Liar) -> None:
+        super().__init__(inner.ticket)
+        self.inner, self._liar = inner, liar
+        self.key = ""
+        self.is_at_table = trio.Event()
+
+    def forge(self, **message: object) -> None:
+        self.inner.send((Piece(json.dumps(message).encode()),))
+
+    @override
+    def _buffered_bytes(self) -> int:
+        return 0
+
+    @property
+    @override
+    def is_behind(self) -> bool:
+        return False
+
+    @override
+    def send(self, message: Message) -> None:
+        if json.loads(text_of(message))["type"] == "table":
+            self.is_at_table.set()
+        else:
+            self.inner.send(message)
+
+    @override
+    async def receive(self) -> bytes:
+        while True:
+            request = json.loads(text := await self.inner.receive())
+            self.key = request.get("key", self.key)
+            if request["type"] not in self._liar.replies:
+                return text
+            self._liar.requests.put(request)
+            self.forge(type="reply", id=request["id"], result=self._liar.replies[request["type"]])
 
 
 @pytest.fixture
@@ -161,7 +211,7 @@ def test_tap_signs_once_what_the_screen_showed(liar: Liar) -> None:
 
     page = liar.page
     field, offer = page.locator("#bet-field"), page.locator("#sheet button.primary")
-    liar.replies["actions"] = [{"height": 0, "refused": "sign it again"}]
+    liar.replies["action"] = [{"height": 0, "refused": "sign it again"}]
     liar.tell(swap_bets)
     assert_nothing_to_repeat()
     assert liar.signed_by(field) == on_field(5)
@@ -224,7 +274,7 @@ def test_tap_signs_once_what_the_screen_showed(liar: Liar) -> None:
     assert_nothing_to_repeat()
 
     # One tap on a false stake does not make all of it Ben's own.
-    liar.replies |= {"actions": [{"height": 1, "refused": ""}]}
+    liar.replies |= {"action": [{"height": 1, "refused": ""}]}
     liar.tell(with_bets({"field": 495}))
     assert liar.signed_by(field) == on_field(5)
     for stake in (500, 1):
@@ -249,7 +299,7 @@ def test_page_shows_only_the_rolls_and_validators_that_it_has_verified(liar: Lia
     bet_on_field(page, 5)
     roll_once(page)
 
-    liar.replies["proofs"] = {"error": "", "newestSet": {"epoch": 1, "names": ["Carl", "Dora"]}}
+    liar.replies["seat_proof"] = {"error": "", "newestSet": {"epoch": 1, "names": ["Carl", "Dora"]}}
     liar.tell(lambda state: state["view"].update(epoch=1))
     liar.requests.get(timeout=TIMEOUT_SECONDS)
     liar.tell(lambda _state: None)  # It arrives after that reply.
@@ -262,7 +312,7 @@ def test_page_shows_only_the_rolls_and_validators_that_it_has_verified(liar: Lia
 
 
 def test_forged_change_of_validators_fails_verification(liar: Liar) -> None:
-    liar.replies["proofs"] = {"epoch_steps": ["80"]}
+    liar.replies["seat_proof"] = {"epoch_steps": ["80"]}
     liar.tell(lambda state: state["view"].update(epoch=1))
     expect(liar.page.locator(".trust")).to_contain_text("Verification failed")
 
@@ -354,7 +404,7 @@ def test_result_of_verify_does_not_outlast_the_roll_that_it_checked(liar: Liar) 
         state["view"]["recent_rolls"][-1]["payouts"] = [won]
         state["proof"] = None
 
-    liar.replies["proofs"] = {}
+    liar.replies["payout_proof"] = {}
     liar.tell(forge)
     expect(page.locator("#sheet")).to_contain_text("Not verified")
     expect(page.locator(".verify-result")).to_be_empty()

@@ -1,7 +1,7 @@
 """The gateway for remote guests under floods and at a hostile broker, in simulated time."""
 
 import random
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 
@@ -13,6 +13,7 @@ from netsim.model.broker import SimulatedBrokers
 from node.storage.keystore import credentials_of
 from node.web import guest_gateway as limits
 from node.web.budget import Budget
+from node.web.channel import Channel, Piece
 from node.web.guest_gateway import (
     GUEST_FRAME,
     GUEST_HEADER,
@@ -21,7 +22,8 @@ from node.web.guest_gateway import (
     FrameKind,
     Gateway,
 )
-from node.web.http import EventStream, HttpRequest, Response
+from node.web.http import HttpRequest, Identify, Response, Upgrade
+from node.web.routes import LIVE_PATH
 from tests.node.web.link_client import GROUP_SECRET, NODE, SEATED, TOPIC, UNSEATED, LinkClient
 from transport.broker.session import BrokerSession
 
@@ -45,18 +47,21 @@ class Host:
             is_seated=lambda key: key == SEATED.identity.public_key, connect=self.brokers.connect,
         )  # fmt: skip
 
-    async def _handle(self, request: HttpRequest) -> Response | EventStream:
-        async def events() -> AsyncGenerator[bytes, None]:
-            while True:
-                await trio.sleep(0.01)
-                yield b"{}"
+    async def _handle(self, request: HttpRequest) -> Response | Upgrade:
+        async def echo(channel: Channel, _identify: Identify) -> None:
+            while (text := await channel.receive()) != b"end":
+                channel.send((Piece(text),))
+                while text == b"forever":
+                    await trio.sleep(0.01)
+                    if not channel.is_behind:
+                        channel.send((Piece(text),))
 
         self.requests.append(request)
         self.work()
         if request.path == "/never":
             await trio.sleep_forever()
-        if request.headers["accept"] == "text/event-stream":
-            return EventStream(events())
+        if request.path == LIVE_PATH:
+            return Upgrade(echo)
         return Response(200, request.address.encode())
 
     async def session(self) -> BrokerSession:
@@ -119,11 +124,41 @@ async def test_stranger_can_neither_open_nor_disturb_nor_replay_a_link(
         assert (len(host.gateway._links), len(host.publish_times())) == (0, 3)
 
 
+async def test_live_socket_carries_messages_in_order_until_it_ends(
+    autojump_clock: MockClock,
+) -> None:
+    async with running() as host:
+        guest, frames = await host.connect(LinkClient()), list[tuple[int, bytes]]()
+        guest.send(FrameKind.LIVE, b"a", 7)
+        for text, request_id in (b"b", 7), (b"not open", 8), (b"end", 7), (b"late", 7):
+            guest.send(FrameKind.MESSAGE, text, request_id)
+        while len(frames) < 3:
+            frames += await guest.receive() or ()
+        assert frames == [(limits.MESSAGE, b"a"), (limits.MESSAGE, b"b"), (limits.END, b"")]
+        assert not host.gateway._links[guest.id].inboxes
+
+
+async def test_unread_messages_count_toward_the_memory_and_too_many_close_the_link(
+    autojump_clock: MockClock,
+) -> None:
+    async with running() as host:
+        guest = await host.connect(LinkClient())
+        guest.send(FrameKind.LIVE, b"forever", 7)
+        await guest.receive()
+        for _ in range(limits.UNREAD_MAX):
+            guest.send(FrameKind.MESSAGE, bytes(20_000), 7)
+        await trio.sleep(2)
+        assert sum(pool.bytes for pool in host.budget.pools.values()) > limits.UNREAD_MAX * 20_000
+        guest.send(FrameKind.MESSAGE, b"", 7)
+        await trio.sleep(1)
+        assert not host.gateway._links
+
+
 async def test_lost_record_closes_the_link_and_the_guest_is_told(autojump_clock: MockClock) -> None:
     async with running() as host:
         guest = await host.connect(LinkClient())
         guest.sent += 1
-        guest.send(FrameKind.POST)
+        guest.send(FrameKind.GET)
         assert await guest.receive() is None
         assert (host.requests, len(host.gateway._links)) == ([], 0)
 
@@ -174,7 +209,7 @@ async def test_invalid_open_requests_close_the_link(
     async with running() as host:
         guest = await host.connect(LinkClient())
         for request_id in request_ids:
-            guest.send(FrameKind.GET, b"/never\n", request_id)
+            guest.send(FrameKind.GET, b"/never?", request_id)
         assert await guest.receive() is None
 
 
@@ -203,7 +238,7 @@ async def test_open_requests_count_toward_the_memory_and_an_evicted_one_closes_i
         guests = [await host.connect(LinkClient()) for _ in range(4)]
         for guest in guests:
             for _ in range(limits.REQUESTS_MAX):
-                guest.send(FrameKind.POST, b"/never\n" + bytes(30_000))
+                guest.send(FrameKind.GET, b"/never?" + bytes(30_000))
         assert await guests[0].receive() is None
         assert guests[-1].id in host.gateway._links
 
@@ -216,7 +251,7 @@ async def test_thousand_links_neither_bloat_the_node_nor_delay_a_seated_guest(
         flooder = await host.session()
         busy = [await host.connect(LinkClient()) for _ in range(LINKS // 2)]
         for guest in busy:
-            guest.send(FrameKind.STREAM)
+            guest.send(FrameKind.LIVE, b"forever")
         for _ in range(10):
             for _ in range(100):
                 flooder.publish(TOPIC, LinkClient().hello)

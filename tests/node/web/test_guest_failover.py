@@ -4,7 +4,6 @@ import re
 import socket
 from collections.abc import Callable
 from pathlib import Path
-from urllib.request import urlopen
 
 import pytest
 import trio
@@ -27,6 +26,8 @@ from tests.node.web.conftest import (
     play_one_roll,
 )
 from tests.node.web.guest_host import hosting_table
+from tests.node.web.interception import Interceptor, Sent
+from tests.node.web.live_client import LiveClient, call_once
 from tests.node.web.phones import ask_to_restore, sit_down, wait_for_fallbacks
 from tests.node.web.playing import bet_on_field
 
@@ -80,7 +81,7 @@ def test_guest_fails_over_when_serving_node_is_killed(
     assert verified.rstrip().endswith("cannot show that the voting computers did not collude")
 
     wait_for_fallbacks(phone, 3)
-    with phone.expect_request("**/actions*"):
+    with Interceptor(phone).expect("action"):
         phone.locator("#bet-field").click()
     four_nodes.nodes["Anna"].kill()  # The bet in flight must be applied exactly once.
     expect(phone.locator(".toast")).to_contain_text("Anna’s computer went offline")
@@ -126,10 +127,9 @@ def test_computer_serves_phones_without_a_banner_and_remembers_a_refusal(
     ben.start()
     ben.wait_for_stage("table")
     ben.wait_for_view(lambda view: not view["offline"])
-    # Three heartbeats take 6 s, in which the node has looked at Anna's address several times.
-    with urlopen(ben.request("app", Accept="text/event-stream")) as events:
-        for _ in range(3):
-            assert any(line.startswith(b":") for line in events)
+    # In this time, the node looks at Anna's address several times.
+    with LiveClient(ben.link) as client:
+        assert list(client.messages(seconds=6))
     assert port not in listening_ports(ben.process.pid)
     run_checked("play", "--data", ben.data_dir, "-c", "guests on")
     wait_until(lambda: served() == ["Anna", "Ben"])
@@ -142,7 +142,7 @@ def leave(guest_url: str, phone: Page) -> None:
     table = fetch(f"{guest_url}api/v1/table?as={key.public_key.hex()}")[1]
     view, chain = table["view"], bytes.fromhex(table["chain"])
     signed = sign_action(key, chain, 0, view["seq"] + 1, [Leave(view["session"])])
-    assert fetch(f"{guest_url}api/v1/actions", signed.envelope)[1][0]["refused"] == ""
+    assert call_once(guest_url, "action", envelope=signed.envelope)[0]["refused"] == ""
 
 
 def test_guest_catches_up_on_rolls_after_a_minute_offline(visit: Visit, own_party: Party) -> None:
@@ -151,15 +151,16 @@ def test_guest_catches_up_on_rolls_after_a_minute_offline(visit: Visit, own_part
     for _ in range(2):
         play_one_roll(party.host, host)
     phone.clock.install()
-    phone.route("**/api/v1/proofs/payout*", lambda route: route.abort())
-    with phone.expect_request("**/api/v1/proofs/payout*"):
+    wire = Interceptor(phone)
+    wire.on_sent["payout_proof"] = Sent.refuse
+    with wire.expect("payout_proof"):
         phone.reload()  # After a reload the page must request all proofs except the latest.
     phone.locator("#history button").click()
     phone.get_by_role("button", name="Earlier").click()
     expect(phone.locator("#sheet")).to_contain_text("Not verified")
     phone.locator("#sheet .close").click()
     phone.context.set_offline(offline=True)
-    phone.unroute("**/api/v1/proofs/payout*")
+    wire.on_sent.clear()
     phone.clock.run_for(11_000)
     expect(phone.locator("#headline")).to_have_text("Reconnecting…")
     phone.clock.run_for(49_000)

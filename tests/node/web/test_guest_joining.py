@@ -24,6 +24,7 @@ from tests.node.web.conftest import (
     start_node,
     store_table,
 )
+from tests.node.web.interception import Interceptor
 from tests.node.web.pages import shows
 from tests.node.web.phones import ask_for_seat, sit_down
 from tests.ports import free_ports
@@ -57,8 +58,8 @@ def test_guest_without_the_invite_waits_until_the_host_approves(
     phone.locator("#name").fill("Uma")
     phone.get_by_role("button", name="Take a seat").click()
     expect(phone.get_by_role("heading", level=1)).to_have_text("Waiting for Anna to let you in.")
-    phone.reload()
-    phone.wait_for_event("request", lambda request: "/join?" in request.url)  # It asks again.
+    with Interceptor(phone).expect("join"):  # It asks again.
+        phone.reload()
     host.get_by_role("button", name="Invite").click()
     assert GUEST_INVITES[party.guest_url] in str(host.locator("#sheet img").get_attribute("src"))
     request = host.get_by_role("group", name=re.compile("^Uma wants to join.*without"))
@@ -157,11 +158,12 @@ def test_join_survives_a_restart_and_another_group_gets_another_key(
         phone = visit(f"{guest_url}#invite={GUEST_INVITES[guest_url]}")
         assert phone.url == guest_url
         # The node accepts the request, and loses it in the crash.
-        phone.route("**/join?*", lambda route: route.fulfill(json={"status": "waiting"}))
+        wire = Interceptor(phone)
+        wire.on_sent["join"] = lambda sent: sent.reply({"status": "waiting"})
         phone.locator("#name").fill("Ben")
-        with phone.expect_response("**/join?*"):
+        with wire.expect("join"):
             phone.get_by_role("button", name="Take a seat").click()
-    phone.unroute("**/join?*")
+    wire.on_sent.clear()
     with node_with_guests(friday):
         expect(phone.locator("#players .me")).to_contain_text("You")
     first_key = phone.evaluate(identity)

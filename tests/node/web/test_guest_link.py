@@ -2,7 +2,8 @@
 
 import json
 import subprocess
-from collections.abc import AsyncGenerator, Iterator, Sequence
+from base64 import b64encode
+from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from functools import partial
@@ -24,9 +25,11 @@ from node.storage.internet import InternetSettings, write_internet
 from node.storage.keystore import Keys, credentials_of
 from node.storage.table_file import member_of, sign_join
 from node.web.budget import Budget
+from node.web.channel import Channel, Piece
 from node.web.guest_gateway import Gateway
 from node.web.guests import PARTY_BYTES
-from node.web.http import JSON, EventStream, HttpRequest, Response
+from node.web.http import JSON, HttpRequest, Identify, Response, Upgrade
+from node.web.routes import LIVE_PATH
 from tests.fork_server import QuickPopen
 from tests.harness.servers import Authority, running_mosquitto, running_nats
 from tests.node.web.conftest import BITCRAPS, ROOT, TIMEOUT_SECONDS, store_table
@@ -44,11 +47,21 @@ SET_UP_JS = """async () => {
     const secret = digest("guest-link", fromHex(group)).slice(0, 16);
     window.link = new GuestLink({ relays, secret, node: fromHex(node) });
   };
-  window.call = async (path, body) => {
-    const options = body ? { method: "POST", body: fromHex(body) } : {};
+  window.openSocket = (...messages) => {
+    Object.assign(window, { received: [], isClosed: false });
+    return link.openChannel({
+      signal: new AbortController().signal,
+      onOpen: (send) => messages.forEach((message) => send(JSON.stringify(message))),
+      onMessage: (text) => received.push(text),
+      onClose: () => (isClosed = true),
+      isAwaitingReply: () => false,
+    });
+  };
+  window.call = async (path) => {
+    const { signal } = new AbortController();
     const deadline = Date.now() + 40_000; // A node that is still starting answers 503.
     for (let attempts = 10; ; ) {
-      const response = await link.fetch(`/api/v1/${path}`, options).catch((error) => {
+      const response = await link.get(`/api/v1/${path}`, signal).catch((error) => {
         if (!attempts-- || error.name !== "TypeError") throw error;
       });
       if (response && (response.status !== 503 || Date.now() > deadline)) return response.json();
@@ -73,13 +86,8 @@ TRANSCRIPT_JS = """async ({ psk, prologue, init_ephemeral: secret, messages }) =
   }
   return [forged, toHex(hash), results.map(toHex)];
 }"""
-WAIT_FOR_EVENT_JS = """async (text) => {
-  const headers = { Accept: "text/event-stream" };
-  const { body } = await link.fetch("/api/v1/table", { headers });
-  const signal = AbortSignal.timeout(45_000);
-  for await (const chunk of body.pipeThrough(new TextDecoderStream(), { signal }))
-    if (chunk.includes(text)) return true;
-}"""
+OPEN_SOCKET_JS = "(messages) => openSocket(...messages)"
+HAS_RECEIVED_JS = "(part) => received.some((text) => text.includes(part))"
 
 
 @pytest.fixture
@@ -137,8 +145,8 @@ def test_handshake_reproduces_the_transcript_of_an_independent_implementation(ph
 def test_guest_is_approved_and_then_switches_relay_and_node(
     phone: Page, authority: Authority, tmp_path: Path
 ) -> None:
-    def call(path: str, body: bytes = b"") -> Any:
-        return phone.evaluate("(args) => call(...args)", [path, body.hex()])
+    def call(path: str) -> Any:
+        return phone.evaluate("(path) => call(path)", path)
 
     def link_to(relays: Sequence[str], node: str) -> None:
         phone.evaluate("(args) => void linkTo(...args)", [relays, SECRET.hex(), node])
@@ -155,12 +163,14 @@ def test_guest_is_approved_and_then_switches_relay_and_node(
         assert set(state["view"]["member_keys"]) == set(nodes.values())
         assert call("invite")["code"] == "forbidden"
         join = sign_join(guest, bytes.fromhex(state["chain"]), Join(member_of(guest, "Dev"), 1))
-        assert call(f"join?chain={state['chain']}", join)["status"] == "waiting"
+        fields = {"chain": state["chain"], "envelope": b64encode(join).decode()}
+        phone.evaluate(OPEN_SOCKET_JS, [{"type": "hello"}, {"type": "join", "id": 1, **fields}])
+        phone.wait_for_function(HAS_RECEIVED_JS, arg='"status":"waiting"')
         own_view = f"table?as={guest.identity.public_key.hex()}"
         (request,) = call(own_view)["view"]["join_requests"]
         assert not request["approved"]
         approval = pool.submit(trio.run, approve, tmp_path / "Anna")
-        assert phone.evaluate(WAIT_FOR_EVENT_JS, f'"2":"{guest.identity.public_key.hex()}"')
+        phone.wait_for_function(HAS_RECEIVED_JS, arg=f'"2":"{guest.identity.public_key.hex()}"')
         approval.result()
 
         link_to([first.url, second.url], nodes["Anna"])
@@ -187,16 +197,16 @@ def test_page_gets_exact_events_and_only_from_the_node_with_the_identity_key(
         {"view": {"rolls": [{**rolls[1], "number": 9}, rolls[2]], "names": []}},
     ]
 
-    async def events() -> AsyncGenerator[bytes, None]:
-        for update in updates:
-            yield json.dumps(update).encode()
+    async def echo(channel: Channel, _identify: Identify) -> None:
+        for _ in updates:
+            channel.send((Piece(await channel.receive()),))
 
     budget = Budget(PARTY_BYTES)
 
     def gateway(url: str, credentials: Credentials, name: str) -> Gateway:
-        async def handle(request: HttpRequest) -> Response | EventStream:
-            if request.path == "/events":
-                return EventStream(events())
+        async def handle(request: HttpRequest) -> Response | Upgrade:
+            if request.path == LIVE_PATH:
+                return Upgrade(echo)
             return Response(200, f'"{name}"'.encode(), JSON)
 
         return Gateway([parse_broker_url(url)], SECRET, credentials, handle, budget, is_seated=bool)
@@ -222,18 +232,19 @@ def test_page_gets_exact_events_and_only_from_the_node_with_the_identity_key(
         while not impostor._links:  # It may not have subscribed yet.
             phone.evaluate("(args) => void linkTo(...args)", target)
             assert phone.evaluate("call('table')") == "genuine"
-        text = phone.evaluate(
-            "link.fetch('/events', {headers: {Accept: 'text/event-stream'}}).then((r) => r.text())"
-        )
-        assert [json.loads(event) for event in text.split("data: ")[1:]] == updates
+        phone.evaluate(OPEN_SOCKET_JS, updates)
+        phone.wait_for_function("isClosed")
+        assert list(map(json.loads, phone.evaluate("received"))) == updates
 
 
 def test_page_refuses_hostile_events_before_they_fill_its_memory(phone: Page) -> None:
     error = phone.evaluate("""() => {
       const text = "x".repeat(400_000);
-      const growing = Array.from({ length: 50 }, (_, key) => ({ view: { [key]: text } }));
+      const view = { recent_rolls: {}, players: {}, member_keys: {}, connections: {} };
+      const table = { view, betting_areas: {}, combinations: [] };
+      const growing = Array.from({ length: 50 }, (_, key) => ({ ...table, [key]: text }));
       try {
-        createStateReader()(growing);
+        growing.forEach(createStateReader());
       } catch (error) {
         return error.message;
       }

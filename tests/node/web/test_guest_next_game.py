@@ -77,8 +77,8 @@ def test_phone_is_back_when_the_others_continue_without_its_host(
     expect(phone.locator("#players .me:not(.watching)")).to_be_visible()
     bet_on_field(phone, 5)
     wait_for_fallbacks(phone, 2)
-    requests: list[str] = []
-    phone.on("request", lambda request: requests.append(request.url))
+    sockets: list[str] = []
+    phone.on("websocket", lambda socket: sockets.append(socket.url.replace("ws", "http", 1)))
     try:
         psutil.Process(anna.process.pid).suspend() if is_silent else anna.kill()
         for app in others:
@@ -90,9 +90,8 @@ def test_phone_is_back_when_the_others_continue_without_its_host(
     finally:
         anna.process.kill()
         anna.process.communicate()
-    # The page asks its host once more. Each further stream without an answer would add 5 s.
-    streams = [url for url in requests if "/table?as=" in url]
-    assert [url.startswith(phone.url) for url in streams] == [True, False]
+    # The page asks its host once more. Each further socket without an answer would add 5 s.
+    assert [url.startswith(phone.url) for url in sockets] == [True, False]
     expect(phone.locator("#players .me:not(.watching)")).to_be_visible()
     shows(phone, "#hint", "Your field bet of 5 was cashed out for 5.")
     bet_on_field(phone, 5)

@@ -18,7 +18,6 @@ from node.replica.membership import SetVote
 from node.replica.mempool import AnyOperation, sign_action
 from node.storage.keystore import Keys
 from node.storage.table_file import member_of, sign_join
-from tests.node.processes import wait_until
 from tests.node.web.apps import fetch
 from tests.node.web.conftest import (
     ROLLED_BY_ANNA,
@@ -30,6 +29,7 @@ from tests.node.web.conftest import (
     start_guest_server,
     table_with_guests,
 )
+from tests.node.web.live_client import LiveClient, call_once
 from tests.node.web.phones import sit_down
 from tests.node.web.playing import roll_once as throw_once
 
@@ -38,7 +38,7 @@ pytestmark = pytest.mark.extended
 
 @dataclass
 class Guest:
-    """A guest that uses the HTTP API directly instead of a browser."""
+    """A guest that uses the API directly instead of a browser."""
 
     guest_url: str
     keys: Keys
@@ -57,16 +57,18 @@ class Guest:
         chain = self.table()["chain"]
         request = Join(member_of(self.keys, name), guest)
         signed = sign_join(self.keys, bytes.fromhex(chain), request)
-        url = f"{self.guest_url}api/v1/join?chain={chain}"
-        wait_until(lambda: fetch(url, signed)[1]["status"] != "waiting")
-        return str(fetch(url, signed)[1]["refused"])
+        with LiveClient(self.guest_url) as client:
+            result = client.call("join", chain=chain, envelope=signed)
+            while result["status"] == "waiting":
+                result = client.next("join")["result"]
+        return str(result["refused"])
 
     def sign(self, seq: int, *operations: AnyOperation) -> bytes:
         chain = bytes.fromhex(self.table()["chain"])
         return sign_action(self.keys.identity, chain, 0, seq, operations).envelope
 
-    def post_action(self, envelope: bytes) -> tuple[int, Any]:
-        return fetch(f"{self.guest_url}api/v1/actions", envelope)
+    def post_action(self, envelope: bytes) -> Any:
+        return call_once(self.guest_url, "action", envelope=envelope)
 
 
 @pytest.mark.process
@@ -93,9 +95,9 @@ def test_only_actions_signed_by_the_guest_change_the_table(party: Party) -> None
     field = next(box["kind"] for box in guest.table()["betting_areas"] if box["name"] == "field")
     bet = PlaceBet(game, field, 0, 7)
     signed = guest.sign(1, Sit(game), bet)
-    status, answers = guest.post_action(signed)
-    assert (status, {response["refused"] for response in answers}) == (200, {""})
-    assert guest.post_action(signed) == (200, answers)  # A repeated action is applied only once.
+    answers = guest.post_action(signed)
+    assert {response["refused"] for response in answers} == {""}
+    assert guest.post_action(signed) == answers  # A repeated action is applied only once.
 
     chain = bytes.fromhex(guest.table()["chain"])
     forged = sign_action(thief.keys.identity, chain, 0, 2, [bet]).envelope
@@ -103,11 +105,11 @@ def test_only_actions_signed_by_the_guest_change_the_table(party: Party) -> None
     wrong_table = sign_action(guest.keys.identity, bytes(32), 0, 2, [bet]).envelope
     altered = guest.sign(2, bet).replace(encode(bet), encode(PlaceBet(game, field, 0, 8)))
     for envelope in (forged, as_guest, wrong_table, altered, b"", signed[:-1], bytes(5_000)):
-        assert guest.post_action(envelope)[0] == 400
+        assert guest.post_action(envelope)["code"] == "invalid"
     # A guest validator could stall the table.
-    assert guest.post_action(guest.sign(2, SetVote(1)))[0] == 400
+    assert guest.post_action(guest.sign(2, SetVote(1)))["code"] == "invalid"
     # The sequence number is already used.
-    assert guest.post_action(guest.sign(1, bet))[1][0]["height"] == 0
+    assert guest.post_action(guest.sign(1, bet))[0]["height"] == 0
     after = guest.table()["view"]
     assert after["seq"] == 1
     me, before = after["players"][after["me"]], view["players"][view["me"]]
@@ -127,7 +129,7 @@ def test_guest_server_rejects_owner_routes_and_foreign_origins(party: Party) -> 
     standings = fetch(f"{guest_url}api/v1/report?result=another")[1]["standings"]
     assert standings["game"]["players"]
     assert standings["results"] == standings["groups"] == []
-    assert fetch(f"{guest_url}api/v1/join", b"x")[0] == 400
+    assert call_once(guest_url, "operations", operations={"op": "sit"})["code"] == "forbidden"
     status, text = fetch(guest_url, Host="bank.example")
     assert (status, b"Open the page with the computer's IP address" in text) == (421, True)
     for host in ("anna.local:7777", "localhost:8000", "192.168.1.20:8000"):
@@ -147,9 +149,9 @@ def test_guest_server_rejects_owner_routes_and_foreign_origins(party: Party) -> 
 HOSTILE_REQUESTS = (
     b"GET /api/v1/table HTTP/1.1\r\nHost: bank.example\r\n\r\n",
     b"POST /api/v1/operations HTTP/1.1\r\nHost: 127.0.0.1:%d\r\nContent-Length: 7\r\n\r\n[[9,0]]",
-    b"POST /api/v1/actions HTTP/1.1\r\nHost: 127.0.0.1:%d\r\nOrigin: http://a\r\n"
+    b"GET /api/v1/live HTTP/1.1\r\nHost: 127.0.0.1:%d\r\nOrigin: http://a\r\n"
     b"Content-Length: 1\r\n\r\nx",
-    b"POST /api/v1/join HTTP/1.1\r\nHost: 127.0.0.1:%d\r\nContent-Length: 99999999\r\n\r\n"
+    b"POST /api/v1/live HTTP/1.1\r\nHost: 127.0.0.1:%d\r\nContent-Length: 99999999\r\n\r\n"
     + bytes(99_999),
     b"GET / HTTP/1.1\r\nHost: 127.0.0.1:%d\r\nUpgrade: websocket\r\n"
     b"Connection: upgrade\r\n\r\n\x81",

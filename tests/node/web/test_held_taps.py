@@ -7,7 +7,7 @@ from pathlib import Path
 
 import psutil
 import pytest
-from playwright.sync_api import Page, Route, expect
+from playwright.sync_api import Page, expect
 
 from node.replica.guest_budget import GUEST_ACTIONS_AHEAD_MAX
 from tests.node.web.conftest import (
@@ -22,6 +22,7 @@ from tests.node.web.conftest import (
     store_table,
     wait_for_table,
 )
+from tests.node.web.interception import Interceptor
 from tests.node.web.phones import sit_down, wait_for_fallbacks
 from tests.node.web.playing import TAP_JS, TOO_MUCH, place_first_bet, tap
 
@@ -66,9 +67,10 @@ def test_taps_reach_the_node_in_order_at_a_stalled_table(
             page = sit_down(visit, start_guest_server(address), "Ben")
         place_first_bet(page)
         amounts = [10, TOO_MUCH, *[-10, 10] * (taps // 2 - 1)]
+        wire = Interceptor(page)
         with suspended(carl):
             for chips in amounts:
-                tap(page, chips)
+                tap(wire, chips, "operations" if viewer == "owner" else "action")
             page.evaluate(TAP_JS, 7)  # The guest's is one too many, and has to wait.
             assert page.evaluate("accepted") == [None] * (taps + 1)
         assert_results(page, [chips != TOO_MUCH for chips in (*amounts, 7)], 22)
@@ -81,12 +83,13 @@ def test_held_taps_get_their_results_from_a_fallback(
     phone = sit_down(visit, four_nodes.guest_urls["Anna"], "Ben")
     place_first_bet(phone)
     wait_for_fallbacks(phone, 3)
+    wire = Interceptor(phone)
     with suspended(four_nodes.nodes["Dora"]), suspended(four_nodes.nodes["Emil"]):
         for chips in (10, TOO_MUCH, 20):
-            tap(phone, chips)
+            tap(wire, chips)
         four_nodes.nodes["Anna"].kill()
         expect(phone.locator(".toast")).to_contain_text("Anna’s computer went offline")
-        tap(phone, 7)
+        tap(wire, 7)
         # The phone looks for a better server. Dora wakes up and still reports her old quorum.
         dora = four_nodes.guest_urls["Dora"]
         phone.wait_for_event("request", lambda request: request.url.startswith(dora))
@@ -96,15 +99,28 @@ def test_held_taps_get_their_results_from_a_fallback(
 def test_next_tap_fills_the_gap_of_a_lost_action(visit: Visit, own_party: Party) -> None:
     phone = sit_down(visit, own_party.guest_url, "Ben")
     place_first_bet(phone)
-    held: list[Route] = []
-    phone.route("**/actions?brief=1*", lambda route: route.fulfill(json=[]), times=1)
-    phone.route("**/actions?pass=*", lambda route: held.append(route))  # noqa: PLW0108  # Playwright sets an attribute on it.
-    tap(phone, 10)
-    tap(phone, 20)
-    with phone.expect_request("**/actions?pass=*"):
-        held[0].fulfill(json={"error": "lost"})
-    tap(phone, 7)
-    expect(phone.locator("#bet-field .my-chip")).to_have_text("32")
-    held[1].continue_()
-    phone.unroute("**/actions?pass=*")
+    wire = Interceptor(phone)
+    wire.on_sent["action"] = lambda _held: None
+    tap(wire, 10)
+    tap(wire, 20)
+    lost, delayed = wire.sent("action")
+    wire.on_sent.clear()
+    lost.refuse()
+    tap(wire, 7)
+    delayed.forward()
     assert_results(phone, [False, True, True], 32)
+
+
+def test_actions_are_sent_again_oldest_first(visit: Visit, own_party: Party) -> None:
+    phone = sit_down(visit, own_party.guest_url, "Ben")
+    place_first_bet(phone)
+    wire = Interceptor(phone)
+    wire.on_sent["action"] = lambda _held: None
+    tap(wire, 10)
+    tap(wire, 20)
+    first, second = wire.sent("action")
+    wire.on_sent.clear()
+    first.refuse("unavailable")
+    second.disconnect()
+    assert_results(phone, [True, True], 35)
+    assert [sent.envelope for sent in wire.sent("action")[-2:]] == [first.envelope, second.envelope]

@@ -13,6 +13,7 @@ from typing import Any
 import pytest
 import trio
 from playwright.sync_api import Page, expect
+from wsproto import ConnectionType, WSConnection, events
 
 from node.app.servers import Servers
 from node.group.desk import Approves
@@ -28,7 +29,7 @@ from tests.node.web.conftest import (
     store_table,
     wait_for_table,
 )
-from tests.node.web.pages import SET_HIDDEN_JS
+from tests.node.web.interception import Interceptor, Message
 from tests.node.web.phones import FRAME_IS_LOADED_JS, sit_down
 from tests.node.web.playing import bet_on_field
 
@@ -43,9 +44,9 @@ class HostileServer(ThreadingHTTPServer):
     Attributes:
         forged_view: Fields that replace those of the real view. With None, it sends no state.
         forge: Changes the rest of the state in place.
-        reply: The answer to each POST. With None, it never answers.
-        posts: The target of each POST that it has received.
-        streams: The target of each event stream that it has started.
+        app: The app state that it sends.
+        reply: The result of each action and join request. With None, it never answers.
+        received: The messages that it has received.
     """
 
     def __init__(self, guest_url: str) -> None:
@@ -55,41 +56,61 @@ class HostileServer(ThreadingHTTPServer):
         self.forged_view: dict[str, Any] | None = {}
         self.forge: Callable[[Any], object] = lambda _state: None
         self.reply: object = None
-        self.posts: Queue[str] = Queue()
-        self.streams: Queue[str] = Queue()
+        self.app: dict[str, Any] = {"stage": "table"}
+        self.received: list[Message] = []
         self.stopped = threading.Event()
+
+    def count(self, kind: str) -> int:
+        return sum(message["type"] == kind for message in self.received)
+
+    def answer(self, message: Message) -> Iterator[Message]:
+        self.received.append(message)
+        if message["type"] == "hello":
+            yield {"type": "app", "state": self.app}
+            if self.forged_view is not None:
+                state = fetch(f"{self.guest_url}api/v1/table?as={message['key']}")[1]
+                state["host"] = "Mallory"
+                state["view"] |= {"table": "Forged", **self.forged_view}
+                self.forge(state)
+                yield {"type": "table", "patch": state, "reset": True, "key": message["key"]}
+        elif "envelope" in message and self.reply is not None:
+            yield {"type": "reply", "id": message["id"], "result": self.reply}
 
 
 class HostileHandler(BaseHTTPRequestHandler):
     server: HostileServer
 
-    def begin(self) -> None:
-        self.wfile.write(
-            b"HTTP/1.0 200 OK\r\nAccess-Control-Allow-Origin: *\r\n"
-            b"Content-Type: text/event-stream\r\n\r\n"
-        )
-
     def do_GET(self) -> None:
         with suppress(OSError):
-            self.begin()
-            if self.server.forged_view is not None:
-                state = fetch(self.server.guest_url + self.path[1:])[1]
-                state["host"] = "Mallory"
-                state["view"] |= {"table": "Forged", **self.server.forged_view}
-                self.server.forge(state)
-                self.wfile.write(f"data: {json.dumps(state)}\n\n".encode())
-            self.server.streams.put(self.path)
-            while not self.server.stopped.wait(HEARTBEAT_SECONDS):
-                self.wfile.write(b":\n\n")
+            if "Upgrade" in self.headers:
+                self.serve_socket()
+            else:
+                self.server.received.append({"type": "GET", "target": self.path})
+                self.wfile.write(b"HTTP/1.0 200 OK\r\nAccess-Control-Allow-Origin: *\r\n\r\n{}")
 
-    def do_POST(self) -> None:
-        self.rfile.read(int(self.headers["Content-Length"]))
-        self.server.posts.put(self.path)
-        if self.server.reply is None:
-            self.server.stopped.wait()
-        else:
-            self.begin()
-            self.wfile.write(json.dumps(self.server.reply).encode())
+    def serve_socket(self) -> None:
+        def send(message: Message) -> None:
+            self.wfile.write(socket.send(events.TextMessage(json.dumps(message))))
+
+        socket, text = WSConnection(ConnectionType.SERVER), ""
+        headers = [(name.encode(), value.encode()) for name, value in self.headers.items()]
+        socket.initiate_upgrade_connection(headers, self.path)
+        self.wfile.write(socket.send(events.AcceptConnection()))
+        self.connection.settimeout(HEARTBEAT_SECONDS)
+        while not self.server.stopped.is_set():
+            try:
+                socket.receive_data(self.connection.recv(4096) or None)
+            except TimeoutError:
+                send({"type": "heartbeat"})
+            for event in socket.events():
+                if isinstance(event, events.CloseConnection):
+                    return
+                if isinstance(event, events.TextMessage):
+                    text += event.data
+                    if event.message_finished:
+                        for answer in self.server.answer(json.loads(text)):
+                            send(answer)
+                        text = ""
 
 
 @pytest.fixture(scope="module")
@@ -143,19 +164,29 @@ def hostile(
         server.shutdown()
 
 
-def lose_host(phone: Page, hostile: HostileServer) -> None:
+def cut_off_host(phone: Page, hostile: HostileServer) -> Interceptor:
     """Make the host's API unreachable, and wait until the page has connected to `hostile`."""
     phone.wait_for_function(FRAME_IS_LOADED_JS)
     phone.route(f"{hostile.guest_url}api/**", lambda route: route.abort())
-    for is_hidden in (True, False):  # That closes the event stream.
-        phone.evaluate(SET_HIDDEN_JS, is_hidden)
-    while hostile.streams.empty():
-        phone.wait_for_timeout(50)
-    if hostile.forged_view is not None:
-        expect(phone.locator("#bar")).not_to_contain_text("Friday")
+    wire = Interceptor(phone)
+    wire.on_sent["hello"] = lambda sent: (
+        sent.forward() if hostile.address in sent.url else sent.disconnect()
+    )
+    phone.evaluate("import('/net/live.js').then(async (m) => (await m.readySocket())?.close())")
+    wire.wait_until(lambda: hostile.count("hello"))
+    return wire
 
 
-def regain_host(phone: Page) -> None:
+def lose_host(phone: Page, hostile: HostileServer) -> Interceptor:
+    """Like `cut_off_host`, and wait until the page shows the forged table."""
+    wire = cut_off_host(phone, hostile)
+    expect(phone.locator("#bar")).not_to_contain_text("Friday")
+    return wire
+
+
+def regain_host(wire: Interceptor) -> None:
+    phone = wire.page
+    wire.on_sent.clear()
     phone.unroute_all()
     expect(phone.locator("#bar")).to_contain_text("Friday")
     expect(phone.locator(".trust")).to_be_visible()
@@ -182,15 +213,15 @@ def test_fallback_gets_one_signature_per_tap_and_its_results_do_not_outlast_it(
     hostile.reply = [{"height": 0, "refused": "sign it again"}]
     phone = sit_down(visit, hostile.guest_url, "Cleo")
     expect(phone.locator("#players .me:not(.watching)")).to_be_visible()
-    lose_host(phone, hostile)
+    wire = lose_host(phone, hostile)
     phone.locator("#bet-field").click()
     expect(phone.locator("body > .toast")).to_have_text("Sign it again")
-    assert hostile.posts.qsize() == 1
+    assert hostile.count("action") == 1
 
     hostile.reply = None
-    with phone.expect_request(f"http://{hostile.address}/api/v1/actions*"):
-        phone.locator("#bet-field").click()
-    regain_host(phone)
+    phone.locator("#bet-field").click()
+    wire.wait_until(lambda: hostile.count("action") == 2)
+    regain_host(wire)
     expect(phone.locator("#bet-field .my-chip")).to_have_count(0)
     bet_on_field(phone, 5)
 
@@ -215,11 +246,8 @@ def test_page_refuses_the_descriptor_of_another_table(visit: Visit, hostile: Hos
         state["chain"] = bytes(32).hex()
 
     phone = sit_down(visit, hostile.guest_url, "Gus")
-    phone.wait_for_function(FRAME_IS_LOADED_JS)
     hostile.forge = forge
-    phone.route(f"{hostile.guest_url}api/**", lambda route: route.abort())
-    for is_hidden in (True, False):
-        phone.evaluate(SET_HIDDEN_JS, is_hidden)
+    cut_off_host(phone, hostile)
     store = phone.evaluate_handle("import('/lib/store.js')")
     phone.wait_for_function(
         "({ game }) => /rules that are not/.test(game.connectionError)", arg=store
@@ -233,15 +261,9 @@ def test_page_takes_no_table_of_another_group_from_a_fallback(
     """The page would otherwise sign for the fallback with the key of that group."""
     phone = sit_down(visit, hostile.guest_url, "Hal")
     expect(phone.locator("#bar")).to_contain_text("Friday")
-    phone.wait_for_function(FRAME_IS_LOADED_JS)
     hostile.forge = lambda state: state.update(group="ab" * 16)
-    phone.route(f"{hostile.guest_url}api/**", lambda route: route.abort())
-    stream = f"http://{hostile.address}/api/v1/table?as=*"
-    with phone.expect_request(stream):
-        for is_hidden in (True, False):
-            phone.evaluate(SET_HIDDEN_JS, is_hidden)
-    with phone.expect_request(stream):  # The page has dropped the first stream, and tries again.
-        pass
+    wire = cut_off_host(phone, hostile)
+    wire.wait_until(lambda: hostile.count("hello") > 1)  # It has dropped the first socket.
     expect(phone.locator("#bar")).to_contain_text("Friday")
 
 
@@ -253,7 +275,18 @@ def test_fallback_does_not_get_the_guest_invite(visit: Visit, hostile: HostileSe
     phone.locator("#name").fill("Dan")
     phone.get_by_role("button", name="Take a seat").click()
     expect(phone.get_by_role("alert")).to_contain_text("No")
-    assert invite not in hostile.posts.get_nowait()
+    assert hostile.count("join") == 1
+    assert invite not in json.dumps(hostile.received)
+
+
+def test_fallback_cannot_make_the_page_reload(visit: Visit, hostile: HostileServer) -> None:
+    """The page would be gone, because its own server is down."""
+    hostile.app = {"stage": "lobby", "build": "0-other"}
+    phone = sit_down(visit, hostile.guest_url, "Ida")
+    phone.evaluate("window.stays = true; addEventListener('beforeunload', () => (stays = false))")
+    lose_host(phone, hostile)
+    expect(phone.locator("#bar")).to_contain_text("Forged")
+    assert phone.evaluate("window.stays")
 
 
 def test_page_leaves_a_server_that_sends_only_heartbeats(
@@ -262,9 +295,8 @@ def test_page_leaves_a_server_that_sends_only_heartbeats(
     """An honest guest server does that too, while its node is down."""
     hostile.forged_view = None
     phone = visit(hostile.guest_url)
-    lose_host(phone, hostile)
-    with phone.expect_request(f"{hostile.guest_url}api/v1/table?as=*"):
-        pass
+    cut_off_host(phone, hostile)
+    phone.wait_for_event("request", lambda request: request.url.startswith(hostile.guest_url))
 
 
 def test_failover_frame_that_fails_to_load_is_requested_again(

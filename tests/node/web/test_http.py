@@ -1,23 +1,32 @@
 """Tests of the HTTP server's limits: a bad client must not affect other clients."""
 
 import socket
+import tracemalloc
+import zlib
 from collections.abc import AsyncGenerator, Awaitable, Callable, Container
-from contextlib import AsyncExitStack, ExitStack, asynccontextmanager
+from contextlib import AsyncExitStack, ExitStack, asynccontextmanager, suppress
 from functools import partial
 
 import pytest
 import trio
 import trio.testing
+from wsproto import ConnectionType
+from wsproto.connection import Connection
+from wsproto.events import TextMessage
 
 from node.system import raise_open_files_limit
-from node.web import http
+from node.web import http, websocket
 from node.web.budget import Budget
-from node.web.feed import HEARTBEAT_SECONDS
+from node.web.channel import MESSAGE_BYTES_MAX, SOCKET_BYTES, Channel, Piece
 from node.web.guests import HALL_BYTES
-from node.web.http import EventStream, HttpRequest, HttpServer, Response
+from node.web.http import HttpRequest, HttpServer, Identify, Response, Upgrade
+from node.web.routes import LIVE_PATH
+from tests.harness import raw_socket as raw
 
 GET = b"GET /x?y=1 HTTP/1.1\r\nHost: a\r\n\r\n"
-EVENTS = GET.replace(b"/x?y=1", b"/events")
+LIVE = raw.handshake("a")
+DEFLATING = raw.handshake("a", raw.OFFERS_DEFLATE)
+CLOSE = raw.frame((1000).to_bytes(2), raw.FINAL | raw.CLOSE)
 LAST_GET = GET.replace(b"Host", b"Connection: close\r\nHost")
 POOL = 64
 """The server has room for this many idle connections."""
@@ -28,9 +37,9 @@ def by(seat: str, request: bytes) -> bytes:
     return request.replace(b"Host", f"Seat: {seat}\r\nHost".encode())
 
 
-async def echo(request: HttpRequest) -> Response | EventStream:
-    if request.path == "/events":
-        return EventStream(ticks())
+async def echo(request: HttpRequest) -> Response | Upgrade:
+    if request.path == LIVE_PATH:
+        return Upgrade(partial(echo_messages, request))
     if request.path == "/stored":
         return Response(304, headers=(("Cache-Control", "no-cache"),))
     if request.path == "/where":
@@ -42,12 +51,11 @@ async def echo(request: HttpRequest) -> Response | EventStream:
     )
 
 
-async def ticks() -> AsyncGenerator[bytes, None]:
-    for number in range(3):
-        yield str(number).encode()
-    while True:
-        await trio.sleep(HEARTBEAT_SECONDS)
-        yield b""
+async def echo_messages(request: HttpRequest, channel: Channel, identify: Identify) -> None:
+    with suppress(trio.EndOfChannel):
+        while True:
+            channel.hold(identify(request)[0], 0)
+            channel.send((Piece(b"echo "), Piece(await channel.receive())))
 
 
 Connect = Callable[..., Awaitable[trio.SocketStream]]
@@ -189,8 +197,8 @@ def is_open(stream: trio.SocketStream) -> bool:
 @pytest.mark.parametrize("addresses", [1, 4, POOL])
 @pytest.mark.parametrize(
     "data",
-    [b"", GET[:9], GET.replace(b"/x", b"/hang"), EVENTS],
-    ids=["idle", "partial request", "slow request", "event stream"],
+    [b"", GET[:9], GET.replace(b"/x", b"/hang"), LIVE],
+    ids=["idle", "partial request", "slow request", "live socket"],
 )
 async def test_browser_is_served_while_strangers_hold_every_connection(
     data: bytes, addresses: int
@@ -212,12 +220,12 @@ async def test_browser_is_served_while_strangers_hold_every_connection(
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("data", "addresses"), [(b"", 1), (b"", 200), (EVENTS, 4)])
-async def test_flood_of_connections_does_not_evict_a_players_event_stream(
+@pytest.mark.parametrize(("data", "addresses"), [(b"", 1), (b"", 200), (LIVE, 4)])
+async def test_flood_of_connections_does_not_evict_a_players_live_socket(
     data: bytes, addresses: int
 ) -> None:
     async with running_server() as connect, AsyncExitStack() as stack:
-        player = await hold(stack, connect, "127.0.1.1" if addresses == 1 else "127.0.0.1", EVENTS)
+        player = await hold(stack, connect, "127.0.1.1" if addresses == 1 else "127.0.0.1", LIVE)
         strangers = [
             await hold(stack, connect, f"127.0.1.{1 + number % addresses}", data)
             for number in range(POOL + 10)
@@ -236,16 +244,16 @@ async def test_head_request_gets_headers_without_a_body() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("flooder", ["nobody", "Ben"])
-@pytest.mark.parametrize("data", [GET, GET.replace(b"/x", b"/hang"), EVENTS])
+@pytest.mark.parametrize("data", [GET, GET.replace(b"/x", b"/hang"), LIVE])
 async def test_flood_from_the_same_address_evicts_nothing_of_a_seat(
-    mock_clock: trio.testing.MockClock, flooder: str, data: bytes
+    flooder: str, data: bytes
 ) -> None:
     seats = {"Ben"}
     async with running_server(seats) as connect, AsyncExitStack() as stack:
-        own = [await hold(stack, connect, "127.0.0.1", by("Ann", EVENTS))]
+        own = [await hold(stack, connect, "127.0.0.1", by("Ann", LIVE))]
         seats.add("Ann")  # A phone keeps the stream that it opened before it had a seat.
-        mock_clock.jump(HEARTBEAT_SECONDS)
-        own += [await hold(stack, connect, "127.0.0.1", by("Ann", one)) for one in (GET, EVENTS)]
+        await own[0].send_all(raw.frame(b""))
+        own += [await hold(stack, connect, "127.0.0.1", by("Ann", one)) for one in (GET, LIVE)]
         flood = [
             await hold(stack, connect, "127.0.0.1", by(flooder, data)) for _ in range(2 * POOL)
         ]
@@ -254,35 +262,20 @@ async def test_flood_from_the_same_address_evicts_nothing_of_a_seat(
 
 
 @pytest.mark.slow
-async def test_event_stream_counts_toward_the_seat_that_its_phone_gets_later(
-    mock_clock: trio.testing.MockClock,
-) -> None:
-    seats = set[str]()
-    async with running_server(seats) as connect, AsyncExitStack() as stack:
-        ann = await hold(stack, connect, "127.0.0.1", by("Ann", EVENTS))
-        ben = await hold(stack, connect, "127.0.0.2", by("Ben", EVENTS))
-        seats.add("Ann")
-        mock_clock.jump(HEARTBEAT_SECONDS)
-        for number in range(POOL):
-            await hold(stack, connect, f"127.0.1.{1 + number}", EVENTS)
-        assert [is_open(ann), is_open(ben)] == [True, False]
-
-
-@pytest.mark.slow
 async def test_many_hostile_seats_cannot_evict_the_stream_of_another() -> None:
     names = [str(number % 10) for number in range(POOL)]
     async with running_server({"Ann", *names}) as connect, AsyncExitStack() as stack:
-        own = await hold(stack, connect, "127.0.0.1", by("Ann", EVENTS))
-        flood = [await hold(stack, connect, "127.0.0.1", by(name, EVENTS)) for name in names]
+        own = await hold(stack, connect, "127.0.0.1", by("Ann", LIVE))
+        flood = [await hold(stack, connect, "127.0.0.1", by(name, LIVE)) for name in names]
         assert is_open(own)
-        assert sum(map(is_open, flood)) < POOL // 2
+        assert sum(map(is_open, flood)) < POOL * http.CONNECTION_BYTES // SOCKET_BYTES
 
 
 @pytest.mark.slow
 async def test_full_table_behind_one_address_keeps_its_streams() -> None:
     raise_open_files_limit(3_000)
     async with running_server(bytes_max=HALL_BYTES) as connect, AsyncExitStack() as stack:
-        phones = [await hold(stack, connect, "127.0.0.1", EVENTS) for _ in range(1_000)]
+        phones = [await hold(stack, connect, "127.0.0.1", LIVE) for _ in range(1_000)]
         assert all(map(is_open, phones))
 
 
@@ -316,8 +309,9 @@ async def test_flood_waits_for_the_budget_and_a_seat_on_a_new_connection_passes_
 @pytest.mark.parametrize(
     "data",
     [GET.replace(b"/x", b"/large") * 9,
-     b"POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 60000\r\n\r\n" + bytes(50_000)],
-    ids=["unread response", "unfinished request"],
+     b"POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 60000\r\n\r\n" + bytes(50_000),
+     LIVE + raw.frame(bytes(60_000))[:-1]],
+    ids=["unread response", "unfinished request", "unfinished message"],
 )  # fmt: skip
 async def test_buffered_data_counts_toward_the_memory(data: bytes) -> None:
     async def large(_request: HttpRequest) -> Response:
@@ -366,31 +360,91 @@ async def test_request_names_the_address_at_which_it_arrived() -> None:
         assert (await read_all(stream)).endswith(f"\n127.0.0.1:{port}".encode())
 
 
-async def test_client_that_stops_reading_events_is_dropped_without_a_traceback(
-    autojump_clock: trio.abc.Clock, caplog: pytest.LogCaptureFixture
+async def test_client_that_stops_reading_is_not_read_and_is_dropped_without_a_traceback(
+    autojump_clock: trio.testing.MockClock, caplog: pytest.LogCaptureFixture
 ) -> None:
-    async def endless() -> AsyncGenerator[bytes, None]:
-        while True:
-            yield bytes(1 << 16)
-
-    async def stream_events(_request: HttpRequest) -> EventStream:
-        return EventStream(endless())
-
-    async with running_server(handler=stream_events) as connect:
-        stream = await connect()
-        await stream.send_all(EVENTS)
-        await trio.sleep(2 * http.WRITE_TIMEOUT_SECONDS)
-        assert b"data: " in await read_all(stream)
+    autojump_clock.autojump_threshold = 0.1
+    async with running_server() as connect, await connect() as stream:
+        await stream.send_all(LIVE)
+        with pytest.raises(trio.BrokenResourceError):
+            await stream.send_all(raw.frame(bytes(60_000)) * 500)
+        assert trio.current_time() == pytest.approx(websocket.WRITE_TIMEOUT_SECONDS, abs=1)
     assert not caplog.records
 
 
-async def test_event_stream_ends_when_client_disconnects() -> None:
+async def test_handshake_parses_neither_the_host_name_nor_a_long_list() -> None:
+    """Decoding this name would take 0.3 s, and then fail."""
+    name = "xn--" + ("\ufdfa" * 1_000).encode("punycode").decode()
+    offers = raw.OFFERS_DEFLATE.replace(": ", ": " + "," * 8_000)
+    async with running_server() as connect:
+        data = await exchange(connect, raw.handshake(name, offers) + CLOSE)
+    assert data.startswith(b"HTTP/1.1 101")
+    assert b"deflate" not in data
+
+
+async def test_fragments_and_pings_are_read_and_pieces_form_one_deflated_message() -> None:
+    text = raw.deflate(b"hello")
+    first, ping = (
+        raw.frame(text[:2], raw.DEFLATED | raw.TEXT),
+        raw.frame(b"p", raw.FINAL | raw.PING),
+    )
+    async with running_server() as connect:
+        data = await exchange(
+            connect, DEFLATING + first + ping + raw.frame(text[2:], raw.FINAL) + CLOSE
+        )
+    frames = data.partition(b"\r\n\r\n")[2]
+    assert (frames[:4], frames[-4:]) == (b"\x8a\x01p\xc1", b"\x88\x02\x03\xe8")
+    assert zlib.decompressobj(-zlib.MAX_WBITS).decompress(frames[5:-4]) == b"echo hello"
+
+
+@pytest.mark.parametrize("size", [125, 126, 65_535, 65_536])
+async def test_message_of_each_length_encoding_arrives(size: int) -> None:
+    text, client = "x" * (size - len("echo ")), Connection(ConnectionType.CLIENT)
+    async with running_server() as connect:
+        data = await exchange(connect, LIVE + raw.frame(text.encode()) + CLOSE)
+    client.receive_data(data.partition(b"\r\n\r\n")[2])
+    assert next(client.events()) == TextMessage(f"echo {text}")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("frames", "code"),
+    [
+        (raw.frame(b"x", raw.FINAL | raw.BINARY), 1003),
+        (raw.frame(b"\xff"), 1007),
+        (raw.frame(b"\xff", raw.FINAL | raw.DEFLATED | raw.TEXT), 1007),
+        (raw.frame(b"", raw.FINAL | raw.DEFLATED | raw.PING), 1002),
+        (b"\x81\x01x", 1002),
+        (raw.frame(bytes(MESSAGE_BYTES_MAX + 1)), 1009),
+        (raw.frame(bytes(MESSAGE_BYTES_MAX + 1), raw.DEFLATED | raw.TEXT), 1009),
+        (raw.frame(raw.deflate(bytes(8 << 20)), raw.FINAL | raw.DEFLATED | raw.TEXT), 1009),
+        (raw.frame(b"", raw.TEXT) + raw.frame(b"", raw.CONTINUATION) * websocket.FRAMES_MAX, 1009),
+    ],
+    ids=["binary", "not UTF-8", "not deflated", "deflated ping", "unmasked", "large",
+         "large and deflated", "bomb", "endless"],
+)  # fmt: skip
+async def test_bad_message_closes_the_socket_and_takes_little_memory(
+    frames: bytes, code: int
+) -> None:
     async with running_server() as connect:
         stream = await connect()
-        await stream.send_all(EVENTS)
+        tracemalloc.start()
+        try:
+            await stream.send_all(DEFLATING + frames)
+            await stream.send_eof()
+            data = await read_all(stream)
+            _, peak = tracemalloc.get_traced_memory()
+        finally:
+            tracemalloc.stop()
+    assert data.endswith(b"\r\n\r\n\x88\x02" + code.to_bytes(2))
+    assert peak < 2 << 20
+
+
+async def test_each_ping_takes_a_turn() -> None:
+    """A task gets at most one turn in a pass of the scheduler."""
+    async with running_server() as connect, await connect() as stream:
+        await stream.send_all(LIVE + raw.frame(b"", raw.FINAL | raw.PING) * 200)
         data = b""
-        while b"data: 2" not in data:
-            data += await stream.receive_some(1 << 12)
-        assert data.count(b"data: ") == 3
-        await stream.send_eof()
-        assert (await read_all(stream)).strip() in {b"", b"0"}
+        while b"\x8a" not in data:
+            data += await stream.receive_some()
+        assert data.count(b"\x8a") < 100

@@ -7,7 +7,7 @@ from queue import Queue
 
 import pytest
 import trio
-from playwright.sync_api import Browser, Page, Request, Route, expect
+from playwright.sync_api import Browser, Page, expect
 
 from consensus.crypto.signing import parse_envelope
 from consensus.encoding import decode_as
@@ -24,6 +24,7 @@ from node.runtime import guest_actions
 from node.web.operations import OPERATIONS_MAX
 from tests.node.web.conftest import PHONE, TIMEOUT_SECONDS, UNTIMED, Party, Visit, play_one_roll
 from tests.node.web.guest_host import GuestHost, hosting_lobby
+from tests.node.web.interception import Interceptor, Sent
 from tests.node.web.pages import shows
 from tests.node.web.phones import VERIFIED, ask_for_seat, seated
 from tests.node.web.playing import TOO_MUCH, place_first_bet, tap
@@ -43,16 +44,9 @@ BET_JS = """async (names) => {
 WAITING = "Your move is waiting its turn."
 
 
-def record_actions(phone: Page) -> list[bytes]:
-    """Return a list that gets each action when the page first sends it."""
-    envelopes: list[bytes] = []
-
-    def record(request: Request) -> None:
-        if "actions?brief=" in request.url:
-            envelopes.append(request.post_data_buffer or b"")
-
-    phone.on("request", record)
-    return envelopes
+def actions_on(wire: Interceptor) -> list[bytes]:
+    """Return the actions that the page has sent, each only once."""
+    return list(dict.fromkeys(sent.envelope for sent in wire.sent("action")))
 
 
 def operations_of(envelope: bytes) -> Sequence[AnyOperation]:
@@ -70,15 +64,6 @@ def submit(page: Page, calls: Sequence[Sequence[object]]) -> int:
     return wait_for_height(page)
 
 
-@pytest.fixture
-def held(visit: Visit) -> Iterator[list[Route]]:
-    """Requests that a test holds back. One that stays held would keep `visit` from ending."""
-    routes: list[Route] = []
-    yield routes
-    for route in routes:
-        route.abort()
-
-
 def open_betting(visit: Visit, party: Party) -> Page:
     """Return the page of the host, who is the shooter."""
     host = visit(party.host)
@@ -86,15 +71,18 @@ def open_betting(visit: Visit, party: Party) -> Page:
     return host
 
 
-def hold_results(phone: Page, held: list[Route]) -> None:
-    """Make every action look as if it waits, until the test continues the request in `held`."""
+def fill_with_waiting_actions(wire: Interceptor) -> None:
+    """Tap as often as actions may be under way, and hold their results until `release_results`."""
+    wire.on_answer["action"] = lambda _sent: None
+    for _ in range(GUEST_ACTIONS_AHEAD_MAX):
+        tap(wire, 1)
+    wire.wait_until(lambda: all(sent.answer for sent in wire.sent("action")))
 
-    def deliver(route: Route) -> None:
-        route.fetch()
-        route.fulfill(json=[])
 
-    phone.route("**/actions?brief=1*", deliver)
-    phone.route("**/actions?pass=*", lambda route: held.append(route), times=1)  # noqa: PLW0108  # Playwright sets an attribute on it.
+def release_results(wire: Interceptor) -> None:
+    wire.on_answer.clear()
+    for sent in wire.sent("action"):
+        sent.deliver()
 
 
 def test_repeat_of_more_bets_than_fit_an_action_places_and_verifies_all(
@@ -105,7 +93,7 @@ def test_repeat_of_more_bets_than_fit_an_action_places_and_verifies_all(
     expect(phone.locator(".my-chip.pending")).to_have_count(0)
     play_one_roll(own_party.host, host)
     expect(phone.locator("#history li")).to_have_count(1)
-    sent = record_actions(phone)
+    wire = Interceptor(phone)
     phone.locator("#tool-repeat").click()
     expect(phone.locator(".stack")).to_contain_text("in play")
     phone.locator(".trust").click()
@@ -113,25 +101,25 @@ def test_repeat_of_more_bets_than_fit_an_action_places_and_verifies_all(
     expect(phone.locator("#sheet")).to_contain_text(VERIFIED)
     bets = len(HOPS) + 1  # The Field, too.
     sizes = [GUEST_ACTION_OPERATIONS_MAX, bets - GUEST_ACTION_OPERATIONS_MAX]
-    assert [len(operations_of(envelope)) for envelope in sent] == sizes
+    assert [len(operations_of(envelope)) for envelope in actions_on(wire)] == sizes
 
 
 def test_large_amounts_are_split_by_their_bytes(visit: Visit, party: Party) -> None:
     phone = seated(visit, party, "Cleo")
-    sent = record_actions(phone)
+    wire = Interceptor(phone)
     assert not submit(phone, [("bet", "hop 6 6", 2**53 - 1)] * GUEST_ACTION_OPERATIONS_MAX)
-    first, second = sent
+    first, second = actions_on(wire)
     assert GUEST_ACTION_BYTES_MAX - 32 < len(first) <= GUEST_ACTION_BYTES_MAX
     assert len(operations_of(first)) + len(operations_of(second)) == GUEST_ACTION_OPERATIONS_MAX
 
 
 def test_combined_bet_counts_each_part_and_is_never_split(visit: Visit, party: Party) -> None:
     phone = seated(visit, party, "Dan")
-    sent = record_actions(phone)
+    wire = Interceptor(phone)
     assert submit(phone, [("bets", [(name, 1) for name in HOPS[:6]])] * 3)
     parts = [
         [len(each.parts) for each in operations_of(envelope) if isinstance(each, PlaceBets)]
-        for envelope in sent
+        for envelope in actions_on(wire)
     ]
     assert parts == [[6, 6], [6]]
 
@@ -144,41 +132,37 @@ def test_tap_says_how_much_of_it_went_through(visit: Visit, party: Party, refuse
     expect(phone.locator("#bet-field .my-chip")).to_have_text("24")
 
 
-def test_part_of_a_tap_that_misses_the_roll_is_reported(
-    visit: Visit, own_party: Party, held: list[Route]
-) -> None:
+def test_part_of_a_tap_that_misses_the_roll_is_reported(visit: Visit, own_party: Party) -> None:
     host, phone = open_betting(visit, own_party), seated(visit, own_party, "Finn")
 
-    def hold_the_second(route: Route) -> None:
-        if len(operations_of(route.request.post_data_buffer or b"")) == GUEST_ACTION_OPERATIONS_MAX:
-            route.continue_()
-        else:
-            held.append(route)
+    def hold_the_second(sent: Sent) -> None:
+        if len(operations_of(sent.envelope)) == GUEST_ACTION_OPERATIONS_MAX:
+            sent.forward()
 
-    phone.route("**/actions?brief=1*", hold_the_second)
+    wire = Interceptor(phone)
+    wire.on_sent["action"] = hold_the_second
     phone.evaluate(BET_JS, HOPS)
     expect(phone.locator("#hint")).to_have_text(WAITING)
     play_one_roll(own_party.host, host)
-    held.pop().continue_()
+    wire.sent("action")[-1].forward()
     expect(phone.locator("body > .toast")).to_contain_text("16 of 21 went through. Too late")
     expect(phone.locator(".my-chip.pending")).to_have_count(0)
     expect(phone.locator("#hint")).not_to_contain_text(WAITING)
 
 
 def test_taps_that_have_to_wait_are_shown_as_waiting_and_share_one_action(
-    visit: Visit, party: Party, held: list[Route]
+    visit: Visit, party: Party
 ) -> None:
     phone = seated(visit, party, "Gus")
-    hold_results(phone, held)
-    sent = record_actions(phone)
-    for _ in range(GUEST_ACTIONS_AHEAD_MAX):
-        tap(phone, 1)
+    wire = Interceptor(phone)
+    fill_with_waiting_actions(wire)
     for call in (("bet", "field", 1), ("bet", "field", 1), ("ready",), ("ready",)):
         phone.evaluate(SUBMIT_JS, [call])
     expect(phone.locator("#hint")).to_have_text(WAITING)
-    assert len(sent) == GUEST_ACTIONS_AHEAD_MAX
-    held.pop().continue_()
+    assert len(actions_on(wire)) == GUEST_ACTIONS_AHEAD_MAX
+    release_results(wire)
     assert wait_for_height(phone)
+    sent = actions_on(wire)
     kinds = [type(each) for envelope in sent[-1:] for each in operations_of(envelope)]
     assert (len(sent), kinds) == (GUEST_ACTIONS_AHEAD_MAX + 1, [PlaceBet, PlaceBet, Ready])
     expect(phone.locator("#bet-field .my-chip")).to_have_text("11")
@@ -186,19 +170,17 @@ def test_taps_that_have_to_wait_are_shown_as_waiting_and_share_one_action(
 
 
 def test_tap_whose_roll_passes_while_it_waits_costs_no_action(
-    visit: Visit, own_party: Party, held: list[Route]
+    visit: Visit, own_party: Party
 ) -> None:
     host, phone = open_betting(visit, own_party), seated(visit, own_party, "Hana")
-    hold_results(phone, held)
-    sent = record_actions(phone)
-    for _ in range(GUEST_ACTIONS_AHEAD_MAX):
-        tap(phone, 1)
+    wire = Interceptor(phone)
+    fill_with_waiting_actions(wire)
     phone.evaluate(SUBMIT_JS, [("bet", "field", 1)])
     play_one_roll(own_party.host, host)
     expect(phone.locator("#history li")).to_have_count(1)
-    held.pop().continue_()
+    release_results(wire)
     expect(phone.locator("body > .toast")).to_contain_text("Too late for that roll")
-    assert len(sent) == GUEST_ACTIONS_AHEAD_MAX
+    assert len(actions_on(wire)) == GUEST_ACTIONS_AHEAD_MAX
 
 
 @pytest.fixture
@@ -242,12 +224,17 @@ def hall_phone(
 def test_action_beyond_the_guests_share_waits_until_it_is_final_or_refused(
     hall_phone: tuple[Page, Callable[[], None]],
 ) -> None:
+    def is_not_final(sent: Sent) -> bool:
+        return sent.answer is not None and sent.answer.get("code") == "unavailable"
+
     def tap_and_wait(bets: int) -> None:
-        with phone.expect_response(lambda response: response.status == 503):
-            phone.evaluate(BET_JS, ["field"] * bets)
+        earlier = len(wire.sent("action"))
+        phone.evaluate(BET_JS, ["field"] * bets)
+        wire.wait_until(lambda: any(map(is_not_final, wire.sent("action")[earlier:])))
         expect(phone.locator("#hint")).to_have_text(WAITING)
 
     phone, end_game = hall_phone
+    wire = Interceptor(phone)
     tap_and_wait(64)
     expect(phone.locator("#bet-field .my-chip.pending")).to_have_text("64")
     expect(phone.locator("#bet-field .my-chip:not(.pending)")).to_have_text("64")

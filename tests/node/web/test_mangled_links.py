@@ -6,6 +6,7 @@ from playwright.sync_api import Page, expect
 from node.network.site_link import guest_secret
 from tests.node.network.mangled_links import CASES, INVITE, PHONE_LINKS, SITE, SITE_LINK, WIFI_LINK
 from tests.node.web.conftest import GUEST_INVITES, Party, Visit
+from tests.node.web.interception import Interceptor
 
 pytestmark = pytest.mark.extended
 
@@ -39,5 +40,7 @@ def test_phone_presents_the_secret_of_a_mangled_link_and_is_told_of_a_damaged_on
     phone.goto(CASES["encoded #"](CASES["encoded ="](link)) + "\u201d.")
     phone.locator("#name").fill("Ben")
     expect(notice).to_have_count(0)
-    with phone.expect_request(lambda request: f"invite={invite}&" in f"{request.url}&"):
+    wire = Interceptor(phone)
+    with wire.expect("join"):
         phone.get_by_role("button", name="Take a seat").click()
+    assert wire.sent("join")[0].message["invite"] == invite

@@ -12,6 +12,7 @@ from node.web.guests import pass_digest
 from tests.node.processes import binary_output, run_checked
 from tests.node.web.apps import App, start_together
 from tests.node.web.conftest import ROLLED_BY_ANNA, Party, Visit, play_one_roll
+from tests.node.web.interception import Interceptor, Sent
 from tests.node.web.phones import VERIFIED, ask_for_seat, seated
 from tests.node.web.playing import bet_on_field
 
@@ -21,20 +22,19 @@ pytestmark = pytest.mark.extended
 def test_refused_tap_is_signed_once_and_is_no_receipt_for_the_next(
     visit: Visit, party: Party
 ) -> None:
-    held: list[bytes | None] = []
-
-    def hold_and_swap(route: Route) -> None:
-        held.append(route.request.post_data_buffer)
-        if len(held) == 1:
-            route.fulfill(json=[{"height": 0, "refused": "sign it again"}])
+    def hold_and_swap(sent: Sent) -> None:
+        first = wire.sent("action")[0]
+        if sent is first:
+            sent.reply([{"height": 0, "refused": "sign it again"}])
         else:
-            route.fulfill(response=route.fetch(post_data=held[0]))
+            sent.forward(envelope=first.message["envelope"])
 
     phone = seated(visit, party, "Ben")
-    phone.route("**/actions*", hold_and_swap)
+    wire = Interceptor(phone)
+    wire.on_sent["action"] = hold_and_swap
     phone.locator("#bet-field").click()
     expect(phone.locator("body > .toast")).to_have_text("Sign it again")
-    assert len(held) == 1
+    assert len(wire.sent("action")) == 1
     phone.locator("#bet-place-6").click()
     expect(phone.locator(".trust")).to_contain_text("Verification failed")
     phone.locator(".trust").click()
@@ -45,18 +45,17 @@ def test_refused_tap_is_signed_once_and_is_no_receipt_for_the_next(
 def test_tampered_block_proof_fails_verification_also_after_a_reload(
     visit: Visit, party: Party
 ) -> None:
-    def tamper(route: Route) -> None:
-        response = route.fetch()
-        reply = response.json()
-        for result in reply[:1]:
-            result["proof"] = f"{result['proof'][:-1]}{int(result['proof'][-1], 16) ^ 1:x}"
-        route.fulfill(response=response, json=reply)
+    def tamper(sent: Sent) -> None:
+        (result,) = sent.result
+        result["proof"] = f"{result['proof'][:-1]}{int(result['proof'][-1], 16) ^ 1:x}"
+        sent.deliver()
 
     phone = seated(visit, party, "Cleo")
-    phone.route("**/actions*", tamper)
+    wire = Interceptor(phone)
+    wire.on_answer["action"] = tamper
     phone.locator("#bet-field").click()
     expect(phone.locator(".trust")).to_contain_text("Verification failed")
-    phone.unroute_all()
+    wire.on_answer.clear()
     phone.reload()
     phone.locator(".trust").click()
     expect(phone.locator("#sheet")).to_contain_text("Stop playing.")
@@ -67,20 +66,18 @@ def test_receipt_supported_by_the_block_of_an_earlier_bet_fails_verification(
     visit: Visit, party: Party, blocks_later: int
 ) -> None:
     phone = seated(visit, party, f"Dan {blocks_later}")
-    with phone.expect_response(
-        lambda reply: "/actions" in reply.url and reply.headers["content-length"] != "2"
-    ) as earlier:
-        phone.locator("#bet-field").click()
-    results = earlier.value.json()
+    wire = Interceptor(phone)
+    bet_on_field(phone, 10)
+    results = wire.sent("action")[-1].result
     results[0]["height"] += blocks_later
-    phone.route("**/actions*", lambda route: route.fulfill(json=results))
+    wire.on_sent["action"] = lambda sent: sent.reply(results)
     phone.locator("#bet-field").click()
     expect(phone.locator(".trust")).to_contain_text("Verification failed")
 
 
 def test_page_says_that_it_could_not_check_a_bet(visit: Visit, party: Party) -> None:
     phone = seated(visit, party, "Finn")
-    phone.route("**/actions*", lambda route: route.fulfill(json=[{"height": 1, "refused": ""}]))
+    Interceptor(phone).on_sent["action"] = lambda sent: sent.reply([{"height": 1, "refused": ""}])
     phone.locator("#bet-field").click()
     expect(phone.locator("body > .toast")).to_contain_text("Not verified")
     phone.locator(".trust").click()
@@ -168,11 +165,15 @@ def test_page_says_in_its_own_words_that_a_rolls_secrets_are_missing(
 
 def test_page_proves_its_seat_to_the_server(visit: Visit, party: Party) -> None:
     phone = seated(visit, party, "Gus")
-    with phone.expect_request("**/actions*") as sent:
-        phone.locator("#bet-field").click()
-    url = urlsplit(sent.value.url)
-    proof = bytes.fromhex(parse_qs(url.query)["pass"][0])
-    assert verify_link_signature(proof[:32], pass_digest(url.netloc), proof[32:])
+    wire = Interceptor(phone)
+    phone.reload()
+    bet_on_field(phone, 10)
+    with phone.expect_request("**/players*") as sent:
+        phone.evaluate("import('/net/api.js').then((api) => api.request('GET', 'players'))")
+    url, hello = urlsplit(sent.value.url), wire.sent("hello")[-1]
+    assert hello.url == f"ws://{url.netloc}/api/v1/live"
+    for proof in map(bytes.fromhex, (hello.message["pass"], parse_qs(url.query)["pass"][0])):
+        assert verify_link_signature(proof[:32], pass_digest(url.netloc), proof[32:])
 
 
 def test_roll_of_a_sole_validator_gets_no_check_mark_and_verify_says_why(

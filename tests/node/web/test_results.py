@@ -26,8 +26,8 @@ from node.watched import Watched
 from node.web.app_state import AppState
 from node.web.feed import TableFeed
 from node.web.http import HttpRequest, Response
-from node.web.routes import Visitor
 from node.web.server import OwnerServer
+from node.web.visitor import Visitor
 from tests.node.processes import run_checked
 from tests.node.results.summaries import key_of, result_of
 from tests.node.web.accessibility import assert_accessible

@@ -27,8 +27,6 @@ CONFIG = """
 include-operation-id = [
     "SubmitOperations", "JoinTable", "Practice", "CreateTable", "NextGame",
     "SetAlias", "SetSite",
-    # These bodies must be signed. tests/fuzz/guests.py sends such requests.
-    "JoinAsGuest", "ForwardAction",
 ]
 checks.positive_data_acceptance.expected-statuses = [200, 400, 404, 409, 429]
 """
@@ -97,6 +95,5 @@ def test_owner_server_at_home_matches_the_openapi_file(
 
 def test_guest_server_matches_the_openapi_file(app: App) -> None:
     port = urlsplit(app.open_lobby()["lobby"]["link"]).port
-    check_api(app, port, "--include-path", "/join")
     app.start_game()
     check_api(app, port, "--include-tag", "guests")

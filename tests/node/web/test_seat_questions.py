@@ -1,10 +1,8 @@
 """The owner's questions about a hall and about an address, and the phone that waits for them."""
 
-import http.client
 import json
 import re
 from collections.abc import Callable
-from contextlib import closing
 from typing import Any
 from urllib.parse import parse_qs, urlsplit
 
@@ -20,8 +18,9 @@ from node.storage.table_file import member_of, sign_join
 from node.web.guests import pass_digest
 from tests.node.processes import wait_until
 from tests.node.web.accessibility import assert_accessible
-from tests.node.web.apps import TIMEOUT_SECONDS, App
+from tests.node.web.apps import App
 from tests.node.web.conftest import Visit
+from tests.node.web.live_client import LiveClient
 from tests.node.web.pages import shows
 from tests.node.web.phones import ask_for_seat
 
@@ -50,13 +49,11 @@ class Door:
         self.server = urlsplit(self.link).netloc
         (self._secret,) = parse_qs(urlsplit(self.link).fragment)["invite"]
 
-    def ask(self, name: str, query: str = "") -> Any:
+    def ask(self, name: str, seat_pass: str = "") -> Any:
         keys = keys_of(name)
         envelope = sign_join(keys, bytes.fromhex(self.chain), Join(member_of(keys, name), guest=1))
-        path = f"/api/v1/join?chain={self.chain}&invite={self._secret}{query}"
-        with closing(http.client.HTTPConnection(self.server, timeout=TIMEOUT_SECONDS)) as client:
-            client.request("POST", path, envelope)
-            return json.load(client.getresponse())
+        with LiveClient(self.link, **{"pass": seat_pass}) as client:
+            return client.call("join", chain=self.chain, invite=self._secret, envelope=envelope)
 
     def admit(self, numbers: range, status: str) -> None:
         """Repeat the requests of these phones until each has had an answer with `status`."""
@@ -69,6 +66,16 @@ class Door:
         wait_until(is_done)
 
 
+def test_app_takes_another_limit_for_an_address(
+    visit: Visit, start_app: Callable[..., App]
+) -> None:
+    anna = start_app("Anna", "--seats-per-address", "1")
+    door, host = Door(anna), visit(anna.link)
+    door.admit(range(1), "seated")
+    ask_for_seat(visit(door.link), "Zoe")
+    expect(host.get_by_text("1 phone has joined from 127.0.0.1,")).to_be_visible()
+
+
 def test_host_answers_both_questions_in_the_lobby(
     visit: Visit, start_app: Callable[[str], App]
 ) -> None:
@@ -76,7 +83,7 @@ def test_host_answers_both_questions_in_the_lobby(
     door, host = Door(anna), visit(anna.link)
     door.admit(range(SEATS_PER_ADDRESS), "seated")
     phone = ask_for_seat(visit(door.link), "Zoe")
-    expect(phone.get_by_text("from 127.0.0.1, so Anna has been asked")).to_be_visible()
+    expect(phone.get_by_text("from your address, so Anna has been asked")).to_be_visible()
     expect(host.get_by_text("20 phones have joined from 127.0.0.1,")).to_be_visible()
     expect(host.get_by_text("Shares 127.0.0.1").first).to_be_visible()
     assert_accessible(host)
@@ -142,5 +149,5 @@ def test_seat_is_no_address_from_which_more_phones_can_join(
     keys = keys_of("Guest 0")
     proof = keys.identity.public_key + keys.sign_link(pass_digest(door.server))
     assert door.ask("Mal")["held"]
-    reply = door.ask("Mal", f"&pass={proof.hex()}")
+    reply = door.ask("Mal", proof.hex())
     assert reply["status"] == "done" or reply["held"], "the request was queued"

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
-from playwright.sync_api import Page, Route, expect
+from playwright.sync_api import Page, expect
 
 from consensus.beacon.block_items import recompute_seed
 from node.game.craps.rules import load_rules
@@ -18,6 +18,7 @@ from tests.node.web.conftest import (
     single_node_table,
     start_guest_server,
 )
+from tests.node.web.interception import Interceptor, Sent
 from tests.node.web.playing import TAP_ALL_JS, sit, stack
 
 pytestmark = pytest.mark.extended
@@ -39,8 +40,7 @@ def test_player_bets_rolls_and_verifies_the_roll(page: Page) -> None:
     sit(page)
     primary, dice = page.locator("#primary"), page.locator("#history li")
     before, rolls = stack(page), dice.count()
-    operations: list[dict[str, object]] = []
-    page.on("request", lambda request: operations.extend(request.post_data_json or []))
+    wire = Interceptor(page)
     expect(primary).to_be_enabled()
     # The first tap bets 5 on Pass. The second would roll, but the tap guard ignores it.
     page.evaluate(TAP_ALL_JS, ["#primary", "#primary", "#bet-field"])
@@ -48,11 +48,12 @@ def test_player_bets_rolls_and_verifies_the_roll(page: Page) -> None:
         chip = page.locator(f"#bet-{bet} .my-chip")
         expect(chip).to_have_text("5")
         expect(chip).not_to_have_class(re.compile("pending"))
+    operations = [each for sent in wire.sent("operations") for each in sent.message["operations"]]
     assert {operation["op"] for operation in operations} == {"bet"}
     expect(page.locator(".stack strong")).to_have_text(f"{before - 10:,}")
     expect(primary).to_contain_text("Roll the dice")
-    # The proof of a new roll must arrive with the event stream.
-    page.route("**/api/v1/proofs/payout*", Route.abort)
+    # The proof of a new roll must arrive with the state.
+    wire.on_sent["payout_proof"] = Sent.refuse
     primary.click()
     expect(dice).to_have_count(rolls + 1)
     # The page itself has verified the dice and its payout against the signatures.
@@ -102,10 +103,8 @@ def test_forged_roll_proof_with_same_dice_fails_verification(page: Page, address
     rules = load_rules(b"")
     assert not isinstance(rules, str)
 
-    def tamper(route: Route) -> None:
-        response = route.fetch()
-        whole = response.json()
-        (reply,) = whole["proof"]["rolls"]
+    def tamper(sent: Sent) -> None:
+        (reply,) = sent.result["proof"]["rolls"]
         dice, proof = tuple(reply["dice"]), bytes.fromhex(reply["proof"])
         last = len(proof) - 1
         candidates = (
@@ -120,12 +119,12 @@ def test_forged_roll_proof_with_same_dice_fails_verification(page: Page, address
             == dice
         )
         reply["proof"] = forged.hex()
-        route.fulfill(response=response, json=whole)
+        sent.deliver()
 
     sit(page)
     play_one_roll(address, page)
     play_one_roll(address, page)
-    page.route("**/api/v1/proofs/payout*", tamper)
+    Interceptor(page).on_answer["payout_proof"] = tamper
     page.reload()  # After a reload the page requests all roll proofs except the latest.
     expect(page.locator(".trust")).to_contain_text("Verification failed")
 

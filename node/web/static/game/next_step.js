@@ -1,7 +1,7 @@
 /** @file Chooses the player's next step from the game model. */
 
 import { fill, formatList } from "../lib/format.js";
-import { msUntil } from "../net/api.js";
+import { msUntil } from "../net/clock.js";
 import { TEXT } from "../texts/table.js";
 import { affordableStake, availableChips, repeatableBets, suggestedStake } from "./amounts.js";
 import { describeBet } from "./bets.js";

@@ -3,8 +3,8 @@
 import { capitalize, fill } from "../lib/format.js";
 import { game, redraw } from "../lib/store.js";
 import { isOwner } from "../lib/viewer.js";
-import { request, retryDelay } from "../net/api.js";
 import * as guest from "../net/guest.js";
+import { sendOperations } from "../net/requests.js";
 import { TEXT } from "../texts/table.js";
 import { betKey } from "../verify/bets.js";
 import { GUEST_LIMITS, OWNER_LIMITS } from "./action_limits.js";
@@ -189,21 +189,14 @@ async function countWaitingTap(results) {
 }
 
 /**
- * Send one batch at a time, which keeps the taps in order. The node replies within 0.4 s, with or
- * without results, so a batch that a cheater holds back does not hold back the next. Only what a
- * node has is protected by the inclusion rule, so a tap stays here only while the node takes no more.
+ * Send the batches in order, without waiting for results, so that one that a cheater holds back does
+ * not hold back the next. Only what a node has is protected by the inclusion rule, so a tap stays
+ * here only while the node takes no more.
  */
 async function flushOutbox() {
   sending.isSending = true;
   for (let batch = takeBatch(); batch.length; batch = takeBatch()) {
-    const operations = batch.map((entry) => entry.operation);
-    const state = game;
-    const submitted = isOwner
-      ? await submitAsOwner(operations)
-      : await guest.submit(game, operations.map(toProtocol));
-    // One request at a time waits for results, because a browser has only six connections.
-    const turn = sending.answered.at(-1) ?? Promise.resolve();
-    sending.answered.push(turn.then(() => answer(batch, state, submitted)).catch(reportError));
+    sending.answered.push(sendBatch(batch).catch(reportError));
     if (sending.answered.length === LIMITS.ahead) await sending.answered.shift();
   }
   sending.isSending = false;
@@ -235,33 +228,22 @@ function fitsOneAction(operations) {
   );
 }
 
-/** @param {Operation[]} operations @returns {Promise<Submitted>} */
-async function submitAsOwner(operations) {
-  const key = crypto.getRandomValues(new BigUint64Array(1))[0];
-  const reply = await request("POST", `operations?key=${key}`, operations);
-  const askAgain = async () => {
-    // A table without a quorum can take longer than a request may.
-    for (; ; await retryDelay()) {
-      const results = await request("GET", `operations/${key}`);
-      if (results.error !== "" || game.connectionError) return results;
-    }
-  };
-  return { reply, askAgain };
-}
-
 /**
- * Wait for a batch's results, and give each operation its own.
+ * Submit a batch, and give each operation its result.
  *
  * @param {Entry[]} batch
- * @param {Game} state The game model when it was submitted.
- * @param {Submitted} submitted
  */
-async function answer(batch, state, { reply: first, askAgain, envelope }) {
-  const reply = askAgain && Array.isArray(first) && !first.length ? await askAgain() : first;
+async function sendBatch(batch) {
+  const operations = batch.map((entry) => entry.operation);
+  const [state, previous] = [game, sending.answered.at(-1)];
+  /** @type {Submitted} */
+  const { results: reply, envelope } = isOwner
+    ? { results: await sendOperations(operations) }
+    : await guest.submit(state, operations.map(toProtocol));
+  await previous; // The node may answer in any order, but taps get their results in theirs.
   const error = Array.isArray(reply) ? TEXT.outcomeUnknown : reply.error;
   const failure = { height: 0, refused: error || TEXT.blocked.disconnected };
   batch.forEach((entry, i) => settle(entry, (Array.isArray(reply) && reply[i]) || failure));
-  const operations = batch.map((entry) => entry.operation);
   // One at a time, so that the proof of the seat is requested only once.
   if (envelope && Array.isArray(reply))
     sending.resultChecks = sending.resultChecks.finally(() =>

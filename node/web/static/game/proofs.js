@@ -1,8 +1,8 @@
 /** @file Verifies rolls and receipts from the node against quorum signatures (verify/finality.js). */
 
 import { total } from "../lib/total.js";
-import { request } from "../net/api.js";
 import { identity } from "../net/guest.js";
+import { askOnce } from "../net/requests.js";
 import { diceFromProof, digest, fromHex, toHex } from "../verify/proof.js";
 
 const worker = new Worker(new URL("../verify/verify_worker.js", import.meta.url), {
@@ -40,7 +40,7 @@ export async function verifyClaim({ chain, descriptor, view: { me: slot } }, cla
     });
   const verdict = await ask({});
   if (!verdict.needsSeatProof) return verdict;
-  return ask(await request("GET", `proofs/seat?chain=${chain}&slot=${slot}`));
+  return ask(await askOnce("seat_proof", { chain, slot }));
 }
 
 /**
@@ -87,10 +87,9 @@ export const verifyRoll = (state, roll) =>
 async function compareWithProof(state, roll) {
   const { serial, number, dice, payouts } = roll;
   const slot = state.view.me;
-  const query = `chain=${state.chain}&session=${serial}&roll=${number}&slot=${slot}`;
+  const query = { chain: state.chain, session: serial, roll: number, slot };
   const parts =
-    partsFor(state, roll, slot) ??
-    partsFor(await request("GET", `proofs/payout?${query}`), roll, slot);
+    partsFor(state, roll, slot) ?? partsFor(await askOnce("payout_proof", query), roll, slot);
   if (!parts) return { isValid: null };
   const { needsSeatProof, rolls, house } = await verifyClaim(state, parts);
   const signed = rolls?.find((settled) => settled.serial === serial && settled.number === number);

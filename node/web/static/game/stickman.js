@@ -4,7 +4,7 @@ import { fill, formatList } from "../lib/format.js";
 import { app } from "../lib/store.js";
 import { total } from "../lib/total.js";
 import { hasControls, isBigScreen } from "../lib/viewer.js";
-import { msUntil } from "../net/api.js";
+import { msUntil } from "../net/clock.js";
 import { PLAIN, TEXT } from "../texts/table.js";
 import { stickmanCall } from "./calls.js";
 import { outageOf } from "./model.js";

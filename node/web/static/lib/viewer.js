@@ -21,6 +21,10 @@ export const isLinkDamaged = guestInvite.length % INVITE_CHARS > 0;
 export const ownerToken = sessionStorage.getItem("secret") ?? "";
 /** True if the viewer is the player who runs the node. Every other viewer is a guest. */
 export const isOwner = Boolean(ownerToken);
+/** Return true if a guest server's address is a public one. @param {string} address */
+export const isPublicAddress = (address) => address.startsWith("https://");
+/** True at a table's public address, where each request needs the invite or a seat. */
+export const isOutside = !isOnSite && isPublicAddress(location.origin);
 /** The query with which the page shows the table without controls. */
 export const BIG_SCREEN_QUERY = "?view=big-screen";
 /** False on a big screen that only watches. */

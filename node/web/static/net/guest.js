@@ -9,21 +9,15 @@
 
 import { rememberLink } from "../lib/site.js";
 import { localStorage } from "../lib/storage.js";
-import { guestInvite } from "../lib/viewer.js";
 import { TEXT } from "../texts/table.js";
 import { encode } from "../verify/cbor.js";
 import { publicKey, sign } from "../verify/ed25519.js";
 import { headerOf, signedBytes } from "../verify/finality.js";
 import { digest, fromHex, toHex } from "../verify/proof.js";
-import {
-  hasFailedOver,
-  isAbandoned,
-  postSigned,
-  request,
-  requestTable,
-  retryDelay,
-} from "./api.js";
 import { useSeatKey } from "./link.js";
+import { viewAs } from "./live.js";
+import { askOnce, sendAction, sendJoin } from "./requests.js";
+import { isAbandoned } from "./servers.js";
 
 // Signature domains.
 const ACTION = 2;
@@ -69,6 +63,7 @@ export function remember(item, value) {
 
 /**
  * Sign for this lobby or table from now on, with the group's stored key or else a new one.
+ * Return true if the key has changed. The node then sends the table's state again, for that key.
  *
  * @param {{chain: string, group: string}} place
  */
@@ -76,26 +71,14 @@ export function usePlace(place) {
   const unsaved = place.group === group ? seed : "";
   ({ chain, group } = place);
   const next = recall("seat") || unsaved || toHex(randomSeed());
-  if (next === seed) return;
+  if (next === seed) return false;
   seed = next;
   secret = fromHex(seed);
   key = publicKey(secret);
   identity = toHex(key);
   useSeatKey(secret);
-}
-
-/**
- * Ask the server for the group's id, and load or create the key for that group.
- *
- * @param {(message: string) => void} onError Called with the node's message, or "", before each retry.
- */
-export async function loadSeat(onError) {
-  for (let failures = 0; ; failures++) {
-    const reply = await requestTable();
-    if (reply.group) return usePlace(reply);
-    onError(reply.error ?? "");
-    await retryDelay(failures);
-  }
+  viewAs(identity);
+  return true;
 }
 
 /**
@@ -147,31 +130,47 @@ const envelopeOf = (payload, signature) =>
 export const actionBytes = (operations) =>
   envelopeOf(encode([Number.MAX_SAFE_INTEGER, operations]), new Uint8Array(SIGNATURE_BYTES)).length;
 
-/**
- * Signing is slow on a phone, and a request is repeated every second.
- *
- * @type {{signedFor?: string, envelope?: Bytes}}
- */
-let lastJoin = {};
+/** @param {Bytes} envelope */
+const toBase64 = (envelope) => btoa(String.fromCharCode(...envelope));
 
 /**
- * Send a join request once, or withdraw it. Resolves to a `JoinReply` or to {error}.
+ * The open join request. `subject` has all that it depends on, because signing is slow on a phone.
+ *
+ * @type {?{subject: string, request: SocketRequest<"join">, stop: AbortController}}
+ */
+let openJoin = null;
+
+/**
+ * Ask for a seat at the current lobby or table until `stopAsking`, unless the page already does.
  *
  * @param {string} name
+ * @param {(reply: Api<"JoinReply">) => void} onReply
  */
-export function join(name, withdraw = false) {
+export function askForSeat(name, onReply) {
+  const isNewSeat = recall("restoring") !== chain;
+  const subject = `${identity} ${chain} ${isNewSeat} ${name}`;
+  if (subject === openJoin?.subject) return;
+  stopAsking();
   remember("seat", seed);
-  const signedFor = `${seed} ${chain} ${name}`;
-  if (lastJoin.signedFor !== signedFor) {
-    // Guests never vote or deal, but every member record must contain keys for both.
-    const voteKey = publicKey(digest("guest/vote", secret));
-    const member = [key, voteKey, digest("guest/deal", secret), name];
-    lastJoin = { signedFor, envelope: signEnvelope(JOIN, encode([member, IS_GUEST, NO_PROOF])) };
-  }
-  const invite = hasFailedOver() ? "" : guestInvite; // A fallback never gets the invite.
-  const query = new URLSearchParams({ chain, withdraw: `${withdraw}`, invite });
-  query.set("new_seat", `${recall("restoring") !== chain}`);
-  return request("POST", `join?${query}`, lastJoin.envelope);
+  // Guests never vote or deal, but every member record must contain keys for both.
+  const voteKey = publicKey(digest("guest/vote", secret));
+  const member = [key, voteKey, digest("guest/deal", secret), name];
+  const envelope = toBase64(signEnvelope(JOIN, encode([member, IS_GUEST, NO_PROOF])));
+  const request = { envelope, chain, new_seat: isNewSeat };
+  openJoin = { subject, request, stop: new AbortController() };
+  sendJoin(request, onReply, openJoin.stop.signal);
+}
+
+/** Stop following the open join request, if there is one. */
+export function stopAsking() {
+  openJoin?.stop.abort();
+  openJoin = null;
+}
+
+/** Take the open join request back, if there is one. */
+export function withdraw() {
+  if (openJoin) askOnce("join", { ...openJoin.request, withdraw: true });
+  stopAsking();
 }
 
 /**
@@ -208,20 +207,13 @@ function nextSeq({ server, view }) {
  * @returns {Promise<Submitted>}
  */
 export async function submit(game, operations) {
-  if (chain !== game.chain) return { reply: { error: TEXT.status.ended[0] } };
+  if (chain !== game.chain) return { results: { error: TEXT.status.ended[0] } };
   const action = { table: chain, server: game.server, seq: nextSeq(game) };
   // Without a salt, a node could name a used sequence number and replay the proof of an equal tap.
   const envelope = signEnvelope(ACTION, encode([action.seq, operations]), randomSeed());
   actions.add(action);
-  /** @param {Parameters<typeof postSigned>[0]} path */
-  const post = async (path) => {
-    const [results, isFirstAttempt, answeredBy] = await postSigned(path, envelope, action.server);
-    if (path !== "actions" && Array.isArray(results) && !results.length) return results;
-    Object.assign(action, { answeredBy });
-    if (!results || results.error) actions.delete(action);
-    // A repeated action may have executed at a table that the node has left since.
-    const isKnown = results && (isFirstAttempt || Array.isArray(results));
-    return isKnown ? results : { error: TEXT.outcomeUnknown };
-  };
-  return { reply: await post("actions?brief=1"), askAgain: () => post("actions"), envelope };
+  const { results, answeredBy } = await sendAction(toBase64(envelope), action.server);
+  Object.assign(action, { answeredBy });
+  if (!Array.isArray(results)) actions.delete(action);
+  return { results, envelope };
 }

@@ -1,7 +1,8 @@
 /**
  * @file A remote guest's encrypted link to a node, through a relay (PROTOCOL 14.7).
  *
- * The link carries the requests of docs/api.md. The other end is node/web/guest_gateway.py.
+ * The link carries the GET requests and the live socket of docs/api.md. The other end is
+ * node/web/guest_gateway.py.
  */
 
 import { sleep } from "../lib/sleep.js";
@@ -14,14 +15,14 @@ import { concat, generateKeyPair, initiate } from "./noise.js";
 /** @typedef {Awaited<ReturnType<Awaited<ReturnType<typeof initiate>>["finish"]>>} Keys */
 /**
  * @typedef {object} OpenRequest
- * @property {?ReadableStreamDefaultController<Bytes>} events
+ * @property {() => boolean} isAwaitingReply
  * @property {(error: unknown) => void} fail
- * @property {(status: number, body: Bytes) => void} receive
+ * @property {(kind: number, body: Bytes) => void} receive
  */
 
 const SIGNATURE_PREFIX = utf8("bitcraps/1\x09"); // The domain LINK.
-const [PING, GET, POST, STREAM, CANCEL, SEAT] = [0, 1, 2, 3, 4, 5]; // Frames to the node.
-const [EVENT, END] = [0, 1]; // Frames from the node. Any other kind is an HTTP status.
+const [PING, GET, SEND, OPEN, CANCEL, SEAT] = [0, 1, 2, 3, 4, 5]; // Frames to the node.
+const MESSAGE = 0; // A frame from the node. Any other kind ends its request, or is its HTTP status.
 const LINK_ID_BYTES = 8;
 const FRAME_HEADER_BYTES = 10;
 const HANDSHAKE = 0xffff_ffff; // The sequence number of both handshake messages.
@@ -82,10 +83,6 @@ const uint32 = (value) => [24, 16, 8, 0].map((shift) => (value >>> shift) & 0xff
 /** @param {Bytes} bytes */
 const viewOf = (bytes) => new DataView(bytes.buffer, bytes.byteOffset, bytes.length);
 
-/** @param {Bytes} body The JSON of an event, or nothing for a heartbeat. */
-const serverSentEvent = (body) =>
-  utf8(body.length ? `data: ${new TextDecoder().decode(body)}\n\n` : ":\n\n");
-
 /** Sends API requests to one node. It connects on the first request, and again after a failure. */
 export class GuestLink {
   /** @type {Target} */
@@ -107,25 +104,32 @@ export class GuestLink {
   }
 
   /**
-   * Like the browser's `fetch`, for GET and POST. Rejects with a TypeError if the link fails.
+   * Send a GET request. Rejects with a TypeError if the link fails.
    *
    * @param {string} path The path and query, such as `/api/v1/table`.
-   * @param {RequestInit} [options] `method`, `body`, `signal`, and `headers` of which only `Accept` counts.
-   * @returns {Promise<Response>}
+   * @param {AbortSignal} signal
    */
-  async fetch(path, { method, body, headers, signal } = {}) {
-    const wantsEvents = new Headers(headers).get("Accept") === "text/event-stream";
-    const kind = method === "POST" ? POST : wantsEvents ? STREAM : GET;
-    const content = /** @type {ByteList} */ (typeof body === "string" ? utf8(body) : (body ?? []));
-    signal?.throwIfAborted();
+  async get(path, signal) {
+    return (await this.#connected(signal)).get(path, signal);
+  }
+
+  /**
+   * Carry a live socket. Rejects if the link fails before that opens.
+   *
+   * @param {Channel} channel
+   */
+  async openChannel(channel) {
+    return (await this.#connected(channel.signal)).openChannel(channel);
+  }
+
+  /** @param {AbortSignal} signal @returns {Promise<Session>} */
+  #connected(signal) {
+    signal.throwIfAborted();
     const connecting = (this.#session ??= this.#connect());
-    /** @type {Session} */
-    const session = await new Promise((resolve, reject) => {
-      const onAbort = () => reject(signal?.reason);
-      signal?.addEventListener("abort", onAbort);
-      connecting.then(resolve, reject).finally(() => signal?.removeEventListener("abort", onAbort));
+    return new Promise((resolve, reject) => {
+      signal.addEventListener("abort", () => reject(signal.reason));
+      connecting.then(resolve, reject);
     });
-    return session.request(kind, concat(utf8(`${path}\n`), content), signal);
   }
 
   /** Disconnect, and fail the open requests. A later request connects again. */
@@ -196,6 +200,7 @@ class Session {
     this.ended = new Promise((resolve) => signal.addEventListener("abort", resolve));
     this.ended.then(() => {
       for (const request of this.#requests.values()) request.fail(signal.reason);
+      this.#requests.clear();
     });
   }
 
@@ -253,66 +258,70 @@ class Session {
     return this;
   }
 
-  /**
-   * Send a request, and resolve to its response.
-   *
-   * @param {number} kind
-   * @param {Bytes} content
-   * @param {?AbortSignal} [signal]
-   * @returns {Promise<Response>}
-   */
-  async request(kind, content, signal) {
-    while (this.#requests.size >= REQUESTS_MAX) await sleep(TICK_MS);
-    this.#connection.signal.throwIfAborted();
-    signal?.throwIfAborted();
-    if (this.#provenSeed !== seatSeed)
-      this.#send(SEAT, 0, proveSeat(/** @type {Keys} */ (this.#keys).hash));
-    this.#provenSeed = seatSeed;
-    if (!this.#isAwaitingReply()) this.#quietSince = Date.now();
-    const id = ++this.#lastRequestId;
-    this.#send(kind, id, content);
-    return new Promise((resolve, reject) => {
-      const forget = () => {
-        signal?.removeEventListener("abort", onAbort);
-        return this.#requests.delete(id);
-      };
-      const cancel = () => forget() && this.#send(CANCEL, id);
-      const onAbort = () => {
-        cancel();
-        request.fail(signal?.reason);
-      };
+  /** @param {string} path @param {AbortSignal} signal */
+  async get(path, signal) {
+    /** @type {{status: number, body: Bytes}} */
+    const { status, body } = await new Promise((resolve, fail) => {
       /** @type {OpenRequest} */
       const request = {
-        events: null, // The controller of the response's body, once it is an event stream.
-        fail(error) {
-          forget();
-          reject(error);
-          request.events?.error(error);
-        },
-        receive(status, body) {
-          if (status === EVENT && !request.events) {
-            /** @param {ReadableStreamDefaultController<Bytes>} controller */
-            const start = (controller) => void (request.events = controller);
-            const source = { start, cancel: () => void cancel() };
-            const unread = new ByteLengthQueuingStrategy({ highWaterMark: RESPONSE_BYTES_MAX });
-            resolve(new Response(new ReadableStream(source, unread)));
-          }
-          if ((request.events?.desiredSize ?? 0) < 0)
-            throw new RangeError("too many events are unread");
-          if (status === EVENT) return request.events?.enqueue(serverSentEvent(body));
-          if (status === END)
-            /** @type {ReadableStreamDefaultController} */ (request.events).close();
-          else resolve(new Response(body, { status }));
-          forget();
-        },
+        isAwaitingReply: () => true,
+        fail,
+        receive: (status, body) => resolve({ status, body }),
       };
-      this.#requests.set(id, request);
-      signal?.addEventListener("abort", onAbort);
+      this.#register(request, signal).then((id) => this.#sendText(GET, id, path), fail);
+    });
+    return new Response(body, { status });
+  }
+
+  /** @param {Channel} channel */
+  async openChannel({ signal, onOpen, onMessage, onClose, isAwaitingReply }) {
+    /** @type {OpenRequest["receive"]} */
+    const receive = (kind, body) =>
+      kind === MESSAGE ? onMessage(new TextDecoder().decode(body)) : onClose();
+    const id = await this.#register({ isAwaitingReply, fail: onClose, receive }, signal);
+    let kind = OPEN;
+    onOpen((text) => {
+      this.#sendText(kind, id, text);
+      kind = SEND;
     });
   }
 
+  /**
+   * Resolve to the id of a new request, once the link has room for it.
+   *
+   * @param {OpenRequest} request
+   * @param {AbortSignal} signal Cancels the request.
+   */
+  async #register(request, signal) {
+    while (this.#requests.size >= REQUESTS_MAX) await sleep(TICK_MS);
+    this.#connection.signal.throwIfAborted();
+    signal.throwIfAborted();
+    const id = ++this.#lastRequestId;
+    this.#requests.set(id, request);
+    signal.addEventListener("abort", () => {
+      if (this.#requests.delete(id)) this.#send(CANCEL, id);
+      request.fail(signal.reason);
+    });
+    return id;
+  }
+
+  /**
+   * Send a frame of a request, after the proof of the guest's key if that is new.
+   *
+   * @param {number} kind
+   * @param {number} id
+   * @param {string} text
+   */
+  #sendText(kind, id, text) {
+    if (this.#provenSeed !== seatSeed)
+      this.#send(SEAT, 0, proveSeat(/** @type {Keys} */ (this.#keys).hash));
+    this.#provenSeed = seatSeed;
+    this.#quietSince = Date.now();
+    this.#send(kind, id, utf8(text));
+  }
+
   #isAwaitingReply() {
-    return [...this.#requests.values()].some((request) => !request.events);
+    return [...this.#requests.values()].some((request) => request.isAwaitingReply());
   }
 
   /** A relay drops messages silently. The ping or its answer reveals a gap to either side. */
@@ -370,7 +379,10 @@ class Session {
     for (;;) {
       const header = viewOf(await read(FRAME_HEADER_BYTES));
       const body = await read(header.getUint32(6));
-      this.#requests.get(header.getUint32(0))?.receive(header.getUint16(4), body);
+      const [id, kind] = [header.getUint32(0), header.getUint16(4)];
+      const request = this.#requests.get(id);
+      if (kind !== MESSAGE) this.#requests.delete(id);
+      request?.receive(kind, body);
     }
   }
 }

@@ -1,4 +1,4 @@
-/** @file Turns the merge patches of the table's event stream into states (docs/api.md). */
+/** @file Turns the merge patches of the live socket into states of the table (docs/api.md). */
 
 import { withSeatCombinations } from "../verify/bets.js";
 
@@ -33,7 +33,7 @@ function sparseArray(entries) {
 }
 
 /**
- * Return the state in a stream's document. In a crowd, its lists by slot are sparse arrays.
+ * Return the state in a socket's document. In a crowd, its lists by slot are sparse arrays.
  *
  * @param {Decoded} document
  * @returns {PageState}
@@ -48,14 +48,14 @@ function assemble({ seat = {}, ...table }) {
 }
 
 /**
- * Return a function that takes the next events of one stream, and returns the state after them.
+ * Return a function that takes the next patch to one document, and returns the state after it.
  *
- * @returns {(patches: Decoded[]) => PageState}
+ * @returns {(patch: Decoded) => PageState}
  */
 export function createStateReader() {
   let document = {};
-  return (patches) => {
-    document = patches.reduce(applyPatch, document);
+  return (patch) => {
+    document = applyPatch(document, patch);
     if (JSON.stringify(document).length > DOCUMENT_CHARS_MAX)
       throw new RangeError("the table's state is too large");
     return assemble(document);

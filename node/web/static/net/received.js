@@ -11,6 +11,9 @@ class Received {}
  */
 export const parseReceived = (text) => markReceived(JSON.parse(text));
 
+/** @param {Response} response */
+export const readJson = async (response) => parseReceived(await response.text());
+
 /**
  * Make each object in parsed JSON a `Received`. A reviver in `JSON.parse` is several times slower.
  *

@@ -4,9 +4,9 @@ import { op, submit } from "../game/operations.js";
 import { capitalize, fill, formatList, formatNames } from "../lib/format.js";
 import { sessionStorage } from "../lib/storage.js";
 import { app, game } from "../lib/store.js";
-import { isOwner } from "../lib/viewer.js";
+import { isOwner, isPublicAddress } from "../lib/viewer.js";
 import { request } from "../net/api.js";
-import { TEXT } from "../texts/panels.js";
+import { PUBLIC, TEXT } from "../texts/panels.js";
 import { closeSheet, confirm, toast } from "../ui/dialog.js";
 import { $, h } from "../ui/dom.js";
 
@@ -109,7 +109,7 @@ export async function remove(player) {
   };
   const box = h("input", { id: "reset-link", type: "checkbox" });
   const option = player.guest
-    ? h("p", TEXT.confirm.newCode)
+    ? h("p", isPublicAddress(game.guest_address) ? PUBLIC.linkStays : TEXT.confirm.newCode)
     : h("label.option hbox", box, fill(TEXT.confirm.alsoReset, { name }));
   if (!(await ask(isNeeded(player) ? "removeAndContinue" : "remove", values, option))) return;
   if (!player.guest && $("reset-link").checked) await post("invite/reset");

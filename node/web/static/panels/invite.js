@@ -4,14 +4,16 @@ import { op, submit } from "../game/operations.js";
 import { capitalize, fill, formatList } from "../lib/format.js";
 import { isOnSite, shareLink } from "../lib/site.js";
 import { app, game } from "../lib/store.js";
-import { isOwner } from "../lib/viewer.js";
+import { guestInvite, isOutside, isOwner, isPublicAddress } from "../lib/viewer.js";
 import { request } from "../net/api.js";
-import { REACH, TEXT } from "../texts/panels.js";
+import { tryPublicLink } from "../net/servers.js";
+import { PUBLIC, REACH, TEXT } from "../texts/panels.js";
 import { primaryButton } from "../ui/controls.js";
 import { copyText, openSheet, refreshSheet } from "../ui/dialog.js";
 import { $, h } from "../ui/dom.js";
 import { icon } from "../ui/icons.js";
 import { ask, mayModerate, post, stopServing } from "./actions.js";
+import { checkPublicAddress, publicAddressField, publicReach } from "./public_address.js";
 import { qrFigure } from "./qr_code.js";
 
 const WORDS = TEXT.invite;
@@ -23,19 +25,32 @@ const state = {
    * @type {Partial<Api<"InviteReply"> & Failure>}
    */
   reply: {},
+  /** @type {"checking" | Awaited<ReturnType<typeof tryPublicLink>>} */
+  publicLink: "checking",
 };
+
+/** A seat outlasts a reset of the link with which its phone came, so that link may be dead. */
+async function checkPublicLink() {
+  state.publicLink = "checking";
+  state.publicLink = await tryPublicLink();
+  refreshSheet();
+}
 
 export async function openInvite() {
   state.reply = {};
+  if (isOutside) checkPublicLink();
   openSheet(inviteSheet);
   if (isOwner) state.reply = await request("GET", "invite");
   refreshSheet();
 }
 
 async function resetLink() {
-  if (await ask("reset")) state.reply = (await post("invite/reset")) ?? state.reply;
-  refreshSheet();
+  if (!(await ask("reset"))) return;
+  state.reply = (await post("invite/reset")) ?? state.reply;
+  await checkPublicAddress();
 }
+
+const resetButton = () => h("button.secondary", { onclick: resetLink }, WORDS.reset);
 
 /**
  * Explain how the guest with this name gets their seat on another phone.
@@ -44,6 +59,7 @@ async function resetLink() {
  */
 export function openRestore(name) {
   const [title, text] = TEXT.restoreSheet.map((part) => fill(part, { name }));
+  if (isOutside) checkPublicLink();
   openSheet(() => [title, h("p", text), phoneAccess()]);
 }
 
@@ -53,6 +69,11 @@ const goldButton = (label, onclick) => primaryButton([label], { onclick });
 /** Return the way for a phone to reach the table, or what is missing for it. */
 function phoneAccess() {
   if (isOnSite) return copyable(shareLink());
+  if (isOutside) {
+    if (state.publicLink === "valid") return copyable(`${origin}/#invite=${guestInvite}`);
+    const texts = { checking: PUBLIC.checking, refused: WORDS.askHost, unanswered: TEXT.offline };
+    return h("p", texts[state.publicLink]);
+  }
   if (game.guest_address || game.site_link) return qrFigure();
   if (!navigator.onLine) return h("p", WORDS.noNetwork);
   return goldButton(WORDS.allowPhones, () => post("guests"));
@@ -73,12 +94,17 @@ async function saveSite(event) {
 }
 
 /**
- * Return who can use the host's link and, with internet play, the field for a site.
+ * Return who can use the host's link, with the fields for a public address and for a site.
  *
  * @param {string} link
  * @param {boolean} hasInternet
+ * @param {string} address The address in the QR code.
  */
-export function linkReach(link, hasInternet) {
+export function linkReach(link, hasInternet, address) {
+  if (isPublicAddress(address)) {
+    const field = publicAddressField(address, app.lobby && resetButton());
+    return h("div.reach", h("small", publicReach()), field);
+  }
   const site = link.match(/^(https:[^#]*\/)v\d+\/#/)?.[1] ?? "";
   const reach = fill(REACH[site ? "anywhere" : hasInternet ? "computers" : "local"], { site });
   const field = h("label.input", REACH.site, h("input", { id: "site", type: "url", value: site }));
@@ -86,7 +112,8 @@ export function linkReach(link, hasInternet) {
   const summary = h("summary", site ? REACH.changeSite : REACH.addSite, icon("down"));
   const ontoggle = () => $("site").focus(); // This also scrolls to it.
   const details = hasInternet && h("details", { ontoggle }, summary, form, h("small", REACH.help));
-  return h("div.reach", h("small", `${reach} ${REACH.paste}`), details);
+  const publicField = publicAddressField("", null);
+  return h("div.reach", h("small", `${reach} ${REACH.paste}`), publicField, details);
 }
 
 function linkSection() {
@@ -94,12 +121,14 @@ function linkSection() {
   if (reply.error !== undefined) return h("p.warning", capitalize(reply.error || TEXT.offline));
   if (!reply.invite) return null;
   const { guest_address: address, guest_invite: secret, site_link: siteLink } = game;
-  const link = `http://${address}/#invite=${secret}&table=${reply.invite}`;
-  const reset = h("button.secondary", { onclick: resetLink }, WORDS.reset);
+  const link = isPublicAddress(address)
+    ? `${address}/#invite=${secret}`
+    : `http://${address}/#invite=${secret}&table=${reply.invite}`;
+  const reset = resetButton();
   return [
     h("p", address || siteLink ? WORDS.link : WORDS.code),
     copyable(address && !siteLink ? link : reply.invite, reset), // With a site, that is a link.
-    (address || siteLink) && linkReach(siteLink, Boolean(game.internet_notice)),
+    (address || siteLink) && linkReach(siteLink, Boolean(game.internet_notice), address),
   ];
 }
 
@@ -116,14 +145,20 @@ function inviteSheet() {
     const unlock = goldButton(TEXT.players.unlock, () => submit([op.setLocked(false)]));
     return [WORDS.title, h("p", WORDS.locked), mayModerate() && unlock];
   }
+  if (isOutside && state.publicLink !== "valid") return [WORDS.title, phoneAccess()];
   if (!isOwner)
-    return [WORDS.title, h("p", isOnSite ? WORDS.share : WORDS.scanOnPhone), phoneAccess()];
+    return [
+      WORDS.title,
+      h("p", isOnSite || isOutside ? WORDS.share : WORDS.scanOnPhone),
+      phoneAccess(),
+    ];
+  const worksAnywhere = game.site_link || isPublicAddress(game.guest_address);
   const localAdvice =
-    game.guest_address && !game.site_link ? [WORDS.sameNetwork, failoverAdvice()] : [];
+    game.guest_address && !worksAnywhere ? [WORDS.sameNetwork, failoverAdvice()] : [];
   return [
     WORDS.title,
     game.full && h("p.warning", WORDS.full),
-    game.site_link ? h("p", WORDS.scanAnywhere) : game.guest_address && h("p", WORDS.scan),
+    worksAnywhere ? h("p", WORDS.scanAnywhere) : game.guest_address && h("p", WORDS.scan),
     phoneAccess(),
     app.bluetooth && !app.practice && h("p", WORDS.bluetooth),
     linkSection(),

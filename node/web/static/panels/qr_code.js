@@ -2,7 +2,7 @@
 
 import { isOnSite } from "../lib/site.js";
 import { game } from "../lib/store.js";
-import { isTableScreen } from "../lib/viewer.js";
+import { isOutside, isPublicAddress, isTableScreen } from "../lib/viewer.js";
 import { TEXT } from "../texts/panels.js";
 import { TEXT as TABLE_TEXT } from "../texts/table.js";
 import { h } from "../ui/dom.js";
@@ -35,7 +35,7 @@ export function lobbyCode(rows) {
  * @param {Game} game
  */
 function qrSource({ guest_address: address, guest_invite: invite, site_link: link }) {
-  if (isOnSite || !(address || link)) return "";
+  if (isOnSite || isOutside || !(address || link)) return "";
   return `guests.svg?${new URLSearchParams(link ? { link } : { invite, address })}`;
 }
 
@@ -56,9 +56,16 @@ export function networkSwitch(networks, address) {
   return options.length > 1 && h("label.input", TEXT.invite.network, select, icon("down"));
 }
 
+/**
+ * Return an address if a guest can join by typing it, or else "". A public one needs the code.
+ *
+ * @param {string} address
+ */
+export const addressToType = (address) => (isPublicAddress(address) ? "" : address);
+
 /** Return the QR code of the guest server, captioned with its address. */
 export function qrFigure() {
-  const { guest_address: address } = game;
+  const address = addressToType(game.guest_address);
   const caption = address && h("figcaption", TABLE_TEXT.typeAddress, h("strong", address));
   const image = h("img", { src: qrSource(game), alt: address || TABLE_TEXT.qrCode });
   const networks = !game.site_link && networkSwitch(game.guest_networks, address);
@@ -71,6 +78,6 @@ export function joinCode(title) {
   if (!src || game.view.locked) return null;
   const networks =
     isTableScreen && !game.site_link && networkSwitch(game.guest_networks, game.guest_address);
-  const caption = h("figcaption", h("b", title), game.guest_address, networks);
+  const caption = h("figcaption", h("b", title), addressToType(game.guest_address), networks);
   return h("figure.join-code hbox", h("img", { src, alt: "" }), caption);
 }

@@ -41,7 +41,8 @@ export function* seatQuestions({ addresses, asks_for_hall: asksForHall }) {
   }
   for (const each of addresses.filter(({ is_asking: isAsking }) => isAsking)) {
     const texts = each.address === RELAY ? SEATS.askRelay : SEATS.askAddress;
-    const [subject, text] = texts.map((part) => fill(part, each));
+    const phonesHave = fill(each.keys === 1 ? SEATS.onePhone : SEATS.phones, each);
+    const [subject, text] = texts.map((part) => fill(part, { ...each, phonesHave }));
     yield {
       key: `address ${each.address}`,
       subject,

@@ -60,7 +60,14 @@ export const TEXT = {
       "Looking for the table…",
       "Connecting through {relays}. If this takes long, check your internet connection, and ask your host whether the table is open.",
     ],
-    noLink: ["Open your host’s link.", "Ask for the whole link, or scan the table’s QR code."],
+    noSocket: [
+      "Can’t connect to the table.",
+      "A proxy or filter on the way blocks WebSockets, so tell your host or try another network.",
+    ],
+    noLink: [
+      "Open your host’s link.",
+      "Ask for the whole, current link, or scan the table’s QR code.",
+    ],
     olderHost: ["The host needs to update BitCraps.", "Then open their link again."],
     olderPage: ["This page is out of date.", "Ask the host to update the site that it comes from."],
     unsupported: ["This browser is too old.", "Update it, or open the link in another browser."],
@@ -68,6 +75,7 @@ export const TEXT = {
   siteNote:
     "This page comes from {site}. It connects through {relays}, which can see your IP address but not your game.",
   typeAddress: "On this Wi-Fi, you can also type",
+  leadsTo: "The code leads to",
   copyLink: "Copy link",
   servePhones: "Also serve phones",
   servePhonesHint: "Phones on this Wi-Fi use this computer if the host’s goes offline.",

@@ -42,6 +42,18 @@ export const REACH = {
   help: "A site is a published copy of the page for phones. See “Let phones join from anywhere” in the documentation.",
 };
 
+export const PUBLIC = {
+  reach: "The link is for phones on any network. Computers need the local link.",
+  failed: "The public address failed its check, so the link may not work.",
+  add: "Put the table on the internet",
+  change: "Public address and local link",
+  label: "Address of your proxy or tunnel",
+  help: "Point a tunnel or proxy at 127.0.0.1:{port}, and enter its address. Phones lose their seats if it changes later.",
+  checking: "Checking…",
+  copyLocal: "Copy local link",
+  linkStays: "Your public link keeps working until you reset it.",
+};
+
 export const SEARCH = {
   label: "Search by name",
   range: "{first}–{last} of {total}",
@@ -57,14 +69,13 @@ export const SEATS = {
     "and another is waiting. Let up to 5,000 in? Bets can be slower in a large crowd.",
   ],
   openHall: "Open the hall",
+  onePhone: "1 phone has",
+  phones: "{keys} phones have",
   askAddress: [
-    "{keys} phones have joined from {address},",
+    "{phonesHave} joined from {address},",
     "and another is waiting. That may be an office or a second router, or one person. Let more in?",
   ],
-  askRelay: [
-    "{keys} phones have joined through the relay,",
-    "and another is waiting. Let more in?",
-  ],
+  askRelay: ["{phonesHave} joined through the relay,", "and another is waiting. Let more in?"],
   allow: "Allow more",
   decline: "Decline",
   title: "Shared addresses",
@@ -157,7 +168,7 @@ export const TEXT = {
     ],
     removeAddress: [
       "Remove all phones of this address?",
-      "{name}: this removes {names}, and keeps the address out of your games until you let it back in. Their seats at this table are gone for good. Your QR code and link change. {votes}",
+      "{name}: this removes {names}, and keeps the address out of your games until you let it back in. Their seats at this table are gone for good. Your QR code and link change, unless they are public. {votes}",
       "Remove all",
     ],
     removeGuests: [
@@ -256,7 +267,8 @@ export const TEXT = {
     scan: "Scan to join the table. Use the same Wi-Fi. No app, no account.",
     scanOnPhone: "Scan to ask for a seat. Use the same Wi-Fi. The table may have to approve.",
     scanAnywhere: "Scan to ask for a seat, from any network. No app, no account.",
-    share: "Send this link. Your friend asks for a seat, and the table approves.",
+    share: "Send this link. Your friend opens it and types a name. No app, no account.",
+    askHost: "This tab does not have the table’s current link. Ask the host for it.",
     allowPhones: "Let phones join",
     noNetwork: "Phones need Wi-Fi, and this computer is not connected to a network.",
     stopServing: "Stop serving phones",

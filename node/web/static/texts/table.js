@@ -310,7 +310,11 @@ export const TEXT = {
       "What this page received doesn’t match what the table’s computers signed. Tell the other players, and check the table on another computer.",
     ],
     guest:
-      "You’re playing as {name}’s guest, so their computer shows you the table. This browser signs your bets and checks that the table signed each roll. But this page came from {pageHost}’s computer, unencrypted. {pageHost}, or someone who tampers with this Wi-Fi, could change it to bet your chips or fake these checks.",
+      "You’re playing as {name}’s guest, so their computer shows you the table. This browser signs your bets and checks that the table signed each roll.",
+    localPage:
+      "But this page came from {pageHost}’s computer, unencrypted. {pageHost}, or someone who tampers with this Wi-Fi, could change it to bet your chips or fake these checks.",
+    publicPage:
+      "But this page came from {pageHost}’s computer, through a proxy at {site}. {pageHost}, or whoever runs that proxy, could change it to bet your chips or fake these checks.",
     wrongRules: "That computer sent rules that are not this table’s. Tell the other players.",
     receiptTitle: "Receipt for your last bet",
     receipt: "{n} on {bet}, placed before roll {roll}.",

@@ -2,7 +2,8 @@
 
 import { game, redraw } from "../../lib/store.js";
 import { isBigScreen, isOwner } from "../../lib/viewer.js";
-import { request, retryDelay, saveAs } from "../../net/api.js";
+import { request, saveAs } from "../../net/api.js";
+import { retryDelay } from "../../net/retry.js";
 import { TEXT } from "../../texts/results.js";
 import { openSheet, toast } from "../../ui/dialog.js";
 import { h } from "../../ui/dom.js";

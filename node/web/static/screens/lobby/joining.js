@@ -8,7 +8,6 @@
 import { outageOf } from "../../game/model.js";
 import { fill } from "../../lib/format.js";
 import { app, game, redraw } from "../../lib/store.js";
-import { retryDelay } from "../../net/api.js";
 import * as guest from "../../net/guest.js";
 import { TEXT } from "../../texts/lobby.js";
 import { primaryButton } from "../../ui/controls.js";
@@ -45,40 +44,30 @@ function forgetReply() {
   joining.namesake = undefined;
 }
 
-/**
- * Repeat the guest's request for as long as there is one. A node forgets it if it restarts, and it
- * is signed again for each table. Call this after each update of the lobby or table.
- */
-export async function continueJoining() {
+/** Make the request at the node match what the guest wants now. Call this after each update. */
+export function continueJoining() {
   if (joining.chain !== guest.chain) {
     joining.chain = guest.chain;
     joining.isRestoring = false;
     forgetReply();
   }
-  if (joining.isAsking) return;
-  joining.isAsking = true;
-  for (let name; (name = nameToAsk()); ) {
-    const signedFor = joining.chain;
-    const reply = await guest.join(name);
-    if (signedFor === joining.chain && name === nameToAsk()) {
-      if (reply.status !== "moved") {
-        joining.status = reply.status ?? joining.status;
-        joining.held = reply.held ?? joining.held;
-      }
-      if (joining.status === "seated") guest.remember("restoring", "");
-      joining.namesake = reply.taken;
-      joining.problem = joining.namesake?.may_restore
-        ? fill(TEXT.isThisYou, joining.namesake)
-        : (reply.refused ?? "");
-      if (joining.problem) guest.remember("asking", "");
-      redraw();
-    }
-    if (!joining.problem) await retryDelay();
-    const isOver = joining.problem || game?.isMember || game?.isInOtherTab;
-    // Only now can no repetition overtake a withdrawal.
-    if (!isOver && name !== nameToAsk()) await guest.join(name, true);
-  }
-  joining.isAsking = false;
+  const name = nameToAsk();
+  if (name) guest.askForSeat(name, onReply);
+  else if (joining.problem || game?.isMember || game?.isInOtherTab) guest.stopAsking();
+  else guest.withdraw();
+}
+
+/** @param {Api<"JoinReply">} reply */
+function onReply({ status, held = "", taken, refused = "" }) {
+  if (!nameToAsk()) return; // The lobby has closed, and the table's state is on its way.
+  joining.status = status;
+  joining.held = held;
+  joining.namesake = taken;
+  joining.problem = taken?.may_restore ? fill(TEXT.isThisYou, taken) : refused;
+  if (status === "seated") guest.remember("restoring", "");
+  if (joining.problem) guest.remember("asking", "");
+  continueJoining();
+  redraw();
 }
 
 /** @param {string} name */

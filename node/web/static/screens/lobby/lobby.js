@@ -11,7 +11,7 @@ import { linkReach } from "../../panels/invite.js";
 import { noticeRow } from "../../panels/notices.js";
 import { removedList } from "../../panels/players.js";
 import { programLinks } from "../../panels/program.js";
-import { lobbyCode, networkSwitch } from "../../panels/qr_code.js";
+import { addressToType, lobbyCode, networkSwitch } from "../../panels/qr_code.js";
 import { addressList, seatQuestions } from "../../panels/seats.js";
 import { DOCTOR, TEXT } from "../../texts/lobby.js";
 import { rowText, singleClick, switchButton } from "../../ui/controls.js";
@@ -145,10 +145,11 @@ const linkAndCode = ({ address, link, networks, qr, internet_notice: notice }) =
   h(
     "div.address hbox wrapping",
     networkSwitch(networks, address),
-    address && h("p", h("small", TEXT.typeAddress), h("b", address)),
+    address &&
+      h("p", h("small", addressToType(address) ? TEXT.typeAddress : TEXT.leadsTo), h("b", address)),
     h("button.secondary", { onclick: () => copyText("lobby-link") }, icon("link"), TEXT.copyLink),
   ),
-  qr.length > 0 && linkReach(link, Boolean(notice)),
+  qr.length > 0 && linkReach(link, Boolean(notice), address),
   h("button.trouble", { onclick: openDoctor }, DOCTOR.title),
   h("span.visually-hidden", { id: "lobby-link", "aria-hidden": "true" }, link),
 ];

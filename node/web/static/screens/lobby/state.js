@@ -28,6 +28,5 @@ export const state = {
     /** @type {Api<"NameTaken"> | undefined} Who has the name that was entered, if anybody. */
     namesake: undefined,
     isRestoring: false, // The guest wants the form although the table takes nobody new.
-    isAsking: false,
   },
 };

@@ -21,8 +21,9 @@ import { fill } from "../../lib/format.js";
 import { isOnSite } from "../../lib/site.js";
 import { app, game, redraw, setGame } from "../../lib/store.js";
 import { hasControls, isOwner, isTableScreen } from "../../lib/viewer.js";
-import { hasFailedOver, subscribe } from "../../net/api.js";
 import * as guest from "../../net/guest.js";
+import { followTable } from "../../net/live.js";
+import { hasFailedOver } from "../../net/servers.js";
 import { hasLeft } from "../../panels/actions.js";
 import { TEXT } from "../../texts/table.js";
 import { closeSheet, toast } from "../../ui/dialog.js";
@@ -59,22 +60,15 @@ function forgetTable() {
  * @param {object} options
  * @param {boolean} options.comesFromLobby The owner has waited in a lobby, and so wants a seat.
  * @param {() => void} options.onGuestUpdate Called before a guest's new game model is drawn.
- * @param {() => void} options.onDisconnect Called after each failure.
  */
-export async function connect({ comesFromLobby, onGuestUpdate, onDisconnect }) {
+export function connect({ comesFromLobby, onGuestUpdate }) {
   connection.shouldSit ||= !isTableScreen && (comesFromLobby || app.practice);
   for (const size of [smallScreen, wideScreen])
     size.addEventListener("change", () => game && redraw());
   [$("headline").textContent, $("hint").textContent] = TEXT.status.loading;
-  if (hasGuestKey)
-    await guest.loadSeat((message) => {
-      if (message) $("hint").textContent = message;
-      onDisconnect();
-    });
   /** @param {string} message */
-  const onFailure = (message) => {
+  const onDisconnect = (message) => {
     connection.shouldSit = !isOwner;
-    onDisconnect();
     if (game) {
       game.connectionError = message || TEXT.blocked.disconnected;
       game.disconnectedAt = Math.min(game.disconnectedAt, performance.now());
@@ -84,13 +78,16 @@ export async function connect({ comesFromLobby, onGuestUpdate, onDisconnect }) {
   const onReplaced = () => {
     connection.isInOtherTab = true;
     if (game) game.isInOtherTab = true;
+    guest.stopAsking();
     redraw();
   };
-  subscribe(guest.identity, (next) => onState(next, onGuestUpdate), onFailure, onReplaced);
+  followTable({ onState: (next) => onState(next, onGuestUpdate), onDisconnect, onReplaced });
 }
 
 /** @param {TableState} next @param {() => void} onGuestUpdate */
 function onState(next, onGuestUpdate) {
+  // A guest's key depends on the group, so the first state may be that of a viewer without one.
+  if (hasGuestKey && !game && guest.usePlace(next)) return;
   const hasMoved = game && next.chain !== game.chain;
   // Another group at this address needs another key.
   if (hasControls && (isOwner ? hasMoved : next.group !== guest.group)) return location.reload();
@@ -119,7 +116,7 @@ function onState(next, onGuestUpdate) {
   if (before && before.view.rolls !== view.rolls) startBettingRound();
   if (before?.isMember && game.boughtIn > before.boughtIn) noteRebuy();
   if (betting.hasBetSinceRoll) game.winnings = {};
-  if (connection.shouldSit && game.isMember && !game.connectionError) {
+  if (connection.shouldSit && game.isMember && !game.connectionError && !game.isInOtherTab) {
     connection.shouldSit = false;
     if (!(game.isSeated || view.ended || game.isRemoved || hasLeft() || view.dice_text))
       submit([op.sit()]);

@@ -5,7 +5,7 @@ import { countdownOf, meaningOf, statusOf, usesPlainWords } from "../../game/sti
 import { capitalize, fill, formatList } from "../../lib/format.js";
 import { redraw } from "../../lib/store.js";
 import { hasControls } from "../../lib/viewer.js";
-import { msUntil } from "../../net/api.js";
+import { msUntil } from "../../net/clock.js";
 import { TEXT } from "../../texts/table.js";
 import { cue } from "../../ui/cues.js";
 import { $, h, patch } from "../../ui/dom.js";

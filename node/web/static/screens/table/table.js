@@ -7,7 +7,7 @@ import { withPendingBets } from "../../game/model.js";
 import { sending } from "../../game/operations.js";
 import { game, redraw } from "../../lib/store.js";
 import { isBigScreen } from "../../lib/viewer.js";
-import { msUntil } from "../../net/api.js";
+import { msUntil } from "../../net/clock.js";
 import { cue } from "../../ui/cues.js";
 import { openSheet, refreshSheet, toast } from "../../ui/dialog.js";
 import { $ } from "../../ui/dom.js";

@@ -7,7 +7,7 @@ import { clockText } from "../../game/stickman.js";
 import { fill, formatList } from "../../lib/format.js";
 import { isOnSite } from "../../lib/site.js";
 import { game } from "../../lib/store.js";
-import { BIG_SCREEN_QUERY, isOwner } from "../../lib/viewer.js";
+import { BIG_SCREEN_QUERY, isOutside, isOwner } from "../../lib/viewer.js";
 import { openInvite } from "../../panels/invite.js";
 import { urgentNotices } from "../../panels/notices.js";
 import { openPlayers } from "../../panels/players.js";
@@ -68,8 +68,9 @@ function trustSheet() {
   const [level, values] = trustLevel(game);
   const [title, text] = TEXT.trust[level].map((template) => fill(template, values));
   const origin = { name: game.host, pageHost, site: location.host };
+  const pageRisk = isOutside ? TEXT.trust.publicPage : TEXT.trust.localPage;
   const guestSection = !isOwner && [
-    h("p", fill(isOnSite ? TEXT.siteTrust : TEXT.trust.guest, origin)),
+    h("p", fill(isOnSite ? TEXT.siteTrust : `${TEXT.trust.guest} ${pageRisk}`, origin)),
     failoverNotice && h("p.warning", failoverNotice),
   ];
   return [

@@ -1,0 +1,100 @@
+"""What carries the messages of one live socket: a WebSocket, or a request on a guest link."""
+
+import zlib
+from abc import ABC, abstractmethod
+from collections.abc import Callable
+from functools import cached_property
+from typing import TypeAlias
+
+from node.web.budget import Client, Ticket
+
+MESSAGE_BYTES_MAX = 64 << 10
+"""The limit on a client's message, both before and after it is inflated."""
+SOCKET_BYTES = 24 << 10
+"""The memory of an idle live socket, whose seat has a few bets."""
+
+
+class Piece:
+    """A part of a message's text. It is deflated once, however many messages contain it."""
+
+    def __init__(self, text: bytes) -> None:
+        """Wrap `text`, which is UTF-8."""
+        self.text = text
+
+    @cached_property
+    def deflated(self) -> bytes:
+        """Whole DEFLATE blocks that refer to no earlier ones, so that pieces can be joined."""
+        # A small piece takes less time than setting up the default tables (`bench.crowd`).
+        compressor = zlib.compressobj(wbits=-13, memLevel=5)
+        return compressor.compress(self.text) + compressor.flush(zlib.Z_SYNC_FLUSH)
+
+
+Message: TypeAlias = tuple[Piece, ...]
+
+
+def text_of(message: Message) -> bytes:
+    """Return the whole text of a message."""
+    return b"".join(piece.text for piece in message)
+
+
+class Channel(ABC):
+    """Carries messages in both directions, and holds a ticket for their memory.
+
+    Attributes:
+        ticket: That of the task which calls `receive`. Evicting it closes the channel.
+        own_bytes: Its memory while it is idle.
+        on_drained: Is called when `is_behind` has become false.
+    """
+
+    def __init__(self, ticket: Ticket) -> None:
+        """Create a channel, which belongs to the ticket's client until `hold` names another."""
+        self.ticket, self.own_bytes = ticket, SOCKET_BYTES
+        self.on_drained: Callable[[], None] = lambda: None
+        self._session_bytes = 0
+        self._is_lasting = False
+        self._held = ticket.client, 0, False
+
+    def hold(self, client: Client, session_bytes: int) -> None:
+        """Charge the channel to `client`, with the memory that its user keeps for it.
+
+        Only this makes the ticket lasting, so a client that is not admitted evicts none that is.
+        """
+        self._session_bytes, self._is_lasting = session_bytes, True
+        self._charge(client)
+
+    def probe(self) -> bool:
+        """Return False if the client has stopped answering. Call this again and again.
+
+        This default is for a channel that closes by itself when its client is silent.
+        """
+        return True
+
+    def _hold_buffers(self) -> None:
+        self._charge(self.ticket.client)
+
+    def _charge(self, client: Client) -> None:
+        size = self.own_bytes + self._session_bytes + self._buffered_bytes()
+        if (held := (client, size, self._is_lasting)) != self._held:
+            self._held = held
+            self.ticket.hold(client, size, is_lasting=self._is_lasting)
+
+    @abstractmethod
+    def _buffered_bytes(self) -> int:
+        """Return the memory of the input and the output that wait."""
+
+    @property
+    @abstractmethod
+    def is_behind(self) -> bool:
+        """True while earlier messages wait to be sent."""
+
+    @abstractmethod
+    def send(self, message: Message) -> None:
+        """Send a message, or queue it. This never waits, and never fails."""
+
+    @abstractmethod
+    async def receive(self) -> bytes:
+        """Return the client's next message, in a turn of the budget.
+
+        Raises:
+            trio.EndOfChannel: The client has closed the channel, or has broken its rules.
+        """

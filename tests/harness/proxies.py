@@ -1,0 +1,76 @@
+"""Real reverse proxies, with the configurations that the how-to guide prints.
+
+Only the name, the ports and the certificate differ from the guide.
+"""
+
+import re
+import tempfile
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager
+from pathlib import Path
+
+from tests.harness.servers import Authority, Server, require_program, running_server
+from transport.base import Address
+
+GUIDE = Path(__file__).parents[2] / "docs/how-to/host-on-the-internet.md"
+NAME, UPSTREAM = "craps.example.org", "127.0.0.1:7777"
+NGINX_CONFIG = """
+    daemon off; master_process off; user root; pid nginx.pid;
+    events {{ worker_connections 40000; }}
+    http {{
+        access_log off; client_body_temp_path tmp; proxy_temp_path tmp;
+        fastcgi_temp_path tmp; scgi_temp_path tmp; uwsgi_temp_path tmp;
+        {server}
+    }}
+"""
+"""Replaces Debian's `nginx.conf`, so that nginx is one process and writes only to its directory."""
+
+
+def _from_guide(language: str, port: int) -> str:
+    (block,) = re.findall(f"```{language}\n(.*?)```", GUIDE.read_text("utf-8"), re.DOTALL)
+    return str(block).replace(UPSTREAM, f"127.0.0.1:{port}")
+
+
+@contextmanager
+def nginx_with(server: str, address: Address, url: str) -> Iterator[Server]:
+    """Run nginx with a `server` block that makes it listen on `address`."""
+    with tempfile.TemporaryDirectory() as directory:
+        Path(directory, "nginx.conf").write_text(NGINX_CONFIG.format(server=server))
+        command = [require_program("nginx"), "-p", directory, "-c", "nginx.conf", "-e", "stderr"]
+        with running_server(command, directory, address, url) as running:
+            yield running
+
+
+@contextmanager
+def nginx_proxy(
+    authority: Authority, address: Address, port: int, edit: Callable[[str], str] = str
+) -> Iterator[Server]:
+    """Serve the loopback `port` at `address`, after `edit` has changed the configuration."""
+    certificate, _ = authority.issue(address.host)
+    server = (
+        edit(_from_guide("nginx", port))
+        .replace("listen 443", f"access_log server.log; listen {address}")
+        .replace(f"/etc/letsencrypt/live/{NAME}", str(certificate.parent))
+    )
+    with nginx_with(server, address, f"https://{address}") as running:
+        yield running
+
+
+def nginx_without_tls(address: Address, port: int) -> AbstractContextManager[Server]:
+    """Serve the loopback `port` at `address`, and leave the cores to the node and its clients."""
+    server = re.sub("ssl_certificate.*", "", _from_guide("nginx", port))
+    return nginx_with(server.replace("443 ssl", str(address)), address, f"http://{address}")
+
+
+@contextmanager
+def caddy_proxy(authority: Authority, address: Address, port: int) -> Iterator[Server]:
+    """Serve the loopback `port` at `address`, and log the requests."""
+    certificate, key = authority.issue(address.host)
+    head = f"https://{address} {{\nbind {address.host}\ntls {certificate} {key}\nlog"
+    site = _from_guide("text", port).replace(f"{NAME} {{", head)
+    with tempfile.TemporaryDirectory() as directory:
+        Path(directory, "Caddyfile").write_text(f"{{\nadmin off\nauto_https off\n}}\n{site}")
+        homes = (f"XDG_{kind}_HOME={directory}" for kind in ("DATA", "CONFIG"))
+        command = ["env", *homes, require_program("caddy"), "run"]
+        with running_server(command, directory, address, f"https://{address}") as running:
+            yield running

@@ -1,0 +1,230 @@
+"""The live socket of a real node's guest server, in the test process."""
+
+from collections.abc import AsyncIterator
+from pathlib import Path
+
+import pytest
+import trio
+from trio.testing import MockClock
+
+from netsim.tiers.live_protocol import RefusedError
+from node.game.craps.bets import CrapsBet
+from node.game.operations import PlaceBet, SetPaused, Sit
+from node.group.reception import PHONE_REQUEST_MS
+from node.replica.mempool import AnyOperation, sign_action
+from node.storage.keystore import Keys
+from node.web.budget import Part
+from node.web.channel import SOCKET_BYTES
+from node.web.feed import BET_BYTES
+from node.web.guests import pass_digest
+from node.web.live import HELLO_SECONDS
+from node.web.patches import Json
+from node.web.websocket import PING_SECONDS
+from tests.harness import raw_socket as raw
+from tests.node.web.guest_host import GuestHost, hosting_lobby, hosting_table
+from transport.base import parse_address
+
+GUS = Keys(b"g" * 32)
+
+
+@pytest.fixture
+async def host(tmp_path: Path) -> AsyncIterator[GuestHost]:
+    async with hosting_table(tmp_path) as host:
+        yield host
+
+
+def action(host: GuestHost, seq: int) -> Json:
+    operations = Sit(0), PlaceBet(0, CrapsBet.FIELD, 0, 5)
+    signed = sign_action(GUS.identity, host.table.runtime.table.chain_id, 1, seq, operations)
+    return {"type": "action", "id": seq, "envelope": signed.envelope}
+
+
+async def test_one_socket_takes_a_phone_from_the_lobby_to_its_bets(tmp_path: Path) -> None:
+    async with hosting_lobby(tmp_path) as host, host.socket(GUS) as socket:
+        assert (await socket.next("app", "table"))["state"]["stage"] == "lobby"
+        assert "has not started" in (await socket.call("seat_proof", chain=""))["error"]
+        await socket.call("join", invite=host.invite, **await host.join_fields(GUS, "Gus"))
+        await host.start_game()
+        assert (await socket.next("join"))["result"]["status"] == "moved"
+        await socket.call("join", **await host.join_fields(GUS, "Gus"))
+        assert (await socket.next("join"))["result"]["status"] == "done"
+        for seq in 1, 2, 3:
+            await socket.live.send(action(host, seq))
+        replies = [await socket.next("reply", "error") for _ in range(3)]
+        assert {reply["id"] for reply in replies if reply["result"][0]["proof"]} == {1, 2, 3}
+        while (await socket.next_view())["seq"] < 3:
+            pass
+        assert host.server.budget.pools[Part.SEATS, True].bytes == SOCKET_BYTES + BET_BYTES
+        for chain, is_proven in (socket.document["chain"], True), ("00", False):
+            assert (
+                bool((await socket.call("seat_proof", chain=chain, slot=1))["member"]) == is_proven
+            )
+
+
+async def test_socket_counts_toward_a_seat_only_while_its_phone_has_one(host: GuestHost) -> None:
+    async with host.socket(GUS) as socket:
+        await socket.next("table")
+        (session,) = host.server.live.admitted
+        parts = [session.client.part]
+        await host.join(GUS, "Gus")
+        while (await socket.next_view())["me"] < 0:
+            pass
+        session.wake()
+        assert session._push_payer is not None
+        parts += session.client.part, session._push_payer.part
+        await host.table.place.remove("Gus")
+        while not (await socket.next_view())["players"][1]["removed"]:
+            pass
+        assert [*parts, session.client.part] == [
+            Part.STRANGERS,
+            Part.SEATS,
+            Part.STREAMS,
+            Part.KNOWN,
+        ]
+
+
+async def test_socket_that_names_no_key_loses_the_share_of_its_lost_seat(host: GuestHost) -> None:
+    await host.join(GUS, "Gus")
+    proof = GUS.identity.public_key + GUS.sign_link(pass_digest(host.address))
+    async with host.socket() as socket:
+        await socket.next("table")
+        (session,) = host.server.live.admitted
+        await socket.live.send({"type": "hello", "pass": proof.hex()})
+        await socket.call("seat_proof", chain="")
+        parts = [session.client.part]
+        await host.join(Keys(b"n" * 32), "Gus")  # A new phone restores the seat.
+        while len((await socket.next_view())["players"]) < 3:
+            pass
+        assert [*parts, session.client.part] == [Part.SEATS, Part.KNOWN]
+
+
+async def test_later_hello_restarts_the_document_for_its_key(host: GuestHost) -> None:
+    await host.join(GUS, "Gus")
+    async with host.socket() as socket:
+        assert (await socket.next_view())["me"] == -1
+        await socket.live.send({"type": "hello", "key": (key := GUS.identity.public_key.hex())})
+        while not (message := await socket.next("table")).get("reset"):
+            pass
+        assert (message["key"], socket.document["seat"]["view"]["me"]) == (key, 1)
+        assert [*host.feed._watchers] == [GUS.identity.public_key]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("closes", [True, False])
+async def test_join_request_lasts_as_long_as_its_socket_answers(
+    tmp_path: Path, mock_clock: MockClock, *, closes: bool
+) -> None:
+    mock_clock.rate = 1
+    async with hosting_lobby(tmp_path, seconds=1_000) as host:
+        await host.start_game()
+        async with host.socket() as socket:
+            await socket.call("join", **await host.join_fields(GUS, "Gus"))
+            mock_clock.rate = 50
+            with trio.move_on_after(2 * PING_SECONDS + 1.5 * PHONE_REQUEST_MS / 1_000):
+                await socket.next()  # It answers pings only while it reads.
+            assert host.table.view().join_requests
+            if closes:
+                socket.live.close()
+            while host.table.view().join_requests:  # noqa: ASYNC110  # no event
+                await trio.sleep(1)
+            mock_clock.rate = 1
+            kept = host.server.live.admitted, host.server.live.applicants, host.feed._watchers
+            assert [*map(bool, kept)] == [not closes] * 3
+
+
+@pytest.mark.parametrize(
+    ("name", "withdraw", "names"),
+    [("Gus", True, []), ("Gustav", False, ["Gustav"]), ("Gus", False, ["Gus"])],
+)
+async def test_abandoned_socket_does_not_undo_its_phones_later_join_request(
+    host: GuestHost, name: str, names: list[str], *, withdraw: bool
+) -> None:
+    async with host.socket() as abandoned:
+        await abandoned.call("join", **await host.join_fields(GUS, "Gus"))
+        (session,) = host.server.live.applicants
+        await host.ask(GUS, name, withdraw=withdraw)
+        session._renew()
+        assert [each.name for each in host.table.place.reception.join_requests()] == names
+        assert (session in host.server.live.applicants) == (names == ["Gus"])
+
+
+async def test_failed_request_leaves_the_socket_open(
+    host: GuestHost, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("node.web.live.REQUESTS_MAX", 1)
+    monkeypatch.setattr("node.runtime.guest_actions.GAP_TIMEOUT_SECONDS", 60)
+    await host.join(GUS, "Gus")
+    async with host.socket() as socket:
+        codes = [(await socket.call(kind))["code"] for kind in ("nothing", "operations", "action")]
+        assert codes == ["not_found", "forbidden", "invalid"]
+        await socket.live.send(action(host, 2))
+        assert (await socket.call("seat_proof", chain=""))["code"] == "rate_limited"
+
+
+@pytest.mark.parametrize(
+    "message", [{}, {"type": "action"}, {"type": "action", "id": 0}, {"type": "hello", "key": 1}]
+)
+async def test_message_that_cannot_be_answered_ends_the_socket(
+    host: GuestHost, message: Json
+) -> None:
+    async with host.socket() as socket:
+        await socket.live.send(message)
+        assert (await socket.next("error"))["id"] == 0
+        with pytest.raises(RefusedError):
+            await socket.live.receive()
+
+
+@pytest.mark.parametrize("sent", [b"", raw.request("seat_proof", chain="")], ids=["idle", "asks"])
+async def test_socket_without_a_hello_is_shown_nothing_and_is_closed(
+    tmp_path: Path, mock_clock: MockClock, sent: bytes
+) -> None:
+    mock_clock.rate = 1
+    async with (
+        hosting_lobby(tmp_path, seconds=100) as host,
+        await trio.open_tcp_stream(*parse_address(host.address)) as stream,
+    ):
+        await stream.send_all(raw.handshake(host.address) + sent)
+        data = await stream.receive_some()
+        mock_clock.jump(0 if sent else HELLO_SECONDS)
+        while b"\x88" not in data:
+            data += await stream.receive_some()
+        assert data.count(b'"type"') == data.count(b"send a `hello`") == bool(sent)
+
+
+async def test_socket_whose_push_gets_no_turn_still_gets_heartbeats(
+    tmp_path: Path, mock_clock: MockClock
+) -> None:
+    mock_clock.rate = 1
+    async with hosting_table(tmp_path) as host, host.socket() as socket:
+        await socket.next("table")
+        (session,) = host.server.live.admitted
+        session.wake()
+        host.server.budget.withdraw(session.client, session._push)
+        for _ in range(2):
+            mock_clock.jump(3)
+            assert await socket.next("heartbeat") == {"type": "heartbeat"}
+
+
+@pytest.mark.slow
+async def test_large_crowd_gets_a_pause_with_the_next_heartbeat_but_bets_only_when_stale(
+    host: GuestHost, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for name in "LARGE_CROWD", "RAIL_PLAYERS", "LARGE_BATCH_SECONDS":
+        monkeypatch.setattr(f"node.web.feed.{name}", 0)
+    monkeypatch.setattr("node.web.feed.LARGE_STALE_SECONDS", 1_000)
+    feed, wakes, bet = host.feed, list[None](), PlaceBet(0, CrapsBet.FIELD, 0, 5)
+    feed.watch(GUS.identity.public_key, lambda: wakes.append(None))
+
+    async def is_woken_after(*operations: AnyOperation) -> bool:
+        wakes.clear()
+        await host.table.runtime.submit(operations)
+        feed._broadcast_at = 0
+        feed._schedule_update()
+        await feed._updated.wait()
+        return bool(wakes)
+
+    assert await is_woken_after(Sit(0), bet)
+    assert not await is_woken_after(bet)
+    assert await is_woken_after(SetPaused(1))
+    monkeypatch.setattr("node.web.feed.LARGE_STALE_SECONDS", 0)
+    assert await is_woken_after()

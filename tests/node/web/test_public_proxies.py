@@ -1,0 +1,263 @@
+"""A table behind real Caddy and nginx, which are configured as in the how-to guide."""
+
+import re
+import ssl
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, closing
+from functools import partial
+from http.client import HTTPSConnection
+from pathlib import Path
+from urllib.parse import urlsplit
+
+import pytest
+from playwright.sync_api import Browser, Page, expect
+
+from node.storage.app_settings import load_app_settings
+from node.storage.config import DataDir
+from tests.fork_server import run_module
+from tests.harness.proxies import caddy_proxy, nginx_proxy
+from tests.harness.servers import Authority, Server
+from tests.node.processes import wait_until
+from tests.node.web.accessibility import assert_accessible
+from tests.node.web.apps import TIMEOUT_SECONDS, App, create_player
+from tests.node.web.conftest import PHONE, Visit, start_node
+from tests.node.web.phones import TIMEOUT_MS, ask_for_seat
+from tests.ports import free_address
+from transport.base import Address
+
+pytestmark = [pytest.mark.extended, pytest.mark.process]
+
+RunProxy = Callable[[Authority, Address, int], AbstractContextManager[Server]]
+SHORT_MATCH = {"hands": "1", "betting_min_ms": "0"}
+TAPS_MAX = 3_000
+"""Enough for a hand of a hundred rolls."""
+TAP_JS = """async () => {
+  const { game } = await import("/lib/store.js");
+  if (game.view.ended) return true;
+  const hasBet = game.view.players[game.view.me].bets.length > 0;
+  const card = !hasBet && document.querySelector("button.offer-card");
+  (card || document.getElementById("primary")).click();
+}"""
+MISTAKES = {
+    "passes no WebSocket": (r"proxy_set_header Upgrade .*", ""),
+    "changes the origin": ("(?=proxy_pass)", "proxy_set_header Origin http://127.0.0.1;"),
+    "passes no client address": (r"proxy_set_header X-Forwarded-For .*", ""),
+    "make it set X-Forwarded-For": (r"\$remote_addr", '""'),
+    "changes the name": (r"\$host", "bitcraps"),
+    "drops the table's code": ("(?=proxy_pass)", 'proxy_set_header Authorization "";'),
+    "does not lead to this table (status 404)": (r"proxy_pass .*", "return 404;"),
+}
+"""What the check says after each substitution in the configuration of nginx."""
+
+
+@pytest.fixture
+def remote(browser: Browser) -> Iterator[Page]:
+    """A phone that accepts the test certificates. A JavaScript error fails the test."""
+    errors: list[str] = []
+    with browser.new_context(
+        viewport=PHONE, reduced_motion="reduce", ignore_https_errors=True
+    ) as context:
+        context.set_default_timeout(TIMEOUT_MS)
+        context.on("weberror", lambda error: errors.append(str(error.error)))
+        yield context.new_page()
+    assert errors == []
+
+
+def guest_port(data_dir: Path) -> int:
+    return load_app_settings(DataDir(data_dir)).guest_port
+
+
+def finding(app: App) -> str:
+    return str(app.call("guests/check", {})["finding"]["message"])
+
+
+def status_of(proxy: Server, path: str, **headers: str) -> int:
+    context = ssl.create_default_context()
+    with closing(HTTPSConnection(str(proxy.address), context=context)) as client:
+        client.request("GET", path, headers=headers)
+        with client.getresponse() as response:
+            return response.status
+
+
+def play_to_the_end(phone: Page) -> None:
+    for _ in range(TAPS_MAX):
+        if phone.evaluate(TAP_JS):
+            return
+        phone.wait_for_timeout(200)
+    pytest.fail("the match has not ended")
+
+
+@pytest.mark.parametrize("run_proxy", [caddy_proxy, nginx_proxy])
+def test_phone_plays_a_match_and_keeps_its_seat_after_a_reset(
+    authority: Authority, start_app: Callable[..., App], remote: Page, run_proxy: RunProxy
+) -> None:
+    address = free_address()
+    anna = start_app("Anna", "--public-url", url := f"https://{address}")
+    link = anna.open_lobby(preset="match", rules=SHORT_MATCH)["lobby"]["link"]
+    assert re.fullmatch(f"{url}/#invite=[0-9a-f]{{32}}", link)
+    anna.call("app/use-as-table", {"on": True})
+    with run_proxy(authority, address, guest_port(anna.data_dir)) as proxy:
+        assert finding(anna) == f"the address {url} works"
+        remote.goto(url)
+        expect(remote.get_by_role("heading", level=1)).to_have_text("Open your host’s link.")
+        remote.goto(link)
+        ask_for_seat(remote, "Gus")
+        anna.wait_for(lambda state: state["lobby"]["count"] == 2)
+        anna.start_game()
+        remote.locator("button.offer-card").first.wait_for()
+
+        sheet, invite = remote.get_by_role("dialog"), remote.locator("#bar .table")
+        remote.locator("#bar").get_by_text("House").click()
+        expect(sheet).to_contain_text(f"through a proxy at {address}")
+        expect(sheet).not_to_contain_text("Wi-Fi")
+        remote.keyboard.press("Escape")
+        invite.click()
+        expect(sheet).to_contain_text(link)
+        remote.keyboard.press("Escape")
+
+        anna.call("invite/reset", {})
+        invite.click()
+        expect(sheet).to_contain_text("current link. Ask the host for it.")
+        expect(sheet).not_to_contain_text("#invite=")
+        remote.reload()
+        remote.locator("button.offer-card").first.wait_for()
+        play_to_the_end(remote)
+        checks = "import('/lib/store.js').then(({ game }) => [...game.rollValidity.values()])"
+        wait_until(lambda: any(remote.evaluate(checks)))
+        assert False not in remote.evaluate(checks)
+        assert not remote.locator("iframe").count(), "the page must not fail over"
+
+        ended = anna.wait_for_view(lambda view: view["ended"])
+        assert "error" not in anna.call("next-game", {"action": "new"})
+        anna.wait_for_view(lambda view: view["chain"] != ended["chain"] and view["players"][1:])
+        remote.locator("button.offer-card").first.wait_for()
+        log = proxy.log.read_text()
+        assert "/api/v1/" in log
+        assert link.partition("=")[2] not in log
+        assert "pass=" not in log
+
+
+def test_phone_names_the_proxy_and_offers_only_a_link_that_works(
+    authority: Authority, start_app: Callable[..., App], remote: Page
+) -> None:
+    address = free_address()
+    anna = start_app("Anna", "--public-url", f"https://{address}")
+    link = anna.open_lobby(preset="match")["lobby"]["link"]
+    with caddy_proxy(authority, address, guest_port(anna.data_dir)):
+        remote.goto(link)
+        ask_for_seat(remote, "Gus")
+        anna.wait_for(lambda state: state["lobby"]["count"] == 2)
+        anna.start_game()
+        sheet, invite = remote.get_by_role("dialog"), remote.locator("#bar .table")
+        remote.locator("#trust").click()
+        expect(sheet).to_contain_text(f"through a proxy at {address}")
+        expect(sheet).not_to_contain_text("Wi-Fi")
+        remote.keyboard.press("Escape")
+        invite.click()
+        expect(sheet).to_contain_text(link)
+        remote.keyboard.press("Escape")
+
+        anna.call("invite/reset", {})
+        invite.click()
+        expect(sheet).to_contain_text("current link. Ask the host for it.")
+        expect(sheet).not_to_contain_text("#invite=")
+
+
+def test_field_beside_the_qr_code_sets_the_address_for_good(
+    authority: Authority, start_app: Callable[..., App], visit: Visit
+) -> None:
+    anna = start_app("Anna")
+    local = anna.open_lobby()["lobby"]["address"]
+    page, port = visit(anna.link), guest_port(anna.data_dir)
+    with caddy_proxy(authority, free_address(), port) as proxy:
+        assert status_of(proxy, "/api/v1/app") == 421
+        page.get_by_text("Put the table on the internet").click()
+        expect(page.locator(".reach")).to_contain_text(f"127.0.0.1:{port}")
+        page.get_by_label("Address of your proxy or tunnel").fill(str(proxy.address))
+        page.get_by_role("button", name="Save").click()
+        expect(page.locator(".reach")).to_contain_text(f"The address {proxy.url} works.")
+        expect(page.locator("#lobby-link")).to_contain_text(f"{proxy.url}/#invite=")
+        expect(page.locator(".address")).not_to_contain_text(local)
+        assert_accessible(page)
+        link = page.locator("#lobby-link").text_content() or ""
+        anna.start_game()
+        wait_until(lambda: load_app_settings(DataDir(anna.data_dir)).guest_group)
+        page.close()
+        anna.kill()
+        anna.start()
+        code = f"Guest {urlsplit(link).fragment}"
+        wait_until(lambda: status_of(proxy, "/api/v1/table", Authorization=code) == 200)
+
+
+def test_field_explains_a_bad_address_and_a_failed_check(
+    start_app: Callable[..., App], remote: Page
+) -> None:
+    anna, page = start_app("Anna"), remote
+    anna.open_lobby()
+    page.goto(anna.link)
+    page.set_viewport_size({"width": 1366, "height": 768})
+    page.get_by_text("Put the table on the internet").click()
+    field = page.get_by_label("Address of your proxy or tunnel")
+    field.fill(f"127.0.0.1:{guest_port(anna.data_dir)}")
+    field.press("Enter")
+    expect(page.locator(".reach .problem")).to_contain_text("it does not use TLS")
+    expect(page.locator(".reach")).not_to_contain_text("any network")
+    page.get_by_role("button", name="Reset link").scroll_into_view_if_needed()
+    expect(page.locator("#lobby .wood")).to_be_in_viewport(ratio=1)
+    assert_accessible(page)
+    field.fill("http://x.org")
+    field.press("Enter")
+    expect(page.get_by_text("must be https://NAME").first).to_be_visible()
+
+
+def test_check_names_each_mistake_and_none_opens_the_table(
+    authority: Authority, start_app: Callable[..., App]
+) -> None:
+    address = free_address()
+    anna = start_app("Anna", "--public-url", f"https://{address}")
+    anna.open_lobby()
+    assert "because it refused the connection" in finding(anna)
+    for words, change in MISTAKES.items():
+        edit = partial(re.sub, *change)
+        with nginx_proxy(authority, address, guest_port(anna.data_dir), edit) as proxy:
+            assert words in finding(anna)
+            assert status_of(proxy, "/api/v1/app") in {401, 403, 404, 421}
+
+
+def test_proxy_on_another_address_must_be_named(
+    authority: Authority, start_app: Callable[..., App]
+) -> None:
+    anna, address = start_app("Anna"), free_address()
+    local = anna.open_lobby()["lobby"]["address"].rpartition(":")[0]
+    ben = start_app("Ben", "--trusted-proxy", local)
+    ben.open_lobby()
+    edit = partial(re.sub, r"127\.0\.0\.1", local)
+    for app, ending in (anna, f"trusted proxy {local}"), (ben, "works"):
+        with nginx_proxy(authority, address, guest_port(app.data_dir), edit) as proxy:
+            app.call("guests/public", {"url": proxy.url})
+            assert finding(app).endswith(ending)
+            assert status_of(proxy, "/api/v1/app") == 401
+
+
+@pytest.mark.parametrize("run_proxy", [caddy_proxy, nginx_proxy])
+def test_owners_page_refuses_a_proxy_even_with_the_token(
+    authority: Authority, start_app: Callable[..., App], run_proxy: RunProxy
+) -> None:
+    link = urlsplit(start_app("Anna").link)
+    with run_proxy(authority, free_address(), link.port or 0) as proxy:
+        for path in "/", "/guests.svg", "/api/v1/app":
+            assert status_of(proxy, path, Authorization=f"Bearer {link.fragment}") == 421
+
+
+def test_host_and_doctor_print_the_link_and_the_check(authority: Authority, tmp_path: Path) -> None:
+    create_player(data_dir := tmp_path / "anna", "Anna")
+    with nginx_proxy(authority, free_address(), guest_port(data_dir)) as proxy:
+        node = start_node("host", "--data", data_dir, "--seats", 1, "--public-url", proxy.url)
+        try:
+            lines = (line for line in node.stderr or () if proxy.url in line)
+            assert next(lines).startswith(f"Guests anywhere can join from a phone: {proxy.url}/#")
+            assert next(lines) == (works := f"The address {proxy.url} works.\n")
+            assert works in run_module(["node", "doctor", "--data", data_dir]).stdout
+        finally:
+            node.terminate()
+            node.communicate(timeout=TIMEOUT_SECONDS)
