@@ -242,7 +242,7 @@ def test_unresponsive_guests_sit_out_and_do_not_block_the_game(
         idle_guests = [Guest(guest_url, Keys(bytes([number]) * 32)) for number in range(3)]
         for guest, name in zip(idle_guests, ("Max", "Zoe", "Ida"), strict=True):
             assert guest.join(name) == ""
-            assert guest.post_action(guest.sign(1, Sit(0)))[1][0]["refused"] == ""
+            assert guest.post_action(guest.sign(1, Sit(0)))[0]["refused"] == ""
         phone = sit_down(visit, guest_url, "Dan")
         phone.locator("#bet-pass").click()
         expect(phone.locator("#primary")).to_contain_text("Roll the dice")
