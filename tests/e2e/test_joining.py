@@ -60,7 +60,7 @@ def test_validator_set_grows_from_four_to_six_and_shrinks_again_during_play(
     assert len({summary.roots[height] for summary in summaries}) == 1
     for summary in summaries:
         assert sum(summary.chips.values()) + summary.bank + summary.layout == summary.minted
-        assert summary.minted == 100_006_000
+        assert summary.minted == 500_006_000
 
 
 def test_new_player_joins_after_validators_approve_and_connects_to_other_members(

@@ -90,7 +90,7 @@ def test_four_nodes_have_the_same_state_root_after_the_last_roll(report: dict[st
 
 def test_chips_are_conserved(report: dict[str, Any]) -> None:
     chips = report["chips"]
-    assert sum(chips.values()) - chips["minted"] == chips["minted"] == 100_004_000
+    assert sum(chips.values()) - chips["minted"] == chips["minted"] == 500_004_000
 
 
 def test_every_roll_can_be_recomputed_with_sha_256_alone(report: dict[str, Any]) -> None:
@@ -131,7 +131,7 @@ def test_node_that_joins_the_running_demo_reaches_the_same_state() -> None:
     report = json.loads(output)
     assert report["agree"] is True
     assert report["heights"].keys() == {"anna", "ben"}
-    assert report["chips"]["minted"] == 100_002_000
+    assert report["chips"]["minted"] == 500_002_000
 
 
 def test_keep_option_preserves_data_dirs_and_refuses_a_non_empty_directory(tmp_path: Path) -> None:

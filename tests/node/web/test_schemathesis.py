@@ -22,11 +22,11 @@ CLOSES_TABLE = "^(GoHome|LeaveTable|Quit)$"
 """The routes after which no other would reach the table. The test at Home includes all but Quit."""
 CONFIG = """
 # A JSON schema cannot state what these routes also require: the name of one of the
-# table's bets, a printable nickname, an invite, a site, or rules that fit together.
+# table's bets, a printable nickname, an invite, a URL, or rules that fit together.
 [[operations]]
 include-operation-id = [
     "SubmitOperations", "JoinTable", "Practice", "CreateTable", "NextGame",
-    "SetAlias", "SetSite",
+    "SetAlias", "SetPublicUrl", "SetSite",
 ]
 checks.positive_data_acceptance.expected-statuses = [200, 400, 404, 409, 429]
 """
