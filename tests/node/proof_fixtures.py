@@ -25,6 +25,7 @@ from node.replica.effects import PeerId
 from node.replica.epoch_change import Leaf, leaf_of
 from node.replica.membership import EPOCH_MS_MIN, SetVote
 from node.replica.mempool import AnyOperation, sign_action
+from node.storage.store import FINALS_PER_PRUNING
 from tests.harness.craps_cluster import CrapsCluster
 from tests.node.signed_table import SignedTable
 
@@ -85,6 +86,10 @@ class ProofSamples:
         self.numbers = range(5, len(self.cluster.rolls) - 1)
         self.play_second_session()
         self.cluster.settle()
+        # Tests store a forged newest header, which the store would decode if it pruned there.
+        while self.cluster.replicas[0].final.height % FINALS_PER_PRUNING == 0:
+            self.cluster.submit_and_wait(1, PlaceBet(0, CrapsBet.FIELD, 0, 5))
+            self.cluster.settle()
         self.table = self.cluster.signed_table
         self.replayed_blocks = self.cluster.replay_blocks()
         # Pick a player who made a new field bet on each of two consecutive rolls in the last epoch.
