@@ -44,7 +44,7 @@ def test_fork_by_coalition_within_fault_limit_is_reported_as_safety_violation(
 @pytest.mark.slow
 def test_twin_replicas_with_one_key_equivocate_without_violating_invariants() -> None:
     """Twins equivocate rarely, and only in votes: the same key yields the same dealings."""
-    outcomes = [simulate(load_scenario("twins"), seed)[0] for seed in range(6)]
+    outcomes = [simulate(load_scenario("twins"), seed)[0] for seed in range(12)]
     assert all(outcome.verdict == "ok" for outcome in outcomes)
     assert any(outcome.counters.get("equivocations") for outcome in outcomes)
 
