@@ -11,7 +11,8 @@ from tests.node.web.playing import bet_on_field
 
 FRAME_IS_LOADED_JS = """() => {
   const frames = document.querySelectorAll("iframe");
-  return frames.length === 1 && frames[0].contentDocument?.URL.endsWith("failover-frame");
+  const content = frames.length === 1 ? frames[0].contentDocument : null;
+  return content?.URL.endsWith("failover-frame") && content.readyState === "complete";
 }"""
 VERIFIED = "Verified on this device: the table signed it."
 TIMEOUT_MS = TIMEOUT_SECONDS * 1000

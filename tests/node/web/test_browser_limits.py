@@ -12,6 +12,7 @@ import pytest
 from playwright.sync_api import Browser, Page, WebSocket, expect
 
 from tests.harness.chromium import CHROMIUM_ARGS, FULL_CHROMIUM
+from tests.node.processes import wait_until
 from tests.node.web.apps import App
 from tests.node.web.conftest import (
     CONNECTIONS_PER_BROWSER,
@@ -150,7 +151,12 @@ def test_reload_revalidates_the_files_and_no_state_is_stored(
     page.locator("#primary:visible, #screen > *").wait_for()
     page.evaluate("import('/net/api.js').then((api) => api.request('GET', 'app'))")
 
-    by_path = {urlsplit(urls[key]).path: responses[key] for key in responses.keys() & urls.keys()}
+    def responses_by_path() -> dict[str, dict[str, Any]]:
+        page.evaluate("0")  # Playwright delivers events only during a call.
+        return {urlsplit(urls[key]).path: responses[key] for key in responses.keys() & urls.keys()}
+
+    wait_until(lambda: "/api/v1/app" in responses_by_path())  # Its event can follow the response.
+    by_path = responses_by_path()
     files = {path: by_path[path]["statusCode"] for path in by_path if path.endswith(("js", "css"))}
     assert {"/main.js", "/base.css", "/ui/dom.js"} <= files.keys()
     assert {by_path["/"]["statusCode"], *files.values()} == {304}
