@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import pytest
+import trio
 from hypothesis import given, settings, strategies as st
 
 from node.network import upnp
@@ -176,6 +177,15 @@ def _prepare_session(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]
     fork_server.enable()
     yield
     fork_server.close()
+
+
+@pytest.fixture
+def autojump_clock(
+    autojump_clock: trio.abc.Clock, request: pytest.FixtureRequest
+) -> trio.abc.Clock:
+    """Simulated time, in which the test's name also seeds the order of trio's tasks."""
+    trio._core._run._r.seed(request.node.name)
+    return autojump_clock
 
 
 @pytest.hookimpl(tryfirst=True)

@@ -214,6 +214,7 @@ def cost_of(action: Callable[[], object]) -> tuple[int, int]:
 
 async def costs_of_requests(host: Player) -> dict[str, tuple[int, int]]:
     place, code = await host.node.place(), await code_of(host)
+    await trio.testing.wait_all_threads_completed()  # `tracemalloc` would count their memory.
     place.step()
     venue, costs = place.venue(), {}
     assert venue is not None
@@ -268,7 +269,7 @@ async def test_join_request_costs_no_more_in_a_crowd(tmp_path: Path, in_lobby: b
 async def test_phone_that_asks_and_withdraws_causes_few_steps(
     tmp_path: Path, mock_clock: trio.testing.MockClock
 ) -> None:
-    mock_clock.autojump_threshold = 0.01
+    mock_clock.rate = 1
     async with party(tmp_path) as group:
         ann = await group.player("Ann")
         await ann.host()
@@ -276,8 +277,10 @@ async def test_phone_that_asks_and_withdraws_causes_few_steps(
         venue, wakes = place.venue(), 0
         assert venue is not None
         envelope = sign_join(keys, venue.chain_id, Join(member_of(keys, "Eve"), guest=1))
+        mock_clock.rate = 0
         for turn in range(10 * WAKES_BURST):
             woken = place.group.next_wake()
             place.reception.receive_phone(envelope, "10.0.0.1", b"", withdraws=bool(turn % 2))
             wakes += woken.is_set()
+        mock_clock.rate = 1
         assert wakes == WAKES_BURST

@@ -174,7 +174,10 @@ async def test_slow_and_idle_connections_time_out(
 async def hold(
     stack: AsyncExitStack, connect: Connect, address: str, data: bytes = b""
 ) -> trio.SocketStream:
-    """Connect from `address`, send `data`, and let the server process it."""
+    """Connect from `address`, send `data`, and let the server process it.
+
+    The test needs a clock that stands still. Otherwise the server may be waiting for its budget.
+    """
     stream = await stack.enter_async_context(await connect(local_address=address))
     await stream.send_all(data)
     await trio.testing.wait_all_tasks_blocked()
@@ -200,6 +203,7 @@ def is_open(stream: trio.SocketStream) -> bool:
     [b"", GET[:9], GET.replace(b"/x", b"/hang"), LIVE],
     ids=["idle", "partial request", "slow request", "live socket"],
 )
+@pytest.mark.usefixtures("mock_clock")
 async def test_browser_is_served_while_strangers_hold_every_connection(
     data: bytes, addresses: int
 ) -> None:
@@ -221,6 +225,7 @@ async def test_browser_is_served_while_strangers_hold_every_connection(
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("data", "addresses"), [(b"", 1), (b"", 200), (LIVE, 4)])
+@pytest.mark.usefixtures("mock_clock")
 async def test_flood_of_connections_does_not_evict_a_players_live_socket(
     data: bytes, addresses: int
 ) -> None:
@@ -245,6 +250,7 @@ async def test_head_request_gets_headers_without_a_body() -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("flooder", ["nobody", "Ben"])
 @pytest.mark.parametrize("data", [GET, GET.replace(b"/x", b"/hang"), LIVE])
+@pytest.mark.usefixtures("mock_clock")
 async def test_flood_from_the_same_address_evicts_nothing_of_a_seat(
     flooder: str, data: bytes
 ) -> None:
@@ -262,6 +268,7 @@ async def test_flood_from_the_same_address_evicts_nothing_of_a_seat(
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("mock_clock")
 async def test_many_hostile_seats_cannot_evict_the_stream_of_another() -> None:
     names = [str(number % 10) for number in range(POOL)]
     async with running_server({"Ann", *names}) as connect, AsyncExitStack() as stack:
@@ -272,6 +279,7 @@ async def test_many_hostile_seats_cannot_evict_the_stream_of_another() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("mock_clock")
 async def test_full_table_behind_one_address_keeps_its_streams() -> None:
     raise_open_files_limit(3_000)
     async with running_server(bytes_max=HALL_BYTES) as connect, AsyncExitStack() as stack:
@@ -313,6 +321,7 @@ async def test_flood_waits_for_the_budget_and_a_seat_on_a_new_connection_passes_
      LIVE + raw.frame(bytes(60_000))[:-1]],
     ids=["unread response", "unfinished request", "unfinished message"],
 )  # fmt: skip
+@pytest.mark.usefixtures("mock_clock")
 async def test_buffered_data_counts_toward_the_memory(data: bytes) -> None:
     async def large(_request: HttpRequest) -> Response:
         return Response(200, bytes(1 << 20))

@@ -1,5 +1,6 @@
 """The live socket of a real node's guest server, in the test process."""
 
+import math
 from collections.abc import AsyncIterator
 from pathlib import Path
 
@@ -119,7 +120,7 @@ async def test_join_request_lasts_as_long_as_its_socket_answers(
         await host.start_game()
         async with host.socket() as socket:
             await socket.call("join", **await host.join_fields(GUS, "Gus"))
-            mock_clock.rate = 50
+            mock_clock.rate, mock_clock.autojump_threshold = 0, 0.005
             with trio.move_on_after(2 * PING_SECONDS + 1.5 * PHONE_REQUEST_MS / 1_000):
                 await socket.next()  # It answers pings only while it reads.
             assert host.table.view().join_requests
@@ -127,7 +128,7 @@ async def test_join_request_lasts_as_long_as_its_socket_answers(
                 socket.live.close()
             while host.table.view().join_requests:  # noqa: ASYNC110  # no event
                 await trio.sleep(1)
-            mock_clock.rate = 1
+            mock_clock.rate, mock_clock.autojump_threshold = 1, math.inf
             kept = host.server.live.admitted, host.server.live.applicants, host.feed._watchers
             assert [*map(bool, kept)] == [not closes] * 3
 
