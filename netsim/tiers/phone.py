@@ -28,7 +28,7 @@ BACKOFF_MAX = 4
 HISTORY_ROLLS = 7
 FIRST_EVENT_SECONDS = 5.0
 IDLE_SECONDS = 4.5
-"""A socket is dead if not even a heartbeat arrives for this long."""
+"""A socket is dead if not even a heartbeat arrives for this long, or for its `timeout_ms`."""
 ACTION_SECONDS = 25.0
 """A request is sent again if it has no response for this long."""
 SERVER_CHECK_SECONDS = 3.0
@@ -198,11 +198,14 @@ class Phone:
             ):
                 self._socket.set(socket)
                 nursery.start_soon(self._keep_joining, socket, invite)
+                idle_seconds = IDLE_SECONDS
                 with suppress(RefusedError):
-                    while self._accept(await socket.receive()):
+                    while self._accept(message := await socket.receive()):
+                        if message["type"] == "heartbeat":
+                            idle_seconds = max(IDLE_SECONDS, message["timeout_ms"] / 1_000)
                         # A server without a table sends heartbeats, and must not hold the phone.
                         if self.document or not self.fallbacks:
-                            watchdog.relative_deadline = IDLE_SECONDS
+                            watchdog.relative_deadline = idle_seconds
                 nursery.cancel_scope.cancel()
 
     def _accept(self, message: Json) -> bool:

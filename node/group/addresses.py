@@ -108,7 +108,8 @@ class Addresses:
         }
         names: dict[str, list[str]] = {address: [] for address in kept_out | asked}
         for phone in phones:
-            if address := self._addresses.get(phone.identity):
+            address = self._addresses.get(phone.identity, "")
+            if address in names or self._counts[address] > 1:
                 names.setdefault(address, []).append(phone.nickname)
         return tuple(
             AddressView(

@@ -7,7 +7,7 @@ as busy only after eight actions in a row with many operations each, so human pl
 this delay.
 
 On a slow network, the leader also waits briefly after a roll, so that the players' new bets share a
-block. Guests are never waited for, but they may start only ten blocks a second.
+block. Guests are never waited for, but they may start at most ten blocks a second.
 """
 
 from collections.abc import Container
@@ -57,6 +57,8 @@ GUEST_BLOCK_MS, GUEST_BLOCKS_BURST = 100, 32
 A block costs a pass over all seats and a disk write, however few actions it has. The burst lets a
 party bet at once without any delay.
 """
+GUESTS_PER_BLOCK_MS, GUEST_BLOCK_MS_MAX = 4, 250
+"""A crowd makes that pass longer, so its interval is 1 ms for this many guests, up to the limit."""
 
 
 class BatchWait:
@@ -74,7 +76,12 @@ class BatchWait:
         """The monotonic time until which guests' actions start no block."""
 
     def on_parent(
-        self, parent: BlockResult, computers: Container[int], now_ms: int, delta_ms: int
+        self,
+        parent: BlockResult,
+        computers: Container[int],
+        now_ms: int,
+        delta_ms: int,
+        guests: int = 0,
     ) -> None:
         """Make the next proposal wait briefly for players who have acted in block after block.
 
@@ -87,13 +94,15 @@ class BatchWait:
             now_ms: The monotonic time. The table clock is not used, because cheaters could set it
                 back to prolong the delay.
             delta_ms: The delay estimate Δ̂.
+            guests: The number of guests at the table.
         """
         self._expected_seqs = {}
         if parent.height > self._height and any(p not in computers for p, _, _ in parent.actions):
             self._height = parent.height
             until_ms = max(self.guests_until_ms, now_ms - GUEST_BLOCKS_BURST * GUEST_BLOCK_MS)
+            crowd_ms = min(guests // GUESTS_PER_BLOCK_MS, GUEST_BLOCK_MS_MAX)
             # A block that a computer causes takes guests' actions early, which is no debt.
-            self.guests_until_ms = min(until_ms, now_ms) + GUEST_BLOCK_MS
+            self.guests_until_ms = min(until_ms, now_ms) + max(GUEST_BLOCK_MS, crowd_ms)
         for player, seq, receipts in parent.actions:
             if player not in computers:
                 continue

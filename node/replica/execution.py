@@ -371,7 +371,9 @@ class Execution:
             return False
         if self._due.state is not state:
             self._due, computers = _Due(state), state.membership.computer_slots
-            self._batch_wait.on_parent(state.result, computers, self._now_ms, self._delta_ms)
+            self._batch_wait.on_parent(
+                state.result, computers, self._now_ms, self._delta_ms, state.membership.guest_count
+            )
         if self._due.changes != self._mempool.changes:
             self._due = self._updated_due(self._due)
         if self._due.block_ms is None or self._due.block_ms > self._clock_ms:

@@ -36,6 +36,10 @@ SLICE_SECONDS = 0.005
 """The clients' average time in a pass of the scheduler, for which every other task has to wait."""
 TURNS_PER_PASS = 16
 """The most turns that start together. What they cost is known only afterwards."""
+GATHER_SECONDS, GATHER_TICKETS = 0.1, 500
+"""With more tickets than this, `Budget.gather` collects work for this long. Taps that are handled
+together share the passes of the scheduler and the steps of the replica (`bench.crowd`).
+"""
 TURN_SECONDS = 0.000_05
 """What a turn costs in the scheduler, outside the steps that are timed."""
 JOB_SECONDS = 0.000_02
@@ -364,6 +368,8 @@ class Budget(trio.abc.Instrument):
         self._turns, self._thread_turns = _Turns(), _Turns()
         self._thread_done = trio.Event()
         self._tickets: dict[Task, Ticket] = {}
+        self._gathered = trio.lowlevel.ParkingLot()
+        self._is_gathering = False
         self._spent_until = -math.inf
         self._slice_left = 0.0
         self._screened, self._round_ends = 0, -math.inf
@@ -409,6 +415,18 @@ class Budget(trio.abc.Instrument):
             self._bill(ticket)
             await self._turns.wait(ticket.client)
             ticket.payer = ticket.client
+
+    async def gather(self) -> None:
+        """In a crowd, wait up to `GATHER_SECONDS` for the other tasks that call this."""
+        if self._is_gathering:
+            await self._gathered.park()
+        elif len(self._tickets) > GATHER_TICKETS:
+            self._is_gathering = True
+            try:
+                await trio.sleep(GATHER_SECONDS)
+            finally:
+                self._is_gathering = False
+                self._gathered.unpark_all()
 
     def submit(self, client: Client, job: Job) -> None:
         """Run `job` in a turn of `client`, and charge it that time."""

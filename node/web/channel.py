@@ -17,15 +17,16 @@ SOCKET_BYTES = 24 << 10
 class Piece:
     """A part of a message's text. It is deflated once, however many messages contain it."""
 
-    def __init__(self, text: bytes) -> None:
-        """Wrap `text`, which is UTF-8."""
+    def __init__(self, text: bytes, *, repeats: bool = True) -> None:
+        """Wrap `text`, which is UTF-8. Only if it `repeats` itself is it searched for matches."""
         self.text = text
+        self._strategy = zlib.Z_DEFAULT_STRATEGY if repeats else zlib.Z_HUFFMAN_ONLY
 
     @cached_property
     def deflated(self) -> bytes:
         """Whole DEFLATE blocks that refer to no earlier ones, so that pieces can be joined."""
         # A small piece takes less time than setting up the default tables (`bench.crowd`).
-        compressor = zlib.compressobj(wbits=-13, memLevel=5)
+        compressor = zlib.compressobj(wbits=-13, memLevel=5, strategy=self._strategy)
         return compressor.compress(self.text) + compressor.flush(zlib.Z_SYNC_FLUSH)
 
 

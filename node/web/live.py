@@ -24,7 +24,14 @@ from node.watched import Watched
 from node.web.app_state import AppState
 from node.web.budget import Budget, Client, Part
 from node.web.channel import Channel, Message, Piece
-from node.web.feed import BATCH_SECONDS, HEARTBEAT_SECONDS, TableFeed, Viewer
+from node.web.feed import (
+    BATCH_SECONDS,
+    HEARTBEAT_SECONDS,
+    LARGE_CROWD,
+    LARGE_STALE_SECONDS,
+    TableFeed,
+    Viewer,
+)
 from node.web.http import HttpRequest, Identify
 from node.web.messages import (
     AppMessage,
@@ -54,15 +61,30 @@ RENEWALS_PER_SECOND = 512
 
 A hall's budget has room for 11,000 sockets, so a request is renewed within `PHONE_REQUEST_MS`.
 """
+ADMISSION_SECONDS = 60
+"""How often a seat that makes requests is admitted again, which keeps its address known."""
 HEARTBEATS_PER_TURN = 1_024
 """A busy node grants few turns, and a late heartbeat makes a page reconnect."""
 
 
 def _encode(message: NodeMessage) -> Message:
-    return (Piece(msgspec.json.encode(message)),)
+    is_mostly_hashes = isinstance(message, ReplyMessage)
+    return (Piece(msgspec.json.encode(message), repeats=not is_mostly_hashes),)
 
 
-_HEARTBEAT = _encode(Heartbeat())
+class _Pulse(NamedTuple):
+    """The heartbeat that a socket gets after `seconds` without a message."""
+
+    seconds: int
+    message: Message
+
+
+_PULSE = _Pulse(HEARTBEAT_SECONDS, _encode(Heartbeat(timeout_ms=4_500)))
+"""What a client assumes until a heartbeat says otherwise."""
+_LARGE_PULSE = _Pulse(
+    LARGE_STALE_SECONDS + HEARTBEAT_SECONDS, _encode(Heartbeat(timeout_ms=25_000))
+)
+"""While a large crowd plays, it needs no heartbeats beside its updates."""
 
 
 class _Head(msgspec.Struct, frozen=True):
@@ -144,6 +166,11 @@ class LiveSessions:
         """Serve the socket that `request` has opened, until it ends."""
         await LiveSession(self, request, channel, identify).run()
 
+    @property
+    def pulse(self) -> _Pulse:
+        """The heartbeat for the current number of sockets."""
+        return _LARGE_PULSE if len(self.admitted) > LARGE_CROWD else _PULSE
+
     def app_message(self, state: AppState) -> Message:
         """Return the message with `state`, which is encoded once for all sessions."""
         if self._app[0] is not state:
@@ -176,13 +203,13 @@ class LiveSessions:
 
         Otherwise a crowd's pages would reconnect to a busy node, and each would cost a whole state.
         """
-        since = trio.current_time() - HEARTBEAT_SECONDS
-        quiet = [session for session in self.admitted if session.sent_at < since]
+        now = trio.current_time()
+        quiet = [session for session in self.admitted if session.quiet_at < now]
         quiet.sort(key=lambda session: session.client.part)
         for start in range(0, len(quiet), HEARTBEATS_PER_TURN):
             async with self.server.budget.entrance_turn():
                 for session in quiet[start : start + HEARTBEATS_PER_TURN]:
-                    if session in self.admitted and session.sent_at < since:
+                    if session in self.admitted and session.quiet_at < now:
                         session.send_heartbeat()
 
 
@@ -190,7 +217,7 @@ class LiveSession:
     """One live socket.
 
     Attributes:
-        sent_at: When it last sent a message, on trio's clock.
+        quiet_at: When it needs a heartbeat, on trio's clock.
     """
 
     _visitor: Visitor
@@ -203,10 +230,12 @@ class LiveSession:
         self._request, self._channel, self._identify = request, channel, identify
         self._budget = self._server.budget
         self._scope = trio.CancelScope(relative_deadline=HELLO_SECONDS)
-        self.sent_at = trio.current_time()
+        self._pulse = _PULSE
+        self.quiet_at = trio.current_time() + _PULSE.seconds
         self._viewer = Viewer()
         self._watched: TableFeed | None = None
         self._admitted_at: object = None  # The server's `admission_version`.
+        self._admitted_until = -math.inf
         self._sent_app: AppState | None = None
         self._application: _Application | None = None
         self._waiting: list[int] = []  # The memory of each request that waits for its result.
@@ -261,7 +290,15 @@ class LiveSession:
         client, request = self._identify(self._request)
         self._visitor = self._server.visitor(request)
         self._admitted_at = self._server.admission_version()
+        self._admitted_until = trio.current_time() + ADMISSION_SECONDS
         self._hold(client)
+
+    def _is_admitted_seat(self) -> bool:
+        return (
+            self.client.part is Part.SEATS
+            and trio.current_time() < self._admitted_until
+            and self._admitted_at == self._server.admission_version()
+        )
 
     def _hold(self, client: Client) -> None:
         self._channel.hold(client, sum(self._waiting) + self._viewer.seat_bytes)
@@ -269,7 +306,7 @@ class LiveSession:
     def _send(self, message: Message) -> None:
         if not self._scope.cancel_called:
             self._channel.send(message)
-            self.sent_at = trio.current_time()
+            self.quiet_at = trio.current_time() + self._pulse.seconds
 
     def _send_error(self, request_id: int, error: OperatorError) -> None:
         self._send(_encode(ErrorMessage(request_id, str(error), error.code)))
@@ -286,7 +323,8 @@ class LiveSession:
             return
         if head.id is None or self not in self._sessions.admitted:
             raise OperatorError("send a `hello`, and then requests with an `id`", ErrorCode.INVALID)
-        self._admit()
+        if head.type == "join" or not self._is_admitted_seat():
+            self._admit()
         try:
             request = self._decode(head.type, text)
             if head.type == "join":
@@ -309,6 +347,8 @@ class LiveSession:
         self._request = replace(self._request, query=query, headers=headers)
         self._admit()
         self._scope.deadline = math.inf
+        if self._pulse is not self._sessions.pulse:
+            self.send_heartbeat()
         if self._visitor.node.table is not None:
             await self._visitor.feed.refresh()
         self._stop_watching()
@@ -379,7 +419,8 @@ class LiveSession:
     def send_heartbeat(self) -> None:
         """Send a heartbeat, unless other messages wait."""
         if not self._channel.is_behind:
-            self._send(_HEARTBEAT)
+            self._pulse = self._sessions.pulse
+            self._send(self._pulse.message)
 
     def wake(self) -> None:
         """Send what has changed, once the client has read the earlier messages and has a turn."""

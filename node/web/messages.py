@@ -100,7 +100,12 @@ class JoinMessage(msgspec.Struct, frozen=True, tag="join"):
 
 
 class Heartbeat(msgspec.Struct, frozen=True, tag="heartbeat"):
-    """Shows that a quiet socket works. A page cannot see the pings of a WebSocket."""
+    """Shows that a quiet socket works. A page cannot see the pings of a WebSocket.
+
+    From now on, the socket is dead if no message arrives for `timeout_ms`.
+    """
+
+    timeout_ms: int
 
 
 NodeMessage: TypeAlias = (

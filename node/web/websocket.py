@@ -251,6 +251,8 @@ class WebSocket(Channel):
             raise self._end(CloseReason.GOING_AWAY)
         self._received_at = trio.current_time()
         self._pinged_at = None
+        if len(data) < READ_BYTES:  # A long message waits only once.
+            await self._budget.gather()
         await self._take_turn()
         self._has_turn = True
         self._protocol.receive_data(data)

@@ -149,6 +149,14 @@ def test_guests_start_a_burst_of_blocks_at_once_and_then_ten_a_second() -> None:
     assert delays_ms == [0] * GUEST_BLOCKS_BURST + [GUEST_BLOCK_MS] * (100 - GUEST_BLOCKS_BURST)
 
 
+def test_crowd_starts_fewer_blocks_but_at_least_four_a_second() -> None:
+    for guests, interval_ms in (64, 100), (600, 150), (5_000, 250):
+        wait = BatchWait()
+        for height in range(1, 100):
+            wait.on_parent(guest_block(height), COMPUTERS, 0, delta_ms=1, guests=guests)
+        assert wait.guests_until_ms == interval_ms
+
+
 def test_blocks_that_computers_cause_leave_the_guests_no_debt() -> None:
     wait = BatchWait()
     for height in range(1, 1_000):

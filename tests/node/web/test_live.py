@@ -203,7 +203,19 @@ async def test_socket_whose_push_gets_no_turn_still_gets_heartbeats(
         host.server.budget.withdraw(session.client, session._push)
         for _ in range(2):
             mock_clock.jump(3)
-            assert await socket.next("heartbeat") == {"type": "heartbeat"}
+            assert await socket.next("heartbeat") == {"type": "heartbeat", "timeout_ms": 4_500}
+
+
+async def test_socket_in_a_large_crowd_is_told_of_the_longer_silence_before_it_begins(
+    host: GuestHost, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("node.web.live.LARGE_CROWD", -1)
+    start = trio.current_time()
+    async with host.socket() as socket:
+        timeout_seconds = (await socket.next("heartbeat"))["timeout_ms"] / 1_000
+        await socket.next("table")
+        (session,) = host.server.live.admitted
+        assert start + 10 < session.quiet_at < trio.current_time() + timeout_seconds / 2
 
 
 @pytest.mark.slow

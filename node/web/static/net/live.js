@@ -17,7 +17,6 @@ import { LiveSocket } from "./socket.js";
 import { claimSeat, isTabActive } from "./tabs.js";
 
 const FIRST_STATE_TIMEOUT_MS = 5_000;
-const IDLE_TIMEOUT_MS = 4_500; // The node sends a heartbeat every 2 s.
 const WAKE_TIMEOUT_MS = 2_500; // After a phone has slept, a dead connection can look open.
 const SERVER_CHECK_MS = 3_000; // After a failover, the interval between looks for a better server.
 
@@ -116,7 +115,7 @@ class Connection {
   /** @param {LiveSocket} socket */
   #onAlive(socket) {
     // A server whose node is down sends only heartbeats, which must not prevent a failover.
-    if (this.hasState || !mayFailOver()) socket.closeAfter(IDLE_TIMEOUT_MS);
+    if (this.hasState || !mayFailOver()) socket.closeAfter(socket.idleTimeoutMs);
     disconnectIfIdle();
   }
 }

@@ -6,6 +6,8 @@ import { parseReceived } from "./received.js";
 import { openChannel } from "./servers.js";
 
 const MESSAGE_CHARS_MAX = 16 << 20; // Bounds what a hostile node can make the page parse.
+const IDLE_TIMEOUT_MS = 4_500; // Unless a heartbeat names a longer one, as it does in a crowd.
+const IDLE_TIMEOUT_MS_MAX = 30_000;
 
 /** The result of a request whose socket has closed, or whose time is up. */
 export const NO_ANSWER = Object.freeze({ error: "" });
@@ -21,6 +23,8 @@ export const NO_ANSWER = Object.freeze({ error: "" });
 
 /** A connection to one server. It never reconnects. */
 export class LiveSocket {
+  /** The silence after which the socket counts as dead. */
+  idleTimeoutMs = IDLE_TIMEOUT_MS;
   #listener;
   #lifetime = new AbortController();
   /** @type {?(text: string) => void} */
@@ -167,6 +171,9 @@ export class LiveSocket {
         return this.#settle(message.id, message.result);
       case "error":
         return message.id ? this.#settle(message.id, message) : this.close(message);
+      case "heartbeat":
+        this.idleTimeoutMs = Math.min(message.timeout_ms, IDLE_TIMEOUT_MS_MAX) || IDLE_TIMEOUT_MS;
+        return;
       case "join":
         if (message.id === this.#join?.id) this.#join.onResult(message.result);
     }
