@@ -4,6 +4,7 @@ from dataclasses import dataclass, field
 
 Key = tuple[int, int]
 """The kind and the number of a bet."""
+PLAYERS_PER_SECOND = 160
 
 
 @dataclass(slots=True)
@@ -53,8 +54,8 @@ class SessionModel:
         return [(player, *entry) for player, bets in self.seats.items() for entry in bets.items()]
 
     def time_for_crowd_ms(self) -> int:
-        """Return a second for every 160 seated players, up to 30 s (PROTOCOL 12.4)."""
-        return 1_000 * min((len(self.seats) - len(self.departed)) // 160, 30)
+        """Return a second for every `PLAYERS_PER_SECOND` seats, up to 30 s (PROTOCOL 12.4)."""
+        return 1_000 * min((len(self.seats) - len(self.departed)) // PLAYERS_PER_SECOND, 30)
 
     def not_ready(self, caller: int | None) -> list[int]:
         """Return the players at the table, other than `caller`, who are not ready for the roll."""

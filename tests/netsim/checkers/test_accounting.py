@@ -90,3 +90,22 @@ def test_timed_game_keeps_the_short_window_and_ends_with_its_last_hand(
     else:
         assert run.violation is None
         assert run.cluster.replicas[0].final.membership.has_ended
+
+
+@pytest.mark.parametrize("is_kept", [True, False])
+def test_roll_within_the_crowds_time_to_bet_is_a_violation(
+    monkeypatch: pytest.MonkeyPatch, *, is_kept: bool
+) -> None:
+    """Each player counts for a second, so that four are a crowd."""
+    monkeypatch.setattr("netsim.checkers.session_model.PLAYERS_PER_SECOND", 1)
+    if is_kept:
+        monkeypatch.setattr("node.game.session.PLAYERS_PER_SECOND", 1)
+    text = 'name = "x"\nduration = "30s"\n[nodes]\ncount = 4\n[workload]\nthink = "1s"\n'
+    run = CoreTierRun(resolve(parse_scenario(text + '[table]\nrules = ["betting_min_ms=0"]'), 1), 1)
+    run.advance(30_000)
+    if is_kept:
+        assert run.violation is None
+        assert run.cluster.replicas[0].final.game.session_in(0).rolls
+    else:
+        assert run.violation is not None
+        assert "window: a roll was called after" in run.violation.text
