@@ -9,15 +9,14 @@ import zlib
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager, suppress
 
-import h11
 import trio
 from typing_extensions import override
 from wsproto import ConnectionType, events
-from wsproto.connection import ConnectionState
+from wsproto.connection import Connection, ConnectionState
 from wsproto.extensions import Extension
 from wsproto.frame_protocol import CloseReason, Opcode, RsvBits
-from wsproto.handshake import H11Handshake
-from wsproto.utilities import RemoteProtocolError
+from wsproto.handshake import server_extensions_handshake
+from wsproto.utilities import generate_accept_token
 
 from node.web.budget import Budget, Ticket
 from node.web.channel import MESSAGE_BYTES_MAX, Channel, Message, text_of
@@ -33,10 +32,7 @@ PING_SECONDS = 15
 """The silence after which `probe` sends a ping, and the time for the client to answer it."""
 FRAMES_MAX = 1_024
 """The most frames and reads that one message may take."""
-_HANDSHAKE_HEADERS = (
-    "connection", "upgrade",
-    "sec-websocket-key", "sec-websocket-version", "sec-websocket-extensions",
-)  # fmt: skip
+_REQUIRED_HEADERS = {"connection": "upgrade", "upgrade": "websocket", "sec-websocket-version": "13"}
 _HEADER_CHARS_MAX = 512
 """A longer header of a handshake is ignored. Those of a browser have fewer than 100 characters."""
 _FLUSH_MARK = b"\x00\x00\xff\xff"
@@ -102,17 +98,31 @@ class _Inflater(Extension):
             return CloseReason.INVALID_FRAME_PAYLOAD_DATA
 
 
-def _handshake_fields(headers: Mapping[str, str]) -> list[tuple[bytes, bytes]]:
-    """Return the headers for wsproto, without those that would take it long to parse.
+def _tokens(header: str) -> list[str]:
+    return [each.strip() for each in header.split(",")] if len(header) <= _HEADER_CHARS_MAX else []
 
-    It decodes `Host` as IDNA, which can take 0.3 s for 1 kB. The server has checked the real one.
+
+def _acceptance(headers: Mapping[str, str], inflater: _Inflater) -> bytes:
+    """Return the response to a handshake (RFC 6455 4.2), or raise `HandshakeError`.
+
+    wsproto's handshake would write the request and parse it again. That is most of the cost of a
+    new socket, for which each phone of a crowd that reconnects has to wait (`bench.flood`).
     """
-    fields = [
-        (name.encode(), value.encode("latin-1"))
-        for name, value in headers.items()
-        if name in _HANDSHAKE_HEADERS and len(value) <= _HEADER_CHARS_MAX
+    for name, token in _REQUIRED_HEADERS.items():
+        if token not in _tokens(headers.get(name, "").lower()):
+            raise HandshakeError(f"send the header `{name}: {token}`")
+    if not (key := headers.get("sec-websocket-key")):
+        raise HandshakeError("send the header `sec-websocket-key`")
+    lines = [
+        b"HTTP/1.1 101 Switching Protocols",
+        b"Upgrade: websocket",
+        b"Connection: Upgrade",
+        b"Sec-WebSocket-Accept: " + generate_accept_token(key.encode("latin-1")),
     ]
-    return [(b"host", b"localhost"), *fields]
+    offers = _tokens(headers.get("sec-websocket-extensions", ""))
+    if terms := server_extensions_handshake(offers, [inflater]):
+        lines.append(b"Sec-WebSocket-Extensions: " + terms)
+    return b"\r\n".join(lines) + b"\r\n\r\n"
 
 
 def _text_frame(payload: bytes, flags: int) -> bytes:
@@ -137,14 +147,8 @@ class WebSocket(Channel):
         super().__init__(ticket)
         self._stream, self._socket, self._budget = stream, system_socket(stream), budget
         self._inflater = _Inflater()
-        handshake = H11Handshake(ConnectionType.SERVER)
-        try:
-            handshake.initiate_upgrade_connection(_handshake_fields(headers), "/")
-            self._acceptance = handshake.send(events.AcceptConnection(extensions=[self._inflater]))
-        except (RemoteProtocolError, h11.ProtocolError, UnicodeError) as error:
-            raise HandshakeError(str(error)) from None
-        assert handshake.connection is not None, "it was accepted"
-        self._protocol = handshake.connection
+        self._acceptance = _acceptance(headers, self._inflater)
+        self._protocol = Connection(ConnectionType.SERVER, [self._inflater])
         self._text, self._unsent = bytearray(), bytearray()
         self._drained = trio.Event()
         self._has_turn = False

@@ -381,6 +381,22 @@ async def test_client_that_stops_reading_is_not_read_and_is_dropped_without_a_tr
     assert not caplog.records
 
 
+@pytest.mark.parametrize(
+    "header", [b"Connection", b"Upgrade", b"Sec-WebSocket-Version", b"Sec-WebSocket-Key"]
+)
+async def test_handshake_is_told_which_header_it_lacks(header: bytes) -> None:
+    async with running_server() as connect:
+        data = await exchange(connect, LIVE.replace(header + b":", b"Other:"))
+    assert data.startswith(b"HTTP/1.1 400")
+    assert b"send the header `" + header.lower() in data
+
+
+async def test_handshake_of_firefox_with_two_connection_options_is_accepted() -> None:
+    request = LIVE.replace(b"Connection:", b"Connection: keep-alive,")
+    async with running_server() as connect:
+        assert (await exchange(connect, request + CLOSE)).startswith(b"HTTP/1.1 101")
+
+
 async def test_handshake_parses_neither_the_host_name_nor_a_long_list() -> None:
     """Decoding this name would take 0.3 s, and then fail."""
     name = "xn--" + ("\ufdfa" * 1_000).encode("punycode").decode()
