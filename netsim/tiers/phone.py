@@ -27,6 +27,8 @@ RETRY_SECONDS = 1.0
 BACKOFF_MAX = 4
 HISTORY_ROLLS = 7
 FIRST_EVENT_SECONDS = 5.0
+HALL_TURN_SECONDS = 30.0
+"""How long a hall's node may take for a new socket's handshake, and again for its `hello`."""
 IDLE_SECONDS = 4.5
 """A socket is dead if not even a heartbeat arrives for this long, or for its `timeout_ms`."""
 ACTION_SECONDS = 25.0
@@ -74,7 +76,7 @@ class Phone:
         self._keys, self._member, self._invite = keys, member_of(keys, name), invite
         self._origin, self._server, self._on_state = address, _Server(address), on_state
         self._chain = self._group = ""
-        self._is_stalled = False
+        self._is_stalled = self._is_hall = False
         self.proofs_missing = self._failures = 0
         self._wanted = Watched("")  # The lobby or table at which the phone lacks a seat.
         self._join_status = Watched("")
@@ -189,13 +191,15 @@ class Phone:
             "key": self._member.identity.hex(),
             "pass": self._pass(self.server),
         }
-        patience = 1 if self.fallbacks else _backoff(self._failures)
+        patience = self._patience_seconds()
         self._wanted.set("")
-        with trio.move_on_after(FIRST_EVENT_SECONDS * patience) as watchdog:
+        with trio.move_on_after(patience) as watchdog:
             async with (
                 self.browser.open_live(self.server, hello) as socket,
                 trio.open_nursery() as nursery,
             ):
+                if self._is_hall:
+                    watchdog.relative_deadline = patience
                 self._socket.set(socket)
                 nursery.start_soon(self._keep_joining, socket, invite)
                 idle_seconds = IDLE_SECONDS
@@ -207,6 +211,12 @@ class Phone:
                         if self.document or not self.fallbacks:
                             watchdog.relative_deadline = idle_seconds
                 nursery.cancel_scope.cancel()
+
+    def _patience_seconds(self) -> float:
+        """Return how long a new socket may stay silent. Another one would start at the back."""
+        if self._is_hall and (self._failures or not self.fallbacks):
+            return HALL_TURN_SECONDS
+        return FIRST_EVENT_SECONDS * (1 if self.fallbacks else _backoff(self._failures))
 
     def _accept(self, message: Json) -> bool:
         """Take in a message. Return False if the phone has to leave this server."""
@@ -245,6 +255,7 @@ class Phone:
             self._unproven.set()
         self._is_stalled = view["quorum_shortfall"] > 0
         if not self.has_failed_over:
+            self._is_hall = view["hall"]
             listed = (address for _, address in view["guest_servers"])
             self.fallbacks = [address for address in listed if address != document["guest_address"]]
         self._on_state()
@@ -275,6 +286,7 @@ class Phone:
         for request in self._server.requests:
             request.cancel()
         self._server = _Server(self.server, answered=self._server.answered)
+        self.document, self._state = {}, {}  # A page sends no tap before the new socket's state.
         self._socket.set(None)
 
     def _use_server(self, address: str) -> None:

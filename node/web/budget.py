@@ -78,6 +78,8 @@ SIZE_STEP_BYTES = 16 << 10
 """Clients whose memory differs by less than this count as equal."""
 BROWSER_BYTES = 128 << 10
 """The memory that one browser may need while it loads the page."""
+RECONNECTING_BYTES = 32 << 10
+"""A known address that holds less has only one new socket, and is the last to lose memory."""
 STREAM_WEIGHT = 3
 """How much more memory lasting tickets keep than others, whose loss a page does not notice."""
 
@@ -108,7 +110,10 @@ class Part(enum.IntEnum):
     STRANGERS = enum.auto()
 
 
-WEIGHTS = {Part.SEATS: 8, Part.STREAMS: 4, Part.ENTRANCE: 6, Part.KNOWN: 3, Part.STRANGERS: 1}
+WEIGHTS = {Part.SEATS: 8, Part.STREAMS: 4, Part.ENTRANCE: 6, Part.KNOWN: 6, Part.STRANGERS: 1}
+"""The shares of the time. A seat that reconnects waits twice in `KNOWN`, behind the others."""
+MEMORY_WEIGHTS = WEIGHTS | {Part.KNOWN: 3}
+"""The shares of the memory, most of which a hall needs for the sockets that have proven a seat."""
 
 
 class Client(NamedTuple):
@@ -241,9 +246,10 @@ class _Pool:
 
     def __init__(self, part: Part, *, is_lasting: bool) -> None:
         self.bytes = 0
-        self.weight = WEIGHTS[part] * (STREAM_WEIGHT if is_lasting else 1)
+        self.weight = MEMORY_WEIGHTS[part] * (STREAM_WEIGHT if is_lasting else 1)
         # Addresses are free, so a browser must not lose to those that hold one connection each.
         self._equal_below = 0 if part is Part.SEATS else BROWSER_BYTES
+        self._spared_below = RECONNECTING_BYTES if part is Part.KNOWN else 0
         self._counts_tickets = part is Part.SEATS and is_lasting
         self._tickets: dict[str, OrderedDict[Ticket, int]] = {}
         self._held: dict[str, int] = {}
@@ -272,7 +278,8 @@ class _Pool:
                 del self._by_rank[rank]
         if held := held + size:
             is_greedy = self._counts_tickets and len(self._tickets[name]) > MODEST_CONNECTIONS
-            rank = _Rank(is_greedy, max(held, self._equal_below) // SIZE_STEP_BYTES)
+            counted = 0 if held < self._spared_below else max(held, self._equal_below)
+            rank = _Rank(is_greedy, counted // SIZE_STEP_BYTES)
             self._held[name], self._ranks[name] = held, rank
             self._by_rank.setdefault(rank, OrderedDict())[name] = None
 

@@ -12,6 +12,8 @@ from trio.testing import MockClock
 
 from node.web import budget as limits
 from node.web.budget import ENTRANCE, Budget, Client, Part, Ticket
+from node.web.channel import SOCKET_BYTES
+from node.web.http import CONNECTION_BYTES
 
 MS = 0.001
 KB = 1 << 10
@@ -259,6 +261,14 @@ def test_flood_fills_the_memory_and_evicts_nothing_of_a_modest_client(
     assert sum(not ticket.is_evicted for ticket in flood) == (16_000 - 32 * len(own)) // 100
     assert flood[0].is_evicted
     assert not flood[-1].is_evicted
+
+
+def test_seats_new_socket_outlasts_the_later_connections_of_seats_that_open_several() -> None:
+    budget = Budget(16_000 * KB)
+    waiting = held(budget, Client(Part.KNOWN, "Ann"), SOCKET_BYTES)
+    flood = [held(budget, Client(Part.KNOWN, str(n % 500)), CONNECTION_BYTES) for n in range(2_000)]
+    assert flood[0].is_evicted
+    assert not waiting.is_evicted
 
 
 def test_closed_ticket_holds_nothing_although_its_task_runs_one_more_step() -> None:

@@ -111,3 +111,18 @@ def test_page_in_a_crowd_verifies_its_payout_or_says_why_not(
         roll(3)
         expect(page.locator(".trust")).to_contain_text("Verification failed")
         assert list(+take_counts(guests)) == ["bytes"]
+
+
+def test_page_in_a_hall_waits_for_the_turn_of_its_new_socket(visit: Visit, hall: Party) -> None:
+    page = seated(visit, hall, "Ben")
+    page.clock.install()
+    wire = Interceptor(page)
+    wire.on_sent["hello"] = lambda _sent: None
+    with wire.expect("hello"):
+        page.evaluate("import('/net/live.js').then(async (m) => (await m.readySocket())?.close())")
+    page.clock.run_for(10_000)
+    expect(page.locator("#headline")).to_have_text("Reconnecting…")
+    wire.sent("hello")[0].forward()
+    expect(page.locator("#headline")).not_to_have_text("Reconnecting…")
+    bet_on_field(page, 5)
+    assert len(wire.sent("hello")) == 1

@@ -17,6 +17,7 @@ import { LiveSocket } from "./socket.js";
 import { claimSeat, isTabActive } from "./tabs.js";
 
 const FIRST_STATE_TIMEOUT_MS = 5_000;
+const HALL_TURN_TIMEOUT_MS = 30_000; // For the handshake, and again for the hello.
 const WAKE_TIMEOUT_MS = 2_500; // After a phone has slept, a dead connection can look open.
 const SERVER_CHECK_MS = 3_000; // After a failover, the interval between looks for a better server.
 
@@ -45,6 +46,7 @@ let tableListener;
 let lastApp;
 /** @type {TableState | undefined} */
 let lastTable;
+let isHall = false; // As the original server has said.
 let guestKey = "";
 let runningTasks = 0; // Those of `stayConnected`.
 /** Ends the wait between two connections. */
@@ -70,7 +72,10 @@ class Connection {
   run(failures) {
     return new Promise((resolve) => {
       const socket = new LiveSocket(server, {
-        onOpen: () => sendHello(socket),
+        onOpen: () => {
+          if (isHall) socket.closeAfter(patienceMs(failures));
+          sendHello(socket);
+        },
         onApp: (app) => this.#onApp(socket, app),
         onTable: (state) => this.#onTable(socket, state),
         onAlive: () => this.#onAlive(socket),
@@ -81,8 +86,7 @@ class Connection {
         },
       });
       this.socket = socket;
-      // Giving up on the only server would just add to its load.
-      socket.closeAfter(FIRST_STATE_TIMEOUT_MS * (mayFailOver() ? 1 : backoff(failures)));
+      socket.closeAfter(patienceMs(failures));
       if (failures && !isOnSite) openIfReachable(socket);
       else socket.open();
     });
@@ -98,6 +102,7 @@ class Connection {
   /** @param {LiveSocket} socket @param {PageState} received */
   #onTable(socket, received) {
     const state = acceptState(received);
+    if (!hasFailedOver()) isHall = state.view.hall;
     if (!lastApp) showApp(BARE_TABLE); // The game goes on without the host.
     tableListener?.onState(state);
     if (socket.hasTable) {
@@ -124,6 +129,17 @@ class Connection {
 let connection = new Connection();
 
 const mayFailOver = () => hasFallbacks() && (!lastApp || lastApp.stage === "table");
+
+/**
+ * Return how long a new socket may stay silent. At a busy node it waits behind those of the other
+ * phones, and another one would start at the back.
+ *
+ * @param {number} failures How often all servers have failed since the last state.
+ */
+function patienceMs(failures) {
+  if (isHall && (failures || !mayFailOver())) return HALL_TURN_TIMEOUT_MS;
+  return FIRST_STATE_TIMEOUT_MS * (mayFailOver() ? 1 : backoff(failures));
+}
 
 /** Return true if the page can do without a socket. Every tab gets one state to show. */
 function isIdle() {
