@@ -198,7 +198,7 @@ class Phone:
                 self.browser.open_live(self.server, hello) as socket,
                 trio.open_nursery() as nursery,
             ):
-                if self._is_hall:
+                if self._is_hall and not self.has_failed_over:
                     watchdog.relative_deadline = patience
                 self._socket.set(socket)
                 nursery.start_soon(self._keep_joining, socket, invite)

@@ -43,7 +43,7 @@ shorter, that applies instead.
 PLAYERS_PER_SECOND = 160
 """A betting window lasts at least one second for every so many seated players (PROTOCOL 12.4).
 
-One core serves that many phones in a second. A party has fewer, so its timers never change.
+A full hall then gets `CROWD_MS_MAX`. A party has fewer players, so its timers never change.
 """
 CROWD_MS_MAX = 30_000
 """The longest time to bet that a crowd gets, and so the longest that invented phones can cause."""

@@ -327,7 +327,7 @@ class ProtocolRuntime:
         membership = self.replica.final.membership
         current = (
             membership.members, membership.join_requests, membership.validator_slots,
-            membership.is_locked, membership.has_ended,
+            membership.is_locked, membership.has_ended, membership.is_hall,
         )  # fmt: skip
         if all(map(operator.is_, current, self._last_membership)):
             return

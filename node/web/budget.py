@@ -36,9 +36,9 @@ SLICE_SECONDS = 0.005
 """The clients' average time in a pass of the scheduler, for which every other task has to wait."""
 TURNS_PER_PASS = 16
 """The most turns that start together. What they cost is known only afterwards."""
-GATHER_SECONDS, GATHER_TICKETS = 0.1, 500
-"""With more tickets than this, `Budget.gather` collects work for this long. Taps that are handled
-together share the passes of the scheduler and the steps of the replica (`bench.crowd`).
+GATHER_SECONDS = 0.1
+"""How long `Budget.gather` collects a crowd's work. Taps that are handled together share the passes
+of the scheduler and the steps of the replica (`bench.crowd`).
 """
 TURN_SECONDS = 0.000_05
 """What a turn costs in the scheduler, outside the steps that are timed."""
@@ -54,6 +54,8 @@ CLIENT_STEP_SECONDS_MAX = 0.005
 """The most that a client is charged for one step. A longer one has done work for everybody, such
 as a garbage collection, and the client would have to wait until all others had used as much.
 """
+PART_STEP_SECONDS_MAX = 0.05
+"""The same for a part. It covers a batch of new connections."""
 BILLED_SECONDS_MIN = 0.000_5
 """Shorter steps are charged together, because a charge takes as long as a step (`bench.crowd`)."""
 CPU_READING_SECONDS = 0.002
@@ -110,9 +112,11 @@ class Part(enum.IntEnum):
     STRANGERS = enum.auto()
 
 
-WEIGHTS = {Part.SEATS: 8, Part.STREAMS: 4, Part.ENTRANCE: 6, Part.KNOWN: 6, Part.STRANGERS: 1}
-"""The shares of the time. A seat that reconnects waits twice in `KNOWN`, behind the others."""
-MEMORY_WEIGHTS = WEIGHTS | {Part.KNOWN: 3}
+WEIGHTS = {Part.SEATS: 8, Part.STREAMS: 4, Part.ENTRANCE: 12, Part.KNOWN: 9, Part.STRANGERS: 1}
+"""The shares of the time. A seat that reconnects waits behind a whole listen queue in `ENTRANCE`,
+and then twice in `KNOWN` (`bench.flood`).
+"""
+MEMORY_WEIGHTS = WEIGHTS | {Part.ENTRANCE: 6, Part.KNOWN: 3}
 """The shares of the memory, most of which a hall needs for the sockets that have proven a seat."""
 
 
@@ -355,6 +359,7 @@ class Budget(trio.abc.Instrument):
 
     Attributes:
         bytes_max: The limit on the memory of all tickets. It may be changed.
+        is_crowded: Whether the clients are a large crowd. The server's live sessions set it.
         pools: That memory, by part and by whether the tickets are lasting.
     """
 
@@ -366,7 +371,7 @@ class Budget(trio.abc.Instrument):
         programs or threads.
         """
         self._stopwatch = _Stopwatch(cpu_clock or time.thread_time)
-        self.bytes_max = bytes_max
+        self.bytes_max, self.is_crowded = bytes_max, False
         self.pools = {
             (part, is_lasting): _Pool(part, is_lasting=is_lasting)
             for part in Part
@@ -427,7 +432,7 @@ class Budget(trio.abc.Instrument):
         """In a crowd, wait up to `GATHER_SECONDS` for the other tasks that call this."""
         if self._is_gathering:
             await self._gathered.park()
-        elif len(self._tickets) > GATHER_TICKETS:
+        elif self.is_crowded:
             self._is_gathering = True
             try:
                 await trio.sleep(GATHER_SECONDS)
@@ -555,7 +560,9 @@ class Budget(trio.abc.Instrument):
             self._charge(ticket.payer, min(seconds, STEP_SECONDS_MAX), cpu_seconds)
 
     def _charge(self, client: Client, seconds: float, cpu_seconds: float) -> None:
-        self._turns.charge(client, seconds, min(cpu_seconds, CLIENT_STEP_SECONDS_MAX))
+        self._turns.charge(
+            client, min(seconds, PART_STEP_SECONDS_MAX), min(cpu_seconds, CLIENT_STEP_SECONDS_MAX)
+        )
         self._slice_left = max(self._slice_left - seconds, -STEP_SECONDS_MAX)
         self._spend(seconds)
 

@@ -159,7 +159,7 @@ class GuestServer(BaseServer):
         self.proxy = ReverseProxy(lambda: group.public_url, self._node.options.public.proxies)
         self.report = SharedReport()
         self._hall_bytes = HALL_BYTES  # Less if this process may open only a few files.
-        self._is_hall = False
+        self._has_warned_of_files = False
 
     async def run(self) -> None:
         """Serve remote guests if the group has internet play, and local ones after `open`."""
@@ -317,21 +317,19 @@ class GuestServer(BaseServer):
             table.runtime.announcer.set_guest_address(self.address.value)
         self._app.set(AppState())
         runtime = table.runtime
-        await runtime.members_changed.wait_for(
-            lambda _: runtime.replica.final.membership.guest_count > PARTY_GUESTS_MAX
-        )
+        await runtime.members_changed.wait_for(lambda _: runtime.replica.final.membership.is_hall)
         self._make_room_for_hall()
 
     def _make_room_for_hall(self) -> None:
         """Raise the budget, and tell the owner once if too few files may be open for a hall."""
-        self.budget.bytes_max = self._hall_bytes
+        self.budget.bytes_max, self.live.is_hall = self._hall_bytes, True
         phones = self._hall_bytes // (SOCKET_BYTES + REQUEST_BYTES)
-        if phones < GUESTS_MAX and not self._is_hall:
+        if phones < GUESTS_MAX and not self._has_warned_of_files:
+            self._has_warned_of_files = True
             self._node.notices.warn(
                 f"This system limits open files, so only about {phones:,} phones fit on this "
                 f"computer. For more, raise the limit (`ulimit -n`) to {HALL_FILES}."
             )
-        self._is_hall = True
 
     async def _show_lobby(self) -> None:
         """Show phones the lobby that the node hosts, until its first table starts."""
@@ -350,6 +348,8 @@ class GuestServer(BaseServer):
             log.warning("the limit of %d open files leaves less room for phones", files)
             self._hall_bytes = max(room, LOOPBACK_BYTES_MAX)
             self.budget.bytes_max = min(self.budget.bytes_max, self._hall_bytes)
+            if self.live.is_hall:
+                self._make_room_for_hall()
         server = HttpServer(
             self.handle_request,
             self.budget,

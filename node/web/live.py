@@ -144,6 +144,8 @@ class LiveSessions:
         routes: The requests that a socket carries, by their `type`.
         admitted: The sessions whose `hello` was accepted.
         count: Their number.
+        is_hall: True once the server has served a hall. Until then, the sockets are no large crowd,
+            however many a stranger opens.
         applicants: Those with a join request, the one that is renewed next first.
         latest_joins: By the identity keys of those requests.
     """
@@ -158,6 +160,7 @@ class LiveSessions:
         }
         self.admitted: dict[LiveSession, None] = {}
         self.count = Watched(0)
+        self.is_hall = False
         self.applicants = OrderedDict[LiveSession, None]()
         self.latest_joins = WeakValueDictionary[bytes, _LatestJoin]()
         self._app: tuple[AppState | None, Message] = None, ()
@@ -169,7 +172,7 @@ class LiveSessions:
     @property
     def pulse(self) -> _Pulse:
         """The heartbeat for the current number of sockets."""
-        return _LARGE_PULSE if len(self.admitted) > LARGE_CROWD else _PULSE
+        return _LARGE_PULSE if self.server.budget.is_crowded else _PULSE
 
     def app_message(self, state: AppState) -> Message:
         """Return the message with `state`, which is encoded once for all sessions."""
@@ -184,6 +187,7 @@ class LiveSessions:
             while True:
                 await self.count.wait_for(bool)
                 await wait_for_tick()
+                self.server.budget.is_crowded = self.is_hall and len(self.admitted) > LARGE_CROWD
                 for session in [*islice(self.applicants, RENEWALS_PER_SECOND)]:
                     self.applicants.move_to_end(session)
                     session.renew_soon()
@@ -204,21 +208,17 @@ class LiveSessions:
         Otherwise a crowd's pages would reconnect to a busy node, and each would cost a whole state.
         """
         now = trio.current_time()
-        quiet = [session for session in self.admitted if session.quiet_at < now]
+        quiet = [session for session in self.admitted if session.needs_heartbeat(now)]
         quiet.sort(key=lambda session: session.client.part)
         for start in range(0, len(quiet), HEARTBEATS_PER_TURN):
             async with self.server.budget.entrance_turn():
                 for session in quiet[start : start + HEARTBEATS_PER_TURN]:
-                    if session in self.admitted and session.quiet_at < now:
+                    if session in self.admitted and session.needs_heartbeat(now):
                         session.send_heartbeat()
 
 
 class LiveSession:
-    """One live socket.
-
-    Attributes:
-        quiet_at: When it needs a heartbeat, on trio's clock.
-    """
+    """One live socket."""
 
     _visitor: Visitor
 
@@ -231,7 +231,7 @@ class LiveSession:
         self._budget = self._server.budget
         self._scope = trio.CancelScope(relative_deadline=HELLO_SECONDS)
         self._pulse = _PULSE
-        self.quiet_at = trio.current_time() + _PULSE.seconds
+        self._quiet_at = trio.current_time() + _PULSE.seconds
         self._viewer = Viewer()
         self._watched: TableFeed | None = None
         self._admitted_at: object = None  # The server's `admission_version`.
@@ -306,7 +306,7 @@ class LiveSession:
     def _send(self, message: Message) -> None:
         if not self._scope.cancel_called:
             self._channel.send(message)
-            self.quiet_at = trio.current_time() + self._pulse.seconds
+            self._quiet_at = trio.current_time() + self._pulse.seconds
 
     def _send_error(self, request_id: int, error: OperatorError) -> None:
         self._send(_encode(ErrorMessage(request_id, str(error), error.code)))
@@ -415,6 +415,10 @@ class LiveSession:
                 self._keep(_Application(request, result, latest))
 
     # Pushes.
+
+    def needs_heartbeat(self, now: float) -> bool:
+        """Return True if the socket is quiet at `now`, or has to learn another timeout."""
+        return self._quiet_at < now or self._pulse is not self._sessions.pulse
 
     def send_heartbeat(self) -> None:
         """Send a heartbeat, unless other messages wait."""

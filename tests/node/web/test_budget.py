@@ -306,22 +306,18 @@ def test_seats_with_many_streams_lose_them_before_one_with_a_large_event() -> No
 
 
 @pytest.mark.parametrize(
-    ("tickets_max", "expected_ms"), [(4, [0, 30, 60, 150]), (0, [100, 100, 100, 250])]
+    ("is_crowded", "expected_ms"), [(False, [0, 30, 60, 150]), (True, [100, 100, 100, 250])]
 )
 async def test_only_a_crowds_work_is_gathered(
-    tickets_max: int,
-    expected_ms: list[int],
-    autojump_clock: MockClock,
-    monkeypatch: pytest.MonkeyPatch,
+    is_crowded: bool, expected_ms: list[int], autojump_clock: MockClock
 ) -> None:
-    monkeypatch.setattr(limits, "GATHER_TICKETS", tickets_max)
     budget, started_ms = Budget(KB), []
+    budget.is_crowded = is_crowded
 
     async def tap(at_ms: int) -> None:
-        with budget.ticket():
-            await trio.sleep(at_ms * MS)
-            await budget.gather()
-            started_ms.append(round(autojump_clock.current_time() / MS))
+        await trio.sleep(at_ms * MS)
+        await budget.gather()
+        started_ms.append(round(autojump_clock.current_time() / MS))
 
     async with trio.open_nursery() as nursery:
         for at_ms in 0, 30, 60, 150:

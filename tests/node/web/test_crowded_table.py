@@ -120,9 +120,10 @@ def test_page_in_a_hall_waits_for_the_turn_of_its_new_socket(visit: Visit, hall:
     wire.on_sent["hello"] = lambda _sent: None
     with wire.expect("hello"):
         page.evaluate("import('/net/live.js').then(async (m) => (await m.readySocket())?.close())")
-    page.clock.run_for(10_000)
+    page.evaluate("dispatchEvent(new Event('online'))")
+    page.clock.run_for(16_000)
     expect(page.locator("#headline")).to_have_text("Reconnecting…")
     wire.sent("hello")[0].forward()
     expect(page.locator("#headline")).not_to_have_text("Reconnecting…")
-    bet_on_field(page, 5)
+    bet_on_field(page, 10)
     assert len(wire.sent("hello")) == 1

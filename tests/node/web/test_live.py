@@ -206,16 +206,25 @@ async def test_socket_whose_push_gets_no_turn_still_gets_heartbeats(
             assert await socket.next("heartbeat") == {"type": "heartbeat", "timeout_ms": 4_500}
 
 
-async def test_socket_in_a_large_crowd_is_told_of_the_longer_silence_before_it_begins(
+@pytest.mark.slow
+async def test_socket_is_told_of_the_longer_silence_only_while_a_hall_has_many_sockets(
     host: GuestHost, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("node.web.live.LARGE_CROWD", -1)
-    start = trio.current_time()
+    monkeypatch.setattr("node.web.live.LARGE_CROWD", 1)
+
+    async def wait_for_timeout(ms: int) -> None:
+        while (await socket.next("heartbeat"))["timeout_ms"] != ms:
+            pass
+
     async with host.socket() as socket:
-        timeout_seconds = (await socket.next("heartbeat"))["timeout_ms"] / 1_000
         await socket.next("table")
-        (session,) = host.server.live.admitted
-        assert start + 10 < session.quiet_at < trio.current_time() + timeout_seconds / 2
+        async with host.socket() as other:
+            await other.next("table")
+            await trio.sleep(1.5)  # The sockets are counted once a second.
+            assert not host.server.budget.is_crowded
+            host.server.live.is_hall = True
+            await wait_for_timeout(25_000)
+        await wait_for_timeout(4_500)
 
 
 @pytest.mark.slow

@@ -209,6 +209,7 @@ export const lineOddsBet = (game) => (game.myBets.dont && !game.myBets.pass ? "l
 // The owner's server is on the same computer, so being unreachable this long means it has exited.
 const EXPIRED_AFTER_MS = 5_000;
 const LOST_AFTER_MS = 15_000; // Enough for a guest's page to try three servers that do not answer.
+const HALL_LOST_AFTER_MS = 60_000; // After a restart, a whole hall queues up to reconnect.
 
 /**
  * Return "reconnecting", or "expired" or a guest's "lost" once the viewer has to act; else "".
@@ -216,9 +217,10 @@ const LOST_AFTER_MS = 15_000; // Enough for a guest's page to try three servers 
  * @param {Game} game
  * @returns {"" | "reconnecting" | "expired" | "lost"}
  */
-export function outageOf({ connectionError, disconnectedAt }) {
+export function outageOf({ connectionError, disconnectedAt, view }) {
+  const lostAfterMs = view?.hall ? HALL_LOST_AFTER_MS : LOST_AFTER_MS;
   /** @type {[number, "expired" | "lost"]} */
-  const [limitMs, key] = isOwner ? [EXPIRED_AFTER_MS, "expired"] : [LOST_AFTER_MS, "lost"];
+  const [limitMs, key] = isOwner ? [EXPIRED_AFTER_MS, "expired"] : [lostAfterMs, "lost"];
   if (!connectionError) return "";
   return performance.now() - disconnectedAt > limitMs ? key : "reconnecting";
 }

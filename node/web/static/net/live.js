@@ -73,7 +73,7 @@ class Connection {
     return new Promise((resolve) => {
       const socket = new LiveSocket(server, {
         onOpen: () => {
-          if (isHall) socket.closeAfter(patienceMs(failures));
+          if (isHall && !hasFailedOver()) socket.closeAfter(patienceMs(failures));
           sendHello(socket);
         },
         onApp: (app) => this.#onApp(socket, app),
@@ -152,7 +152,8 @@ function disconnectIfIdle() {
 }
 
 function wake() {
-  connection.socket?.closeAfter(WAKE_TIMEOUT_MS);
+  // A hall's healthy socket can be silent for longer.
+  if (!isHall) connection.socket?.closeAfter(WAKE_TIMEOUT_MS);
   resume();
 }
 
