@@ -138,6 +138,7 @@ class Table:
         action = sign_action(invented_keys(0).identity, self._chain, 0, max(seqs) + 1, operations)
         self._action_bytes += actions * len(action.envelope)
         hours = (trio.current_time() - self._opened_at + ACTIONS_SAVED_SECONDS) / 3_600
+        on_open, on_new = (taps, []) if self._options.stay_connected else (taps[::2], taps[1::2])
         bounds = {
             "tap": max(seconds for seconds, _ in taps) <= kind.tap_seconds_max,
             "owner": max(seconds for seconds, _ in answers) <= kind.tap_seconds_max,
@@ -147,11 +148,11 @@ class Table:
         report(
             name,
             taps=len(taps),
-            worst_tap_s=max(taps[::2])[0],
-            worst_tap_on_new_connection_s=max(taps[1::2])[0],
+            worst_tap_s=max(on_open)[0],
+            worst_tap_on_new_connection_s=max(on_new)[0] if on_new else None,
             worst_tap_node_cpu_s=max(cpu_s for _, cpu_s in taps),
             worst_owner_s=max(answers)[0],
-            sockets_cut=browser.sockets_ended - len(taps[1::2]),
+            sockets_cut=browser.sockets_ended - len(on_new),
             peak_memory_mb=memory_mb,
             actions_per_s=actions / seconds,
             actions_gb_per_hour=actions * len(action.envelope) / seconds * 3_600 / 1e9,
@@ -167,7 +168,7 @@ class Table:
         end, pid = trio.current_time() + self._options.seconds, self.host.usage.pid
         link, phone = urlsplit((await self.host.call(GetLinks())).owner), self._guest.phone
         owner = Browser(token=link.fragment, keeps_alive=True)
-        reconnects = itertools.cycle((False, True))
+        reconnects = itertools.cycle((False, not self._options.stay_connected))
 
         async def tap() -> None:
             if next(reconnects):
@@ -244,6 +245,7 @@ def main() -> None:
     add("--nginx", action="store_true", help="all phones come through nginx, without TLS")
     add("--flood", action="append", choices=FLOODS, help="run only this flood; can be repeated")
     add("--seconds", type=float, default=20, help="length of each flood")
+    add("--stay-connected", action="store_true", help="the honest phone never reconnects")
     add("--seats", type=int, help="fewer seats for the attacker")
     add("--strangers", type=int, default=STRANGERS, help="the attacker's addresses without a seat")
     add("--dir", type=Path, help="keep the node's data and log in this new directory")
