@@ -27,7 +27,7 @@ RETRY_SECONDS = 1.0
 BACKOFF_MAX = 4
 HISTORY_ROLLS = 7
 FIRST_EVENT_SECONDS = 5.0
-HALL_TURN_SECONDS = 30.0
+HALL_CONNECT_SECONDS = 30.0
 """How long a hall's node may take for a new socket's handshake, and again for its `hello`."""
 IDLE_SECONDS = 4.5
 """A socket is dead if not even a heartbeat arrives for this long, or for its `timeout_ms`."""
@@ -191,15 +191,15 @@ class Phone:
             "key": self._member.identity.hex(),
             "pass": self._pass(self.server),
         }
-        patience = self._patience_seconds()
+        timeout = self._connect_timeout_seconds()
         self._wanted.set("")
-        with trio.move_on_after(patience) as watchdog:
+        with trio.move_on_after(timeout) as watchdog:
             async with (
                 self.browser.open_live(self.server, hello) as socket,
                 trio.open_nursery() as nursery,
             ):
                 if self._is_hall and not self.has_failed_over:
-                    watchdog.relative_deadline = patience
+                    watchdog.relative_deadline = timeout
                 self._socket.set(socket)
                 nursery.start_soon(self._keep_joining, socket, invite)
                 idle_seconds = IDLE_SECONDS
@@ -212,10 +212,10 @@ class Phone:
                             watchdog.relative_deadline = idle_seconds
                 nursery.cancel_scope.cancel()
 
-    def _patience_seconds(self) -> float:
-        """Return how long a new socket may stay silent. Another one would start at the back."""
+    def _connect_timeout_seconds(self) -> float:
+        """Return the timeout of a new socket. A retry would join the end of the node's queue."""
         if self._is_hall and (self._failures or not self.fallbacks):
-            return HALL_TURN_SECONDS
+            return HALL_CONNECT_SECONDS
         return FIRST_EVENT_SECONDS * (1 if self.fallbacks else _backoff(self._failures))
 
     def _accept(self, message: Json) -> bool:

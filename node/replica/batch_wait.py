@@ -58,7 +58,7 @@ A block costs a pass over all seats and a disk write, however few actions it has
 party bet at once without any delay.
 """
 GUESTS_PER_BLOCK_MS, GUEST_BLOCK_MS_MAX = 4, 250
-"""A crowd makes that pass longer, so its interval is 1 ms for this many guests, up to the limit."""
+"""At a large table, the interval is 1 ms for every four guests, up to this maximum."""
 
 
 class BatchWait:
@@ -100,9 +100,9 @@ class BatchWait:
         if parent.height > self._height and any(p not in computers for p, _, _ in parent.actions):
             self._height = parent.height
             until_ms = max(self.guests_until_ms, now_ms - GUEST_BLOCKS_BURST * GUEST_BLOCK_MS)
-            crowd_ms = min(guests // GUESTS_PER_BLOCK_MS, GUEST_BLOCK_MS_MAX)
+            scaled_ms = min(guests // GUESTS_PER_BLOCK_MS, GUEST_BLOCK_MS_MAX)
             # A block that a computer causes takes guests' actions early, which is no debt.
-            self.guests_until_ms = min(until_ms, now_ms) + max(GUEST_BLOCK_MS, crowd_ms)
+            self.guests_until_ms = min(until_ms, now_ms) + max(GUEST_BLOCK_MS, scaled_ms)
         for player, seq, receipts in parent.actions:
             if player not in computers:
                 continue

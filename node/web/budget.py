@@ -36,9 +36,9 @@ SLICE_SECONDS = 0.005
 """The clients' average time in a pass of the scheduler, for which every other task has to wait."""
 TURNS_PER_PASS = 16
 """The most turns that start together. What they cost is known only afterwards."""
-GATHER_SECONDS = 0.1
-"""How long `Budget.gather` collects a crowd's work. Taps that are handled together share the passes
-of the scheduler and the steps of the replica (`bench.crowd`).
+BATCH_WINDOW_SECONDS = 0.1
+"""How long a crowd's messages are collected into one batch. Its taps then share the passes of
+the scheduler and the steps of the replica (`bench.crowd`).
 """
 TURN_SECONDS = 0.000_05
 """What a turn costs in the scheduler, outside the steps that are timed."""
@@ -55,7 +55,7 @@ CLIENT_STEP_SECONDS_MAX = 0.005
 as a garbage collection, and the client would have to wait until all others had used as much.
 """
 PART_STEP_SECONDS_MAX = 0.05
-"""The same for a part. It covers a batch of new connections."""
+"""The most that a `Part` is charged for one step, for the same reason."""
 BILLED_SECONDS_MIN = 0.000_5
 """Shorter steps are charged together, because a charge takes as long as a step (`bench.crowd`)."""
 CPU_READING_SECONDS = 0.002
@@ -360,7 +360,7 @@ class Budget(trio.abc.Instrument):
     Attributes:
         bytes_max: The limit on the memory of all tickets. It may be changed.
         is_crowded: Whether the clients are a large crowd. The server's live sessions set it.
-        pools: That memory, by part and by whether the tickets are lasting.
+        pools: The tickets' memory, by part and by whether the tickets are lasting.
     """
 
     def __init__(self, bytes_max: int, cpu_clock: Callable[[], float] | None = None) -> None:
@@ -380,8 +380,8 @@ class Budget(trio.abc.Instrument):
         self._turns, self._thread_turns = _Turns(), _Turns()
         self._thread_done = trio.Event()
         self._tickets: dict[Task, Ticket] = {}
-        self._gathered = trio.lowlevel.ParkingLot()
-        self._is_gathering = False
+        self._batch = trio.lowlevel.ParkingLot()
+        self._is_batch_open = False
         self._spent_until = -math.inf
         self._slice_left = 0.0
         self._screened, self._round_ends = 0, -math.inf
@@ -428,17 +428,17 @@ class Budget(trio.abc.Instrument):
             await self._turns.wait(ticket.client)
             ticket.payer = ticket.client
 
-    async def gather(self) -> None:
-        """In a crowd, wait up to `GATHER_SECONDS` for the other tasks that call this."""
-        if self._is_gathering:
-            await self._gathered.park()
+    async def wait_for_batch(self) -> None:
+        """In a crowd, wait up to `BATCH_WINDOW_SECONDS` for the other tasks that call this."""
+        if self._is_batch_open:
+            await self._batch.park()
         elif self.is_crowded:
-            self._is_gathering = True
+            self._is_batch_open = True
             try:
-                await trio.sleep(GATHER_SECONDS)
+                await trio.sleep(BATCH_WINDOW_SECONDS)
             finally:
-                self._is_gathering = False
-                self._gathered.unpark_all()
+                self._is_batch_open = False
+                self._batch.unpark_all()
 
     def submit(self, client: Client, job: Job) -> None:
         """Run `job` in a turn of `client`, and charge it that time."""

@@ -17,10 +17,10 @@ SOCKET_BYTES = 24 << 10
 class Piece:
     """A part of a message's text. It is deflated once, however many messages contain it."""
 
-    def __init__(self, text: bytes, *, repeats: bool = True) -> None:
-        """Wrap `text`, which is UTF-8. Only if it `repeats` itself is it searched for matches."""
+    def __init__(self, text: bytes, *, is_random: bool = False) -> None:
+        """Wrap `text`, which is UTF-8. If it `is_random`, DEFLATE skips the search for matches."""
         self.text = text
-        self._strategy = zlib.Z_DEFAULT_STRATEGY if repeats else zlib.Z_HUFFMAN_ONLY
+        self._strategy = zlib.Z_HUFFMAN_ONLY if is_random else zlib.Z_DEFAULT_STRATEGY
 
     @cached_property
     def deflated(self) -> bytes:

@@ -68,20 +68,20 @@ HEARTBEATS_PER_TURN = 1_024
 
 
 def _encode(message: NodeMessage) -> Message:
-    is_mostly_hashes = isinstance(message, ReplyMessage)
-    return (Piece(msgspec.json.encode(message), repeats=not is_mostly_hashes),)
+    is_random = isinstance(message, ReplyMessage)  # A reply is mostly the hashes of a proof.
+    return (Piece(msgspec.json.encode(message), is_random=is_random),)
 
 
-class _Pulse(NamedTuple):
+class _Keepalive(NamedTuple):
     """The heartbeat that a socket gets after `seconds` without a message."""
 
     seconds: int
     message: Message
 
 
-_PULSE = _Pulse(HEARTBEAT_SECONDS, _encode(Heartbeat(timeout_ms=4_500)))
+_DEFAULT_KEEPALIVE = _Keepalive(HEARTBEAT_SECONDS, _encode(Heartbeat(timeout_ms=4_500)))
 """What a client assumes until a heartbeat says otherwise."""
-_LARGE_PULSE = _Pulse(
+_CROWD_KEEPALIVE = _Keepalive(
     LARGE_STALE_SECONDS + HEARTBEAT_SECONDS, _encode(Heartbeat(timeout_ms=25_000))
 )
 """While a large crowd plays, it needs no heartbeats beside its updates."""
@@ -144,8 +144,8 @@ class LiveSessions:
         routes: The requests that a socket carries, by their `type`.
         admitted: The sessions whose `hello` was accepted.
         count: Their number.
-        is_hall: True once the server has served a hall. Until then, the sockets are no large crowd,
-            however many a stranger opens.
+        is_hall: True once the server has served a hall. Only then do many sockets lengthen the
+            heartbeat interval, so that a stranger's sockets cannot delay a party's failover.
         applicants: Those with a join request, the one that is renewed next first.
         latest_joins: By the identity keys of those requests.
     """
@@ -170,9 +170,9 @@ class LiveSessions:
         await LiveSession(self, request, channel, identify).run()
 
     @property
-    def pulse(self) -> _Pulse:
+    def keepalive(self) -> _Keepalive:
         """The heartbeat for the current number of sockets."""
-        return _LARGE_PULSE if self.server.budget.is_crowded else _PULSE
+        return _CROWD_KEEPALIVE if self.server.budget.is_crowded else _DEFAULT_KEEPALIVE
 
     def app_message(self, state: AppState) -> Message:
         """Return the message with `state`, which is encoded once for all sessions."""
@@ -230,8 +230,8 @@ class LiveSession:
         self._request, self._channel, self._identify = request, channel, identify
         self._budget = self._server.budget
         self._scope = trio.CancelScope(relative_deadline=HELLO_SECONDS)
-        self._pulse = _PULSE
-        self._quiet_at = trio.current_time() + _PULSE.seconds
+        self._keepalive = _DEFAULT_KEEPALIVE
+        self._heartbeat_due_at = trio.current_time() + _DEFAULT_KEEPALIVE.seconds
         self._viewer = Viewer()
         self._watched: TableFeed | None = None
         self._admitted_at: object = None  # The server's `admission_version`.
@@ -306,7 +306,7 @@ class LiveSession:
     def _send(self, message: Message) -> None:
         if not self._scope.cancel_called:
             self._channel.send(message)
-            self._quiet_at = trio.current_time() + self._pulse.seconds
+            self._heartbeat_due_at = trio.current_time() + self._keepalive.seconds
 
     def _send_error(self, request_id: int, error: OperatorError) -> None:
         self._send(_encode(ErrorMessage(request_id, str(error), error.code)))
@@ -347,7 +347,7 @@ class LiveSession:
         self._request = replace(self._request, query=query, headers=headers)
         self._admit()
         self._scope.deadline = math.inf
-        if self._pulse is not self._sessions.pulse:
+        if self._keepalive is not self._sessions.keepalive:
             self.send_heartbeat()
         if self._visitor.node.table is not None:
             await self._visitor.feed.refresh()
@@ -418,13 +418,13 @@ class LiveSession:
 
     def needs_heartbeat(self, now: float) -> bool:
         """Return True if the socket is quiet at `now`, or has to learn another timeout."""
-        return self._quiet_at < now or self._pulse is not self._sessions.pulse
+        return self._heartbeat_due_at < now or self._keepalive is not self._sessions.keepalive
 
     def send_heartbeat(self) -> None:
         """Send a heartbeat, unless other messages wait."""
         if not self._channel.is_behind:
-            self._pulse = self._sessions.pulse
-            self._send(self._pulse.message)
+            self._keepalive = self._sessions.keepalive
+            self._send(self._keepalive.message)
 
     def wake(self) -> None:
         """Send what has changed, once the client has read the earlier messages and has a turn."""

@@ -256,7 +256,7 @@ class WebSocket(Channel):
         self._received_at = trio.current_time()
         self._pinged_at = None
         if len(data) < READ_BYTES:  # A long message waits only once.
-            await self._budget.gather()
+            await self._budget.wait_for_batch()
         await self._take_turn()
         self._has_turn = True
         self._protocol.receive_data(data)

@@ -308,7 +308,7 @@ def test_seats_with_many_streams_lose_them_before_one_with_a_large_event() -> No
 @pytest.mark.parametrize(
     ("is_crowded", "expected_ms"), [(False, [0, 30, 60, 150]), (True, [100, 100, 100, 250])]
 )
-async def test_only_a_crowds_work_is_gathered(
+async def test_only_a_crowds_work_is_batched(
     is_crowded: bool, expected_ms: list[int], autojump_clock: MockClock
 ) -> None:
     budget, started_ms = Budget(KB), []
@@ -316,7 +316,7 @@ async def test_only_a_crowds_work_is_gathered(
 
     async def tap(at_ms: int) -> None:
         await trio.sleep(at_ms * MS)
-        await budget.gather()
+        await budget.wait_for_batch()
         started_ms.append(round(autojump_clock.current_time() / MS))
 
     async with trio.open_nursery() as nursery:

@@ -176,7 +176,7 @@ async def hold(
 ) -> trio.SocketStream:
     """Connect from `address`, send `data`, and let the server process it.
 
-    The test needs a clock that stands still. Otherwise the server may be waiting for its budget.
+    Use `mock_clock`: in real time, a server that waits for its budget would look idle.
     """
     stream = await stack.enter_async_context(await connect(local_address=address))
     await stream.send_all(data)
@@ -384,7 +384,7 @@ async def test_client_that_stops_reading_is_not_read_and_is_dropped_without_a_tr
 @pytest.mark.parametrize(
     "header", [b"Connection", b"Upgrade", b"Sec-WebSocket-Version", b"Sec-WebSocket-Key"]
 )
-async def test_handshake_is_told_which_header_it_lacks(header: bytes) -> None:
+async def test_handshake_error_names_the_missing_header(header: bytes) -> None:
     async with running_server() as connect:
         data = await exchange(connect, LIVE.replace(header + b":", b"Other:"))
     assert data.startswith(b"HTTP/1.1 400")

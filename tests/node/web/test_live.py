@@ -207,7 +207,7 @@ async def test_socket_whose_push_gets_no_turn_still_gets_heartbeats(
 
 
 @pytest.mark.slow
-async def test_socket_is_told_of_the_longer_silence_only_while_a_hall_has_many_sockets(
+async def test_heartbeat_has_the_longer_timeout_only_while_a_hall_has_many_sockets(
     host: GuestHost, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("node.web.live.LARGE_CROWD", 1)

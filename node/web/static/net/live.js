@@ -17,7 +17,7 @@ import { LiveSocket } from "./socket.js";
 import { claimSeat, isTabActive } from "./tabs.js";
 
 const FIRST_STATE_TIMEOUT_MS = 5_000;
-const HALL_TURN_TIMEOUT_MS = 30_000; // For the handshake, and again for the hello.
+const HALL_CONNECT_TIMEOUT_MS = 30_000; // For the handshake, and again for the hello.
 const WAKE_TIMEOUT_MS = 2_500; // After a phone has slept, a dead connection can look open.
 const SERVER_CHECK_MS = 3_000; // After a failover, the interval between looks for a better server.
 
@@ -73,7 +73,7 @@ class Connection {
     return new Promise((resolve) => {
       const socket = new LiveSocket(server, {
         onOpen: () => {
-          if (isHall && !hasFailedOver()) socket.closeAfter(patienceMs(failures));
+          if (isHall && !hasFailedOver()) socket.closeAfter(connectTimeoutMs(failures));
           sendHello(socket);
         },
         onApp: (app) => this.#onApp(socket, app),
@@ -86,7 +86,7 @@ class Connection {
         },
       });
       this.socket = socket;
-      socket.closeAfter(patienceMs(failures));
+      socket.closeAfter(connectTimeoutMs(failures));
       if (failures && !isOnSite) openIfReachable(socket);
       else socket.open();
     });
@@ -132,12 +132,12 @@ const mayFailOver = () => hasFallbacks() && (!lastApp || lastApp.stage === "tabl
 
 /**
  * Return how long a new socket may stay silent. At a busy node it waits behind those of the other
- * phones, and another one would start at the back.
+ * phones, and a retry would join the end of that queue.
  *
  * @param {number} failures How often all servers have failed since the last state.
  */
-function patienceMs(failures) {
-  if (isHall && (failures || !mayFailOver())) return HALL_TURN_TIMEOUT_MS;
+function connectTimeoutMs(failures) {
+  if (isHall && (failures || !mayFailOver())) return HALL_CONNECT_TIMEOUT_MS;
   return FIRST_STATE_TIMEOUT_MS * (mayFailOver() ? 1 : backoff(failures));
 }
 
