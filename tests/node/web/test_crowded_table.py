@@ -127,3 +127,20 @@ def test_page_in_a_hall_waits_for_the_turn_of_its_new_socket(visit: Visit, hall:
     expect(page.locator("#headline")).not_to_have_text("Reconnecting…")
     bet_on_field(page, 10)
     assert len(wire.sent("hello")) == 1
+
+
+def test_page_takes_its_idle_timeout_from_a_heartbeat_up_to_a_limit(
+    visit: Visit, hall: Party
+) -> None:
+    page = seated(visit, hall, "Ben")
+    Interceptor(page)
+    bet_on_field(page, 10)  # A socket is intercepted from its next message.
+    timeouts = page.evaluate("""async () => {
+        const socket = await (await import("/net/live.js")).readySocket();
+        const timeouts = [];
+        socket.closeAfter = (ms) => timeouts.push(ms);
+        for (const timeout_ms of [25000, 1e9])
+            Object.values(intercepted).at(-1).toPage({ type: "heartbeat", timeout_ms });
+        return [...timeouts];
+    }""")
+    assert timeouts == [25_000, 30_000]

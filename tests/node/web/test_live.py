@@ -22,6 +22,7 @@ from node.web.live import HELLO_SECONDS
 from node.web.patches import Json
 from node.web.websocket import PING_SECONDS
 from tests.harness import raw_socket as raw
+from tests.node.nodes import until
 from tests.node.web.guest_host import GuestHost, hosting_lobby, hosting_table
 from transport.base import parse_address
 
@@ -96,6 +97,31 @@ async def test_socket_that_names_no_key_loses_the_share_of_its_lost_seat(host: G
         await host.join(Keys(b"n" * 32), "Gus")  # A new phone restores the seat.
         while len((await socket.next_view())["players"]) < 3:
             pass
+        assert [*parts, session.client.part] == [Part.SEATS, Part.KNOWN]
+
+
+async def test_seats_requests_keep_its_address_known(
+    host: GuestHost, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("node.web.live.ADMISSION_SECONDS", 0)
+    await host.join(GUS, "Gus")
+    async with host.socket(GUS) as socket:
+        await socket.next("table")
+        host.server.budget._known.clear()
+        await socket.call("seat_proof", chain="")
+        assert host.server.budget._known
+
+
+async def test_request_loses_the_share_of_a_removed_seat_before_any_push(host: GuestHost) -> None:
+    await host.join(GUS, "Gus")
+    async with host.socket(GUS) as socket:
+        await socket.next("table")
+        (session,) = host.server.live.admitted
+        parts = [session.client.part]
+        session._stop_watching()
+        await host.table.place.remove("Gus")
+        await until(lambda: host.table.runtime.replica.final.membership.removed_count > 0)
+        await socket.call("seat_proof", chain="")
         assert [*parts, session.client.part] == [Part.SEATS, Part.KNOWN]
 
 
