@@ -45,13 +45,6 @@ BET_CHANGES = frozenset(
 DONE, TOO_LATE = 0, 57
 DONE_BETTING, STAY_READY = 0, 1
 """Values of the field `stay` of a ready operation."""
-SHORT_WINDOW_MS = 3_000
-"""A shortened wait after which the shooter may request a roll (PROTOCOL 12.4).
-
-The shooter normally waits `betting_min_ms` for players who are not ready. The shortened wait
-applies if each of those players sits out or has chosen to stay ready for every roll. It starts at
-the last operation of any of them, or at the start of betting if that is later.
-"""
 CLOCK_STEP_MS = 30_000
 """In a game with a time limit, the most playing time that one block can use up."""
 FIRST_DEALING_SECRETS, LATER_DEALING_SECRETS = 8, 64
@@ -240,7 +233,7 @@ class AccountingChecker:
             if session.is_called:
                 if time_ms - parent_ms > LATE_DICE_MS:
                     session.active_ms = time_ms
-            elif any(session.seats.values()):
+            elif self._needs_roll(session):
                 timers_ms += sorted(self._absence_deadlines_ms(session).values())[:1]
         pending_ms = [ms for ms in timers_ms if ms > parent_ms]
         if pending_ms and not self._pauses.is_paused():
@@ -249,12 +242,15 @@ class AccountingChecker:
                 self._restart_timers(was_manual=False)
 
     def _window_ms(self, session: SessionModel) -> int:
-        return max(self._params.betting_max_ms, session.crowd_ms)
+        return session.window_ms(self._params)
+
+    def _needs_roll(self, session: SessionModel) -> bool:
+        return any(session.seats.values()) or bool(self._params.hands and session.point)
 
     def _betting_sessions(self) -> list[SessionModel]:
-        """Return the sessions that have bets and no requested roll."""
+        """Return the sessions that need a roll and have not requested it."""
         uncalled = (session for session in self._sessions.values() if not session.is_called)
-        return [session for session in uncalled if any(session.seats.values())]
+        return [session for session in uncalled if self._needs_roll(session)]
 
     def _run_clock(self, time_ms: int) -> None:
         """In a game with a time limit, count the playing time up to a new block (PROTOCOL 12.4).
@@ -293,16 +289,9 @@ class AccountingChecker:
         shooter, or None for an automatic roll.
         """
         is_oldest = all(each.since_ms >= session.since_ms for each in self._betting_sessions())
-        self._pauses.on_roll(is_counted=caller is None and is_oldest)
+        self._pauses.on_roll(is_counted=caller is None and is_oldest and not session.is_quick)
         waiting = session.not_ready(caller)
-        needed_ms = self._params.betting_min_ms if waiting else 0
-        if all(p in session.sitting_out or session.stays_ready.get(p) for p in waiting):
-            last_ms = max([session.since_ms, *(session.last_ms[p] for p in waiting)])
-            needed_ms = min(needed_ms, last_ms - session.since_ms + SHORT_WINDOW_MS)
-        if waiting:
-            needed_ms = max(needed_ms, session.crowd_ms)
-        if self._params.hands and not session.rolls:
-            needed_ms = max(self._params.betting_min_ms, session.crowd_ms)
+        needed_ms = session.shooter_wait_ms(self._params, waiting)
         if caller is None:
             needed_ms = self._window_ms(session)
         if (open_ms := self._time_ms - session.since_ms) < needed_ms:
@@ -311,14 +300,18 @@ class AccountingChecker:
             )
         session.is_called, session.caller = True, caller
         self.tally.guest_rolls += caller in self.guests
+        if session.is_quick:
+            session.idle, session.could_roll, session.active_ms = {}, {}, self._time_ms
+            return
         session.idle = {p: None for p in waiting if session.last_ms[p] < session.since_ms}
         needs_line_bet = isinstance(self._game, CrapsReference)
+        needs_no_bet = session.point or self._params.hands
         session.could_roll = {
             player: None
             for player, bets in session.seats.items()
             if caller is None
             and (not session.crowd_ms or session.crowd_ms < self._params.betting_max_ms)
-            and (session.point or (bets.keys() & LINE_BETS if needs_line_bet else bets))
+            and (needs_no_bet or (bets.keys() & LINE_BETS if needs_line_bet else bets))
         }
 
     def _restart_timers(self, *, was_manual: bool) -> None:
@@ -341,10 +334,6 @@ class AccountingChecker:
         if seven_out and self._last_hands and roll.session in self._last_hands:
             self._last_hands.remove(roll.session)
         session.is_in_hand = not seven_out
-        if seven_out and self._params.hands:
-            self._hand += 1
-            self.lifecycle.must_end |= self._hand > self._params.hands
-            self._game = reference_in_hand(self._params, self._hand)
         session.sitting_out |= session.idle
         session.sitting_out |= {p: None for p in roll.shooter if p in session.could_roll}
         # Only players who acted in this window are certain not to be sitting out.
@@ -359,6 +348,19 @@ class AccountingChecker:
                 f"dice: the next shooter {roll.next_shooter} is sitting out, while "
                 f"players {active} are active"
             )
+
+    def _follow_match(self, session: SessionModel, roll: RollResult, point: int) -> None:
+        """Check the shooter of a match's roll that was made with `point` on, and count the hand."""
+        if session.shooter and roll.shooter != session.shooter:
+            raise InvariantViolationError(
+                f"dice: {roll.shooter} rolled, but {session.shooter} was announced as the shooter"
+            )
+        session.shooter, session.is_quick = roll.next_shooter, bool(point and session.point)
+        is_last = self._hand == self._params.hands
+        if point and not session.point and (is_last or sum(roll.dice) == 7):
+            self._hand += 1
+            self.lifecycle.must_end |= is_last
+            self._game = reference_in_hand(self._params, self._hand)
 
     def _verify_action(self, envelope: bytes, player: int, seq: int) -> Sequence[Any]:
         """Verify an action's signature and sequence number, and return its operations."""
@@ -561,7 +563,7 @@ class AccountingChecker:
             case Tag.SIT, _:
                 session.seats.setdefault(player, {})
                 session.departed.pop(player, None)
-                if not session.is_called and any(session.seats.values()):
+                if not session.is_called and self._needs_roll(session):
                     session.crowd_ms = max(session.crowd_ms, session.time_for_crowd_ms())
             case Tag.LEAVE, _:
                 self._leave(player, session)
@@ -590,7 +592,7 @@ class AccountingChecker:
         if tag == Tag.SET_PAUSED:
             self.tally.table_pauses += fields[0]
             was_manual = self._pauses.is_manual
-            self._pauses.on_set_paused(player, fields[0])
+            self._pauses.on_set_paused(player, fields[0], is_alone=self.lifecycle.has_one_validator)
             if not fields[0]:
                 self._restart_timers(was_manual=was_manual)
         elif tag == Tag.TICK:
@@ -624,6 +626,8 @@ class AccountingChecker:
         session.sitting_out.pop(player, None)
         session.idle.pop(player, None)
         session.could_roll.pop(player, None)
+        if tag == Tag.PASS_DICE:
+            session.shooter = ()
         if tag == Tag.READY:
             session.ready[player] = None
         elif tag not in {Tag.ROLL, Tag.PASS_DICE}:
@@ -631,7 +635,7 @@ class AccountingChecker:
 
     def _place_bet(self, player: int, session: SessionModel, key: Key, amount: int) -> None:
         bets = session.seats[player]
-        if not any(session.seats.values()):
+        if not self._needs_roll(session):
             session.active_ms = session.since_ms = self._time_ms
             session.is_called, session.crowd_ms = False, session.time_for_crowd_ms()
         bet = bets.setdefault(key, BetModel())
@@ -678,6 +682,8 @@ class AccountingChecker:
         for key in [key for key in bets if not self._game.is_contract(*key, session.point)]:
             self._refund(player, bets, key)
         session.departed[player] = None
+        if player in session.shooter:
+            session.shooter = ()
         session.stays_ready[player] = False
         session.ready.pop(player, None)
 
@@ -870,6 +876,8 @@ class AccountingChecker:
         for returned in roll.returned:
             self._refund_returned(returned)
         self._check_next_shooter(session, roll, seven_out=seven_out)
+        if self._params.hands:
+            self._follow_match(session, roll, point)
         session.closed_at, session.is_called, session.ready = 0, False, {}
         session.since_ms, session.crowd_ms = self._time_ms, session.time_for_crowd_ms()
         self.tally.rolls += 1

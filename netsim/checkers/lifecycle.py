@@ -112,6 +112,11 @@ class LifecycleChecker:
         n = len(self._validators)
         return 3 * approvals > 2 * n if needs_quorum else 2 * approvals > n
 
+    @property
+    def has_one_validator(self) -> bool:
+        """True if the current epoch has a single validator."""
+        return len(self._validators) == 1
+
     def is_removed(self, player: int) -> bool:
         """Return True if the validators have removed this player."""
         return player in self._removed

@@ -17,8 +17,10 @@ class PauseChecker:
         self._automatic_rolls = 0
         self._pausers: set[int] = set()
 
-    def on_set_paused(self, player: int, paused: int) -> None:
-        """Record a `set-paused` operation."""
+    def on_set_paused(self, player: int, paused: int, *, is_alone: bool = False) -> None:
+        """Record a `set-paused` operation. `is_alone` is True for a table's only validator."""
+        if is_alone:
+            self._pausers.clear()
         if paused and player in self._pausers:
             raise InvariantViolationError(f"pause: player {player} paused twice before one roll")
         if not paused and not self.is_paused():

@@ -25,7 +25,7 @@ RULES = {
     "cash-out": "Closing stacks count bets at their fair value, and never exceed the settled ones.",
     "plugin": "A plug-in raises no exception and returns valid values.",
     "lifecycle": "A table admits, removes and ends only as its validators have decided.",
-    "pause": "A paused table does not roll, and a validator pauses at most once per roll.",
+    "pause": "A paused table does not roll, and only a sole validator pauses twice before a roll.",
     "consent": "A node votes only at a table to which its player has agreed with a click.",
     "split": "After healing, a lone node joins a table of the others, unless it has left it.",
     "standings": "Nodes at one table reach equal standings, which match the independent ledger.",

@@ -2,9 +2,20 @@
 
 from dataclasses import dataclass, field
 
+from node.game.params import GameParams
+
 Key = tuple[int, int]
 """The kind and the number of a bet."""
-PLAYERS_PER_SECOND = 160
+PLAYERS_PER_SECOND = 100
+SHORT_WINDOW_MS = 3_000
+"""A shortened wait after which the shooter may request a roll (PROTOCOL 12.4).
+
+The shooter normally waits `betting_min_ms` for players who are not ready. The shortened wait
+applies if each of those players sits out or has chosen to stay ready for every roll. It starts at
+the last operation of any of them, or at the start of betting if that is later.
+"""
+COUNTDOWN_MS, QUICK_ROLL_MS = 5_000, 3_000
+"""Before a match's quick roll, the longest time to bet, and the shooter's time after it."""
 
 
 @dataclass(slots=True)
@@ -42,6 +53,10 @@ class SessionModel:
     """If a timer requested the roll, the players whose bets would have let them shoot."""
     is_in_hand: bool = False
     """True if the last roll did not end the hand."""
+    is_quick: bool = False
+    """True in a match if the last roll neither set nor decided the point that is on."""
+    shooter: tuple[int, ...] = ()
+    """The shooter that a match's last roll announced, until that player leaves or passes."""
     is_called: bool = False
     """True from when the shooter or a timer requests a roll until the roll's bets are paid."""
     caller: int | None = None
@@ -61,3 +76,24 @@ class SessionModel:
         """Return the players at the table, other than `caller`, who are not ready for the roll."""
         present = (player for player in self.seats if player not in self.departed)
         return [player for player in present if player != caller and player not in self.ready]
+
+    def window_ms(self, params: GameParams) -> int:
+        """Return how long betting must be open before an automatic roll."""
+        limits_ms = [max(params.betting_max_ms, self.crowd_ms)]
+        if self.is_quick:
+            limits_ms.append(max(COUNTDOWN_MS, self.crowd_ms) + QUICK_ROLL_MS)
+        return min(limits_ms)
+
+    def shooter_wait_ms(self, params: GameParams, waiting: list[int]) -> int:
+        """Return how long betting must be open for the players in `waiting`, who are not ready."""
+        needed_ms = params.betting_min_ms if waiting else 0
+        if self.is_quick:
+            needed_ms = min(needed_ms, COUNTDOWN_MS)
+        elif all(p in self.sitting_out or self.stays_ready.get(p) for p in waiting):
+            last_ms = max([self.since_ms, *(self.last_ms[p] for p in waiting)])
+            needed_ms = min(needed_ms, last_ms - self.since_ms + SHORT_WINDOW_MS)
+        if waiting:
+            needed_ms = max(needed_ms, self.crowd_ms)
+        if params.hands and not self.rolls:
+            needed_ms = max(params.betting_min_ms, self.crowd_ms)
+        return needed_ms

@@ -58,6 +58,8 @@ bets and deliberately illegal stakes can be larger.
 """
 STAKES_DRAWN = 12
 """How many random stakes a player draws to find a legal one, at a table with house rules."""
+WATCHED_ROLLS_PERIOD = 4
+"""In a match, all players leave one in this many quick rolls to the clock."""
 _SIDE_BETS = (
     (_FIELD, 0, 5), (_HARD, 4, 1), (_HARD, 6, 2), (_HARD, 8, 1), (_HARD, 10, 2), (18, 0, 1),
     (19, 0, 1), (20, 2, 1), (20, 11, 2), (21, 13, 1), (21, 66, 1), (_PLACE, 4, 5), (_PLACE, 5, 10),
@@ -139,7 +141,9 @@ class RandomPlayer(Behavior):
             return (SetPaused(0),)
         if self._pause_probability and self.rng.random() < self._pause_probability:
             return (SetPaused(1),)
-        if game.shooter(slot) == self.slot and seat.bets:
+        if session.is_quick and session.rolls % WATCHED_ROLLS_PERIOD == 0:
+            return ()
+        if game.shooter(slot) == self.slot and (seat.bets or session.is_match):
             if not _point_of(session) and self.rng.random() < 0.02:
                 return (PassDice(slot),)
             return (*self.choose_bets(slot, session, seat), Roll(slot))

@@ -198,7 +198,7 @@ class EffectObserver:
         now_ms, params = self._network.now_ms, self._cluster.params
         for slot in result.closed if state.height == result.height else ():
             session = state.game.sessions[slot]
-            minimum_ms = max(params.betting_min_ms, session.crowd_ms if session else 0)
+            minimum_ms = session.time_to_bet_ms(params) if session else 0
             if session is None or result.time_ms < session.since_ms + minimum_ms:
                 continue
             is_timer_due = result.time_ms >= session.since_ms + session.window_ms(params)

@@ -24,7 +24,7 @@ from node.control.control_socket import open_control, query_node, serve_control
 from node.control.requests import ROUTES, GetInvite, GetStatus
 from node.errors import OperatorError
 from node.game.params import encode_params
-from node.game.registry import NUMBERS
+from node.game.registry import NUMBERS, PRESETS
 from node.group.seating import NewTable
 from node.lifecycle.node import AtTable, Hosting, Joining, Node, NodeOptions
 from node.replica.names import name_key
@@ -62,6 +62,8 @@ DEFAULT_NODES = 4
 YOU = "you"
 SLOW_RULES = ("betting_min_ms=3000", "betting_max_ms=600000", "absent_ms=3600000")
 """Long timeouts for a table with a human player."""
+_MATCH = next(preset for preset in PRESETS if preset.id == "match")
+MATCH_RULES = tuple(f"{rule}={value}" for rule, value in _MATCH.rules.items())
 PACE_SECONDS = 2.0
 """Delay between a bot's bets and its roll, so that a human player can follow the game."""
 
@@ -159,18 +161,22 @@ class DemoPlan(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def practice_plan(
-    root: Path, nickname: str, nodes: int = DEFAULT_NODES, game: str = GAME
+    root: Path,
+    nickname: str,
+    nodes: int = DEFAULT_NODES,
+    game: str = GAME,
+    rules: Sequence[str] = (),
 ) -> DemoPlan:
     """Return the plan of a practice table: bots and one person.
 
-    The person is named `nickname`, or "you" if that is empty.
+    The person is named `nickname`, or "you" if that is empty. `rules` have the form `NAME=VALUE`.
     """
     you = nickname or YOU
     others = [name for name in NAMES if not name_key(you).startswith(name_key(name))]
     bots = [f"{name.title()} (bot)" for name in others[: nodes - 1]]
     return DemoPlan(
         root=root, names=(*bots, you), you=you, rolls=None, table="Practice",
-        rules=SLOW_RULES, game=game, pace_seconds=PACE_SECONDS,
+        rules=(*rules, *SLOW_RULES), game=game, pace_seconds=PACE_SECONDS,
     )  # fmt: skip
 
 

@@ -14,7 +14,7 @@ from typing import TypeAlias
 import trio
 from msgspec.structs import replace
 
-from node.app.demo_table import DemoPlan, demo_directory, practice_plan, practice_table
+from node.app.demo_table import MATCH_RULES, DemoPlan, demo_directory, practice_plan, practice_table
 from node.app.nearby import NearbyTables
 from node.app.page import NodePages, OwnerPage
 from node.clock import wall_clock_ms
@@ -337,7 +337,7 @@ class Home(OwnerPage):
         self._update(groups=self._load_groups())
 
     def practice(self, nickname: str) -> None:
-        """Start opening a practice table against bots. It has its own keys, and keeps no result."""
+        """Start opening a practice match against bots. It has its own keys, and keeps no result."""
         self._require_home()
         if nickname:
             with invalid_input():
@@ -346,7 +346,7 @@ class Home(OwnerPage):
 
         async def play() -> None:
             with demo_directory(None) as root:
-                await self._practice(practice_plan(root, nickname))
+                await self._practice(practice_plan(root, nickname, rules=MATCH_RULES))
 
         self._leave_home(play, "Seating the bots…")
 

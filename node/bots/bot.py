@@ -48,9 +48,8 @@ def next_moves(
     if view.shooter != view.me or view.paused_by or view.awaits_arrivals:
         return ()
     not_ready = [player for player in view.players if player.seated and not player.ready]
-    may_roll = not not_ready or (
-        view.clock_ms >= view.roll_allowed_ms and not any(player.is_awaited for player in not_ready)
-    )
+    must_wait = not view.is_quick and any(player.is_awaited for player in not_ready)
+    may_roll = not not_ready or (view.clock_ms >= view.roll_allowed_ms and not must_wait)
     return ("roll",) if may_roll or not wait_for_ready else ()
 
 
@@ -59,13 +58,14 @@ def _with_shooter_bet(
 ) -> tuple[Move, ...]:
     """Return `moves`, preceded by a bet that entitles the bot to roll if it needs one.
 
-    It needs one if it is the shooter, and neither its current bets nor `moves` allow it to roll.
+    It needs one if it is the shooter, and neither its current bets nor `moves` allow it to roll. In
+    a match, a bet of any player will do.
     """
     bets = dict(view.own_bets)
     for operation in operations_of(moves, view, rules):
         for bet in bets_of(operation):
             bets.setdefault(BetKey(bet.kind, bet.number), Bet(bet.amount, 0))
-    if view.shooter != view.me or rules.may_shoot(view.board, bets):
+    if view.shooter != view.me or (view.match and view.layout) or rules.may_shoot(view.board, bets):
         return moves
     return (SHOOTER_BETS[NUMBERS[rules.name]], *moves)
 

@@ -81,12 +81,12 @@ def _outcomes(session: GameSession, rake_bp: int) -> list[dict[int, int]]:
     if session.phase != Phase.CLOSED:
         return [{player: _value(rules, rake_bp, board, bets) for player, bets in seats.items()}]
     return [
-        {player: _value_after(rules, rake_bp, board, seats[player], outcome) for player in seats}
+        {player: value_after(rules, rake_bp, board, seats[player], outcome) for player in seats}
         for outcome in range(len(rules.outcome_weights))
     ]
 
 
-def _value_after(rules: GameRules, rake_bp: int, board: Board, bets: Bets, outcome: int) -> int:
+def value_after(rules: GameRules, rake_bp: int, board: Board, bets: Bets, outcome: int) -> int:
     """Return the chips that an outcome pays to a seat, plus the value of the remaining bets."""
     remaining, paid = dict(bets), 0
     for row in rules.settle(board, bets, outcome):

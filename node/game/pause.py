@@ -6,7 +6,8 @@ from node.game.options import Bit
 AUTOMATIC_ROLLS_MAX = 2
 """The number of automatic rolls in a row, with no player acting, after which a table pauses.
 
-One automatic roll may only mean that the shooter is slow. Two mean that nobody is watching.
+One automatic roll may only mean that the shooter is slow. Two mean that nobody is watching. Quick
+rolls do not count. They end with their point, so an abandoned match still stops.
 """
 TICK_LATE_MS_MAX = 30_000
 """The longest time after a timer expires in which a `Tick` operation still fires it.

@@ -69,13 +69,13 @@ class ReceiptCode(RefusalCode):
         "your bets would tie up {} chips of the bank, and your share is {}: bet less, or wait for "
         "some of them to be decided",
     )
-    PAUSED = 45, "the table is paused: wait until a voting player resumes it"
+    PAUSED = 45, "the table is paused: wait until it is resumed"
     NOT_PAUSED = 46, "the table is not paused: keep playing"
     PAUSE_USED = (
         47,
-        "you have already paused before this roll: wait for the roll, or ask another voting player",
+        "you have already paused before this roll: wait for the roll, or pause on another computer",
     )
-    PAUSE_NEEDS_VOTE = 48, "only voting players can pause or resume: ask one of them"
+    PAUSE_NEEDS_VOTE = 48, "only computers that vote can pause or resume: ask at one of them"
     NO_REBUYS_LEFT = (
         50,
         "you have no rebuys left, as this table allows {}: start a new game for more chips",
@@ -99,7 +99,7 @@ class ReceiptCode(RefusalCode):
         "these keys are for epoch {}, but the next epoch is {}: send keys for that epoch",
     )
     KEYS_IN_USE = 63, "these keys are invalid or already in use at this table: generate new ones"
-    NOT_A_VALIDATOR = 64, "only voting players can decide that: ask one of them"
+    NOT_A_VALIDATOR = 64, "only computers that vote can decide that: ask at one of them"
     TABLE_FULL = 65, "the table is full, with {} seats used: ask the host for another table"
     DUPLICATE_MEMBER = (
         66,
@@ -110,18 +110,18 @@ class ReceiptCode(RefusalCode):
     CLOSED_TABLE = 69, "this table is closed to new players: start a new table"
     JOIN_INVALID = 70, "the join request is not valid for this table: ask to join again"
     REMOVED = 71, "the other players have removed this seat: play at another table"
-    VALIDATORS_CHANGING = 72, "the table is changing its voting players: roll again in a moment"
+    VALIDATORS_CHANGING = 72, "the table is changing which computers vote: roll again in a moment"
     GUEST = 74, "guests can't vote or manage the table: join with your own node to do that"
     VOTE_REQUESTED_TOO_OFTEN = (
         75,
         "voting has been switched on too often at this table: keep playing, and ask again in {} "
         "minutes",
     )
-    LOCKED = 76, "this table is locked: ask a voting player to unlock it"
+    LOCKED = 76, "this table is locked: ask a player with a computer to unlock it"
     NO_SUCH_PLAYER = 77, "player {} is not at this table: check the list of players"
     VOTE_IS_NEEDED = (
         78,
-        "with fewer than four voting players, no vote can remove one of them: continue at a new "
+        "with fewer than four voting computers, no vote can remove one of them: continue at a new "
         "table without that player",
     )
     DICE_ARE_OUT = (
@@ -132,7 +132,7 @@ class ReceiptCode(RefusalCode):
         81,
         "only a guest's seat can be restored, and only for a guest: join as a new player",
     )
-    PARTY_FULL = 85, "this table seats {} phones: ask the voting players to let more in"
+    PARTY_FULL = 85, "this table seats {} phones: ask the players with computers to let more in"
     OTHER_DEVICE = (
         92,
         "another device is playing with your key and already used action number {}, so your "

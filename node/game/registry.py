@@ -11,7 +11,9 @@ from typing import Annotated, TypeAlias
 import msgspec
 
 from consensus.encoding import DecodeError, Record, decode_as, encode
+from node.game.craps.bets import TOTALS as TOTALS
 from node.game.craps.board import POINT
+from node.game.craps.dice import SUMS as SUMS
 from node.game.craps.match import rules_in_hand as rules_in_hand, stake_in_hand as stake_in_hand
 from node.game.craps.option_format import OPTION_FORMATS as CRAPS_FORMATS
 from node.game.craps.outlook import outlook as outlook
@@ -58,7 +60,7 @@ class Preset(msgspec.Struct, frozen=True):
 
 PRESETS = (
     Preset(
-        "match", "Match", "Five hands, rising stakes, about ten minutes", CRAPS_NAME,
+        "match", "Match", "Five hands, rising stakes, about seven minutes", CRAPS_NAME,
         {"hands": "5", "odds": "1x", "closed": "advanced"},
     ),
     Preset("casino", "Casino", "The standard casino game", CRAPS_NAME, {"closed": "unusual"}),
@@ -93,6 +95,16 @@ def game_title(rules: GameRules) -> str:
 def is_point_made(board: Board, dice: Sequence[int]) -> bool:
     """Return True if `dice` add up to the point on a craps `board`. False for other games."""
     return bool(board) and board[POINT] == sum(dice)
+
+
+def keeps_point(before: Board, after: Board) -> bool:
+    """Return True if a craps roll between these boards left the point undecided."""
+    return bool(before[POINT] and after[POINT])
+
+
+def deciding_totals(board: Board) -> tuple[int, ...]:
+    """Return the totals that decide the point of a craps board, lowest first; () without one."""
+    return tuple(sorted((board[POINT], 7))) if board[POINT] else ()
 
 
 class GameChoice(Record, frozen=True):

@@ -7,9 +7,10 @@ One seat has the dice. After rolling once, that seat keeps them until the hand e
 has no bet (R4). Until its first roll, the shooter is the first seat that has a qualifying bet,
 counting clockwise from the seat with the dice (R2). If no seat qualifies, the dice stay where they
 are. They move on when the hand ends, or when the shooter passes them or leaves (R5). A player who
-is sitting out gets the dice only if all players are sitting out.
+is sitting out gets the dice only if all players are sitting out. In a match, the shooter needs
+no bet, and is chosen before betting opens (R33).
 
-Timers use block time, and run only while there are bets on the layout and the table is not paused:
+Timers use block time, and run only while the session `needs_roll` and the table is not paused:
 
 - The betting window starts at the last payout, the first bet or the end of a pause, whichever is
   latest. When it is over, the dice are rolled automatically.
@@ -29,6 +30,7 @@ from node.game.options import Bit
 from node.game.packed_vector import max_entry, unpack
 from node.game.params import PLAYERS_MAX, GameParams
 from node.game.receipts import ReceiptCode
+from node.game.registry import deciding_totals, keeps_point
 from node.game.rules import NO_BET, Bet, BetKey, Board, GameRules, Refusal
 from node.game.seat import Seat, parse_seat
 from node.game.seat_sets import NOBODY, SeatSet, SeatSets, ascending, first_from, without
@@ -40,10 +42,14 @@ SHORT_WINDOW_MS = 3_000
 It is enough to see the payout and tap a bet (PROTOCOL 12.4). If the table's `betting_min_ms` is
 shorter, that applies instead.
 """
-PLAYERS_PER_SECOND = 160
+COUNTDOWN_MS = 5_000
+"""The time to bet before a quick roll (R33), unless the table's `betting_min_ms` is shorter."""
+QUICK_ROLL_MS = 3_000
+"""The shooter's time to make a quick roll after the countdown, before it is made automatically."""
+PLAYERS_PER_SECOND = 100
 """A betting window lasts at least one second for every so many seated players (PROTOCOL 12.4).
 
-A full hall then gets `CROWD_MS_MAX`. A party has fewer players, so its timers never change.
+That is about as many as a slow host serves. A party has fewer players, so its timers never change.
 """
 CROWD_MS_MAX = 30_000
 """The longest time to bet that a crowd gets, and so the longest that invented phones can cause."""
@@ -56,9 +62,9 @@ class Phase(enum.IntEnum):
     """
 
     OPEN = 1
-    """Betting is open, but there are no bets yet, so no timers run."""
+    """Betting is open, but a roll would decide nothing, so no timers run."""
     BETTING = 2
-    """Betting is open, there are bets, and the timers run."""
+    """Betting is open, a roll is needed, and the timers run."""
     CLOSING = 3
     """The roll has been requested. Bets are still accepted until the end of this block (R7)."""
     CLOSED = 4
@@ -124,7 +130,7 @@ def guard_min_betting_time(context: GuardContext) -> Refusal | None:
     """Refuse the roll until the other players have had time to bet, or are all ready (R7)."""
     session = context.session
     wait_ms = session.roll_allowed_ms(context.seat, context.params) - context.time_ms
-    if wait_ms <= 0 or session.is_everyone_ready(context.seat, context.params):
+    if wait_ms <= 0 or session.is_everyone_ready(context.seat):
         return None
     return Refusal(ReceiptCode.TOO_EARLY, (wait_ms,))
 
@@ -198,6 +204,7 @@ class _SessionLeaf(Record, frozen=True):
     seats_root: Bytes32
     held: Bit
     crowd_ms: Uint
+    is_quick: Bit
 
 
 class GameSession(msgspec.Struct, gc=False):
@@ -217,6 +224,10 @@ class GameSession(msgspec.Struct, gc=False):
     """
     creator: int
     board: Board
+    is_match: bool = False
+    """True at a table that plays a match. Like `rules`, it follows from the table's parameters."""
+    is_quick: bool = False
+    """True in a match if the last roll left the point on, so that the next roll is quick (R33)."""
     phase: Phase = Phase.OPEN
     rolls: int = 0
     """The number of settled rolls."""
@@ -235,7 +246,7 @@ class GameSession(msgspec.Struct, gc=False):
     crowd_ms: int = 0
     """The least length of this betting window, for the most players that were seated during it."""
     active_ms: int = 0
-    """The block time at which a bet was last placed on an empty layout, or a pause ended."""
+    """The block time at which the absence timers of all seats last started."""
     idle_ms: int = 0
     """The block time at which a player last left, or at which the session opened if nobody has."""
     layout: int = 0
@@ -329,8 +340,12 @@ class GameSession(msgspec.Struct, gc=False):
         """Mark the players who did nothing in this betting window as sitting out (R5).
 
         A shooter who could have rolled, but left that to the timer, sits out too. A player who has
-        asked never to be waited for (`stays_ready`) is exempt, except as the shooter.
+        asked never to be waited for (`stays_ready`) is exempt, except as the shooter. A quick roll
+        expects nothing of anybody, so it restarts the absence timers instead.
         """
+        if self.is_quick:
+            self.active_ms = context.time_ms
+            return
         had_time_to_roll = not self.crowd_ms or self.crowd_ms < context.params.betting_max_ms
         if self.held and self.caller == NOBODY and had_time_to_roll:
             self.writable_seat(self.dice).sitting_out = True
@@ -357,6 +372,8 @@ class GameSession(msgspec.Struct, gc=False):
                 self.writable_seat(index).ready = False
             if seat.riding:
                 self.free_if_done(index)
+        if self.is_match and (active := self.sets.active):
+            self._give_dice(first_from(active, self.dice))
 
     # Seats.
 
@@ -460,9 +477,11 @@ class GameSession(msgspec.Struct, gc=False):
         return seat is not None and seat.sitting_out
 
     def can_shoot(self, index: int) -> bool:
-        """Return True if the seat's player has not left, and their bets allow them to roll (R2)."""
+        """Return True if the seat's player has not left, and has any bet that R2 requires."""
         seat = self.seats[index]
-        return seat is not None and not seat.riding and self.rules.may_shoot(self.board, seat.bets)
+        if seat is None or seat.riding:
+            return False
+        return self.is_match or self.rules.may_shoot(self.board, seat.bets)
 
     def occupancy(self) -> tuple[int, int]:
         """Return the number of occupied seats and the total chips on the layout."""
@@ -473,16 +492,16 @@ class GameSession(msgspec.Struct, gc=False):
         sets = self.sets
         return without(sets.seated & ~sets.ready, shooter)
 
-    def awaits_arrivals(self, params: GameParams) -> bool:
+    def awaits_arrivals(self) -> bool:
         """Return True before a match's first roll, whose time to bet nobody can shorten (R33).
 
         Otherwise those who sit down first could use up the hands before the others have a seat.
         """
-        return params.hands > 0 and not self.rolls
+        return self.is_match and not self.rolls
 
-    def is_everyone_ready(self, shooter: int, params: GameParams) -> bool:
+    def is_everyone_ready(self, shooter: int) -> bool:
         """Return True if the seat `shooter` has nobody to wait for."""
-        return not (self.awaits_arrivals(params) or self._not_ready(shooter))
+        return not (self.awaits_arrivals() or self._not_ready(shooter))
 
     # Dice.
 
@@ -491,9 +510,9 @@ class GameSession(msgspec.Struct, gc=False):
 
         A seat that has rolled in this hand keeps the dice. Otherwise the shooter is the first seat
         clockwise with a qualifying bet, or else the first seated player. Players who are sitting
-        out rank after all others.
+        out rank after all others. In a match, no bet takes the dice from a seated player.
         """
-        if self.held and self.has_shooter() and not self.sits_out(self.dice):
+        if self.has_shooter() and (self.is_match or (self.held and not self.sits_out(self.dice))):
             return self.dice
         sets = self.sets
         candidates = sets.active or sets.seated
@@ -503,12 +522,20 @@ class GameSession(msgspec.Struct, gc=False):
         """Return True if the seat with the dice has a player. If not, only a timer can roll."""
         return self.dice < len(self.seats) and self.is_seated(self.dice)
 
+    def needs_roll(self) -> bool:
+        """Return True if a bet or a match's point is undecided.
+
+        If only bets counted, the owner of the last one could stop or restart a match's countdown.
+        """
+        return self.layout > 0 or (self.is_match and bool(deciding_totals(self.board)))
+
     def is_in_hand(self) -> bool:
         """Return True if a hand has begun with a bet or a roll, and has not ended."""
         return self.layout > 0 or self.board != self.rules.opening_board()
 
     def set_board(self, board: Board) -> None:
-        """Change the board, which also decides whose bets allow them to roll."""
+        """Set the board after a roll. It decides who may make the next roll, and how soon."""
+        self.is_quick = self.is_match and keeps_point(self.board, board)
         if board != self.board:
             self.board = board
             self._sets.eligible = sum(1 << i for i in self.seat_of.values() if self.can_shoot(i))
@@ -660,22 +687,30 @@ class GameSession(msgspec.Struct, gc=False):
             return 0  # A party does not pay for an update of `sets`.
         return min(self.sets.seated.bit_count() // PLAYERS_PER_SECOND * 1_000, CROWD_MS_MAX)
 
+    def time_to_bet_ms(self, params: GameParams) -> int:
+        """Return how long this betting window stays open for a player who is not ready."""
+        minimum_ms = params.betting_min_ms
+        return max(min(minimum_ms, COUNTDOWN_MS) if self.is_quick else minimum_ms, self.crowd_ms)
+
     def window_ms(self, params: GameParams) -> int:
         """Return the time from the start of this betting window to the automatic roll."""
-        return max(params.betting_max_ms, self.crowd_ms)
+        full_ms = max(params.betting_max_ms, self.crowd_ms)
+        if self.is_quick:
+            return min(full_ms, max(COUNTDOWN_MS, self.crowd_ms) + QUICK_ROLL_MS)
+        return full_ms
 
     def roll_allowed_ms(self, shooter: int, params: GameParams) -> int:
         """Return the block time from which seat `shooter` may roll although others are not ready.
 
-        That is normally `betting_min_ms` after the betting window started. It can be earlier if all
+        That is normally `time_to_bet_ms` after the betting window started. It can be earlier if all
         players who are not ready are sitting out, or have asked never to be waited for. They get
         only `SHORT_WINDOW_MS`, counted from the window's start or their last operation, whichever
-        is later. Neither time is shorter than `crowd_ms`.
+        is later. Neither time is shorter than `crowd_ms`. A quick roll has a fixed time.
         """
-        full_ms = self.since_ms + max(params.betting_min_ms, self.crowd_ms)
+        full_ms = self.since_ms + self.time_to_bet_ms(params)
         sets, others = self.sets, self._not_ready(shooter)
         is_anybody_awaited = others & ~sets.sitting_out & ~sets.stays_ready
-        if self.awaits_arrivals(params) or is_anybody_awaited or not others:
+        if self.is_quick or self.awaits_arrivals() or is_anybody_awaited or not others:
             return full_ms
         # The short window that follows an older activity is over already.
         last_ms = sets.newest_activity_ms(others, within_ms=SHORT_WINDOW_MS) or 0
@@ -740,9 +775,8 @@ class GameSession(msgspec.Struct, gc=False):
         origin = self.game, self.serial, self.creator
         play = self.board, int(self.phase), self.rolls, self.dice
         times = self.since_ms, self.active_ms, self.idle_ms
-        return encode_values(
-            (*origin, *play, *times, self.tree.root(), int(self.held), self.crowd_ms)
-        )
+        window = self.crowd_ms, int(self.is_quick)
+        return encode_values((*origin, *play, *times, self.tree.root(), int(self.held), *window))
 
     def seat_leaves(self) -> tuple[bytes, ...]:
         """Return the Merkle leaf of each seat; a free seat has an empty leaf."""
@@ -805,7 +839,7 @@ def seats_root_of(leaf: bytes) -> bytes:
 
 
 def parse_session(
-    rules: Mapping[int, GameRules], leaf: bytes, seats: Sequence[bytes]
+    rules: Mapping[int, GameRules], leaf: bytes, seats: Sequence[bytes], *, is_match: bool = False
 ) -> GameSession:
     """Decode a session from its Merkle leaf and the leaves of its seats.
 
@@ -816,7 +850,8 @@ def parse_session(
     fields = decode_as(leaf, _SessionLeaf)
     if fields.game not in rules or not Phase.OPEN <= fields.phase <= Phase.CLOSED:
         raise DecodeError(f"invalid session of game {fields.game} in phase {fields.phase}")
-    values = asdict(fields) | {"phase": Phase(fields.phase), "held": bool(fields.held)}
+    flags = {"held": bool(fields.held), "is_quick": bool(fields.is_quick), "is_match": is_match}
+    values = asdict(fields) | flags | {"phase": Phase(fields.phase)}
     del values["seats_root"]
     session = GameSession(rules[fields.game], **values, tree=MerkleTree(seats))
     parsed = [*map(parse_seat, seats)]

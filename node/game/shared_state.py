@@ -23,6 +23,7 @@ from node.game.players import Account, parse_account
 from node.game.registry import (
     GAMES,
     GameFactory,
+    deciding_totals,
     load_games,
     rules_in_hand,
     stake_in_hand,
@@ -154,9 +155,9 @@ class SharedState(msgspec.Struct, eq=False):
                 chips += sum(bet.chips for bet in seat.bets.values())
         return chips
 
-    def has_bets(self) -> bool:
-        """Return True if any session has a bet on its layout."""
-        return self.treasury.layout > 0
+    def needs_roll(self) -> bool:
+        """Return True if any session has something for a roll to decide."""
+        return any(session.needs_roll() for session in self.sessions if session is not None)
 
     def due(self, *, can_close: bool = True) -> tuple[int, int] | None:
         """Return the deadline and session slot of the next timer, or None if none is running.
@@ -174,7 +175,7 @@ class SharedState(msgspec.Struct, eq=False):
         if self._is_clock_running():
             earliest = self.time_ms + CLOCK_TICK_MS - self.clock.played_ms % CLOCK_TICK_MS, 0
         for slot, session in enumerate(self.sessions):
-            if session is not None and session.layout:
+            if session is not None and session.needs_roll():
                 due_ms = session.due_ms(params) if can_close else session.first_absent_ms(params)
                 if due_ms is not None and (earliest is None or due_ms < earliest[0]):
                     earliest = due_ms, slot
@@ -189,7 +190,7 @@ class SharedState(msgspec.Struct, eq=False):
         timers = [
             (due_ms, slot)
             for slot, session in enumerate(self.sessions)
-            if session is not None and session.layout
+            if session is not None and session.needs_roll()
             for due_ms in session.timers_ms(self.params)
             if due_ms > self.time_ms
         ]
@@ -247,6 +248,11 @@ class SharedState(msgspec.Struct, eq=False):
         (rules,) = self._games.values()
         return stake_in_hand(rules, hand) if 1 <= hand <= self.params.hands else 0
 
+    def ending_totals(self, session: GameSession) -> tuple[int, ...]:
+        """Return the totals with which a session's next roll would end the match, lowest first."""
+        is_last_hand = self.params.length_played + self.clock.hands + 1 == self.params.hands
+        return deciding_totals(session.board) if is_last_hand else ()
+
     def _current_rules(self, session: GameSession) -> GameRules:
         """Return a session's rules with the limits that apply to a change of a bet now."""
         if not self.params.hands:
@@ -256,7 +262,7 @@ class SharedState(msgspec.Struct, eq=False):
     def _is_clock_running(self) -> bool:
         if not self.params.minutes or self.pause.is_paused or self.clock.is_over(self.params):
             return False
-        return self.clock.played_ms > 0 or self.has_bets()
+        return self.clock.played_ms > 0 or self.needs_roll()
 
     def _run_clock(self, time_ms: int) -> None:
         """Advance a timed game's clock to `time_ms`, and track which sessions may still play.
@@ -405,7 +411,7 @@ class SharedState(msgspec.Struct, eq=False):
         state.height, state.time_ms, state.pause, state.clock = height, time_ms, pause, clock
         state._touched_accounts = dict.fromkeys(range(len(state.accounts)))
         for slot, (leaf, seats) in enumerate(leaves.sessions):
-            session = parse_session(rules, leaf, seats) if leaf else None
+            session = parse_session(rules, leaf, seats, is_match=params.hands > 0) if leaf else None
             state._put_session(slot, session)
             if session is not None:
                 if max(session.seat_of, default=0) >= len(state.accounts):

@@ -172,6 +172,7 @@ class GameState(SharedState):
             return Receipt(ReceiptCode.TOO_MANY_SESSIONS, (self.params.max_sessions,))
         serial = ordinal(self.height, index)
         session = GameSession.create(rules, operation.game, serial, player, self.time_ms)
+        session.is_match = self.params.hands > 0
         self._put_session(slot, session)
         return Receipt(ReceiptCode.DONE, (slot,))
 
@@ -248,7 +249,7 @@ class GameState(SharedState):
         removable = [key for key in seat.bets if not session.rules.is_contract(session.board, key)]
         refund = sum(self._refund(session, seat, key) for key in removable)
         session.vacate(index, self.time_ms)
-        if removable and not session.layout and session.phase != Phase.OPEN:
+        if removable and not session.needs_roll() and session.phase != Phase.OPEN:
             self._force(slot, SessionEvent.EMPTIED)
         return refund
 
@@ -305,7 +306,7 @@ class GameState(SharedState):
         seat = session.writable_seat(index)
         self._mark_active(seat)
         self._book(session, seat, change)
-        if (session.phase == Phase.OPEN) == bool(session.layout):  # The first or the last bet.
+        if (session.phase == Phase.OPEN) == session.needs_roll():  # The first or the last bet.
             self._force(slot, SessionEvent.BET if session.layout else SessionEvent.EMPTIED)
 
     def _place_bet(self, player: int, operation: op.PlaceBet, index: int) -> Receipt:
@@ -519,7 +520,8 @@ class GameState(SharedState):
         refusal = self._fire(slot, SessionEvent.WINDOW_OVER)
         # A roll that overtakes an older window does not count. Otherwise a player with several
         # sessions could keep the table paused, so that the timer of that window never fires.
-        if refusal is None and not self._has_window_before(self._writable_session(slot).since_ms):
+        is_missed = refusal is None and not session.is_quick
+        if is_missed and not self._has_window_before(self.session_in(slot).since_ms):
             self.pause = replace(self.pause, automatic_rolls=self.pause.automatic_rolls + 1)
         if refusal is None or absent or is_late:
             return Receipt(ReceiptCode.DONE, (len(absent),))
@@ -586,14 +588,14 @@ class GameState(SharedState):
         self.pause = replace(self.pause, manual=0, automatic_rolls=0)
 
     def _restart_timers(self) -> None:
-        """Restart the timers of all sessions with bets, after a pause, an outage or a late `Tick`.
+        """Restart the running timers of all sessions, after a pause, an outage or a late `Tick`.
 
         Absence timers always restart. The betting window, which ends in an automatic roll, restarts
         only once per roll, unless a validator paused the table. Otherwise a player could postpone a
         roll forever, by making the table pause itself or by delaying the `Tick` operations.
         """
         for slot, session in enumerate(self.sessions):
-            if session is not None and session.layout:
+            if session is not None and session.needs_roll():
                 with_window = bool(self.pause.manual) or self.may_restart_window(session)
                 self._writable_session(slot).restart_timers(self.time_ms, with_window=with_window)
         self.pause = replace(self.pause, resumed_ms=self.time_ms)
@@ -606,7 +608,12 @@ class GameState(SharedState):
         that were restarted have ended. Waiting for just one session would not be enough, because a
         validator could alternate between pausing and rolling in a session of its own.
         """
-        if not self.pause.manual and not self._has_window_before(self.pause.resumed_ms + 1):
+        if not self._has_window_before(self.pause.resumed_ms + 1):
+            self.clear_pausers()
+
+    def clear_pausers(self) -> None:
+        """Let every validator pause the table again, unless one has paused it now."""
+        if not self.pause.manual:
             self.pause = replace(self.pause, pausers=())
 
     def _has_window_before(self, time_ms: int) -> bool:
@@ -681,6 +688,7 @@ class GameState(SharedState):
                 payment.pay_seat(session, index, self._writable_account(seat.player), rows)
         session.rolls = number
         next_board, ended = rules.advance(board, outcome)
+        ended = ended or sum(dice) in self.ending_totals(before)
         session.set_board(next_board)
         session.exposure_cache = None
         returned = self._refund_uncovered_wins(slot, payment.won, before)
@@ -689,7 +697,7 @@ class GameState(SharedState):
         assert self.is_solvent(), f"{rules.name} paid more than its declared exposure"
         if ended:
             session.end_hand()
-        self._force(slot, SessionEvent.PAID if session.layout else SessionEvent.EMPTIED)
+        self._force(slot, SessionEvent.PAID if session.needs_roll() else SessionEvent.EMPTIED)
         next_seat = session.shooter_seat()
         return RollResult(
             session=slot,

@@ -7,6 +7,7 @@ does no I/O and reads no clock. Times are monotonic, in milliseconds.
 
 import enum
 import itertools
+import re
 from collections import Counter
 from collections.abc import Callable, Collection, Container, Iterable, Mapping
 from functools import lru_cache
@@ -344,12 +345,13 @@ class Desk:
         """Return the applicant's name, with a number if a member or a waiting applicant has it.
 
         After 2 to 9, the numbers follow from the applicant's key, so that nobody can make the
-        search long by taking them.
+        search long by taking them. The number replaces one that an earlier offer has added.
         """
         name, identity = applicant.nickname, applicant.identity
         hashes = (digest("free-name", identity + n.to_bytes(8)) for n in itertools.count())
         drawn = (int.from_bytes(value) % NAME_NUMBERS for value in hashes)
-        numbered = (with_suffix(name, f" {n}") for n in itertools.chain(range(2, 10), drawn))
+        stem = re.sub(r" [0-9]+$", "", name)
+        numbered = (with_suffix(stem, f" {n}") for n in itertools.chain(range(2, 10), drawn))
         return next(
             free
             for free in itertools.chain([name], numbered)

@@ -246,7 +246,7 @@ class Epoch:
         if self.beacon is not None:
             self.beacon.delta_ms = self.engine.timing.delta_ms
             self.beacon.finalized(
-                state.beacon, now, block=block, needed=state.game.has_bets(), items=items
+                state.beacon, now, block=block, needed=state.game.needs_roll(), items=items
             )
 
     def peer_up(self, peer: int, now: Now) -> None:

@@ -235,9 +235,8 @@ class Execution:
         """
         if session is None:
             return 0
-        open_ms, betting_min_ms = time_ms - session.since_ms, self.context.params.betting_min_ms
-        needed_ms = betting_min_ms if open_ms >= betting_min_ms else SHORT_WINDOW_MS
-        needed_ms = max(needed_ms, session.crowd_ms)
+        open_ms, full_ms = time_ms - session.since_ms, session.time_to_bet_ms(self.context.params)
+        needed_ms = full_ms if open_ms >= full_ms else max(SHORT_WINDOW_MS, session.crowd_ms)
         if not 0 < needed_ms <= open_ms:
             return 0  # A close before the needed time is valid only if all players are ready.
         if session.since_ms > self.final.time_ms:
@@ -258,7 +257,7 @@ class Execution:
             assert session is not None, "a session exists until its roll is paid"
             # Until the automatic roll is due, only the shooter can close betting.
             is_called = state.time_ms < session.since_ms + session.window_ms(self.context.params)
-            if not (is_called and session.is_everyone_ready(session.dice, self.context.params)):
+            if not (is_called and session.is_everyone_ready(session.dice)):
                 times_ms[slot] = self.close_ms(session, state.time_ms)
         return times_ms
 
@@ -566,6 +565,8 @@ class _Transition:
             return self._apply_member(player, operation)
         if kind is SetPaused and not self.membership.may_approve(player):
             return Receipt(ReceiptCode.PAUSE_NEEDS_VOTE)
+        if kind is SetPaused and len(self.membership.validator_slots) == 1:
+            self.game.clear_pausers()  # The limit only keeps a validator from overruling others.
         receipt = self.game.apply(player, operation, index)
         if receipt.code and receipt.code == ReceiptCode.NO_DICE and self._is_validator_change_due():
             return Receipt(ReceiptCode.VALIDATORS_CHANGING)

@@ -765,7 +765,7 @@ class Replica:
             request = RenewEpoch(membership.epoch) if has_next_keys else None
         elif has_lost_next_keys and guard.may_vote(self.engine.view):
             request = SetVote(1)  # Any action generates or registers other keys.
-        elif not guard.floor or final.beacon.can_close() or not final.game.has_bets():
+        elif not guard.floor or final.beacon.can_close() or not final.game.needs_roll():
             return None
         elif guard.may_vote(self.engine.view):
             request = RenewEpoch(membership.epoch)

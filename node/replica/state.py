@@ -114,10 +114,10 @@ def is_validator_change_due(
 ) -> bool:
     """Return True if the validator set must change, so that the epoch has to end.
 
-    If there are open bets, or the epoch has had a roll, the change is not due until the epoch has
+    If a roll is needed, or the epoch has had a roll, the change is not due until the epoch has
     lasted its minimum duration. This limits how often changes interrupt play.
     """
-    in_play = game.has_bets() or beacon.next_roll > 0
+    in_play = game.needs_roll() or beacon.next_roll > 0
     return membership.is_change_due(time_ms, in_play=in_play)
 
 

@@ -1,6 +1,6 @@
 """The standings as the control API, the HTTP API and `bitcraps standings` report them."""
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from typing import Literal, TypeAlias
 
 import msgspec
@@ -141,6 +141,7 @@ def build_report(
     result: str = "",
     labels: Labels = NO_LABELS,
     damaged: Sequence[str] = (),
+    decided: Collection[bytes] = (),
 ) -> StandingsReport:
     """Return the standings of one game and of its group.
 
@@ -153,6 +154,7 @@ def build_report(
             current or latest game is shown.
         labels: The player's notes on whose devices are whose.
         damaged: Messages about files that were skipped.
+        decided: The identity keys for which a bet has been decided at the current table.
 
     Raises:
         OperatorError: There are no results, or `group` or `result` does not name exactly one.
@@ -191,7 +193,8 @@ def build_report(
     own = (entry for entry in by_group[group_id] if entry.source == Source.OWN)
     people = People([*own, *counting], labels, group_id)
     named = {entry.id: people.named(entry.summary) for entry in (*counting, shown)}
-    totals = standings([named[entry.id] for entry in game])
+    is_current = current is not None and current.game == shown.summary.game
+    totals = standings([named[entry.id] for entry in game], decided if is_current else ())
     aliases = dict(labels.aliases)
     new_devices = (
         NewDevice(player.identity.hex(), player.name, row.name)

@@ -35,7 +35,7 @@ from node.results.standings import (
 )
 from node.results.summary import ENTRIES_MAX, EVIDENCE_BYTES_MAX, Result, summary_id
 from node.storage.files import read_record, write_atomic
-from node.views.table import Carried
+from node.views.table import Carried, PlayerView
 
 __all__ = ["ResultStore", "Source"]
 
@@ -172,7 +172,7 @@ class ResultStore:
         return next((held for held in counts if held.summary.chain_id == chain_id), None)
 
     def carried(self, descriptor: Descriptor, chain_id: bytes) -> Carried:
-        """Return each player's total buy-in and net winnings from the other tables of this game.
+        """Return each player's totals from the other tables of this game.
 
         A game that has stopped can be continued at a new table. `descriptor` and `chain_id`
         identify such a new table, which is left out of the totals. A device gets the totals of its
@@ -192,8 +192,12 @@ class ResultStore:
         tables = [people.named(summary) for summary in sorted(summaries, key=table_order)]
         other_tables = [table for table in tables if table.chain_id != chain_id]
         totals = {
-            name_key(row.name): (row.bought_in, row.net) for row in standings(other_tables).players
-        }
+            name_key(row.name): PlayerView(
+                name=row.name, color=row.color, stack=row.stack, bought_in=row.bought_in,
+                net=row.net, is_ranked=row.place > 0, votes=False, wants_vote=False,
+            )
+            for row in standings(other_tables).players
+        }  # fmt: skip
         names = {
             player.identity: name_key(player.name) for table in tables for player in table.players
         }

@@ -23,6 +23,9 @@ confirmed it. A founder is one of the table's first validators. It is known if i
 another result that counts. One is not enough, because a single computer can rig its own dice.
 """
 
+UNRANKED_REMOVAL_VERSION = 15
+"""The first rules version in which a removed player has no place. Older games keep their wins."""
+
 
 class Source(enum.IntEnum):
     """The reason to trust a result, from the weakest to the strongest."""
@@ -266,7 +269,9 @@ class PlayerStanding(msgspec.Struct, frozen=True, kw_only=True):
             or device of the same game counts once.
         stack: `bought_in` plus `net`. In one game, that is the closing stack.
         net: The chips that the person has won, or lost if negative.
-        place: 1 plus the number of people with more `wins`, or as many and a greater `net`.
+        place: 1 plus the number of people with more `wins`, or as many and a greater `net`. In one
+            game, only those count whose bet has been decided and who have not been removed. The
+            others have place 0, and come last.
     """
 
     name: str
@@ -294,12 +299,14 @@ class Standings(msgspec.Struct, frozen=True, kw_only=True):
     """The players' totals over some games, in the order of their places.
 
     `on_hold` is the chips that belong to nobody yet, because they depend on an unsettled roll. The
-    players' net winnings (with those `omitted`), `bank` and `on_hold` add up to 0.
+    players' net winnings (with those `omitted`), `bank` and `on_hold` add up to 0. `ranked` counts
+    the players who have a place, also those omitted.
     """
 
     players: tuple[PlayerStanding, ...]
     bank: int
     on_hold: int
+    ranked: int
     omitted: Omitted | None = None
 
 
@@ -318,12 +325,13 @@ def _bettors(summaries: Sequence[Summary]) -> set[tuple[bytes, str]]:
     return bettors
 
 
-def standings(summaries: Sequence[Summary]) -> Standings:
+def standings(summaries: Sequence[Summary], decided: Collection[bytes] = ()) -> Standings:
     """Add up the results of several tables for each person, who is identified by name.
 
     Names that `name_key` treats as equal belong to one person. A table does not count for a member
     who has not played at it, nor an ended game for its spectators. `summaries` come from
-    `People.named`, in the order of play.
+    `People.named`, in the order of play. `decided` has identity keys for which a bet is known to be
+    decided, which the summary of a running table does not show for a player who is even.
     """
     rows: dict[str, PlayerStanding] = {}
     previous: dict[tuple[bytes, str], PlayerResult] = {}  # A person's last entry in each game.
@@ -350,15 +358,31 @@ def standings(summaries: Sequence[Summary]) -> Standings:
                 stack=bought_in + row.net + player.net,
                 net=row.net + player.net,
             )
+    is_excluded = {
+        name_key(player.name): player.removed and summary.rules_version >= UNRANKED_REMOVAL_VERSION
+        for summary in summaries
+        for player in summary.players
+    }
+    contenders = {
+        key
+        for (game, key), player in previous.items()
+        if ((game, key) in bettors or player.identity in decided) and not is_excluded[key]
+    }
+    others = sorted((row for key, row in rows.items() if key not in contenders), key=_best_first)
     return Standings(
-        players=_ranked(rows.values()),
+        players=(*_ranked(row for key, row in rows.items() if key in contenders), *others),
+        ranked=len(contenders),
         bank=sum(summary.bank_result for summary in summaries),
         on_hold=sum(summary.on_hold for summary in summaries),
     )
 
 
+def _best_first(row: PlayerStanding) -> tuple[int, int, str]:
+    return -row.wins, -row.net, row.name
+
+
 def _ranked(rows: Iterable[PlayerStanding]) -> tuple[PlayerStanding, ...]:
-    ranked = enumerate(sorted(rows, key=lambda row: (-row.wins, -row.net, row.name)), 1)
+    ranked = enumerate(sorted(rows, key=_best_first), 1)
     places: dict[tuple[int, int], int] = {}
     return tuple(replace(row, place=places.setdefault((row.wins, row.net), n)) for n, row in ranked)
 
@@ -372,11 +396,10 @@ def winners(games: Sequence[Sequence[Summary]]) -> list[tuple[str, ...]]:
     names = []
     for tables in games:
         totals = standings(tables)
-        bettors = _bettors(tables)
-        rows = [row for row in totals.players if (tables[0].game, name_key(row.name)) in bettors]
+        rows = totals.players[: totals.ranked]
         close = tuple(row.name for row in rows if row.net + totals.on_hold >= rows[0].net)
         is_over = tables[-1].status == Status.ENDED or tables is not games[-1]
-        is_decided = len(rows) > 1 and (len(close) == 1 or not totals.on_hold)
+        is_decided = len(_bettors(tables)) > 1 and (len(close) == 1 or not totals.on_hold)
         names.append(close if is_over and is_decided else ())
     return names
 
@@ -386,4 +409,4 @@ def group_standings(games: Sequence[Sequence[Summary]]) -> Standings:
     totals = standings([summary for tables in games for summary in tables])
     wins = Counter(name_key(name) for names in winners(games) for name in names)
     rows = (replace(row, wins=wins[name_key(row.name)]) for row in totals.players)
-    return replace(totals, players=_ranked(rows))
+    return replace(totals, players=_ranked(rows), ranked=len(totals.players))

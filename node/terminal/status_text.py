@@ -152,6 +152,8 @@ def table_notices(view: TableView) -> list[str]:
         texts.append("The table is locked: nobody can join until a voting player types `unlock`.")
     if match := view.match:
         texts.append(f"Hand {match.hand} of {match.hands}, stakes {match.stake:,}.")
+        if totals := match.ending_totals:
+            texts.append(f"The next {' or '.join(map(str, totals))} ends the match.")
     if view.minutes_left == 0:  # In a game without a board, every roll is a whole hand.
         call = "Last shooter! The game ends with this hand." if view.board else "Last roll!"
         texts.append(f"Time is up. {call}")

@@ -168,6 +168,16 @@ def turn_text(view: TableView) -> str:
         return f"You're out of chips: type `rebuy` for {view.own.rebuy:,} more."
     if view.shooter < 0:
         return f"No shooter yet: the shooter needs {view.shooter_requirement}."
+    return _quick_roll_text(view) if view.is_quick else _betting_text(view)
+
+
+def _quick_roll_text(view: TableView) -> str:
+    if view.shooter == view.me:
+        return "You're the shooter. Type `roll` in a few seconds, or the dice roll by themselves."
+    return f"{view.players[view.shooter].name} rolls again in a few seconds. You can still bet."
+
+
+def _betting_text(view: TableView) -> str:
     not_ready = [
         player.name
         for index, player in enumerate(view.players)
@@ -191,7 +201,7 @@ def turn_text(view: TableView) -> str:
                 "You're the shooter. Type `roll` when betting is done. Not ready: "
                 f"{some_names(not_ready)}."
             )
-        if not view.own.bets:
+        if not ((view.layout or view.due_ms) if view.match else view.own.bets):
             return "Place a bet, then type `roll`."
         if not view.may_shoot:
             return f"You're the shooter, but you need {view.shooter_requirement} to roll."

@@ -6,34 +6,46 @@ from collections.abc import Sequence
 
 import msgspec
 
-from node.views.table import PlayerView, TableView
+from node.views.table import TableView
 
 RAIL_PLAYERS = 16
 """The most players that fit on a screen. A table with more is a crowd."""
+_SIDES = {"pass": 1, "dont": -1}
 
 
 class Totals(msgspec.Struct, frozen=True):
     """How many players are not removed, how many are ready, and the chips on each bet by name.
 
     `betting` counts the seated players who have not said that they are done with this roll.
+    `ranked` counts those who have a rank, even if absent. At craps, `with_shooter` counts those who
+    have more on Pass than on Don't Pass, and `against_shooter` those who have less.
     """
 
     players: int = 0
     ready: int = 0
     chips: dict[str, int] = msgspec.field(default_factory=dict)
     betting: int = 0
+    ranked: int = 0
+    with_shooter: int = 0
+    against_shooter: int = 0
 
 
-def totals_of(players: Sequence[PlayerView]) -> Totals:
+def totals_of(view: TableView) -> Totals:
     """Return the totals of all players of a table."""
     chips = Counter[str]()
-    for player in players:
+    for player in view.players:
         for bet in player.bets:
             chips[bet.name] += bet.stake
-    present = [player for player in players if not (player.removed or player.is_table)]
+    present = [player for player in view.players if not (player.removed or player.is_table)]
     ready = sum(player.ready or player.stays_ready for player in present)
     betting = sum(player.seated and not player.ready for player in present)
-    return Totals(len(present), ready, dict(chips), betting)
+    sides = [sum(_SIDES.get(bet.name, 0) * bet.stake for bet in p.bets) for p in present]
+    return Totals(
+        len(present), ready, dict(chips), betting,
+        ranked=sum(player.is_ranked for player in present) + len(view.absent_players),
+        with_shooter=sum(side > 0 for side in sides),
+        against_shooter=sum(side < 0 for side in sides),
+    )  # fmt: skip
 
 
 class Rival(msgspec.Struct, frozen=True):
@@ -44,10 +56,10 @@ class Rival(msgspec.Struct, frozen=True):
 
 
 class Ranking:
-    """The players of a view by net winnings.
+    """The players of a view by net winnings. Its `absent_players` count for ranks and rivals.
 
     Attributes:
-        slots: The players who are not removed, the biggest winner first.
+        slots: The players who are not removed, the biggest winner first and the unranked last.
         is_crowd: There are more than `RAIL_PLAYERS` of them.
         shown: The slots to list, in ascending order. In a crowd, or after one has been removed,
             those are the rail (the shooter and the leaders), the computers, the viewer and the
@@ -56,10 +68,12 @@ class Ranking:
 
     def __init__(self, view: TableView) -> None:
         """Rank the players of `view`."""
-        self._players = view.players
-        members = enumerate(view.players)
-        self._losses = {slot: -p.net for slot, p in members if not (p.removed or p.is_table)}
-        self.slots = sorted(self._losses, key=self._losses.__getitem__)
+        self._players = view.players + view.absent_players
+        counted = {slot: p for slot, p in enumerate(self._players) if not (p.removed or p.is_table)}
+        self._losses = {slot: -player.net for slot, player in counted.items() if player.is_ranked}
+        self._ranked = sorted(self._losses, key=self._losses.__getitem__)
+        order = self._ranked + [slot for slot in counted if slot not in self._losses]
+        self.slots = [slot for slot in order if slot < len(view.players)]
         self.is_crowd = len(self.slots) > RAIL_PLAYERS
         self.shown: Sequence[int] = range(len(view.players))
         if self.is_crowd or sum(player.removed for player in view.players) > RAIL_PLAYERS:
@@ -73,12 +87,12 @@ class Ranking:
         """Return a player's place from 1, which equal results share; or 0 if they have none."""
         if slot not in self._losses:
             return 0
-        return 1 + bisect_left(self.slots, self._losses[slot], key=self._losses.__getitem__)
+        return 1 + bisect_left(self._ranked, self._losses[slot], key=self._losses.__getitem__)
 
     def rival(self, slot: int) -> Rival | None:
         """Return the nearest player ahead, or a leader's nearest pursuer, if there is one."""
         rank = self.rank(slot)
-        if not rank or len(self.slots) == 1:
+        if not rank or len(self._ranked) == 1:
             return None
-        other = self.slots[rank - 2] if rank > 1 else next(s for s in self.slots if s != slot)
+        other = self._ranked[rank - 2] if rank > 1 else next(s for s in self._ranked if s != slot)
         return Rival(self._players[other].name, self._losses[slot] - self._losses[other])

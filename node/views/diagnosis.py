@@ -477,7 +477,7 @@ def _unsettled_roll(status: ReplicaStatus) -> Diagnosis | None:
 def _missing_dealings(status: ReplicaStatus) -> Diagnosis | None:
     """Diagnose a table that cannot roll because too few validators have dealt dice secrets."""
     state, q = status.final, status.progress.q
-    if not state.game.has_bets() or state.beacon.can_close() or state.beacon.pending:
+    if not state.game.needs_roll() or state.beacon.can_close() or state.beacon.pending:
         return None
     lacking = tuple(
         slot

@@ -220,6 +220,7 @@ class OperationResult(msgspec.Struct, frozen=True, omit_defaults=True):
 
     `refused` is empty on success. If both fields are set, the block included the operation and
     refused it. An operation that is refused at height 0 is in no block and never will be.
+    `code` is that of the receipt, and 0 on success.
 
     The first result of a guest's recent action has its `page-action-proof`, in hexadecimal.
     """
@@ -227,13 +228,14 @@ class OperationResult(msgspec.Struct, frozen=True, omit_defaults=True):
     height: int
     refused: str
     proof: str = ""
+    code: int = 0
 
 
 def _results(
     answers: Iterable[tuple[int, Receipt]], rules: GameRules
 ) -> tuple[OperationResult, ...]:
     return tuple(
-        OperationResult(height, describe(receipt, rules) if receipt.code else "")
+        OperationResult(height, describe(receipt, rules) if receipt.code else "", code=receipt.code)
         for height, receipt in answers
     )
 

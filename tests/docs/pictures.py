@@ -107,12 +107,10 @@ class Film:
 
 def tap(phone: Page, bet: str) -> None:
     """Tap a card of the simple view, and wait until the table has taken the bet."""
-    strip = phone.locator(".outlook")
     card = phone.locator(f"#bet-{bet}:not([aria-disabled])")
     card.wait_for()
-    before = strip.text_content() or ""
     card.dispatch_event("click")
-    expect(strip).not_to_have_text(before)
+    expect(phone.locator(f"#bet-{bet} .my-chip:not(.pending)")).to_be_visible()
 
 
 def roll(app: App, phones: Mapping[str, Page]) -> State:
@@ -130,14 +128,17 @@ def roll(app: App, phones: Mapping[str, Page]) -> State:
 
 
 def film_match(app: App, screen: Page, phones: Mapping[str, Page]) -> Film:
-    """Play the match. Record a bet that Anna wins with a target set, and then the podium."""
+    """Play the match. Record a bet that Anna wins on an opening roll, and then the podium."""
     film, view = Film(screen, phones["Anna"]), app.call("table")["view"]
     while not (view["ended"] or view["match"]["is_over"]):
+        if view["match"]["is_quick"]:  # The clock makes these rolls.
+            view = app.wait_for_view(lambda after: after["rolls"] > view["rolls"])  # noqa: B023
+            continue
         if not view["board"][0]:
             for name, phone in phones.items():
                 if not any(one["name"] == name and one["bets"] for one in view["players"]):
                     tap(phone, SIDES[name])
-        if film.frames or not view["board"][0]:
+        if film.frames or view["board"][0]:
             view = roll(app, phones)
             continue
         with film.scene():

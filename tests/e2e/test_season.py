@@ -70,13 +70,16 @@ class Tally:
         self.bought_in, self.nets = Counter[str](), Counter[str]()
         self.wins, self._earlier_nets = Counter[str](), Counter[str]()
         self._earlier_games = Counter[str]()
+        self.removed: set[str] = set()
 
     def end_game(self) -> None:
         self.close_table()
         players = self.games - self._earlier_games
         nets = {name: self.nets[name] - self._earlier_nets[name] for name in players}
-        if len(nets) > 1 and any(nets.values()):
-            self.wins.update(name for name, net in nets.items() if net == max(nets.values()))
+        ranked = {name: net for name, net in nets.items() if name not in self.removed}
+        if len(ranked) > 1 and any(nets.values()):
+            self.wins.update(name for name, net in ranked.items() if net == max(ranked.values()))
+        self.removed.clear()
         self._earlier_nets, self._earlier_games = self.nets.copy(), self.games.copy()
 
     def buy_in(self, stacks: Mapping[str, int]) -> None:
@@ -291,9 +294,10 @@ def first_night(season: Season) -> None:
         season.roll()
 
     season.place_bets()  # The removal and the crash both meet one-roll bets and contract bets.
-    anna.press("Players", ".*Hugo", "Remove", "Remove", "Close")
+    anna.press("Players", ".*Hugo", "Remove$", "Remove", "Close")
     ben.press("Agree", "Remove")
     hugo.sees("removed you")
+    season.tally.removed.add("Hugo")
     hugo.page.close()
     for player in (anna, ben, carla, gina):  # Each computer has the block with the removal.
         expect(player.page.locator("#players li")).to_have_count(4)

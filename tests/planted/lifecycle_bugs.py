@@ -28,7 +28,7 @@ def _roll_refunded(patcher: Patcher) -> None:
     def value_before(rules: Any, rake_bp: int, board: Any, bets: Any, _outcome: int) -> int:
         return cash_out._value(rules, rake_bp, board, bets)
 
-    patcher.patch(cash_out, "_value_after", value_before)
+    patcher.patch(cash_out, "value_after", value_before)
 
 
 @bug("roll-repeated", rule="stopping", scenario="withhold-share", seeds=24)

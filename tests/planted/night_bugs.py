@@ -79,7 +79,7 @@ def _later_result_ignored(patcher: Patcher) -> None:
 def _first_table_uncounted(patcher: Patcher) -> None:
     """Every node's standings omit the first of several tables."""
     add_up = standings.standings
-    patcher.patch(standings, "standings", lambda tables: add_up(tables[1:] or tables))
+    patcher.patch(standings, "standings", lambda tables, *rest: add_up(tables[1:] or tables, *rest))
 
 
 @bug("guest-sees-owner", rule="phone", scenario=NIGHT, seeds=1)

@@ -66,7 +66,7 @@ def test_restored_validator_finishes_abstaining_and_deals_if_a_cheater_does_not(
     restart_from_copy(table, 3)
     wait(table, 1_000)
     first_engine = table.replicas[3].engine
-    while not table.replicas[0].final.game.has_bets():
+    while not table.replicas[0].final.game.needs_roll():
         table.play_turn(400, [0])
     wait(table, EPOCH_MS_MIN)
     assert first_engine.sign_guard.may_vote(first_engine.view)

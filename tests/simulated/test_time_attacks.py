@@ -1,6 +1,7 @@
 """One cheater of four stops nobody by its choice of block times or clocks (PROTOCOL 8, 12.5)."""
 
 import pytest
+from msgspec.structs import replace
 
 from consensus.protocol.messages import FrameType, frame
 from netsim.model.distributions import DurationDistribution
@@ -101,6 +102,15 @@ def test_backdated_window_does_not_shorten_the_time_of_a_crowd(
     send_action(table, Roll(0))
     table.run_until(lambda: bool(table.rolls))
     assert 3_800 < table.network.now_ms - opened_ms < 5_500
+
+
+def test_validator_measures_the_countdown_of_a_quick_roll_on_its_own_clock() -> None:
+    table = table_with_dice()
+    table.submit_and_wait(0, FIELD_BET)
+    execution = table.replicas[0]._epoch.execution
+    session = replace(execution.final.game.session_in(0), is_quick=True)
+    close_ms = execution.close_ms(session, session.since_ms + 5_000)
+    assert 4_800 < close_ms - table.network.clock(0).mono_ms <= 5_000
 
 
 @pytest.mark.parametrize("caller", ["the cheater", "the honest validators' timers"])

@@ -20,9 +20,9 @@ import { connect } from "./screens/table/connection.js";
 import { drawTable, updateModel } from "./screens/table/table.js";
 import * as topBar from "./screens/table/top_bar.js";
 import { TEXT } from "./texts/panels.js";
-import { keepAwake } from "./ui/cues.js";
 import { refreshSheet, toast } from "./ui/dialog.js";
 import { $, keepUntranslated, patch } from "./ui/dom.js";
+import { keepAwake } from "./ui/wake_lock.js";
 
 function draw() {
   if (!app) return;

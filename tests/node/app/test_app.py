@@ -385,6 +385,7 @@ def test_encrypted_key_without_a_terminal_still_allows_practice(start_app: Start
 
     app.call("app/practice", {"nickname": "Anna"})
     assert app.wait_for_stage("table")["practice"]
+    assert app.call("table")["view"]["match"]["hands"] == 5
     names = {player["name"] for player in app.call("table")["view"]["players"]}
     assert names == {"Anna", "Ben (bot)", "Carla (bot)", "Dmitri (bot)"}
     home = app.call("app/home", {})

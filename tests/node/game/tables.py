@@ -198,7 +198,7 @@ class GameHarness:
             assert rebuilt_session.seat_of == session.seat_of
             assert rebuilt_session.players == session.players
             assert rebuilt_session.sets == session.sets
-            assert (session.layout == 0) == (session.phase == Phase.OPEN)
+            assert session.needs_roll() != (session.phase == Phase.OPEN)
 
     def expect_ok(self, *actions: tuple[int, Operation], ms: int = 1_000) -> list[tuple[int, ...]]:
         """Run a block whose operations must all succeed, and return their receipt values."""

@@ -1,12 +1,16 @@
 """The time to bet grows with the number of seated players (PROTOCOL 12.4)."""
 
 import pytest
+from msgspec.structs import replace
 
 from node.game.craps.bets import CrapsBet
+from node.game.craps.dice import outcome_of
 from node.game.operations import STAY_READY, Leave, Operation, PlaceBet, Ready, Roll, Sit, Tick
 from node.game.params import PLAYERS_MAX, GameParams
 from node.game.receipts import Receipt, ReceiptCode
 from node.game.state import GameState
+from tests.node.game.real_games import MATCH
+from tests.node.game.tables import seed_for
 
 PARAMS = GameParams(betting_min_ms=500, betting_max_ms=6_000)
 
@@ -30,9 +34,9 @@ def table_of(players: int, params: GameParams = PARAMS) -> GameState:
 
 @pytest.mark.parametrize(
     ("players", "roll_ms", "tick_ms"),
-    [(159, 500, 6_000), (160, 1_000, 6_000), (1_200, 7_000, 7_000), (PLAYERS_MAX, 30_000, 30_000)],
+    [(99, 500, 6_000), (100, 1_000, 6_000), (750, 7_000, 7_000), (PLAYERS_MAX, 30_000, 30_000)],
 )
-def test_crowd_gets_a_second_for_160_players(players: int, roll_ms: int, tick_ms: int) -> None:
+def test_crowd_gets_a_second_for_100_players(players: int, roll_ms: int, tick_ms: int) -> None:
     state = table_of(players)
     assert run(state, 0, Roll(0), 0) == Receipt(ReceiptCode.TOO_EARLY, (roll_ms,))
     assert run(state, tick_ms - 1, Tick(0), 1) == Receipt(ReceiptCode.NOT_DUE, (1,))
@@ -41,8 +45,8 @@ def test_crowd_gets_a_second_for_160_players(players: int, roll_ms: int, tick_ms
 
 
 def test_players_who_leave_shorten_only_the_next_window() -> None:
-    state = table_of(480)
-    run(state, 0, Leave(0), *range(160, 480))
+    state = table_of(300)
+    run(state, 0, Leave(0), *range(100, 300))
     state = GameState.from_leaves(PARAMS, state.leaves())
     assert run(state, 2_999, Roll(0), 0).code == ReceiptCode.TOO_EARLY
     assert not run(state, 3_000, Roll(0), 0).code
@@ -51,8 +55,17 @@ def test_players_who_leave_shorten_only_the_next_window() -> None:
 
 
 def test_crowd_that_stays_ready_keeps_its_time_unless_all_are_ready() -> None:
-    state = table_of(800, GameParams())
-    run(state, 0, Ready(0, STAY_READY), *range(800))
+    state = table_of(500, GameParams())
+    run(state, 0, Ready(0, STAY_READY), *range(500))
     assert run(state, 0, Roll(0), 0) == Receipt(ReceiptCode.TOO_EARLY, (5_000,))
-    run(state, 0, Ready(0), *range(800))
+    run(state, 0, Ready(0), *range(500))
     assert not run(state, 0, Roll(0), 0).code
+
+
+def test_crowd_keeps_its_time_before_a_quick_roll() -> None:
+    state = table_of(900, replace(MATCH, betting_min_ms=0))
+    for second_die in 3, 4:
+        run(state, state.time_ms + 9_000, Roll(0), 0)
+        state.settle(0, seed_for(state, 0, outcome_of(1, second_die)))
+    assert run(state, state.time_ms, Roll(0), 0) == Receipt(ReceiptCode.TOO_EARLY, (9_000,))
+    assert run(state, state.time_ms, Tick(0), 0) == Receipt(ReceiptCode.NOT_DUE, (12_000,))

@@ -129,7 +129,7 @@ def test_last_hand_outlasts_a_win_that_empties_the_layout_for_one_betting_window
     game = timed_game()
     run_out(game)
     game.roll(RIDE_WINS)
-    assert not game.state.has_bets()
+    assert not game.state.needs_roll()
     game.expect_ok((0, SetPaused(1)))
     game.expect_ok((0, SetPaused(0)), ms=HOUR_MS)
     game.run_block(ms=WINDOW_MS - 1)

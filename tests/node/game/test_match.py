@@ -15,10 +15,10 @@ from node.game.receipts import ReceiptCode
 from node.game.registry import CRAPS, GAMES, SICBO, encode_choice, validate_params
 from node.game.state import GameState
 from tests.node.game.real_games import MATCH
-from tests.node.game.tables import GameHarness, seed_for
+from tests.node.game.tables import GameHarness, seed_for, sitting_out
 
 PASS, FIELD, PLACE = CrapsBet.PASS, CrapsBet.FIELD, CrapsBet.PLACE
-FOUR, SEVEN = outcome_of(1, 3), outcome_of(3, 4)
+FOUR, FIVE, SEVEN = outcome_of(1, 3), outcome_of(2, 3), outcome_of(3, 4)
 OFF = 2
 
 
@@ -39,6 +39,107 @@ def lose_hand(game: GameHarness, chips: int) -> None:
     game.bet(0, PASS, chips)
     game.roll(FOUR)
     game.roll(SEVEN)
+
+
+def watch(game: GameHarness, outcome: int, ms: int) -> None:
+    """Let the clock roll, which it must do after exactly `ms`."""
+    assert game.expect_refusal(0, op.Tick(0), ms=ms - 1).code == ReceiptCode.NOT_DUE
+    game.expect_ok((0, op.Tick(0)), ms=1)
+    game.run_block(outcomes=[(0, outcome)])
+
+
+def before_quick_roll() -> GameHarness:
+    game = start(betting_min_ms=15_000)
+    game.bet(0, PASS, 10)
+    game.roll(FOUR, ms=15_000)
+    game.roll(FIVE)
+    return game
+
+
+def test_dice_go_round_whoever_bets() -> None:
+    game = start()
+    for shooter, stake in (0, 10), (1, 20), (0, 40):
+        assert game.state.shooter(0) == shooter
+        game.bet(1 - shooter, PASS, stake)
+        assert game.roll(FOUR).shooter == game.roll(SEVEN).shooter == (shooter,)
+
+
+def test_shooter_who_missed_a_roll_does_not_take_the_dice_back_by_betting() -> None:
+    game = start()
+    game.bet(1, PASS, 10)
+    watch(game, SEVEN, 30_000)
+    assert game.state.shooter(0) == 1
+    game.bet(0, PASS, 10)
+    assert game.state.shooter(0) == 1
+
+
+@pytest.mark.parametrize(("hands", "quick_ms"), [(5, 8_000), (0, 30_000)])
+def test_only_a_match_is_quick_and_only_while_its_point_stays_on(hands: int, quick_ms: int) -> None:
+    game = start(hands=hands)
+    game.bet(0, PASS, 10)
+    for outcome, ms in (FOUR, 30_000), (FIVE, quick_ms), (FIVE, quick_ms), (FOUR, 30_000):
+        game.roll(outcome)
+        assert game.session().window_ms(game.state.params) == ms
+
+
+@pytest.mark.parametrize("first", [op.PlaceBet(0, PLACE, 5, 10), op.Ready(0, op.STAY_READY)])
+def test_countdown_is_fixed_and_a_bet_at_its_end_counts(first: op.Operation) -> None:
+    game = before_quick_roll()
+    game.expect_ok((1, first), ms=0)
+    assert game.expect_refusal(0, op.Roll(0), ms=4_999).values == (1,)
+    game.expect_ok((1, op.PlaceBet(0, FIELD, 0, 10)), (0, op.Roll(0)), ms=1)
+    game.run_block(outcomes=[(0, FOUR)])
+    assert [row.profit for row in game.results[-1].bets if row.player == 1] == [10]
+
+
+@pytest.mark.parametrize(
+    "operations",
+    [
+        (op.TakeDown(0, CrapsBet.DONT_PASS, 0),),
+        (op.TakeDown(0, CrapsBet.DONT_PASS, 0), op.PlaceBet(0, FIELD, 0, 10)),
+        (op.Leave(0),),
+    ],
+)
+@pytest.mark.parametrize(("rolls", "window_ms"), [((FOUR,), 30_000), ((FOUR, FIVE), 8_000)])
+def test_removing_the_only_bet_does_not_put_off_a_roll_for_the_point(
+    operations: tuple[op.Operation, ...], rolls: tuple[int, ...], window_ms: int
+) -> None:
+    game = start(hands=1)
+    game.bet(1, CrapsBet.DONT_PASS, 10)
+    for outcome in rolls:
+        game.roll(outcome)
+    game.expect_ok(*((1, operation) for operation in operations), ms=4_000)
+    assert game.state.due() == (game.state.time_ms + window_ms - 4_000, 0)
+    watch(game, FIVE, window_ms - 4_000)
+    watch(game, SEVEN, 8_000)
+    assert (is_over(game), game.state.due()) == (True, None)
+
+
+def test_watching_costs_nothing_but_an_abandoned_match_pauses() -> None:
+    game = before_quick_roll()
+    game.expect_ok((1, op.PlaceBet(0, PLACE, 6, 12)), ms=0)
+    for _ in range(MATCH.absent_ms // 8_000):
+        watch(game, FIVE, 8_000)
+    watch(game, FOUR, 8_000)
+    assert (sitting_out(game), game.state.seated_in(1), game.state.shooter(0)) == ([], 0, 0)
+    for _ in range(2):
+        watch(game, FIVE, 30_000)
+    assert game.state.pause.is_paused
+
+
+@pytest.mark.parametrize("outcome", [FOUR, SEVEN])
+def test_only_the_last_hand_ends_with_its_first_point(outcome: int) -> None:
+    game = start(length_played=3)
+    for ending, rolls in ((), (FOUR,)), ((), (SEVEN,)), ((4, 7), (FIVE, outcome)):
+        game.bet(0, FIELD, 100)
+        game.roll(SEVEN)
+        game.bet(0, PASS, 100)
+        assert game.state.ending_totals(game.session()) == ()
+        game.roll(FOUR)
+        for each in rolls:
+            assert (game.state.ending_totals(game.session()), is_over(game)) == (ending, False)
+            game.roll(each)
+    assert is_over(game)
 
 
 def test_bets_are_one_to_three_stakes_until_the_last_seven_out() -> None:

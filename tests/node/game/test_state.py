@@ -226,7 +226,7 @@ def test_state_rebuilt_from_its_merkle_leaves_behaves_like_the_original() -> Non
     leaves = msgspec.msgpack.decode(msgspec.msgpack.encode(game.state.leaves()), type=GameLeaves)
     rebuilt = GameState.from_leaves(SHORT_TIMERS, leaves, GAMES)
     assert roots(rebuilt) == roots(game.state)
-    assert (rebuilt.due(), rebuilt.has_bets()) == (game.state.due(), game.state.has_bets())
+    assert (rebuilt.due(), rebuilt.needs_roll()) == (game.state.due(), game.state.needs_roll())
     states = [game.state.fork(), rebuilt.fork()]
     outcomes = []
     for state in states:
@@ -307,9 +307,9 @@ def test_state_leaves_with_an_impossible_seat_fail_to_decode(player: int) -> Non
 
 def test_has_bets_is_true_only_after_a_bet_is_placed() -> None:
     game = GameHarness().open_session(0)
-    assert not game.state.has_bets()
+    assert not game.state.needs_roll()
     game.bet(0, FIELD, 1)
-    assert game.state.has_bets()
+    assert game.state.needs_roll()
 
 
 def test_next_due_time_is_the_earliest_timer_of_all_sessions() -> None:

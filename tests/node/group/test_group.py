@@ -103,8 +103,10 @@ async def test_continue_carries_the_hand_and_play_again_starts_over(tmp_path: Pa
         await start(ann, bob)
         rules, first = valid_rules(PARAMS.rules), (await ann.control.view()).match
         await ann.control.submit((Sit(0),))
-        while (view := await ann.control.wait_for_view(lambda view: view.betting)).match == first:
+        view = await ann.control.wait_for_view(lambda view: view.betting)
+        while view.match and view.match.hand == 1:
             await ann.control.submit(operations_of(("pass 2", "roll"), view, rules))
+            view = await ann.control.wait_for_view(lambda view: view.betting)
         old = await end_game(ann, bob)
         await ann.control.call(NextGame())
         await bob.agree()

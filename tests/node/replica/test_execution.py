@@ -58,6 +58,7 @@ from node.replica.mempool import (
     sign_action,
 )
 from node.replica.state import ChainContext, genesis_state, open_epoch
+from node.views.table import PlayerViews
 from tests.node.replica.memberships import CHAIN, signed_join
 
 PLAYERS = 16
@@ -357,6 +358,15 @@ def test_admitting_a_member_is_refused_if_table_closed_sender_non_voting_or_requ
     assert receipt.code == code
 
 
+@pytest.mark.parametrize(("validators", "code"), [(1, 0), (2, ReceiptCode.PAUSE_USED)])
+def test_only_a_sole_validator_can_pause_twice_before_a_roll(validators: int, code: int) -> None:
+    validator, leader = (ExecutionHarness(validators) for _ in range(2))
+    pauses = sign_action(KEYS[0], CHAIN, 0, 1, [SetPaused(1), SetPaused(0), SetPaused(1)])
+    assert validator.execute(*leader.build(pauses)) is None
+    [(_, _, receipts)] = validator.execution.final.result.actions
+    assert [receipt.code for receipt in receipts] == [0, 0, code]
+
+
 @pytest.mark.parametrize(
     ("player", "code"), [(2, ReceiptCode.DONE), (3, ReceiptCode.PAUSE_NEEDS_VOTE)]
 )
@@ -530,6 +540,17 @@ def test_approval_by_request_id_counts_only_for_that_role_and_name_of_the_key(
     membership = validator.execution.final.membership
     assert (membership.members[5].guest, membership.members[5].nickname) == (1, "bob")
     assert not membership.join_requests
+
+
+def test_restored_seat_takes_over_the_rank_and_the_net_of_the_old_one() -> None:
+    validator = ExecutionHarness(1)
+    assert validator.apply(0, Admit(signed_join(b"old")[1], 777, ())) == ReceiptCode.DONE
+    host, guest = validator.execution.final.game.accounts
+    host.chips, guest.chips = host.chips - 50, guest.chips + 50
+    assert validator.apply(0, Admit(signed_join(b"new")[1], 0, (1,))) == ReceiptCode.DONE
+    final = validator.execution.final
+    _, old, new = PlayerViews().build(final.game, None, "abb", final.membership)
+    assert (old.is_ranked, new.is_ranked, new.bought_in, new.net) == (False, True, 777, 50)
 
 
 def test_restored_seat_waits_for_a_closed_roll_and_keeps_the_number_of_rebuys() -> None:

@@ -26,6 +26,7 @@ from tests.node.results.summaries import key_of, report_of, result_of
 @pytest.mark.slow
 def test_phone_gets_the_leaders_and_its_own_row_and_chart(tmp_path: Path) -> None:
     store, nets = ResultStore(tmp_path, b""), {f"P{n}": n - 4_000 for n in range(PLAYERS_MAX)}
+    nets["P4000"] = 1  # A net of 0 would have no place.
     assert store.add(result_of("fair", nets, buy_ins=dict.fromkeys(nets, 4_000)), Source.OWN)
     history = GameHistory(
         height=1, rolls=SAMPLES_MAX, dice=2, samples=[(*nets.values(),)] * (SAMPLES_MAX - 1),

@@ -30,6 +30,7 @@ from node.results.summary import Result
 from node.storage.config import DataDir
 from node.storage.keystore import Keys
 from node.storage.table_file import Table, member_of, sign_join
+from node.views.crowd import Ranking, Rival
 from node.views.table import TableView
 from tests.node.group.stored_groups import BUY_IN, KEYS, identity, running_group
 from tests.node.nodes import run_node, submit_all, table_after, until
@@ -108,7 +109,10 @@ async def test_continued_game_has_one_score_and_one_limit_on_rebuys(tmp_path: Pa
             second = await table_after(first, nodes[0])
             assert await table_after(first, nodes[1]) == second
             await anna.wait_for_view(lambda view: view.own.seated)
+            view = await anna.view()
+            assert Ranking(view).rival(view.me) == Rival(GINA, 0), "she counts while absent"
             await admit_gina(clients, second)
+            assert (await anna.view()).absent_players == ()
             await submit_all(anna, *WINNING_BETS)
             height = (await roll(nodes[0])).height
             for client in clients:

@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from node.results.standings import group_standings, standings, winners
 from node.results.summary import NO_COLOR, Status
-from tests.node.results.summaries import result_of
+from tests.node.results.summaries import key_of, result_of
 
 
 @pytest.mark.parametrize(
@@ -44,3 +44,27 @@ def test_spectator_of_a_continued_game_does_not_beat_those_who_lost(last_net: in
     tables = [stalled, replace(last, status=Status.ENDED, players=(ann, cy))]
     assert [row.name for row in standings(tables).players] == ["Ann", "Ben"]
     assert winners([[stalled], tables]) == [("Ann",), ("Ann",)]
+
+
+def test_removed_player_has_no_place_but_a_restored_seat_keeps_it() -> None:
+    game = result_of("friday", {"Ann": 90, "Ben": 5, "Cy": -5, "Ben/phone": 0}).summary
+    ann, ben, cy, phone = game.players
+    players = replace(ann, removed=1), replace(ben, removed=1), cy, replace(phone, color=NO_COLOR)
+    game = replace(game, status=Status.ENDED, players=players, rules_version=15)
+    rows = standings([game]).players
+    assert [(row.place, row.name) for row in rows] == [(1, "Ben"), (2, "Cy"), (0, "Ann")]
+    assert winners([[game]]) == [("Ben",)]
+
+
+@pytest.mark.parametrize(("version", "removed"), [(14, "Ann"), (14, "Ben"), (15, "Ben")])
+def test_win_survives_an_update_and_the_removal_of_the_loser(version: int, removed: str) -> None:
+    game = result_of("friday", {"Ann": 90, "Ben": 5}).summary
+    players = tuple(replace(each, removed=int(each.name == removed)) for each in game.players)
+    game = replace(game, status=Status.ENDED, players=players, rules_version=version)
+    assert winners([[game]]) == [("Ann",)]
+
+
+def test_running_game_ranks_a_player_who_is_even_but_not_a_latecomer() -> None:
+    game = result_of("friday", {"Ann": 0, "Ben": 0, "Cy": -5}).summary
+    rows = standings([game], decided={key_of("Ben")}).players
+    assert [(row.place, row.name) for row in rows] == [(1, "Ben"), (2, "Cy"), (0, "Ann")]

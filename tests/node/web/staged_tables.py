@@ -84,12 +84,13 @@ def player(name: str, net: int, stakes: dict[str, int]) -> PlayerView:
     bets = []
     for bet, stake in stakes.items():
         word, _, number = bet.partition(" ")
-        kind, _ = BET_KEYS.get(bet) or BET_KEYS[word]
-        bets.append(BetView(kind=kind, number=int(number or 0), name=bet, stake=stake))
+        kind, own_number = BET_KEYS.get(bet) or BET_KEYS[word]
+        bets.append(BetView(kind=kind, number=int(number or own_number), name=bet, stake=stake))
     stack = 10_000 + net - sum(stakes.values())
     return PlayerView(
-        name=name, stack=stack, seated=True, bought_in=10_000, net=net, bets=tuple(bets)
-    )
+        name=name, stack=stack, seated=True, bought_in=10_000, net=net, bets=tuple(bets),
+        is_ranked=True,
+    )  # fmt: skip
 
 
 def rolls(*dice: tuple[int, ...], payouts: tuple[PayoutView, ...] = ()) -> tuple[RollView, ...]:
@@ -191,5 +192,5 @@ def show_table(show: Open, view: TableView, query: str = "") -> Page:
     event = msgspec.json.encode(part.document | {"seat": part.seat(view.me)})
     page = show(AppState(), query=query)
     page.evaluate("(json) => sendEvent('table', json)", event.decode())
-    page.locator("#players li").first.wait_for()
+    page.locator("#players li").first.wait_for(state="attached")
     return page

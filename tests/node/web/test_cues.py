@@ -11,13 +11,15 @@ pytestmark = pytest.mark.extended
 
 STATIC = resources.files("node.web") / "static"
 PAGE_HTML = '<!doctype html><script type="module" src="page.js"></script><body></body>'
+POLICY = {"Content-Security-Policy": "default-src 'none'; script-src 'self'"}
 PAGE_JS = """
 import * as cues from "./ui/cues.js";
 import { h, patch } from "./ui/dom.js";
+import { keepAwake } from "./ui/wake_lock.js";
 import { onRedraw, redraw } from "./lib/store.js";
 
 // Record the calls to browser functions whose effects a test cannot observe.
-Object.assign(window, { cues, vibrations: [], sounds: [], locks: [] });
+Object.assign(window, { cues, keepAwake, vibrations: [], sounds: [], locks: [] });
 navigator.vibrate = (pattern) => vibrations.push(pattern);
 const start = AudioScheduledSourceNode.prototype.start;
 AudioScheduledSourceNode.prototype.start = function (at) {
@@ -55,7 +57,7 @@ def open_page(browser: Browser) -> Iterator[Open]:
     def serve(route: Route) -> None:
         name = urlsplit(route.request.url).path.strip("/")
         if not name:
-            route.fulfill(body=PAGE_HTML, content_type="text/html")
+            route.fulfill(body=PAGE_HTML, content_type="text/html", headers=POLICY)
         else:
             body = PAGE_JS if name == "page.js" else (STATIC / name).read_text("utf-8")
             route.fulfill(body=body, content_type="text/javascript")
@@ -74,7 +76,21 @@ def open_page(browser: Browser) -> Iterator[Open]:
 
 def test_every_cue_is_audible_does_not_clip_and_lasts_at_most_a_second(open_page: Open) -> None:
     rendered = open_page().evaluate(RENDER_JS)
-    assert rendered.keys() == {"bet", "tick", "turn", "throw", "roll", "win", "sevenOut", "request"}
+    assert rendered.keys() == {
+        "newHand",
+        "lastHand",
+        "newLeader",
+        "finale",
+        "bet",
+        "tick",
+        "turn",
+        "throw",
+        "roll",
+        "win",
+        "sevenOut",
+        "fanfare",
+        "request",
+    }
     for name, (peak, seconds) in rendered.items():
         assert 0.05 < peak < 1, name
         assert seconds <= 1, name
@@ -96,7 +112,6 @@ def test_phone_vibrates_but_is_silent_until_the_sound_is_turned_on(open_page: Op
     assert page.evaluate("cues.cue('sevenOut'), [vibrations, sounds]") == [[[200]], []]
     page.get_by_role("button", name="Sound", pressed=False).tap()
     page.wait_for_function(IS_AUDIBLE_JS)
-    page.evaluate("cues.keepAwake(true)")  # Plain HTTP has no wake lock, which is not an error.
 
 
 def test_wake_lock_is_held_once_renewed_when_the_page_reappears_and_released(
@@ -104,9 +119,22 @@ def test_wake_lock_is_held_once_renewed_when_the_page_reappears_and_released(
 ) -> None:
     page = open_page()
     held = "locks.map((lock) => !lock.off)"
-    page.evaluate("cues.keepAwake(true), cues.keepAwake(true)")
+    page.evaluate("keepAwake(true), keepAwake(true)")
     assert page.evaluate(held) == [True]
     page.evaluate("document.dispatchEvent(new Event('visibilitychange'))")
     assert page.evaluate(held) == [False, True]
-    page.evaluate("cues.keepAwake(false)")
+    page.evaluate("keepAwake(false)")
     assert page.evaluate(held) == [False, False]
+
+
+def test_phone_on_plain_http_plays_a_video_and_restarts_it_at_a_tap(open_page: Open) -> None:
+    page = open_page("table.example", is_phone=True)
+    video = page.locator("video")
+    page.evaluate("keepAwake(true), document.dispatchEvent(new Event('visibilitychange'))")
+    expect(video).to_have_js_property("videoWidth", 16)
+    expect(video).to_have_js_property("paused", value=False)
+    video.evaluate("(video) => video.pause()")
+    page.get_by_role("button", name="Bet").tap()
+    expect(video).to_have_js_property("paused", value=False)
+    page.evaluate("keepAwake(false)")
+    expect(video).to_have_count(0)

@@ -1,4 +1,4 @@
-"""The suspense on the big screen, and the screen at the end of a game."""
+"""The screen at the end of a game."""
 
 import re
 from collections.abc import Callable, Mapping
@@ -12,93 +12,26 @@ from node.results.game_report import Excerpts, build_game_report
 from node.results.report import NewDevice, build_report
 from node.results.summary import Status
 from node.views.history import GameHistory, Hand
-from node.views.needs import needs_of
-from node.views.table import MatchView, TableView
+from node.web.app_state import AppState
 from node.web.feed import game_page_state
 from tests.node.results.summaries import key_of, result_of
 from tests.node.view_fixtures import RULES
 from tests.node.web.accessibility import assert_accessible
 from tests.node.web.apps import UNTIMED_RULES, App
 from tests.node.web.conftest import Visit, play_one_roll
-from tests.node.web.layout import HIDDEN_JS, SMALL
+from tests.node.web.layout import SMALL
 from tests.node.web.pages import shows
 from tests.node.web.phones import ask_for_seat
 from tests.node.web.staged_tables import (
-    DICE,
     FULL_TABLE,
     Open,
-    player,
-    rolls,
-    send,
     send_event,
     show,
-    show_table,
-    table_of,
 )
 
 __all__ = ["show"]
 
 pytestmark = [pytest.mark.extended, pytest.mark.slow]
-
-BIG = "?view=big-screen"
-THIRD_HAND = MatchView(hand=3, hands=5, stake=40, next_stake=60)
-MATCH = replace(
-    FULL_TABLE,
-    match=THIRD_HAND,
-    shooter=0,
-    players=(
-        player("Anna", 20, {"pass": 40}),
-        player("Ben", 90, {"dont": 80}),
-        player("Carla", -30, {"field": 40}),
-    ),
-    recent_rolls=rolls(*DICE),
-)
-NEW_HAND = replace(MATCH, board=RULES.opening_board(), rolls=8, recent_rolls=rolls(*DICE, (3, 4)))
-
-
-def test_big_screen_shows_who_needs_which_number_and_the_ranking_after_a_hand(show: Open) -> None:
-    page = show(MATCH, query=BIG)
-    rows = page.locator(".needs li")
-    expect(rows.first.locator("div b")).to_have_text(["2", "12"])
-    expect(rows.last.locator("> *")).to_have_text(["7", "Ben+80", "Anna\u221240", "Carla\u221240"])
-    expect(page.locator(".podium")).to_have_count(0)
-    send(page, NEW_HAND)
-    expect(page.locator("#felt h2")).to_have_text("Hand 3 of 5, stakes 40")
-    expect(page.locator(".podium strong")).to_have_text(["Ben", "Anna", "Carla"])
-    assert page.evaluate(HIDDEN_JS) == []
-    assert_accessible(page)
-
-
-def test_big_screen_of_a_match_uses_plain_words(show: Open) -> None:
-    level = (player("Anna", 0, {}), player("Ben", 0, {}))
-    page = show(replace(NEW_HAND, players=level), query=BIG)
-    expect(page.locator("#meaning")).to_have_text("7 first: the shooter loses")
-    expect(page.get_by_role("list", name="How to play")).to_be_in_viewport(ratio=1)
-    assert_accessible(page)
-    send(page, replace(NEW_HAND, match=replace(THIRD_HAND, is_over=True)))
-    expect(page.locator("#headline")).to_contain_text("the match!")
-
-
-def test_big_screen_on_a_small_projector_gives_each_player_a_row(show: Open) -> None:
-    page = show(MATCH, query=BIG)
-    page.set_viewport_size({"width": 1024, "height": 768})
-    tops = page.locator("#players li").evaluate_all("(rows) => rows.map((row) => row.offsetTop)")
-    assert len(set(tops)) == len(MATCH.players)
-
-
-def match_of(size: int) -> TableView:
-    view = table_of(size, me=0)
-    players = (replace(one, bets=MATCH.players[n % 3].bets) for n, one in enumerate(view.players))
-    return replace(view, match=THIRD_HAND, players=tuple(players))
-
-
-def test_big_screen_of_a_crowd_shows_what_the_leaders_need(show: Open) -> None:
-    small, full = match_of(30), match_of(1_000)
-    assert needs_of(RULES, full) == needs_of(RULES, small)
-    page = show_table(show, full, BIG)
-    expect(page.locator("#felt")).to_contain_text("What the leaders need")
-    expect(page.locator(".needs li:has(.on) p").first).to_have_text("Anna 0+40")
-    assert page.evaluate(HIDDEN_JS) == []
 
 
 def show_ending(page: Page, nets: Mapping[str, int], *new_devices: NewDevice) -> Page:
@@ -114,7 +47,7 @@ def show_ending(page: Page, nets: Mapping[str, int], *new_devices: NewDevice) ->
     page.evaluate(script, msgspec.json.encode(report).decode())
     view = replace(ENDING, ended=True)
     send_event(page, "table", game_page_state(RULES, view))
-    page.locator(".leaders").wait_for()
+    page.locator(".summary").wait_for()
     return page
 
 
@@ -152,6 +85,21 @@ def test_winner_is_revealed_last_unless_motion_is_reduced(show: Open) -> None:
     assert third < second < first <= headline
 
 
+@pytest.mark.parametrize("saw_the_end", [True, False], ids=["live", "reloaded"])
+def test_only_a_page_that_saw_the_end_reveals_the_podium(show: Open, saw_the_end: bool) -> None:
+    page = show(ENDING if saw_the_end else AppState())
+    page.keyboard.press("a")  # A page that nobody has touched may not vibrate.
+    page.evaluate("() => { navigator.vibrate = (pattern) => vibrations.push(pattern.at(-1)); }")
+    for _ in range(2):
+        show_ending(page, {"Anna": 9, "Ben": 5})
+    page.evaluate("new Promise((resolve) => setTimeout(resolve, 1))")  # Timers fire in order.
+    assert page.evaluate("vibrations").count(250) == saw_the_end
+    page.emulate_media(reduced_motion="no-preference")
+    expect(page.locator(".place-1")).to_have_css(
+        "animation-name", "rise" if saw_the_end else "none"
+    )
+
+
 def test_ending_offers_to_merge_the_row_of_a_new_device(show: Open) -> None:
     page = show_ending(show(ENDING), {"Anna": 9}, NewDevice("ab", "Gina", "Gina (ab)"))
     expect(page.get_by_role("button", name="Count as Gina")).to_be_in_viewport()
@@ -171,6 +119,7 @@ def test_phone_saves_the_picture_and_a_newcomer_gets_into_the_next_game(
         play_one_roll(anna.link, phone)
     anna.call("operations", {"op": "end_game"})
     expect(phone.locator(".mine")).to_contain_text("1st of 1")  # Anna has only watched.
+    expect(phone.locator("#results .join-code")).to_have_count(0)
     phone.get_by_role("button", name="Picture").click()
     picture = phone.get_by_role("img", name="Ben played alone.")
     expect(picture).to_have_js_property("naturalWidth", 1080)

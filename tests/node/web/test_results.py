@@ -162,12 +162,15 @@ def test_stored_game_is_shown_and_a_missed_one_counts_once_confirmed(
 def test_summary_gives_the_viewers_place_and_names_a_tie(
     static_page: Page, nets: tuple[int, ...], text: str
 ) -> None:
-    ranking = [{"name": NAMES[n], "net": net, "isMe": n == 1} for n, net in enumerate(nets)]
+    ranking = [
+        {"name": NAMES[n], "net": net, "place": nets.index(net) + 1, "isMe": n == 1}
+        for n, net in enumerate(nets)
+    ]
     script = """async (ranking) => {
         const { summary } = await import('/panels/report/sections.js');
         const { patch } = await import('/ui/dom.js');
         const parent = document.createElement('div');
-        patch(parent, summary('Friday', null, ranking, 'final', 0));
+        patch(parent, summary('Friday', null, ranking, 'final', 0, ranking.length));
         return parent.textContent;
     }"""
     assert text in static_page.evaluate(script, ranking)
@@ -186,13 +189,15 @@ def test_summary_gives_the_viewers_place_and_names_a_tie(
 def test_summary_names_the_best_player_and_never_the_bank(
     static_page: Page, bankrolls: list[list[int]], text: str
 ) -> None:
-    ranking = [{"name": NAMES[n], "net": nets[-1], "row": n} for n, nets in enumerate(bankrolls)]
+    ranking = [
+        {"name": NAMES[n], "net": nets[-1], "place": n + 1} for n, nets in enumerate(bankrolls)
+    ]
     charts = {"rolls": 2, "gaps": [], "bankrolls": bankrolls}
     script = """async ([charts, ranking]) => {
         const { summary } = await import('/panels/report/sections.js');
         const { patch } = await import('/ui/dom.js');
         const parent = document.createElement('div');
-        patch(parent, summary('Friday', charts, ranking, 'final', 0));
+        patch(parent, summary('Friday', charts, ranking, 'final', 0, ranking.length));
         return parent.querySelector('h1').textContent;
     }"""
     assert static_page.evaluate(script, [charts, ranking]) == text
@@ -209,12 +214,15 @@ def test_summary_names_the_best_player_and_never_the_bank(
 def test_summary_names_no_leader_or_place_that_chips_on_hold_could_change(
     static_page: Page, on_hold: int, text: str
 ) -> None:
-    ranking = [{"name": "Anna", "net": -5, "isMe": True}, {"name": "Ben", "net": -500}]
+    ranking = [
+        {"name": "Anna", "net": -5, "place": 1, "isMe": True},
+        {"name": "Ben", "net": -500, "place": 2},
+    ]
     script = """async ([ranking, onHold]) => {
         const { summary } = await import('/panels/report/sections.js');
         const { patch } = await import('/ui/dom.js');
         const parent = document.createElement('div');
-        patch(parent, summary('Friday', null, ranking, 'open', onHold));
+        patch(parent, summary('Friday', null, ranking, 'open', onHold, ranking.length));
         return parent.textContent;
     }"""
     assert text in static_page.evaluate(script, [ranking, on_hold])
@@ -240,7 +248,7 @@ def test_crowd_is_shown_as_its_leaders_and_a_new_device_is_merged_by_one_click(
         page.route(pattern, partial(answer_from_files, data_dir))
     page.evaluate(f"{RESULTS}.then((results) => results.openResult('{saved.chain_id}'))")
     sheet = page.get_by_role("dialog")
-    for text in ("212th of 1,000", "987 others"):
+    for text in ("212th of 999", "987 others"):  # Guest 0 has no place.
         expect(sheet).to_contain_text(text)
     assert_accessible(page)
     sheet.get_by_role("button", name="Count as Gina").click()

@@ -9,8 +9,10 @@ from playwright.sync_api import Page, expect
 
 from node.game.craps.option_format import read_kinds
 from node.game.craps.params import CrapsParams
+from node.game.craps.refusals import CrapsRefusal
 from node.game.craps.rules import CrapsRules
 from node.game.options import StakeLimits
+from node.game.receipts import Receipt, ReceiptCode, describe
 from node.game.registry import CRAPS, encode_choice
 from node.views.table import MatchView, PayoutView, TableView
 from node.web.app_state import AppState
@@ -24,7 +26,16 @@ from tests.node.web.conftest import (
 )
 from tests.node.web.layout import CLIPPED_JS, PHONE, SIZES, SMALL, WIDE
 from tests.node.web.phones import sit_down
-from tests.node.web.staged_tables import FULL_TABLE, Open, player, rolls, send, show
+from tests.node.web.staged_tables import (
+    FULL_TABLE,
+    Open,
+    player,
+    rolls,
+    send,
+    show,
+    show_table,
+    table_of,
+)
 
 __all__ = ["show"]
 
@@ -49,16 +60,98 @@ def match(stakes: dict[str, int], point: int, dice: str, won: dict[str, int]) ->
 
 TARGET = match({"pass": 40, "place 8": 42}, 6, "24 53", {"place 8": 49, "field": -40})
 OPENING = match({}, 0, "24 61", {"pass": -40, "odds": -40, "field": -40})
+LAST_HAND = MatchView(hand=5, hands=5, stake=100, next_stake=0, is_quick=True, ending_totals=(6, 7))
+RIVALS = player("Anna", 10, {"pass": 40}), player("Ben", 0, {"dont": 40})
+FINALE = replace(TARGET, match=LAST_HAND, shooter=1, players=RIVALS)
+JARGON = re.compile(r"\b(point|pass (bet|line)|field|come-out|puck|voting player)", re.IGNORECASE)
 
 
-def test_each_result_has_a_meaning_above_the_call_and_a_reason(show: Open) -> None:
+def test_cards_name_the_shooter_once_that_is_certain(show: Open) -> None:
+    page = show(OPENING, RULES)
+    for name, view in (
+        ("Ben", replace(OPENING, shooter=1)),
+        ("yourself", replace(OPENING, shooter=0)),
+        ("the shooter", replace(OPENING, shooter_tentative=True)),
+    ):
+        send(page, view, RULES)
+        expect(page.locator(".what b")).to_have_text(
+            [f"With {name}", f"Against {name}", "One roll"]
+        )
+
+
+def test_finale_shows_places_and_a_countdown_in_both_views(show: Open) -> None:
+    page = show(FINALE, RULES)
+    for switch in ("Full table", "Simple view"):
+        page.get_by_role("button", name=switch).click()
+        send(page, replace(FINALE, roll_allowed_ms=900_000), RULES)
+        expect(page.locator("#primary .ring")).to_be_visible()
+        expect(page.get_by_role("button", name="Done betting")).to_have_count(0)
+        expect(page.get_by_role("img", name="you finish")).to_have_text(["61st", "72nd"])
+
+
+@pytest.mark.parametrize(
+    ("me", "is_over", "text"),
+    [(150, False, "^151st of 193$"), (199, False, "^$"), (150, True, "^$")],
+)
+def test_rank_shows_from_a_decided_bet_until_the_last_roll(
+    show: Open, me: int, text: str, *, is_over: bool
+) -> None:
+    hand = MatchView(hand=5, hands=5, stake=10, next_stake=0, is_over=is_over)
+    view = table_of(200, me)
+    players = tuple(replace(one, is_ranked=n < 193) for n, one in enumerate(view.players))
+    page = show_table(show, replace(view, players=players, match=hand))
+    expect(page.locator(".standing b")).to_have_text(re.compile(text))
+    expect(page.locator("#seats")).to_be_visible(visible=not is_over)
+
+
+def test_take_back_offers_every_bet_that_the_rules_release(show: Open) -> None:
+    page = show(match({"pass": 40, "dont": 40, "lay": 60, "place 4": 40}, 6, "24", {}), RULES)
+    page.locator("#take-back").click()
+    expect(page.locator("#sheet li:not(:has(button))")).to_have_text(
+        re.compile("^With .* It stays")
+    )
+    assert_accessible(page)
+    page.get_by_role("button", name="Take back: Every 4").click()
+    page.locator("#take-back").click()
+    page.get_by_role("button", name="Take back 140 chips").click()
+    page.wait_for_function("posted.length === 2")
+    sent = [(each["op"], each["bet"]) for _, tap in page.evaluate("posted") for each in tap]
+    assert sent == [("take_down", bet) for bet in ("place 4", "lay", "dont", "place 4")]
+
+
+def test_no_status_refusal_or_receipt_uses_jargon(show: Open) -> None:
+    page = show(OPENING, RULES)
+    paused = replace(TARGET, paused=True, paused_by="Ben")
+    for view in (OPENING, match({"pass": 40}, 6, "24", {}), paused, FINALE, TARGET):
+        send(page, view, RULES)
+        assert not JARGON.search(page.locator("body").aria_snapshot())
+    assert [code for code in ReceiptCode if JARGON.search(code.message)] == []
+
+    def answer_a_bet(code: int) -> None:
+        page.evaluate("holdsReplies = true, posted.length = 0")
+        page.locator("#bet-field").click()
+        page.wait_for_function("posted.length")
+        refused = describe(Receipt(code, (1, 0, 6)), RULES) if code else ""
+        page.evaluate("(result) => reply(result)", {"height": 1, "refused": refused, "code": code})
+
+    answer_a_bet(ReceiptCode.SHOOTER_NEEDS_BET.value)
+    page.get_by_text("Bet with or against yourself first").wait_for()
+    answer_a_bet(min(CrapsRefusal).value)
+    page.get_by_text("The rules don’t allow that now").wait_for()
+    answer_a_bet(0)
+    page.locator("#trust").click()
+    expect(page.locator("#sheet")).to_contain_text("40 on One roll")
+    assert not JARGON.search(page.locator("#sheet").inner_text())
+
+
+def test_each_result_has_a_meaning_in_place_of_the_call_and_a_reason(show: Open) -> None:
     page = show(TARGET, RULES)
     for view, status, reasons in (
-        (TARGET, "8: the target is still 6 Easy eight!", [
+        (TARGET, "8: the target is still 6", [
             "+49 Every 8: 8 came before a 7", "−40 One roll: it loses on 8",
-            "Still in play: With the shooter (40)",
+            "With Maximilian Featherstone (40) wins on 6.",
         ]),
-        (OPENING, "7 first: the shooter loses Seven out!", [
+        (OPENING, "7 first: the shooter loses", [
             "−80 With the shooter and More on the target: a 7 came first",
             "−40 One roll: it loses on 7",
         ]),
@@ -71,7 +164,7 @@ def test_each_result_has_a_meaning_above_the_call_and_a_reason(show: Open) -> No
         ]),
     ):  # fmt: skip
         send(page, view, RULES)
-        expect(page.locator("#status")).to_contain_text(status)
+        expect(page.locator("#headline")).to_have_text(status)
         expect(page.locator(".reasons li")).to_have_text(reasons)
 
 
@@ -101,12 +194,14 @@ def test_no_button_picks_a_bet_and_the_view_is_remembered(show: Open) -> None:
         page.get_by_role("button", name=switch).click()
         for view, label in (
             (OPENING, "Pick a bet"),
-            (replace(OPENING, shooter=0), "Pick a side to roll"),
+            (replace(OPENING, shooter=0), "Pick a bet to roll"),
+            (replace(OPENING, shooter=0, roll_allowed_ms=1), "Pick a bet"),
             (TARGET, "Done betting"),
         ):
             send(page, view, RULES)
             expect(page.locator("#primary strong")).to_have_text(label)
             expect(page.locator(".standing span")).to_have_text("Hand 3 of 5, stakes 40")
+            expect(page.get_by_role("button", name="Stay ready")).to_have_count(0)
     page = show(TARGET, RULES)
     expect(page.locator(".layout")).to_be_visible()
     expect(page.locator(".tray label")).to_have_text(["40", "80", "120"])
@@ -119,7 +214,7 @@ def test_phone_has_at_most_16_controls_and_shows_them_all(show: Open) -> None:
     page = show(TARGET, RULES)
     for size in (WIDE, *SIZES.values(), PHONE, SMALL):
         page.set_viewport_size(size)
-        for view in (replace(OPENING, shooter=0), TARGET):
+        for view in (replace(OPENING, shooter=0), OPENING, FINALE, TARGET):
             send(page, view, RULES)
             assert page.evaluate(CLIPPED_JS) == [], size
             assert size == WIDE or page.locator(":is(button, input, a):visible").count() <= 16
@@ -165,7 +260,7 @@ def test_guest_in_a_real_match_is_paid_what_the_strip_shows(visit: Visit, tmp_pa
     params = replace(UNTIMED, hands=5, rules=encode_choice(CRAPS, RULES.params))
     with single_node_table(tmp_path / "anna", params, "join", "--admit-all") as (address, _):
         phone = sit_down(visit, start_guest_server(address), "Bob")
-        phone.get_by_role("button", name="With the shooter").click()
+        phone.get_by_role("button", name=re.compile("^With ")).click()
         phone.get_by_role("radio", name="30").check()
         phone.get_by_role("button", name="One roll").click()
         phone.get_by_role("img", name="11: +40").wait_for()
@@ -174,5 +269,7 @@ def test_guest_in_a_real_match_is_paid_what_the_strip_shows(visit: Visit, tmp_pa
         phone.locator(".reasons .net").first.wait_for()
         dice = str(phone.locator("#dice").get_attribute("aria-label")).split(" and ")
         net = strip[sum(map(int, dice))]
-        rank = f"1st, {net} ahead of Anna" if net > 0 else f"2nd, {-net} behind Anna"
-        expect(phone.locator(".standing b")).to_have_text(rank)
+        expect(phone.locator("#hint b")).to_have_text(
+            f"You {'won' if net > 0 else 'lost'} {abs(net)}."
+        )
+        expect(phone.locator(".standing b")).to_have_text("1st")  # Anna has made no bet.

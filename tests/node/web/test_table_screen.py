@@ -66,7 +66,7 @@ def test_table_screen_runs_the_game_and_is_in_no_result(
     assert_accessible(screen)
     phone.locator("#open-players").click()
     expect(phone.locator(".roster .who b")).to_have_text(["Anna’s computer", "Anna (you)"])
-    expect(phone.locator(".roster .amount")).to_have_count(1)
+    expect(phone.locator(".roster .net")).to_have_count(1)
     phone.keyboard.press("Escape")
 
     late = ask_for_seat(visit(link.partition("#")[0]), "Gus")

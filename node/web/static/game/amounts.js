@@ -71,6 +71,10 @@ export function affordableStake(game, name, budget = availableChips(game)) {
   return n < area.min_bet ? 0 : n;
 }
 
+/** Return true if the viewer has the chips for a bet that is open. @param {Game} game */
+export const canAffordBet = (game) =>
+  [...game.areas.keys()].some((name) => affordableStake(game, name));
+
 /**
  * Return how many chips the bank is sure to accept on a bet, once the viewer has `stakes`.
  *

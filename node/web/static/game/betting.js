@@ -4,7 +4,7 @@ import { fill } from "../lib/format.js";
 import { sessionStorage } from "../lib/storage.js";
 import { game, redraw } from "../lib/store.js";
 import { isOwner } from "../lib/viewer.js";
-import { TEXT } from "../texts/table.js";
+import { PLAIN, TEXT } from "../texts/table.js";
 import {
   availableChips,
   combinationStakes,
@@ -14,7 +14,7 @@ import {
   totalStake,
   trayChips,
 } from "./amounts.js";
-import { blockedReason, closedReason, describeBet } from "./bets.js";
+import { betTitle, blockedReason, closedReason } from "./bets.js";
 import { feedback } from "./feedback.js";
 import { op, submit } from "./operations.js";
 
@@ -149,7 +149,7 @@ export function dropConfirmedChanges() {
  * @param {number} [amount]
  * @param {string} [title] What a screen reader calls the bet.
  */
-export function placeBet(name, amount, title = describeBet(game, name)[0]) {
+export function placeBet(name, amount, title = betTitle(game, name)) {
   const reason = closedReason(game, name);
   if (reason) return feedback.say(reason);
   const area = /** @type {BettingArea} */ (game.areas.get(name));
@@ -197,7 +197,7 @@ export async function callBets(names, isOn) {
 export function takeDown(name, amount = Infinity) {
   const stake = game.displayedBets[name];
   if (!stake) return feedback.say(TEXT.noBetHere);
-  feedback.say(TEXT.takenDown, true);
+  feedback.say(game.isSimple ? PLAIN.takeBack.done : TEXT.takenDown, true);
   return amount < stake
     ? changeStakes([[name, -amount]], op.reduce(name, amount))
     : changeStakes([[name, -stake]], op.takeDown(name));

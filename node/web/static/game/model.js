@@ -27,7 +27,7 @@ export function buildGame(state) {
   };
   const { game, point, betting_areas: areas, totals } = state;
   const isCrowd = totals.players > LISTED_MAX;
-  const awaitsArrivals = view.match && !view.rolls; // R33
+  const awaitsTimer = view.match && (!view.rolls || view.match.is_quick); // R33
   const me = view.players[view.me];
   const players = view.players
     .map((player, index) => ({
@@ -77,7 +77,7 @@ export function buildGame(state) {
     players,
     isCrowd,
     playerCount: isCrowd ? totals.players : members.filter((member) => !member.is_table).length,
-    areOthersReady: !awaitsArrivals && totals.betting <= Number(Boolean(me?.seated && !me.ready)),
+    areOthersReady: !awaitsTimer && totals.betting <= Number(Boolean(me?.seated && !me.ready)),
     waitingFor: view.quorum_shortfall > 0 && !view.ended ? view.offline : [],
     areas: new Map(areas.map((area) => [area.name, area])),
     betControls: new Map(state.bet_controls.map((control) => [control.name, control])),

@@ -3,7 +3,7 @@
 import { fill, formatList } from "../lib/format.js";
 import { msUntil } from "../net/clock.js";
 import { TEXT } from "../texts/table.js";
-import { affordableStake, availableChips, repeatableBets, suggestedStake } from "./amounts.js";
+import { availableChips, canAffordBet, repeatableBets, suggestedStake } from "./amounts.js";
 import { describeBet } from "./bets.js";
 import { outageOf } from "./model.js";
 import { rollWaitText } from "./stickman.js";
@@ -57,28 +57,30 @@ export function nextStep(game, ui) {
 function bettingStep(game, { chip, hasBetSinceRoll }) {
   const myBets = game.displayedBets;
   const hasBets = Object.keys(myBets).length > 0;
-  // Players who all follow a suggestion would all tie.
-  const playerPicks = game.isSimple || game.view.match;
+  const playerPicks = game.isSimple;
   /** @param {string} name */
   const stake = (name) => (playerPicks ? 0 : suggestedStake(game, name, chip));
-  const canBet = [...game.areas.keys()].some((name) => affordableStake(game, name));
+  const canBet = canAffordBet(game);
   const isShort =
     !canBet ||
     (game.hasPuck &&
       availableChips(game) < /** @type {BettingArea} */ (game.areas.get("pass")).min_bet);
-  if (!hasBets && isShort && game.rebuy) return ["rebuy", { n: game.rebuy }];
-  if (!hasBets && !canBet) return ["outOfChips"];
+  const rollsWithoutChips = Boolean(game.view.match) && game.shooter?.me;
+  if (!hasBets && isShort && game.rebuy)
+    return ["rebuy", { n: game.rebuy }, rollsWithoutChips && matchRollStep(game)];
+  if (!hasBets && !canBet && !rollsWithoutChips) return ["outOfChips"];
   if (game.view.paused_by) return ["pausedByPlayer"];
+  if (game.view.match) return matchStep(game, !hasBets && canBet);
 
   const isShooter = game.shooter?.me && hasBetToRoll(game);
-  const isRollAllowed = game.view.roll_allowed_ms > 0 && msUntil(game.view.roll_allowed_ms) <= 0;
+  const isRollAllowed = isBettingTimeUp(game);
   // A player who declines the suggested bet needs a way to continue, or the others have to wait.
   const stayStep = game.staysReady ? "waitForMe" : "stayReady";
   const declineStep = game.may_pass_dice ? "passDice" : game.isReady ? stayStep : "ready";
   const skipStep = isShooter ? isRollAllowed && "rollAnyway" : declineStep;
 
   if (playerPicks && game.shooter?.me && !isShooter)
-    return [game.point ? "pickToRoll" : game.isSimple ? "pickSide" : "pickLine", {}, skipStep];
+    return [game.point ? "pickToRoll" : "pickSide", {}, skipStep];
   if (playerPicks && !hasBets && !isShooter && !game.isReady) return ["pickBet", {}, skipStep];
   const repeatable = playerPicks ? [] : repeatableBets(game);
   if ((game.decision || !game.hasPuck) && !hasBetSinceRoll && repeatable.length) {
@@ -107,9 +109,48 @@ function bettingStep(game, { chip, hasBetSinceRoll }) {
   return ["ready", { shooter: isKnown ? fill(TEXT.isShooter, { ...game.shooter }) : "" }, stayStep];
 }
 
+/** @param {Game} game */
+const isBettingTimeUp = ({ view }) =>
+  view.roll_allowed_ms > 0 && msUntil(view.roll_allowed_ms) <= 0;
+
+/**
+ * Return the step with which the shooter of a match rolls, or false if it is too early.
+ *
+ * @param {Game} game
+ * @returns {Step | false}
+ */
+function matchRollStep(game) {
+  if (game.view.paused_by || !game.view.roll_allowed_ms) return false;
+  return game.areOthersReady ? "roll" : isBettingTimeUp(game) && "rollAnyway";
+}
+
+/**
+ * Like `bettingStep`, in a match. It suggests no bet, because players who all followed would tie.
+ *
+ * @param {Game} game
+ * @param {boolean} shouldPick Whether the viewer has no bet, and could make one.
+ * @returns {NextStep}
+ */
+function matchStep(game, shouldPick) {
+  const { view, shooter } = game;
+  if (view.match?.is_quick && view.roll_allowed_ms) {
+    const s = Math.ceil(msUntil(view.roll_allowed_ms) / 1000);
+    if (s > 0) return [shooter?.me ? "quickMine" : "quick", { s }];
+    return shooter?.me ? ["rollAnyway"] : ["quickDue", shooter];
+  }
+  if (shooter?.me) {
+    const rollStep = matchRollStep(game);
+    if (shouldPick) return [view.roll_allowed_ms ? "pickOrRoll" : "pickToRoll", {}, rollStep];
+    return [rollStep || "rollSoon", { wait: rollWaitText(game) }];
+  }
+  if (game.isReady) return [shouldPick && !view.roll_allowed_ms ? "pickFirst" : "waiting"];
+  if (shouldPick) return ["pickBet", {}, "ready"];
+  return ["ready", { shooter: shooter && fill(TEXT.isShooter, shooter) }];
+}
+
 // A tap that was meant for one of these steps is also right for the others.
 /** @type {NextStep[2][]} */
-const ROLL_STEPS = ["roll", "rollAnyway", "rollSoon", "mayRollSoon"];
+const ROLL_STEPS = ["roll", "rollAnyway", "rollSoon", "mayRollSoon", "quickMine"];
 export const TAP_GUARD_MS = 500;
 
 /**

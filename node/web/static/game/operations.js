@@ -5,7 +5,7 @@ import { game, redraw } from "../lib/store.js";
 import { isOwner } from "../lib/viewer.js";
 import * as guest from "../net/guest.js";
 import { sendOperations } from "../net/requests.js";
-import { TEXT } from "../texts/table.js";
+import { PLAIN, TEXT } from "../texts/table.js";
 import { betKey } from "../verify/bets.js";
 import { GUEST_LIMITS, OWNER_LIMITS } from "./action_limits.js";
 import { verifyResults } from "./checks.js";
@@ -100,7 +100,7 @@ const PROTOCOL_FORMS = {
 export const toProtocol = (operation) =>
   /** @type {Form} */ (PROTOCOL_FORMS[operation.op])(operation).concat(operation.roll ?? []);
 
-/** @typedef {Pick<Api<"OperationResult">, "height" | "refused">} Result */
+/** @typedef {Pick<Api<"OperationResult">, "height" | "refused"> & {code?: number}} Result */
 /**
  * @typedef {object} Entry An operation that the player has submitted.
  * @property {Operation & {session?: number, roll?: number}} operation
@@ -112,6 +112,10 @@ const LIMITS = isOwner ? OWNER_LIMITS : GUEST_LIMITS;
 const WAITING_MS = 1_500; // After this time without a result, the page says that a tap is waiting.
 /** Repeating one of these for the same roll changes nothing, but uses up a guest's share. */
 const IDEMPOTENT = ["ready", "roll"];
+
+// Receipt codes, as in node/game/receipts.py.
+const SHOOTER_NEEDS_BET = 20;
+const GAME_CODES = 100;
 
 /** The operations on their way to the table. Only this module writes it. */
 export const sending = {
@@ -174,9 +178,19 @@ async function sendTap() {
   const refusals = results.filter((result) => result.refused);
   if (!refusals.length) return;
   // A reason without a block comes first, because it may say that the outcome is unknown.
-  const reason = capitalize((refusals.find(({ height }) => !height) ?? refusals[0]).refused);
+  const reason = refusalText(refusals.find(({ height }) => !height) ?? refusals[0]);
   const [count, n] = [results.length, results.length - refusals.length];
   feedback.say(n ? fill(TEXT.partlyRefused, { n, count, reason }) : reason);
+}
+
+/**
+ * Return the sentence for a refusal. The simple view replaces those that use the casino's words.
+ *
+ * @param {Result} result
+ */
+function refusalText({ refused, code = 0 }) {
+  if (game.isSimple && code === SHOOTER_NEEDS_BET) return PLAIN.refused.roll;
+  return game.isSimple && code >= GAME_CODES ? PLAIN.refused.bet : capitalize(refused);
 }
 
 /** @param {Promise<Result>[]} results */

@@ -6,6 +6,7 @@ import { total } from "../lib/total.js";
 import { hasControls, isBigScreen } from "../lib/viewer.js";
 import { msUntil } from "../net/clock.js";
 import { PLAIN, TEXT } from "../texts/table.js";
+import { canAffordBet } from "./amounts.js";
 import { stickmanCall } from "./calls.js";
 import { outageOf } from "./model.js";
 
@@ -64,14 +65,14 @@ function isLastCall({ view: { minutes_left: minutesLeft, rolls }, rolling, chain
 }
 
 /** Return true if the screen is for people who know no craps. @param {Game} game */
-export const usesPlainWords = (game) => game.isSimple || (isBigScreen && Boolean(game.view.match));
+const usesPlainWords = (game) => game.isSimple || (isBigScreen && Boolean(game.view.match));
 
 /**
  * Return what the dice on the stage mean in plain words, or "" while they are out.
  *
  * @param {Game} game
  */
-export function meaningOf({ rolling, earlyRoll, recentRolls, point }) {
+function meaningOf({ rolling, earlyRoll, recentRolls, point }) {
   const roll = rolling ? earlyRoll : recentRolls.at(-1);
   if (!roll) return rolling ? "" : PLAIN.firstRoll;
   const isKnown = point || roll.outcome !== "number";
@@ -81,11 +82,24 @@ export function meaningOf({ rolling, earlyRoll, recentRolls, point }) {
 /** @param {Game} game */
 function callOf(game) {
   if (isLastCall(game)) return `${clockText(game)}!`;
+  if (usesPlainWords(game))
+    return meaningOf(game) || (game.rolling ? TEXT.diceOut : PLAIN.firstRoll);
   return stickmanCall({
     ...game,
     lastRoll: game.recentRolls.at(-1),
     hasNewShooter: Boolean(game.shooterChange),
   });
+}
+
+/**
+ * Return true if the viewer sits out, and can change that with a bet. A newcomer whose chips are in
+ * play would take "sitting out" to mean that they do not count.
+ *
+ * @param {Game} game
+ */
+function needsBetToRejoin(game) {
+  const isPlaying = (game.isSimple || game.view.match) && Object.keys(game.displayedBets).length;
+  return game.sitsOut && !isPlaying && canAffordBet(game);
 }
 
 /**
@@ -100,7 +114,8 @@ function hintOf(game, result) {
   // A tentative shooter is not named, because another player's bet may still take the dice.
   const shooter = game.view.shooter_tentative ? null : game.shooter;
   const values = { name: shooter?.name, n: game.point };
-  if (game.sitsOut && !shooter?.me) return TEXT.hint[result ? "betToRejoin" : "sittingOut"];
+  if (needsBetToRejoin(game) && !shooter?.me)
+    return TEXT.hint[result ? "betToRejoin" : "sittingOut"];
   if (game.shooterChange) {
     const { reason, previous } = game.shooterChange;
     return fill(TEXT.shooterChange[reason], { previous: previous.me ? TEXT.you : previous.name });
@@ -138,7 +153,8 @@ export function countdownOf(game) {
   const isStopped = game.view.paused || game.rolling || game.view.ended || game.waitingFor.length;
   if (isStopped || game.connectionError || game.isInOtherTab) return null;
   const isBetting = msUntil(game.view.roll_allowed_ms) > 0;
-  if (isBetting && app?.practice) return null; // The bots wait for the player.
+  const botsWait = app?.practice && !game.view.match?.is_quick;
+  if (isBetting && botsWait) return null;
   const deadline = isBetting ? game.view.roll_allowed_ms : game.view.due_ms;
   const seconds = Math.ceil(msUntil(deadline) / 1000);
   if (!deadline || seconds <= 0 || (!isBetting && seconds > AUTO_ROLL_SECONDS)) return null;

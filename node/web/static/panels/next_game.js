@@ -94,7 +94,8 @@ export function playAgain() {
   const why = reasonLine(game.view.next_game.reason);
   if (!isOwner) return h("div.play-again", why, proposal() || statusLine(NEXT.forGuests));
   /** @type {Choice[]} */
-  const choices = [[...NEXT.playAgain, { action: "new" }], [NEXT.keepStacks]];
+  const choices = [[...NEXT.playAgain, { action: "new" }]];
+  if (!game.view.match?.is_over) choices.push([NEXT.keepStacks]);
   return h("div.play-again", why, controls(choices));
 }
 

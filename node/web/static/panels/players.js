@@ -141,7 +141,8 @@ function playerRow(player, index, rank = 0) {
       shared && h("small", shared),
     ),
     !onlyServes && [
-      h("span.amount", h("span.visually-hidden", WORDS.stack), chips(player.bought_in + net)),
+      !view.match &&
+        h("span.amount", h("span.visually-hidden", WORDS.stack), chips(player.bought_in + net)),
       h(`span.net ${netClass(net)}`, h("span.visually-hidden", WORDS.net), signed(net)),
     ],
   ];

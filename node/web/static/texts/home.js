@@ -43,6 +43,7 @@ export const HOME = {
   },
   unsettled: "A roll is not settled yet, and the others may need this computer to settle it.",
   won: "{names} won",
+  yourResult: "Your\u00a0result:\u00a0{net}",
   onePlayer: "1\u00a0player",
   players: "{players}\u00a0players",
   olderRules: "Played with an older version, can’t be resumed",

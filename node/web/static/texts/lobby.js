@@ -87,6 +87,7 @@ export const TEXT = {
   wantsToJoin: "wants to join from a {kind}",
   approve: "Approve",
   decline: "Decline",
+  confirmDecline: "Send {name} away?",
   tolerance: {
     alone: "1 computer: it is the house and could choose the dice. “No house” takes two computers.",
     none: "{n} computers: play pauses if one drops. With 4, it keeps going.",

@@ -98,5 +98,6 @@ export const TEXT = {
   download: "Download CSV",
   home: "Home",
   saved: "This result is saved on this computer.",
+  notSaved: "Practice games are not saved.",
   savedAtHost: "This result is saved on {host}'s computer.",
 };

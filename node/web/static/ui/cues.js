@@ -1,5 +1,5 @@
 /**
- * @file Sound, vibration and the screen wake lock. Every cue also has a visual counterpart.
+ * @file Sound and vibration. Every cue also has a visual counterpart.
  *
  * Sounds are synthesized, so the page has no audio files. The mute switch silences only the sound:
  * a muted phone still vibrates.
@@ -25,6 +25,9 @@ const tone = (at, hertz, seconds, gain) => ({ at, hertz, seconds, gain });
 const noise = (at, hertz, seconds, gain) => ({ at, hertz, seconds, gain, isNoise: true });
 /** @type {(at: number, hertz: number) => Note[]} */
 const chipClick = (at, hertz) => [noise(at, 3800, 0.04, 0.6), tone(at, hertz, 0.05, 0.15)];
+/** @type {(pitches: number[], beat: number) => Note[]} A melody that follows a roll's own sounds. */
+const announcement = (pitches, beat) =>
+  pitches.map((hertz, i) => tone(0.25 + i * beat, hertz, 0.3, 0.22));
 /** @type {(at: number, gain: number) => Note[]} */
 const dieBounce = (at, gain) => [noise(at, 1300, 0.06, gain), tone(at, 190, 0.09, gain / 2.5)];
 
@@ -37,6 +40,10 @@ export const CUES = {
   bet: { notes: chipClick(0, 2300), vibration: [10] },
   tick: { notes: [tone(0, 1000, 0.06, 0.2)] },
   turn: { notes: [tone(0, 784, 0.5, 0.25), tone(0.14, 1175, 0.8, 0.25)], vibration: [80, 80, 80] },
+  newHand: { notes: announcement([523, 659, 784], 0.14) },
+  lastHand: { notes: announcement([392, 392, 392, 523, 784], 0.11) },
+  newLeader: { notes: announcement([784, 988, 1175, 1568], 0.08) },
+  finale: { notes: announcement([131, 110, 131, 110], 0.14) },
   throw: { notes: [0, 0.04, 0.09, 0.12, 0.17].map((at) => noise(at, 2600, 0.04, 0.5)) },
   roll: {
     notes: [...dieBounce(0.2, 0.8), ...dieBounce(0.33, 0.5), ...dieBounce(0.42, 0.3)],
@@ -52,6 +59,13 @@ export const CUES = {
       tone(0.1, 147, 0.6, 0.2),
     ],
     vibration: [200],
+  },
+  fanfare: {
+    notes: [
+      ...[392, 523, 659].map((hertz, i) => tone(i * 0.11, hertz, 0.25, 0.22)),
+      ...[523, 659, 784, 1047].map((hertz) => tone(0.33, hertz, 0.66, 0.16)),
+    ],
+    vibration: [60, 50, 60, 50, 250],
   },
   request: { notes: [tone(0, 880, 0.6, 0.15)], vibration: [40] },
 };
@@ -126,32 +140,3 @@ export const muteButton = () =>
     { id: "sound", "aria-label": "Sound", "aria-pressed": String(isSoundOn), onclick: toggleSound },
     icon(isSoundOn ? "sound" : "mute"),
   );
-
-let wantsWakeLock = false;
-/** @type {Promise<WakeLockSentinel | undefined> | undefined} */
-let wakeLock;
-
-function updateWakeLock() {
-  wakeLock?.then((lock) => lock?.release());
-  wakeLock =
-    wantsWakeLock && !document.hidden
-      ? navigator.wakeLock?.request("screen").catch(() => undefined) // Denied on a low battery.
-      : undefined;
-}
-
-// A browser releases the lock of a hidden page.
-document.addEventListener("visibilitychange", updateWakeLock);
-
-/**
- * Keep the screen on, or let it sleep again.
- *
- * Browsers offer this only to pages from localhost or over HTTPS. It has no effect on a phone that
- * has loaded the page from another computer over plain HTTP.
- *
- * @param {boolean} isWanted
- */
-export function keepAwake(isWanted) {
-  if (isWanted === wantsWakeLock) return;
-  wantsWakeLock = isWanted;
-  updateWakeLock();
-}

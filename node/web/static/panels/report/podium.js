@@ -9,7 +9,7 @@ import { h } from "../../ui/dom.js";
 import { avatar } from "../../ui/player.js";
 import { date, fileName } from "./format.js";
 
-/** @typedef {Pick<Ranked, "name" | "color" | "net">} Contender */
+/** @typedef {Pick<Ranked, "name" | "color" | "net"> & {place?: number}} Contender */
 
 const NAMES_PER_STEP = 3;
 const PICTURE_PX = 1080;
@@ -24,9 +24,10 @@ const FLOOR_Y = 790;
 /**
  * Return the occupied steps. Tied players share one, and the places that they use up stay empty.
  *
- * @param {Contender[]} ranking By net result, the best first.
+ * @param {Contender[]} contenders By net result, the best first.
  */
-function stepsOf(ranking) {
+function stepsOf(contenders) {
+  const ranking = contenders.filter(({ place }) => place !== 0);
   return ranking.slice(0, STEPS.length).flatMap(({ net }, index) => {
     if (net === ranking[index - 1]?.net) return [];
     const tied = ranking.filter((player) => player.net === net);

@@ -69,14 +69,14 @@ const phaseOf = ({ result }) =>
 export const hasPodium = ({ standings }) =>
   phaseOf(standings) === "final" &&
   !standings.game.on_hold &&
-  standings.game.players.some(({ net }) => net);
+  standings.game.players.some(({ net, place }) => net && place);
 
 /** @param {Api<"ReportReply">} report @param {string} me */
 export function drawSummary({ standings, charts }, me) {
   const { result, game: totals } = standings;
   const [ranking, phase] = [sections.rankingOf(totals, me), phaseOf(standings)];
   return [
-    sections.summary(result.name, charts, ranking, phase, totals.on_hold, totals.omitted?.count),
+    sections.summary(result.name, charts, ranking, phase, totals.on_hold, totals.ranked),
     TEXT.status[result.status] && h("p.note", TEXT.status[result.status]),
   ];
 }
@@ -142,11 +142,7 @@ function downloadButton({ data }) {
 export function pictureButton({ data }) {
   if (!(data && hasPodium(data))) return null;
   const totals = data.standings.game;
-  const headline = sections.headline(
-    sections.rankingOf(totals, ""),
-    "final",
-    totals.omitted?.count,
-  );
+  const headline = sections.headline(sections.rankingOf(totals, ""), "final", totals.ranked);
   return h("button.secondary", { onclick: () => openPicture(data, headline) }, TEXT.picture);
 }
 

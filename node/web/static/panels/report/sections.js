@@ -11,7 +11,7 @@ import { bankrollChart, diceHistogram } from "./charts.js";
 import { counted, date, duration } from "./format.js";
 
 /** @typedef {"final" | "open"} Phase */
-/** @typedef {Omit<Ranked, "devices" | "rebuys" | "wins" | "games" | "row" | "place"> & Partial<Ranked>} Line */
+/** @typedef {Omit<Ranked, "devices" | "rebuys" | "wins" | "games" | "row"> & Partial<Ranked>} Line */
 /** @typedef {[heading: string, field: "wins" | "games" | "bought_in" | "stack"]} Column */
 
 const WINNERS_NAMED_MAX = 3;
@@ -31,15 +31,14 @@ const isChips = (field) => field === "bought_in" || field === "stack";
 export const rankingOf = ({ players }, myIdentity) =>
   players.map((player, row) => ({ ...player, row, isMe: player.devices.includes(myIdentity) }));
 
-/** @param {Line[]} ranking @param {Phase} phase @param {number} omitted */
-export function headline(ranking, phase, omitted = 0) {
-  const best = ranking[0]?.net ?? 0;
-  const names = ranking.filter((player) => player.net === best).map((player) => player.name);
+/** @param {Line[]} ranking @param {Phase} phase @param {number} ranked How many have a place. */
+export function headline(ranking, phase, ranked) {
+  const names = ranking.filter((player) => player.place === 1).map((player) => player.name);
   const texts = TEXT.headline[phase];
-  if (!ranking.some((player) => player.net)) return texts.even;
-  if (ranking.length + omitted === 1) return fill(TEXT.alone, { name: names[0] });
-  const nextPlace = ranking[names.length]?.place ?? ranking.length + omitted + 1;
-  const count = omitted ? nextPlace - 1 : names.length;
+  if (!ranking.some((player) => player.net && player.place)) return texts.even;
+  if (ranked === 1) return fill(TEXT.alone, { name: names[0] });
+  const nextPlace = ranking[names.length]?.place || ranked + 1;
+  const count = nextPlace - 1;
   if (count > WINNERS_NAMED_MAX) return fill(texts.many, { count });
   return fill(names.length > 1 ? texts.several : texts.one, { names: formatList(names) });
 }
@@ -49,26 +48,23 @@ export function headline(ranking, phase, omitted = 0) {
  *
  * @param {string} name
  * @param {?GameCharts} charts
- * @param {Line[]} ranking
+ * @param {Line[]} lines
  * @param {Phase} phase
  * @param {number} onHold The most that an unsettled roll can add to anyone's net. A winner or a
  *   place that it could change is not named.
- * @param {number} omitted The number of players left out of `ranking`, in a crowd.
+ * @param {number} count The number of players who have a place. Of a crowd, `lines` has only some.
  */
-export function summary(name, charts, ranking, phase, onHold, omitted = 0) {
+export function summary(name, charts, lines, phase, onHold, count) {
+  const ranking = lines.filter((player) => player.place);
   const me = ranking.find((player) => player.isMe);
   const facts = [name, charts && counted(charts.rolls, "roll"), duration(charts?.duration_ms ?? 0)];
-  const ahead = ranking.findIndex((player) => player.net === me?.net);
-  const place = me && ordinal((omitted && me.place) || ahead + 1);
-  const count = ranking.length + omitted;
+  const place = me && ordinal(me.place);
   const isTied = ranking.filter((player) => player.net === me?.net).length > 1;
   /** @param {Line} line */
   const mayMove = (line) =>
-    ranking.some((other) => other !== line && Math.abs(other.net - line.net) <= onHold);
+    lines.some((other) => other !== line && Math.abs(other.net - line.net) <= onHold);
   const title =
-    onHold && ranking.slice(0, 1).every(mayMove)
-      ? TEXT.undecided
-      : headline(ranking, phase, omitted);
+    onHold && ranking.slice(0, 1).every(mayMove) ? TEXT.undecided : headline(ranking, phase, count);
   const placeText =
     me && onHold && mayMove(me) ? TEXT.atLeast : TEXT[isTied ? "tied" : "place"][phase];
   return h(
@@ -100,7 +96,7 @@ function playerTable(label, ranking, columns, onHold, omitted) {
   };
   const players = ranking.map((player) => {
     const { name, color, isMe } = player;
-    const mark = omitted ? h("small", `${player.place}.`) : avatar(name, color);
+    const mark = omitted ? h("small", player.place > 0 && `${player.place}.`) : avatar(name, color);
     const title = h("div.hbox", mark, h("span", name, isMe && TEXT.youMark));
     const amounts = columns.map(([, field]) => chips(player[field] ?? 0));
     return row(title, [...amounts, netChips(player.net)], isMe);
@@ -146,19 +142,20 @@ export function ledger(ranking, phase, onHold, omitted) {
  * @param {Api<"StandingsReport">} standings
  * @param {string} myIdentity
  */
-export function leaders({ group, history }, myIdentity) {
+export function leaders({ group, game, history }, myIdentity) {
   const isSeason = group.games > 1;
-  const shown = rankingOf(history, myIdentity).filter(
-    ({ row, isMe }) => isMe || row < LEADERS_LISTED,
+  const totals = isSeason ? history : game;
+  const shown = rankingOf(totals, myIdentity).filter(
+    ({ row, place, isMe }) => place && (isMe || row < LEADERS_LISTED),
   );
   const items = shown.map(({ place, name, color, wins, net }) => {
     const score = isSeason && h("b.net", counted(wins, "win"));
     return h("li", h("small", place), avatar(name, color), rowText(name), score, netChips(net));
   });
-  const count = history.players.length + (history.omitted?.count ?? 0);
+  const count = totals.ranked;
   const hint = count > shown.length && fill(TEXT.excerpt, { shown: shown.length, count });
   const title = heading(isSeason ? TEXT.mostWins : TEXT.thisGame, hint);
-  return h("section.panel leaders", title, h("ol.list", items));
+  return count > 0 && h("section.panel leaders", title, h("ol.list", items));
 }
 
 /**

@@ -1,6 +1,6 @@
 /** @file The home screen: new table, join, practice, and the player's groups. */
 
-import { fill, formatNames } from "../../lib/format.js";
+import { fill, formatNames, signed } from "../../lib/format.js";
 import { redraw } from "../../lib/store.js";
 import { cleanName, ownNameProblem } from "../../lib/typed.js";
 import { programLinks } from "../../panels/program.js";
@@ -8,7 +8,7 @@ import { counted } from "../../panels/report/format.js";
 import { openResult } from "../../panels/report/report.js";
 import { HOME } from "../../texts/home.js";
 import { PROGRAM } from "../../texts/panels.js";
-import { checkedField, netChips, primaryButton, rowText } from "../../ui/controls.js";
+import { checkedField, primaryButton, rowText } from "../../ui/controls.js";
 import { confirm } from "../../ui/dialog.js";
 import { $, h } from "../../ui/dom.js";
 import { die, TOSSED_DICE } from "../../ui/icons.js";
@@ -211,9 +211,9 @@ function gameRow(game, canDelete) {
     [
       dateMs && `${date}, ${time}`,
       players === 1 ? HOME.onePlayer : fill(HOME.players, { players }),
+      game.net && fill(HOME.yourResult, { net: signed(game.net) }),
       game.has_older_rules && HOME.olderRules,
     ],
-    netChips(game.net),
     game.has_result && rowButton(HOME.results, HOME.resultsNamed, name, () => openResult(id)),
     canDelete
       ? rowButton(HOME.delete, HOME.deleteNamed, name, () => remove("game", game, [game]))

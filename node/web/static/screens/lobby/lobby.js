@@ -68,7 +68,7 @@ function renderLobby(lobby, { progress, bluetooth_notice: bluetoothNotice }) {
       await post("app/home");
   };
   return h(
-    "main.split",
+    lobby.is_host && lobby.is_table ? "main.split on-table" : "main.split",
     { id: "lobby" },
     h(
       "section.cloth",
@@ -87,7 +87,7 @@ function renderLobby(lobby, { progress, bluetooth_notice: bluetoothNotice }) {
         "div.scroll",
         { tabindex: 0 },
         h("div.notices", { "aria-live": "polite" }, [...seatQuestions(lobby)].map(noticeRow)),
-        arrivals(lobby, lobby.is_host ? declineButton : undefined),
+        arrivals(lobby, (player) => lobby.is_host && declineButton(lobby, player)),
         removedList(lobby.removed_names),
         requestList(lobby.requests),
         !lobby.is_table && addressList(lobby.addresses),
@@ -125,10 +125,14 @@ const startControls = ({ agreement, is_host: isHost, host, players }) =>
     listed: players.map(({ name }) => name),
   });
 
-/** @param {Pick<Api<"LobbyPlayer">, "name" | "request">} player */
-function declineButton({ name, request }) {
+/** @param {LobbyState} lobby @param {Pick<Api<"LobbyPlayer">, "name" | "request">} player */
+function declineButton(lobby, { name, request }) {
   if (!request) return h("i.icon-button");
-  const onclick = singleClick(() => post(`requests/${request}/decline`));
+  const onclick = singleClick(async () => {
+    // On the table's screen each arrival moves the rows, so a click can hit another player.
+    const question = { title: fill(TEXT.confirmDecline, { name }), action: TEXT.decline };
+    if (!lobby.is_table || (await confirm(question))) post(`requests/${request}/decline`);
+  });
   return h("button.icon-button", { "aria-label": `${TEXT.decline} ${name}`, onclick }, "×");
 }
 

@@ -57,8 +57,9 @@ export function arrivals({ players, you, addresses, is_table: isTable, is_host: 
       decline?.({ name, request }),
     );
   const entries = [...players.entries()].slice(Number(isTable));
+  if (isTable && isHost) entries.reverse(); // Whoever has just joined looks for their name.
   const count = playerCount(entries.length);
-  if (players.length <= LISTED_MAX)
+  if (entries.length <= LISTED_MAX)
     return [h("h2", { "aria-live": "polite" }, count), h("ul.list arrivals", entries.map(row))];
   const text = query.search.toLowerCase();
   const found = entries.filter(([, { name }]) => name.toLowerCase().includes(text));

@@ -19,12 +19,14 @@ import {
 } from "../../panels/report/report.js";
 import * as sections from "../../panels/report/sections.js";
 import { TEXT } from "../../texts/results.js";
+import { cue } from "../../ui/cues.js";
 import { toast } from "../../ui/dialog.js";
 import { h } from "../../ui/dom.js";
 import { icon } from "../../ui/icons.js";
 import { state } from "./state.js";
 
 const LAST_ROLL_MS = 3000; // A game's last roll stays on the screen for this long.
+const WINNER_DELAY_MS = 1800; // report.css reveals first place after this time.
 
 /** Return the content of the screen at the end of a game. @param {Api<"ReportReply">} report */
 function drawEnding(report) {
@@ -41,7 +43,7 @@ function drawEnding(report) {
         "div",
         isUnmerged && h("p.panel", fill(TEXT.ownRow, { host: game.host, name: game.myName })),
         hasControls && sections.newDevices(standings.new_devices, setAlias),
-        joinCode(TEXT.scan),
+        (isOwner || isBigScreen) && joinCode(TEXT.scan),
         sections.leaders(standings, me),
       ),
     ),
@@ -58,20 +60,38 @@ function drawLastState(error) {
   // In a crowd, the view has too few of the players to rank them. While the report loads, a
   // ledger would give away the podium.
   if (game.isCrowd || !error) return note;
-  const ranking = game.view.players
-    .flatMap(({ name, bought_in, net, color, guest, seated }, slot) => {
-      if (!(guest || seated || net)) return []; // Such as a computer that only shows the table.
+  const players = game.view.players.concat(game.view.absent_players);
+  const ranked = players.filter((player) => player.is_ranked);
+  const ranking = players
+    .flatMap(({ name, bought_in, net, color, guest, seated, is_ranked }, slot) => {
+      if (!(guest || seated || net || is_ranked)) return []; // Such as the table's screen.
       const isMe = slot === game.view.me && !isBigScreen;
-      return { name, bought_in, net, stack: bought_in + net, color, isMe };
+      const place = is_ranked ? 1 + ranked.filter((other) => other.net > net).length : 0;
+      return { name, bought_in, net, stack: bought_in + net, color, isMe, place };
     })
-    .sort((a, b) => b.net - a.net);
+    .sort((a, b) => Number(!a.place) - Number(!b.place) || b.net - a.net);
   const isSettled = game.view.sessions.every((session) => session.betting);
   return [
-    sections.summary(game.view.table, null, ranking, "final", isSettled ? 0 : Infinity),
+    sections.summary(
+      game.view.table,
+      null,
+      ranking,
+      "final",
+      isSettled ? 0 : Infinity,
+      ranked.length,
+    ),
     note,
     game.view.layout > 0 && h("p.note", TEXT.faceValue),
     h("div.columns", h("div", sections.ledger(ranking, "final", 0))),
   ];
+}
+
+/** Play the fanfare as the winner appears, once for each table. */
+function playFanfare() {
+  if (state.fanfareChain === game.chain) return;
+  state.fanfareChain = game.chain;
+  const isAnimated = matchMedia("(prefers-reduced-motion: no-preference)").matches;
+  setTimeout(() => cue("fanfare"), isAnimated ? WINNER_DELAY_MS : 0);
 }
 
 async function goHome() {
@@ -86,6 +106,7 @@ async function goHome() {
  */
 export function render({ app }) {
   if (!game?.view.ended) {
+    state.watchedChain = game?.chain ?? "";
     state.showsLastHand = game?.view.minutes_left === 0 || game?.view.match?.next_stake === 0;
     return null;
   }
@@ -101,16 +122,18 @@ export function render({ app }) {
   const report = state.finalReport;
   report.load(reports.decisions, game.view.height);
   const openDetails = () => openReport(TEXT.details, report);
+  const isRevealing = state.watchedChain === game.chain && report.data && hasPodium(report.data);
+  if (isRevealing) playFanfare();
   const saved = isOwner ? TEXT.saved : fill(TEXT.savedAtHost, { host: game.host });
   return h(
-    "div.vbox",
+    isRevealing ? "div.vbox revealing" : "div.vbox",
     { id: "results" },
     game.verificationFailed && h("p.warning wood", { role: "alert" }, TEXT.verificationFailed),
     h("main.result", report.data ? drawEnding(report.data) : drawLastState(report.error)),
     hasControls &&
       h(
         "footer.wood",
-        h("p.saved", icon("check"), saved),
+        h("p.saved", app.practice ? TEXT.notSaved : [icon("check"), saved]),
         app.has_home && h("button.secondary", { onclick: goHome }, TEXT.home),
         report.data && h("button.secondary", { onclick: openDetails }, TEXT.details),
         pictureButton(report),

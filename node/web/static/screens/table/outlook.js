@@ -6,35 +6,94 @@ import { h } from "../../ui/dom.js";
 import { shortAmount } from "./chips.js";
 
 /**
- * Return the line with the viewer's rank and gap, and a match's hand and stake.
+ * Return the line with the viewer's rank and gap, and a match's hand and stake. After the last
+ * roll it has no rank, which is left to the podium.
  *
  * @param {Game} game
  */
-export function standingLine({ rank, rival, view: { match } }) {
+export function standingLine({ rank, rival, totals, isCrowd, view: { match } }) {
   const lead = rival?.lead ?? 0;
-  const text = PLAIN.rank[lead > 0 ? "behind" : lead < 0 ? "ahead" : "level"];
+  const text = isCrowd
+    ? PLAIN.crowdRank
+    : PLAIN.rank[lead > 0 ? "behind" : lead < 0 ? "ahead" : "level"];
+  const values = {
+    rank: ordinal(rank),
+    count: totals.ranked,
+    n: Math.abs(lead),
+    name: rival?.name,
+  };
   return h(
     "p.standing",
-    h("b", rival && fill(text, { rank: ordinal(rank), n: Math.abs(lead), name: rival.name })),
+    h("b", rank > 0 && !match?.is_over && (rival || isCrowd ? fill(text, values) : values.rank)),
     match && h("span", fill(PLAIN.hand, match)),
   );
 }
 
+const ALTERNATIVES = new Intl.ListFormat("en", { type: "disjunction" });
+
+/** Return what the strip shows. @param {Game} game */
+export function outlookCaption({ places, view: { match } }) {
+  if (!match || !places.length) return PLAIN.outlook;
+  return fill(PLAIN.finale.caption, {
+    totals: ALTERNATIVES.format(match.ending_totals.map(String)),
+  });
+}
+
+/** @typedef {{style: string, title: string, text: string}} Cell */
+
 /**
- * Return the totals from 2 to 12, each with what it wins or loses for the viewer's confirmed bets.
- * A total whose result depends on its dice shows the worst one, after "≥".
+ * Describe what the total `n` wins or loses for the viewer's confirmed bets. If that depends on its
+ * dice, the cell shows the worst result, after "≥".
+ *
+ * @param {Game} game
+ * @param {number} n
+ * @returns {Cell}
+ */
+function chipsCell({ outlook }, n) {
+  const [worst, best] = outlook[n - 2];
+  const isExact = worst === best;
+  const amount = worst ? signed(worst)[0] + shortAmount(Math.abs(worst)) : "0";
+  return {
+    style: worst > 0 ? "wins" : best < 0 ? "loses" : isExact ? "" : "varies",
+    title: fill(isExact ? PLAIN.exact : PLAIN.range, {
+      n,
+      worst: signed(worst),
+      best: signed(best),
+    }),
+    text: isExact ? (worst ? amount : "·") : `≥${amount}`,
+  };
+}
+
+/**
+ * Describe the viewer's place after the total `n`. Its color compares it with the current place.
+ *
+ * @param {Game} game
+ * @param {number} n
+ * @returns {Cell}
+ */
+function placeCell({ places, rank, view: { match } }, n) {
+  const [place, ends] = [places[n - 2], match?.ending_totals.includes(n)];
+  if (!place) return { style: "", title: fill(PLAIN.finale.unranked, { n }), text: "·" };
+  const tone = (ends && place === 1) || place < rank ? "wins" : rank && place > rank ? "loses" : "";
+  return {
+    style: `${tone} ${ends ? "ends" : ""}`,
+    title: fill(PLAIN.finale[ends ? "ends" : "continues"], { n, place: ordinal(place) }),
+    text: place < 100 ? ordinal(place) : String(place), // A cell has room for four characters.
+  };
+}
+
+/**
+ * Return the totals from 2 to 12, each with the viewer's chips or, if the roll can end the match,
+ * the viewer's place.
  *
  * @param {Game} game
  */
-export function outlookStrip({ outlook, point }) {
-  const cells = outlook.map(([worst, best], index) => {
-    const [n, isExact] = [index + 2, worst === best];
-    const tone = worst > 0 ? "wins" : best < 0 ? "loses" : isExact ? "" : "varies";
-    const amount = worst ? signed(worst)[0] + shortAmount(Math.abs(worst)) : "0";
-    const values = { n, worst: signed(worst), best: signed(best) };
-    const title = fill(isExact ? PLAIN.exact : PLAIN.range, values);
-    const shown = [h("b", n), h("span", isExact ? (worst ? amount : "·") : `≥${amount}`)];
-    return h(`div.${tone} ${n === point ? "target" : ""}`, { role: "img", title }, shown);
+export function outlookStrip(game) {
+  const cells = game.outlook.map((_, index) => {
+    const n = index + 2;
+    const { style, title, text } = (game.places.length ? placeCell : chipsCell)(game, n);
+    const shown = [h("b", n), h("span", text)];
+    return h(`div.${style} ${n === game.point ? "target" : ""}`, { role: "img", title }, shown);
   });
-  return h("div.outlook", { role: "group", "aria-label": PLAIN.outlook }, cells);
+  return h("div.outlook", { role: "group", "aria-label": outlookCaption(game) }, cells);
 }

@@ -15,7 +15,7 @@ import { openSheet } from "../../ui/dialog.js";
 import { $, h, patch } from "../../ui/dom.js";
 import { openMyBets } from "./bet_sheets.js";
 import { chipTray } from "./chips.js";
-import { switchView } from "./simple.js";
+import { openTakeBack, switchView } from "./simple.js";
 import { dial, hidesResult, showThrow } from "./stage.js";
 import { state } from "./state.js";
 
@@ -88,7 +88,9 @@ function toolButtons(inert) {
   return [
     game.hasPuck && h("button", { id: "switch-view", onclick: switchView }, otherView),
     game.isSimple && h("button", { id: "help", onclick: openHelp }, PLAIN.help.title),
-    Object.entries(game.isSimple ? { undo: TEXT.tools.undo } : TEXT.tools).map(toolButton),
+    game.isSimple
+      ? h("button", { id: "take-back", onclick: openTakeBack }, PLAIN.takeBack.button)
+      : Object.entries(TEXT.tools).map(toolButton),
   ];
 }
 

@@ -26,7 +26,7 @@ const SPIN_DEGREES = [1440, 1080, 360]; // Around x, y and z. Whole turns, so th
 const FACE_DEGREES = { 1: [0, 0], 2: [-90, 0], 3: [0, -90], 4: [0, 90], 5: [90, 0], 6: [0, 180] };
 const MOVING_CHIPS_MAX = 32;
 
-const reducedMotion = matchMedia("(prefers-reduced-motion: reduce)");
+export const reducedMotion = matchMedia("(prefers-reduced-motion: reduce)");
 
 const { motion } = state;
 
@@ -217,7 +217,7 @@ export function moveChips({ payouts }, myIndex) {
     /** @type {Found} */
     const stack = player === myIndex ? document.querySelector("#rail .stack strong") : null;
     /** @type {Found} */
-    const seat = document.querySelector(`#players [data-seat="${player}"]`);
+    const seat = document.querySelector(`:is(#race, #players) [data-seat="${player}"]`);
     const owner = pointOf(firstShown(stack, seat) ?? $("felt"));
     const raked = [
       { transform: at(bet), opacity: 1, easing: "ease-in" },

@@ -1,8 +1,8 @@
 /** @file The simple view: a few bets as cards in plain words, and what the rolls mean for them. */
 
 import { affordableStake, profit, suggestedStake } from "../../game/amounts.js";
-import { blockedReason, describeBet } from "../../game/bets.js";
-import { betting, placeBet, selectTool } from "../../game/betting.js";
+import { betTitle, blockedReason, plainBet } from "../../game/bets.js";
+import { betting, placeBet, selectTool, takeDown } from "../../game/betting.js";
 import { lineOddsBet } from "../../game/model.js";
 import { TAP_GUARD_MS } from "../../game/next_step.js";
 import { fill, formatList } from "../../lib/format.js";
@@ -11,11 +11,11 @@ import { app, game, redraw } from "../../lib/store.js";
 import { total } from "../../lib/total.js";
 import { isBigScreen } from "../../lib/viewer.js";
 import { PLAIN, TEXT } from "../../texts/table.js";
-import { netChips } from "../../ui/controls.js";
-import { toast } from "../../ui/dialog.js";
+import { netChips, primaryButton, rowText, singleClick } from "../../ui/controls.js";
+import { closeSheet, openSheet, toast } from "../../ui/dialog.js";
 import { $, h, patch } from "../../ui/dom.js";
 import { chipRow, stakesOn } from "./chips.js";
-import { outlookStrip, standingLine } from "./outlook.js";
+import { outlookCaption, outlookStrip, standingLine } from "./outlook.js";
 import { state } from "./state.js";
 
 const LIKELY_NUMBERS = [6, 8, 5]; // Two of these are offered besides the point.
@@ -48,19 +48,14 @@ function offeredBets() {
 }
 
 /**
- * Return [title, rule] of a bet in plain words, or undefined if no card ever offers it.
+ * Return the title of a bet on the next roll, with the shooter's name if that is certain.
  *
  * @param {string} name
  */
-function plainBet(name) {
-  const [word, n = game.point] = name.startsWith("place ") ? name.split(" ") : [name];
-  const key = word === "pass" && game.pointNumbers.includes(11) ? "craplessPass" : word;
-  const craps = [2, 3, 12].filter((each) => each !== game.bar).join(" or ");
-  return PLAIN.bets[key]?.map((text) => fill(text, { n, craps }));
+function titleOf(name) {
+  const [side, shooter] = [PLAIN.sides[name], !game.view.shooter_tentative && game.shooter];
+  return side && shooter ? fill(shooter.me ? side.me : side.other, shooter) : betTitle(game, name);
 }
-
-/** @param {string} name */
-const titleOf = (name) => (plainBet(name) ?? describeBet(game, name))[0];
 
 /**
  * Return the button that bets the amount which it shows.
@@ -83,7 +78,7 @@ function card(area) {
       "aria-disabled": refusal || isGuarded ? "true" : null,
       onclick: () => isGuarded || (refusal ? toast(refusal) : placeBet(name, n, titleOf(name))),
     },
-    h("span.what", h("b", titleOf(name)), " ", h("small", plainBet(name)?.[1])),
+    h("span.what", h("b", titleOf(name)), " ", h("small", plainBet(game, name)?.[1])),
     chipRow(mine, 1),
     h("span.price", n ? [h("b", fill(TEXT.placeBet, { n })), " ", h("small", wins)] : limit),
   );
@@ -97,7 +92,7 @@ function card(area) {
  */
 function reasonFor({ dice, outcome }, { name, chips }) {
   if (!chips) return "returned";
-  if (!plainBet(name)) return "other";
+  if (!plainBet(game, name)) return "other";
   if (name === "field") return chips > 0 ? "inField" : "notInField";
   if (outcome === "natural" || outcome === "craps") return "opening";
   return total(dice) === 7 ? "sevenFirst" : "numberFirst";
@@ -115,7 +110,7 @@ function resultLines(roll) {
   const groupOf = (payout) => `${payout.chips > 0} ${reasonFor(roll, payout)}`;
   return [...new Set(decided.map(groupOf))].map((group) => {
     const payouts = decided.filter((payout) => groupOf(payout) === group);
-    const titles = formatList(payouts.map(({ name }) => titleOf(name)));
+    const titles = formatList(payouts.map(({ name }) => betTitle(game, name)));
     const reason = fill(PLAIN.reasons[reasonFor(roll, payouts[0])], { n: total(roll.dice) });
     const net = total(payouts.map(({ chips }) => chips));
     return h("li", netChips(net), " ", h("span", h("b", titles), `: ${reason}`));
@@ -123,18 +118,58 @@ function resultLines(roll) {
 }
 
 /**
- * Return the line that lists the viewer's bets which are on none of the cards.
+ * Return the line that describes the viewer's bets which are on none of the cards.
  *
  * @param {string[]} offered
  */
 function otherBetsLine(offered) {
-  const bets = Object.entries(game.displayedBets)
-    .filter(([name]) => !offered.includes(name))
-    .map(([name, n]) => {
-      const isOff = game.betControls.get(name)?.is_working === false;
-      return fill(isOff ? PLAIN.resting : PLAIN.staked, { n, bet: titleOf(name) });
+  const [sentences, listed] = /** @type {string[][]} */ ([[], []]);
+  for (const [name, n] of Object.entries(game.displayedBets)) {
+    if (offered.includes(name)) continue;
+    const [side, values] = [PLAIN.sides[name], { n, bet: titleOf(name), target: game.point }];
+    const isOff = game.betControls.get(name)?.is_working === false;
+    if (side) sentences.push(fill(side.inPlay, values));
+    else listed.push(fill(isOff ? PLAIN.resting : PLAIN.staked, values));
+  }
+  if (listed.length) sentences.push(fill(PLAIN.inPlay, { bets: listed.join(", ") }));
+  return sentences.length > 0 && h("li", h("small", sentences.join(" ")));
+}
+
+export const openTakeBack = () => openSheet(takeBackSheet, "my-bets");
+
+/** List the viewer's bets, with a button for each that the rules release, and one for all those. */
+function takeBackSheet() {
+  const [words, stakes] = [PLAIN.takeBack, game.displayedBets];
+  const disabled = Boolean(blockedReason(game));
+  const controls = [...game.betControls.values()].filter(({ name }) => stakes[name]);
+  const free = controls.filter((control) => control.can_take_down).map(({ name }) => name);
+  free.sort((a, b) => Number(b === "lay") - Number(a === "lay")); // Odds leave with their flat bet.
+  /** @param {string[]} names */
+  const takeBack = (names) =>
+    singleClick(() => {
+      closeSheet();
+      for (const name of names) takeDown(name);
     });
-  return bets.length > 0 && h("li", h("small", fill(PLAIN.inPlay, { bets: bets.join(", ") })));
+  const rows = controls.map(({ name }) => {
+    const [bet, isFree] = [titleOf(name), free.includes(name)];
+    const note = isFree ? words[name === "dont" && game.point ? "final" : "stake"] : words.stays;
+    const button = {
+      onclick: takeBack([name]),
+      disabled,
+      "aria-label": fill(words.label, { bet }),
+    };
+    return h(
+      "li",
+      rowText(bet, fill(note, { n: stakes[name] })),
+      isFree && h("button.compact", button, words.button),
+    );
+  });
+  const all = fill(words.all, { n: total(free.map((name) => stakes[name])) });
+  return [
+    words.title,
+    rows.length ? h("ul.list", rows) : h("p", TEXT.myBets.none),
+    free.length > 1 && primaryButton([all], { onclick: takeBack(free), disabled }),
+  ];
 }
 
 /**
@@ -171,7 +206,7 @@ export function drawSimpleView() {
     $("felt"),
     standingLine(game),
     h("ul.reasons", lines.length ? lines : h("li", h("small", PLAIN.advice[game.point ? 1 : 0]))),
-    h("div", h("small", { "aria-hidden": "true" }, PLAIN.outlook), outlookStrip(game)),
+    h("div", h("small", { "aria-hidden": "true" }, outlookCaption(game)), outlookStrip(game)),
     h("div.offers", offered.flatMap((name) => game.areas.get(name) ?? []).map(card)),
   );
   patch($("side"));

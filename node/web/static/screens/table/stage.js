@@ -1,7 +1,7 @@
 /** @file Draws the stickman's call, the dice and the puck, and plays the cues. */
 
 import { handLength } from "../../game/rolls.js";
-import { countdownOf, meaningOf, statusOf, usesPlainWords } from "../../game/stickman.js";
+import { countdownOf, statusOf } from "../../game/stickman.js";
 import { capitalize, fill, formatList } from "../../lib/format.js";
 import { redraw } from "../../lib/store.js";
 import { hasControls } from "../../lib/viewer.js";
@@ -137,7 +137,7 @@ function playCues(game, { net }, before) {
     if (result) setTimeout(() => cue(result), msUntilLanded());
   }
   if (shown.turn !== before.turn && (!before.turn || shown.turn === "awaited")) cue("turn");
-  const hasToAct = game.isSeated && (!game.isReady || shown.turn);
+  const hasToAct = game.isSeated && !game.view.match?.is_quick && (!game.isReady || shown.turn);
   if (hasToAct && shown.seconds !== before.seconds && Number(shown.seconds) <= LAST_SECONDS)
     cue("tick");
 }
@@ -150,7 +150,6 @@ function drawStatus(game, { headline, result, hint, net, isCall }, isNewRoll) {
   // Screen readers must announce a new roll even if the text is unchanged.
   if (isNewRoll) for (const id of ["headline", "hint"]) patch($(id));
   if (!hasControls) document.title = headline;
-  patch($("meaning"), usesPlainWords(game) && isCall && meaningOf(game));
   patch($("headline"), headline);
   patch($("hint"), h("b", { class: net < 0 && "down" }, result), ` ${hint}`);
 }

@@ -36,6 +36,17 @@ export const state = {
     wasSheetOpen: false,
   },
 
+  match: {
+    /**
+     * What the big screen last showed. `leader` is a slot, or -1 if no one player leads.
+     *
+     * @type {{chain: ?string, rolls: number, hand: number, leader: number, isNewLeader: boolean}}
+     */
+    shown: { chain: null, rolls: 0, hand: 0, leader: -1, isNewLeader: false },
+    /** @type {number[]} The slots of the race, from top to bottom. */
+    order: [],
+  },
+
   motion: {
     /** @type {{element: HTMLElement, spin: Animation}[]} The dice that wait for their result. */
     tumbling: [],

@@ -49,6 +49,7 @@ export function updateModel() {
 
 export function drawTable() {
   document.body.dataset.tool = betting.tool ?? "";
+  $("seats").classList.toggle("awaits-podium", Boolean(game.view.match?.is_over));
   drawStage(game);
   if (!hidesResult(game) && !(isBigScreen && game.view.match)) {
     $("table").classList.toggle("simple", game.isSimple);

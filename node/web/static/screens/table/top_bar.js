@@ -1,6 +1,6 @@
 /** @file The top bar, and the sheets that it opens. */
 
-import { describeBet } from "../../game/bets.js";
+import { betTitle } from "../../game/bets.js";
 import { betting } from "../../game/betting.js";
 import { checks } from "../../game/checks.js";
 import { clockText } from "../../game/stickman.js";
@@ -80,7 +80,7 @@ function trustSheet() {
     game.view.rolls ? fairnessSection(game, game.view.rolls) : h("p", TEXT.fairness.noRolls),
     receipt && [
       h("h3", TEXT.trust.receiptTitle),
-      h("p", fill(TEXT.trust.receipt, { ...receipt, bet: describeBet(game, receipt.name)[0] })),
+      h("p", fill(TEXT.trust.receipt, { ...receipt, bet: betTitle(game, receipt.name) })),
       operationValidity.get(receipt.operation) && h("p", TEXT.trust.receiptVerified),
       operationValidity.get(receipt.operation) === null &&
         h("p.warning", fill(TEXT.trust.receiptUnchecked, origin)),

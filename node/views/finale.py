@@ -1,0 +1,111 @@
+"""Who would win a match on each total of the next roll, and in which place each player would be.
+
+Open bets count at their cash-out value, as in the result (PROTOCOL 16.1). A bet that depends on the
+dice that make a total, which the standard match does not offer, counts with its worst result.
+"""
+
+from bisect import bisect_right
+from collections.abc import Sequence
+from functools import lru_cache
+from typing import TypeAlias
+
+import msgspec
+
+from node.game.cash_out import value_after
+from node.game.registry import SUMS, TOTALS
+from node.game.rules import Bet, BetKey, Board, GameRules
+from node.views.table import BetView, PlayerView, TableView
+
+WINNERS_NAMED = 3
+BETS_CACHED = 4_096
+"""More than the different bets, by kind, number and stake, that a standard last hand allows."""
+
+_ByTotal: TypeAlias = tuple[int | None, ...]
+
+
+class Ending(msgspec.Struct, frozen=True):
+    """The `winner_count` players who share first place with `net` chips if `total` ends the match.
+
+    `winners` has up to three of their names. It is empty if nobody would have a rank.
+    """
+
+    total: int
+    winners: tuple[str, ...]
+    winner_count: int
+    net: int
+
+
+class Finale:
+    """The ranking of all players after each total of the next roll."""
+
+    def __init__(
+        self, rules: GameRules, board: Board, rake_bp: int, players: Sequence[PlayerView]
+    ) -> None:
+        """Rank `players`, whose bets are up on `board`."""
+        seats: list[tuple[BetView, ...]] = []
+        for player in players:  # The contract bets of a restored seat stay at its earlier slot.
+            seats.append(player.bets + (seats[player.replaces[0]] if player.replaces else ()))
+        gains = {bets: _seat_gains(rules, board, rake_bp, bets) for bets in dict.fromkeys(seats)}
+        self._players = players
+        rows = (_nets(player, gains[bets]) for player, bets in zip(players, seats, strict=True))
+        self._nets = dict(zip(TOTALS, zip(*rows, strict=True), strict=True))  # By total and slot.
+        self._ascending = {
+            total: sorted(net for net in nets if net is not None)
+            for total, nets in self._nets.items()
+        }
+
+    def ending(self, total: int) -> Ending:
+        """Return who wins if `total` ends the match."""
+        best = max(self._ascending[total], default=0)
+        slots = [slot for slot, net in enumerate(self._nets[total]) if net == best]
+        names = sorted(self._players[slot].name for slot in slots)
+        return Ending(total, tuple(names[:WINNERS_NAMED]), len(names), best)
+
+    def places(self, slot: int) -> tuple[int, ...]:
+        """Return a player's place after each total from 2 to 12, or 0 where they have none."""
+        return tuple(self._place(slot, total) for total in TOTALS)
+
+    def _place(self, slot: int, total: int) -> int:
+        net, ascending = self._nets[total][slot], self._ascending[total]
+        return 0 if net is None else 1 + len(ascending) - bisect_right(ascending, net)
+
+
+_latest_finale = lru_cache(maxsize=1)(Finale)  # A state's table part and its seats share one.
+
+
+def finale_of(rules: GameRules, view: TableView) -> Finale | None:
+    """Return the rankings after the next roll, or None unless that roll can end a match."""
+    if not (view.match and view.match.ending_totals):
+        return None
+    return _latest_finale(rules, view.board, view.rake_bp, view.players + view.absent_players)
+
+
+def _nets(player: PlayerView, gains: _ByTotal) -> _ByTotal:
+    """Return a player's net winnings after each total, or None where they would have no rank."""
+    if player.removed:
+        return (None,) * len(TOTALS)
+    unchanged = player.net if player.is_ranked else None
+    return tuple(unchanged if gain is None else player.net + gain for gain in gains)
+
+
+def _seat_gains(rules: GameRules, board: Board, rake_bp: int, bets: Sequence[BetView]) -> _ByTotal:
+    """Return the sum of the bets' `_gains` for each total, or None where none is affected."""
+    sums: dict[int, int] = {}
+    for bet in bets:
+        visible = rules.visible_board(board, (BetKey(bet.kind, bet.number),))
+        for total, gain in _gains(rules, visible, rake_bp, bet).items():
+            sums[total] = sums.get(total, 0) + gain
+    return tuple(map(sums.get, TOTALS))
+
+
+@lru_cache(maxsize=BETS_CACHED)
+def _gains(rules: GameRules, board: Board, rake_bp: int, shown: BetView) -> dict[int, int]:
+    """Return what a bet gains over its face value, for each total that settles or revalues it."""
+    bet = Bet(shown.stake, 0, shown.working, shown.vig)
+    bets = {BetKey(shown.kind, shown.number): bet}
+    gains: dict[int, int] = {}
+    for outcome, total in enumerate(SUMS):
+        gain = value_after(rules, rake_bp, board, bets, outcome) - bet.chips
+        gains[total] = min(gain, gains.get(total, gain))
+    settling = {total for outcome, total in enumerate(SUMS) if rules.settle(board, bets, outcome)}
+    return {total: gain for total, gain in gains.items() if gain or total in settling}

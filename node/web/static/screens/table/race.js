@@ -1,0 +1,115 @@
+/** @file The race on the big screen: a bar for each player, and what the next roll can change. */
+
+import { fill, LISTED_MAX, signed } from "../../lib/format.js";
+import { game } from "../../lib/store.js";
+import { TEXT } from "../../texts/race.js";
+import { $, h } from "../../ui/dom.js";
+import { die } from "../../ui/icons.js";
+import { avatar, playerClass } from "../../ui/player.js";
+import { reducedMotion } from "./roll.js";
+import { state } from "./state.js";
+
+/** @typedef {ReturnType<typeof raceRows>[number]} RaceRow */
+
+const LOWEST_TOTAL = 2;
+const TOTALS_BY_CHANCE = [7, 6, 8, 5, 9, 4, 10, 3, 11, 2, 12];
+const CROWD_ROWS = 12;
+const TALL_ROWS_MAX = 4;
+const SCALE_STAKES_MIN = 5; // A small lead must look small.
+const FIRST_ABSENT_SLOT = -2; // Absent players are numbered down from here, since -1 is nobody.
+const OVERTAKE_MS = 700;
+
+/**
+ * Return a player's best and worst result on the next roll, each with its likeliest total.
+ *
+ * @param {number} slot
+ */
+function extremesOf(slot) {
+  const results = TOTALS_BY_CHANCE.map((total) => ({
+    total,
+    net: game.needs[slot]?.[total - LOWEST_TOTAL] ?? 0,
+  }));
+  return {
+    best: results.reduce((a, b) => (b.net > a.net ? b : a)),
+    worst: results.reduce((a, b) => (b.net < a.net ? b : a)),
+  };
+}
+
+/** Return the players to show, the leader first. `place` is 0 for a player without a rank. */
+export function raceRows() {
+  const players = game.view.players
+    .map((player, slot) => ({ ...player, slot }))
+    .concat(
+      game.view.absent_players.map((player, n) => ({ ...player, slot: FIRST_ABSENT_SLOT - n })),
+    )
+    .map((player) => ({ ...player, ...extremesOf(player.slot) }))
+    .filter((player) => !(player.removed || player.is_table))
+    .sort((a, b) => Number(b.is_ranked) - Number(a.is_ranked) || b.net - a.net)
+    .slice(0, game.isCrowd ? CROWD_ROWS : LISTED_MAX);
+  return players.map((player) => ({
+    ...player,
+    place: player.is_ranked ? 1 + players.findIndex(({ net }) => net === player.net) : 0,
+  }));
+}
+
+/** Return a player's avatar and name, marked if they shoot or are done. @param {RaceRow} row */
+export const nameTag = ({ name, color, slot, ready }) =>
+  h(
+    "div.name-tag hbox",
+    avatar(name, color),
+    h("strong", name),
+    slot === game.view.shooter && die(5),
+    ready && !game.view.match?.is_quick && h("i.up", { role: "img", "aria-label": TEXT.done }, "✓"),
+  );
+
+/** @param {RaceRow} row */
+function riding({ slot, best, worst }) {
+  if (slot < 0) return h("small", TEXT.notAtTable);
+  if (!best.net && !worst.net) {
+    const status = game.players.find(({ index }) => index === slot)?.status ?? "watching";
+    return h("small", TEXT.absent[status] ?? TEXT.nothingRiding);
+  }
+  /** @param {RaceRow["best"]} result */
+  const text = ({ net, total }) => fill(TEXT.riding, { net: signed(net), total });
+  return [h("span", best.net > 0 && text(best)), h("span.down", worst.net < 0 && text(worst))];
+}
+
+/** Return the race. Call `layOutRace` once it is drawn. @param {RaceRow[]} rows */
+export function race(rows) {
+  const items = rows.map((row) => {
+    const [plainColor] = playerClass(row.color).split(" ");
+    return h(
+      `li.${plainColor}${row.place === 1 ? " first" : ""}`,
+      { id: `racer-${row.slot}`, "data-seat": row.slot },
+      h("b.race-place", row.place || "–"),
+      nameTag(row),
+      h("div.track", h("b", signed(row.net)), h("i")),
+      h("p.riding", riding(row)),
+    );
+  });
+  return h(rows.length > TALL_ROWS_MAX ? "ol.vbox" : "ol.vbox tall", { id: "race" }, items);
+}
+
+/**
+ * Size the bars, and slide each row from its last position. The scale runs from the lowest result
+ * to the highest that the next roll can give.
+ *
+ * @param {RaceRow[]} rows
+ * @param {number} stake The hand's smallest bet.
+ */
+export function layOutRace(rows, stake) {
+  const low = Math.min(...rows.map(({ net }) => net));
+  const high = Math.max(...rows.map(({ net, best }) => net + Math.max(0, best.net)));
+  const range = Math.max(high - low, SCALE_STAKES_MIN * stake);
+  $("race").style.setProperty("--rows", String(rows.length));
+  rows.forEach(({ slot, net, best }, position) => {
+    const element = $(`racer-${slot}`);
+    element.style.setProperty("--won", String((net - low) / range));
+    element.style.setProperty("--riding", String(Math.max(0, best.net) / range));
+    const before = state.match.order.indexOf(slot);
+    if (before < 0 || before === position || reducedMotion.matches) return;
+    const translate = [`0 ${100 * (before - position)}%`, "0 0"];
+    element.animate({ translate }, { duration: OVERTAKE_MS, easing: "ease-in-out" });
+  });
+  state.match.order = rows.map(({ slot }) => slot);
+}

@@ -1,0 +1,129 @@
+"""Ranks, the crowd's split, and the prediction of a match's result."""
+
+import random
+
+import pytest
+from msgspec.structs import replace
+
+from consensus.encoding import Digest
+from node.game import operations as op
+from node.game.cash_out import cash_out
+from node.game.craps.bets import CrapsBet
+from node.game.craps.dice import SUMS, outcome_of
+from node.game.registry import CRAPS, GAMES
+from node.views.crowd import RAIL_PLAYERS, Ranking, Rival, totals_of
+from node.views.finale import Ending
+from node.views.table import PlayerView, TableView, build_view
+from node.web.feed import TablePart, game_page_state
+from tests.node.game.real_games import MATCH
+from tests.node.game.tables import GameHarness
+
+NAMES = [f"P{slot}" for slot in range(8)]
+LATECOMER, SPECTATOR = 6, 7
+
+
+def last_hand(rake_bp: int = 0) -> GameHarness:
+    params = replace(MATCH, betting_min_ms=0, length_played=4, buy_in=9_000, rake_bp=rake_bp)
+    return GameHarness(len(NAMES), params, GAMES).open_session(*range(len(NAMES)), game=CRAPS)
+
+
+def view_of(game: GameHarness) -> TableView:
+    view = build_view(game.state, [], table="t", names=NAMES, me=-1, state_root=Digest(bytes(32)))
+    return replace(view, member_keys=("",) * len(NAMES), connections=("",) * len(NAMES))
+
+
+def part_of(game: GameHarness, view: TableView) -> TablePart:
+    rules = game.session().rules
+    return TablePart(rules, game_page_state(rules, view), 0)
+
+
+def before_the_end(seed: int) -> GameHarness:
+    """Return a last hand with the target 4, and random bets of all kinds that a match allows."""
+    rng, game = random.Random(seed), last_hand(rake_bp=100 * seed)
+    keys = [key for key in game.session().rules.bet_keys if key.kind <= CrapsBet.FIELD]
+    for slot in range(LATECOMER):
+        game.bet(slot, CrapsBet.DONT_PASS if slot % 2 else CrapsBet.PASS, 150)
+    for dice in (1, 3), (4, 5), (2, 4):
+        game.roll(outcome_of(*dice), ms=6_000)
+        for slot in range(LATECOMER):
+            bets = (op.PlaceBet(0, *key, rng.choice((120, 150))) for key in rng.sample(keys, 40))
+            game.run_block(*((slot, bet) for bet in bets), ms=1)
+    game.bet(LATECOMER, CrapsBet.PLACE, 120, 8)
+    assert len({bet.kind for player in view_of(game).players for bet in player.bets}) == 6
+    return game
+
+
+@pytest.mark.parametrize("seed", [0, 1])
+def test_prediction_is_the_result_of_really_rolling_each_total(seed: int) -> None:
+    game = before_the_end(seed)
+    part, endings = part_of(game, view_of(game)), []
+    for total in range(2, 13):
+        game = before_the_end(seed)
+        game.roll(SUMS.index(total), ms=6_000)
+        stacks, accounts = cash_out(game.state).stacks, game.state.accounts
+        nets = {n: stacks[n] - each.bought_in for n, each in enumerate(accounts)}
+        nets = {slot: net for slot, net in nets.items() if net or accounts[slot].rolls}
+        places = {slot: 1 + sum(net > nets[slot] for net in nets.values()) for slot in nets}
+        predicted = [part.seat(slot)["places"][total - 2] for slot in range(len(NAMES))]
+        assert predicted == [places.get(slot, 0) for slot in range(len(NAMES))]
+        assert (LATECOMER in nets, SPECTATOR in nets) == (total in {7, 8}, False)
+        if game.state.clock.is_over(game.state.params):
+            names = tuple(NAMES[slot] for slot in places if places[slot] == 1)
+            endings.append(Ending(total, names, len(names), max(nets.values())))
+            assert part_of(game, view_of(game)).seat(0)["places"] == ()
+    assert [ending.total for ending in endings] == [4, 7]
+    assert sorted(part.state.finale, key=lambda ending: ending.total) == endings
+
+
+def test_finale_counts_all_tied_winners_but_no_removed_player() -> None:
+    game = last_hand()
+    for slot in range(LATECOMER):
+        game.bet(slot, CrapsBet.PASS, 100 if slot else 300)
+    assert part_of(game, view_of(game)).state.finale == ()
+    game.roll(outcome_of(1, 3))
+    first, *others = (view := view_of(game)).players
+    part = part_of(game, replace(view, players=(replace(first, removed=True), *others)))
+    assert Ending(4, ("P1", "P2", "P3"), 5, 100) in part.state.finale
+    assert not any(part.places(0))
+    *players, last = part.state.view.players
+    restored = replace(view, players=(*players, replace(last, replaces=(0,))))
+    assert Ending(4, ("P7",), 1, 300) in part_of(game, restored).state.finale
+
+
+def test_all_absent_players_are_ranked_but_a_page_gets_only_the_leaders() -> None:
+    game = last_hand()
+    game.bet(0, CrapsBet.PASS, 100)
+    game.roll(outcome_of(3, 4))
+    game.bet(0, CrapsBet.PASS, 100)
+    game.roll(outcome_of(1, 3))
+    absent = (PlayerView(name=f"A{n}", stack=0, net=500 - n, is_ranked=True) for n in range(5_000))
+    part = part_of(game, replace(view_of(game), absent_players=tuple(absent)))
+    assert part.state.finale == (Ending(4, ("A0",), 1, 500), Ending(7, ("A0",), 1, 500))
+    assert (part.places(0)[4 - 2], part.places(0)[7 - 2]) == (301, 501)
+    assert (part.ranking.rank(0), part.ranking.rival(0)) == (401, Rival("A399", 1))
+    assert (part.state.totals.ranked, part.ranking.is_crowd) == (5_001, False)
+    assert len(part.document["view"]["absent_players"]) == RAIL_PLAYERS
+    assert "absent_players" not in part.seat(0)["view"]
+
+
+def test_player_without_a_decided_bet_is_not_ahead_of_those_who_lost() -> None:
+    game = last_hand()
+    game.bet(2, CrapsBet.PASS, 200)
+    game.bet(3, CrapsBet.PASS, 100)
+    game.roll(outcome_of(1, 1))
+    game.bet(0, CrapsBet.PASS, 100)
+    view = view_of(game)
+    ranking = Ranking(view)
+    assert [*map(ranking.rank, range(4))] == [0, 0, 2, 1]
+    assert (ranking.slots[:3], ranking.rival(0)) == ([3, 2, 0], None)
+    assert totals_of(view).ranked == 2
+
+
+def test_crowd_is_split_by_each_players_larger_line_bet() -> None:
+    game = last_hand()
+    for slot, chips in enumerate((100, 200, 100, 100)):
+        game.bet(slot, CrapsBet.PASS, chips)
+    for slot, chips in enumerate((100, 100, 300), 1):
+        game.bet(slot, CrapsBet.DONT_PASS, chips)
+    totals = totals_of(view_of(game))
+    assert (totals.with_shooter, totals.against_shooter) == (2, 1)
