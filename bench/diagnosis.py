@@ -41,7 +41,8 @@ from netsim.runner.simulate import simulate
 from netsim.scenario.schema import parse_scenario
 from node.analysis.incidents import Kind
 from node.analysis.sources import Recording, find_sources
-from node.analysis.summary import summarize_recordings, summary_to_dict
+from node.analysis.summary import summarize_session, summary_to_dict
+from node.analysis.tables import group_by_table
 
 NO_FAULT = "none"
 TRUTH_FILE = "truth.json"
@@ -179,7 +180,7 @@ def score_case(name: str, seed: int, root: Path, *, replay: bool = False) -> lis
     scores = []
     for scope, selected in selections.items():
         recordings = [Recording(source.data_dir, force_replay=replay) for source in selected]
-        summary = summary_to_dict(summarize_recordings(recordings))
+        summary = summary_to_dict(summarize_session(group_by_table(recordings)))
         incidents = msgspec.convert(summary["incidents"], list[Reported])
         scores.append(compare(name, seed, scope, truth, incidents))
     return scores

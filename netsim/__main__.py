@@ -1,23 +1,22 @@
 """The `netsim` command line. The exit code reports the verdict.
 
 Exit codes: 0 if all checks passed, 1 for a violation, 2 if the result is inconclusive, 64 for a
-usage error, and 141 if the reader of the output closed the pipe.
+usage error, 130 after Ctrl-C, 143 after SIGTERM or SIGHUP, and 141 if the output pipe was closed.
 """
 
 import errno
 import json
 import os
 import re
-import signal
 import sqlite3
 import sys
 import traceback
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from functools import partial
 from importlib.util import find_spec
 from pathlib import Path
-from time import perf_counter, time_ns
+from time import time_ns
 from typing import Any
 
 import click
@@ -27,11 +26,12 @@ from typing_extensions import override
 
 from netsim.api import load_scenario
 from netsim.model.distributions import parse_duration
+from netsim.model.interrupts import Interrupts
 from netsim.runner.artifacts import TABLE_TRACE_MAX, query_sweep, save_run, trace_limit_of
 from netsim.runner.dask_sweep import dask_engine
 from netsim.runner.plugins import attach_plugins
 from netsim.runner.record import record_table
-from netsim.runner.simulate import check_platform, simulate
+from netsim.runner.simulate import RunInterrupt, check_platform, simulate
 from netsim.runner.sweep import (
     Sweep,
     local_engine,
@@ -53,6 +53,7 @@ from netsim.scenario.schema import (
 from netsim.scenario.toml_format import format_scenario
 from netsim.tiers.outcome import Outcome, Run
 from node.cli.broken_pipe import BrokenPipeGroup
+from node.cli.progress import ProgressLine
 from node.errors import OperatorError, install_hint
 from node.storage.files import write_file
 from node.system import count_cores, create_private, remove, use_utf8_streams
@@ -61,8 +62,6 @@ from node.views.wording import plural
 EXIT_CODES = {"ok": 0, "violated": 1, "unknown": 2}
 EXIT_USAGE = 64
 SEED_BITS = 48
-LINE_CHARS = 100
-"""Width to which a progress line is padded, so that it overwrites the previous one."""
 PRINTED_FAILURES_MAX = 20
 """Limit on printed failures per run. The saved results contain all of them."""
 
@@ -93,12 +92,29 @@ def _usage_errors(*types: type[Exception]) -> Iterator[None]:
 
 
 class _Commands(BrokenPipeGroup):
-    """The click command group, which turns an `OperatorError` into a usage error."""
+    """The click command group, which reports an `OperatorError` or an interruption in one line."""
 
     @override
     def invoke(self, ctx: click.Context) -> object:
-        with _usage_errors(OperatorError):
-            return super().invoke(ctx)
+        interrupts = ctx.ensure_object(Interrupts)
+        with _usage_errors(OperatorError), interrupts.installed():
+            with interrupts.catching():
+                return super().invoke(ctx)
+            click.echo(str(interrupts.caught) or "interrupted", err=True)
+            return interrupts.exit_code
+
+
+def _interrupts() -> Interrupts:
+    return click.get_current_context().ensure_object(Interrupts)
+
+
+def _simulate(scenario: Scenario, seed: int, **options: Any) -> tuple[Outcome, Run]:  # noqa: ANN401
+    """Call `simulate` with a progress line. After an interruption, return the results so far."""
+    with _progress_line(scenario) as progress, _interrupts().catching():
+        return simulate(scenario, seed, progress=progress, **options)
+    if isinstance(caught := _interrupts().caught, RunInterrupt):
+        return caught.outcome, caught.run
+    raise KeyboardInterrupt(f"{scenario.name} seed {seed}: interrupted")
 
 
 def _load_token(text: str, seed: int | None, plugins: Sequence[Path]) -> Token:
@@ -186,12 +202,12 @@ def run(  # noqa: PLR0917  (one parameter per option)
         runs / f"{parsed.name}-{seed}-{time_ns() // 1_000_000}" if needs_own_directory else None
     )
     trace_limit = 0 if no_save else trace_limit_of(parsed)
-    with _progress_line(parsed) as progress:
-        outcome, finished = simulate(
-            parsed, seed, trace_limit=trace_limit, progress=progress, directory=directory, jobs=jobs
-        )
+    outcome, finished = _simulate(
+        parsed, seed, trace_limit=trace_limit, directory=directory, jobs=jobs
+    )
     saved_to = "" if no_save else _try_save(partial(save_run, runs, outcome, finished))
     _print_outcome(outcome, as_json=as_json, extra={"run": saved_to})
+    _interrupts().exit_if_caught()
     sys.exit(EXIT_CODES[outcome.verdict])
 
 
@@ -272,21 +288,20 @@ def replay(  # noqa: PLR0917  (one parameter per option)
         if parsed.scenario.tier == "core":
             record_table(parsed.scenario, parsed.seed, table, record, until_ms)
     trace_limit = TABLE_TRACE_MAX if node is not None else 0
-    with _progress_line(parsed.scenario) as progress:
-        outcome, finished = simulate(
-            parsed.scenario,
-            parsed.seed,
-            trace_limit=trace_limit,
-            traced_table=table,
-            until_ms=until_ms,
-            progress=progress,
-            directory=record if parsed.scenario.tier == "node" else None,
-            jobs=jobs,
-        )
+    outcome, finished = _simulate(
+        parsed.scenario,
+        parsed.seed,
+        trace_limit=trace_limit,
+        traced_table=table,
+        until_ms=until_ms,
+        directory=record if parsed.scenario.tier == "node" else None,
+        jobs=jobs,
+    )
     is_reproduced = until_ms is not None or outcome.digest == parsed.digest
     if node is not None and not as_json:
         _print_node(finished, table, node)
     _print_outcome(outcome, as_json=as_json, extra={"same": is_reproduced})
+    _interrupts().exit_if_caught()
     # An added invariant that fails ends the run early. Its verdict matters more than the digest.
     has_added_plugins = len(parsed.scenario.plugins) > len(parsed.plugins)
     if not is_reproduced and not (has_added_plugins and outcome.violations):
@@ -349,7 +364,7 @@ def sweep(  # noqa: PLR0917  (one parameter per option)
     )
     # After an interruption, print and save the partial results. The verdict cannot be `ok` then.
     try:
-        with _until_interrupted(), threads as opened:
+        with _interrupts().catching(), threads as opened:
             run_sweep(results, seed_range, opened, seconds, progress.update)
     except (OperatorError, OSError) as error:
         if not results.results:
@@ -361,22 +376,11 @@ def sweep(  # noqa: PLR0917  (one parameter per option)
     text = format_sweep(msgspec.convert(summary, Summary), Path(saved_to) if saved_to else None)
     click.echo(json.dumps(summary) if as_json else text)
     if saved_to:
-        with _until_interrupted():
+        with _interrupts().catching():
             _try_save(partial(save_failed_runs, Path(saved_to), results))
         if not as_json:
             click.echo(f"saved in {saved_to}")
     sys.exit(EXIT_CODES[results.verdict])
-
-
-@contextmanager
-def _until_interrupted() -> Iterator[None]:
-    """End the `with` body without an error on Ctrl-C or SIGTERM."""
-    previous = signal.signal(signal.SIGTERM, signal.default_int_handler)
-    try:
-        with suppress(KeyboardInterrupt):
-            yield
-    finally:
-        signal.signal(signal.SIGTERM, previous)
 
 
 @cli.command()
@@ -413,7 +417,15 @@ def shrink_run(  # noqa: PLR0917  (one parameter per option)
         if not as_json:
             click.echo(f"  {text}", err=True)
 
-    shrunk = shrink(parsed.scenario, parsed.seed, runs_max=runs_max, on_progress=print_progress)
+    shrunk = shrink(
+        parsed.scenario,
+        parsed.seed,
+        runs_max=runs_max,
+        on_progress=print_progress,
+        searching=_interrupts().catching,
+    )
+    if (caught := _interrupts().caught) is not None:
+        click.echo(f"{str(caught) or 'interrupted'}; saving the smallest run so far", err=True)
     if shrunk is None:
         click.echo("nothing to shrink: the token's run violates no rule with this code", err=True)
         sys.exit(EXIT_CODES["unknown"])
@@ -431,35 +443,15 @@ def shrink_run(  # noqa: PLR0917  (one parameter per option)
             f"after {plural(shrunk.runs, 'run')}; wrote {path}"
         )
     _print_outcome(shrunk.outcome, as_json=as_json, extra=extra)
+    _interrupts().exit_if_caught()
     sys.exit(EXIT_CODES["violated"])
 
 
-class _StatusLine:
-    """A line on standard error that is redrawn in place. It appears only on a terminal."""
-
-    _last_drawn = 0.0
-
-    def draw(self, text: str) -> None:
-        """Replace the line, at most twice per second."""
-        if sys.stderr.isatty() and perf_counter() - self._last_drawn >= 0.5:
-            self._last_drawn = perf_counter()
-            click.echo(f"\r{text:{LINE_CHARS}}", nl=False, err=True)
-
-    def warn(self, text: str) -> None:
-        """Print a line above this one."""
-        self.clear()
-        click.echo(text, err=True)
-
-    def clear(self) -> None:
-        self._last_drawn = 0.0
-        if sys.stderr.isatty():
-            click.echo("\r" + " " * LINE_CHARS + "\r", nl=False, err=True)
-
-
-class _SweepProgress(_StatusLine):
+class _SweepProgress(ProgressLine):
     """Terminal progress line of a sweep. Violations are printed above it as they occur."""
 
     def __init__(self, results: Sweep) -> None:
+        super().__init__()
         self._results = results
         # Running totals, because summing a long sweep for every redraw would slow it down.
         self._violated = 0
@@ -469,24 +461,15 @@ class _SweepProgress(_StatusLine):
         """Print each new seed's first violation, and redraw the line."""
         for result in new_results:
             self._sim_seconds += result["sim_seconds"]
-            if sys.stderr.isatty() and result["violations"]:
+            if self.is_shown and result["violations"]:
                 self._violated += 1
                 self.warn(f"seed {result['seed']}: {result['violations'][0]['text']}")
         done, planned = len(self._results.results), self._results.planned
-        seconds = perf_counter() - self._results.started
-        left_s = seconds / done * (planned - done) if done else 0
-        left = f"{_format_duration(left_s)} left" if done else "waiting for the first results"
+        seconds, left = self.seconds, self.time_left(done, planned)
         self.draw(
             f"{done:,} of {planned:,} seeds, {self._violated} violated, {done / seconds:.2f} "
             f"seeds/s, {self._sim_seconds / seconds:.1f} simulated s/s, {left}"
         )
-
-
-def _format_duration(seconds: float) -> str:
-    """Format a duration in seconds, minutes or hours, depending on its size."""
-    if seconds < 120:
-        return f"{seconds:.0f} s"
-    return f"{seconds / 60:.0f} min" if seconds < 7_200 else f"{seconds / 3_600:.1f} h"
 
 
 def _print_counters(counters: Mapping[str, int]) -> None:
@@ -502,15 +485,14 @@ def _progress_line(scenario: Scenario) -> Iterator[Callable[[int], None]]:
 
     The line is erased when the `with` body ends.
     """
-    line, started = _StatusLine(), perf_counter()
+    line = ProgressLine()
 
     def progress(now_ms: int) -> None:
-        rate = max(now_ms, 1) / 1000 / (perf_counter() - started)
-        left = max(scenario.duration.ms - now_ms, 0) / 1000 / rate
-        line.draw(f"{now_ms / 1000:.0f} s simulated, {rate:.1f} s/s, {left:.0f} s left")
+        seconds, left = now_ms / 1000, line.time_left(now_ms, scenario.duration.ms)
+        line.draw(f"{seconds:.0f} s simulated, {seconds / line.seconds:.1f} s/s, {left}")
 
-    yield progress
-    line.clear()
+    with line:
+        yield progress
 
 
 def _print_node(finished: Run, table: int, node: int) -> None:
@@ -541,6 +523,8 @@ def _print_outcome(outcome: Outcome, *, as_json: bool, extra: dict[str, Any]) ->
         click.echo(f"  {violation.describe()}")
     if len(outcome.violations) > PRINTED_FAILURES_MAX:
         click.echo(f"  and {len(outcome.violations) - PRINTED_FAILURES_MAX} more tables")
+    if outcome.interruption:
+        click.echo(f"  {outcome.interruption}")
     for missing in outcome.missing:
         click.echo(f"  inconclusive, missing: {missing}")
     if outcome.skipped:
@@ -554,7 +538,8 @@ def _print_outcome(outcome: Outcome, *, as_json: bool, extra: dict[str, Any]) ->
     _print_counters(outcome.counters)
     if extra.get("run"):
         click.echo(f"  saved in {extra['run']}")
-    click.echo(f"  replay {outcome.token}")
+    if not outcome.interruption:  # No replay would stop at the same point.
+        click.echo(f"  replay {outcome.token}")
 
 
 def main() -> None:

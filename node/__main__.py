@@ -2,10 +2,10 @@
 
 import gc
 import logging
-import os
 import sys
 
 from node.system import use_utf8_streams
+from node.text_input import detect_stdin_encoding
 
 GC_THRESHOLDS = 20_000, 3, 3
 """An update to 1,000 phones briefly holds thousands of objects. With Python's default thresholds,
@@ -25,9 +25,8 @@ def main() -> None:
     if not __debug__:
         sys.stderr.write("bitcraps: `python -O` strips the checks that keep money safe\n")
         sys.exit(2)
-    if sys.stdin is None:  # The parent process closed stdin, so treat it as empty.
-        sys.stdin = open(os.devnull, encoding="utf-8")  # noqa: SIM115, PTH123  (open until exit)
     use_utf8_streams()
+    detect_stdin_encoding()
     # Discard log records until a node opens its log file, so they do not reach the user's terminal.
     logging.getLogger().addHandler(logging.NullHandler())
     # Imports create many objects and little garbage, so collections during them only cost time

@@ -1,7 +1,10 @@
 """Errors whose message is shown to the person who runs the node."""
 
 import enum
+import errno
+import re
 import sys
+import unicodedata
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -9,6 +12,12 @@ from pathlib import Path
 from node.system import quote_path
 
 UNEXPECTED_ERROR = "BitCraps has run into a bug"
+_SHORTAGES = {errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EMFILE, errno.ENFILE, errno.ENOMEM}
+"""The system's error codes for a resource that has run out."""
+_SPELLING = re.compile(
+    "[\u06dd\u0890\u0891\u08e2\u180e\u200c\u200d\U000110bd\U000110cd\U000e0020-\U000e007f]"
+)
+"""Matches the format characters that a valid name may have, such as joiners (PROTOCOL 18)."""
 
 
 class ErrorCode(enum.StrEnum):
@@ -128,11 +137,14 @@ def trying_to(action: str) -> Iterator[None]:
 
 
 def is_explained(error: BaseException) -> bool:
-    """Return True for an error that is no bug: an `OperatorError`, or one that names a file.
+    """Return True for an error that is no bug: an `OperatorError`, or one of a file or resource.
 
-    Even `Path.exists` raises, for a name that is too long or in another user's directory.
+    Even `Path.exists` raises, for a name that is too long or in another user's directory. The
+    error for a missing temporary or current directory names no file.
     """
-    return isinstance(error, OperatorError) or (isinstance(error, OSError) and bool(error.filename))
+    if isinstance(error, OSError):
+        return bool(error.filename) or error.errno in {errno.ENOENT, *_SHORTAGES}
+    return isinstance(error, OperatorError)
 
 
 def unwrap_operator_error(error: BaseException) -> BaseException:
@@ -149,7 +161,8 @@ def describe_error(error: BaseException) -> str:
     """Describe any error to the player in one line. The details of a bug belong in the log."""
     error = unwrap_operator_error(error)
     if isinstance(error, OSError) and is_explained(error):
-        return printable_line(f"cannot use {error.filename}: {error.strerror}")
+        action = f"use {error.filename}" if error.filename else "continue"
+        return printable_line(f"cannot {action}: {error.strerror}")
     return printable_line(str(error)) if is_explained(error) else UNEXPECTED_ERROR
 
 
@@ -170,7 +183,13 @@ def install_hint(extra: str) -> str:
 
 def printable(text: str) -> str:
     """Replace the terminal control characters in text that may come from a peer or a file."""
-    return "".join(c if c.isprintable() or c == "\n" else "\N{REPLACEMENT CHARACTER}" for c in text)
+    return "".join(c if _is_harmless(c) else "\N{REPLACEMENT CHARACTER}" for c in text)
+
+
+def _is_harmless(char: str) -> bool:
+    if char.isprintable() or char == "\n" or _SPELLING.match(char):
+        return True
+    return unicodedata.category(char) == "Cn"  # A phone has newer emoji than Python knows.
 
 
 def printable_line(text: str) -> str:

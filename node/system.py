@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from functools import cache, partial
 from pathlib import Path
-from typing import IO, Any, BinaryIO
+from typing import IO, Any, BinaryIO, Literal
 
 if sys.platform == "win32":
     import ctypes
@@ -126,6 +126,18 @@ def is_private(path: Path) -> bool:
         others -= {_user_sid(), *_TRUSTED_ACCOUNTS}
         return not others and "(" in dacl  # A file on FAT has no list, so everyone has access.
     return not path.stat().st_mode & (stat.S_IRWXG | stat.S_IRWXO)
+
+
+def user_directory(kind: Literal["data", "cache"]) -> Path | None:
+    """Return this program's usual directory, or None if the user has no home. Never raises."""
+    import platformdirs
+
+    find = platformdirs.user_data_path if kind == "data" else platformdirs.user_cache_path
+    try:
+        path = find("bitcraps", appauthor=False)
+    except RuntimeError:
+        return None
+    return path if path.is_absolute() else None  # Older versions leave the "~" in the path.
 
 
 def spare_parents() -> list[Path]:
@@ -340,12 +352,22 @@ def suspend_job() -> None:
 def use_utf8_streams() -> None:
     """Make the standard streams carry the same bytes on every system: UTF-8, with LF as newline.
 
-    On Windows, pipes and files would otherwise get the local code page and CR LF.
+    On Windows, pipes and files would otherwise get the local code page and CR LF. Elsewhere, the
+    locale can choose another encoding. A character that the output cannot encode is escaped.
+    A stream that the parent process has closed is replaced with the null device.
     """
+    for name, mode in ("stdin", "r"), ("stdout", "w"), ("stderr", "w"):
+        if getattr(sys, name) is None:
+            setattr(sys, name, open(os.devnull, mode, encoding="utf-8"))  # noqa: SIM115, PTH123  (open until exit)
     if IS_WINDOWS:
         for stream, newline in ((sys.stdin, None), (sys.stdout, "\n"), (sys.stderr, "\n")):
             if isinstance(stream, io.TextIOWrapper) and not is_terminal(stream):
                 stream.reconfigure(encoding="utf-8", errors=stream.errors, newline=newline)
+    output = sys.stdout
+    if isinstance(output, io.TextIOWrapper):
+        can_print_any_path = (output.encoding, output.errors) == ("utf-8", "surrogateescape")
+        if not can_print_any_path:
+            output.reconfigure(errors="backslashreplace")
 
 
 def is_broken_pipe(error: OSError) -> bool:

@@ -21,6 +21,7 @@ from tests.harness.servers import PACKAGES as SERVER_PACKAGES, find_program
 from tests.namespaces import UNSHARE_PREFIX
 
 BIOME = Path(__file__).parent.parent / "node_modules/.bin/biome"
+UNICODE_DATA = Path("/usr/share/unicode")
 BARE_PACKAGES = frozenset({"firefox-esr", "webkit2gtk-driver", "xvfb"})
 """Installed without what they recommend: much of a desktop, and fonts that would alter the page."""
 
@@ -31,7 +32,7 @@ class Requirement:
 
     Attributes:
         description: Completes the sentence "This test needs ...".
-        packages: The Debian package of each program, by the program's name.
+        packages: The Debian package of each program by its name, or of data by its absolute path.
         check: Returns True if the requirement is met. By default, the programs only have to exist.
     """
 
@@ -40,7 +41,11 @@ class Requirement:
     check: Callable[[], bool] | None = None
 
     def missing_packages(self) -> list[str]:
-        return [package for name, package in self.packages.items() if not find_program(name)]
+        return [package for name, package in self.packages.items() if not _is_installed(name)]
+
+
+def _is_installed(name: str) -> bool:
+    return Path(name).exists() if Path(name).is_absolute() else find_program(name) is not None
 
 
 def _succeeds(*command: str) -> bool:
@@ -108,6 +113,9 @@ REQUIREMENTS = {
         "Node.js and Biome, which `make check` installs with npm",
         {"npm": "npm"},
         lambda: BIOME.exists() and shutil.which("node") is not None,
+    ),
+    "unicode-data": Requirement(
+        "the Unicode Character Database", {str(UNICODE_DATA / "UnicodeData.txt"): "unicode-data"}
     ),
     "git": Requirement("Git", {"git": "git"}),
     "make": Requirement("Make", {"make": "make"}),

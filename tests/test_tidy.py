@@ -29,7 +29,8 @@ FUNCTION_LINES_MAX = 70
 MODULE_LINES_MAX = 800
 
 REPLICA = ("node.replica", "node.game", "consensus")
-STORAGE = ("node.storage", "node.system", "node.clock", "node.errors", "transport", *REPLICA)
+BASICS = ("node.system", "node.clock", "node.errors", "node.text_input")
+STORAGE = ("node.storage", *BASICS, "transport", *REPLICA)
 NETWORK = ("node.network", "node.proofs", "node.settings", "node.views", *STORAGE)
 RUNTIME = ("node.runtime", "node.recording", "node.watched", *NETWORK)
 RESULTS = ("node.results", "node.time_format", *RUNTIME)
@@ -99,7 +100,7 @@ LAYERS: dict[str, tuple[str, ...]] = {
     "node/lifecycle": LIFECYCLE,
     "node/control": ("node.control", *LIFECYCLE),
     "node/terminal": ("node.terminal", "node.qr", "transport.asyncio_thread", *CLIENT),
-    "node/bots": ("node.bots", *CLIENT),
+    "node/bots": ("node.bots", "node.text_input", *CLIENT),
     "node/web": ("node.web", "node.control", "node.qr", *LIFECYCLE),
     "node/app": ("node.app", "node.web", "node.bots", "node.terminal", *CLIENT, *LIFECYCLE),
     "node": ("node", "consensus", "transport"),

@@ -129,7 +129,7 @@ class AccountingChecker:
         self.identities = list(identities)
         self.chips = list(stacks) or [params.buy_in] * len(identities)
         self.bought_in = list(self.chips)
-        self._rebuys = [self._earlier_rebuys(nickname) for nickname in nicknames]
+        self.rebuys = [self._earlier_rebuys(nickname) for nickname in nicknames]
         self._applicants: dict[bytes, tuple[bytes, str, int]] = {}  # identity, nickname, is guest
         self.seqs = [0] * len(identities)
         self._rate_limit = RateLimitChecker(params.kb_per_minute, self.guests)
@@ -750,7 +750,7 @@ class AccountingChecker:
 
     def _rebuy(self, player: int) -> None:
         chips = self._params.buy_in - self.chips_of(player)
-        count = self._rebuys[player] = self._rebuys[player] + 1
+        count = self.rebuys[player] = self.rebuys[player] + 1
         is_priced_out = self._params.hands and self.chips_of(player) < self._game.limits(1).minimum
         if chips <= 0 or (count > self._params.rebuys_max and not is_priced_out):
             raise InvariantViolationError(
@@ -790,7 +790,7 @@ class AccountingChecker:
         self.identities.append(PublicKey(identity))
         self.chips.append(stack)
         self.bought_in.append(stack)
-        self._rebuys.append(self._earlier_rebuys(nickname))
+        self.rebuys.append(self._earlier_rebuys(nickname))
         self.seqs.append(0)
 
     # Dice.

@@ -2,7 +2,7 @@
 
 The guard covers clocks, system randomness, the global random generator, threads, subprocesses,
 environment variables, files, directory listings, sockets and object addresses. It applies only to
-the thread that runs the simulation.
+the thread that runs the simulation, and not to the `DEBUGGING_TOOLS`.
 
 Iteration over a set cannot be intercepted. `tests/test_tidy.py` finds it in the source, and every
 sweep detects it by repeating seeds in a second process with a different hash seed.
@@ -23,10 +23,19 @@ import uuid
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from functools import partial
+from types import FrameType
 from typing import Any
 from unittest.mock import patch
 
 PROJECT_PACKAGES = ("consensus", "node", "netsim", "transport")
+PLUGIN_PREFIX = "netsim.plugin."
+"""The start of the name of each plug-in's module."""
+DEBUGGING_TOOLS = frozenset({
+    "bdb", "pdb", "code", "ipdb", "pudb", "IPython", "debugpy", "pydevd", "_pydevd_bundle",
+    "logging", "warnings", "_py_warnings", "traceback", "linecache", "inspect", "importlib",
+    "rich",
+})  # fmt: skip
+"""Packages that only observe a run, and may use the real system. `importlib` loads the others."""
 _GLOBAL_RANDOM_FUNCTIONS = tuple(
     name
     for name in dir(random)
@@ -107,14 +116,33 @@ def _refuse(name: str, /, *_args: object, **_options: object) -> None:
     raise NondeterminismError(f"{name} is nondeterministic and must not be used in a simulation")
 
 
+def _is_simulated(thread: int) -> bool:
+    """Return True if the simulation in `thread` makes the current call, and no debugging tool.
+
+    The search ends at the nearest project code, because a debugger may have started the program.
+    """
+    if threading.get_ident() != thread:
+        return False
+    frame: FrameType | None = sys._getframe(2)  # noqa: SLF001  (needed to identify the caller)
+    while frame is not None:
+        module = frame.f_globals.get("__name__") or ""
+        package = module.partition(".")[0]
+        if package in DEBUGGING_TOOLS:
+            return False
+        if package in PROJECT_PACKAGES and not module.startswith((PLUGIN_PREFIX, __name__)):
+            break
+        frame = frame.f_back
+    return True
+
+
 def patch_in_thread(
     owner: object, name: str, replacement: Callable[..., object]
 ) -> AbstractContextManager[object]:
-    """Return a context in which this thread calls `replacement`, and others the original."""
+    """Return a context in which only the simulation in this thread calls `replacement`."""
     original, thread = getattr(owner, name), threading.get_ident()
 
     def dispatch(*args: object, **options: object) -> object:
-        return (replacement if threading.get_ident() == thread else original)(*args, **options)
+        return (replacement if _is_simulated(thread) else original)(*args, **options)
 
     return patch.object(owner, name, dispatch)
 
@@ -126,7 +154,7 @@ def _guarded_datetime(thread: int) -> type[dt.datetime]:
     class GuardedDatetime(original):  # type: ignore[misc, valid-type]
         @classmethod
         def now(cls, tz: dt.tzinfo | None = None) -> dt.datetime:
-            if threading.get_ident() == thread:
+            if _is_simulated(thread):
                 _refuse("datetime.now")
             return original.now(tz)
 
@@ -152,7 +180,7 @@ def _guarded_builtin(name: str, thread: int) -> Callable[[object], int]:
         if (
             caller.f_code.co_name != "__hash__"
             and caller.f_globals.get("__name__", "").partition(".")[0] in PROJECT_PACKAGES
-            and threading.get_ident() == thread
+            and _is_simulated(thread)
         ):
             _refuse(f"{name}()")
         return original(value)

@@ -6,7 +6,7 @@ import random
 import secrets
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager, nullcontext
 from typing import TypeVar
 from unittest.mock import patch
 
@@ -15,6 +15,7 @@ import trio
 from netsim.model.determinism import FORBIDDEN_IN_NODE_TIER, determinism_guard, patch_in_thread
 from netsim.model.host import WALL_MS_START
 from netsim.model.process import PROCESS, process_time
+from node.lifecycle import open_table
 from node.network import upnp
 from node.replica.genesis import RULES_VERSION
 from node.storage import internet, keystore
@@ -34,7 +35,7 @@ Result = TypeVar("Result")
 def deterministic_environment(seed: int) -> Iterator[None]:
     """Make trio's scheduling, worker threads, system randomness and the clocks follow from `seed`.
 
-    Inside the context, logging is disabled and other sources of nondeterminism raise
+    Inside the context, the nodes log nothing and other sources of nondeterminism raise
     `NondeterminismError`.
     """
     import trio._core._run as run  # Trio has no public API for this; its own tests do the same.
@@ -44,30 +45,36 @@ def deterministic_environment(seed: int) -> Iterator[None]:
     def read_variable(name: str, _default: object = None) -> str:
         return "1" if name in VARIABLES else os.environ[name]
 
-    root_level = logging.getLogger().level  # Each node restores the level that it found.
-    logging.disable(logging.CRITICAL)  # Log records read the wall clock.
-    try:
-        with (
-            patch.multiple(run, _ALLOW_DETERMINISTIC_SCHEDULING=True, _r=random.Random(seed)),
-            patch.object(trio, "current_time", process_time),
-            patch_in_thread(trio.to_thread, "run_sync", _run_as_worker),
-            patch_in_thread(trio.from_thread, "run_sync", lambda function, *args: function(*args)),
-            patch_in_thread(os, "urandom", rng.randbytes),
-            patch_in_thread(os.environ, "get", read_variable),
-            patch_in_thread(secrets, "randbelow", rng.randrange),
-            patch_in_thread(secrets, "token_bytes", lambda size=32: rng.randbytes(size)),
-            patch_in_thread(time, "perf_counter_ns", _now_ns),
-            patch_in_thread(time, "time_ns", _wall_ns),
-            patch_in_thread(time, "thread_time", lambda: 0.0),  # Computing takes no simulated time.
-            patch_in_thread(time, "perf_counter", lambda: 0.0),
-            patch.object(keystore, "VERSION", VERSION),
-            patch.object(feed, "id", id, create=True),  # It is only the key of a cache there.
-            determinism_guard(FORBIDDEN_IN_NODE_TIER),
-        ):
+    with (
+        _without_node_logs(),
+        patch.multiple(run, _ALLOW_DETERMINISTIC_SCHEDULING=True, _r=random.Random(seed)),
+        patch.object(trio, "current_time", process_time),
+        patch_in_thread(trio.to_thread, "run_sync", _run_as_worker),
+        patch_in_thread(trio.from_thread, "run_sync", lambda function, *args: function(*args)),
+        patch_in_thread(os, "urandom", rng.randbytes),
+        patch_in_thread(os.environ, "get", read_variable),
+        patch_in_thread(secrets, "randbelow", rng.randrange),
+        patch_in_thread(secrets, "token_bytes", lambda size=32: rng.randbytes(size)),
+        patch_in_thread(time, "perf_counter_ns", _now_ns),
+        patch_in_thread(time, "time_ns", _wall_ns),
+        patch_in_thread(time, "thread_time", lambda: 0.0),  # Computing takes no simulated time.
+        patch_in_thread(time, "perf_counter", lambda: 0.0),
+        patch.object(keystore, "VERSION", VERSION),
+        patch.object(feed, "id", id, create=True),  # It is only the key of a cache there.
+        determinism_guard(FORBIDDEN_IN_NODE_TIER),
+    ):
+        yield
+
+
+@contextmanager
+def _without_node_logs() -> Iterator[None]:
+    """Silence the nodes, which would all share the root logger, and leave that to the plug-ins."""
+    with ExitStack() as stack:
+        for logger in map(logging.getLogger, ("consensus", "node", "transport")):
+            stack.callback(logger.setLevel, logger.level)
+            logger.setLevel(logging.CRITICAL + 1)
+        with patch.object(open_table, "logging_to", lambda *_args, **_options: nullcontext()):
             yield
-    finally:
-        logging.disable(logging.NOTSET)
-        logging.getLogger().setLevel(root_level)
 
 
 async def _run_as_worker(

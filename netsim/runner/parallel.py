@@ -16,12 +16,13 @@ from queue import Empty, SimpleQueue
 import msgspec
 
 from netsim.model.determinism import determinism_guard
+from netsim.model.interrupts import ignore_repeats
 from netsim.runner.plugins import activate_plugins, parse_with_sources
-from netsim.runner.workers import POLL_SECONDS, Responses, Worker, write_response
+from netsim.runner.workers import POLL_SECONDS, Responses, Worker, skip_breakpoints, write_response
 from netsim.scenario.resolve import resolve
 from netsim.scenario.schema import Scenario
 from netsim.tiers.core import CoreTierRun
-from netsim.tiers.outcome import TableResult
+from netsim.tiers.outcome import TableResult, TablesInterrupt
 
 GC_THRESHOLD = 50_000
 """Garbage collector threshold for the youngest generation during a run (Python's default is 700).
@@ -61,9 +62,10 @@ def run_table(
     trace_limit = request.trace_limit if request.traced_table in {None, table} else 0
     with activate_plugins(resolved) as registry, determinism_guard(), _reduce_gc_frequency():
         run = CoreTierRun(resolved, request.seed, table, registry=registry, trace_limit=trace_limit)
-        for now_ms in run.checkpoints(request.until_ms):
-            run.advance(now_ms)
-            on_progress(table, now_ms)
+        with run.interruptible():
+            for now_ms in run.checkpoints(request.until_ms):
+                run.advance(now_ms)
+                on_progress(table, now_ms)
         return run.result()
 
 
@@ -82,6 +84,7 @@ def run_worker() -> None:
 
     The first line of standard input is a `WorkerRequest`. Each further line is a table index.
     """
+    skip_breakpoints()
     request = msgspec.json.decode(sys.stdin.buffer.readline(), type=WorkerRequest)
     resolved = resolve(parse_with_sources(request.scenario, request.plugins), request.seed)
 
@@ -101,9 +104,13 @@ def run_in_workers(
     Returns:
         The results in index order, and descriptions of the tables that have none because their
         worker died. The other workers then run the remaining tables.
+
+    Raises:
+        TablesInterrupt: After Ctrl-C. It has the results of the tables that had ended.
     """
     waiting, results, missing = deque(range(tables)), list[TableResult](), list[str]()
     running: dict[Worker, int] = {}
+    reached_ms = [0] * tables
     responses: Responses = SimpleQueue()
 
     def assign_table(worker: Worker) -> None:
@@ -111,7 +118,8 @@ def run_in_workers(
             running[worker] = waiting.popleft()
             worker.send(b"%d" % running[worker])
 
-    with ExitStack() as stack:
+    stack = ExitStack()
+    try:
         for number in range(min(jobs, tables)):
             worker = Worker(_WORKER_CODE, number, msgspec.json.encode(request), responses)
             stack.callback(worker.stop)
@@ -123,6 +131,7 @@ def run_in_workers(
                 continue
             if line is not None:
                 response = msgspec.json.decode(line, type=WorkerResponse)
+                reached_ms[running[worker]] = response.now_ms
                 on_progress(running[worker], response.now_ms)
                 if response.result is not None:
                     results.append(response.result)
@@ -130,6 +139,13 @@ def run_in_workers(
                     assign_table(worker)
             elif (table := running.pop(worker, None)) is not None:
                 missing.append(f"result of table {table}: its worker died (exit {worker.stop()})")
+    except KeyboardInterrupt:
+        ignore_repeats()
+        places = (f"table {table} after {reached_ms[table]} ms" for table in running.values())
+        text = f"interrupted {', '.join(places)}; with --jobs 1, a plug-in's line is shown too"
+        raise TablesInterrupt(text, *sorted(results, key=lambda result: result.table)) from None
+    finally:
+        stack.close()
     if waiting:
         missing.append(f"results of tables {waiting[0]} to {waiting[-1]}: no worker was left")
     return sorted(results, key=lambda result: result.table), missing

@@ -9,11 +9,13 @@ executed again for each run, so that its global variables cannot carry state bet
 # A plug-in's code can define and return anything.
 
 import ast
+import linecache
 import re
 import sys
 import traceback
+from bdb import Bdb
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, redirect_stdout
+from contextlib import ExitStack, contextmanager, redirect_stdout
 from types import ModuleType
 from typing import Any
 
@@ -26,12 +28,13 @@ from netsim.checkers.custom import Invariant
 from netsim.checkers.invariants import InvariantViolationError
 from netsim.checkers.rules import RULES
 from netsim.cluster.players import Behavior
-from netsim.model.determinism import NondeterminismError
+from netsim.model.determinism import PLUGIN_PREFIX, NondeterminismError
 from netsim.runner.patcher import Patcher
 from netsim.scenario.counters import COUNTERS, EventCounter
 from netsim.scenario.plugin_file import PluginError, PluginFile
 from netsim.scenario.schema import EVENTS, Scenario, ScenarioError, parse_scenario
 from netsim.scenario.toml_errors import format_error
+from netsim.tiers.outcome import INTERRUPTIONS
 from netsim.tiers.registry import Registry
 from node.replica.mempool import AnyOperation
 
@@ -92,37 +95,47 @@ def _registered_name(class_name: str) -> str:
 def activate_plugins(scenario: Scenario, text: str = "", source: str = "") -> Iterator[Registry]:
     """Execute a scenario's plug-ins, apply its `[limits]`, and yield the registry.
 
+    Printed text goes to standard error meanwhile, because standard output carries results.
     All patches are undone on exit. See `attach_plugins` for the arguments and errors.
     """
     if scenario.plugins and scenario.tier == "process":
         raise PluginError("plug-ins need tier core or node")
     registry = Registry()
     patcher = Patcher(registry.uses)
-    try:
+    with ExitStack() as stack:
+        stack.callback(patcher.undo)
+        if scenario.plugins:
+            stack.enter_context(redirect_stdout(sys.stderr))
         patcher.scale_limits(scenario.limits)
         for plugin in scenario.plugins:
             _load(plugin, registry, patcher)
         for path, reason in registry.validate(scenario):
             raise ScenarioError(format_error(text, source, path, reason) if text else reason)
         yield registry
-    finally:
-        patcher.undo()
 
 
 def _load(plugin: PluginFile, registry: Registry, patcher: Patcher) -> None:
     if plugin.source is None:
         raise PluginError(f"the scenario needs the plug-in {plugin}; pass it with --plugin FILE")
     # The prefix subjects the module to the determinism guard's check of `id` and `hash`.
-    module = ModuleType(f"netsim.plugin.{plugin.name.removesuffix('.py')}")
+    module = ModuleType(PLUGIN_PREFIX + plugin.name.removesuffix(".py"))
     module.__file__ = plugin.name
     sys.modules[module.__name__] = module  # `dataclass` looks the module up.
+    for path in plugin.name, Bdb().canonic(plugin.name):  # For tracebacks and for debuggers.
+        linecache.cache[path] = (
+            len(plugin.source),
+            None,
+            plugin.source.splitlines(keepends=True),
+            path,
+        )
     try:
-        with redirect_stdout(sys.stderr):
-            code = compile(plugin.source, plugin.name, "exec", optimize=0)
-            exec(code, vars(module))  # noqa: S102  (the tester asked for this file to be run)
-            is_used = hasattr(module, "patch") and module.patch.__module__ == module.__name__
-            if is_used:
-                module.patch(patcher)
+        code = compile(plugin.source, plugin.name, "exec", optimize=0)
+        exec(code, vars(module))  # noqa: S102  (the tester asked for this file to be run)
+        is_used = hasattr(module, "patch") and module.patch.__module__ == module.__name__
+        if is_used:
+            module.patch(patcher)
+    except INTERRUPTIONS as error:
+        raise KeyboardInterrupt(f"interrupted while loading {_locate(error, plugin)}") from error
     except _FAILURES as error:
         raise PluginError(f"cannot load the plug-in {_describe(error, plugin)}") from error
     for name, value in vars(module).items():
@@ -197,27 +210,39 @@ def _register(kind: type[Any], plugin: PluginFile, registry: Registry) -> bool:
         if base is not HonestStrategy and hook in hooks:
             registry.uses[label] += getattr(kind, hook) is not getattr(Invariant, hook, None)
 
-    guarded = {hook: _guard(kind, hook, plugin, rule, count_use) for hook in ("__init__", *hooks)}
+    guarded = {
+        hook: _guard(kind, hook, plugin, rule, count_use, registry=registry)
+        for hook in ("__init__", *hooks)
+    }
     entries[name] = type(kind.__name__, (kind,), guarded)
     return True
 
 
 def _guard(
-    kind: type[Any], hook: str, plugin: PluginFile, rule: str | None, on_call: Callable[[str], None]
+    kind: type[Any],
+    hook: str,
+    plugin: PluginFile,
+    rule: str | None,
+    on_call: Callable[[str], None],
+    *,
+    registry: Registry,
 ) -> Callable[..., Any]:
     """Wrap the plug-in method `kind.hook`, so that its errors are not blamed on a node.
 
     A failed assertion is reported as a violation of `rule`, if that is set. Any other failure is
-    reported as a violation of the rule named "plugin". Printed text goes to standard error, because
-    standard output carries results. Each call is announced with `on_call(hook)`.
+    reported as a violation of the rule named "plugin". Each call is announced with `on_call(hook)`.
     """
     method = getattr(kind, hook)
 
     def guarded(self: object, *arguments: Any) -> Any:
+        if registry.interruption:  # Nodes that shut down must not enter an endless loop again.
+            raise KeyboardInterrupt
         on_call(hook)
         try:
-            with redirect_stdout(sys.stderr):
-                return _check_result(hook, method(self, *arguments), arguments)
+            return _check_result(hook, method(self, *arguments), arguments)
+        except INTERRUPTIONS as error:
+            registry.on_interrupt(error)
+            raise KeyboardInterrupt from error
         except _FAILURES as error:
             if isinstance(error, DecodeError) and hook == "on_receive":
                 raise  # The adversary skips frames that it cannot decode.

@@ -4,6 +4,7 @@ from contextlib import ExitStack, closing
 from pathlib import Path
 
 from netsim.model.determinism import determinism_guard
+from netsim.model.interrupts import restoring_handler
 from netsim.runner.plugins import activate_plugins
 from netsim.scenario.resolve import resolve
 from netsim.scenario.schema import Scenario
@@ -14,6 +15,7 @@ from node.recording.recorder import EntryValues, RecordedReplica, RecordingTape
 from node.recording.ring_buffer import RecordingRing
 
 
+@restoring_handler()
 def record_table(
     scenario: Scenario, seed: int, table: int, directory: Path, until_ms: int | None = None
 ) -> TableResult:
@@ -41,12 +43,14 @@ def record_table(
             run = CoreTierRun(
                 resolve(scenario, seed), seed, table, registry=registry, record=store_entry
             )
-        for now_ms in run.checkpoints(until_ms):
-            with determinism_guard():
-                run.advance(now_ms)
-            for ring in rings.values():
-                ring.flush()
-        for host in rings:
-            if run.network.hosts[host].node is not None:
-                tape_of(host).record_event(InputKind.END, run.network.clock(host))
+        try:
+            for now_ms in run.checkpoints(until_ms):
+                with determinism_guard(), run.interruptible():
+                    run.advance(now_ms)
+                for ring in rings.values():
+                    ring.flush()
+        finally:
+            for host in rings:
+                if run.network.hosts[host].node is not None:
+                    tape_of(host).record_event(InputKind.END, run.network.clock(host))
         return run.result()

@@ -27,6 +27,7 @@ from node.analysis.html_report import Period, Report, ShownViolation, TableRepor
 from node.errors import OperatorError
 from node.storage.files import open_regular, write_file
 from node.system import limit_memory
+from node.text_input import decode_text
 from node.views.wording import plural
 
 JSON_BYTES_MAX = 16 << 20
@@ -119,7 +120,7 @@ def _read_report(directory: Path) -> Report:
     if not TOKEN_PATTERN.fullmatch(outcome.token):  # The report offers it as a shell command.
         raise ValueError(f"{RESULT_FILE} has an invalid replay token")
     with open_regular(directory / SCENARIO_FILE) as file:
-        scenario = s.parse_scenario(file.read(s.SCENARIO_CHARS_MAX + 1).decode())
+        scenario = s.parse_scenario(decode_text(file.read(s.SCENARIO_CHARS_MAX + 1)))
     traffic = msgspec.json.decode(
         _read_json(directory / TRAFFIC_FILE), type=dict[int, MessageStatistics]
     )

@@ -6,6 +6,7 @@ tried with several seeds.
 """
 
 from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
 
 from msgspec.structs import replace
@@ -81,30 +82,39 @@ def shrink(
     *,
     runs_max: int = RUNS_MAX,
     on_progress: Callable[[str], None] = lambda _text: None,
+    searching: Callable[[], AbstractContextManager[None]] = nullcontext,
 ) -> Shrinker | None:
     """Search for a smaller run that violates the same rule. Return None if the run passes.
 
-    `on_progress` is called with a one-line summary of each smaller failing scenario.
+    `on_progress` is called with a one-line summary of each smaller failing scenario. The search
+    runs inside `searching()`. If that suppresses an exception, the best run so far is returned.
     """
     resolved = resolve(scenario, seed)
     outcome, _ = simulate(resolved, seed)
     if not outcome.violations:
         return None
     search = Shrinker(outcome.violations[0].rule, resolved, seed, outcome, runs_max, on_progress)
-    # Nothing after the violation can have caused it.
-    search.try_candidate(_truncate(resolved, outcome.violations[0].at_ms))
-    _reduce(search, "fault")
-    _reduce(search, "operation")
-    for simplify in _SIMPLIFICATIONS:
-        while search.runs < runs_max and any(map(search.try_candidate, simplify(search.scenario))):
-            continue
-    _reduce(search, "fault")
-    _reduce(search, "operation")
+    with searching():
+        _minimize(search)
     seed, outcome = search.seed, search.outcome
     expect = _met_expectations(search.scenario.expect, outcome)
     search.scenario = replace(search.scenario, seed=seed, expect=expect)
     search.outcome = replace(outcome, token=make_token(search.scenario, seed, outcome.digest))
     return search
+
+
+def _minimize(search: Shrinker) -> None:
+    # Nothing after the violation can have caused it.
+    search.try_candidate(_truncate(search.scenario, search.outcome.violations[0].at_ms))
+    _reduce(search, "fault")
+    _reduce(search, "operation")
+    for simplify in _SIMPLIFICATIONS:
+        while search.runs < search.runs_max and any(
+            map(search.try_candidate, simplify(search.scenario))
+        ):
+            continue
+    _reduce(search, "fault")
+    _reduce(search, "operation")
 
 
 def _met_expectations(expect: ExpectSection, outcome: Outcome) -> ExpectSection:

@@ -15,6 +15,7 @@ from pathlib import Path
 
 from netsim.checkers.craps_reference import BONUS_RULES
 from netsim.checkers.house_edge import combine_sums
+from netsim.model.interrupts import ignore_repeats, restoring_handler
 from netsim.runner.parallel import WorkerRequest, run_in_workers, run_table
 from netsim.runner.plugins import activate_plugins, class_summaries, plugin_sources
 from netsim.scenario.counters import unused_classes
@@ -22,7 +23,7 @@ from netsim.scenario.replay_token import encode_scenario
 from netsim.scenario.resolve import FaultRequest, resolve_requests
 from netsim.scenario.schema import Scenario
 from netsim.scenario.toml_format import format_scenario
-from netsim.tiers.outcome import FaultRecord, Outcome, Run, TableResult
+from netsim.tiers.outcome import FaultRecord, Outcome, Run, TableResult, TablesInterrupt
 from node.errors import OperatorError
 from node.system import IS_WINDOWS
 
@@ -30,6 +31,15 @@ REPRODUCIBILITY_NOTE = (
     "process tier: a seed repeats the same faults at the same times, but not the same "
     "run; the digest covers only the faults"
 )
+
+
+class RunInterrupt(KeyboardInterrupt):
+    """The tester has stopped a run. `outcome` and `run` are what `simulate` had so far."""
+
+    def __init__(self, outcome: Outcome, run: Run) -> None:
+        """Name the seed and the place in the message."""
+        super().__init__(f"{outcome.name} seed {outcome.seed}: {outcome.interruption}")
+        self.outcome, self.run = outcome, run
 
 
 def check_platform(scenario: Scenario) -> None:
@@ -40,6 +50,7 @@ def check_platform(scenario: Scenario) -> None:
         )
 
 
+@restoring_handler()
 def simulate(
     scenario: Scenario,
     seed: int,
@@ -69,30 +80,50 @@ def simulate(
 
     Raises:
         OperatorError: This operating system cannot run the scenario's tier.
+        RunInterrupt: The tester has pressed Ctrl-C, or has quit the debugger.
     """
     check_platform(scenario)
     resolved, requests = resolve_requests(scenario, seed)
     run = Run(scenario, resolved, seed, directory, requests, trace_limit, until_ms, progress)
-    match scenario.tier:
+    results, lost = list[TableResult](), list[str]()
+    try:
+        for result in _run_tables(run, traced_table, jobs, lost):
+            results.append(result)  # One by one, so that an interruption keeps the earlier ones.
+    except KeyboardInterrupt as error:
+        ignore_repeats()
+        results += error.results if isinstance(error, TablesInterrupt) else ()
+        outcome = merge_results(run, results, lost, str(error) or "interrupted")
+        raise RunInterrupt(outcome, run) from error
+    return merge_results(run, results, lost), run
+
+
+def _run_tables(
+    run: Run, traced_table: int | None, jobs: int, lost: list[str]
+) -> Iterator[TableResult]:
+    """Yield the tables' results in index order, and describe in `lost` those that have none."""
+    match run.scenario.tier:
         case "core":
-            text, plugins = format_scenario(scenario), plugin_sources(scenario)
-            request = WorkerRequest(text, seed, trace_limit, traced_table, until_ms, plugins)
-            return _run_core_tier(run, request, jobs), run
+            text, plugins = format_scenario(run.scenario), plugin_sources(run.scenario)
+            request = WorkerRequest(
+                text, run.seed, run.trace_limit, traced_table, run.until_ms, plugins
+            )
+            yield from _run_core_tier(run, request, jobs, lost)
         case "node":
             from netsim.tiers.node import run_node_table
 
-            def run_nodes(table: int) -> TableResult:
-                with activate_plugins(resolved) as registry:
-                    return run_node_table(run, table, registry)
-
-            return merge_results(run, map(run_nodes, range(resolved.table_count))), run
+            for table in range(run.resolved.table_count):
+                with activate_plugins(run.resolved) as registry:
+                    result = run_node_table(run, table, registry)
+                yield result
         case "process":
             from netsim.tiers.process import run_process_tier
 
-            return merge_results(run, [run_process_tier(run)]), run
+            yield run_process_tier(run)
 
 
-def _run_core_tier(run: Run, request: WorkerRequest, jobs: int) -> Outcome:
+def _run_core_tier(
+    run: Run, request: WorkerRequest, jobs: int, lost: list[str]
+) -> Iterable[TableResult]:
     """Run all tables of a replica-only scenario, in this process or in worker processes."""
     scenario = run.resolved
     elapsed_ms = [0] * scenario.table_count
@@ -107,16 +138,20 @@ def _run_core_tier(run: Run, request: WorkerRequest, jobs: int) -> Outcome:
         run.progress(sum_ms // len(elapsed_ms))
 
     if jobs > 1 and scenario.table_count > 1:
-        return merge_results(run, *run_in_workers(scenario.table_count, request, jobs, on_progress))
+        results, missing = run_in_workers(scenario.table_count, request, jobs, on_progress)
+        lost += missing
+        return results
     tables = range(scenario.table_count)
-    return merge_results(run, (run_table(scenario, each, request, on_progress) for each in tables))
+    return (run_table(scenario, each, request, on_progress) for each in tables)
 
 
-def merge_results(run: Run, tables: Iterable[TableResult], lost: Sequence[str] = ()) -> Outcome:
+def merge_results(
+    run: Run, tables: Iterable[TableResult], lost: Sequence[str] = (), interruption: str = ""
+) -> Outcome:
     """Combine the results of a run's tables, and store their trace events in `run`.
 
     `tables` must be sorted by table index, because the run's digest depends on their order. `lost`
-    describes the tables that produced no result.
+    describes the tables that produced no result, and `interruption` where the run was stopped.
     """
     results, counters = list(tables), Counter[str]()
     for result in results:
@@ -126,12 +161,13 @@ def merge_results(run: Run, tables: Iterable[TableResult], lost: Sequence[str] =
     faults = [record for result in results for record in result.faults]
     attacks = (f"strategy {record.kind}" for record in faults if record.index is None)
     counters.update([name for name in attacks if name in counters])  # Only those of plug-ins.
-    is_done, is_process = all(result.done for result in results), run.scenario.tier == "process"
+    is_done = all(result.done for result in results) and not interruption
+    is_process = run.scenario.tier == "process"
     hashed = "".join(result.digest for result in results)
     digest = hashed if is_process else blake2b(bytes.fromhex(hashed), digest_size=16).hexdigest()
 
     # A violation ends a run early, so the coverage that it lacks says nothing about the scenario.
-    missing = [] if violations else _find_missing_coverage(run.resolved, counters)
+    missing = [] if violations or interruption else _find_missing_coverage(run.resolved, counters)
     is_complete = is_done and not violations
     due = [each for each in run.requests if is_complete and each.table in run.traces]
     # A seed in which nothing that it drew has happened has tested nothing.
@@ -166,6 +202,7 @@ def merge_results(run: Run, tables: Iterable[TableResult], lost: Sequence[str] =
         faults=tuple(sorted(faults, key=lambda record: record.start_ms)),
         note=REPRODUCIBILITY_NOTE if is_process else "",
         dice=combine_sums(result.dice for result in results),
+        interruption=interruption,
     )
 
 

@@ -48,7 +48,7 @@ from netsim.runner.artifacts import (
 from netsim.runner.fingerprint import fingerprint_code
 from netsim.runner.plugins import parse_with_sources, plugin_sources
 from netsim.runner.simulate import missing_uses, simulate, unchecked_rules
-from netsim.runner.workers import POLL_SECONDS, Responses, Worker, write_response
+from netsim.runner.workers import POLL_SECONDS, Responses, Worker, skip_breakpoints, write_response
 from netsim.scenario.counters import never_reached
 from netsim.scenario.plugin_file import PluginError
 from netsim.scenario.reachable import reachable_counters
@@ -96,6 +96,7 @@ def run_worker() -> None:
     started the sweep. The worker answers with a list of the ways in which its own code differs.
     Each further input line is a seed, which the worker runs and answers with the result.
     """
+    skip_breakpoints()
     text, plugins, expected = json.loads(sys.stdin.readline())
     differences = [
         f"{name} is {own} instead of {expected.get(name)}"
@@ -122,6 +123,8 @@ class Sweep:
     """Digest of the second run of each seed that was run twice."""
     is_interrupted: bool = False
     """True if `run_sweep` has started and has not received all results, including reruns."""
+    running: dict[Future[dict[str, Any]], tuple[int, bool]] = field(default_factory=dict)
+    """The seed of each run that has no result yet, and whether it is a rerun."""
 
     def add_result(self, seed: int, result: dict[str, Any], *, is_rerun: bool) -> None:
         """Store the result of a seed's first run, or the digest of its rerun.
@@ -240,6 +243,7 @@ class Sweep:
             **self._group_failures(),
             "missing": self._group_seeds("missing"),
             "skipped": self._group_seeds("skipped"),
+            "unfinished": [seed for seed, _ in self.running.values()],
             "unmet": self.unmet,
             "events": sum(result["events"] for result in self.results.values()),
             "sim_seconds": round(simulated, 1),
@@ -429,7 +433,7 @@ def run_sweep(
     request = json.dumps(fields).encode()
     waiting = iter(seeds)
     next_seed = next(waiting, None)
-    running: dict[Future[dict[str, Any]], tuple[int, bool]] = {}
+    running = sweep.running
 
     def submit(seed: int, *, is_rerun: bool) -> None:
         running[engine.submit(request, seed, is_rerun, SEED_TIMEOUT_SECONDS)] = seed, is_rerun

@@ -92,6 +92,7 @@ class Summary(Struct):
     unreached: list[str]
     dice: dict[str, _Dice]
     dice_alarm: str
+    unfinished: tuple[int, ...] = ()
 
 
 class _Finding(NamedTuple):
@@ -218,6 +219,9 @@ def _findings(sweep: Summary, directory: Path | None) -> Iterator[_Finding]:
         yield _Finding(heading, items, is_violation=True)
     if sweep.dice_alarm:
         yield _Finding("The dice were biased:", [(sweep.dice_alarm, "")], is_violation=True)
+    if sweep.unfinished:
+        items = [(f"seed {seed}", command(seed)) for seed in sweep.unfinished[:PRINTED_SEEDS_MAX]]
+        yield _Finding("The seeds that had been running longest when the sweep stopped:", items)
     if sweep.unmet and not sweep.violated:  # A violation ends its run early.
         yield _Finding("Expected, but missing in every seed:", [(each, "") for each in sweep.unmet])
     for heading, groups in (

@@ -6,11 +6,13 @@ hash order. Workers do not receive Ctrl-C; the parent stops them. If the parent 
 at its next read or write.
 """
 
+import bdb
 import os
 import subprocess
 import sys
 import threading
 from contextlib import suppress
+from functools import cache
 from pathlib import Path
 from queue import SimpleQueue
 from typing import TypeAlias
@@ -23,11 +25,22 @@ POLL_SECONDS = 1.0
 
 def write_response(line: bytes) -> None:
     """Send one line from a worker to its parent. If the parent has exited, exit silently."""
+    assert sys.__stdout__ is not None, "opened as a pipe"
     try:
-        sys.stdout.buffer.write(line + b"\n")
-        sys.stdout.buffer.flush()
+        sys.__stdout__.buffer.write(line + b"\n")
+        sys.__stdout__.buffer.flush()
     except OSError:
         os._exit(1)  # This skips the final flush, which would fail too.
+
+
+def skip_breakpoints() -> None:
+    """Keep debuggers from stopping this worker, whose standard input carries its requests."""
+
+    @cache
+    def explain_once() -> None:
+        sys.stderr.write("A worker skips breakpoints; to stop there, use `netsim run --jobs 1`.\n")
+
+    bdb.Bdb.set_trace = lambda *_args, **_options: explain_once()  # type: ignore[method-assign]
 
 
 Responses: TypeAlias = "SimpleQueue[tuple[Worker, bytes | None]]"

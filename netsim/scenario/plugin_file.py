@@ -1,7 +1,6 @@
 """Plug-in files, which add a tester's own code to a scenario. This module never runs one."""
 
 import re
-import tokenize
 from hashlib import blake2b
 from os import PathLike
 from pathlib import Path
@@ -9,8 +8,9 @@ from pathlib import Path
 from typing_extensions import override
 
 from node.errors import OperatorError
+from node.text_input import read_text
 
-SOURCE_CHARS_MAX = 1 << 20
+SOURCE_BYTES_MAX = 1 << 20
 """Size limit of a plug-in, whose source is sent along with every task of a Dask sweep."""
 NAME_PATTERN = r"[\w.-]{1,60}\.py"
 """The names of plug-in files. They appear in replay tokens, so they must be safe in a shell."""
@@ -61,10 +61,6 @@ def read_plugin(path: str | PathLike[str]) -> PluginFile:
         PluginError: The file is unreadable, too long, or has an unsuitable name.
     """
     try:
-        with tokenize.open(Path(path)) as file:
-            plugin = PluginFile(Path(path).name, source := file.read(SOURCE_CHARS_MAX + 1))
-    except (OSError, SyntaxError, ValueError) as error:
+        return PluginFile(Path(path).name, read_text(Path(path), SOURCE_BYTES_MAX, is_python=True))
+    except (OSError, ValueError) as error:
         raise PluginError(f"cannot read the plug-in {path}: {error}") from None
-    if len(source) > SOURCE_CHARS_MAX:
-        raise PluginError(f"the plug-in {path} exceeds {SOURCE_CHARS_MAX:,} characters")
-    return plugin

@@ -36,6 +36,7 @@ from node.replica.genesis import MEMBERS_MAX
 from node.replica.guest_budget import PARTY_GUESTS_MAX
 from node.settings.table_rules import change_params
 from node.storage.toml import parse_toml
+from node.text_input import read_text
 from transport.broker.session import BROKERS_MAX
 
 NODES_MAX = 100_000
@@ -1142,9 +1143,8 @@ def read_scenario_text(name: str) -> str:
     if not path.suffix and not path.exists():
         raise ScenarioError(f"{name}: no such file or built-in scenario (see `netsim list`)")
     try:
-        with path.open(encoding="utf-8-sig") as file:  # Windows editors may add a BOM.
-            return file.read(SCENARIO_CHARS_MAX + 1)
-    except (OSError, UnicodeDecodeError) as error:
+        return read_text(path, SCENARIO_CHARS_MAX)
+    except (OSError, ValueError) as error:
         raise ScenarioError(f"{name}: cannot be read: {error}") from None
 
 

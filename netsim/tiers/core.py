@@ -119,6 +119,8 @@ class CoreTierRun(TableRun):
         while not self.is_done and self.network.now_ms < until_ms:
             step_ms = min(self.network.now_ms + POLL_MS, until_ms)
             self._run_checked(partial(self._step, step_ms))
+        if self.registry.interruption:
+            raise KeyboardInterrupt
 
     def checkpoints(self, until_ms: int | None) -> Iterator[int]:
         """Yield the times to which a caller that works between them must `advance` the run."""
@@ -353,7 +355,7 @@ class CoreTierRun(TableRun):
         """Call `step`. If it raises an exception, end the run and record the violation."""
         try:
             step()
-        except Exception as error:  # noqa: BLE001  (any exception in a replica is a bug to report)
+        except (Exception, KeyboardInterrupt) as error:  # noqa: BLE001  (a replica must raise none)
             rule = rule_of(error) if isinstance(error, InvariantViolationError) else ""
             if self._exceeds_fault_tolerance and rule in QUORUM_RULES:
                 self._end_after_consensus_failure(str(error))

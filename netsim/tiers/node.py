@@ -35,6 +35,7 @@ from netsim.checkers.invariants import InvariantViolationError
 from netsim.cluster.genesis import build_signed_table, member_keys
 from netsim.cluster.players import Behavior, PacedPlayer
 from netsim.cluster.version_skew import VersionSkew
+from netsim.model.determinism import PLUGIN_PREFIX
 from netsim.model.distributions import US_PER_MS
 from netsim.model.environment import deterministic_environment
 from netsim.model.lan import VirtualLan
@@ -187,10 +188,12 @@ class NodeTierRun(TableRun):
                         await self._heal_and_check_liveness()
                         self.is_done = True
                     self._scope.cancel()
-        except* Exception as group:  # noqa: BLE001  (any exception in a node is a bug)
+        except* (Exception, KeyboardInterrupt) as group:  # noqa: BLE001  (a node must raise none)
             self._fail(group)
         if self.tables.capture is not None:
             self.tables.capture.flush()
+        if self.registry.interruption:
+            raise KeyboardInterrupt
 
     def _install_players(self) -> None:
         """Create each computer's data directory. Without a lobby, it is in the middle of a game."""
@@ -213,8 +216,14 @@ class NodeTierRun(TableRun):
     def _simulating(self) -> Iterator[None]:
         """Replace the sockets, the local network and the relays within this context."""
 
-        def fail(*_args: object, **_options: object) -> None:
-            self._fail(sys.exception() or AssertionError("an exception was logged"))
+        def fail(
+            logger: logging.Logger, message: object, *args: object, **_options: object
+        ) -> None:
+            caller = sys._getframe(1).f_globals["__name__"]  # noqa: SLF001
+            if caller.startswith(PLUGIN_PREFIX):
+                logger.error(message, *args, exc_info=sys.exception())
+            else:
+                self._fail(sys.exception() or AssertionError("an exception was logged"))
 
         trio.socket.set_custom_socket_factory(self.network)
         trio.lowlevel.add_instrument(Suspender())
@@ -569,7 +578,8 @@ def run_node_table(run: Run, number: int, registry: Registry) -> TableResult:
         )
 
         async def run_table() -> TableResult:
-            await table.run(run.until_ms, run.progress)
+            with table.interruptible():
+                await table.run(run.until_ms, run.progress)
             return table.result()
 
         return trio.run(run_table, clock=trio.testing.MockClock(rate=0, autojump_threshold=0))

@@ -4,16 +4,19 @@ Each function returns a violation's message if its condition does not hold yet, 
 """
 
 from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
 
 from netsim.checkers.invariants import InvariantViolationError
 from netsim.checkers.liveness import have_converged
+from netsim.checkers.standings import CountedGame, CountedTable, check_group, expect
 from netsim.model.lan import VirtualLan
 from netsim.tiers.node_players import Party, PhoneGuest, Player
 from netsim.tiers.node_tables import ObservedTable
 from node.control.requests import GetStandings
 from node.errors import OperatorError
-from node.results.report import StandingsReport
+from node.results.report import GameTable, StandingsReport
 from node.runtime.runtime import ProtocolRuntime
+from node.web.requests import GetReport
 
 
 class Recovery:
@@ -103,6 +106,8 @@ class Recovery:
             return f"does not show the newest block of table {table.number}"
         if guest.is_waiting:
             return "has no answer to an action"
+        if not _has_right_rank(state):
+            return f"shows the rank {state['rank']}, which does not follow from the winnings"
         if table.has_ended or view["locked"]:
             return ""
         if view["me"] < 0:
@@ -129,7 +134,10 @@ class Recovery:
         totals = []
         for host, player in zip(hosts, players, strict=True):
             report = await player.standings()
-            heights = await self._audit(player, report)
+            try:
+                heights = await self._audit(player, report)
+            except InvariantViolationError as error:
+                raise InvariantViolationError(f"standings: node {host} shows {error}") from None
             for table, height in required.items():
                 is_in_group = table.table.descriptor.group.hex() == report.group.id
                 has_rolled = any(each <= height for each in table.roll_heights)
@@ -145,38 +153,60 @@ class Recovery:
 
     async def _audit(self, player: Player, report: StandingsReport) -> dict[ObservedTable, int]:
         """Check a node's standings against the ledgers, and return each table's counted height."""
-        host, names = player.computer.index, self._tables.hosts.names
-        heights, nets, is_pending = {}, dict.fromkeys(names, 0), False
+        computer, runtime = player.computer, player.computer.runtime
+        games, heights = [], {}
         for last in report.results:
-            game = await player.computer.call(GetStandings(result=last.chain))
-            if game.history != report.history:
-                raise OperatorError(f"the standings of node {host} keep changing")
-            for part in game.tables:
-                table = self._tables.by_chain[bytes.fromhex(part.result.chain)]
-                heights[table] = height = part.result.height
-                if part.nets not in (possible := table.ledger_at(height).possible_nets()):
-                    raise InvariantViolationError(
-                        f"standings: node {host} has the winnings {part.nets} at block {height} of "
-                        f"table {table.number}, but the ledger has {possible[-1]}"
-                    )
-                is_pending |= min(possible) != max(possible)
-                for member, net in zip(table.hosts, part.nets, strict=False):
-                    nets[names[member]] += net
-        if (expected := {name: net for name, net in nets.items() if net}) != _nets(report):
-            raise InvariantViolationError(
-                f"standings: node {host} has {_nets(report)}, but its tables add up to {expected}"
-            )
-        history = report.history
-        if (
-            sum(nets.values()) + history.bank + history.on_hold
-            or (history.on_hold and not is_pending)
-            or any(row.stack != row.bought_in + row.net for row in history.players)
-            or any(not 0 < row.games <= len(report.results) for row in history.players)
-        ):
-            raise InvariantViolationError(
-                f"standings: those of node {host} do not add up: {history}"
-            )
+            shown = await computer.call(GetStandings(result=last.chain))
+            page = await computer.call(GetReport(result=last.chain))
+            is_same = report.results == shown.results == page.standings.results
+            if not is_same or runtime is None or computer.runtime is not runtime:
+                raise OperatorError(f"the standings of node {computer.index} keep changing")
+            game = CountedGame([self._count(part, runtime) for part in shown.tables], shown.game)
+            game.check_standings()
+            if not page.standings.history.omitted:  # A page lists only a part of a crowd.
+                expect("on its page the result", page.standings.game, shown.game)
+                expect("on its page the standings", page.standings.history, report.history)
+                if page.charts is not None:
+                    game.check_charts(page.charts)
+            games.append(game)
+            for ledger in (table.ledger for table in game.tables):
+                heights[self._tables.by_chain[ledger.chain_id]] = ledger.height
+        check_group(report.history, games)
         return heights
+
+    def _count(self, part: GameTable, runtime: ProtocolRuntime) -> CountedTable:
+        """Check the result of one table, as a node at the table of `runtime` shows it."""
+        table, height = self._tables.by_chain[bytes.fromhex(part.result.chain)], part.result.height
+        ledger, blocks = table.ledger_at(height), table.blocks[:height]
+        where = f"at block {height} of table {table.number}"
+        if part.nets not in (possible := ledger.possible_nets()):
+            expect(f"the winnings {where}", part.nets, possible[-1])
+        has_ended = part.result.status == "ended"
+        if has_ended or height == table.ledger.height:
+            expect(f"whether the game has ended {where}", has_ended, table.has_ended)
+        names = (self._tables.hosts.names[host] for host in table.hosts)
+        return CountedTable(
+            ledger=ledger,
+            nets=dict(zip(names, part.nets, strict=False)),
+            rolls=[roll for _, _, result, _ in blocks for roll in result.rolls],
+            time_ms=max((header.time_ms for header, *_ in blocks), default=0),
+            has_ended=has_ended,
+            is_current=table is self._tables.of(runtime),
+            is_pending=min(possible) != max(possible),
+        )
+
+
+def _has_right_rank(state: Mapping[str, Any]) -> bool:
+    """Return True if a phone's rank fits the winnings that it shows. A crowd lists only some."""
+    view = state["view"]
+    players = view["players"]
+    if view["me"] < 0 or not (own := players[view["me"]])["is_ranked"]:
+        return not state["rank"]
+    listed = players.values() if isinstance(players, dict) else players
+    nets = [player["net"] for player in (*listed, *view["absent_players"]) if player["is_ranked"]]
+    best = 1 + sum(net > own["net"] for net in nets)
+    unlisted = state["totals"]["ranked"] - len(nets)
+    return state["rank"] in range(best, best + unlisted + 1)
 
 
 def _nets(report: StandingsReport) -> dict[str, int]:

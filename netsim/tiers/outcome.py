@@ -2,6 +2,7 @@
 
 import time
 import traceback
+from bdb import BdbQuit
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -11,9 +12,13 @@ import msgspec
 
 from netsim.checkers.house_edge import Sums
 from netsim.checkers.invariants import InvariantViolationError
+from netsim.model.determinism import PLUGIN_PREFIX
 from netsim.scenario.resolve import FaultRequest
 from netsim.scenario.schema import Scenario, Verdict
 from node.analysis.event_log import MessageStatistics, TraceEvent
+
+INTERRUPTIONS = (KeyboardInterrupt, BdbQuit)
+"""The exceptions with which a tester stops a run: by Ctrl-C, or by quitting the debugger."""
 
 
 class Violation(msgspec.Struct, frozen=True):
@@ -77,6 +82,17 @@ def violation_of(error: BaseException, table: int, now_ms: int) -> Violation:
     return Violation("raised", text, table, now_ms)
 
 
+def describe_interruption(error: BaseException, table: int, now_ms: int) -> str:
+    """Say when a table was interrupted, and at which line if a plug-in was running."""
+    while isinstance(error, BaseExceptionGroup):
+        error = error.exceptions[0]
+    where = ""
+    for frame, line in traceback.walk_tb(error.__traceback__):
+        if frame.f_globals.get("__name__", "").startswith(PLUGIN_PREFIX):
+            where = f" in {frame.f_code.co_qualname} ({frame.f_code.co_filename}, line {line})"
+    return f"{f'table {table} ' if table else ''}interrupted at {now_ms} ms{where}"
+
+
 class TableResult(msgspec.Struct, frozen=True, kw_only=True):
     """Result of one table, before it is compared with the scenario's expectations.
 
@@ -96,6 +112,15 @@ class TableResult(msgspec.Struct, frozen=True, kw_only=True):
     missing: tuple[str, ...] = ()
     traffic: MessageStatistics = msgspec.field(default_factory=MessageStatistics)
     faults: tuple[FaultRecord, ...] = ()
+
+
+class TablesInterrupt(KeyboardInterrupt):
+    """An interruption that carries the `results` that its tables have so far."""
+
+    def __init__(self, text: str, *results: TableResult) -> None:
+        """Take `text` as the message, which says where the tables were."""
+        super().__init__(text)
+        self.results = results
 
 
 @dataclass(slots=True)
@@ -158,6 +183,8 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
     """Roll counts and bet results per Byzantine strategy (see `netsim.checkers.house_edge`)."""
     explanations: Mapping[str, str] = msgspec.field(default_factory=dict)
     """The docstring summary of each violated plug-in invariant that has one, by rule."""
+    interruption: str = ""
+    """Where the tester stopped the run, or ""."""
 
     def assert_ok(self) -> None:
         """Raise `AssertionError` with the reasons and the token, unless the verdict is ok."""

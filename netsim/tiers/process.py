@@ -451,8 +451,8 @@ def run_process_tier(run: Run) -> TableResult:
     """Run a scenario with each node in its own operating system process, in real time.
 
     Raises:
-        SystemExit: SIGTERM or SIGINT was received. It is raised after all nodes have exited, with
-            code 128 plus the signal number.
+        SystemExit: SIGTERM or SIGINT was received, and its usual handler has returned. That handler
+            is called after all nodes have exited. The code is 128 plus the signal number.
     """
     with ExitStack() as stack:
         if run.directory is None:
@@ -482,6 +482,7 @@ async def _run_until_signal(table: ProcessTierRun, run: Run) -> TableResult:
         await table.run(run.until_ms, run.progress)
         nursery.cancel_scope.cancel()
     if interrupted:
+        signal.raise_signal(interrupted)
         raise SystemExit(128 + interrupted)
     return msgspec.structs.replace(
         table.result(),

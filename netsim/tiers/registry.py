@@ -14,12 +14,15 @@ from netsim.scenario.counters import COUNTERS, EventCounter
 from netsim.scenario.schema import EVENTS, Scenario, WorkloadSection
 
 
-class Registry(msgspec.Struct, frozen=True):
+class Registry(msgspec.Struct):
     """The strategies, behaviors, invariants and counters that a simulation can use, by name.
 
     Plug-ins add to all four. `invariants` and `counters` start empty, because the built-in ones are
     part of each simulation tier. `uses` counts the uses of each class of a plug-in, under a name
     such as `behavior field-bettor`.
+
+    A hook that the tester interrupts calls `on_interrupt`. The table then describes the place in
+    `interruption`, after which no hook runs.
     """
 
     strategies: dict[str, type[Any]] = msgspec.field(default_factory=lambda: dict(STRATEGIES))
@@ -27,6 +30,8 @@ class Registry(msgspec.Struct, frozen=True):
     invariants: dict[str, type[Invariant]] = msgspec.field(default_factory=dict)
     counters: dict[str, EventCounter] = msgspec.field(default_factory=dict)
     uses: dict[str, int] = msgspec.field(default_factory=dict)
+    on_interrupt: Callable[[BaseException], None] = lambda _error: None
+    interruption: str = ""
 
     def counts(self) -> dict[str, int]:
         """Return the value of each plug-in counter and the `uses`, including all zeros."""

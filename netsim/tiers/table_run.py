@@ -2,11 +2,21 @@
 
 import random
 from abc import ABC, abstractmethod
+from collections.abc import Iterator
+from contextlib import contextmanager
 
+from netsim.model.interrupts import ignore_repeats
 from netsim.model.trace import Trace
 from netsim.scenario import schema as s
 from netsim.tiers.faults import FaultLog
-from netsim.tiers.outcome import TableResult, Violation, violation_of
+from netsim.tiers.outcome import (
+    INTERRUPTIONS,
+    TableResult,
+    TablesInterrupt,
+    Violation,
+    describe_interruption,
+    violation_of,
+)
 from netsim.tiers.registry import Registry
 
 
@@ -37,6 +47,7 @@ class TableRun(ABC):
         self.trace = Trace(trace_limit)
         self.log = FaultLog(scenario, table, self.trace, self.now_ms, self._find_node)
         registry.report_counts_to(self.log.on_event)
+        registry.on_interrupt = self._fail
         self.strategies = scenario.strategies_at(table)
         damaged = s.damaged_nodes([injection.fault for injection in self.log.injections])
         self.faulty = sorted({*self.strategies, *damaged})
@@ -50,6 +61,16 @@ class TableRun(ABC):
     def make_rng(self, purpose: str) -> random.Random:
         """Return a generator that follows from the seed, the table and `purpose`."""
         return random.Random(f"{purpose} {self._run_label}")
+
+    @contextmanager
+    def interruptible(self) -> Iterator[None]:
+        """Raise `TablesInterrupt` with the result so far if the tester stops the `with` body."""
+        try:
+            yield
+        except* INTERRUPTIONS as group:
+            self._fail(group)
+        if self.registry.interruption:
+            raise TablesInterrupt(self.registry.interruption, self.result())
 
     def result(self) -> TableResult:
         """Return the table's result at the current time."""
@@ -76,7 +97,12 @@ class TableRun(ABC):
 
     def _fail(self, error: BaseException) -> None:
         """End the run. Only the first failure counts, because it may cause others."""
-        if self.violation is None:
+        if self.registry.interruption:
+            return
+        if stop := BaseExceptionGroup("", [error]).subgroup(INTERRUPTIONS):
+            ignore_repeats()
+            self.registry.interruption = describe_interruption(stop, self._index, self.now_ms())
+        elif self.violation is None:
             self.violation = violation_of(error, self._index, self.now_ms())
             self.trace.note(self.now_ms(), -1, "violation", self.violation.text)
         self.is_done = True

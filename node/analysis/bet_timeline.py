@@ -16,6 +16,7 @@ from consensus.vss.reveal import RevealPayload
 from node.analysis.bet_delays import DelayTracker, delay_lines
 from node.analysis.run_summaries import node_reports
 from node.analysis.sources import Recording, Step
+from node.analysis.tables import SHORT_ID_CHARS
 from node.errors import OperatorError
 from node.game.operations import PlaceBet, bets_of
 from node.game.receipts import BlockResult, RollResult, describe
@@ -186,8 +187,9 @@ class _BetTimeline:
                     proved = ProvedRoll(height=block.height, result=roll, proved=session)
                     self._describe_roll(tracker, proved, replica)
             if tracker.is_decided:
-                command = f"bitcraps prove --bet {self._bet_id.text}"
-                self.lines.append(f"proof: {command} > bet.proof; bitcraps verify bet.proof")
+                table = replica.setup.chain_id.hex()[:SHORT_ID_CHARS]
+                command = f"bitcraps prove --table {table} --bet {self._bet_id.text}"
+                self.lines.append(f"proof: {command} --out bet.proof; bitcraps verify bet.proof")
                 return
             if slot in result.closed:
                 self.delays.on_betting_closed()

@@ -9,7 +9,7 @@ import re
 import shutil
 import tempfile
 import zipfile
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from pathlib import Path
 
 from node.errors import OperatorError
@@ -27,19 +27,34 @@ MEMORY_PER_BYTE = 16
 
 The limit must grow, because the timeline of the bundle's recordings is held in memory.
 """
-_ENTRY_NAME = re.compile(rf"\d{{1,2}}/{RING_DIR}/\d{{8}}\.rec")
+RECORDINGS_MAX = 256
+"""Limit on the recordings in a bundle, which has one for each node at each table.
+
+The analysis compares the recordings of a table in pairs.
+"""
+RUNNING_FILE = "running.txt"
+"""Lies beside the files of a recording whose node was running when the bundle was made."""
+_ENTRY_NAME = re.compile(rf"(|.*/)({RING_DIR}/(?:[0-9]{{8}}\.rec|{re.escape(RUNNING_FILE)}))")
 
 
-def write_bundle(path: Path, nodes: Iterable[Iterable[bytes | Gap]]) -> None:
-    """Write the segments of each node's recording to a new bundle file.
+def write_bundle(path: Path, recordings: Sequence[tuple[Iterable[bytes | Gap], bool]]) -> None:
+    """Write a new bundle file, given each recording's segments and whether its node is running.
 
     Raises:
-        OperatorError: The file already exists or cannot be written.
+        OperatorError: The file exists or cannot be written, or there are too many recordings.
     """
+    if len(recordings) > RECORDINGS_MAX:
+        raise OperatorError(
+            f"a bundle holds {RECORDINGS_MAX} recordings, not {len(recordings):,}: choose fewer "
+            "nodes or a shorter time"
+        )
     with atomic_file(path, replace=False) as stream, zipfile.ZipFile(stream, "w") as bundle:
-        for number, segments in enumerate(nodes):
+        for number, (segments, is_running) in enumerate(recordings):
             for name, content in build_ring_files(segments):
                 add_compressed(bundle, f"{number}/{RING_DIR}/{name}", content)
+            if is_running:
+                note = "The node was running when this recording was copied.\n"
+                bundle.writestr(f"{number}/{RING_DIR}/{RUNNING_FILE}", note)
 
 
 def memory_allowance(bundles: Iterable[Path]) -> int:
@@ -51,15 +66,36 @@ def memory_allowance(bundles: Iterable[Path]) -> int:
 def open_bundle(path: Path) -> Path:
     """Extract a bundle into a temporary directory, which is deleted when the program exits.
 
+    The bundle may have been repacked, so recordings can be in any folder, among other files.
+
     Raises:
         OperatorError: The file is unreadable, not a bundle, or exceeds a limit for archives.
     """
+    numbers: dict[str, int] = {}
+
+    def target_of(name: str) -> str | None:
+        # Windows PowerShell separates folders with backslashes.
+        if (match := _ENTRY_NAME.fullmatch(name.replace("\\", "/"))) is None:
+            return None
+        folder, file = match.groups()
+        if numbers.setdefault(folder, len(numbers)) >= RECORDINGS_MAX:
+            raise ArchiveError(f"it has more than {RECORDINGS_MAX} recordings")
+        return f"{numbers[folder]:03}/{file}"
+
+    def refusal(reason: object) -> OperatorError:
+        return OperatorError(
+            f"{path} is not a bundle of recordings: {reason}; if it was repacked by somebody you "
+            "trust, unpack it and pass its contents"
+        )
+
     try:
         directory = Path(tempfile.mkdtemp(prefix="bitcraps-"))
         atexit.register(shutil.rmtree, directory, ignore_errors=True)
-        extract(path, directory, _ENTRY_NAME.fullmatch)
+        extract(path, directory, target_of)
     except ArchiveError as error:
-        raise OperatorError(f"{path} is not a bundle of recordings: {error}") from None
+        raise refusal(error) from None
     except OSError as error:
         raise OperatorError(f"cannot read {path}: {error.strerror}") from None
+    if not numbers:
+        raise refusal("it contains no recording")
     return directory

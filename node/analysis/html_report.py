@@ -70,6 +70,8 @@ class TableReport(msgspec.Struct, frozen=True, kw_only=True):
         traffic: The statistics of all messages, including those that are not in `events`.
         periods: The faults or incidents.
         byzantine: The strategy of each node that is known to be Byzantine.
+        clock_ms: For recordings, the local time of day at the start. The page then shows times of
+            day, and presents the periods as diagnosed incidents instead of injected faults.
     """
 
     names: Sequence[str]
@@ -77,6 +79,7 @@ class TableReport(msgspec.Struct, frozen=True, kw_only=True):
     traffic: MessageStatistics
     periods: Sequence[Period]
     byzantine: Mapping[int, str] = msgspec.field(default_factory=dict)
+    clock_ms: int | None = None
 
 
 class Report(msgspec.Struct, frozen=True, kw_only=True):
@@ -93,8 +96,6 @@ class Report(msgspec.Struct, frozen=True, kw_only=True):
         missing: The reasons why the verdict is inconclusive.
         notes: Remarks about the whole run.
         command: The shell command that repeats the run, if there is one.
-        clock_ms: For recordings, the local time of day at the start. The page then shows times of
-            day, and presents the periods as diagnosed incidents instead of injected faults.
     """
 
     title: str
@@ -107,7 +108,6 @@ class Report(msgspec.Struct, frozen=True, kw_only=True):
     missing: Sequence[str] = ()
     notes: Sequence[str] = ()
     command: str = ""
-    clock_ms: int | None = None
 
 
 def render_report(report: Report) -> bytes:
@@ -166,6 +166,7 @@ def _table_data(table: TableReport, shares: int, kinds: dict[str, int]) -> dict[
     return {
         "names": table.names,
         "byzantine": table.byzantine,
+        "clock_ms": table.clock_ms,
         "end": end_ms,
         "completeFrom": max(traffic.complete_from_ms, shown.traffic.complete_from_ms),
         "messages": [

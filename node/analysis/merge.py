@@ -5,15 +5,17 @@ round trip. If they still place a receipt before its send, the receipt is held b
 """
 
 import heapq
-from collections import Counter, deque
+from collections import Counter, defaultdict, deque
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing
+from pathlib import Path
 from zlib import decompress
 
 from msgspec.msgpack import decode
 
 from node.analysis.run_cache import map_runs_cached
-from node.analysis.sources import Recording, tail_replay
+from node.analysis.sources import Recording
+from node.analysis.tables import RecordedTable, tail_replays
 from node.analysis.timeline import (
     EventFilter,
     RunEvents,
@@ -24,20 +26,36 @@ from node.analysis.timeline import (
 from node.errors import OperatorError
 
 
+class UnknownPeerError(OperatorError):
+    """An event filter names a player who is not at the table."""
+
+
+def events_of_tables(
+    tables: Sequence[RecordedTable], event_filter: EventFilter
+) -> Iterator[tuple[TimelineEvent, Sequence[str]]]:
+    """Yield the `merged_events` of one table after another.
+
+    Raises:
+        UnknownPeerError: The filter's peer is a member of none of the tables.
+    """
+    misses = 0
+    for table in tables:
+        try:
+            yield from merged_events(table.sources, event_filter)
+        except UnknownPeerError:
+            misses += 1
+            if misses == len(tables):
+                raise
+
+
 def merged_events(
-    sources: Sequence[Recording], event_filter: EventFilter, *, tail: bool = False
+    sources: Sequence[Recording], event_filter: EventFilter
 ) -> Iterator[tuple[TimelineEvent, Sequence[str]]]:
     """Yield the events that match a filter, each with the members' names by slot.
 
-    If `tail` is set, this reads only the first recording and keeps waiting for new events.
-
     Raises:
-        OperatorError: The filter's peer is not a member. This is not checked with `tail`, because
-            the peer may still join.
+        UnknownPeerError: The filter's peer is not a member.
     """
-    if tail:
-        yield from _tail_events(sources[0], event_filter)
-        return
     nodes: dict[int, list[TimelineEvent]] = {}
     names: tuple[str, ...] = ()
     runs = [list(source.runs(event_filter.since_ms, event_filter.until_ms)) for source in sources]
@@ -58,7 +76,7 @@ def merged_events(
                     events += selected
             nodes[slot] = _merge_duplicates(nodes[slot], events) if slot in nodes else events
     if names and event_filter.peer not in {"", *names}:
-        raise OperatorError(
+        raise UnknownPeerError(
             f"no player is named {event_filter.peer!r}; the players are {', '.join(names)}"
         )
     for event in merge(nodes):
@@ -82,11 +100,13 @@ def _merge_duplicates(
     ]
 
 
-def _tail_events(
-    source: Recording, event_filter: EventFilter
+def tail_events(
+    path: Path, event_filter: EventFilter
 ) -> Iterator[tuple[TimelineEvent, Sequence[str]]]:
-    builder = TimelineBuilder()
-    for item in tail_replay(source):
+    """Yield the matching events of the node in a directory, and wait for new ones indefinitely."""
+    builders = defaultdict[Path, TimelineBuilder](TimelineBuilder)
+    for directory, item in tail_replays(path, event_filter.since_ms):
+        builder = builders[directory]
         for event in builder.events(item):
             if event_filter.matches(event, builder.names):
                 yield event, builder.names

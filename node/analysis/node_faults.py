@@ -1,8 +1,8 @@
 """Find crashes, stops and pauses. Only a node's own recording can tell them apart."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 
-from node.analysis.incidents import Incident, Kind, Table, account_for
+from node.analysis.incidents import DATING_ERROR_MS, Incident, Kind, Table, account_for
 from node.analysis.periods import Period, merge_periods, subtract
 from node.analysis.slow_nodes import slow_disk_periods
 from node.analysis.traffic import Traffic
@@ -70,6 +70,24 @@ def absences(table: Table, report: NodeReport) -> list[Period]:
     return merge_periods([*down, *_pauses(table, report)])
 
 
+def has_outlived_recording(report: NodeReport, traffic: Mapping[int, Traffic]) -> bool:
+    """Return True if a peer's recording shows that a node kept running after its own one ends.
+
+    The evidence is the node's vote in a view that began later, on a link that had stayed open.
+    """
+    if (slot := report.me) is None:
+        return False
+    end_ms = report.runs[-1].until_ms
+    return any(
+        end_ms + DATING_ERROR_MS < min(view.own_votes.values()) and view.votes[slot] <= closed_ms
+        for peer in traffic.values()
+        for opened_ms, closed_ms in peer.links.get(slot, ())
+        if opened_ms <= end_ms < closed_ms
+        for number, view in peer.views.items()
+        if view.own_votes and slot in view.votes and number not in traffic[slot].views
+    )
+
+
 def running_periods(report: NodeReport) -> list[Period]:
     """Return the periods that a node's recording covers, in order."""
     return merge_periods((run.since_ms, run.until_ms) for run in report.runs)
@@ -102,6 +120,8 @@ def _ended_runs(
         if later is not None:
             text += f"; it was back after {format_duration(later.since_ms - run.until_ms)}"
             text += " at most" * (run.end is None)  # Only the time of the last input is known.
+        elif run.end is None:
+            text += ", unless its directory was copied while it ran"
         end_ms = None if later is None else later.since_ms
         yield Incident(kind, _slots(report), run.until_ms, end_ms, f"{name}'s node {text}")
 

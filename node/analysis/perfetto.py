@@ -23,7 +23,7 @@ def trace_events(
     Each item of `events` is a timeline event and the members' names by slot.
     """
     processes: dict[str, int] = {}
-    proposed: dict[tuple[int, int], int] = {}
+    proposed: dict[int, dict[int, int]] = {}
     for event, names in events:
         process = processes.get(event.node)
         if process is None:
@@ -32,10 +32,12 @@ def trace_events(
             for track, number in TRACKS.items():
                 yield _meta("thread_name", process, number, track)
         now_us = event.ms * 1_000
+        if event.kind == "start" or process not in proposed:
+            proposed[process] = {}  # The next table uses the same heights again.
         if event.kind == "proposal":
-            proposed.setdefault((process, event.block), now_us)
+            proposed[process].setdefault(event.block, now_us)
         if event.kind == "final":
-            since_us = proposed.get((process, event.block), now_us)
+            since_us = proposed[process].get(event.block, now_us)
             name, width_us = f"block {event.block}", max(now_us - since_us, 1)
             yield _bar(name, process, TRACKS["block"], since_us, width_us, event.text)
         elif not event.direction:

@@ -15,8 +15,9 @@ from node.analysis.summary import (
     incident_text,
     lost_text,
     stall_text,
-    summarize_recordings,
+    summarize_session,
 )
+from node.analysis.tables import RecordedTable
 from node.analysis.timeline import EventFilter, TimelineEvent
 from node.recording.entries import TIME_MS_MAX
 from node.time_format import local_time
@@ -36,14 +37,43 @@ _REPORT_KINDS = {"start": "boot", "end": "stop", "fault": "peer-fault"}
 
 
 def report_of_recordings(
-    sources: Sequence[Recording], since_ms: int = 0, until_ms: int = TIME_MS_MAX
+    tables: Sequence[RecordedTable], since_ms: int = 0, until_ms: int = TIME_MS_MAX
 ) -> Report:
     """Replay recordings, and return the report for a range of Unix times.
 
     Raises:
         OperatorError: Nothing readable was recorded in that range.
     """
-    summary = summarize_recordings(sources, since_ms, until_ms)
+    session = summarize_session(tables, since_ms, until_ms)
+    reports, notes, count = {}, [], len(session.tables)
+    for number, (table, summary) in enumerate(session.tables, 1):
+        reports[number], table_notes = _table_report(table.sources, summary, since_ms, until_ms)
+        if count > 1:
+            verdict = " had problems" * summary.has_problems
+            notes.append(f"Table {number}{verdict}: {'; '.join(summary.header)}")
+        notes += table_notes
+    title, description = session.tables[0][1].header
+    if count > 1:
+        title, description = f"A play session at {count} tables", f"The first: {title}"
+    has_problems, is_complete = session.has_problems, not session.gaps
+    return Report(
+        title=title,
+        description=description,
+        verdict="violated" if has_problems else "ok" if is_complete else "unknown",
+        verdict_text=(
+            "PROBLEMS FOUND" if has_problems else "NO PROBLEMS" if is_complete else "INCONCLUSIVE"
+        ),
+        facts=(),
+        tables=reports,
+        missing=session.gaps,
+        notes=notes,
+    )
+
+
+def _table_report(
+    sources: Sequence[Recording], summary: RecordingSummary, since_ms: int, until_ms: int
+) -> tuple[TableReport, list[str]]:
+    """Replay the recordings of one table, and return its part of the report and notes about it."""
     runs = [(node.me, run) for node in summary.table.reports for run in node.runs]
     start_ms = max(min(run.since_ms for _, run in runs), since_ms)
     end_ms = max(run.until_ms for _, run in runs)
@@ -64,28 +94,15 @@ def report_of_recordings(
             f"There is no recording of {unrecorded}. A dotted line is a message of "
             "which only one end was recorded, so its delay is unknown and it may have been lost."
         )
-    has_problems, is_complete = summary.has_problems, not summary.gaps
     start = local_time(start_ms)
-    return Report(
-        title=summary.header[0],
-        description="; ".join(summary.header[1:]),
-        verdict="violated" if has_problems else "ok" if is_complete else "unknown",
-        verdict_text=(
-            "PROBLEMS FOUND" if has_problems else "NO PROBLEMS" if is_complete else "INCONCLUSIVE"
-        ),
-        facts=(),
-        tables={
-            0: TableReport(
-                names=summary.table.names,
-                events=log.events(),
-                traffic=log.traffic,
-                periods=list(_periods(summary, start_ms, end_ms)),
-            )
-        },
-        missing=summary.gaps,
-        notes=notes,
+    report = TableReport(
+        names=summary.table.names,
+        events=log.events(),
+        traffic=log.traffic,
+        periods=list(_periods(summary, start_ms, end_ms)),
         clock_ms=((start.hour * 60 + start.minute) * 60 + start.second) * 1_000 + start_ms % 1_000,
     )
+    return report, notes
 
 
 def _periods(summary: RecordingSummary, start_ms: int, end_ms: int) -> Iterator[Period]:

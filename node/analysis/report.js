@@ -3,7 +3,7 @@
 
 const $ = (id) => document.getElementById(id);
 const report = JSON.parse($("data").textContent);
-const isRecording = report.clock_ms !== null;
+const isRecording = Object.values(report.tables)[0].clock_ms !== null;
 const periodsLabel = isRecording ? "incidents" : "faults";
 
 // Special arrival times of a message, as in event_log.py.
@@ -71,7 +71,7 @@ const periodColor = (kind) => PERIOD_COLORS.find(([names]) => names.test(kind))?
 /** Formats a time as seconds since the start, or as the time of day for a recording. */
 function time(ms, decimals = 3) {
   if (!isRecording) return `${(ms / 1000).toFixed(decimals)} s`;
-  return new Date(report.clock_ms + ms).toISOString().slice(11, decimals ? 20 + decimals : 19);
+  return new Date(table.clock_ms + ms).toISOString().slice(11, decimals ? 20 + decimals : 19);
 }
 
 function describePeriod({ kind, nodes, text }) {
@@ -278,7 +278,7 @@ function startPlot(id, height, start, end, left = LEFT) {
 
   const step = tickStep((end - start) / Math.max((width - left) / 95, 1));
   const decimals = Math.max(3 - Math.floor(Math.log10(step)), 0);
-  const origin = report.clock_ms ?? 0;
+  const origin = table.clock_ms ?? 0;
   for (let ms = Math.ceil((origin + start) / step) * step - origin; ms <= end; ms += step) {
     g.fillStyle = css("--line");
     g.fillRect(Math.round(x(ms)), 0, 1, height);

@@ -16,14 +16,14 @@ from multiprocessing import get_context
 from pathlib import Path
 
 import msgspec
-import platformdirs
 
 from node.analysis.periods import split_where
 from node.errors import OperatorError
 from node.recording.entries import RUN_REPORT, RUN_START, Entry, RunReportEntry
 from node.recording.ring_buffer import Gap, RingReader, RingSegment
 from node.recording.run_summary import RunReport, decode_reports, is_valid_report
-from node.storage.files import write_file
+from node.storage.files import is_present, write_file
+from node.system import user_directory
 
 CACHE_BYTES_MAX = 128 << 20
 """Cache size beyond which the oldest files are deleted. It holds about ten full recordings."""
@@ -117,23 +117,26 @@ def map_runs_cached(
         compute: A module-level function, so that it can be sent to a worker process.
         runs: The runs to process.
     """
-    paths = [_cache_dir() / f"{_cache_key(run)}.{result_name}" for run in runs]
-    cached_flags = [path.exists() for path in paths]
+    directory = user_directory("cache")
+    paths = [directory / f"{_cache_key(run)}.{result_name}" if directory else None for run in runs]
+    cached_flags = [path is not None and is_present(path) for path in paths]
     missing = [run for run, is_cached in zip(runs, cached_flags, strict=True) if not is_cached]
     with ExitStack() as stack:
-        stack.callback(_evict_oldest)
+        if directory:
+            stack.callback(_evict_oldest, directory)
         computed: Iterator[bytes] = map(compute, missing)
         if len(missing) > 1 and sum(run.size for run in missing) > PARALLEL_BYTES_MIN:
             stack.enter_context(_safe_import_path())
-            pool = ProcessPoolExecutor(mp_context=get_context("spawn"))
-            computed = stack.enter_context(pool).map(compute, missing)
+            with suppress(OSError, NotImplementedError):  # A sandbox may have no semaphores.
+                pool = ProcessPoolExecutor(mp_context=get_context("spawn"))
+                computed = stack.enter_context(pool).map(compute, missing)
         for run, path, is_cached in zip(runs, paths, cached_flags, strict=True):
-            result = _load(path) if is_cached else None
+            result = _load(path) if path and is_cached else None
             # Not cached, corrupt, or evicted by another process in the meantime.
             if result is None:
                 result = compute(run) if is_cached else next(computed)
                 # A tiny run replays faster than a file syncs, and a bundle can hold thousands.
-                if run.size >= DISK_BLOCK_BYTES:
+                if path and run.size >= DISK_BLOCK_BYTES:
                     _store(path, result)
             yield result
 
@@ -170,10 +173,6 @@ def _checksum(content: bytes) -> bytes:
     return blake2b(content, digest_size=CHECKSUM_BYTES).digest()
 
 
-def _cache_dir() -> Path:
-    return platformdirs.user_cache_path("bitcraps", appauthor=False)
-
-
 def _cache_key(run: RecordedRun) -> str:
     content = b"".join(
         part.chain_hash if isinstance(part, RingSegment) else part.text.encode()
@@ -194,10 +193,10 @@ def _source_fingerprint() -> bytes:
     return blake2b(b"".join(path.read_bytes() for path in paths), digest_size=16).digest()
 
 
-def _evict_oldest() -> None:
+def _evict_oldest(directory: Path) -> None:
     """Delete the oldest cache files until the cache fits in `CACHE_BYTES_MAX`."""
     with suppress(OSError):
-        files = [path for path in _cache_dir().iterdir() if _CACHE_NAME.fullmatch(path.name)]
+        files = [path for path in directory.iterdir() if _CACHE_NAME.fullmatch(path.name)]
         size = 0
         for path in sorted(files, key=lambda path: path.stat().st_mtime, reverse=True):
             size += max(path.stat().st_size, DISK_BLOCK_BYTES)

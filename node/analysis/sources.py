@@ -3,7 +3,6 @@
 A `Recording` takes and returns times on the common timeline of `node/analysis/clocks.py`.
 """
 
-import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import closing
 from functools import cached_property
@@ -16,15 +15,15 @@ from msgspec.msgpack import encode
 from msgspec.structs import replace
 
 from consensus.protocol.messages import FrameType, Message, parse_frame
-from node.analysis.bundle import open_bundle
+from node.analysis.bundle import RUNNING_FILE, open_bundle
 from node.analysis.clocks import RunClock, run_clocks
-from node.analysis.periods import Period, split_where
+from node.analysis.periods import Period
 from node.analysis.run_cache import RecordedRun, map_runs_cached, runs_of
 from node.errors import OperatorError
 from node.recording.clock_log import SteadyClock
 from node.recording.entries import TIME_MS_MAX, Entry, Input, RunStart
 from node.recording.playback import Playback
-from node.recording.ring_buffer import RING_DIR, Gap, RingReader, read_entries, ring_files
+from node.recording.ring_buffer import RING_DIR, Gap, read_entries, ring_files
 from node.recording.run_summary import (
     LOST,
     PLAY_SESSION_GAP_MS,
@@ -33,10 +32,9 @@ from node.recording.run_summary import (
     decode_reports,
 )
 from node.replica.effects import ReplicaEffect
-from node.storage.config import find_table_dir
+from node.storage.config import DataDir
+from node.storage.files import is_locked
 from node.time_format import format_time
-
-TAIL_POLL_SECONDS = 0.2
 
 
 class ReplayedReports(msgspec.Struct, array_like=True):
@@ -100,8 +98,31 @@ class Recording(msgspec.Struct, frozen=True, dict=True):
         return next((start.chain_id for start in starts), None)
 
     @cached_property
+    def _snapshot(self) -> tuple[list[RecordedRun], bool]:
+        """The runs, and whether the node ran. It may start or stop while the files are read."""
+        was_locked = is_locked(self.data_dir)
+        return runs_of(self.files), was_locked or is_locked(self.data_dir)
+
+    @property
+    def is_running(self) -> bool:
+        """True if the node was running when its recording was read, or packed into a bundle."""
+        _, was_locked = self._snapshot
+        return was_locked or (self.data_dir / RING_DIR / RUNNING_FILE).exists()
+
+    def is_running_at(self, ms: int) -> bool:
+        """Return True if the process that recorded the last input up to `ms` outlived that time.
+
+        A node that is still running counts as outliving any time.
+        """
+        for run in self.runs(ms + 1):
+            if run.play_sessions:
+                is_continued = any(each.same_process for each in run.reports.run_reports[:1])
+                return run.play_sessions[0][0] <= ms or is_continued
+        return self.is_running
+
+    @cached_property
     def _runs(self) -> list[TimedRun]:
-        runs = runs_of(self.files)
+        runs, _ = self._snapshot
         saved_by_run = [None if self.force_replay else run.saved_reports() for run in runs]
         unsaved = [run for run, saved in zip(runs, saved_by_run, strict=True) if saved is None]
         with closing(map_runs_cached("report", encode_replayed_reports, unsaved)) as replayed:
@@ -154,43 +175,47 @@ def _play_session_times(run: RecordedRun) -> list[tuple[int, int]]:
 
 
 def _join_play_sessions(periods: Iterable[Period]) -> list[Period]:
-    groups = split_where(periods, lambda group, new: new[0] > group[-1][1] + PLAY_SESSION_GAP_MS)
-    return [(group[0][0], group[-1][1]) for group in groups]
+    """Join periods, which are sorted by their start, unless a long pause separates them."""
+    sessions: list[Period] = []
+    for first_ms, last_ms in periods:
+        if sessions and first_ms <= sessions[-1][1] + PLAY_SESSION_GAP_MS:
+            sessions[-1] = sessions[-1][0], max(sessions[-1][1], last_ms)
+        else:
+            sessions.append((first_ms, last_ms))
+    return sessions
+
+
+def play_sessions(sources: Iterable[Recording]) -> list[Period]:
+    """Return the play sessions in recordings, oldest first. One may span several tables."""
+    times = (times for source in sources for run in source.runs() for times in run.play_sessions)
+    return _join_play_sessions(sorted(times))
 
 
 def find_sources(paths: Sequence[Path]) -> list[Recording]:
-    """Return the recordings in data directories, their parent directories or bundles.
-
-    A data directory stands for its current table. A table directory can be given in its place.
+    """Return the recordings in data directories, table directories, their parents or bundles.
 
     Raises:
-        OperatorError: A path contains no recording, or the recordings are from different tables.
+        OperatorError: A path contains no recording.
     """
-    found = [(path, source) for path in paths for source in _sources_at(path)]
-    tables = {source.chain_id: source.data_dir if path.is_dir() else path for path, source in found}
-    tables.pop(None, None)
-    if len(tables) > 1:
-        first, second, *_ = tables.values()
-        raise OperatorError(
-            f"the recordings in {first} and {second} are from different tables; for a player who "
-            "has since joined another table, pass the directory DATA/tables/ID of the earlier one"
-        )
-    return [source for _, source in found]
+    found = (source for path in paths for source in _sources_at(path))
+    return [*{source.data_dir.resolve(): source for source in found}.values()]
+
+
+def recordings_of_node(path: Path) -> list[Recording]:
+    """Return the recordings of all tables in a data directory, or that in a table directory."""
+    data_dir = DataDir(path)
+    roots = (data_dir.table_dir(chain_id).root for chain_id in data_dir.table_ids())
+    return [source for source in map(Recording, (path, *roots)) if source.files]
 
 
 def _sources_at(path: Path) -> list[Recording]:
     if not path.exists():
         raise OperatorError(f"{path} does not exist; give a node's data directory or a bundle")
-    if path.is_file():
-        path = open_bundle(path)
-    sources = [
-        source
-        for directory in (path, *sorted(path.glob("*/")))
-        if (source := Recording(find_table_dir(directory).root)).files
-    ]
-    if not sources:
-        raise OperatorError(f"{path} contains no recording; a node creates one while it runs")
-    return sources
+    root = open_bundle(path) if path.is_file() else path
+    for directories in [root], root.glob("*/"), root.glob("*/*/"):
+        if sources := [*chain.from_iterable(map(recordings_of_node, sorted(directories)))]:
+            return sources
+    raise OperatorError(f"{path} contains no recording; a node creates one while it runs")
 
 
 class RunStarted(msgspec.Struct, frozen=True):
@@ -218,51 +243,8 @@ class Divergence(msgspec.Struct, frozen=True):
 
 ReplayItem: TypeAlias = RunStarted | Step | Divergence | Gap
 """An item yielded by `replay_entries`."""
-
-
-class Span(msgspec.Struct, frozen=True):
-    """The time range that recordings cover, in milliseconds since the Unix epoch.
-
-    `last_session_ms` is the time at which the last play session in that range started.
-    """
-
-    first_ms: int
-    last_session_ms: int
-    last_ms: int
-
-
-def span_of(sources: Sequence[Recording]) -> Span:
-    """Return the time range of recordings, and the start of their last play session.
-
-    To find the start of that session, only recordings that ended within `PLAY_SESSION_GAP_MS` of
-    the newest recording are used.
-    """
-    firsts, lasts = [], []
-    for source in sources:
-        times = (times for run in source.runs() for times in run.play_sessions)
-        sessions = _join_play_sessions(times) or [(0, 0)]
-        firsts.append(sessions[0][0])
-        lasts.append(sessions[-1])
-    last_ms = max(end_ms for _, end_ms in lasts)
-    recent = (start_ms for start_ms, end_ms in lasts if end_ms > last_ms - PLAY_SESSION_GAP_MS)
-    return Span(min(firsts), min(recent), last_ms)
-
-
-def tail_replay(source: Recording) -> Iterator[ReplayItem]:
-    """Replay a recording like `Recording.replay`, then poll for new entries indefinitely.
-
-    Times are corrected for the error of the node's clock. That error is estimated only once, at the
-    call, so inputs that are recorded later get the last correction known then.
-    """
-
-    def entries() -> Iterator[Entry | Gap]:
-        reader = RingReader(lambda: source.files)
-        while True:
-            yield from reader.read()
-            time.sleep(TAIL_POLL_SECONDS)
-
-    clocks = [run.clock for run in source.runs() if run.reports.run_reports]
-    return with_corrected_times(replay_entries(entries()), clocks)
+CAUGHT_UP = Gap("the end", "not recorded yet")
+"""Marks the current end of a growing recording. Unlike other gaps, it does not end a run."""
 
 
 def with_corrected_times(
@@ -303,6 +285,9 @@ def replay_entries(
         return messages[-1]
 
     for entry in chain(entries, [None]):
+        if entry is CAUGHT_UP:
+            yield CAUGHT_UP
+            continue
         if not isinstance(entry, Input):
             if skipped_ms and reason:
                 times = f"{format_time(skipped_ms[0])} to {format_time(skipped_ms[-1])}"

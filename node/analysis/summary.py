@@ -8,15 +8,16 @@ from msgspec.structs import replace
 
 from node.analysis.causes import find_incidents, is_explained
 from node.analysis.incidents import Incident, Kind, Table
+from node.analysis.node_faults import has_outlived_recording
 from node.analysis.run_summaries import node_reports, slow_validators
 from node.analysis.slow_nodes import SKIPPED_PROPOSALS_MIN, skipped_proposals
 from node.analysis.sources import Recording
 from node.analysis.stalls import SharedStall, find_stalls
+from node.analysis.tables import RecordedTable
 from node.analysis.traffic import Traffic, read_traffic
 from node.errors import OperatorError
 from node.recording.entries import TIME_MS_MAX
 from node.recording.run_summary import NodeReport
-from node.storage.files import is_locked
 from node.time_format import format_duration, format_time, local_time
 from node.views.wording import join_names, plural
 
@@ -39,23 +40,21 @@ class RecordingSummary(msgspec.Struct, frozen=True):
 
     @property
     def text(self) -> str:
-        """The whole summary as text."""
+        """The header and everything that was found."""
         lines = [
             _line(each, lost_text(each), each.kind, incident_text(each)) for each in self.incidents
         ]
         lines += [_line(stall, "", "stall", stall_text(stall)) for stall in self.stalls]
-        all_clear = () if self.has_problems or lines else ("no problems found",)
-        if self.gaps and all_clear:
-            all_clear = ("no problems found in the readable parts",)
         # A line break in a text from a forged recording must not start a line of the summary.
         return "\n".join(
-            line.replace("\n", " ")
-            for line in (*self.header, *lines, *self.notes, *self.gaps, *all_clear)
+            line.replace("\n", " ") for line in (*self.header, *lines, *self.notes, *self.gaps)
         )
 
-    @property
-    def hints(self) -> Iterator[str]:
-        """Lines that tell the reader how to learn more about the problems, if there are any."""
+    def hints(self, options: str) -> Iterator[str]:
+        """Lines that tell the reader how to learn more about the problems, if there are any.
+
+        `options` select this table in a command.
+        """
         unrecorded = [slot for slot in self.table.validators if slot not in self.table.recorded]
         if self.has_problems and unrecorded:
             yield (
@@ -65,8 +64,54 @@ class RecordingSummary(msgspec.Struct, frozen=True):
         for views in [incident.views for incident in self.incidents if any(incident.views)][:1]:
             yield (
                 "next      with the same paths, run `bitcraps log report` for a chart, or "
-                f"`bitcraps log show --view {views[0]}..{views[1]}` for an incident's events"
+                f"`bitcraps log show{options} --view {views[0]}..{views[1]}` for an incident's "
+                "events"
             )
+
+
+class SessionSummary(msgspec.Struct, frozen=True):
+    """The summaries of the tables in a period, and a line for each table that is unreadable."""
+
+    tables: Sequence[tuple[RecordedTable, RecordingSummary]]
+    unreadable: Sequence[str] = ()
+
+    @property
+    def has_problems(self) -> bool:
+        """True if any table had a problem."""
+        return any(summary.has_problems for _, summary in self.tables)
+
+    @property
+    def gaps(self) -> list[str]:
+        """Lines that describe what could not be read."""
+        return [*(gap for _, summary in self.tables for gap in summary.gaps), *self.unreadable]
+
+    @property
+    def text(self) -> str:
+        """The summary of each table, and one conclusion about all of them."""
+        lines, count = [], len(self.tables)
+        for number, (table, summary) in enumerate(self.tables, 1):
+            if count == 1:
+                lines += [summary.text, *summary.hints("")]
+            else:
+                option = f"--table {table.short_id}"
+                lines.append(f"table {number} of {count} ({option})")
+                lines += [summary.text, *summary.hints(f" {option}"), ""]
+        lines += self.unreadable
+        if affected := sum(summary.has_problems for _, summary in self.tables):
+            if count > 1:
+                lines.append(f"problems found at {affected} of {count} tables")
+        elif not any(summary.incidents for _, summary in self.tables):
+            lines.append("no problems found" + " in the readable parts" * bool(self.gaps))
+        return "\n".join(lines).rstrip()
+
+
+class NothingRecordedError(OperatorError):
+    """Nothing readable was recorded in a period. `gaps` describes the unreadable parts."""
+
+    def __init__(self, gaps: Sequence[str]) -> None:
+        """Build the message from `gaps`, which may be empty."""
+        super().__init__("; ".join(gaps) or "nothing was recorded in that period")
+        self.gaps = gaps
 
 
 def _line(event: Incident | SharedStall, lost: str, label: str, text: str) -> str:
@@ -94,30 +139,44 @@ def stall_text(stall: SharedStall) -> str:
     return f"{stall.text}; {stall.reason}" if stall.reason else stall.text
 
 
+def summarize_session(
+    tables: Sequence[RecordedTable], since_ms: int = 0, until_ms: int = TIME_MS_MAX
+) -> SessionSummary:
+    """Summarize each table for a range of Unix times. Raises `NothingRecordedError`."""
+    summaries, gaps = [], []
+    for table in tables:
+        try:
+            summaries.append((table, summarize_recordings(table.sources, since_ms, until_ms)))
+        except NothingRecordedError as error:
+            gaps += [f"table {table.short_id}: {gap}".replace("\n", " ") for gap in error.gaps]
+    if not summaries:
+        raise NothingRecordedError(gaps)
+    return SessionSummary(summaries, [f"gap       {gap}" for gap in gaps])
+
+
 def summarize_recordings(
     sources: Sequence[Recording], since_ms: int = 0, until_ms: int = TIME_MS_MAX
 ) -> RecordingSummary:
     """Summarize the recordings of a table's nodes for a range of Unix times.
 
     Raises:
-        OperatorError: Nothing readable was recorded in that range.
+        NothingRecordedError: Nothing readable was recorded in that range.
     """
     reports = node_reports(sources, since_ms, until_ms)
     gaps = [gap for report in reports for gap in report.gaps]
     recorded = [pair for pair in zip(sources, reports, strict=True) if pair[1].runs]
     if not recorded:
-        raise OperatorError(
-            "; ".join(gaps)
-            or "nothing was recorded at this table in that period; for an earlier game, pass the "
-            "directory DATA/tables/ID of its table"
-        )
-    # A recording that is cut off by `until_ms` has not ended abnormally.
-    live = [until_ms < TIME_MS_MAX or is_locked(source.data_dir) for source, _ in recorded]
+        raise NothingRecordedError(gaps)
+    live = [source.is_running_at(until_ms) for source, _ in recorded]
     table = Table([report for _, report in recorded], live)
     traffic = {
         slot: read_traffic(sources[reports.index(report)], since_ms, until_ms)
         for slot, report in sorted(table.recorded.items())
     }
+    live = [
+        is_running or has_outlived_recording(report, traffic)
+        for report, is_running in zip(table.reports, live, strict=True)
+    ]
     summary = summarize(table.reports, live, traffic)
     return replace(summary, gaps=tuple(f"gap       {gap}" for gap in gaps))
 
@@ -238,27 +297,34 @@ def _fault_notes(table: Table) -> Iterator[str]:
         )
 
 
-def summary_to_dict(summary: RecordingSummary) -> Mapping[str, object]:
+def summary_to_dict(session: SessionSummary) -> Mapping[str, object]:
     """Return the summary as a JSON object."""
     return {
-        "header": list(summary.header),
-        "incidents": [_incident_to_dict(incident, summary.table) for incident in summary.incidents],
+        "header": [line for _, summary in session.tables for line in summary.header],
+        "incidents": [
+            {"table": table.id, **incident_to_dict(incident, summary.table)}
+            for table, summary in session.tables
+            for incident in summary.incidents
+        ],
         "stalls": [
             {
+                "table": table.id,
                 "nodes": [summary.table.name(slot) for slot in stall.nodes],
                 "start": stall.start_ms,
                 "end": stall.end_ms,
                 "is_table_wide": stall.is_table_wide,
                 "text": stall_text(stall),
             }
+            for table, summary in session.tables
             for stall in summary.stalls
         ],
-        "notes": [*summary.notes, *summary.gaps],
-        "has_problems": summary.has_problems,
+        "notes": [note for _, summary in session.tables for note in summary.notes] + session.gaps,
+        "has_problems": session.has_problems,
     }
 
 
-def _incident_to_dict(incident: Incident, table: Table) -> Mapping[str, object]:
+def incident_to_dict(incident: Incident, table: Table) -> Mapping[str, object]:
+    """Return an incident as a JSON object."""
     sides = [[table.name(slot) for slot in side] for side in incident.sides]
     return {
         "kind": incident.kind.value,

@@ -264,7 +264,7 @@ class Quit(Request, frozen=True):
 
 @ROUTES.add("GET /app/problem-report", media_type="application/zip")
 class GetProblemReport(Request, frozen=True):
-    """Get a zip file for a bug report, with the recording of the current or latest table.
+    """Get a zip file for a bug report, with the recordings of the last play session.
 
     The players appear in it under pseudonyms.
     """

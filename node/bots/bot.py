@@ -43,8 +43,9 @@ def next_moves(
     if not view.betting:
         return ()
     if rolls_at_last_bet < view.rolls:
-        moves = _with_shooter_bet(strategy(view), view, rules)
-        return (*(_for_match(moves, view, rules) if view.match else moves), "ready")
+        moves = _with_shooter_bet(tuple(fit_to_limits(strategy(view), view, rules)), view, rules)
+        needs_rebuy = view.match and view.own.stack < view.match.stake and view.own.rebuy
+        return ("rebuy", *moves, "ready") if needs_rebuy else (*moves, "ready")
     if view.shooter != view.me or view.paused_by or view.awaits_arrivals:
         return ()
     not_ready = [player for player in view.players if player.seated and not player.ready]
@@ -67,13 +68,14 @@ def _with_shooter_bet(
             bets.setdefault(BetKey(bet.kind, bet.number), Bet(bet.amount, 0))
     if view.shooter != view.me or (view.match and view.layout) or rules.may_shoot(view.board, bets):
         return moves
-    return (SHOOTER_BETS[NUMBERS[rules.name]], *moves)
+    return (*fit_to_limits([SHOOTER_BETS[NUMBERS[rules.name]]], view, rules), *moves)
 
 
-def _for_match(moves: Sequence[Move], view: TableView, rules: GameRules) -> Iterator[Move]:
-    """Yield `moves` with bet commands fitted to the hand's limits, after a rebuy if one is due."""
-    if view.match and view.own.stack < view.match.stake and view.own.rebuy:
-        yield "rebuy"
+def fit_to_limits(moves: Sequence[Move], view: TableView, rules: GameRules) -> Iterator[Operation]:
+    """Yield `moves`, with each bet command replaced by bets within the table's current limits.
+
+    A bet that the table would refuse even then is left out.
+    """
     current = view.current_rules(rules)
     for move in moves:
         for operation in operations_of([move], view, rules):

@@ -25,8 +25,15 @@ class BrokenPipeGroup(click.Group):
         try:
             return super().invoke(ctx)
         except OSError as error:
+            _discard_unwritable_output()
             if not is_broken_pipe(error):
                 raise
-            # Python flushes standard output at exit, which would raise the same error again.
-            os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
             return EXIT_BROKEN_PIPE
+
+
+def _discard_unwritable_output() -> None:
+    """Keep Python from reporting a failed write again when it flushes standard output at exit."""
+    try:
+        click.echo(nl=False)  # This only flushes.
+    except OSError:
+        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())

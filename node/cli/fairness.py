@@ -5,6 +5,7 @@ import json
 import click
 
 from node.cli.options import data_option, input_validation, select_table, table_option
+from node.cli.progress import showing_activity
 from node.results.inspection import open_store
 from node.runtime.saved_statistics import outcomes_above
 from node.storage.config import DataDir
@@ -28,7 +29,7 @@ def fairness(data_dir: DataDir, table_id: str | None, as_json: bool) -> int:
     with input_validation():
         table_dir = select_table(data_dir, table_id)
         rules = rules_of(load_table(table_dir.table))
-    with open_store(table_dir) as store:
+    with open_store(table_dir) as store, showing_activity("checking the rolls"):
         meter = FairnessMeter.of(rules)
         meter.add_all(outcomes_above(store, rules, 0))
     report = meter.report()

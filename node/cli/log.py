@@ -6,10 +6,12 @@ Exit codes: 0 no problem found, 1 problem found, 2 inconclusive, 64 usage error.
 import json
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, nullcontext
-from functools import wraps
+from functools import cached_property, wraps
+from itertools import product
 from pathlib import Path
 
 import click
+import msgspec
 from typing_extensions import override
 
 from consensus.encoding import DecodeError
@@ -18,16 +20,20 @@ from node.analysis.bundle import memory_allowance, write_bundle
 from node.analysis.divergence import compare
 from node.analysis.html_report import render_report
 from node.analysis.incidents import Kind
-from node.analysis.merge import merged_events
+from node.analysis.merge import events_of_tables, tail_events
 from node.analysis.perfetto import trace_events
+from node.analysis.periods import Period
 from node.analysis.pseudonyms import original_segments, pseudonyms_for
 from node.analysis.recording_report import report_of_recordings
-from node.analysis.sources import Recording, find_sources, span_of
-from node.analysis.summary import summarize_recordings, summary_to_dict
+from node.analysis.sources import Recording, find_sources, play_sessions, recordings_of_node
+from node.analysis.summary import summarize_session, summary_to_dict
+from node.analysis.tables import RecordedTable, group_by_table
 from node.analysis.timeline import EVENT_KINDS, EventFilter, event_to_dict, format_event
 from node.cli.broken_pipe import BrokenPipeGroup
 from node.cli.options import data_option
+from node.cli.progress import showing_activity
 from node.cli.proofs import to_bet_id
+from node.clock import wall_clock_ms
 from node.errors import OperatorError, printable
 from node.game.parsing import parse_amount
 from node.proofs.bet_outcome import BetId
@@ -37,9 +43,11 @@ from node.recording.tape import DivergenceError
 from node.storage.config import DataDir
 from node.storage.files import atomic_file
 from node.system import limit_memory
-from node.time_format import format_date, parse_time
+from node.time_format import format_date, format_timestamp, parse_time
 
 EXIT_OK, EXIT_PROBLEM, EXIT_INCONCLUSIVE = 0, 1, 2
+TIME_EXAMPLES = "22:14, '2026-12-24 22:14', yesterday or -5min"
+READING = "reading the recordings"
 REAL_NAMES_WARNING = "the bundle contains the players' real names and addresses"
 
 
@@ -92,23 +100,90 @@ def log() -> None:
     """Analyze recordings: what happened, and why play stalled.
 
     Every node records its inputs in its data directory. Each PATH is a data directory, the
-    directory of an older table (DATA/tables/ID) or a file made by `log bundle`; the default is this
-    node's current table. Without a subcommand, runs `summary`.
+    directory of one table (DATA/tables/ID) or a file made by `log bundle`; the default is this
+    node's data directory. A command covers every table of the last play session. Without a
+    subcommand, runs `summary`.
 
     Exit code: 0 no problem found, 1 problem found, 2 inconclusive.
     """
 
 
-_paths_argument = click.argument(
-    "paths", nargs=-1, metavar="[PATH]...", type=click.Path(path_type=Path)
-)
+class _Selection(msgspec.Struct, frozen=True, dict=True):
+    """The recordings and the period that a command's arguments select."""
+
+    paths: Sequence[Path]
+    table_id: str
+    since: str | None
+    until: str | None
+    force_replay: bool = False
+
+    @cached_property
+    def all_tables(self) -> list[RecordedTable]:
+        """The tables that match `--table`, at any time."""
+        sources = [Recording(each.data_dir, self.force_replay) for each in find_sources(self.paths)]
+        tables = group_by_table(sources)
+        if matching := [table for table in tables if table.id.startswith(self.table_id)]:
+            return matching
+        ids = ", ".join(table.short_id for table in tables)
+        raise OperatorError(f"there is no recording of table {self.table_id!r}, only of {ids}")
+
+    @cached_property
+    def sessions(self) -> list[Period]:
+        sources = (source for table in self.all_tables for source in table.sources)
+        return play_sessions(sources) or [(0, 0)]
+
+    @cached_property
+    def period(self) -> Period:
+        return time_range(self.sessions, self.since, self.until)
+
+    @property
+    def tables(self) -> list[RecordedTable]:
+        """The tables that were in use during the period."""
+        return [table for table in self.all_tables if table.overlaps(*self.period)]
+
+    def require_tables(self) -> list[RecordedTable]:
+        if tables := self.tables:
+            return tables
+        since, until = map(format_timestamp, self.period)
+        bounds = f" since {since}" * bool(self.since) + f" until {until}" * bool(self.until)
+        first, last = map(format_timestamp, self.sessions[-1])
+        raise OperatorError(
+            f"nothing was recorded{bounds}; the last play session was from {first} to {last}"
+        )
 
 
-_since_option = click.option(
-    "--since", metavar="TIME",
-    help="Start time, such as 22:14 or 2026-12-24T22:14. Default: start of the last play session.",
-)  # fmt: skip
-_until_option = click.option("--until", metavar="TIME", help="End time, in the same form.")
+def time_range(sessions: Sequence[Period], since: str | None, until: str | None) -> Period:
+    """Parse `--since` and `--until` into Unix ms, given the play sessions that were recorded.
+
+    Without `since`, the range starts with the last play session that began before its end.
+    """
+    first_ms, last_ms = sessions[-1]
+    ends = [TIME_MS_MAX] if until is None else _to_times(until, sessions[-1])
+    if since is None:
+        return max((start for start, _ in sessions if start <= ends[0]), default=0), ends[0]
+    starts = _to_times(since, sessions[-1])
+    if starts[0] <= ends[0] or until is None:
+        return starts[0], ends[0]
+    # One end of a long range, such as 9:00 to 23:00, can be nearer on the wrong day.
+    overlapping = [
+        (start, end)
+        for start, end in product(starts[:2], ends[:2])
+        if max(start, first_ms) <= min(end, last_ms) and (start == starts[0] or end == ends[0])
+    ]
+    are_swapped = first_ms <= ends[0] and starts[0] <= last_ms
+    if overlapping and not are_swapped:
+        return overlapping[0]
+    raise click.UsageError(
+        f"--since is later than --until ({format_timestamp(starts[0])} and "
+        f"{format_timestamp(ends[0])})"
+    )
+
+
+def _to_times(text: str, near: Period) -> list[int]:
+    try:
+        return parse_time(text, wall_clock_ms(), near)
+    except ValueError:
+        raise click.UsageError(f"{text!r} is not a time such as {TIME_EXAMPLES}") from None
 
 
 def _to_range(text: str) -> tuple[int, int]:
@@ -121,17 +196,29 @@ def _to_range(text: str) -> tuple[int, int]:
 
 
 def _reads_recordings(body: Callable[..., int | None]) -> Callable[..., int | None]:
-    """Decorate a `log` subcommand so that `body` receives the recordings to analyze.
+    """Add the arguments that select recordings to a subcommand, and pass it their `_Selection`."""
 
-    The decorator adds the path arguments and the `--data` option, and finds the recordings there.
-    """
-
-    @_paths_argument
+    @click.argument("paths", nargs=-1, metavar="[PATH]...", type=click.Path(path_type=Path))
     @data_option
+    @click.option(
+        "--table", default="", metavar="ID", help="Read only the table with this id prefix."
+    )
+    @click.option(
+        "--since", metavar="TIME",
+        help=f"Start time, such as {TIME_EXAMPLES}. Default: start of the last play session.",
+    )  # fmt: skip
+    @click.option("--until", metavar="TIME", help="End time, in the same form.")
     @wraps(body)
-    def command(paths: tuple[Path, ...], data_dir: DataDir, **arguments: object) -> int | None:
+    def command(
+        paths: tuple[Path, ...],
+        data_dir: DataDir,
+        table: str,
+        since: str | None,
+        until: str | None,
+        **arguments: object,
+    ) -> int | None:
         with _inconclusive_on_error(paths):
-            return body(find_sources(paths or (data_dir.root,)), **arguments)
+            return body(_Selection(paths or (data_dir.root,), table, since, until), **arguments)
 
     return command
 
@@ -149,24 +236,20 @@ def _to_kind(kind: str) -> str:
 
 @log.command()
 @_reads_recordings
-@_since_option
-@_until_option
 @click.option(
     "--replay",
     is_flag=True,
     help="Replay the recordings instead of using the summaries that the nodes saved.",
 )
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object.")
-def summary(
-    sources: list[Recording], since: str | None, until: str | None, *, replay: bool, as_json: bool
-) -> int:
+def summary(selection: _Selection, *, replay: bool, as_json: bool) -> int:
     """Summarize the last play session."""
-    sources = [Recording(source.data_dir, force_replay=replay) for source in sources]
-    since_ms, until_ms = _time_range(sources, since, until)
-    report = summarize_recordings(sources, since_ms, until_ms)
-    text = "\n".join((report.text, *report.hints))
-    _print_sanitized(json.dumps(summary_to_dict(report)) if as_json else text)
-    if since is None and not as_json and (first_ms := span_of(sources).first_ms) < since_ms:
+    selection = msgspec.structs.replace(selection, force_replay=replay)
+    with showing_activity(READING):
+        report = summarize_session(selection.require_tables(), *selection.period)
+    _print_sanitized(json.dumps(summary_to_dict(report)) if as_json else report.text)
+    first_ms, _ = selection.sessions[0]
+    if selection.since is None and not as_json and first_ms < selection.period[0]:
         click.echo(f"earlier   recordings go back to {format_date(first_ms)}; see --since")
     if report.has_problems:
         return EXIT_PROBLEM
@@ -175,8 +258,6 @@ def summary(
 
 @log.command()
 @_reads_recordings
-@_since_option
-@_until_option
 @click.option(
     "--peer", default="", metavar="NAME", help="Show only messages from or to this player."
 )
@@ -199,10 +280,8 @@ def summary(
 @click.option("--follow", is_flag=True, help="Keep printing new events until Ctrl-C.")
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object per event.")
 def show(
-    sources: list[Recording],
+    selection: _Selection,
     *,
-    since: str | None,
-    until: str | None,
     peer: str,
     kinds: tuple[str, ...],
     blocks: tuple[int, int] | None,
@@ -214,90 +293,108 @@ def show(
 
     The events of several nodes are merged in causal order: a message is sent before it is received.
     """
-    if follow and len(sources) > 1:
-        raise click.UsageError("--follow needs the data directory of a single node")
-    since_ms, until_ms = _time_range(sources, since, until)
+    followed, (since_ms, until_ms) = _followed(selection) if follow else (None, selection.period)
     is_empty = True
     event_filter = EventFilter(
         since_ms=since_ms, until_ms=until_ms, peer=peer, kinds=kinds, blocks=blocks, views=views
     )
-    for event, names in merged_events(sources, event_filter, tail=follow):
+    if followed is None:
+        events = events_of_tables(selection.tables, event_filter)
+    else:
+        events = tail_events(followed, event_filter)
+    for event, names in events:
         _print_sanitized(
             json.dumps(event_to_dict(event, names)) if as_json else format_event(event, names)
         )
         is_empty = False
     if is_empty:
+        sources = (source for table in selection.tables for source in table.sources)
         runs = (run.recorded for source in sources for run in source.runs(since_ms, until_ms))
         for gap in (part for run in runs for part in run.parts if isinstance(part, Gap)):
             raise InconclusiveError(f"no readable events match; {gap.text}")
         click.echo("no recorded events match", err=True)
 
 
-def _time_range(
-    sources: Sequence[Recording], since: str | None, until: str | None
-) -> tuple[int, int]:
-    """Parse `--since` and `--until` into Unix ms. The default is the last play session."""
-    span = span_of(sources)
-    since_ms = span.last_session_ms if since is None else _to_ms(since, span.last_ms)
-    until_ms = TIME_MS_MAX if until is None else _to_ms(until, span.last_ms)
-    if since and until and since_ms > until_ms:
-        raise click.UsageError("--since is later than --until")
-    return since_ms, until_ms
-
-
-def _to_ms(text: str, end_ms: int) -> int:
-    try:
-        return parse_time(text, end_ms)
-    except (ValueError, OverflowError, OSError):
-        raise click.UsageError(
-            f"{text!r} is not a time such as 22:14 or 2026-12-24T22:14"
-        ) from None
+def _followed(selection: _Selection) -> tuple[Path, Period]:
+    """Return the directory and the period for `--follow`. The node may be in its first lobby."""
+    path, *others = selection.paths
+    if others or not (recordings_of_node(path) or DataDir(path).identity.exists()):
+        raise click.UsageError("--follow needs the data directory of a single node")
+    if selection.table_id:
+        return selection.all_tables[-1].sources[0].data_dir, selection.period
+    if recordings_of_node(path):
+        return path, selection.period
+    click.echo("waiting for the first table to start", err=True)
+    now_ms = wall_clock_ms()
+    since_ms, until_ms = time_range([(now_ms, now_ms)], selection.since, selection.until)
+    return path, (since_ms if selection.since else 0, until_ms)
 
 
 @log.command()
-@_paths_argument
-def diff(paths: tuple[Path, ...]) -> int:
+@_reads_recordings
+def diff(selection: _Selection) -> int:
     """Find the first decision or state at which nodes diverge.
 
     Give the data directories of two or more nodes, or a bundle of them. Each node's votes are also
     compared with the votes that this version would cast, which finds a node that follows different
     rules.
     """
-    with _inconclusive_on_error(paths):
-        sources = find_sources(paths)
-        if len(sources) < 2:
-            raise click.UsageError(
-                "give the data directories of two or more nodes, or a bundle of them"
-            )
-        comparison = compare(sources)
-    _print_sanitized("\n".join(comparison.lines))
-    return EXIT_OK if comparison.is_same else EXIT_PROBLEM
+    if len(selection.paths) < 2 and all(len(table.sources) < 2 for table in selection.all_tables):
+        raise click.UsageError(
+            "give the data directories of two or more nodes, or a bundle of them"
+        )
+    tables = selection.require_tables()
+    if not (shared := [table for table in tables if len(table.sources) > 1]):
+        raise OperatorError("the recordings of that period are from different tables; see --since")
+    codes = set()
+    for table in shared:
+        if len(tables) > 1:
+            click.echo(f"table {table.short_id}")
+        try:
+            with showing_activity(READING):
+                comparison = compare(table.sources)
+        except OperatorError as error:  # Another table may still show a divergence.
+            _print_sanitized(str(error))
+            codes.add(EXIT_INCONCLUSIVE)
+        else:
+            _print_sanitized("\n".join(comparison.lines))
+            codes.add(EXIT_OK if comparison.is_same else EXIT_PROBLEM)
+    return EXIT_PROBLEM if EXIT_PROBLEM in codes else max(codes)
 
 
 @log.command()
 @click.argument("bet", metavar="HEIGHT.INDEX", type=to_bet_id)
 @_reads_recordings
-def explain(sources: list[Recording], bet: BetId) -> None:
+def explain(selection: _Selection, bet: BetId) -> None:
     """Trace one bet from submission to payout, and show where it spent its time.
 
     `prove --list` shows the HEIGHT.INDEX of each bet.
     """
-    _print_sanitized("\n".join(explain_bet(sources, bet)))
+    *earlier, table = selection.require_tables()
+    if earlier:
+        ids = ", ".join(each.short_id for each in earlier)
+        click.echo(f"at table {table.short_id}; --table selects an earlier one: {ids}", err=True)
+    with showing_activity(READING):
+        text = "\n".join(explain_bet(table.sources, bet))
+    _print_sanitized(text)
 
 
 @log.command()
 @click.argument("file", type=click.Path(path_type=Path))
 @_reads_recordings
 @click.option("--names", is_flag=True, help="Keep the players' real names and addresses.")
-def bundle(sources: list[Recording], file: Path, *, names: bool) -> None:
+def bundle(selection: _Selection, file: Path, *, names: bool) -> None:
     """Pack recordings into one FILE for a bug report.
 
     The file contains what the players saw at the table, with their names replaced by pseudonyms. It
     contains no keys, passphrases, invites or future rolls.
     """
-    nodes = [[run.recorded for run in source.runs()] for source in sources]
-    pseudonyms = None if names else pseudonyms_for([run for runs in nodes for run in runs])
-    write_bundle(file, map(original_segments if pseudonyms is None else pseudonyms.rewrite, nodes))
+    sources = [source for table in selection.require_tables() for source in table.sources]
+    with showing_activity(READING):
+        nodes = [[run.recorded for run in source.runs()] for source in sources]
+        pseudonyms = None if names else pseudonyms_for([run for runs in nodes for run in runs])
+        segments = map(original_segments if pseudonyms is None else pseudonyms.rewrite, nodes)
+        write_bundle(file, [*zip(segments, (source.is_running for source in sources), strict=True)])
     _print_sanitized(str(file))
     if pseudonyms is None:
         click.echo(REAL_NAMES_WARNING, err=True)
@@ -313,13 +410,15 @@ def bundle(sources: list[Recording], file: Path, *, names: bool) -> None:
 @_reads_recordings
 @click.option("--perfetto", "file", required=True, type=click.Path(path_type=Path),
               help="Write the trace to this new file, for ui.perfetto.dev.")  # fmt: skip
-def export(sources: list[Recording], file: Path) -> None:
+def export(selection: _Selection, file: Path) -> None:
     """Export a trace for the Perfetto viewer.
 
     Blocks are shown as bars, and messages as arrows.
     """
-    events = trace_events(merged_events(sources, EventFilter()))
-    with atomic_file(file, replace=False) as stream:
+    since_ms, until_ms = selection.period
+    event_filter = EventFilter(since_ms=since_ms, until_ms=until_ms)
+    events = trace_events(events_of_tables(selection.require_tables(), event_filter))
+    with atomic_file(file, replace=False) as stream, showing_activity(READING):
         stream.write(b'{"traceEvents": [')
         for index, event in enumerate(events):  # A whole trace may exceed the memory limit.
             stream.write(b", " * bool(index) + json.dumps(event).encode())
@@ -328,18 +427,14 @@ def export(sources: list[Recording], file: Path) -> None:
 
 @log.command("report")
 @_reads_recordings
-@_since_option
-@_until_option
 @click.option("--out", "file", default="report.html", show_default=True, metavar="FILE",
               type=click.Path(path_type=Path), help="Write to this new file.")  # fmt: skip
-def write_report(
-    sources: list[Recording], since: str | None, until: str | None, file: Path
-) -> None:
+def write_report(selection: _Selection, file: Path) -> None:
     """Write an HTML report of the last play session.
 
     It shows the incidents, blocks and messages on one timeline, and contains the players' names.
     """
-    since_ms, until_ms = _time_range(sources, since, until)
-    with atomic_file(file, replace=False) as stream:
-        stream.write(render_report(report_of_recordings(sources, since_ms, until_ms)))
+    tables = selection.require_tables()
+    with atomic_file(file, replace=False) as stream, showing_activity(READING):
+        stream.write(render_report(report_of_recordings(tables, *selection.period)))
     _print_sanitized(str(file))

@@ -17,7 +17,7 @@ from typing_extensions import override
 
 from node import __version__
 from node.cli.broken_pipe import BrokenPipeGroup
-from node.errors import OperatorError, RemovedError, describe_error, printable_line
+from node.errors import OperatorError, RemovedError, describe_error, is_explained, printable_line
 
 EXIT_INTERRUPTED = 130
 """Exit code that shells report for a program stopped by Ctrl-C: 128 + SIGINT."""
@@ -153,7 +153,7 @@ def run_command(arguments: Sequence[str]) -> int:
         click.echo(f"bitcraps: {printable_line(error.terminal_text)}", err=True)
         return 0 if isinstance(error, RemovedError) else 1
     except OSError as error:
-        if error.filename is None:
+        if not is_explained(error):
             raise
         click.echo(f"bitcraps: {describe_error(error)}", err=True)
         return 2 if _CHECKING_COMMANDS.intersection(arguments[:1]) else 1

@@ -6,6 +6,7 @@ from fractions import Fraction
 import click
 import msgspec
 
+from node.cli.progress import showing_activity
 from node.cli.table_options import params_options
 from node.game.odds import OddsRow, analyze, analyze_wagers
 from node.game.params import GameParams
@@ -41,10 +42,11 @@ def odds(params: GameParams, rules: GameRules, wagers: str | None, as_json: bool
 
     Without --game, --rule or --table, uses the table in the data directory, if there is one.
     """
-    if wagers is None:
-        rows: tuple[OddsRow, ...] | str = analyze(rules, params.rake_bp)
-    else:
-        rows = analyze_wagers(rules, wagers.split(","), params.rake_bp)
+    with showing_activity("computing the odds"):
+        if wagers is None:
+            rows: tuple[OddsRow, ...] | str = analyze(rules, params.rake_bp)
+        else:
+            rows = analyze_wagers(rules, wagers.split(","), params.rake_bp)
     if isinstance(rows, str):
         raise click.UsageError(rows)
     if as_json:

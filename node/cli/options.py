@@ -10,7 +10,6 @@ from typing import Any, TypeVar
 
 import click
 import msgspec
-import platformdirs
 import trio
 from typing_extensions import override
 
@@ -32,7 +31,7 @@ from node.system import is_terminal
 from transport.base import Address
 
 DATA_VARIABLE = "BITCRAPS_HOME"
-DEFAULT_DATA_DIR = platformdirs.user_data_dir("bitcraps", appauthor=False)
+DEFAULT_DATA_DIR = system.user_directory("data")
 
 R = TypeVar("R")
 
@@ -51,7 +50,13 @@ class NoInviteError(OperatorError):
     """Standard input ended without any text where an invite was expected."""
 
 
-def _to_data_dir(context: click.Context, _parameter: click.Parameter, value: str) -> DataDir:
+def _to_data_dir(context: click.Context, _parameter: click.Parameter, value: str | None) -> DataDir:
+    if value is None:
+        if context.params.get("path") or context.params.get("paths"):
+            return DataDir(Path(os.devnull))  # The command reads its argument instead.
+        raise click.UsageError(
+            f"this user has no home directory: choose a folder with --data or {DATA_VARIABLE}"
+        )
     if not value:
         raise click.BadParameter(f"{value!r} is not a directory")
     try:
@@ -70,7 +75,7 @@ data_option = click.option(
     "data_dir",
     callback=_to_data_dir,
     envvar=DATA_VARIABLE,
-    default=DEFAULT_DATA_DIR,
+    default=DEFAULT_DATA_DIR and str(DEFAULT_DATA_DIR),
     show_default=True,
     metavar="DIR",
     help=f"Data directory of this node. Can also be set with {DATA_VARIABLE}.",
@@ -80,8 +85,8 @@ data_option = click.option(
 
 def command_text(data_dir: DataDir, arguments: str) -> str:
     """Return a `bitcraps` command in backticks for a hint, with `--data` if it is needed."""
-    default = os.path.expanduser(os.environ.get(DATA_VARIABLE) or DEFAULT_DATA_DIR)  # noqa: PTH111  (never raises)
-    is_default = data_dir.root == Path(default)
+    default = os.environ.get(DATA_VARIABLE) or DEFAULT_DATA_DIR
+    is_default = default and data_dir.root == Path(os.path.expanduser(default))  # noqa: PTH111  (never raises)
     option = "" if is_default else f" --data {system.quote_path(data_dir.root)}"
     return f"`bitcraps {arguments}{option}`"
 

@@ -17,6 +17,7 @@ from msgspec.structs import replace
 
 from consensus.encoding import DecodeError
 from node.cli.options import WholeNumber, data_option, select_table, session_option, table_option
+from node.cli.progress import ProgressLine
 from node.errors import OperatorError, printable_line
 from node.game.operations import Rebuy, SetPaused
 from node.proofs.audit import (
@@ -43,9 +44,9 @@ from node.replica.membership import (
 )
 from node.results.inspection import open_store
 from node.storage.config import DataDir
+from node.storage.files import atomic_file
 from node.storage.store import FinalBlock
 from node.storage.table_file import Table, load_table, rules_of
-from node.system import is_terminal
 from node.views.wording import plural
 
 EXIT_PROVED, EXIT_REFUTED, EXIT_INCONCLUSIVE = 0, 1, 2
@@ -53,8 +54,6 @@ LISTED_OPERATIONS = (
     Rebuy, SetPaused, Admit, Remove, RemoveGuests, SetLocked, OpenHall, EndGame, SetVote,
 )  # fmt: skip
 """The operations that `--list-operations` shows. All others are too frequent to be listed."""
-PROGRESS_BLOCKS_MIN = 2_000
-"""Chains of this length get a progress bar, because replaying them takes a second or more."""
 
 
 def _to_table_id(value: str) -> bytes:
@@ -100,7 +99,7 @@ def verify(path: Path | None, data_dir: DataDir, *, table_id: bytes | None, as_j
         if path is None and table_id is None:
             data_dir.require_current()
         if target != STANDARD_INPUT and target.is_dir():
-            result = _audit_to_dict(audit_data_dir(target, table_id, _with_progress_bar))
+            result = _audit_to_dict(audit_data_dir(target, table_id, _with_progress))
         else:
             result = _proof_to_dict(audit_file(target, table_id))
         own_ids = [chain_id.hex() for chain_id in data_dir.table_ids()]
@@ -143,6 +142,13 @@ def verify(path: Path | None, data_dir: DataDir, *, table_id: bytes | None, as_j
     is_flag=True,
     help="List rebuys, pauses and decisions about members, with their ids.",
 )
+@click.option(
+    "--out",
+    "file",
+    type=click.Path(path_type=Path),
+    metavar="FILE",
+    help="Write to this new file instead of standard output.",
+)
 def prove(
     data_dir: DataDir,
     *,
@@ -153,11 +159,12 @@ def prove(
     session: int | None,
     list_only: bool,
     lists_operations: bool,
+    file: Path | None,
 ) -> int:
     """Write a proof of a bet, roll or operation that anyone can verify.
 
-    The proof is written to standard output; check it with `bitcraps verify`. This node's blocks are
-    verified and re-executed to build it.
+    A proof is binary, so save it with --out: `>` in Windows PowerShell damages it. Check it with
+    `bitcraps verify`. This node's blocks are verified and re-executed to build it.
     """
     if sum(map(bool, (bet, operation, roll, list_only, lists_operations))) != 1:
         raise click.UsageError(
@@ -169,7 +176,7 @@ def prove(
     def build() -> bytes:
         table_dir = select_table(data_dir, table_id)
         table = load_table(table_dir.table)
-        with open_store(table_dir) as store, _with_progress_bar(chain_of_store(store)) as chain:
+        with open_store(table_dir) as store, _with_progress(chain_of_store(store)) as chain:
             prover, rules = Prover(table, chain_context_of(table), chain), rules_of(table)
             if list_only:
                 lines = (
@@ -193,30 +200,30 @@ def prove(
             assert roll is not None, "either a bet or a roll was given"
             return prover.prove_roll(roll, session)
 
-    code, result = _run_check(lambda: {"output": build()})
+    def build_and_save() -> dict[str, object]:
+        output = build()
+        if file is not None:
+            with atomic_file(file, replace=False) as stream:
+                stream.write(output)
+        return {"output": output}
+
+    code, result = _run_check(build_and_save)
     if code != EXIT_PROVED:
         click.echo(f"bitcraps: {result['reason']}", err=True)
         return code
-    sys.stdout.buffer.write(result["output"])
-    sys.stdout.buffer.flush()
+    if file is None:
+        sys.stdout.buffer.write(result["output"])
+        sys.stdout.buffer.flush()
     return EXIT_PROVED
 
 
 @contextmanager
-def _with_progress_bar(chain: StoredChain) -> Iterator[StoredChain]:
-    """Yield `chain`, wrapped to show a progress bar if it is long and stderr is a terminal."""
-    is_shown = is_terminal(sys.stderr) and chain.newest >= PROGRESS_BLOCKS_MIN
-    with click.progressbar(
-        length=chain.newest, label="blocks", update_min_steps=100,
-        file=sys.stderr, hidden=not is_shown,
-    ) as bar:  # fmt: skip
-        highest_read = 0
+def _with_progress(chain: StoredChain) -> Iterator[StoredChain]:
+    """Yield `chain`, wrapped to show which block is being read."""
+    with ProgressLine() as line:
 
         def final(height: int) -> FinalBlock | None:
-            nonlocal highest_read
-            if height > highest_read:
-                bar.update(height - highest_read)
-                highest_read = height
+            line.count(height, chain.newest, "blocks")
             return chain.final(height)
 
         yield replace(chain, final=final)

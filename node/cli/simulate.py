@@ -12,6 +12,7 @@ from node.bots.simulation import Result, SimulationPlan, StrategyOutcome, simula
 from node.bots.strategies import STRATEGIES, check_strategy, is_strategy_file
 from node.bots.strategies.user_file import check_strategy_file
 from node.cli.options import WholeNumber, input_validation
+from node.cli.progress import ProgressLine
 from node.cli.table_options import params_options
 from node.errors import OperatorError
 from node.game.params import GameParams
@@ -75,8 +76,8 @@ def simulate(
             params=params, rules=rules, names=_parse_strategies(names, rules),
             hands=hands, session_hands=session_hands, buy_in=buy_in, seed=seed,
         )  # fmt: skip
-    with redirect_stdout(sys.stderr):
-        result = play(plan, warn=lambda text: click.echo(text, err=True))
+    with redirect_stdout(sys.stderr), ProgressLine() as line:
+        result = play(plan, line.warn, lambda done: line.count(done, hands, "hands"))
     click.echo(json.dumps(_result_to_dict(plan, result)) if as_json else _result_text(plan, result))
 
 

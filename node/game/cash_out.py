@@ -88,11 +88,19 @@ def _outcomes(session: GameSession, rake_bp: int) -> list[dict[int, int]]:
 
 def value_after(rules: GameRules, rake_bp: int, board: Board, bets: Bets, outcome: int) -> int:
     """Return the chips that an outcome pays to a seat, plus the value of the remaining bets."""
+    paid, remaining = settle_seat(rules, rake_bp, board, bets, outcome)
+    return paid + _value(rules, rake_bp, rules.advance(board, outcome)[0], remaining)
+
+
+def settle_seat(
+    rules: GameRules, rake_bp: int, board: Board, bets: Bets, outcome: int
+) -> tuple[int, Bets]:
+    """Return the chips that an outcome pays to a seat after the rake, and the remaining bets."""
     remaining, paid = dict(bets), 0
     for row in rules.settle(board, bets, outcome):
         apply_settlement(remaining, row, 0)
         paid += row.returned - rake_of(row, rake_bp)
-    return paid + _value(rules, rake_bp, rules.advance(board, outcome)[0], remaining)
+    return paid, remaining
 
 
 def _value(rules: GameRules, rake_bp: int, board: Board, bets: Bets) -> int:

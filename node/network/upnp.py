@@ -14,8 +14,10 @@ import ipaddress
 import logging
 import os
 import re
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from functools import partial
+from typing import TypeVar
 from urllib.parse import urljoin, urlsplit
 from xml.etree import ElementTree as ET
 from xml.parsers import expat
@@ -29,6 +31,7 @@ from transport.base import Address
 from transport.wakeup import wait_for_tick
 
 log = logging.getLogger(__name__)
+T = TypeVar("T")
 
 DISABLE_VARIABLE = "BITCRAPS_NO_UPNP"
 """If this environment variable is not empty, the node sends nothing to the router."""
@@ -45,8 +48,24 @@ LEASE_SECONDS = 3_600
 """Lease time of a port mapping. If this node crashes, the router deletes the mapping after this
 long. A router's restart can delete it earlier.
 """
+EXTERNAL_PORTS_MAX = 8
+"""How many external ports are tried. Other nodes behind the router may have taken the first."""
+_CONFLICT_ERRORS = {"718", "729"}
+"""ConflictInMappingEntry and ConflictWithOtherMechanisms (WANIPConnection:2, AddPortMapping)."""
+_LEASE_ERRORS = {"725", "402", "501"}
+"""OnlyPermanentLeasesSupported, and the general errors that a router may send in its place."""
 _FAILURES = OSError, ValueError, trio.BrokenResourceError
 _SERVICE_TYPE = re.compile(r"urn:schemas-upnp-org:service:WAN(IP|PPP)Connection:\d")
+
+
+class _RefusedError(ValueError):
+    """A response with a status other than 200. `code` is its UPnP error code, or ""."""
+
+    def __init__(self, status: int, content: bytes) -> None:
+        found = re.search(rb"errorCode>\s*(\d{3})\s*<", content)
+        self.code = found[1].decode() if found else ""
+        reason = f"error {self.code}" if self.code else f"status {status}"
+        super().__init__(f"the router responded with {reason}")
 
 
 class _Router(msgspec.Struct, frozen=True):
@@ -74,6 +93,10 @@ class _Service(msgspec.Struct, frozen=True):
         return await _fetch(self.router, self.url, f"{self.kind}#{action}", body.encode())
 
 
+_Mappings = dict[tuple[str, int], _Service]
+"""The service that has made each mapping, by protocol (TCP, UDP) and external port."""
+
+
 async def maintain_port_mapping(
     listen: Address, on_change: Callable[[Address | None], None]
 ) -> None:
@@ -87,7 +110,7 @@ async def maintain_port_mapping(
     """
     while True:
         address, renew_at = lan_address(listen), trio.current_time()
-        created: dict[str, _Service] = {}
+        created: _Mappings = {}
         try:
             while lan_address(listen) == address:
                 if trio.current_time() >= renew_at:
@@ -96,43 +119,37 @@ async def maintain_port_mapping(
                 await wait_for_tick(LAN_POLL_SECONDS)
         finally:
             with trio.move_on_after(DELETE_SECONDS, shield=True):
-                for protocol, service in created.items():
+                for (protocol, external_port), service in created.items():
                     with suppress(*_FAILURES):
                         await service.call(
-                            "DeletePortMapping", RemoteHost="", ExternalPort=listen.port,
+                            "DeletePortMapping", RemoteHost="", ExternalPort=external_port,
                             Protocol=protocol,
                         )  # fmt: skip
 
 
-async def add_port_mapping(port: int, created: dict[str, _Service]) -> Address | None:
+async def add_port_mapping(port: int, created: _Mappings) -> Address | None:
     """Map a TCP and UDP port on the router to this computer, and return the external address.
 
     Args:
-        port: The port number, used both externally and internally.
-        created: Output parameter. For each protocol (TCP, UDP) that the router has mapped, it gets
-            the UPnP service that made the mapping. Only these mappings may be deleted later,
+        port: This computer's port. The external port is the same, unless that is taken.
+        created: This node's mappings, which the call updates. Only these may be deleted later,
             because a port that the router has refused can belong to another computer.
 
     Returns:
         None if no router created the mapping, or if the router is itself behind another NAT.
     """
-    host = await _request_mapping(port, created)
-    return Address(host, port) if host else None
+    return await _ask_router(partial(_map_port, port=port, created=created), port)
 
 
 async def find_router() -> str | None:
     """Return the external IP address of a UPnP router, or None if there is none. Maps no port."""
-    return await _request_mapping(0, {}) or None
+    return await _ask_router(_external_host, port=0)
 
 
-async def _request_mapping(port: int, created: dict[str, _Service]) -> str:
-    """Map `port` on the router and return its external IP address, or "" on failure.
-
-    With port 0, only the address is queried. For each protocol (TCP, UDP) that gets mapped, the
-    router's service that mapped it is stored in `created`.
-    """
+async def _ask_router(request: Callable[[_Service], Awaitable[T]], port: int) -> T | None:
+    """Return the result of `request` from the first service that grants it, or log the failure."""
     if os.environ.get(DISABLE_VARIABLE):
-        return ""
+        return None
     reason = "the router did not respond in time"
     with trio.move_on_after(TIMEOUT_SECONDS):
         try:
@@ -146,13 +163,13 @@ async def _request_mapping(port: int, created: dict[str, _Service]) -> str:
                 if _SERVICE_TYPE.fullmatch(kind):
                     url = urljoin(base, service.findtext("controlURL", "").strip())
                     try:
-                        return await _use_service(_Service(router, url, kind), port, created)
+                        return await request(_Service(router, url, kind))
                     except ValueError as error:
                         reason = str(error)
         except _FAILURES as error:
             reason = str(error)
     log.info("UPnP port mapping failed port=%d reason=%s", port, printable_line(reason[:200]))
-    return ""
+    return None
 
 
 async def _discover() -> tuple[_Router, str]:
@@ -177,27 +194,51 @@ async def _discover() -> tuple[_Router, str]:
     raise ValueError("no router responded")
 
 
-async def _use_service(service: _Service, port: int, created: dict[str, _Service]) -> str:
-    """Map `port` through one of the router's services, and return its external IP address.
-
-    With port 0, only the address is queried. For each protocol (TCP, UDP) that is mapped, `service`
-    is stored in `created`. Raises `ValueError` if the router has no usable external address. Errors
-    from `_fetch` are passed on.
-    """
+async def _external_host(service: _Service) -> str:
+    """Return the router's external IP address. Raises like `_fetch`, also if there is none."""
     response = await service.call("GetExternalIPAddress")
     host = ipaddress.IPv4Address(response.findtext(".//NewExternalIPAddress", "").strip())
     if host.is_unspecified:
         raise ValueError("the router is not connected")
-    if port and not Address(str(host), port).is_routable:
-        raise ValueError(f"the router is behind another NAT, at {host}")
-    for protocol in ("TCP", "UDP") if port else ():
-        await service.call(
-            "AddPortMapping", RemoteHost="", ExternalPort=port, Protocol=protocol,
-            InternalPort=port, InternalClient=service.router.local_host, Enabled=1,
-            PortMappingDescription="BitCraps", LeaseDuration=LEASE_SECONDS,
-        )  # fmt: skip
-        created[protocol] = service
     return str(host)
+
+
+async def _map_port(service: _Service, port: int, created: _Mappings) -> Address:
+    """Do the work of `add_port_mapping` with one service. Raises like `_fetch`."""
+    host = await _external_host(service)
+    if not Address(host, port).is_routable:
+        raise ValueError(f"the router is behind another NAT, at {host}")
+    candidates = range(port, 1 << 16)[:EXTERNAL_PORTS_MAX]
+    # A renewal starts with the port that the other players know.
+    for external_port in sorted(candidates, key=lambda each: ("UDP", each) not in created):
+        for protocol in ("TCP", "UDP"):
+            try:
+                await _add_mapping(service, protocol, external_port, port)
+            except _RefusedError as error:
+                if error.code not in _CONFLICT_ERRORS:
+                    raise
+                created.pop((protocol, external_port), None)
+                created.pop(("UDP", external_port), None)  # Another node takes both protocols.
+                break
+            created[protocol, external_port] = service
+        else:
+            return Address(host, external_port)
+    raise ValueError(f"the external ports {port} to {candidates[-1]} are taken")
+
+
+async def _add_mapping(service: _Service, protocol: str, external_port: int, port: int) -> None:
+    """Add one mapping, which is permanent if the router refuses a lease. Raises like `_fetch`."""
+    add = partial(
+        service.call, "AddPortMapping", RemoteHost="", ExternalPort=external_port,
+        Protocol=protocol, InternalPort=port, InternalClient=service.router.local_host, Enabled=1,
+        PortMappingDescription="BitCraps",
+    )  # fmt: skip
+    try:
+        await add(LeaseDuration=LEASE_SECONDS)
+    except _RefusedError as error:
+        if error.code not in _LEASE_ERRORS:
+            raise
+        await add(LeaseDuration=0)
 
 
 async def _fetch(router: _Router, url: str, action: str = "", body: bytes = b"") -> ET.Element:
@@ -206,7 +247,8 @@ async def _fetch(router: _Router, url: str, action: str = "", body: bytes = b"")
     The host in `url` is ignored, so that a device cannot direct requests to another computer.
 
     Raises:
-        ValueError: The URL or the response is invalid or too long, or the status is not 200.
+        ValueError: The URL or the response is invalid or too long.
+        _RefusedError: The status is not 200.
         OSError, trio.BrokenResourceError: The connection failed.
     """
     import h11
@@ -218,21 +260,24 @@ async def _fetch(router: _Router, url: str, action: str = "", body: bytes = b"")
     if action:
         headers["Content-Type"] = 'text/xml; charset="utf-8"'
         headers |= {"Content-Length": str(len(body)), "SOAPAction": f'"{action}"'}
-    http, content, received = h11.Connection(h11.CLIENT), b"", 0
+    http = h11.Connection(h11.CLIENT)
+    status, content, received = 0, b"", 0
     try:
         method = "POST" if action else "GET"
         head = http.send(h11.Request(method=method, target=target, headers=[*headers.items()]))
         async with await trio.open_tcp_stream(*address) as stream:
             await stream.send_all(head + body)
             while not isinstance(event := http.next_event(), h11.EndOfMessage):
-                if isinstance(event, h11.Response) and event.status_code != 200:
-                    raise ValueError(f"the router responded with status {event.status_code}")
-                if isinstance(event, h11.Data):
+                if isinstance(event, h11.Response):
+                    status = event.status_code
+                elif isinstance(event, h11.Data):
                     content += event.data
                 elif event is h11.NEED_DATA:
                     http.receive_data(data := bytes(await stream.receive_some()))
                     if (received := received + len(data)) > RESPONSE_BYTES_MAX:
                         raise ValueError(f"the response exceeds {RESPONSE_BYTES_MAX} bytes")
+        if status != 200:
+            raise _RefusedError(status, content)
         return _parse_xml(content.decode(errors="replace").strip())
     except (h11.ProtocolError, expat.ExpatError) as error:
         raise ValueError(f"the response is invalid: {error}") from None

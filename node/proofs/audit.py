@@ -6,6 +6,7 @@ store's internal checksums are checked last, because they only detect disk corru
 nothing to a third party.
 """
 
+import codecs
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, closing, contextmanager, nullcontext
@@ -96,6 +97,10 @@ def audit_file(path: Path, table_id: bytes | None) -> VerifiedBundle:
     if len(data) > BUNDLE_BYTES_MAX:
         raise MissingError(
             f"{path} is not a BitCraps proof: it is longer than {BUNDLE_BYTES_MAX} bytes"
+        )
+    if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE, codecs.BOM_UTF8)):
+        raise MissingError(
+            f"{path} was saved as text, which damages a proof: write it with `bitcraps prove --out`"
         )
     proof = check_bundle(data, verify)
     _check_table_id(proof.table, table_id)

@@ -128,6 +128,9 @@ class RecordingTape:
 
     def __exit__(self, _type: object, error: BaseException | None, _traceback: object) -> None:
         """Record the replica input just processed and any exception, and update the run summary."""
+        if isinstance(error, KeyboardInterrupt):  # It is no failure, and no replay can repeat it.
+            self._call_count, self._results, self._overrides = 0, [], []
+            return
         self._call_count, error_text = 0, "" if error is None else describe_error(error)
         self._observe(error_text)
         if not self._results and not self._overrides and error is None:

@@ -21,19 +21,10 @@ This is enough for Burmese, Hebrew or Tibetan. A taller stack covers other text 
 TABLE_MARK = " (table)"
 """Ends the nickname of a computer that is used as the table (PROTOCOL 16.2)."""
 
-_EMOJI = (
-    "[\u203c\u2049\u2122-\u27bf\u2900-\u2bff\u3030-\u303d\u3297\u3299\U0001f000-\U0001faff]\ufe0f?"
-)
-_EMOJI_SEQUENCE = re.compile(
-    f"\U0001f3f4[\U000e0020-\U000e007e]+\U000e007f|{_EMOJI}(?:\u200d{_EMOJI})*|[0-9#*]\ufe0f\u20e3"
-)
-"""Matches an emoji sequence, such as a family or a flag, including its invisible joiners."""
+_EMOJI = "[\u203c\u2049\u2122-\u27bf\u2900-\u2bff\u3030-\u303d\u3297\u3299\U0001f000-\U0001faff]"
 _JOINING = "[\u0620-\u070e\u0710-\u0dff\u1000-\u109f\u1780-\u17b3\u17b6-\u17ff\u1820-\u18af]"
 """The scripts whose spelling needs joiners: Arabic to Sinhala, Myanmar, Khmer and Mongolian."""
-_JOINED = re.compile(f"({_JOINING})[\u200c\u200d]")
 _SPACES = re.compile("[\t-\r \x85\xa0\u1680\u2000-\u200a\u2028\u2029\u202f\u205f\u3000]+")
-_PASTED = re.compile("[\xad\u061c\u200b\u200e\u200f\u202a-\u202e\u2060\u2066-\u2069\ufeff]")
-"""Matches the marks for text direction and line breaks that come along with copied text."""
 _INVISIBLE = re.compile(
     "[\0-\x1f\x7f-\xa0\xad\u034f\u0600-\u0605\u061c\u070f\u115f\u1160\u1680\u17b4\u17b5\u180b-\u180f"
     "\u2000-\u200f\u2028-\u202f\u205f-\u206f\u2800\u3000\u3164\ud800-\uf8ff\ufe00-\ufe0f\ufeff\uffa0"
@@ -41,6 +32,21 @@ _INVISIBLE = re.compile(
     "\U000e0000-\U0010ffff]"
 )
 """Matches control, invisible and text-direction characters, and all spaces except U+0020."""
+_SELECTOR = "[\ufe00-\ufe0f\U000e0100-\U000e01ef]"
+_SEQUENCE = re.compile(
+    "\U0001f3f4[\U000e0020-\U000e007e]+\U000e007f"  # the flag of a region
+    f"|{_EMOJI}\ufe0f?\u200d(?={_EMOJI})"
+    f"|{_JOINING}[\u200c\u200d]"
+    "|[\u1820-\u18af][\u180b-\u180f]{1,2}"  # Mongolian letter forms
+    f"|(?!{_INVISIBLE.pattern})[^ A-Za-z]{_SELECTOR}"
+)
+"""Matches a visible character with the invisible ones that decide how it is drawn."""
+_GARBLED = "[\0-\x1f\x7f-\x9f\ud800-\udfff\ufffd]"
+"""Control characters and decoding errors. Removing them would hide that a name is damaged."""
+_KEPT_OR_STRAY = re.compile(
+    f"({_SEQUENCE.pattern}|{_SPACES.pattern}|{_GARBLED})|{_INVISIBLE.pattern}"
+)
+"""Matches all invisible characters. Group 1 has those that `normalize_name` does not remove."""
 _NEWER_MARK_RANGES = """
 300-36f 483-489 591-5bd 5c4-5c5 5c7-5c9 610-61a 64b-65f 7eb-7f3 7fd 816-819 81b-823 825-827 829-82d
 859-85b 897-89f 8ca-8e1 8e3-902 93a 951-957 9fe a01-a02 a51 a75 ae2-ae3 afa-aff b41-b44 b53-b56
@@ -106,8 +112,11 @@ def _is_mark(char: str) -> bool:
 
 
 def normalize_name(text: str) -> str:
-    """Clean a typed or pasted name: single spaces between words, no direction marks, and NFC."""
-    return _normalize("NFC", _SPACES.sub(" ", _PASTED.sub("", text)).strip(" "))
+    """Clean a typed or pasted name: single spaces, no stray invisible characters, and NFC.
+
+    Keyboards, dictation and copying leave such characters, and a player cannot see them.
+    """
+    return _normalize("NFC", _SPACES.sub(" ", _KEPT_OR_STRAY.sub(r"\1", text)).strip(" "))
 
 
 def _normalize(form: Literal["NFC", "NFKD"], text: str) -> str:
@@ -163,13 +172,13 @@ def validate_name(label: str, name: str) -> str | None:
 
 @lru_cache(maxsize=2 * PLAYERS_MAX)  # Each snapshot and each lobby message has all names again.
 def _problem_with_characters(name: str) -> str | None:
-    unjoined = _JOINED.sub(r"\1", name)
-    if _INVISIBLE.search(_EMOJI_SEQUENCE.sub("", unjoined)):
+    if _INVISIBLE.search(_SEQUENCE.sub("", name)):
         return "has an unprintable character; delete the name and type it again"
     if normalize_name(name) != name:
         return f"{name!r} has extra spaces, or is not in Unicode normal form (NFC)"
-    if any(_is_mark(word[0]) for word in name.split(" ")):
+    visible = _INVISIBLE.sub("", name)
+    if _is_mark(visible[0]):
         return "has an accent without a visible character before it; remove that accent"
-    if any(mark and len([*run]) > STACKED_MARKS_MAX for mark, run in groupby(unjoined, _is_mark)):
+    if any(mark and len([*run]) > STACKED_MARKS_MAX for mark, run in groupby(visible, _is_mark)):
         return f"has more than {STACKED_MARKS_MAX} accents on one character; remove some"
     return None

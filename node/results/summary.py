@@ -164,10 +164,12 @@ def summarize(descriptor: Descriptor, state: ChainState) -> Summary:
         plays = member.guest or slot in seated or account.rolls or account.rebuys
         if not plays and (has_guests or member.is_table):
             colors[slot] = NO_COLOR
-    if membership.has_ended and any(account.rolls for account in game.accounts):
-        for slot, account in enumerate(game.accounts):
-            if not account.rolls and closing.stacks[slot] == account.bought_in:
-                colors[slot] = NO_COLOR
+    has_bet = [
+        account.rolls > 0 or stack != account.bought_in
+        for account, stack in zip(game.accounts, closing.stacks, strict=True)
+    ]
+    if membership.has_ended and any(has_bet):
+        colors = [color if has_bet[slot] else NO_COLOR for slot, color in enumerate(colors)]
     status = Status.ENDED if membership.has_ended else Status.OPEN
     if any(session is not None and session.phase == Phase.CLOSED for session in game.sessions):
         status = Status.ROLL_PENDING

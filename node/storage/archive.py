@@ -20,9 +20,12 @@ from node.storage.files import open_regular
 EXPANSION_MAX = 4
 """Limit on the ratio of extracted bytes to archive bytes. For a recording, the ratio is about 1.5.
 """
+SMALL_CONTENT_BYTES = 4 << 20
+"""Any archive may expand to this size, because a short recording can be very repetitive."""
 INDEX_BYTES_MAX = 1 << 20
 """Limit on an archive's list of files, which is held in memory. It fits over 10,000 names."""
 _COPY_BYTES = 1 << 16
+_ENCRYPTED_FLAG = 1
 _METHODS = zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED
 """The ZIP compression methods that are accepted in an archive.
 
@@ -62,42 +65,46 @@ def add_compressed(archive: zipfile.ZipFile, name: str, content: bytes) -> None:
     archive.writestr(name, content, zipfile.ZIP_DEFLATED if is_within_limit else zipfile.ZIP_STORED)
 
 
-def extract(path: Path, directory: Path, is_expected: Callable[[str], object]) -> None:
+def extract(path: Path, directory: Path, target_of: Callable[[str], str | None]) -> None:
     """Extract an archive into an empty directory. The files are private and synced.
 
     Args:
         path: The archive.
         directory: The destination. After an error it may hold some of the files.
-        is_expected: Tells whether a name is allowed. It must reject names that leave `directory`.
+        target_of: Maps a name in the archive to a safe path within `directory`, or to None if the
+            file is to be skipped.
 
     Raises:
-        ArchiveError: The archive is corrupt, has an unexpected file, or exceeds a limit.
+        ArchiveError: The archive is corrupt or exceeds a limit.
         OSError: A file cannot be read or written.
     """
     try:
         with _LimitedReader(open_regular(path).detach()) as stream, zipfile.ZipFile(stream) as zip_:
-            _check_index(zip_.infolist(), os.fstat(stream.fileno()).st_size, is_expected)
-            for member in zip_.infolist():
-                target = directory / member.filename
+            targets = {
+                member: directory / name
+                for member in sorted(zip_.infolist(), key=lambda member: member.filename)
+                if (name := target_of(member.filename))
+            }
+            _check_index([*targets], os.fstat(stream.fileno()).st_size)
+            for member, target in targets.items():
                 target.parent.mkdir(parents=True, exist_ok=True)
                 with zip_.open(member) as source, system.create_private(target) as copy:
                     shutil.copyfileobj(source, copy, _COPY_BYTES)
                     copy.flush()
                     system.sync(copy.fileno())
-    # `zipfile` raises `RuntimeError` for encryption, and `ValueError` for a bad name or offset.
+    # `RuntimeError` means an unsupported feature, and `ValueError` a bad name or offset.
     except (zipfile.BadZipFile, zlib.error, EOFError, RuntimeError, ValueError, OverflowError):
         raise ArchiveError("it is corrupt or not a ZIP file") from None
 
 
-def _check_index(
-    members: list[zipfile.ZipInfo], archive_bytes: int, is_expected: Callable[[str], object]
-) -> None:
+def _check_index(members: list[zipfile.ZipInfo], archive_bytes: int) -> None:
     for member in members:
-        if not is_expected(member.filename):
-            raise ArchiveError(f"it contains the unexpected file {member.filename[:80]!r}")
+        if member.flag_bits & _ENCRYPTED_FLAG:
+            raise ArchiveError("it is protected by a password")
         if member.compress_type not in _METHODS:
             raise ArchiveError(f"it uses the unsupported compression method {member.compress_type}")
-    if (size := sum(member.file_size for member in members)) > EXPANSION_MAX * archive_bytes:
+    size = sum(member.file_size for member in members)
+    if size > max(EXPANSION_MAX * archive_bytes, SMALL_CONTENT_BYTES):
         raise ArchiveError(
             f"its {archive_bytes:,} bytes expand to {size:,}, but the limit is {EXPANSION_MAX} "
             "times its size"

@@ -27,6 +27,7 @@ from node.storage.files import (
 )
 from node.storage.internet import NO_OPTIONS, InternetOptions, InternetSettings, read_internet
 from node.storage.toml import parse_toml
+from node.text_input import decode_text
 from transport.base import Address, parse_address
 
 CONFIG_BYTES_MAX = 64 << 10
@@ -318,7 +319,7 @@ def read_config(data_dir: DataDir) -> Config:
     if len(data) > CONFIG_BYTES_MAX:
         raise OperatorError(f"{path} is longer than {CONFIG_BYTES_MAX} bytes")
     try:
-        settings = parse_toml(data.decode("utf-8-sig"))  # Windows editors may add a BOM.
+        settings = parse_toml(decode_text(data))
     except ValueError as error:
         raise OperatorError(f"{path} is not valid TOML: {error}") from None
     try:

@@ -10,9 +10,10 @@ from hashlib import sha256
 from pathlib import Path
 
 from node import system
-from node.errors import FolderError, OperatorError, describe_error
+from node.errors import FolderError, OperatorError, describe_error, trying_to
 from node.storage import files
 from node.storage.config import APP_LOG_FILE, DataDir
+from node.text_input import decode_text
 
 REDIRECT_FILE = "use-folder.txt"
 """A text file in a data directory with the path of another one to use instead."""
@@ -30,7 +31,10 @@ def find_folder(path: Path) -> Path:
             path = spare
         elif files.is_present(file := path / REDIRECT_FILE):
             data = files.read_if_present(file, PATH_BYTES_MAX) or b""
-            text = data.decode("utf-8-sig", "replace").strip()
+            try:
+                text = decode_text(data).strip()
+            except ValueError as error:
+                raise OperatorError(f"cannot read {file}: {error}") from None
             path = Path(text.strip('"')).expanduser()  # Windows copies a path with quotes.
             if not (path.is_absolute() and str(path).isprintable()):
                 raise OperatorError(f"{file} must hold the full path of a folder, as plain text")
@@ -97,7 +101,8 @@ def choose_spare(folder: Path, spare: Path) -> None:
 
 
 def _spares(folder: Path) -> list[Path]:
-    suffix = sha256(os.fsencode(folder.absolute())).hexdigest()[:8]
+    with trying_to("find the current directory"):
+        suffix = sha256(os.fsencode(folder.absolute())).hexdigest()[:8]
     return [parent / f"BitCraps-{suffix}" for parent in system.spare_parents()]
 
 

@@ -1,7 +1,8 @@
 """Who would win a match on each total of the next roll, and in which place each player would be.
 
-Open bets count at their cash-out value, as in the result (PROTOCOL 16.1). A bet that depends on the
-dice that make a total, which the standard match does not offer, counts with its worst result.
+After a total that ends the match, open bets count at their cash-out value (PROTOCOL 16.1). After
+any other, they count at face value, as in every rank during play. A bet that depends on the dice
+that make a total, which the standard match does not offer, counts with its worst result.
 """
 
 from bisect import bisect_right
@@ -11,8 +12,8 @@ from typing import TypeAlias
 
 import msgspec
 
-from node.game.cash_out import value_after
-from node.game.registry import SUMS, TOTALS
+from node.game.cash_out import settle_seat, value_after
+from node.game.registry import SUMS, TOTALS, deciding_totals
 from node.game.rules import Bet, BetKey, Board, GameRules
 from node.views.table import BetView, PlayerView, TableView
 
@@ -93,19 +94,26 @@ def _seat_gains(rules: GameRules, board: Board, rake_bp: int, bets: Sequence[Bet
     sums: dict[int, int] = {}
     for bet in bets:
         visible = rules.visible_board(board, (BetKey(bet.kind, bet.number),))
-        for total, gain in _gains(rules, visible, rake_bp, bet).items():
+        for total, gain in _gains(rules, visible, rake_bp, bet, deciding_totals(board)).items():
             sums[total] = sums.get(total, 0) + gain
     return tuple(map(sums.get, TOTALS))
 
 
 @lru_cache(maxsize=BETS_CACHED)
-def _gains(rules: GameRules, board: Board, rake_bp: int, shown: BetView) -> dict[int, int]:
+def _gains(
+    rules: GameRules, board: Board, rake_bp: int, shown: BetView, ending_totals: tuple[int, ...]
+) -> dict[int, int]:
     """Return what a bet gains over its face value, for each total that settles or revalues it."""
     bet = Bet(shown.stake, 0, shown.working, shown.vig)
     bets = {BetKey(shown.kind, shown.number): bet}
     gains: dict[int, int] = {}
     for outcome, total in enumerate(SUMS):
-        gain = value_after(rules, rake_bp, board, bets, outcome) - bet.chips
+        if total in ending_totals:
+            value = value_after(rules, rake_bp, board, bets, outcome)
+        else:
+            paid, remaining = settle_seat(rules, rake_bp, board, bets, outcome)
+            value = paid + sum(each.chips for each in remaining.values())
+        gain = value - bet.chips
         gains[total] = min(gain, gains.get(total, gain))
     settling = {total for outcome, total in enumerate(SUMS) if rules.settle(board, bets, outcome)}
     return {total: gain for total, gain in gains.items() if gain or total in settling}

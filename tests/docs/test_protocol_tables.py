@@ -74,8 +74,9 @@ def test_character_ranges_are_those_that_names_are_checked_against() -> None:
     everything = "".join(map(chr, range(sys.maxunicode + 1)))
     for heading, pattern in (
         ("Invisible characters", names._INVISIBLE.pattern),
-        ("Emoji sequences", names._EMOJI),
-        ("Joiners", names._JOINING),
+        ("Emoji", names._EMOJI),
+        ("Variation selectors", names._SELECTOR),
+        ("Joining characters", names._JOINING),
         ("Marks", names._NEWER_MARK.pattern),
     ):
         lines = re.findall(r"^    (.*)", section("characters.md", heading), re.MULTILINE)

@@ -1,5 +1,6 @@
 """Planted bugs outside the replica: in the places, the result exchange and the guest server."""
 
+from collections.abc import Callable, Sequence
 from typing import Any
 
 from msgspec.structs import replace
@@ -11,8 +12,9 @@ from node.group.lobby import Situation
 from node.group.other_tables import OtherTables
 from node.group.seating import Joiner
 from node.group.table_place import TablePlace
-from node.results import standings
+from node.results import game_report, report, standings
 from node.results.result_exchange import ResultExchange
+from node.results.standings import PlayerStanding, Standings
 from node.web.app_state import AppState
 from node.web.channel import Message
 from node.web.feed import TableFeed, Viewer
@@ -21,6 +23,18 @@ from node.web.requests import ForwardAction
 from tests.planted.declaration import bug
 
 NIGHT = "game-night"
+RESULT = "short-game"
+RESULT_SCENARIO = """
+tier = "node"
+duration = "12s"
+nodes.count = 4
+table.rules = ["betting_min_ms=1000"]
+workload.think = "1s"
+fault = [
+    {kind = "remove", on = "rolls", nth = 3, nodes = [3]},
+    {kind = "end-game", on = "epochs"},
+]
+"""
 
 
 @bug("ready-unasked", rule="consent", scenario=NIGHT, seeds=3)
@@ -80,6 +94,71 @@ def _first_table_uncounted(patcher: Patcher) -> None:
     """Every node's standings omit the first of several tables."""
     add_up = standings.standings
     patcher.patch(standings, "standings", lambda tables, *rest: add_up(tables[1:] or tables, *rest))
+
+
+def _change_rows(
+    patcher: Patcher, change: Callable[[Sequence[PlayerStanding]], Sequence[PlayerStanding]]
+) -> None:
+    """Change the rows of each game's result, but not the group's standings."""
+
+    def add_up(*args: Any) -> Standings:
+        totals = standings.standings(*args)
+        return replace(totals, players=tuple(change(totals.players)))
+
+    patcher.patch(report, "standings", add_up)
+
+
+@bug("last-player-wins", rule="standings", scenario=RESULT, seeds=3)
+def _last_player_wins(patcher: Patcher) -> None:
+    """The player who has lost most takes first place."""
+    patcher.patch(standings, "_best_first", lambda row: (-row.wins, row.net, row.name))
+
+
+@bug("runners-up-swapped", rule="standings", scenario=RESULT, seeds=3)
+def _runners_up_swapped(patcher: Patcher) -> None:
+    """A result swaps the second and third place."""
+    swap = {2: 3, 3: 2}
+    _change_rows(patcher, lambda rows: [replace(r, place=swap.get(r.place, r.place)) for r in rows])
+
+
+@bug("winnings-off-by-one", rule="standings", scenario=RESULT, seeds=3)
+def _winnings_off_by_one(patcher: Patcher) -> None:
+    """A result gives its winner one chip too many."""
+    _change_rows(patcher, lambda rows: [replace(r, net=r.net + (r.place == 1)) for r in rows])
+
+
+@bug("player-unlisted", rule="standings", scenario=RESULT, seeds=3)
+def _player_unlisted(patcher: Patcher) -> None:
+    """A result omits its last player."""
+    _change_rows(patcher, lambda rows: rows[:-1])
+
+
+@bug("removed-player-placed", rule="standings", scenario=RESULT, seeds=3)
+def _removed_player_placed(patcher: Patcher) -> None:
+    """A removed player keeps a place."""
+    patcher.patch(standings, "UNRANKED_REMOVAL_VERSION", 2**32)
+
+
+@bug("win-miscredited", rule="standings", scenario=RESULT, seeds=3)
+def _win_miscredited(patcher: Patcher) -> None:
+    """The group credits each win to the last player."""
+
+    def losers(games: Any) -> list[list[str]]:
+        return [[row.name for row in standings.standings(game).players[-1:]] for game in games]
+
+    patcher.patch(standings, "winners", losers)
+
+
+@bug("win-uncounted", rule="standings", scenario=RESULT, seeds=3)
+def _win_uncounted(patcher: Patcher) -> None:
+    """No game has a winner."""
+    patcher.patch(standings, "winners", lambda _games: [])
+
+
+@bug("award-unearned", rule="standings", scenario=RESULT, seeds=3)
+def _award_unearned(patcher: Patcher) -> None:
+    """The winner gets every award for a record."""
+    patcher.patch(game_report, "_sole_record", lambda amounts: (0, max(amounts)))
 
 
 @bug("guest-sees-owner", rule="phone", scenario=NIGHT, seeds=1)

@@ -195,13 +195,19 @@ def test_linux_file_opens_the_browser_with_the_users_own_library_path(tmp_path: 
     assert report.read_text() == f"{link} /opt/libraries\n"
 
 
-def test_linux_file_can_be_moved_while_it_runs(visit: Visit, tmp_path: Path) -> None:  # noqa: F811
+@pytest.mark.parametrize("deleted", ["_MEI*", "_MEI*/**/*.so*"])
+def test_linux_file_can_be_moved_and_lose_its_unpacked_files_while_it_runs(
+    visit: Visit,  # noqa: F811
+    tmp_path: Path,
+    deleted: str,
+) -> None:
     file = Path(shutil.copy(LINUX_FILE, tmp_path))
     variables = {DATA_VARIABLE: str(tmp_path / "data"), "TMPDIR": str(tmp_path)}
     with double_click((str(file),), SSH_CONNECTION="no browser", **variables) as (app, link):
         file.rename(tmp_path / "moved")
         page = visit(link)
         page.get_by_label("Your name").fill("Anna")
+        subprocess.run(["rm", "-r", *tmp_path.glob(deleted)], check=True)
         page.get_by_role("button", name="Practice with bots").click()
         table_name = page.locator("#bar .table strong")
         expect(table_name).to_have_text("Practice", timeout=TIMEOUT_SECONDS * 1000)

@@ -27,6 +27,10 @@ NO_RESPONSE = f"it did not respond within {RESPONSE_TIMEOUT_SECONDS} s"
 PROXY_TIMEOUT_SECONDS = LOOKUP_TIMEOUT_SECONDS + RESPONSE_TIMEOUT_SECONDS
 """Time limit for a proxy, which has to look up the broker's name and then connect."""
 STREAM_ERRORS = (OSError, trio.BrokenResourceError, trio.ClosedResourceError, ProtocolError)
+NO_PASSWORD, WRONG_PASSWORD = "asks for a password", "refused the user name or password"
+SOCKS_SCHEMES = ("socks", "socks5", "socks5h")
+SOCKS_FIELD_BYTES_MAX = 255
+"""SOCKS 5 gives the length of a name or password in one byte."""
 
 
 def describe(error: BaseException) -> str:
@@ -73,12 +77,7 @@ async def dial_broker(url: BrokerUrl) -> tuple[trio.socket.SocketType, trio.abc.
 
 async def _dial_tls(url: BrokerUrl) -> tuple[trio.socket.SocketType, trio.abc.Stream]:
     address = Address(url.host, url.port)
-    proxy = urllib.request.getproxies().get("https")
-    is_local = address.is_loopback or not address.is_routable
-    if proxy and not is_local and not urllib.request.proxy_bypass(str(address)):
-        tcp = await _dial_through(proxy, address)
-    else:
-        tcp = await _dial_directly(address)
+    tcp = await _dial_as_configured(address)
     with ExitStack() as on_failure:
         on_failure.enter_context(tcp.socket)
         tls = trio.SSLStream(tcp, _tls_context(), server_hostname=url.host, https_compatible=True)
@@ -92,6 +91,23 @@ async def _dial_tls(url: BrokerUrl) -> tuple[trio.socket.SocketType, trio.abc.St
         trio.from_thread.check_cancelled()
         on_failure.pop_all()
     return tcp.socket, tls
+
+
+async def _dial_as_configured(address: Address) -> trio.SocketStream:
+    """Connect directly or through a proxy. The variables have the same precedence as in curl."""
+    proxies = urllib.request.getproxies()
+    is_local = address.is_loopback or not address.is_routable
+    if not proxies or is_local or urllib.request.proxy_bypass(str(address)):
+        return await _dial_directly(address)
+    if setting := proxies.get("https") or proxies.get("all"):
+        return await _dial_through(setting, address)
+    try:
+        return await _dial_directly(address)
+    except (BrokerError, NameLookupError) as error:
+        if "http" not in proxies:
+            raise
+        message = f"{error}, and this computer has a proxy for HTTP but none for HTTPS"
+        raise BrokerError(message, Obstacle.PROXY) from None
 
 
 def _tls_context() -> ssl.SSLContext:
@@ -121,52 +137,53 @@ async def _dial_directly(address: Address) -> trio.SocketStream:
 
 
 async def _dial_through(setting: str, address: Address) -> trio.SocketStream:
-    """Open a tunnel through the proxy `[http://][USER:PASSWORD@]HOST[:PORT]`."""
+    """Open a tunnel through the proxy `[SCHEME://][USER:PASSWORD@]HOST[:PORT]`."""
     scheme, _, rest = setting.strip().rpartition("://")
     login, _, authority = rest.rpartition("@")  # People do not escape a password's "@" or "/".
+    is_socks = scheme.lower() in SOCKS_SCHEMES
     try:
         parts = urlsplit(f"//{authority}")
-        proxy = Address(parts.hostname or "", parts.port or 80)
+        proxy = Address(parts.hostname or "", parts.port or (1080 if is_socks else 80))
     except ValueError:
         proxy = None
-    if proxy is None or scheme.lower() not in {"", "http"}:
-        raise BrokerError("this computer's proxy is not set as http://HOST:PORT", Obstacle.PROXY)
+    if proxy is None or scheme.lower() not in {"", "http", *SOCKS_SCHEMES}:
+        message = "this computer's proxy is not set as http://HOST:PORT or socks5://HOST:PORT"
+        raise BrokerError(message, Obstacle.PROXY)
+    try:
+        tcp = await _dial_directly(proxy)
+    except BrokerError as error:
+        message = f"the proxy {proxy} cannot be reached, because {error}"
+        raise BrokerError(message, Obstacle.PROXY) from None
+    user, _, password = unquote_to_bytes(os.fsencode(login)).partition(b":")
+    request_tunnel = _request_socks_tunnel if is_socks else _request_http_tunnel
     with ExitStack() as on_failure:
+        on_failure.enter_context(tcp.socket)
         obstacle = Obstacle.PROXY
         try:
-            tcp = await _dial_directly(proxy)
-            on_failure.enter_context(tcp.socket)
             with trio.fail_after(PROXY_TIMEOUT_SECONDS):
-                code = await _request_tunnel(tcp, address, login)
+                await request_tunnel(tcp, address, user, password)
         except BrokerError as error:
-            problem = f"cannot be reached, because {error}"
+            problem, obstacle = str(error), error.obstacle or obstacle
         except trio.TooSlowError:
             problem = f"opened no connection within {PROXY_TIMEOUT_SECONDS} s"
         except (h11.RemoteProtocolError, *STREAM_ERRORS):
-            problem = "sent no valid HTTP reply"
+            problem = f"sent no valid {'SOCKS 5' if is_socks else 'HTTP'} reply"
         else:
-            if code in range(200, 300):
-                on_failure.pop_all()
-                return tcp
-            if code in {401, 407}:
-                problem = "refused the user name or password" if login else "asks for a password"
-            elif code in range(500, 600):
-                problem, obstacle = f"could not connect to it (code {code})", Obstacle.PORT
-            else:
-                problem = f"refused to connect to port {address.port} (code {code})"
-                obstacle = Obstacle.PORT if code == 403 else obstacle
+            on_failure.pop_all()
+            return tcp
     raise BrokerError(f"the proxy {proxy} {problem}", obstacle)
 
 
-async def _request_tunnel(tcp: trio.SocketStream, address: Address, login: str) -> int:
-    """Ask an HTTP proxy for a tunnel to `address`, and return the status code of its reply.
+async def _request_http_tunnel(
+    tcp: trio.SocketStream, address: Address, user: bytes, password: bytes
+) -> None:
+    """Ask an HTTP proxy for a tunnel to `address`. Raises `BrokerError` if it refuses.
 
     The request is CONNECT (RFC 9110, section 9.3.6). h11 limits the size of the reply's headers. No
     tunnel data can follow them yet, because in TLS the client sends first.
     """
     http, headers = h11.Connection(h11.CLIENT), [("Host", str(address))]
-    if login:
-        user, _, password = unquote_to_bytes(os.fsencode(login)).partition(b":")
+    if user or password:
         token = b64encode(user + b":" + password).decode()
         headers.append(("Proxy-Authorization", f"Basic {token}"))
     request = h11.Request(method="CONNECT", target=str(address), headers=headers)
@@ -174,4 +191,59 @@ async def _request_tunnel(tcp: trio.SocketStream, address: Address, login: str) 
     while not isinstance(event := http.next_event(), h11.Response):
         if event is h11.NEED_DATA:
             http.receive_data(await tcp.receive_some())
-    return event.status_code
+    code = event.status_code
+    if code in {401, 407}:
+        raise BrokerError(WRONG_PASSWORD if user or password else NO_PASSWORD)
+    if code in range(500, 600):
+        raise BrokerError(f"could not connect to it (code {code})", Obstacle.PORT)
+    if code not in range(200, 300):
+        problem = f"refused to connect to port {address.port} (code {code})"
+        raise BrokerError(problem, Obstacle.PORT if code == 403 else None)
+
+
+async def _request_socks_tunnel(
+    tcp: trio.SocketStream, address: Address, user: bytes, password: bytes
+) -> None:
+    """Ask a SOCKS 5 proxy for a tunnel (RFC 1928 and 1929). Raises `BrokerError` if it refuses.
+
+    The proxy looks up the name, because a network that needs a proxy may have no DNS.
+    """
+    version, login_version, connect = 5, 1, 1
+    anonymous, with_password = 0, 2
+    ipv4, name, ipv6 = 1, 3, 4
+
+    methods = [anonymous, with_password] if user else [anonymous]
+    await tcp.send_all(bytes([version, len(methods), *methods]))
+    reply_version, method = await _receive_exactly(tcp, 2)
+    if reply_version != version:
+        raise trio.BrokenResourceError
+    if method not in methods:
+        raise BrokerError(WRONG_PASSWORD if user else NO_PASSWORD)
+    if method == with_password:
+        await tcp.send_all(bytes([login_version]) + _socks_field(user) + _socks_field(password))
+        _, code = await _receive_exactly(tcp, 2)
+        if code:
+            raise BrokerError(WRONG_PASSWORD)
+
+    target = _socks_field(address.host.encode()) + address.port.to_bytes(2)
+    await tcp.send_all(bytes([version, connect, 0, name]) + target)
+    _, code, _, kind = await _receive_exactly(tcp, 4)
+    if code:
+        raise BrokerError(f"could not connect to it (code {code})", Obstacle.PORT)
+    host_bytes = {ipv4: 4, ipv6: 16}.get(kind) or ord(await _receive_exactly(tcp, 1))
+    await _receive_exactly(tcp, host_bytes + 2)  # The proxy's own address and port.
+
+
+def _socks_field(value: bytes) -> bytes:
+    if len(value) > SOCKS_FIELD_BYTES_MAX:
+        raise BrokerError(f"takes no name or password of more than {SOCKS_FIELD_BYTES_MAX} bytes")
+    return bytes([len(value)]) + value
+
+
+async def _receive_exactly(tcp: trio.SocketStream, size: int) -> bytes:
+    data = b""
+    while len(data) < size:
+        if not (piece := await tcp.receive_some(size - len(data))):
+            raise trio.BrokenResourceError
+        data += piece
+    return data

@@ -75,7 +75,7 @@ declare global {
   }
   type Player = NodeGame["players"][number];
   type Roll = NodeGame["recentRolls"][number];
-  type ShooterChange = { reason: "left" | "passed"; previous: Player };
+  type ShooterChange = { reason: "left" | "passed" | "timedOut"; previous: Player };
   /** Null without a proof. `house` made a valid roll alone, and so could have chosen it. */
   type Validity = boolean | null | { house: string };
   /** Chips by bet name. */

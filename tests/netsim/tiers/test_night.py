@@ -10,6 +10,7 @@ import pytest
 
 from consensus.crypto.signing import key_id
 from consensus.protocol.effects import Now
+from netsim import api
 from netsim.runner.simulate import simulate
 from netsim.scenario.schema import ScenarioError, load_scenario, parse_scenario
 from netsim.tiers.node_players import Player
@@ -21,10 +22,11 @@ from node.replica.effects import PeerId, ReplicaEffect
 from node.results import result_exchange
 from node.storage.config import DataDir
 from node.storage.table_file import load_table, params_of
+from node.views.crowd import Ranking
 from tests.fork_server import ROOT
 from tests.netsim.command import run_netsim
-from tests.planted.bugs import BUGS, planted, search_for_bug
-from tests.planted.night_bugs import NIGHT
+from tests.planted.bugs import BUGS, load_bug_scenario, planted, search_for_bug
+from tests.planted.night_bugs import NIGHT, RESULT
 
 ALL_BUTTONS = 'buttons = ["play-again", "continue", "offer"]'
 
@@ -216,3 +218,57 @@ def test_phone_gets_its_stream_in_order_although_the_nodes_use_udp() -> None:
     outcome, events = play('[table]\nguests = [0]\n[link]\ntransport = "udp"', "12s", nodes=2)
     outcome.assert_ok()
     assert texts(events, "phone", 2)[-1] == "plays at table 1 through node 0"
+
+
+@pytest.mark.slow
+@pytest.mark.simulation
+def test_result_of_a_game_with_a_removed_player_matches_the_ledger() -> None:
+    simulate(load_bug_scenario(RESULT), 0)[0].assert_ok()
+
+
+@pytest.mark.slow
+@pytest.mark.simulation
+@pytest.mark.parametrize(
+    ("name", "subject"),
+    [("last-player-wins", "places"), ("win-miscredited", "wins"), ("award-unearned", "awards")],
+)
+def test_wrong_result_violates_the_rule_on_standings(name: str, subject: str) -> None:
+    [bug] = [bug for bug in BUGS if bug.name == name]
+    assert search_for_bug(bug).text.startswith(f"standings: node 0 shows the {subject}")
+
+
+ONE_PASS_BET = """
+from netsim import RandomPlayer
+from node.game.craps.bets import CrapsBet
+from node.game.operations import PlaceBet
+
+class Mine(RandomPlayer):
+    def choose_bets(self, slot, session, seat):
+        return [] if self.slot or seat.bets else [PlaceBet(slot, CrapsBet.PASS, 0, 100)]
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.simulation
+def test_spectator_does_not_win_a_game_that_ends_on_its_first_point(tmp_path: Path) -> None:
+    (plugin := tmp_path / "mine.py").write_text(ONE_PASS_BET, "utf-8")
+    text = (
+        'name = "a"\ntier = "node"\nduration = "14s"\nnodes.count = 2\nexpect.bets = 0\n'
+        'workload = {players = ["mine"], think = "1s"}\nfault = [{kind = "end-game", on = "rolls"}]'
+    )
+    scenario = api.parse_scenario(text, [plugin])
+    outcomes = (api.simulate(scenario, seed) for seed in range(1, 20))
+    next(each for each in outcomes if not each.counters["bets_settled"]).assert_ok()
+
+
+@pytest.mark.slow
+@pytest.mark.simulation
+def test_wrong_rank_on_a_phone_is_a_violation(monkeypatch: pytest.MonkeyPatch) -> None:
+    rank = Ranking.rank
+    monkeypatch.setattr(Ranking, "rank", lambda *args: rank(*args) and rank(*args) + 1)
+    text = (
+        'name = "a"\ntier = "node"\nduration = "6s"\nnodes.count = 1\ntable.guests = [0]\n'
+        'workload.think = "500ms"'
+    )
+    [violation] = simulate(parse_scenario(text), 1)[0].violations
+    assert violation.text.startswith("phone: guest 0 shows the rank")

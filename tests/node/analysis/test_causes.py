@@ -13,7 +13,8 @@ from consensus.protocol.messages import VoteKind
 from node.analysis.incidents import Kind, Table
 from node.analysis.periods import Period, subtract
 from node.analysis.stalls import find_stalls
-from node.analysis.summary import RecordingSummary, summarize, summary_to_dict
+from node.analysis.summary import RecordingSummary, SessionSummary, incident_to_dict, summarize
+from node.analysis.tables import RecordedTable
 from node.analysis.traffic import ReceivedBlock, Stamp, Traffic
 from node.recording.run_summary import STOPPED, NodeReport, NodeRun, Stall
 
@@ -112,7 +113,8 @@ def session() -> Session:
 
 def test_partition_is_reported_with_its_sides_times_heights_and_views(session: Session) -> None:
     session.partition([ANNA, CARLA])
-    assert summary_to_dict(session.summary())["incidents"] == [
+    summary = session.summary()
+    assert [incident_to_dict(each, summary.table) for each in summary.incidents] == [
         {
             "kind": "partition",
             "nodes": list(NAMES),
@@ -131,7 +133,8 @@ def test_partition_is_reported_with_its_sides_times_heights_and_views(session: S
 
 def test_idle_table_is_no_incident(session: Session) -> None:
     session.idle = dict.fromkeys(EVERYONE, (20_000, 80_000))
-    assert session.summary().text.endswith("no problems found")
+    summary = SessionSummary([(RecordedTable("", ()), session.summary())])
+    assert summary.text.endswith("no problems found")
 
 
 def test_closed_links_show_a_partition_of_an_idle_table(session: Session) -> None:

@@ -12,7 +12,7 @@ from netsim.model.host import WALL_MS_START
 from node.analysis.clock_skew import find_clock_skew
 from node.analysis.clocks import run_clocks
 from node.analysis.incidents import Kind, Table
-from node.analysis.merge import merged_events
+from node.analysis.merge import tail_events
 from node.analysis.run_summaries import node_reports
 from node.analysis.sources import find_sources
 from node.analysis.timeline import EventFilter
@@ -51,7 +51,7 @@ def test_partition_is_reported_once_and_at_its_true_time_despite_a_wrong_clock(
     assert [each["nodes"] for each in incidents if each["kind"] == "clock-skew"] == [["player 0"]]
 
     node = tmp_path / "node-0"
-    followed = merged_events(find_sources([node]), EventFilter(kinds=("end",)), tail=True)
+    followed = tail_events(node, EventFilter(kinds=("end",)))
     assert 20_000 < next(followed)[0].ms - WALL_MS_START < 30_000
     finals = log("show", node, "--kind", "final", "--since", "22:13:35")[1].splitlines()
     assert set(finals) < set(log("show", tmp_path, "--kind", "final")[1].splitlines())

@@ -154,6 +154,8 @@ def test_log_explain_traces_a_bet_from_submission_to_payout(
         r"final in block \d+, proposed by player \d and finalized by \d of 4", timeline
     )
     assert "betting closed in block" in timeline
+    [table] = re.findall(r"prove --table (\w+) --bet \S+ --out ", timeline)
+    assert log(healthy_table, "--table", table)[0] == 0
     assert re.search(r"finish betting\n.* s  waiting for the dice shares", timeline)
     assert re.search(r"rolled \d \d: the bet (won|lost) \d+", timeline)
 

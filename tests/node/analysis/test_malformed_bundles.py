@@ -131,7 +131,7 @@ def test_forged_count_of_slow_blocks_is_not_expanded() -> None:
 @pytest.mark.parametrize("method", [zipfile.ZIP_DEFLATED, zipfile.ZIP_BZIP2])
 def test_compression_bomb_is_refused(method: int, log: LogCommand, tmp_path: Path) -> None:
     with zipfile.ZipFile(tmp_path / "evil.zip", "w", method) as bundle:
-        bundle.writestr(f"0/{RING_DIR}/00000001.rec", bytes(1 << 20))
+        bundle.writestr(f"0/{RING_DIR}/00000001.rec", bytes(5 << 20))
     code, text = log(tmp_path / "evil.zip")
     assert (code, "is not a bundle of recordings" in text) == (2, True)
 
@@ -139,10 +139,11 @@ def test_compression_bomb_is_refused(method: int, log: LogCommand, tmp_path: Pat
 @pytest.mark.parametrize(
     ("names", "reason"),
     [
-        ([f"0/{RING_DIR}/../../../00000001.rec"], "unexpected file"),
+        ([f"0/{RING_DIR}/../../../00000001.rec"], "contains no recording"),
+        ([f"{number}/{RING_DIR}/00000001.rec" for number in range(257)], "more than 256"),
         ([f"{number}" + "x" * 60_000 for number in range(20)], "list of files"),
     ],
-    ids=["outside", "long"],
+    ids=["outside", "many", "long"],
 )
 def test_bundle_with_hostile_file_names_is_refused(
     names: list[str], reason: str, log: LogCommand, tmp_path: Path
@@ -171,7 +172,7 @@ def test_bundle_that_decodes_to_millions_of_objects_stops_at_the_memory_limit(
 
 
 def test_bundle_of_a_highly_compressible_recording_can_be_opened(tmp_path: Path) -> None:
-    write_bundle(tmp_path / "flood.zip", [[bytes(1 << 20)]])
+    write_bundle(tmp_path / "flood.zip", [([bytes(5 << 20)], False)])
     assert find_sources([tmp_path / "flood.zip"])
 
 

@@ -15,6 +15,7 @@ from node.analysis.event_log import LOST, UNKNOWN, MessageStatistics, TraceEvent
 from node.analysis.html_report import Period, Report, TableReport, render_report
 from node.analysis.recording_report import report_of_recordings
 from node.analysis.sources import find_sources
+from node.analysis.tables import group_by_table
 from node.time_format import format_duration, format_time
 from tests.node.analysis.recordings import LogCommand, record_scenario
 from tests.node.analysis.reports import open_report
@@ -38,8 +39,8 @@ def test_report_of_recordings_agrees_with_the_trace_of_the_simulator(tmp_path: P
     record_scenario(SCENARIO, tmp_path)
     honest = range(3)
     sources = find_sources([tmp_path / f"node-{slot}" for slot in honest])
-    report = report_of_recordings(sources)
-    events = report.tables[0].events
+    report = report_of_recordings(group_by_table(sources))
+    events = report.tables[1].events
 
     for kind in ("final", "view-change", "conviction", "bet", "betting-closed", "roll"):
         expected = [(event.host, event.text) for event in run.traces[0] if event.kind == kind]
@@ -111,6 +112,7 @@ def test_report_of_many_events_is_small_and_says_what_it_left_out(
 def test_markup_in_names_and_events_is_shown_as_text(browser: Browser, tmp_path: Path) -> None:
     markup = "</script><img id=injected>"
     table = TableReport(
+        clock_ms=0,
         names=[markup],
         events=[TraceEvent(0, 0, markup, text=markup)],
         traffic=MessageStatistics(),
@@ -118,7 +120,7 @@ def test_markup_in_names_and_events_is_shown_as_text(browser: Browser, tmp_path:
     )
     report = Report(
         title=markup, description=markup, verdict="ok", verdict_text=markup, tables={0: table},
-        facts=[(markup, markup)], missing=[markup], notes=[markup], clock_ms=0,
+        facts=[(markup, markup)], missing=[markup], notes=[markup],
     )  # fmt: skip
     (path := tmp_path / "report.html").write_bytes(render_report(report))
     with open_report(browser, path) as page:

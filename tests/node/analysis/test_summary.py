@@ -303,16 +303,18 @@ def test_recordings_of_different_tables_are_not_combined(
     assert isinstance(start, RunStart)
     write_recording(tmp_path, msgspec.structs.replace(start, chain_id=bytes(32)), *inputs[:9])
     code, output = log(healthy_table / "node-0", tmp_path)
-    assert (code, f"{tmp_path} are from different tables" in output) == (2, True)
+    assert sorted(re.findall("recorded by the node of (.*)", output)) == ["player 0", "player 1"]
+    code, output = log("diff", healthy_table / "node-0", tmp_path)
+    assert (code, "are from different tables" in output) == (2, True)
 
 
 @pytest.mark.slow
 @pytest.mark.simulation
-def test_period_without_a_recording_is_refused_with_the_way_to_an_earlier_game(
+def test_period_without_a_recording_is_refused_with_the_recorded_times(
     healthy_table: Path, log: LogCommand
 ) -> None:
     code, output = log(healthy_table, "--since", "2001-01-01T00:00", "--until", "2001-01-02T00:00")
-    assert (code, "for an earlier game, pass the directory DATA/tables/ID" in output) == (2, True)
+    assert (code, "last play session was from 2023-11-14 22:13:20" in output) == (2, True)
 
 
 def test_missing_path_is_not_called_a_directory_without_a_recording(

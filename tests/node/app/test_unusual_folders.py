@@ -208,7 +208,7 @@ def test_redirect_may_be_written_as_on_windows(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(
     ("text", "problem"),
-    [("", "full path"), ("other", "full path"), ("{}\0", "full path"), ("{}", "more than 8")],
+    [("", "full path"), ("other", "full path"), ("{}\a", "full path"), ("{}", "more than 8")],
 )
 def test_unusable_redirect_is_refused(tmp_path: Path, text: str, problem: str) -> None:
     (tmp_path / REDIRECT_FILE).write_text(text.format(tmp_path), encoding="utf-8")

@@ -8,10 +8,13 @@ import pytest
 
 from node.bots.simulation import simulate
 from node.bots.strategies import STRATEGIES
+from node.cli.main import run_command
 from node.cli.simulate import percentile
+from node.errors import OperatorError
+from node.game.craps.params import CrapsParams
 from node.game.odds import analyze_wagers
 from node.game.params import GameParams
-from node.game.registry import CRAPS, SICBO
+from node.game.registry import CRAPS, SICBO, encode_choice, rules_of_table
 from tests.cases import long_cases
 from tests.node.cli.simulation_plans import make_plan
 from tests.node.processes import run_checked, usage_error
@@ -41,7 +44,8 @@ def test_dice_do_not_depend_on_the_simulated_strategies() -> None:
 
 @pytest.mark.slow
 def test_only_the_rule_breaking_bot_is_refused_for_reasons_other_than_lack_of_chips() -> None:
-    result = simulate(make_plan(CRAPS, [name for name in STRATEGIES[CRAPS] if name != "random"]))
+    names = [name for name in STRATEGIES[CRAPS] if name != "random"]
+    result = simulate(make_plan(CRAPS, names), warn=pytest.fail)
     assert [o.name for o in result.outcomes if o.refused] == ["illegal"]
 
 
@@ -81,6 +85,42 @@ def test_session_counts_as_ruined_if_the_bankroll_cannot_cover_a_bet() -> None:
     ruined = [bankroll for bankroll in outcome.bankrolls if bankroll[-1] < 10]
     assert 0 < outcome.ruined == len(ruined)
     assert all(chips >= 0 for bankroll in outcome.bankrolls for chips in bankroll)
+
+
+@pytest.mark.parametrize(
+    ("strategy", "rule", "warning"),
+    [
+        ("pass", "line=15-500", ""),
+        ("pass", "line=1-2", ""),
+        ("pass", "hands=5", "open-ended game"),
+        ("pass", "minutes=1", "open-ended game"),
+        ("pass", "closed=pass", "skipped 'pass 10'"),
+        ("dont", "crapless=1", "skipped 'dont 10'"),
+    ],
+)
+def test_simulation_ends_under_house_rules_and_says_what_it_left_out(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], strategy: str, rule: str, warning: str
+) -> None:
+    options = ["--strategy", strategy, "--rule", rule, "--hands", "20", "--json"]
+    assert run_command(["simulate", "--data", str(tmp_path), *options]) == 0
+    output, errors = capsys.readouterr()
+    assert warning in errors
+    assert len(errors.splitlines()) == bool(warning)
+    has_bet = json.loads(output)["strategies"][strategy]["median"] != 500
+    assert has_bet == ("skipped" not in warning)
+
+
+def test_simulation_says_why_it_cannot_roll_at_a_table_without_bets() -> None:
+    kinds = make_plan(CRAPS, []).rules.kind_names
+    rules = rules_of_table(encode_choice(CRAPS, CrapsParams(closed=tuple(sorted(kinds)))))
+    with pytest.raises(OperatorError, match="accepts no bet before roll 1"):
+        simulate(make_plan(CRAPS, ["pass"], rules=rules))
+
+
+def test_progress_counts_the_hands_of_all_sessions() -> None:
+    hands: list[int] = []
+    simulate(make_plan(SICBO, ["small"], hands=5, session_hands=2), on_progress=hands.append)
+    assert hands == [1, 2, 3, 4, 5]
 
 
 def test_percentile_uses_the_nearest_rank_method() -> None:

@@ -33,6 +33,40 @@ async def test_port_is_mapped_for_both_tcp_and_udp() -> None:
 
 
 @pytest.mark.parametrize(
+    ("code", "port", "lease"),
+    [(725, "23456", "0"), (402, "23456", "0"), (718, "23457", "3600"), (729, "23457", "3600")],
+)
+async def test_refused_lease_or_port_gets_another_try(code: int, port: str, lease: str) -> None:
+    router, protocols = FakeUpnpRouter("8.8.4.4"), ("TCP", "UDP")
+    router.errors = {(protocol, 23456, 3600): code for protocol in protocols}
+    async with running_router(router):
+        with trio.CancelScope() as scope:
+            await upnp.maintain_port_mapping(Address("10.0.0.2", 23456), lambda _: scope.cancel())
+    assert router.mappings == [(each, port, LOOPBACK, "23456", lease) for each in protocols]
+    assert router.deleted == [(each, port) for each in protocols]
+
+
+async def test_renewal_keeps_the_external_port_until_another_computer_takes_it() -> None:
+    router, created = FakeUpnpRouter("8.8.4.4"), upnp._Mappings()
+    async with running_router(router):
+        for taken, expected in ([65534], 65535), ([], 65535), ([65535], 65534):
+            router.errors = {("UDP", port, 3600): 718 for port in taken}
+            assert await add_port_mapping(65534, created) == Address("8.8.4.4", expected)
+        router.errors["UDP", 65534, 3600] = 718
+        assert await add_port_mapping(65534, created) is None
+    assert {protocol for protocol, _ in created} == {"TCP"}
+
+
+async def test_port_that_another_node_has_taken_over_is_not_kept_for_deletion() -> None:
+    router, created = FakeUpnpRouter("8.8.4.4"), upnp._Mappings()
+    async with running_router(router):
+        await add_port_mapping(23456, created)
+        router.errors = {(protocol, 23456, 3600): 718 for protocol in ("TCP", "UDP")}
+        await add_port_mapping(23456, created)
+    assert created.keys() == {("TCP", 23457), ("UDP", 23457)}
+
+
+@pytest.mark.parametrize(
     "router",
     [
         FakeUpnpRouter("8.8.4.4", "AddPortMapping"),

@@ -17,6 +17,8 @@ SERVICE_TYPE = URN_TEMPLATE.format("service:WANIPConnection")
 DEVICE_XML = "<device><deviceType>{}</deviceType>{}</device>"
 SERVICE_XML = f"""<serviceList><service><serviceType>{SERVICE_TYPE}</serviceType>
 <controlURL>/control</controlURL></service></serviceList>"""
+FAULT_XML = """<s:Envelope xmlns:s="http://schemas.xmlsoap.org/soap/envelope/"><s:Body><s:Fault>
+<detail><UPnPError><errorCode>{}</errorCode></UPnPError></detail></s:Fault></s:Body></s:Envelope>"""
 
 
 def device_description() -> str:
@@ -35,13 +37,15 @@ class FakeUpnpRouter:
     """A fake UPnP router that records the port mappings requested from it.
 
     It reports `external_ip` as its address, and fails the SOAP action named `refused_action`.
-    If `description` is given, it replaces the valid one.
+    If `description` is given, it replaces the valid one. `errors` has the UPnP error code for each
+    mapping that it refuses, by protocol, external port and lease time.
     """
 
     def __init__(self, external_ip: str, refused_action: str = "", description: str = "") -> None:
         self.description = description or device_description()
         self.external_ip, self.refused_action = external_ip, refused_action
         self.mappings: list[tuple[str, ...]] = []
+        self.errors: dict[tuple[str, int, int], int] = {}
         self.deleted: list[tuple[str, str]] = []
 
     async def serve_http(self, stream: trio.SocketStream) -> None:
@@ -54,7 +58,7 @@ class FakeUpnpRouter:
                 while len(body) < int(length[1]):
                     body += await stream.receive_some()
             text = self.handle_action(body.decode()) if body else self.description
-            status = "500 Error" if not text else "200 OK"
+            status = "500 Error" if not text or "UPnPError" in text else "200 OK"
             with suppress(trio.BrokenResourceError):  # The node stops reading a long response.
                 await stream.send_all(
                     f"HTTP/1.1 {status}\r\nContent-Length: {len(text)}\r\n\r\n{text}".encode()
@@ -68,6 +72,9 @@ class FakeUpnpRouter:
         result_xml = ""
         if action == "AddPortMapping":
             arguments = dict(re.findall(r"<New(\w+)>([^<]*)<", body))
+            port, lease = int(arguments["ExternalPort"]), int(arguments["LeaseDuration"])
+            if code := self.errors.get((arguments["Protocol"], port, lease)):
+                return FAULT_XML.format(code)
             names = ("Protocol", "ExternalPort", "InternalClient", "InternalPort", "LeaseDuration")
             self.mappings.append(tuple(arguments[name] for name in names))
         elif action == "DeletePortMapping":

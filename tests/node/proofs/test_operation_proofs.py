@@ -92,6 +92,19 @@ def test_refused_bet_is_proved_with_the_reason(
     assert "session 0 has ended or was never opened" in output
 
 
+def test_proof_is_saved_to_a_new_file_and_one_saved_as_text_is_explained(
+    ended: tuple[SignedTable, Path], tmp_path: Path, capsysbinary: pytest.CaptureFixture[bytes]
+) -> None:
+    root, proof = ended[1], tmp_path / "proof"
+    arguments = "prove", "--roll", "1", "--out", str(proof)
+    assert not run(capsysbinary, root, *arguments)
+    run(capsysbinary, root, *arguments, code=2)
+    assert run_command(["verify", str(proof)]) == 0
+    proof.write_text(proof.read_text("cp437"), "utf-16")  # As `>` does in Windows PowerShell.
+    assert run_command(["verify", str(proof)]) == 2
+    assert b"prove --out" in capsysbinary.readouterr().err
+
+
 def test_ended_table_is_verified(
     ended: tuple[SignedTable, Path], capsysbinary: pytest.CaptureFixture[bytes]
 ) -> None:

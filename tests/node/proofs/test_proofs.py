@@ -348,25 +348,19 @@ def test_audit_of_an_intact_data_directory_counts_blocks_rolls_and_chips(
 
 @pytest.mark.process
 @pytest.mark.posix("opens a pseudo-terminal")
-def test_verify_shows_a_progress_bar_on_a_terminal_for_a_long_chain(
+def test_verify_shows_its_progress_on_a_terminal(
     write_data_dir: DataDirWriter,
 ) -> None:
     if sys.platform == "win32":
         raise NotImplementedError
-    code = (
-        "import sys, node.cli.proofs as proofs\n"
-        "from node.cli.main import run_command\n"
-        "proofs.PROGRESS_BLOCKS_MIN = 1\n"
-        "sys.exit(run_command(['verify', sys.argv[1]]))"
-    )
     master_fd, slave_fd = os.openpty()
     process = subprocess.run(
-        [sys.executable, "-c", code, write_data_dir()], cwd=ROOT, check=True,
+        [sys.executable, "-m", "node", "verify", write_data_dir()], cwd=ROOT, check=True,
         stdout=subprocess.PIPE, stderr=slave_fd, timeout=60,
     )  # fmt: skip
     os.close(slave_fd)
     assert process.stdout.startswith(b"proved")
-    assert b"100%" in os.read(master_fd, 1 << 16)
+    assert b" blocks, " in os.read(master_fd, 1 << 16)
     os.close(master_fd)
 
 

@@ -5,6 +5,7 @@ import unicodedata
 import pytest
 
 from node.replica.names import name_key, normalize_name, validate_name
+from tests.programs import UNICODE_DATA
 
 FAMILY = "\U0001f468\u200d\U0001f469\u200d\U0001f467\u200d\U0001f466"
 ENGLAND = "\U0001f3f4\U000e0067\U000e0062\U000e0065\U000e006e\U000e0067\U000e007f"
@@ -103,7 +104,7 @@ def test_newer_characters_are_not_reordered_or_composed_by_pythons_own_tables() 
         assert validate_name("nickname", name) is None
 
 
-@pytest.mark.parametrize("name", ["\u0301", "\u0301" * 24, "\u1dc0", "anna \u20dd"])
+@pytest.mark.parametrize("name", ["\u0301", "\u0301" * 24, "\u1dc0", "\u20ddanna"])
 def test_combining_mark_without_a_visible_character_is_rejected(name: str) -> None:
     assert "without a visible character" in (validate_name("nickname", name) or "")
 
@@ -113,9 +114,62 @@ def test_every_combining_mark_that_python_knows_can_be_stacked_at_most_four_time
     assert "more than 4 accents" in (validate_name("nickname", "x" + "\u0301" * 5) or "")
     for mark in map(chr, range(0x20000)):
         if unicodedata.category(mark) in {"Mn", "Me"}:
-            assert validate_name("nickname", normalize_name("1" + mark * 5)), hex(ord(mark))
+            name = normalize_name("1" + mark * 5)
+            is_invisible = not name_key(mark)
+            assert len(name) <= 2 if is_invisible else validate_name("nickname", name), ascii(mark)
 
 
 @pytest.mark.parametrize(("name", "problem"), [("a" * 99, "99 characters"), ("u\u0308", "NFC")])
 def test_name_that_is_too_long_or_not_normalized_is_refused(name: str, problem: str) -> None:
     assert problem in (validate_name("nickname", name) or "")
+
+
+@pytest.mark.parametrize("name", [FAMILY, ENGLAND, "\u845b\U000e0100", "\u1820\u180b\u0639\u200c"])
+def test_bidirectional_control_is_refused_from_peers_and_removed_from_typed_text(name: str) -> None:
+    for control in "\u061c\u200e\u200f\u202a\u202b\u202c\u202d\u202e\u2066\u2067\u2068\u2069":
+        for index in range(len(name) + 1):
+            text = name[:index] + control + name[index:]
+            assert "unprintable" in (validate_name("nickname", text) or "")
+            assert control not in normalize_name(text)
+            assert validate_name("nickname", normalize_name(text)) is None
+
+
+def unicode_list(file: str) -> list[list[str]]:
+    """Return the fields of each entry in a file of the Unicode Character Database."""
+    lines = (UNICODE_DATA / file).read_text(encoding="utf-8").splitlines()
+    entries = [entry.split(";") for line in lines if (entry := line.partition("#")[0].strip())]
+    assert len(entries) > 400
+    return entries
+
+
+@pytest.mark.needs("unicode-data")
+@pytest.mark.parametrize(
+    ("file", "column"),
+    [
+        ("emoji/emoji-test.txt", 0),
+        ("emoji/emoji-variation-sequences.txt", 0),
+        ("StandardizedVariants.txt", 0),
+        ("NamedSequences.txt", 1),
+    ],
+)
+def test_every_sequence_that_unicode_lists_is_accepted_unchanged(file: str, column: int) -> None:
+    for entry in unicode_list(file):
+        name = "_" + "".join(chr(int(code, 16)) for code in entry[column].split())
+        assert (normalize_name(name), validate_name("nickname", name)) == (name, None), entry
+
+
+@pytest.mark.needs("unicode-data")
+def test_every_character_can_be_typed_except_controls_and_decoding_errors() -> None:
+    for code, _, category, *_ in unicode_list("UnicodeData.txt"):
+        if category not in {"Cc", "Cs"} and code != "FFFD":
+            assert not validate_name("nickname", normalize_name(f"a{chr(int(code, 16))}")), code
+
+
+@pytest.mark.needs("unicode-data")
+def test_no_ignorable_character_makes_a_name_differ_from_another() -> None:
+    entries = unicode_list("DerivedCoreProperties.txt")
+    ranges = [entry[0].split("..") for entry in entries if "Default_Ignorable" in entry[1]]
+    assert ranges
+    for ends in ranges:
+        for code in range(int(ends[0], 16), int(ends[-1], 16) + 1):
+            assert name_key(f"\u845b{chr(code)}") == "\u845b"

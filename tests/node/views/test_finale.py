@@ -61,6 +61,8 @@ def test_prediction_is_the_result_of_really_rolling_each_total(seed: int) -> Non
         game = before_the_end(seed)
         game.roll(SUMS.index(total), ms=6_000)
         stacks, accounts = cash_out(game.state).stacks, game.state.accounts
+        if not game.state.clock.is_over(game.state.params):
+            stacks = tuple(map(game.state.chips_of, range(len(accounts))))
         nets = {n: stacks[n] - each.bought_in for n, each in enumerate(accounts)}
         nets = {slot: net for slot, net in nets.items() if net or accounts[slot].rolls}
         places = {slot: 1 + sum(net > nets[slot] for net in nets.values()) for slot in nets}
@@ -73,6 +75,16 @@ def test_prediction_is_the_result_of_really_rolling_each_total(seed: int) -> Non
             assert part_of(game, view_of(game)).seat(0)["places"] == ()
     assert [ending.total for ending in endings] == [4, 7]
     assert sorted(part.state.finale, key=lambda ending: ending.total) == endings
+
+
+def test_total_that_decides_nothing_changes_no_place() -> None:
+    game = last_hand()
+    for slot, stake in enumerate((110, 100)):
+        game.bet(slot, CrapsBet.PASS, stake)
+        game.roll(outcome_of(3, 4))
+    game.bet(0, CrapsBet.PASS, 100)
+    game.roll(outcome_of(1, 3))
+    assert part_of(game, view_of(game)).places(0) == (1, 1, 1, 1, 1, 2, 1, 1, 1, 1, 1)
 
 
 def test_finale_counts_all_tied_winners_but_no_removed_player() -> None:

@@ -86,7 +86,7 @@ def test_page_in_a_crowd_verifies_its_payout_or_says_why_not(
     with running(guests) as everyone:
         everyone(Guest.sit)
         page = seated(visit, hall, "Ben")
-        expect(page.locator("#crowd")).to_contain_text("of 102")
+        expect(page.locator("#crowd")).to_contain_text("102 players")
         rolls = page.locator("#history > *")
 
         def roll(number: int) -> None:

@@ -78,11 +78,36 @@ def test_race_shows_the_lead_and_what_each_player_has_riding(show: Open) -> None
     expect(page.locator("#race strong")).to_have_text(["Ben", "Anna", "Carla", "Dev"])
     expect(page.locator(".race-place")).to_have_text(["1", "2", "3", "\u2013"])
     expect(page.locator("#racer-1 .riding span")).to_have_text(["+80 on 7", "\u221280 on 6"])
-    ben, anna, carla, _ = page.locator(".track b").evaluate_all(
+    ben, anna, carla = page.locator(".track b").evaluate_all(
         "(bars) => bars.map((bar) => bar.offsetWidth)"
     )
     assert (ben - anna) / (anna - carla) == pytest.approx(70 / 50, rel=0.1)
     assert_accessible(page)
+
+
+def test_nobody_leads_from_below_an_unranked_player_with_bets(show: Open) -> None:
+    unranked = replace(ANNA, net=0, is_ranked=False)
+    page = show(replace(MATCH, players=(unranked, CARLA)), query=BIG)
+    expect(page.locator("#felt h2")).to_have_text("Nobody leads yet")
+    expect(page.locator(".track")).to_have_text(["\u221230", "No bet decided yet"])
+    send(page, replace(MATCH, players=(replace(unranked, bets=()), CARLA)))
+    expect(page.locator("#felt h2")).to_have_text("Carla leads")
+
+
+@pytest.mark.parametrize(("query", "where"), [(BIG, ".shooter-card"), ("", "#hint")])
+def test_shooter_who_lost_the_dice_to_the_clock_is_named(
+    show: Open, query: str, where: str
+) -> None:
+    before = replace(MATCH, shooter=1, rolls=len(DICE))
+    players = (ANNA, replace(BEN, sits_out=True), CARLA)
+    seven_out = replace(NEW_HAND, shooter=2, players=players)
+    page = show(before, query=query)
+    send(page, replace(seven_out, board=MATCH.board, recent_rolls=rolls(*DICE, (1, 1))))
+    expect(page.locator(where)).to_contain_text("Ben didn\u2019t roll in time")
+    page = show(before, query=query)
+    send(page, seven_out)
+    expect(page.locator(where)).to_contain_text("Carla")
+    expect(page.locator(where)).not_to_contain_text("Ben")
 
 
 def test_absent_player_of_a_continued_game_can_lead_and_win(show: Open) -> None:
@@ -108,7 +133,7 @@ def test_hand_shooter_and_new_leader_are_announced_until_the_next_roll(show: Ope
     page = show(MATCH, query=BIG)
     players = (replace(ANNA, net=100), BEN, CARLA)
     send(page, replace(NEW_HAND, match=LAST_HAND, shooter=1, players=players))
-    expect(page.locator("#headline")).to_have_text("7 first: the shooter loses")
+    expect(page.locator("#headline")).to_have_text("7 before the target: a miss")
     expect(page.locator("#felt h2")).to_have_text(["Last hand", "Anna takes the lead by 10!"])
     expect(page.locator(".announcement strong")).to_have_text("Ben has the dice")
     assert page.evaluate("document.getAnimations().length") == 0, "motion is reduced"

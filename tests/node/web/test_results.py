@@ -157,13 +157,19 @@ def test_stored_game_is_shown_and_a_missed_one_counts_once_confirmed(
 
 
 @pytest.mark.parametrize(
-    ("nets", "text"), [((10, -5, -20), "You finished 2nd of 3"), ((10, -5, -5), "You tied for 2nd")]
+    ("nets", "text"),
+    [
+        ((10, -5, -20), "You finished 2nd of 3"),
+        ((10, -5, -5), "You tied for 2nd"),
+        ((-5, 10), "You win!"),
+        ((10, 10), "You tied for 1st"),
+    ],
 )
 def test_summary_gives_the_viewers_place_and_names_a_tie(
     static_page: Page, nets: tuple[int, ...], text: str
 ) -> None:
     ranking = [
-        {"name": NAMES[n], "net": net, "place": nets.index(net) + 1, "isMe": n == 1}
+        {"name": NAMES[n], "net": net, "place": 1 + sum(x > net for x in nets), "isMe": n == 1}
         for n, net in enumerate(nets)
     ]
     script = """async (ranking) => {

@@ -81,7 +81,7 @@ def test_cards_name_the_shooter_once_that_is_certain(show: Open) -> None:
 
 def test_finale_shows_places_and_a_countdown_in_both_views(show: Open) -> None:
     page = show(FINALE, RULES)
-    for switch in ("Full table", "Simple view"):
+    for switch in ("All bets", "Simple view"):
         page.get_by_role("button", name=switch).click()
         send(page, replace(FINALE, roll_allowed_ms=900_000), RULES)
         expect(page.locator("#primary .ring")).to_be_visible()
@@ -104,6 +104,14 @@ def test_rank_shows_from_a_decided_bet_until_the_last_roll(
     expect(page.locator("#seats")).to_be_visible(visible=not is_over)
 
 
+def test_last_hand_is_named_and_only_its_results_remain_after_it(show: Open) -> None:
+    page = show(FINALE, RULES)
+    expect(page.locator(".standing span")).to_have_text("Last hand, stakes 100")
+    send(page, replace(OPENING, match=replace(LAST_HAND, is_over=True, ending_totals=())), RULES)
+    expect(page.locator(".outlook, .offer-card")).to_have_count(0)
+    expect(page.locator(".reasons .net")).to_have_text(["−80", "−40"])
+
+
 def test_take_back_offers_every_bet_that_the_rules_release(show: Open) -> None:
     page = show(match({"pass": 40, "dont": 40, "lay": 60, "place 4": 40}, 6, "24", {}), RULES)
     page.locator("#take-back").click()
@@ -113,7 +121,7 @@ def test_take_back_offers_every_bet_that_the_rules_release(show: Open) -> None:
     assert_accessible(page)
     page.get_by_role("button", name="Take back: Every 4").click()
     page.locator("#take-back").click()
-    page.get_by_role("button", name="Take back 140 chips").click()
+    page.get_by_role("button", name="Take back all 140 chips").click()
     page.wait_for_function("posted.length === 2")
     sent = [(each["op"], each["bet"]) for _, tap in page.evaluate("posted") for each in tap]
     assert sent == [("take_down", bet) for bet in ("place 4", "lay", "dont", "place 4")]
@@ -151,13 +159,13 @@ def test_each_result_has_a_meaning_in_place_of_the_call_and_a_reason(show: Open)
             "+49 Every 8: 8 came before a 7", "−40 One roll: it loses on 8",
             "With Maximilian Featherstone (40) wins on 6.",
         ]),
-        (OPENING, "7 first: the shooter loses", [
+        (OPENING, "7 before the target: a miss", [
             "−80 With the shooter and More on the target: a 7 came first",
             "−40 One roll: it loses on 7",
         ]),
         (match({"place 8": 42}, 0, "12", {"dont": 40}), "3 at once: the shooter loses", [
             "+40 Against the shooter: 3 on the opening roll",
-            "Still in play: Every 8 (42, skips this roll)",
+            "Still in play: Every 8 (42, paused until there is a target)",
         ]),
         (match({}, 0, "24 33", {"dont": -40}), "6 again: the shooter wins", [
             "−40 Against the shooter: 6 came before a 7",
@@ -171,7 +179,7 @@ def test_each_result_has_a_meaning_in_place_of_the_call_and_a_reason(show: Open)
 def test_card_bets_what_it_shows_also_at_the_limit(show: Open) -> None:
     page = show(TARGET, RULES)
     page.get_by_role("radio", name="120").check()
-    prices = ["Bet 120 wins 144", "Bet 78 wins 91", "Bet 120 wins 168", "Bet 120 wins 120+"]
+    prices = ["Bet 120 wins 144", "Add 78 wins 91", "Bet 120 wins 168", "Bet 120 wins 120+"]
     expect(page.locator(".price")).to_have_text(prices)
     page.get_by_role("button", name="Every 8").click()
     page.wait_for_function("posted.length")
@@ -190,7 +198,7 @@ def test_card_ignores_a_tap_just_after_the_stake_has_risen(show: Open) -> None:
 
 def test_no_button_picks_a_bet_and_the_view_is_remembered(show: Open) -> None:
     page = show(OPENING, RULES)
-    for switch in ("Full table", "Simple view", "Full table"):
+    for switch in ("All bets", "Simple view", "All bets"):
         page.get_by_role("button", name=switch).click()
         for view, label in (
             (OPENING, "Pick a bet"),
@@ -222,6 +230,7 @@ def test_phone_has_at_most_16_controls_and_shows_them_all(show: Open) -> None:
     assert_accessible(page)
     page.get_by_role("button", name="How to play").click()
     expect(page.get_by_role("dialog").get_by_role("listitem")).to_have_count(3)
+    expect(page.get_by_role("dialog")).to_contain_text("most chips by the end of hand 5")
     assert_accessible(page)
 
 
@@ -272,4 +281,4 @@ def test_guest_in_a_real_match_is_paid_what_the_strip_shows(visit: Visit, tmp_pa
         expect(phone.locator("#hint b")).to_have_text(
             f"You {'won' if net > 0 else 'lost'} {abs(net)}."
         )
-        expect(phone.locator(".standing b")).to_have_text("1st")  # Anna has made no bet.
+        expect(phone.locator(".standing b")).to_be_empty()  # Only Bob has a rank.

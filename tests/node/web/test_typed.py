@@ -34,10 +34,9 @@ export const LOOK_ALIKES = {look_alikes};
 
 def test_shipped_patterns_are_those_of_the_node(*, rewrite: bool) -> None:
     patterns = {
-        "pasted": names._PASTED.pattern,
+        "keptOrStray": names._KEPT_OR_STRAY.pattern,
         "spaces": names._SPACES.pattern,
-        "joined": names._JOINED.pattern,
-        "emoji": names._EMOJI_SEQUENCE.pattern,
+        "sequence": names._SEQUENCE.pattern,
         "invisible": names._INVISIBLE.pattern,
         "amount": f"^{parsing._AMOUNT.pattern}$",
     }

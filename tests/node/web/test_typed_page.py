@@ -59,6 +59,6 @@ def test_refusal_appears_at_its_field_while_typing(
 
     link = app.wait_for(lambda state: state["lobby"]["address"])["lobby"]["link"]
     phone, name = visit(re.sub(r"//.*?:", "//127.0.0.1:", link, count=1)), "\u0639\u200c\u0631"
-    correct(phone, "Your name", "B\u200cen", "unprintable", f"\u200f{name}\u200e")
+    correct(phone, "Your name", "B\ufffden", "unprintable", f"\u200f{name}\u200e")
     phone.get_by_role("button", name="Take a seat").click()
     app.wait_for(lambda state: state["lobby"]["players"][-1]["name"] == name)

@@ -1,5 +1,6 @@
 """The proxy setting, and certificates. `tests/e2e/test_networks.py` has complete networks."""
 
+import socket
 import ssl
 import threading
 import traceback
@@ -62,7 +63,7 @@ async def test_proxy_that_refuses_is_named_without_its_password(
 
 
 @pytest.mark.parametrize(
-    "setting", ["https://a:hunter2@b:1", "socks5://b:1", "http://a:hunter2", "a:hunter://@b"]
+    "setting", ["https://a:hunter2@b:1", "socks4://b:1", "http://a:hunter2", "a:hunter://@b"]
 )
 async def test_invalid_setting_is_not_quoted(monkeypatch: pytest.MonkeyPatch, setting: str) -> None:
     monkeypatch.setenv("https_proxy", setting)
@@ -124,6 +125,71 @@ async def test_tunnel_opens_if_the_reply_arrives_in_pieces(
     for pieces in reply[1:], reply:
         await use_scripted_proxy(nursery, monkeypatch, pieces, str(mosquitto.address))
         assert "certificate is not trusted" in str(await failure())
+
+
+@pytest.mark.parametrize("variable", ["ALL_PROXY", "all_proxy", "HTTPS_PROXY"])
+async def test_https_proxy_overrides_the_other_variables(
+    nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch, variable: str
+) -> None:
+    monkeypatch.setenv(variable, "gopher://b:1")
+    assert "proxy is not set as" in str(await failure())
+    await use_scripted_proxy(nursery, monkeypatch, [])
+    assert "no valid HTTP reply" in str(await failure())
+
+
+async def test_failure_mentions_a_proxy_that_is_only_for_http(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    def find_nothing(*_: object, **__: object) -> None:
+        raise socket.gaierror(socket.EAI_NONAME, "unknown name")
+
+    monkeypatch.setattr(socket, "getaddrinfo", find_nothing)
+    monkeypatch.setenv("http_proxy", "http://a:hunter2@b:1")
+    assert str(await failure()).endswith("a proxy for HTTP but none for HTTPS")
+    monkeypatch.setenv("no_proxy", ".invalid")
+    assert (await failure()).obstacle is Obstacle.DNS
+
+
+ANONYMOUS, WITH_PASSWORD = {b"\5\1\0": b"\5\0"}, {b"\5\2\0\2": b"\5\2"}
+LOGIN, CONNECT = b"\1\1a\7hunter2", b"\5\1\0\3\x0drelay.invalid\x22\xb4"
+TLS_ALERT = b"\x15\3\3\0\2\2\x31"
+"""Means "access denied". TLS can read it only if exactly the proxy's reply has been consumed."""
+
+
+@pytest.mark.parametrize(
+    ("login", "replies", "problem"),
+    [
+        ("", ANONYMOUS | {CONNECT: b"\5\0\0\1" + bytes(6) + TLS_ALERT}, "access denied"),
+        ("", ANONYMOUS | {CONNECT: b"\5\0\0\4" + bytes(18) + TLS_ALERT}, "access denied"),
+        ("", ANONYMOUS | {CONNECT: b"\5\0\0\3\1a\0\0" + TLS_ALERT}, "access denied"),
+        ("", ANONYMOUS | {CONNECT: b"\5"}, "no valid SOCKS 5 reply"),
+        ("", {b"\5\1\0": b"HT"}, "no valid SOCKS 5 reply"),
+        ("", {b"\5\1\0": b"\5\xff"}, "asks for a password"),
+        ("a:hunter2@", WITH_PASSWORD | {LOGIN: b"\1\1"}, "refused the user name"),
+        ("a:hunter2@", WITH_PASSWORD | {LOGIN: b"\1\0", CONNECT: b"\5\2\0\1"}, "(code 2)"),
+        pytest.param("a" * 256 + "@", WITH_PASSWORD, "more than 255 bytes", id="long"),
+    ],
+)
+async def test_socks_proxy_opens_a_tunnel_or_is_blamed(
+    nursery: trio.Nursery,
+    monkeypatch: pytest.MonkeyPatch,
+    login: str,
+    replies: dict[bytes, bytes],
+    problem: str,
+) -> None:
+    async def handle(stream: trio.SocketStream) -> None:
+        with suppress(trio.BrokenResourceError):
+            for request, reply in replies.items():
+                assert await stream.receive_some() == request
+                for byte in reply:
+                    await stream.send_all(bytes([byte]))
+            await stream.send_eof()
+        await trio.sleep_forever()
+
+    (listener,) = await nursery.start(partial(trio.serve_tcp, handle, 0, host=LOOPBACK))
+    port = listener.socket.getsockname()[1]
+    monkeypatch.setenv("ALL_PROXY", f"socks5h://{login}{LOOPBACK}:{port}")
+    assert problem in str(await failure())
 
 
 @pytest.mark.slow  # Windows takes 2 s to report a closed port.

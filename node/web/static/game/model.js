@@ -113,8 +113,8 @@ function playerStatus(view, index) {
 }
 
 /**
- * Return {reason, previous} if the shooter has changed since the last roll, otherwise null.
- * `before` is the previous game model.
+ * Return {reason, previous} if the shooter has changed since the last roll, or has lost the dice in
+ * a match by leaving that roll to the clock; otherwise null. `before` is the previous game model.
  *
  * @param {Game} game
  * @param {?Game} before
@@ -123,10 +123,14 @@ function playerStatus(view, index) {
 export function detectShooterChange(game, before) {
   const [previous, current] = [before?.shooter, game.shooter];
   if (!before || !previous || !current) return null;
-  if (before.view.session !== game.view.session || before.view.rolls !== game.view.rolls)
-    return null;
-  if (previous.name === current.name) return before.shooterChange;
+  if (before.view.session !== game.view.session) return null;
+  const newRolls = game.view.rolls - before.view.rolls;
+  if (previous.name === current.name) return newRolls ? null : before.shooterChange;
   const previousNow = game.players.find((player) => player.name === previous.name);
+  if (newRolls) {
+    const isSameHand = newRolls === 1 && game.view.match && game.decision !== "sevenOut";
+    return isSameHand && previousNow?.sits_out ? { reason: "timedOut", previous } : null;
+  }
   const currentBefore = before.players.find((player) => player.name === current.name);
   if (before.view.shooter_tentative) return null; // That player never held the dice.
   if (game.isCrowd && !previousNow) return null; // The page cannot tell whether they have left.

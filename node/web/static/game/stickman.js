@@ -65,7 +65,7 @@ function isLastCall({ view: { minutes_left: minutesLeft, rolls }, rolling, chain
 }
 
 /** Return true if the screen is for people who know no craps. @param {Game} game */
-const usesPlainWords = (game) => game.isSimple || (isBigScreen && Boolean(game.view.match));
+export const usesPlainWords = (game) => game.isSimple || (isBigScreen && Boolean(game.view.match));
 
 /**
  * Return what the dice on the stage mean in plain words, or "" while they are out.
@@ -80,6 +80,9 @@ function meaningOf({ rolling, earlyRoll, recentRolls, point }) {
 }
 
 /** @param {Game} game */
+const hasShooterTimedOut = (game) => game.shooterChange?.reason === "timedOut";
+
+/** @param {Game} game */
 function callOf(game) {
   if (isLastCall(game)) return `${clockText(game)}!`;
   if (usesPlainWords(game))
@@ -87,7 +90,7 @@ function callOf(game) {
   return stickmanCall({
     ...game,
     lastRoll: game.recentRolls.at(-1),
-    hasNewShooter: Boolean(game.shooterChange),
+    hasNewShooter: Boolean(game.shooterChange) && !hasShooterTimedOut(game),
   });
 }
 
@@ -114,7 +117,7 @@ function hintOf(game, result) {
   // A tentative shooter is not named, because another player's bet may still take the dice.
   const shooter = game.view.shooter_tentative ? null : game.shooter;
   const values = { name: shooter?.name, n: game.point };
-  if (needsBetToRejoin(game) && !shooter?.me)
+  if (needsBetToRejoin(game) && !shooter?.me && !hasShooterTimedOut(game))
     return TEXT.hint[result ? "betToRejoin" : "sittingOut"];
   if (game.shooterChange) {
     const { reason, previous } = game.shooterChange;

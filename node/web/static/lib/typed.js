@@ -4,7 +4,10 @@ import { LIMITS, LOOK_ALIKES, PATTERNS } from "./typed_codes.js";
 
 /** Return a typed or pasted name as the table stores it. @param {string} text */
 export const cleanName = (text) =>
-  text.replace(PATTERNS.pasted, "").replace(PATTERNS.spaces, " ").trim().normalize("NFC");
+  text.replace(PATTERNS.keptOrStray, "$1").replace(PATTERNS.spaces, " ").trim().normalize("NFC");
+
+/** @param {string} text */
+const visiblePart = (text) => cleanName(text).replace(PATTERNS.invisible, "");
 
 /**
  * Return why a typed name would be refused, or "". The caller decides about an empty one.
@@ -14,21 +17,21 @@ export const cleanName = (text) =>
  */
 export function nameProblem(label, text) {
   const { length } = [...cleanName(text)];
-  const unjoined = cleanName(text).replace(PATTERNS.joined, "$1");
+  const visible = visiblePart(text);
   if (length > LIMITS.chars)
     return `${label} has ${length} characters; it must have 1 to ${LIMITS.chars}.`;
-  if (unjoined.replace(PATTERNS.emoji, "").match(PATTERNS.invisible))
+  if (cleanName(text).replace(PATTERNS.sequence, "").match(PATTERNS.invisible))
     return `${label} has an unprintable character; delete the name and type it again.`;
-  if (/(^| )[\p{Mn}\p{Me}]/u.test(unjoined))
+  if (/^[\p{Mn}\p{Me}]/u.test(visible))
     return `${label} has an accent without a visible character before it; remove that accent.`;
-  if (unjoined.match(/[\p{Mn}\p{Me}]+/gu)?.some((marks) => [...marks].length > LIMITS.marks))
+  if (visible.match(/[\p{Mn}\p{Me}]+/gu)?.some((marks) => [...marks].length > LIMITS.marks))
     return `${label} has more than ${LIMITS.marks} accents on one character; remove some.`;
   return "";
 }
 
 /** Return why a player's own name would be refused, or "". @param {string} text */
 export function ownNameProblem(text) {
-  const folded = [...cleanName(text).normalize("NFKD").toLowerCase()];
+  const folded = [...visiblePart(text).normalize("NFKD").toLowerCase()];
   const key = folded.map((char) => LOOK_ALIKES[char] ?? char).join("");
   if (!key.endsWith("(table)")) return nameProblem("Your name", text);
   return "Your name ends in (table), which marks a table's screen; leave that out.";

@@ -24,7 +24,7 @@ export const PROGRAM = {
   problems: "Problems?",
   log: "Errors are written to {log_file}.",
   report:
-    "A problem report holds the recording of your latest game, with made-up names and no keys or invites. Send it with the log file, which can contain real names and addresses.",
+    "A problem report holds the recordings of your latest games, with made-up names and no keys or invites. Send it with the log file, which can contain real names and addresses.",
   save: "Save a problem report",
   saveLog: "Save the log file",
   saving: "Making the report…",

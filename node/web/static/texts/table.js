@@ -69,6 +69,7 @@ export const TEXT = {
   shooterChange: {
     left: "{previous} left.",
     passed: "{previous} passed the dice.",
+    timedOut: "{previous} didn’t roll in time and lost the dice.",
   },
   // [label, caption] of the primary button for each result of `nextStep`.
   step: {
@@ -361,18 +362,18 @@ export const TEXT = {
 
 /** The texts for a player who knows no craps. The point is the "target". */
 export const PLAIN = {
-  views: { simple: "Simple view", full: "Full table" },
+  views: { simple: "Simple view", full: "All bets" },
   // By the roll's `Outcome`.
   meanings: {
     natural: "{n} at once: the shooter wins",
     craps: "{n} at once: the shooter loses",
     pointSet: "The target is {n}",
     made: "{n} again: the shooter wins",
-    sevenOut: "7 first: the shooter loses",
+    sevenOut: "7 before the target: a miss",
     number: "{n}: the target is still {point}",
   },
   firstRoll: "Will the shooter win?",
-  shooter: { me: "You roll.", other: "{name} rolls." },
+  shooter: { me: "You roll next.", other: "{name} rolls next." },
   // [before the opening roll, with a target]
   advice: [
     "The shooter rolls for everyone. A total that doesn’t win or lose at once becomes the target.",
@@ -397,7 +398,7 @@ export const PLAIN = {
     button: "Take back",
     title: "Take back a bet",
     label: "Take back: {bet}",
-    all: "Take back {n} chips",
+    all: "Take back all {n} chips",
     stake: "{n} chips",
     stays: "{n} chips. It stays until it wins or loses.",
     final: "{n} chips. You can’t bet it again on this target.",
@@ -407,6 +408,7 @@ export const PLAIN = {
     bet: "The rules don’t allow that now. Check your bets, and try again.",
     roll: "You can’t roll yet. Bet with or against yourself first.",
   },
+  addToBet: "Add {n}",
   winsAtLeast: "wins {n}+",
   tooFewChips: ["Too few chips", TEXT.notEnoughChips],
   atLimit: ["At the limit", "The table takes no more on this bet. Pick another one."],
@@ -422,6 +424,7 @@ export const PLAIN = {
   inPlay: "Still in play: {bets}",
   staked: "{bet} ({n})",
   resting: "{bet} ({n}, skips this roll)",
+  awaitsTarget: "{bet} ({n}, paused until there is a target)",
   rank: {
     behind: "{rank}, {n} behind {name}",
     ahead: "{rank}, {n} ahead of {name}",
@@ -429,6 +432,7 @@ export const PLAIN = {
   },
   crowdRank: "{rank} of {count}",
   hand: "Hand {hand} of {hands}, stakes {stake}",
+  lastHand: "Last hand, stakes {stake}",
   outlook: "What the next roll wins or loses for you",
   finale: {
     caption: "Your place after this roll. {totals} ends the match.",
@@ -440,6 +444,7 @@ export const PLAIN = {
   range: "{n}: from {worst} to {best}, depending on the dice",
   help: {
     title: "How to play",
+    goal: "Win the most chips by the end of hand {hands} to take the match. Later hands have higher stakes.",
     labels: { wins: "wins", loses: "loses", target: "target" },
     steps: [
       ["One player, the shooter, rolls.", "At first, 7 or 11 wins, and 2, 3 or 12 loses."],

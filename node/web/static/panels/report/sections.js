@@ -65,8 +65,9 @@ export function summary(name, charts, lines, phase, onHold, count) {
     lines.some((other) => other !== line && Math.abs(other.net - line.net) <= onHold);
   const title =
     onHold && ranking.slice(0, 1).every(mayMove) ? TEXT.undecided : headline(ranking, phase, count);
-  const placeText =
-    me && onHold && mayMove(me) ? TEXT.atLeast : TEXT[isTied ? "tied" : "place"][phase];
+  const hasWon = phase === "final" && me?.place === 1 && !isTied && count > 1;
+  const settledText = hasWon ? TEXT.youWin : TEXT[isTied ? "tied" : "place"][phase];
+  const placeText = me && onHold && mayMove(me) ? TEXT.atLeast : settledText;
   return h(
     "div.summary",
     { role: "status" },

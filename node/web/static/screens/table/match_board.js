@@ -8,7 +8,7 @@ import { TEXT } from "../../texts/race.js";
 import { cue } from "../../ui/cues.js";
 import { $, h, keepUntranslated, patch } from "../../ui/dom.js";
 import { avatar } from "../../ui/player.js";
-import { layOutRace, nameTag, race, raceRows } from "./race.js";
+import { hasLeader, layOutRace, nameTag, race, raceRows } from "./race.js";
 import { state } from "./state.js";
 
 /** @import { RaceRow } from "./race.js" */
@@ -24,7 +24,7 @@ export function drawMatchBoard(match) {
   const n = game.totals.players - rows.filter(({ slot }) => slot >= 0).length;
   const more = n > 0 && h("p.unlisted", fill(TEXT.more, { n }));
   if (!game.view.rolls && !rows[0]?.place) return patch($("felt"), introduction(rows), more);
-  const heading = h("header", leadHeading(rows), h("p", TEXT.nextRoll));
+  const heading = h("header", leadHeading(rows), h("p", h("i.stripes"), TEXT.nextRoll));
   patch($("felt"), h("div", { role: "status" }, banner(match)), heading, race(rows), more);
   layOutRace(rows, match.stake);
 }
@@ -35,11 +35,12 @@ export function drawMatchBoard(match) {
  * @param {Match} match
  * @param {RaceRow[]} rows
  */
-function announceChanges({ hand, hands }, [first, second]) {
+function announceChanges({ hand, hands }, rows) {
+  const [first, second] = rows;
   const { chain, view, finale } = game;
   const before = state.match.shown;
   const isSameGame = before.chain === chain;
-  const leader = first?.place && second?.place !== 1 ? first.slot : -1;
+  const leader = hasLeader(rows) && second?.place !== 1 ? first.slot : -1;
   if (isSameGame && before.rolls === view.rolls && before.leader === leader) return;
   const isNewLeader = isSameGame && leader !== -1 && leader !== before.leader;
   state.match.shown = { chain, rolls: view.rolls, hand, leader, isNewLeader };
@@ -61,7 +62,7 @@ function progress(match) {
 }
 
 function shooterCard() {
-  const { shooter, point } = game;
+  const { shooter, shooterChange, point } = game;
   if (!shooter) return null;
   return h(
     "div.shooter-card vbox",
@@ -72,6 +73,8 @@ function shooterCard() {
       point > 0 && h("p.centered", h("small", TEXT.target), h("b", point)),
     ),
     h("strong", fill(TEXT.shooter, shooter)),
+    shooterChange?.reason === "timedOut" &&
+      h("small.why", fill(TEXT.timedOut, shooterChange.previous)),
   );
 }
 
@@ -100,8 +103,10 @@ const introduction = (rows) => [
 ];
 
 /** @param {RaceRow[]} rows */
-function leadHeading([first, second]) {
+function leadHeading(rows) {
+  const [first, second] = rows;
   if (!first?.place) return h("h2", TEXT.goal);
+  if (!hasLeader(rows)) return h("h2", TEXT.noLeader);
   if (!second?.place) return h("h2", fill(TEXT.leadsAlone, first));
   if (second.place === 1) return h("h2", TEXT.tied);
   const values = { name: first.name, n: first.net - second.net };

@@ -6,8 +6,8 @@ import { h } from "../../ui/dom.js";
 import { shortAmount } from "./chips.js";
 
 /**
- * Return the line with the viewer's rank and gap, and a match's hand and stake. After the last
- * roll it has no rank, which is left to the podium.
+ * Return the line with the viewer's rank and gap, and a match's hand and stake. The rank shows
+ * once two players have one. After the last roll, it is left to the podium.
  *
  * @param {Game} game
  */
@@ -24,8 +24,11 @@ export function standingLine({ rank, rival, totals, isCrowd, view: { match } }) 
   };
   return h(
     "p.standing",
-    h("b", rank > 0 && !match?.is_over && (rival || isCrowd ? fill(text, values) : values.rank)),
-    match && h("span", fill(PLAIN.hand, match)),
+    h(
+      "b",
+      rank > 0 && !match?.is_over && (isCrowd ? totals.ranked > 1 : rival) && fill(text, values),
+    ),
+    match && h("span", fill(match.hand === match.hands ? PLAIN.lastHand : PLAIN.hand, match)),
   );
 }
 

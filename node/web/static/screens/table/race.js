@@ -52,6 +52,14 @@ export function raceRows() {
   }));
 }
 
+/**
+ * Return true if somebody has first place, and is not below an unranked player with bets in play.
+ *
+ * @param {RaceRow[]} rows
+ */
+export const hasLeader = ([first, ...others]) =>
+  Boolean(first?.place) && !others.some(({ net, bets }) => bets.length && net > first.net);
+
 /** Return a player's avatar and name, marked if they shoot or are done. @param {RaceRow} row */
 export const nameTag = ({ name, color, slot, ready }) =>
   h(
@@ -79,11 +87,11 @@ export function race(rows) {
   const items = rows.map((row) => {
     const [plainColor] = playerClass(row.color).split(" ");
     return h(
-      `li.${plainColor}${row.place === 1 ? " first" : ""}`,
+      `li.${plainColor}${row.place === 1 && hasLeader(rows) ? " first" : ""}`,
       { id: `racer-${row.slot}`, "data-seat": row.slot },
       h("b.race-place", row.place || "–"),
       nameTag(row),
-      h("div.track", h("b", signed(row.net)), h("i")),
+      h("div.track", row.place ? [h("b", signed(row.net)), h("i")] : h("small", TEXT.unranked)),
       h("p.riding", riding(row)),
     );
   });

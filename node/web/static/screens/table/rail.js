@@ -73,7 +73,11 @@ const PROMPTED_ACTIONS = {
 const ACTIONS = { ...PROMPTED_ACTIONS, paused: openStalled, tool: () => selectTool(null) };
 
 const openHelp = () =>
-  openSheet(() => [PLAIN.help.title, howToPlay(game.pointNumbers.includes(11))]);
+  openSheet(() => [
+    PLAIN.help.title,
+    game.view.match && h("p", fill(PLAIN.help.goal, game.view.match)),
+    howToPlay(game.pointNumbers.includes(11)),
+  ]);
 
 /** @param {boolean} inert Whether betting is blocked. */
 function toolButtons(inert) {

@@ -70,6 +70,7 @@ function card(area) {
   const refusal = blockedReason(game) || (n ? "" : advice);
   const isGuarded = Boolean(simple.guardTimer);
   const wins = fill(area.win ? TEXT.odds.wins : PLAIN.winsAtLeast, { n: profit(area, n) || n });
+  const price = fill(game.displayedBets[name] ? PLAIN.addToBet : TEXT.placeBet, { n });
   const mine = stakesOn(name).filter(({ player }) => player.me);
   return h(
     "button.offer-card",
@@ -80,7 +81,7 @@ function card(area) {
     },
     h("span.what", h("b", titleOf(name)), " ", h("small", plainBet(game, name)?.[1])),
     chipRow(mine, 1),
-    h("span.price", n ? [h("b", fill(TEXT.placeBet, { n })), " ", h("small", wins)] : limit),
+    h("span.price", n ? [h("b", price), " ", h("small", wins)] : limit),
   );
 }
 
@@ -118,21 +119,24 @@ function resultLines(roll) {
 }
 
 /**
- * Return the line that describes the viewer's bets which are on none of the cards.
+ * Return the lines that describe the viewer's bets which are on none of the cards.
  *
  * @param {string[]} offered
  */
-function otherBetsLine(offered) {
+function otherBetsLines(offered) {
+  const offText = game.point ? PLAIN.resting : PLAIN.awaitsTarget;
   const [sentences, listed] = /** @type {string[][]} */ ([[], []]);
   for (const [name, n] of Object.entries(game.displayedBets)) {
     if (offered.includes(name)) continue;
     const [side, values] = [PLAIN.sides[name], { n, bet: titleOf(name), target: game.point }];
     const isOff = game.betControls.get(name)?.is_working === false;
     if (side) sentences.push(fill(side.inPlay, values));
-    else listed.push(fill(isOff ? PLAIN.resting : PLAIN.staked, values));
+    else listed.push(fill(isOff ? offText : PLAIN.staked, values));
   }
-  if (listed.length) sentences.push(fill(PLAIN.inPlay, { bets: listed.join(", ") }));
-  return sentences.length > 0 && h("li", h("small", sentences.join(" ")));
+  return [
+    sentences.length > 0 && h("li.main-bet", sentences.join(" ")),
+    listed.length > 0 && h("li", h("small", fill(PLAIN.inPlay, { bets: listed.join(", ") }))),
+  ];
 }
 
 export const openTakeBack = () => openSheet(takeBackSheet, "my-bets");
@@ -201,7 +205,13 @@ function updatePrices(offered) {
 export function drawSimpleView() {
   const [offered, roll] = [offeredBets(), game.recentRolls.at(-1)];
   updatePrices(offered);
-  const lines = [...(roll ? resultLines(roll) : []), otherBetsLine(offered)].filter(Boolean);
+  patch($("side"));
+  const results = roll ? resultLines(roll) : [];
+  if (game.view.match?.is_over) {
+    const summary = results.length ? results : h("li", TEXT.crowd.noDecision);
+    return patch($("felt"), standingLine(game), h("ul.reasons", summary));
+  }
+  const lines = [...results, ...otherBetsLines(offered)].filter(Boolean);
   patch(
     $("felt"),
     standingLine(game),
@@ -209,5 +219,4 @@ export function drawSimpleView() {
     h("div", h("small", { "aria-hidden": "true" }, outlookCaption(game)), outlookStrip(game)),
     h("div.offers", offered.flatMap((name) => game.areas.get(name) ?? []).map(card)),
   );
-  patch($("side"));
 }

@@ -1,7 +1,7 @@
 /** @file Draws the stickman's call, the dice and the puck, and plays the cues. */
 
 import { handLength } from "../../game/rolls.js";
-import { countdownOf, statusOf } from "../../game/stickman.js";
+import { countdownOf, statusOf, usesPlainWords } from "../../game/stickman.js";
 import { capitalize, fill, formatList } from "../../lib/format.js";
 import { redraw } from "../../lib/store.js";
 import { hasControls } from "../../lib/viewer.js";
@@ -183,7 +183,7 @@ function drawDice(game) {
   patch(
     $("dice"),
     dice.map((face, index) => die(face, `die-${shown.landed}-${index}`)),
-    heat > 0 && h("b.heat", fill(TEXT.hotHand, { n })),
+    heat > 0 && !usesPlainWords(game) && h("b.heat", fill(TEXT.hotHand, { n })),
   );
   const blank = shown.isOut ? TEXT.diceOut : TEXT.fairness.noRolls;
   $("dice").setAttribute("aria-label", roll ? formatList(dice) : blank);

@@ -1,0 +1,214 @@
+"""Recompute a game's result and a group's standings from the independent ledgers (PROTOCOL 16).
+
+The checks raise `InvariantViolationError`. They share only the types of the reports with the node.
+"""
+
+from collections import Counter
+from collections.abc import Iterable, Mapping, Sequence
+
+import msgspec
+
+from netsim.checkers.accounting import AccountingChecker
+from netsim.checkers.invariants import InvariantViolationError
+from node.game.receipts import RollResult
+from node.results.game_report import GameCharts
+from node.results.standings import Standings
+
+HOT_ROLLS = 6
+"""The length from which a hand that has made a point earns an award."""
+
+
+class CountedTable(msgspec.Struct, frozen=True, kw_only=True):
+    """One table of a game, up to the block that a node counts.
+
+    Attributes:
+        nets: The winnings of each member by name, in slot order. The ledger allows them.
+        rolls: The rolls, which the ledger has checked.
+        is_current: The node is at this table, and so knows more than the table's summary.
+        is_pending: Some chips depend on a roll that is not settled.
+    """
+
+    ledger: AccountingChecker
+    nets: Mapping[str, int]
+    rolls: Sequence[RollResult]
+    time_ms: int
+    has_ended: bool
+    is_current: bool
+    is_pending: bool
+
+    @property
+    def names(self) -> list[str]:
+        """The name of each member, by slot."""
+        return list(self.nets)
+
+    @property
+    def bettors(self) -> set[str]:
+        """The members whose bets a roll has affected, or who have won or lost chips."""
+        names = self.names
+        affected = {names[bet.player] for roll in self.rolls for bet in roll.bets}
+        return affected | {name for name in names if self.nets[name]}
+
+
+def expect(what: str, shown: object, right: object) -> None:
+    """Check that a node shows the right value."""
+    if shown != right:
+        raise InvariantViolationError(f"{what}: {shown}, but the ledger has {right}")
+
+
+class CountedGame:
+    """A game's `tables` in the order of play, and the standings that a node shows for it."""
+
+    def __init__(self, tables: Sequence[CountedTable], shown: Standings) -> None:
+        """Add up the tables."""
+        self.tables, self.shown = tables, shown
+        self._nets = Counter[str]()
+        self._is_removed: dict[str, bool] = {}
+        self._bettors: set[str] = set()  # As far as the summaries show (PROTOCOL 16.2).
+        for table in tables:
+            self._nets.update(table.nets)
+            for slot, name in enumerate(table.names):
+                self._is_removed[name] = table.ledger.lifecycle.is_removed(slot)
+            uneven = {name for name, net in table.nets.items() if net}
+            self._bettors |= table.bettors if table.has_ended and uneven else uneven
+
+    def _contenders(self, bettors: Iterable[str]) -> dict[str, int]:
+        return {name: self._nets[name] for name in sorted(bettors) if not self._is_removed[name]}
+
+    def check_standings(self) -> None:
+        """Check who is listed, with which chips, and in which place."""
+        shown, bettors = self.shown, self._bettors
+        listed = {row.name for row in shown.players}
+        if self.tables[-1].has_ended and bettors:
+            listed = bettors
+        else:  # Any member may be listed, because the spectators are not known yet.
+            bettors = bettors.union(*(table.bettors for table in self.tables if table.is_current))
+            listed = bettors | (listed & self._nets.keys())
+        expect("the game's players", sorted(row.name for row in shown.players), sorted(listed))
+        for row in shown.players:
+            name, net = row.name, self._nets[row.name]
+            expect(f"the winnings of {name}", row.net, net)
+            expect(f"the stack of {name}", row.stack, row.bought_in + net)
+            # A table at which a member has not bet may or may not count for them.
+            least = _purchases(name, (table for table in self.tables if name in table.bettors))
+            most = _purchases(name, (table for table in self.tables if name in table.nets))
+            for what, value in ("buy-ins", row.bought_in), ("rebuys", row.rebuys):
+                expect(f"the {what} of {name}", value, min(max(value, least[what]), most[what]))
+        if not any(table.is_pending for table in self.tables):
+            expect("the chips on hold", shown.on_hold, 0)
+        expect("the bank's winnings", shown.bank, -self._nets.total() - shown.on_hold)
+        scores = {name: (net,) for name, net in self._contenders(bettors).items()}
+        _check_places("the game", shown, scores)
+
+    def winners(self) -> list[str]:
+        """Return who has won if the game is over. Nobody has while chips on hold can change it."""
+        nets, on_hold = self._contenders(self._bettors), self.shown.on_hold
+        leaders = [name for name, net in nets.items() if net + on_hold >= max(nets.values())]
+        return [] if len(self._bettors) < 2 or (on_hold and len(leaders) > 1) else leaders
+
+    def check_charts(self, charts: GameCharts) -> None:
+        """Check the charts and awards. A node that has missed rolls must give no award."""
+        names = [row.name for row in self.shown.players]
+        awards = {award.kind: (names[award.row], award.amount) for award in charts.awards}
+        if charts.gaps:
+            expect("the awards despite missed rolls", awards, {})
+            return
+        totals = Counter(sum(roll.dice) for table in self.tables for roll in table.rolls)
+        expect("the number of rolls", charts.rolls, totals.total())
+        expect("the dice", Counter({each.total: each.count for each in charts.dice}), totals)
+        course, best_rolls = self._follow_rolls()
+        lines = tuple(tuple(course[at][name] for at in charts.positions) for name in names)
+        expect("the bankrolls", charts.bankrolls, lines)
+        shooter, rolls, points = max(self._hands(), key=lambda hand: hand[1], default=("", 0, 0))
+        lows = {name: -min(nets[name] for nets in course) for name in names if self._nets[name] > 0}
+        earned = {
+            "biggest_win": _sole_record(best_rolls),
+            "comeback": _sole_record(lows),
+            "hot_hand": (shooter, rolls) if points and rolls >= HOT_ROLLS else None,
+        }
+        if len(charts.positions) < len(course):  # The node has only samples of a long game.
+            earned["comeback"] = awards.get("comeback")
+        if shooter in names:
+            hand = charts.longest_hand
+            shown = hand and (names[hand.shooter], hand.rolls, hand.points)
+            expect("the longest hand", shown, (shooter, rolls, points))
+        elif shooter:  # A spectator's hand is left out, and another may take its place.
+            earned["hot_hand"] = awards.get("hot_hand")
+        placed = [row.name for row in self.shown.players if row.place]
+        due = {kind: award for kind, award in earned.items() if award and award[0] in placed}
+        expect("the awards", awards, due)
+
+    def _follow_rolls(self) -> tuple[list[Counter[str]], Counter[str]]:
+        """Return the winnings after each number of rolls, and each player's best roll."""
+        course, best_rolls, closing = [Counter[str]()], Counter[str](), Counter[str]()
+        for table in self.tables:
+            names = table.names
+            for roll in table.rolls:
+                gains = Counter[str]()
+                for bet in roll.bets:
+                    gains[names[bet.player]] += bet.profit - bet.lost - bet.vig - bet.rake
+                best_rolls |= gains
+                course.append(course[-1].copy())
+                course[-1].update(gains)
+            closing.update(table.nets)
+            course[-1] = closing.copy()  # The open bets are cashed out.
+        return course, best_rolls
+
+    def _hands(self) -> Iterable[tuple[str, int, int]]:
+        """Yield the shooter, the rolls and the points made of the hand so far, after each roll."""
+        for table in self.tables:
+            hands: dict[int, tuple[str, int, int]] = {}
+            for roll in table.rolls:
+                previous, rolls, points = hands.pop(roll.serial, ("", 0, 0))
+                if not (roll.shooter and roll.board_before):
+                    continue
+                if (shooter := table.names[roll.shooter[0]]) != previous:
+                    rolls = points = 0
+                hand = shooter, rolls + 1, points + (sum(roll.dice) == roll.board_before[0])
+                if not roll.hand_ended:
+                    hands[roll.serial] = hand
+                yield hand
+
+
+def _sole_record(amounts: Mapping[str, int]) -> tuple[str, int] | None:
+    best = [(name, n) for name, n in amounts.items() if 0 < n == max(amounts.values())]
+    return best[0] if len(best) == 1 else None
+
+
+def _purchases(name: str, tables: Iterable[CountedTable]) -> Counter[str]:
+    """Return a member's "buy-ins" and "rebuys". What they carry to the next table counts once."""
+    total, stack, rebuys = Counter[str](), 0, 0
+    for table in tables:
+        slot, ledger = table.names.index(name), table.ledger
+        total["buy-ins"] += max(ledger.bought_in[slot] - stack, 0)
+        total["rebuys"] += max(ledger.rebuys[slot] - rebuys, 0)
+        stack, rebuys = ledger.bought_in[slot] + table.nets[name], ledger.rebuys[slot]
+    return total
+
+
+def _check_places(what: str, shown: Standings, scores: Mapping[str, tuple[int, ...]]) -> None:
+    """Check the places and their order. Those without a score have no place, and come last."""
+    places = {name: 1 + sum(other > scores[name] for other in scores.values()) for name in scores}
+    right = sorted((place, name) for name, place in places.items())
+    right += [(0, row.name) for row in shown.players if row.name not in scores]
+    expect(f"the places in {what}", [(row.place, row.name) for row in shown.players], right)
+    expect(f"the number of places in {what}", shown.ranked, len(scores))
+
+
+def check_group(shown: Standings, games: Sequence[CountedGame]) -> None:
+    """Check a group's standings, given its games, whose own standings have been checked."""
+    latest = max(games, key=lambda game: max(table.time_ms for table in game.tables))
+    over = (game for game in games if game.tables[-1].has_ended or game is not latest)
+    wins = Counter(name for game in over for name in game.winners())
+    rows = [row for game in games for row in game.shown.players]
+    names = sorted({row.name for row in rows})
+    expect("the group's players", sorted(row.name for row in shown.players), names)
+    for total in shown.players:
+        own = [row for row in rows if row.name == total.name]
+        expect(f"the wins of {total.name}", total.wins, wins[total.name])
+        expect(f"the games of {total.name}", total.games, len(own))
+        for field in ("net", "stack", "bought_in", "rebuys"):
+            right = sum(getattr(row, field) for row in own)
+            expect(f"the total {field} of {total.name}", getattr(total, field), right)
+    expect("the bank's total", shown.bank, sum(game.shown.bank for game in games))
+    expect("the total on hold", shown.on_hold, sum(game.shown.on_hold for game in games))
+    _check_places("the group", shown, {row.name: (row.wins, row.net) for row in shown.players})

@@ -1,0 +1,65 @@
+"""The progress line fits the terminal, and is erased at the end."""
+
+import os
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager, redirect_stderr
+from pathlib import Path
+
+import pytest
+
+from node.cli.main import run_command
+from node.cli.progress import ProgressLine, showing_activity
+
+pytestmark = pytest.mark.posix("opens a pseudo-terminal")
+
+
+@contextmanager
+def stderr_on_terminal() -> Iterator[int]:
+    """Yield the file descriptor from which to read a terminal with 40 columns."""
+    if sys.platform == "win32":
+        raise NotImplementedError
+    import termios
+
+    screen, device = os.openpty()
+    termios.tcsetwinsize(device, (24, 40))
+    with os.fdopen(screen, "rb"), os.fdopen(device, "w") as stream, redirect_stderr(stream):
+        yield screen
+
+
+def read_until(screen: int, end: bytes) -> bytes:
+    output = b""
+    while not output.endswith(end):
+        output += os.read(screen, 1)
+    return output
+
+
+def test_line_never_wraps_and_is_erased() -> None:
+    with stderr_on_terminal() as screen:
+        with ProgressLine() as line:
+            line.draw("x" * 100)
+        sys.stderr.write("$\n")
+        assert read_until(screen, b"$").split(b"\r") == [b"", b"x" * 39, b" " * 39, b"$"]
+
+
+def test_work_continues_after_the_terminal_has_closed() -> None:
+    with stderr_on_terminal() as screen, Path(os.devnull).open("rb") as null:
+        drawn, new = ProgressLine(), ProgressLine()
+        drawn.draw("x")
+        os.dup2(null.fileno(), screen)
+        drawn.clear()
+        new.draw("x")
+        assert not new.is_shown
+
+
+def test_simulate_shows_its_progress(tmp_path: Path) -> None:
+    with stderr_on_terminal() as screen:
+        run_command(["simulate", "--data", str(tmp_path), "--strategy", "pass", "--hands", "2"])
+        sys.stderr.write("$\n")
+        assert b"0 of 2 hands" in read_until(screen, b"$")
+
+
+@pytest.mark.slow
+def test_activity_is_shown_while_the_main_thread_is_blocked() -> None:
+    with stderr_on_terminal() as screen, showing_activity("reading"):
+        assert read_until(screen, b"so far").startswith(b"\rreading, ")
