@@ -10,8 +10,9 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from node.system import quote_path
+from node.texts import Text, Wording, as_clause
 
-UNEXPECTED_ERROR = "BitCraps has run into a bug"
+UNEXPECTED_ERROR = Text("unexpected_error")
 _SHORTAGES = {errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EMFILE, errno.ENFILE, errno.ENOMEM}
 """The system's error codes for a resource that has run out."""
 _SPELLING = re.compile(
@@ -46,14 +47,18 @@ class OperatorError(Exception):
     advice belongs in the constructor's `hint`.
 
     Attributes:
+        wording: The message. It is a `Text` if a player can meet it in ordinary play.
         code: What the API passes on to its client.
         terminal_text: The message, followed by the hint.
     """
 
-    def __init__(self, message: str, code: ErrorCode = ErrorCode.REFUSED, hint: str = "") -> None:
+    def __init__(
+        self, wording: Wording, code: ErrorCode = ErrorCode.REFUSED, hint: str = ""
+    ) -> None:
         """Create an error. `hint` is advice that only a terminal shows, such as an option."""
+        message = as_clause(wording)
         super().__init__(message)
-        self.code = code
+        self.wording, self.code = wording, code
         separator = "; " if ": " in message else ": "
         self.terminal_text = message + separator + hint if hint else message
 
@@ -63,15 +68,13 @@ class RemovedError(OperatorError):
 
     def __init__(self, table: str) -> None:
         """Build the message for the table named `table`."""
-        super().__init__(
-            f"the other players have removed you from {table!r}; your result stays in the standings"
-        )
+        super().__init__(Text("removed_from_table", {"table": repr(table)}))
 
 
 class NoTableError(OperatorError):
     """Raised in a client when its node is not at a table."""
 
-    def __init__(self, message: str, code: ErrorCode = ErrorCode.NO_TABLE) -> None:
+    def __init__(self, message: Wording, code: ErrorCode = ErrorCode.NO_TABLE) -> None:
         """Create the error. `message` says what the node is doing instead of playing at a table."""
         super().__init__(message, code)
 
@@ -84,10 +87,7 @@ class TableClosedError(NoTableError):
 
     def __init__(self) -> None:
         """Create the error with a fixed message, which is also safe to show to guests."""
-        super().__init__(
-            "this game has closed on this computer, so the request was not confirmed; if that is "
-            "unexpected, see `node.log` for the reason"
-        )
+        super().__init__(Text("game_closed"))
 
 
 class NodeEndedError(NoTableError):
@@ -95,10 +95,7 @@ class NodeEndedError(NoTableError):
 
     def __init__(self) -> None:
         """Create the error with a fixed message, which is also safe to show to guests."""
-        super().__init__(
-            "the node has stopped; see its terminal or `node.log` for the reason",
-            ErrorCode.NODE_ENDED,
-        )
+        super().__init__(Text("node_ended"), ErrorCode.NODE_ENDED)
 
 
 class FolderError(OperatorError):
@@ -163,7 +160,7 @@ def describe_error(error: BaseException) -> str:
     if isinstance(error, OSError) and is_explained(error):
         action = f"use {error.filename}" if error.filename else "continue"
         return printable_line(f"cannot {action}: {error.strerror}")
-    return printable_line(str(error)) if is_explained(error) else UNEXPECTED_ERROR
+    return printable_line(str(error)) if is_explained(error) else as_clause(UNEXPECTED_ERROR)
 
 
 def install_hint(extra: str) -> str:

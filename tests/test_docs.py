@@ -1,6 +1,7 @@
 """Check that the documentation matches the code: links resolve, and commands and names exist."""
 
 import ast
+import json
 import re
 import shlex
 import typing
@@ -107,6 +108,8 @@ def test_documented_messages_appear_in_the_source_code(document: str, pattern: s
     assert len(messages) > 10
     # Join adjacent string literals, because a long message spans several source lines.
     source = "".join(re.sub(r'"\s+f?"', "", read_text(path)) for path in NODE_SOURCES)
+    for text in json.loads(read_text("node/web/static/texts/en.json"))["node"].values():
+        source += f"\n{text}\n{text[0].lower()}{text[1:]}"  # A sentence, and an error's clause.
     missing = [
         (fragment.strip(), message)
         for message in messages

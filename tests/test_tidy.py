@@ -28,7 +28,7 @@ PACKAGES = ("bench", "consensus", "netsim", "node", "tests", "transport")
 FUNCTION_LINES_MAX = 70
 MODULE_LINES_MAX = 800
 
-REPLICA = ("node.replica", "node.game", "consensus")
+REPLICA = ("node.replica", "node.game", "node.texts", "consensus")
 BASICS = ("node.system", "node.clock", "node.errors", "node.text_input")
 STORAGE = ("node.storage", *BASICS, "transport", *REPLICA)
 NETWORK = ("node.network", "node.proofs", "node.settings", "node.views", *STORAGE)
@@ -84,7 +84,7 @@ LAYERS: dict[str, tuple[str, ...]] = {
     "netsim/tiers": ("netsim.tiers", "netsim.byzantine", *CLUSTER),
     "consensus": ("consensus",),
     "transport": ("transport",),
-    "node/game": ("node.game", "consensus.encoding", "consensus.crypto.merkle"),
+    "node/game": ("node.game", "node.texts", "consensus.encoding", "consensus.crypto.merkle"),
     "node/replica": REPLICA,
     "node/storage": STORAGE,
     "node/views": ("node.views", *REPLICA),
@@ -265,6 +265,8 @@ def check_pure(module: Module) -> Iterator[str]:
     if not is_pure(module.path):
         return
     for name in imported_names(module):
+        if name.startswith("node.texts."):
+            continue  # It reads only the package's own catalog, and no state depends on words.
         top = name.partition(".")[0]
         if top in IMPURE or (top in PACKAGES and not is_pure(PurePosixPath(*name.split(".")))):
             yield f"imports {name} into pure code"

@@ -22,7 +22,7 @@ EXTRAS = ("ble", "metrics")
 CBOR_TAG_MODULES = ("datetime", "decimal", "email.parser", "fractions", "ipaddress", "re", "uuid")
 """The compiled code of cbor2 imports these when it decodes a tag."""
 UNUSED_MODULES = ("netsim", "tkinter", "readline", "curses", "pydoc", "pdb", "unittest", "test")
-DATA_SUFFIXES = (".html", ".css", ".js", ".svg")
+DATA_SUFFIXES = (".html", ".css", ".js", ".json", ".svg")
 LICENSE_NAME = re.compile(r"LICEN[CS]E|COPYING|NOTICE", re.IGNORECASE)
 INTRODUCTION = """\
 Licenses of BitCraps and of everything in its standalone file

@@ -14,8 +14,8 @@ from node.analysis.sources import Recording, Step
 from node.analysis.summary import summarize_recordings
 from node.recording.entries import TIME_MS_MAX
 from node.recording.run_summary import SLOW_ROUND_MS, Stall
+from node.texts import join_names
 from node.time_format import format_duration
-from node.views.wording import join_names
 
 FAILED_VIEWS_SHOWN = 4
 """The most failed consensus views that the report on a bet's delays lists one by one.

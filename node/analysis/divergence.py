@@ -22,8 +22,8 @@ from node.errors import OperatorError
 from node.recording.entries import TIME_MS_MAX
 from node.recording.ring_buffer import Gap
 from node.recording.tape import DivergenceError
+from node.texts import join_names
 from node.time_format import format_exact_time
-from node.views.wording import join_names
 
 CONTEXT_EVENTS = 8
 """Number of events shown before a divergence."""

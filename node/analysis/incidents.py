@@ -15,7 +15,8 @@ from node.analysis.periods import Period
 from node.analysis.traffic import Traffic
 from node.recording.entries import TIME_MS_MAX
 from node.recording.run_summary import NodeReport
-from node.views.wording import join_names, name_at
+from node.texts import join_names
+from node.views.wording import name_at
 
 CONNECT_MS = 8_000
 """Time that two nodes may need to open a link, once both are running and can reach each other."""

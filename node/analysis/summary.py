@@ -18,8 +18,9 @@ from node.analysis.traffic import Traffic, read_traffic
 from node.errors import OperatorError
 from node.recording.entries import TIME_MS_MAX
 from node.recording.run_summary import NodeReport
+from node.texts import join_names
 from node.time_format import format_duration, format_time, local_time
-from node.views.wording import join_names, plural
+from node.views.wording import plural
 
 LABEL_WIDTH = max(map(len, Kind))
 

@@ -27,7 +27,7 @@ from node.game.params import encode_params
 from node.game.registry import NUMBERS, PRESETS
 from node.group.seating import NewTable
 from node.lifecycle.node import AtTable, Hosting, Joining, Node, NodeOptions
-from node.replica.names import name_key
+from node.replica.names import name_key, validate_name
 from node.results.inspection import NodeSummary, find_inconsistency, read_node_summary
 from node.settings.defaults import BUY_IN
 from node.settings.table_rules import parse_params
@@ -166,6 +166,8 @@ def practice_plan(
     nodes: int = DEFAULT_NODES,
     game: str = GAME,
     rules: Sequence[str] = (),
+    *,
+    table: str = "",
 ) -> DemoPlan:
     """Return the plan of a practice table: bots and one person.
 
@@ -175,7 +177,8 @@ def practice_plan(
     others = [name for name in NAMES if not name_key(you).startswith(name_key(name))]
     bots = [f"{name.title()} (bot)" for name in others[: nodes - 1]]
     return DemoPlan(
-        root=root, names=(*bots, you), you=you, rolls=None, table="Practice",
+        root=root, names=(*bots, you), you=you, rolls=None,
+        table="Practice" if validate_name("table name", table) else table,
         rules=(*rules, *SLOW_RULES), game=game, pace_seconds=PACE_SECONDS,
     )  # fmt: skip
 

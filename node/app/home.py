@@ -20,6 +20,7 @@ from node.app.page import NodePages, OwnerPage
 from node.clock import wall_clock_ms
 from node.control.api import Route
 from node.errors import (
+    UNEXPECTED_ERROR,
     ErrorCode,
     OperatorError,
     describe_error,
@@ -44,6 +45,7 @@ from node.storage.config import Config, DataDir
 from node.storage.internet import InternetOptions, choose_internet
 from node.storage.player import parse_nickname, player_config
 from node.storage.table_file import OtherVersionError
+from node.texts import Text, Wording
 from node.views.wording import as_sentence
 from node.web.app_state import EarlierGame, HomeGroup
 
@@ -92,7 +94,7 @@ class Home(OwnerPage):
                 nursery.start_soon(self._follow_decisions)
                 away_task = await self._away_tasks.receive()
                 nursery.cancel_scope.cancel()
-            message = ""
+            message: Wording = ""
             try:
                 with self._away_task_scope:
                     await away_task()
@@ -114,10 +116,11 @@ class Home(OwnerPage):
         if not self._viewers.value:
             return ()
         try:
-            tables, problem = await self._node.adapter.scan(), ""
+            tables = await self._node.adapter.scan()
         except OperatorError as error:
-            tables, problem = (), as_sentence(str(error))
-        self._update(bluetooth_problem=problem)
+            self._update(bluetooth_problem=error.wording)
+            return ()
+        self._update(bluetooth_problem="")
         return tables
 
     async def _follow_decisions(self) -> None:
@@ -149,7 +152,9 @@ class Home(OwnerPage):
             try:
                 await guests.open()
             except OperatorError as error:
-                self._node.notices.warn(as_sentence(f"phones cannot join this game: {error}"))
+                reason = error.wording
+                detail = as_sentence(reason) if isinstance(reason, str) else reason
+                self._node.notices.warn(Text("warning_no_phones", {"detail": detail}))
             self._opens_guests = False
             self._show_stage()
         while not isinstance(stage := self._node.stage.value, AtTable):
@@ -161,7 +166,7 @@ class Home(OwnerPage):
             if not guests.is_backup:
                 update_app_settings(self._data_dir, guest_group=group)
 
-    async def _show_home(self, message: str) -> None:
+    async def _show_home(self, message: Wording) -> None:
         groups: tuple[HomeGroup, ...] = ()
         try:
             groups = await trio.to_thread.run_sync(self._load_groups)
@@ -171,13 +176,16 @@ class Home(OwnerPage):
             stage="home", error=message, progress="", practice=False, lobby=None, groups=groups
         )
 
-    def _report(self, error: BaseException) -> str:
+    def _report(self, error: BaseException) -> Wording:
         """Log and print an error, and return a sentence that describes it on the Home screen."""
         log_failure(error)
         if isinstance(error, OperatorError):
             self._node.notices.tell(as_sentence(printable_line(error.terminal_text)))
+            if isinstance(error.wording, Text):
+                return error.wording
         elif not is_explained(error):
             traceback.print_exception(error)
+            return UNEXPECTED_ERROR
         return as_sentence(describe_error(error))
 
     def _load_groups(self) -> tuple[HomeGroup, ...]:
@@ -199,10 +207,10 @@ class Home(OwnerPage):
 
     def _require_home(self) -> None:
         if self.state.value.stage != "home":
-            raise OperatorError("you already have a table open: go to Home first")
+            raise OperatorError(Text("table_already_open"))
 
     def _leave_home(
-        self, away_task: AwayTask, progress: str, *, opens_guests: bool = False
+        self, away_task: AwayTask, progress: Wording, *, opens_guests: bool = False
     ) -> None:
         self._away_task_scope, self._opens_guests = trio.CancelScope(), opens_guests
         self._send_away_task.send_nowait(away_task)
@@ -245,7 +253,7 @@ class Home(OwnerPage):
         The table's name is only a label. Only `request.group` selects an existing group.
         """
 
-        def show_progress(text: str) -> None:
+        def show_progress(text: Wording) -> None:
             if self.state.value.stage == "home":  # Another tab may have left Home.
                 self._update(progress=text)
 
@@ -267,7 +275,7 @@ class Home(OwnerPage):
         )  # fmt: skip
         self._node.host(config, plan)
         has_network = bool(local_addresses())  # Otherwise the lobby says that phones need one.
-        self._leave_home(self._follow_node, "Opening the table…", opens_guests=has_network)
+        self._leave_home(self._follow_node, Text("progress_opening"), opens_guests=has_network)
         self._remember(config.nickname)
 
     def join(self, nickname: str, link: str, nearby: str) -> None:
@@ -294,7 +302,7 @@ class Home(OwnerPage):
             return
         self._node.join(config, invite)
         self._leave_home(
-            self._follow_node, "Looking for the table…", opens_guests=self._had_guests(invite.group)
+            self._follow_node, Text("progress_looking"), opens_guests=self._had_guests(invite.group)
         )
         self._update(internet_notice=internet_notice(invite.internet, is_host=False))
         self._remember(config.nickname)
@@ -304,12 +312,10 @@ class Home(OwnerPage):
         self._require_home()
         tables = {game.chain_id.hex(): game.unfinished_table for game in self._games}
         if (table := tables.get(game_id)) is None:
-            raise OperatorError(
-                "that game has ended or was deleted: open a new table instead", ErrorCode.NOT_FOUND
-            )
+            raise OperatorError(Text("game_gone"), ErrorCode.NOT_FOUND)
         self._node.resume(self._config(), table)
         had_guests = self._had_guests(table.descriptor.group)
-        self._leave_home(self._follow_node, "Returning to the table…", opens_guests=had_guests)
+        self._leave_home(self._follow_node, Text("progress_returning"), opens_guests=had_guests)
 
     def _had_guests(self, group: bytes) -> bool:
         is_declined = self._node.group is not None and self._node.group.roster.declines_phones
@@ -323,7 +329,7 @@ class Home(OwnerPage):
         self._require_home()
         games = {table.game for table in self._games if table.chain_id.hex() == game_id}
         if not games:
-            raise OperatorError("that game is not on this computer", ErrorCode.NOT_FOUND)
+            raise OperatorError(Text("game_not_here"), ErrorCode.NOT_FOUND)
         self._node.delete([table for table in self._games if table.game in games], force=force)
         self._update(groups=self._load_groups())
 
@@ -332,11 +338,11 @@ class Home(OwnerPage):
         self._require_home()
         tables = [table for table in self._games if table.group and table.group.hex() == group_id]
         if not tables:
-            raise OperatorError("that group is not on this computer", ErrorCode.NOT_FOUND)
+            raise OperatorError(Text("group_not_here"), ErrorCode.NOT_FOUND)
         self._node.delete_group(tables, force=force)
         self._update(groups=self._load_groups())
 
-    def practice(self, nickname: str) -> None:
+    def practice(self, nickname: str, name: str = "") -> None:
         """Start opening a practice match against bots. It has its own keys, and keeps no result."""
         self._require_home()
         if nickname:
@@ -346,13 +352,13 @@ class Home(OwnerPage):
 
         async def play() -> None:
             with demo_directory(None) as root:
-                await self._practice(practice_plan(root, nickname, rules=MATCH_RULES))
+                await self._practice(practice_plan(root, nickname, rules=MATCH_RULES, table=name))
 
-        self._leave_home(play, "Seating the bots…")
+        self._leave_home(play, Text("progress_bots"))
 
     def demonstrate(self, plan: DemoPlan, also_run: Callable[[NodePages], Awaitable[None]]) -> None:
         """Start opening a practice table against bots, and run `also_run` while it is open."""
-        self._leave_home(partial(self._practice, plan, also_run), "Seating the bots…")
+        self._leave_home(partial(self._practice, plan, also_run), Text("progress_bots"))
 
     async def _practice(
         self, plan: DemoPlan, also_run: Callable[[NodePages], Awaitable[None]] | None = None

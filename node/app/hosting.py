@@ -70,7 +70,7 @@ def plan_table(
     """
     if last is None:
         params = arguments.encode(seats)
-        arguments.check_sound(tell)
+        arguments.check_sound(lambda text: tell(str(text)))
         return NewTable(name=name, params=params, seats=seats)
     if last.unfinished_table is not None and not is_new:
         if arguments.changes(params_of(last.unfinished_table)):
@@ -84,7 +84,7 @@ def plan_table(
     if (previous := previous_params(last, results)) is not None:
         arguments = arguments.with_defaults(previous)
     params = arguments.encode(seats)
-    arguments.check_sound(tell)
+    arguments.check_sound(lambda text: tell(str(text)))
     chips = "keep their stacks" if keeps_stacks else "start with the buy-in"
     tell(f"This is the next game of {last.name}. Returning players {chips}.")
     if previous is None:

@@ -13,6 +13,7 @@ from node.settings.table_rules import describe_params
 from node.terminal.console import ReadLine, print_answer, print_invite, tell
 from node.terminal.execute import send_request
 from node.terminal.status_text import lobby_advice, seat_questions
+from node.texts import Wording
 from node.views.lobby import LobbyView
 from node.views.wording import as_sentence
 
@@ -60,7 +61,7 @@ class LobbyConsole:
             self._invite = lobby.invite
             print_invite(lobby.invite, qr=self._qr)
             tell("Share this invite. Anyone who has it can join with `bitcraps join`.")
-        lines = [[change.progress], *(self._describe(lobby) if lobby else ())]
+        lines = [[str(change.progress)], *(self._describe(lobby) if lobby else ())]
         for line in lines:
             tell(" ".join(text for text in line if text and text not in self._sentences))
         self._sentences = {text for line in lines for text in line}
@@ -77,15 +78,15 @@ class LobbyConsole:
             people = f"In the lobby: {names}."
         rules = f"Rules of {lobby.table}: {describe_params(params, valid_rules(params.rules))}."
         is_asked = not self._node.options.confirms
-        notes = agreement.notes if is_asked else ()
+        notes = map(str, agreement.notes) if is_asked else ()
         return [
             [] if lobby.invite else [rules],
             [people, *notes, lobby_advice(lobby, self._how_to_start, is_asked=is_asked)],
             *([_request_text(request.name, request.note)] for request in lobby.requests),
             *([question] for question in seat_questions(lobby)),
-            [lobby.warning and as_sentence(lobby.warning)],
+            [str(lobby.warning)],
         ]
 
 
-def _request_text(name: str, note: str) -> str:
+def _request_text(name: str, note: Wording) -> str:
     return f"{name} is nearby and wants a seat{note and f' ({note})'}: type `admit {name}`."

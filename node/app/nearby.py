@@ -10,6 +10,7 @@ from node.errors import ErrorCode, OperatorError
 from node.network import mdns
 from node.network.invite import Invite
 from node.network.mdns import DiscoveredTable, distinct_games
+from node.texts import Text
 from node.watched import Watched
 from node.web.lobby import NearbyTable
 from transport.base import parse_address
@@ -95,13 +96,10 @@ class NearbyTables:
     def invite(self, table_id: str) -> Invite:
         """Return the invite that a nearby table advertises. Raises `OperatorError` without one."""
         if table_id not in self._tables:
-            raise OperatorError(
-                "that table is no longer nearby: pick another, or paste its link",
-                ErrorCode.NOT_FOUND,
-            )
+            raise OperatorError(Text("table_not_nearby"), ErrorCode.NOT_FOUND)
         return self._tables[table_id].require_invite()
 
 
 def _id_of(table: DiscoveredTable) -> str:
-    shown = table.invite or (table.name, table.member, table.version_text)
+    shown = table.invite or (table.name, table.member, str(table.version_text))
     return digest("nearby", encode(shown))[:16].hex()

@@ -16,6 +16,7 @@ from node.recording.log_setup import LOG_FILE
 from node.replica.names import TABLE_MARK
 from node.runtime.events import GroupChanged, StageChanged, WarningsChanged
 from node.storage.config import APP_LOG_FILE
+from node.texts import Text
 from node.views.lobby import LobbyView
 from node.watched import Watched
 from node.web.app_state import AppState
@@ -66,7 +67,7 @@ class NodePages:
     def require_guests(self) -> GuestServer:
         """Return the web server for guests. Raises `NoTableError` outside a lobby or game."""
         if self.guests.value is None:
-            raise NoTableError("you are not at a table: open or join one first")
+            raise NoTableError(Text("not_at_table"))
         return self.guests.value
 
     async def wait_for_guests(self) -> GuestServer:

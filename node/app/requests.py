@@ -20,6 +20,7 @@ from node.recording.log_setup import log_failure
 from node.settings.new_table import TableForm, TableRequest, parse_form
 from node.storage.internet import InternetOptions
 from node.system import OWN_COMMAND
+from node.texts import Text, Wording
 from node.views.wording import as_sentence
 from node.web import requests as web
 from node.web.app_state import AppState
@@ -32,7 +33,7 @@ ROUTES = Routes([*control.ROUTES, *web.ROUTES])
 
 def _home(caller: Owner) -> Home:
     if not isinstance(caller.page, Home):
-        raise OperatorError("a terminal command runs this node: press Quit, and start the app")
+        raise OperatorError(Text("run_by_terminal"))
     return caller.page
 
 
@@ -58,9 +59,9 @@ class CreateTable(Request, frozen=True):
 
 
 class TableCheck(msgspec.Struct, frozen=True):
-    """The first problem of a New table form, or "". It starts with its field's label, if any."""
+    """The first problem of a New table form, or "". A string starts with its field's label."""
 
-    problem: str
+    problem: Wording
 
 
 @ROUTES.add("POST /app/check-table", body="form")
@@ -73,7 +74,7 @@ class CheckTable(Request, frozen=True):
         try:
             parse_form(self.form)
         except OperatorError as error:
-            return TableCheck(str(error))
+            return TableCheck(error.wording)
         return TableCheck("")
 
 
@@ -107,12 +108,16 @@ class SetBluetooth(Request, frozen=True):
 
 @ROUTES.add("POST /app/practice", body=ALL_FIELDS)
 class Practice(Request, frozen=True):
-    """Open a table with bots, and play there under `nickname` or else as "you"."""
+    """Open a table with bots, and play there under `nickname` or else as "you".
+
+    `name` is the table's name. If it is empty or invalid, the table is called "Practice".
+    """
 
     nickname: str = ""
+    name: str = ""
 
     async def handle(self, caller: Owner) -> AppState:
-        _home(caller).practice(self.nickname)
+        _home(caller).practice(self.nickname, self.name)
         return caller.app.value
 
 
@@ -166,7 +171,7 @@ class GoHome(Request, frozen=True):
 def _hosted_lobby(caller: Owner) -> HostedLobby:
     group = caller.node.group
     if group is None or not isinstance(group.place, HostedLobby):
-        raise OperatorError("you are not hosting a lobby")
+        raise OperatorError(Text("not_hosting"))
     return group.place
 
 
@@ -191,7 +196,7 @@ class DoctorReply(msgspec.Struct, frozen=True):
 
     findings: tuple[DiagnosticResult, ...]
     can_switch: bool
-    internet_notice: str
+    internet_notice: Wording
 
 
 @ROUTES.add("POST /app/doctor")

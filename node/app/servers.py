@@ -19,6 +19,7 @@ from node.network.channel import PathRank
 from node.network.diagnostics import DiagnosticResult
 from node.network.interfaces import ADDRESS_POLL_SECONDS, is_in_own_subnet, is_on_local_network
 from node.storage.keystore import VERSION
+from node.texts import Text
 from transport.base import parse_address
 from transport.wakeup import wait_for_tick
 
@@ -28,7 +29,7 @@ if TYPE_CHECKING:
 
 ROUTES = Routes(control.ROUTES)
 """All routes of the local socket."""
-OTHER_VERSION = "You started another version of BitCraps. To use it, quit this one first."
+OTHER_VERSION = Text("warning_other_version")
 
 
 class Servers:

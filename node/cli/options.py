@@ -226,7 +226,7 @@ def discover_tables(listen: Address, *, bluetooth: bool) -> tuple[DiscoveredTabl
         advice = "Some networks isolate their devices; if so, ask for an invite."
         click.echo(f"No tables found. {bluetooth_notice() if bluetooth else advice}", err=True)
     for number, table in enumerate(unique_tables, 1):
-        advice = table.version_text and f" ({table.version_text})"
+        advice = f" ({table.version_text})" if table.version_text else ""
         click.echo(f"{number:3}  {table.name}, with {table.member}{advice}", err=True)
     return unique_tables
 

@@ -49,9 +49,9 @@ from node.game.rules import Bet, BetKey, GameRules
 from node.replica.membership import EndGame, RemoveGuests, SetLocked
 from node.replica.mempool import AnyOperation
 from node.replica.names import name_key, normalize_name
+from node.texts import as_clause, join_names
 from node.views.lobby import AddressState, JoinRequestView, LobbyView
 from node.views.table import MotionView, PayoutView, TableView
-from node.views.wording import join_names
 
 LINE_CHARS_MAX = 200
 ID_CHARS = 6
@@ -494,7 +494,7 @@ def _hint(error: str, words: Sequence[str], view: TableView, rules: GameRules) -
             return f". Did you mean {advice}"
         refusals = [rules.check_bet(board, bets, key, chips) for key, chips in parsed]
         for refusal in filter(None, refusals):
-            return f". Did you mean {suggestion!r}? {rules.describe(refusal)}"
+            return f". Did you mean {suggestion!r}? {as_clause(rules.describe(refusal))}"
         return f". Did you mean `{' '.join(corrected)}`?"
     example = example_command(rules, board, bets)
     return f". You could type `{example}`" if example else ""
@@ -523,7 +523,7 @@ def _same_bet(view: TableView, rules: GameRules) -> Command:
             if extra <= 0:
                 continue
             if refusal := rules.check_bet(board, bets, key, extra):
-                skipped.append(rules.describe(refusal))
+                skipped.append(as_clause(rules.describe(refusal)))
                 continue
             bets[key] = Bet(stake, 0)
             repeated.append((key, extra))
@@ -596,7 +596,7 @@ def _take_down(words: Sequence[str], view: TableView, rules: GameRules) -> Comma
     if not keys:
         return _no_such_bet(words, view)
     refusals = {key: rules.check_reduce(board, bets, key, bets[key].stake) for key in keys}
-    note = "; ".join(rules.describe(refusal) for refusal in refusals.values() if refusal)
+    note = "; ".join(as_clause(rules.describe(refusal)) for refusal in refusals.values() if refusal)
     removable = [key for key in keys if refusals[key] is None]
     dependents = [other for key in removable for other in rules.dependents(bets, key)]
     operations = tuple(TakeDown(view.session, *key) for key in removable if key not in dependents)
@@ -640,5 +640,6 @@ def _call_bets(word: str, name: Sequence[str], view: TableView, rules: GameRules
     refusals = {key: rules.check_working(view.board, view.own_bets, key, working) for key in keys}
     callable_keys = [key for key in keys if refusals[key] is None]
     if not callable_keys:
-        return Refused("; ".join(map(rules.describe, filter(None, refusals.values()))))
+        reasons = map(rules.describe, filter(None, refusals.values()))
+        return Refused("; ".join(map(as_clause, reasons)))
     return Play(tuple(Working(view.session, *key, working) for key in callable_keys))

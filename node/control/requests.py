@@ -17,6 +17,7 @@ from node.lifecycle.node import Hosting, Joining
 from node.replica.genesis import MEMBERS_MAX
 from node.replica.mempool import AnyOperation
 from node.results.report import StandingsReport
+from node.texts import Text
 from node.views.diagnosis import diagnosis_to_dict
 from node.views.lobby import AddressState, LobbyView
 from node.views.next_game import NextGameView
@@ -82,7 +83,7 @@ class GetWarnings(Request, frozen=True):
     """Get the node's warnings that still apply."""
 
     async def handle(self, caller: Caller) -> tuple[str, ...]:
-        return caller.node.notices.warnings
+        return tuple(map(str, caller.node.notices.warnings))
 
 
 @ROUTES.add()
@@ -169,7 +170,7 @@ class Submit(Request, frozen=True):
         runtime = (await caller.node.at_table()).runtime
         caller.charge(len(self.operations))
         if runtime.departure.is_leaving:
-            raise OperatorError("you are leaving the table: join it again to play")
+            raise OperatorError(Text("leaving_table"))
         answers = await runtime.submit(self.operations)
         return tuple((answer.height, answer.receipt) for answer in answers)
 
@@ -270,11 +271,7 @@ class ServePhones(Request, frozen=True):
     async def handle(self, caller: Caller) -> None:
         group = (await caller.node.at_table()).place.group
         if self.serves and not (group.serves_phones or group.roster.declines_phones):
-            raise OperatorError(
-                "this computer does not host guests: press Invite and then Let phones join on "
-                "your page",
-                hint="or start it with --guests",
-            )
+            raise OperatorError(Text("not_serving_phones"), hint="or start it with --guests")
         group.serve_phones(serves=self.serves)
 
 
@@ -325,7 +322,7 @@ class StartGame(Request, frozen=True):
 
     async def handle(self, caller: Caller) -> None:
         if not isinstance(caller.node.stage.value, Hosting):
-            raise OperatorError("you are not hosting a lobby: only its host can start a game")
+            raise OperatorError(Text("only_host_starts"))
         await (await caller.node.place()).press(self.shown, without=self.without)
 
 
@@ -341,7 +338,7 @@ class AgreeToLobby(Request, frozen=True):
     async def handle(self, caller: Caller) -> None:
         stage = caller.node.stage.value
         if not isinstance(stage, Joining) or stage.lobby is None:
-            raise OperatorError("you are not waiting in a lobby")
+            raise OperatorError(Text("not_in_lobby"))
         await (await caller.node.place()).press(self.shown)
 
 

@@ -12,6 +12,7 @@ import msgspec
 
 from node.game.params import CHIPS_MAX
 from node.game.rules import BetKey, Bets, Board, GameRules, Refusal
+from node.texts import Wording
 
 
 class BettingArea(msgspec.Struct, frozen=True, kw_only=True):
@@ -36,7 +37,7 @@ class BettingArea(msgspec.Struct, frozen=True, kw_only=True):
     number: int
     pays: str
     rule: str
-    closed_reason: str
+    closed_reason: Wording
     min_bet: int
     max_bet: int
     step: int
@@ -68,7 +69,7 @@ class Combination(msgspec.Struct, frozen=True, kw_only=True):
     name: str
     title: str
     rule: str
-    closed_reason: str
+    closed_reason: Wording
     min_units: int
     max_units: int
     parts: tuple[CombinationPart, ...]

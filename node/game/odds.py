@@ -20,6 +20,7 @@ from node.game.params import BASIS
 from node.game.parsing import tokenize
 from node.game.rules import Bet, BetKey, Board, CatalogEntry, GameRules, Refusal
 from node.game.settlement import rake_of
+from node.texts import as_clause
 
 EDGE_MAX = Fraction(1, 4)
 """The highest house edge that a new table may have on any bet."""
@@ -288,7 +289,7 @@ class _ChainBuilder:
         The first one may apply only before the game's first roll.
         """
         refusals = list(self._refusals[key].values())
-        return self._rules.describe(refusals[min(1, len(refusals) - 1)])
+        return as_clause(self._rules.describe(refusals[min(1, len(refusals) - 1)]))
 
     def _after_roll(self, state: _State, outcome: int) -> _State:
         """Return the state after an outcome, with any newly allowed wagers placed."""
@@ -336,7 +337,7 @@ class _ChainBuilder:
             for amount in range(1, AMOUNTS_TRIED)
         ):
             board_note = "".join(f" ({text})" for text in self._rules.board_labels(board)[:1])
-            self.amount_error = self._rules.describe(refusal) + board_note
+            self.amount_error = as_clause(self._rules.describe(refusal)) + board_note
         return False
 
     def _can_place_later(self, board: Board, pending: tuple[Wager, ...]) -> bool:

@@ -23,6 +23,7 @@ from node.game.rules import (
     RefusalCode,
     Settlement,
 )
+from node.texts import Text, Wording
 
 
 class PayLine(NamedTuple):
@@ -58,20 +59,20 @@ class Outcomes(NamedTuple):
 class OneRollRefusal(RefusalCode):
     """Refusal codes of one-roll games."""
 
-    NO_SUCH_BET = 100, "{game} has no bet {0}/{1}"
-    NOT_POSITIVE = 101, "{2} chips on {bet}: the minimum is 1"
-    UNDER_LIMIT = 102, "{2} chips on {bet}: the minimum is {3}"
-    OVER_LIMIT = 103, "{2} chips on {bet}: the maximum is {3}"
-    NOT_EXACT = 104, "{2} chips on {bet} will not pay in whole chips: bet a multiple of {3}"
-    NO_BET = 105, "there is no bet on {bet}"
-    EXCEEDS_STAKE = 106, "cannot take {2} chips off {bet}: the bet is only {3}"
-    NOT_CALLABLE = 107, "{bet} cannot be called on or off: the next roll decides it"
+    NO_SUCH_BET = 100, Text("bet_no_such_bet"), "kind", "number"
+    NOT_POSITIVE = 101, Text("bet_not_positive"), "count"
+    UNDER_LIMIT = 102, Text("bet_under_limit"), "count", "limit"
+    OVER_LIMIT = 103, Text("bet_over_limit"), "count", "limit"
+    NOT_EXACT = 104, Text("bet_not_a_multiple"), "count", "unit"
+    NO_BET = 105, Text("bet_no_bet")
+    EXCEEDS_STAKE = 106, Text("bet_exceeds_stake"), "count", "stake"
+    NOT_CALLABLE = 107, Text("bet_lasts_one_roll")
 
 
 class OneRollRules:
     """`GameRules` for a game defined by tables of outcomes and payouts."""
 
-    shooter_requirement = "a bet"
+    shooter_requirement: Wording = Text("shooter_bet_any")
 
     def __init__(
         self,
@@ -224,12 +225,13 @@ class OneRollRules:
         """Return the unchanged board and True, because every roll ends the shooter's hand."""
         return board, True
 
-    def describe(self, refusal: Refusal) -> str:
+    def describe(self, refusal: Refusal) -> Wording:
         """Return the player-facing message for a `OneRollRefusal`."""
-        line = self._lines.get(BetKey(*refusal.values[:2]))
-        name = "" if line is None else line.name
-        message = OneRollRefusal(refusal.code).message
-        return message.format(*refusal.values, bet=name, game=self.name)
+        code, (kind, number, *details) = OneRollRefusal(refusal.code), refusal.values
+        if code == OneRollRefusal.NO_SUCH_BET:
+            return code.text(kind, number, game=self.name)
+        line = self._lines.get(BetKey(kind, number))
+        return code.text(*details, bet="" if line is None else line.name)
 
     @property
     def bet_keys(self) -> AbstractSet[BetKey]:

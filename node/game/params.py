@@ -12,6 +12,7 @@ import msgspec
 
 from consensus.encoding import Record, decode_as, encode
 from node.game.options import NO_YES, Bit, RuleHelp
+from node.texts import Text, Wording
 
 CHIPS_MAX = 2**53 - 1
 """The most chips a table can have in total: the largest safe integer in JavaScript."""
@@ -196,10 +197,10 @@ class GameParams(Record, frozen=True):
     """Whether the table starts as a hall. Its validators can also make it one (PROTOCOL 13.5)."""
 
 
-def dice_text(params: GameParams) -> str:
+def dice_text(params: GameParams) -> Wording:
     """Return the phrase that warns of a table with several sets of dice, or "" if it has one."""
     sets = params.max_sessions
-    return f"Up to {sets:,} sets of dice: players can roll on their own" if sets > 1 else ""
+    return Text("terms_sets_of_dice", {"count": sets}) if sets > 1 else ""
 
 
 def encode_params(params: GameParams) -> bytes:

@@ -9,6 +9,7 @@ from typing import Final, Literal, final
 
 from consensus.encoding import Bytes32, Record
 from node.game.rules import GameRules, Refusal, RefusalCode
+from node.texts import Text, Wording, as_clause
 
 GAME_CODES = 100
 """The first game-specific receipt code."""
@@ -22,124 +23,70 @@ class ReceiptCode(RefusalCode):
     Codes are on the wire; never reuse one.
     """
 
-    DONE = 0, "done"
-    NOT_A_MEMBER = 1, "player {} is not a member of this table: ask for an invite"
-    UNKNOWN_OPERATION = (
-        2,
-        "this version does not support that operation: update the node that sent it",
-    )
-    BLOCK_FULL = 3, "the block is full: try again"
-    TOO_MANY_OPERATIONS = (
-        4,
-        "the limit is {} operations per player in one block: send the rest again",
-    )
-    NO_GAME = 5, "this table has no game type {}: choose one that it offers"
-    TOO_MANY_SESSIONS = 6, "the table's rules limit the sets of dice to {}: join an open session"
-    TOO_MANY_OWN_SESSIONS = 7, "you are at the limit of {} open sessions: finish one first"
-    NO_SESSION = 8, "session {} has ended or was never opened: sit to join or open one"
-    ALREADY_SEATED = 9, "you already have a seat: place a bet, or leave first"
-    NOT_SEATED = 10, "you have no seat: sit down first"
-    NO_MORE_BETS = 11, "no more bets: the dice are out, so wait for the roll"
-    INVALID_AMOUNT = 12, "{} is not a valid amount: bet 1 to {} chips"
-    NOT_ENOUGH_CHIPS = 13, "you need {} chips but have only {}: bet less"
-    BANK_CANNOT_COVER = (
-        14,
-        "the bank needs {} more chips to cover this bet but has only {} available: bet less, or "
-        "wait for other bets to be decided",
-    )
-    TOO_MANY_BETS = 15, "you can have at most {} bets up at once: take one down first"
-    NO_BET = 16, "you don't have that bet up: check your bets"
-    EXCEEDS_STAKE = 17, "you can't take down {0} chips from that bet: choose 1 to {1}"
-    INVALID_CALL = 18, "{} is not a valid call: use 1 (on), 2 (off) or 0 (table default)"
-    NOT_SHOOTER = 19, "player {} is the shooter: wait for your turn"
-    SHOOTER_NEEDS_BET = 20, "you can't roll yet: the shooter needs {needs} first"
-    TOO_EARLY = 21, "the other players have {wait} left to bet: roll after that"
-    NO_DICE = 22, "the dice are not ready yet: roll again in a moment"
-    NO_BETS_PLACED = 23, "there are no bets on the table: place a bet to roll"
-    ROLL_CALLED = 24, "the roll has already been called: wait for the dice"
-    OWN_ROLL = 25, "you have called the roll, so you can't change your bets: wait for the dice"
-    CANNOT_PASS_DICE = 26, "you can't pass the dice now: roll, or leave your seat"
-    NO_OTHER_SHOOTER = 27, "no other player can take the dice: roll, or wait for someone to join"
-    NOT_DUE = 28, "no timer has expired in this session: the next one expires in {wait}"
-    NOT_EMPTY = 29, "the session is in use: it has {} occupied seats and {} chips in bets"
-    NOT_IDLE = 30, "only the player who opened this session can end it now; anyone can in {wait}"
-    NO_TIMER = 34, "no timer is running: timers run only while there are bets"
-    EXCEEDS_BANK_SHARE = (
-        37,
-        "your bets would tie up {} chips of the bank, and your share is {}: bet less, or wait for "
-        "some of them to be decided",
-    )
-    PAUSED = 45, "the table is paused: wait until it is resumed"
-    NOT_PAUSED = 46, "the table is not paused: keep playing"
-    PAUSE_USED = (
-        47,
-        "you have already paused before this roll: wait for the roll, or pause on another computer",
-    )
-    PAUSE_NEEDS_VOTE = 48, "only computers that vote can pause or resume: ask at one of them"
-    NO_REBUYS_LEFT = (
-        50,
-        "you have no rebuys left, as this table allows {}: start a new game for more chips",
-    )
-    REBUY_NOT_NEEDED = (
-        51,
-        "you have {} chips, counting your bets: rebuy when you have fewer than {}",
-    )
-    TOO_MANY_CHIPS = 52, "the table has reached its limit of {} chips: start a new game"
-    STACK_TOO_LARGE = (
-        54,
-        "an opening stack of {} chips is over the limit of {}: admit the player with fewer",
-    )
-    TOO_LATE = 57, "too late for that roll: check the table, and try again"
-    CHEATED = (
-        60,
-        "this seat signed twice or cheated, so it can no longer vote; it can still play",
-    )
-    KEYS_FOR_WRONG_EPOCH = (
-        62,
-        "these keys are for epoch {}, but the next epoch is {}: send keys for that epoch",
-    )
-    KEYS_IN_USE = 63, "these keys are invalid or already in use at this table: generate new ones"
-    NOT_A_VALIDATOR = 64, "only computers that vote can decide that: ask at one of them"
-    TABLE_FULL = 65, "the table is full, with {} seats used: ask the host for another table"
-    DUPLICATE_MEMBER = (
-        66,
-        "a member of this table already uses this name or a similar one, or you have already "
-        "joined: if you are new here, choose another name",
-    )
-    APPROVED_ALREADY = 67, "you have already approved this player: more approvals are needed"
-    CLOSED_TABLE = 69, "this table is closed to new players: start a new table"
-    JOIN_INVALID = 70, "the join request is not valid for this table: ask to join again"
-    REMOVED = 71, "the other players have removed this seat: play at another table"
-    VALIDATORS_CHANGING = 72, "the table is changing which computers vote: roll again in a moment"
-    GUEST = 74, "guests can't vote or manage the table: join with your own node to do that"
-    VOTE_REQUESTED_TOO_OFTEN = (
-        75,
-        "voting has been switched on too often at this table: keep playing, and ask again in {} "
-        "minutes",
-    )
-    LOCKED = 76, "this table is locked: ask a player with a computer to unlock it"
-    NO_SUCH_PLAYER = 77, "player {} is not at this table: check the list of players"
-    VOTE_IS_NEEDED = (
-        78,
-        "with fewer than four voting computers, no vote can remove one of them: continue at a new "
-        "table without that player",
-    )
-    DICE_ARE_OUT = (
-        80,
-        "that player is waiting for the dice: try again after the roll, or pause the table first",
-    )
-    NOT_A_GUEST = (
-        81,
-        "only a guest's seat can be restored, and only for a guest: join as a new player",
-    )
-    PARTY_FULL = 85, "this table seats {} phones: ask the players with computers to let more in"
-    OTHER_DEVICE = (
-        92,
-        "another device is playing with your key and already used action number {}, so your "
-        "request was dropped: try again, and use only one device",
-    )
+    DONE = 0, Text("receipt_done")
+    NOT_A_MEMBER = 1, Text("receipt_not_a_member"), "player"
+    UNKNOWN_OPERATION = 2, Text("receipt_unknown_operation")
+    BLOCK_FULL = 3, Text("receipt_block_full")
+    TOO_MANY_OPERATIONS = 4, Text("receipt_too_many_operations"), "count"
+    NO_GAME = 5, Text("receipt_no_game"), "game"
+    TOO_MANY_SESSIONS = 6, Text("receipt_too_many_sessions"), "limit"
+    TOO_MANY_OWN_SESSIONS = 7, Text("receipt_too_many_own_sessions"), "count"
+    NO_SESSION = 8, Text("receipt_no_session"), "session"
+    ALREADY_SEATED = 9, Text("receipt_already_seated")
+    NOT_SEATED = 10, Text("receipt_not_seated")
+    NO_MORE_BETS = 11, Text("receipt_no_more_bets")
+    INVALID_AMOUNT = 12, Text("receipt_invalid_amount"), "amount", "count"
+    NOT_ENOUGH_CHIPS = 13, Text("receipt_not_enough_chips"), "count", "stack"
+    BANK_CANNOT_COVER = 14, Text("receipt_bank_cannot_cover"), "count", "available"
+    TOO_MANY_BETS = 15, Text("receipt_too_many_bets"), "count"
+    NO_BET = 16, Text("receipt_no_bet")
+    EXCEEDS_STAKE = 17, Text("receipt_exceeds_stake"), "count", "stake"
+    INVALID_CALL = 18, Text("receipt_invalid_call"), "call"
+    NOT_SHOOTER = 19, Text("receipt_not_shooter"), "player"
+    SHOOTER_NEEDS_BET = 20, Text("receipt_shooter_needs_bet")
+    TOO_EARLY = 21, Text("receipt_too_early")
+    NO_DICE = 22, Text("receipt_no_dice")
+    NO_BETS_PLACED = 23, Text("receipt_no_bets_placed")
+    ROLL_CALLED = 24, Text("receipt_roll_called")
+    OWN_ROLL = 25, Text("receipt_own_roll")
+    CANNOT_PASS_DICE = 26, Text("receipt_cannot_pass_dice")
+    NO_OTHER_SHOOTER = 27, Text("receipt_no_other_shooter")
+    NOT_DUE = 28, Text("receipt_not_due")
+    NOT_EMPTY = 29, Text("receipt_not_empty"), "count", "chips"
+    NOT_IDLE = 30, Text("receipt_not_idle")
+    NO_TIMER = 34, Text("receipt_no_timer")
+    EXCEEDS_BANK_SHARE = 37, Text("receipt_exceeds_bank_share"), "count", "share"
+    PAUSED = 45, Text("receipt_paused")
+    NOT_PAUSED = 46, Text("receipt_not_paused")
+    PAUSE_USED = 47, Text("receipt_pause_used")
+    PAUSE_NEEDS_VOTE = 48, Text("receipt_pause_needs_vote")
+    NO_REBUYS_LEFT = 50, Text("receipt_no_rebuys_left"), "limit"
+    REBUY_NOT_NEEDED = 51, Text("receipt_rebuy_not_needed"), "count", "limit"
+    TOO_MANY_CHIPS = 52, Text("receipt_too_many_chips"), "count"
+    STACK_TOO_LARGE = 54, Text("receipt_stack_too_large"), "count", "limit"
+    TOO_LATE = 57, Text("receipt_too_late")
+    CHEATED = 60, Text("receipt_cheated")
+    KEYS_FOR_WRONG_EPOCH = 62, Text("receipt_keys_for_wrong_epoch"), "epoch", "next"
+    KEYS_IN_USE = 63, Text("receipt_keys_in_use")
+    NOT_A_VALIDATOR = 64, Text("receipt_not_a_validator")
+    TABLE_FULL = 65, Text("receipt_table_full"), "count"
+    DUPLICATE_MEMBER = 66, Text("receipt_duplicate_member")
+    APPROVED_ALREADY = 67, Text("receipt_approved_already")
+    CLOSED_TABLE = 69, Text("receipt_closed_table")
+    JOIN_INVALID = 70, Text("receipt_join_invalid")
+    REMOVED = 71, Text("receipt_removed")
+    VALIDATORS_CHANGING = 72, Text("receipt_validators_changing")
+    GUEST = 74, Text("receipt_guest")
+    VOTE_REQUESTED_TOO_OFTEN = 75, Text("receipt_vote_requested_too_often"), "count"
+    LOCKED = 76, Text("receipt_locked")
+    NO_SUCH_PLAYER = 77, Text("receipt_no_such_player"), "player"
+    VOTE_IS_NEEDED = 78, Text("receipt_vote_is_needed")
+    DICE_ARE_OUT = 80, Text("receipt_dice_are_out")
+    NOT_A_GUEST = 81, Text("receipt_not_a_guest")
+    PARTY_FULL = 85, Text("receipt_party_full"), "count"
+    OTHER_DEVICE = 92, Text("receipt_other_device"), "number"
     """This code and all higher ones in this enum are produced locally, and are never in a block."""
-    GAME_OVER = 93, "the game is over: continue, or start a new game"
+    GAME_OVER = 93, Text("receipt_game_over")
 
 
 @final
@@ -247,6 +194,11 @@ DONE = Receipt(ReceiptCode.DONE)
 
 
 def describe(receipt: Receipt, rules: GameRules | None = None) -> str:
+    """Return `receipt_text` as an English clause."""
+    return as_clause(receipt_text(receipt, rules))
+
+
+def receipt_text(receipt: Receipt, rules: GameRules | None = None) -> Wording:
     """Return the player-facing message for a receipt: why it was refused, and what to do.
 
     Args:
@@ -258,7 +210,12 @@ def describe(receipt: Receipt, rules: GameRules | None = None) -> str:
         if rules is not None:
             return rules.describe(Refusal(receipt.code, receipt.values))
         return f"refused by the rules of the game (code {receipt.code})"
-    needs = "a qualifying bet" if rules is None else rules.shooter_requirement
-    seconds = -(-sum(receipt.values) // 1000)  # The only value of a wait is in milliseconds.
-    wait = "1 second" if seconds == 1 else f"{seconds:,} seconds"
-    return ReceiptCode(receipt.code).message.format(*receipt.values, needs=needs, wait=wait)
+    match code := ReceiptCode(receipt.code):
+        case ReceiptCode.SHOOTER_NEEDS_BET:
+            bet = Text("shooter_bet_qualifying") if rules is None else rules.shooter_requirement
+            return code.text(bet=bet)
+        case ReceiptCode.TOO_EARLY | ReceiptCode.NOT_DUE | ReceiptCode.NOT_IDLE:
+            wait_ms = sum(receipt.values)
+            return code.text(count=-(-wait_ms // 1000))
+        case _:
+            return code.text(*receipt.values)

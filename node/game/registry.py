@@ -25,13 +25,14 @@ from node.game.params import CHIPS_MAX, PLAYERS_MAX, GameParams, decode_params
 from node.game.rules import Board, GameRules
 from node.game.sicbo.params import SicboParams
 from node.game.sicbo.rules import GAME_NAME as SICBO_NAME, load_rules as load_sicbo
+from node.texts import Text, Wording
 
 GameFactory: TypeAlias = Callable[[bytes], GameRules | str]
 """Builds rules from encoded options (empty for the defaults), or returns an error message."""
-OnProgress: TypeAlias = Callable[[str], None]
+OnProgress: TypeAlias = Callable[[Wording], None]
 """A callback that shows the player what they are waiting for. An empty string clears the text."""
 
-CHECKING_EDGES = "Checking the house edge of every bet…"
+CHECKING_EDGES = Text("progress_edges")
 
 CRAPS = 1
 SICBO = 2
@@ -52,29 +53,18 @@ class Preset(msgspec.Struct, frozen=True):
     """A game with a set of rules. `rules` has the values that differ from the default."""
 
     id: str
-    label: str
-    summary: str
     game: str
     rules: Mapping[str, str]
 
 
 PRESETS = (
-    Preset(
-        "match", "Match", "Five hands, rising stakes, about seven minutes", CRAPS_NAME,
-        {"hands": "5", "odds": "1x", "closed": "advanced"},
-    ),
-    Preset("casino", "Casino", "The standard casino game", CRAPS_NAME, {"closed": "unusual"}),
-    Preset(
-        "friendly", "Friendly", "10x odds, Field pays triple on 12", CRAPS_NAME,
-        {"odds": "10x", "field_12": "3", "closed": "unusual"},
-    ),
-    Preset(
-        "crapless", "Crapless", "2, 3, 11 and 12 are points too", CRAPS_NAME,
-        {"crapless": "1", "closed": "unusual"},
-    ),
-    Preset("sicbo", "Sic bo", "Three dice, one roll per bet", SICBO_NAME, {}),
-)  # fmt: skip
-"""The choices in the app's New table form."""
+    Preset("match", CRAPS_NAME, {"hands": "5", "odds": "1x", "closed": "advanced"}),
+    Preset("casino", CRAPS_NAME, {"closed": "unusual"}),
+    Preset("friendly", CRAPS_NAME, {"odds": "10x", "field_12": "3", "closed": "unusual"}),
+    Preset("crapless", CRAPS_NAME, {"crapless": "1", "closed": "unusual"}),
+    Preset("sicbo", SICBO_NAME, {}),
+)
+"""The choices in the app's New table form. The page's catalog has their words, by id."""
 
 
 def variant_of(rules: GameRules) -> str:
@@ -83,13 +73,14 @@ def variant_of(rules: GameRules) -> str:
     return "crapless" if isinstance(options, CrapsParams) and options.crapless else rules.name
 
 
-def game_title(rules: GameRules) -> str:
-    """Return a game's name for players, such as `Craps · 3-4-5x odds`."""
-    options = rules.options
-    if isinstance(options, CrapsParams):
-        odds = CRAPS_FORMATS["odds"].show(options.odds)
-        return f"{variant_of(rules).capitalize()} · {odds} odds"
-    return next(preset.label for preset in PRESETS if preset.game == rules.name)
+def game_title(rules: GameRules) -> Wording:
+    """Return the name of a game or of its variant, in English if the catalog has none."""
+    titles = {
+        CRAPS_NAME: Text("terms_craps"),
+        "crapless": Text("terms_crapless"),
+        SICBO_NAME: Text("terms_sicbo"),
+    }
+    return titles.get(variant_of(rules), rules.name)
 
 
 def is_point_made(board: Board, dice: Sequence[int]) -> bool:

@@ -21,8 +21,11 @@ from enum import IntEnum
 from functools import lru_cache
 from typing import NamedTuple, Protocol, Self, TypeAlias, final
 
+from msgspec.structs import replace
+
 from consensus.encoding import Record, digest
 from node.game.packed_vector import pack
+from node.texts import Text, TextValue, Wording
 
 Board: TypeAlias = tuple[int, ...]
 """A game's public state between rolls: small integers, stored in the session's Merkle leaf."""
@@ -112,17 +115,24 @@ class Odds(NamedTuple):
 class RefusalCode(IntEnum):
     """Base class of the enums that list the reasons to refuse an operation.
 
-    Each member is declared as `NAME = code, message`, with its wire code and its text for players.
+    Each member is declared as `NAME = code, message, *value_names`: its wire code, its `Text`
+    without values, and the placeholders that the refusal's values fill, in order.
     """
 
-    message: str
-    """The text for players, with a placeholder for each value of the refusal."""
+    _message: Text
+    _value_names: tuple[str, ...]
 
-    def __new__(cls, code: int, message: str = "") -> Self:
+    def __new__(cls, code: int, message: Text | None = None, *value_names: str) -> Self:
         """Create a member whose value is `code`."""
+        assert message is not None, "only a lookup by code omits it"
         member: Self = int.__new__(cls, code)
-        member._value_, member.message = code, message
+        member._value_, member._message, member._value_names = code, message, value_names
         return member
+
+    def text(self, *values: int, **others: TextValue) -> Text:
+        """Return the message with a refusal's `values`, and `others` for further placeholders."""
+        named = dict(zip(self._value_names, values, strict=False))
+        return replace(self._message, values={**named, **others})
 
 
 @final
@@ -223,7 +233,7 @@ class GameRules(Hashable, Protocol):
         ...
 
     @property
-    def shooter_requirement(self) -> str:
+    def shooter_requirement(self) -> Wording:
         """The bet a player needs in order to roll, as a phrase for messages, such as `a bet`."""
         ...
 
@@ -348,7 +358,7 @@ class GameRules(Hashable, Protocol):
         """Return the board after the outcome, and True if the shooter's hand ended (R4)."""
         ...
 
-    def describe(self, refusal: Refusal) -> str:
+    def describe(self, refusal: Refusal) -> Wording:
         """Return the player-facing message for one of this game's refusal codes."""
         ...
 

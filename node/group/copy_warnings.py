@@ -7,9 +7,9 @@ from node.group.desk import (
 )
 from node.group.notices import Notices
 from node.group.peers import Peers
+from node.texts import Text
 
-COPY_ADVICE = "because a BitCraps folder was copied: one of the two must start as a new player."
-COPY_FOUND = f"Another computer is playing as you, {COPY_ADVICE}"
+COPY_FOUND = Text("copy_found")
 
 
 class CopyWarnings:
@@ -18,8 +18,8 @@ class CopyWarnings:
     def __init__(self, peers: Peers, desk: Desk, notices: Notices) -> None:
         """The warnings are published to `notices`."""
         self._peers, self._desk, self._notices = peers, desk, notices
-        self._reports: dict[bytes, str] = {}  # By the peer that sees a copy of this node.
-        self._copied: dict[bytes, str] = {}  # By the peer that this node sees twice.
+        self._reports: dict[bytes, Text] = {}  # By the peer that sees a copy of this node.
+        self._copied: dict[bytes, Text] = {}  # By the peer that this node sees twice.
 
     def update(
         self,
@@ -45,12 +45,11 @@ class CopyWarnings:
             name = known_name(identity) or presence.sender.member.nickname
             is_trusted = known_name(identity) or identity == inviter
             if presence.sees_copy and is_trusted:
-                report = f"{name}'s computer sees two computers playing as you, {COPY_ADVICE}"
-                self._reports[identity] = report
+                self._reports[identity] = Text("copy_reported", {"name": name})
             else:
                 self._reports.pop(identity, None)
             if identity in copied and (identity in invited or known_name(identity)):
-                text = f"Two computers are playing as {name}, {COPY_ADVICE}"
+                text = Text("copy_of_peer", {"name": name})
                 self._copied.setdefault(identity, text)
         self._notices.warn_about("copied peer", next(iter(self._copied.values()), ""))
         report = next(iter(self._reports.values()), "")

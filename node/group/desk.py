@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from consensus.crypto.signing import key_id, parse_envelope, verify
 from consensus.encoding import DecodeError, decode_as, digest
 from node.game.params import GUESTS_MAX, OPENING_STACK_MAX, GameParams, JoinRule
-from node.game.receipts import Receipt, ReceiptCode, describe
+from node.game.receipts import Receipt, ReceiptCode, describe, receipt_text
 from node.group.addresses import Addresses
 from node.group.presence import DECLINED_MAX, FORWARDED_MAX, Answer, Presence, SignedRequest
 from node.group.request_queue import DeskRequest, Pool, RequestQueue, Standing, Waiting
@@ -36,6 +36,7 @@ from node.replica.membership import (
     verify_join_request,
 )
 from node.replica.names import TABLE_MARK, name_key, table_nickname, with_suffix
+from node.texts import Text, Wording
 from node.views.lobby import AddressView, JoinRequestView
 
 DECLINES_PER_SOURCE = 3
@@ -137,12 +138,12 @@ class Venue(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Held(msgspec.Struct, frozen=True):
-    """The answer to a phone that has to wait for a seat, with the reason as a sentence or "".
+    """The answer to a phone that has to wait for a seat, with the reason or "".
 
     Its request is not queued, so any number of phones can wait. The guest server repeats it.
     """
 
-    reason: str = ""
+    reason: Wording = ""
 
 
 class Desk:
@@ -227,8 +228,8 @@ class Desk:
 
     def receive(
         self, venue: Venue, signed: SignedRequest, source: str, now_ms: int, lifetime_ms: int
-    ) -> Answer | Held | None:
-        """Queue or renew a join request from the address `source`, and return the answer.
+    ) -> Answer | Held | Wording | None:
+        """Queue or renew a join request from the address `source`. Return the answer or refusal.
 
         Returns None if the applicant is already a member. The request expires after `lifetime_ms`
         unless it is renewed. In a lobby, an invited phone may sleep until the game starts, so its
@@ -237,7 +238,7 @@ class Desk:
         """
         request = self.read(venue, signed)
         if isinstance(request, str):
-            return Answer(refusal=request)
+            return request
         identity, membership = request.applicant.identity, venue.membership
         slot = membership.slot_of(key_id(identity))
         if slot is not None and not membership.is_removed(slot):
@@ -251,7 +252,7 @@ class Desk:
         obstacle = self._refusal(venue, new) or self._hold(venue, new)
         if obstacle := obstacle or self._enqueue(venue, new, now_ms):
             self.withdraw(identity)
-            return obstacle if isinstance(obstacle, Held) else Answer(refusal=obstacle)
+            return obstacle
         approvals = (
             sum(map(membership.may_approve, proposal.approvers))
             for proposal in membership.join_requests
@@ -285,10 +286,7 @@ class Desk:
         host, membership = _own_name(venue).removesuffix(TABLE_MARK), venue.membership
         if self._exceeds_address(venue, new):
             self._held_until_ms[new.source] = new.expires_ms
-            return Held(
-                f"Many phones have joined from your address, so {host} has been asked "
-                "to let more in."
-            )
+            return Held(Text("held_for_address", {"host": host}))
         if new.pool != Pool.ARRIVALS or membership.is_hall:
             return None
         old = self._queue.get(new.identity)
@@ -298,16 +296,13 @@ class Desk:
         queued = len(self._queue.pool(Pool.ARRIVALS))
         if (queued if venue.seats else membership.guest_count) >= PARTY_GUESTS_MAX:
             self._hall_wanted_until_ms = new.expires_ms
-            hope = f"{host} has been asked to let more in"
             if self.declines_hall:
-                hope = f"{host} would have to free one"
-            return Held(f"All {PARTY_GUESTS_MAX} seats for phones are taken, so {hope}.")
+                return Held(Text("held_until_seat_free", {"count": PARTY_GUESTS_MAX, "host": host}))
+            return Held(Text("held_for_hall", {"count": PARTY_GUESTS_MAX, "host": host}))
         if is_queued or not self._awaited or new.identity in self._awaited:
             return None
         is_kept = membership.guest_count + queued + len(self._awaited) >= PARTY_GUESTS_MAX
-        return (
-            Held("The free seats are kept for a moment for returning players.") if is_kept else None
-        )
+        return Held(Text("held_for_returning")) if is_kept else None
 
     def _exceeds_address(self, venue: Venue, new: Waiting) -> bool:
         """Return True for a new key that wants a seat which its address does not have."""
@@ -318,7 +313,7 @@ class Desk:
         is_new = not has_played and phone.identity not in self.addresses
         return is_new and self.addresses.is_full(new.source)
 
-    def _enqueue(self, venue: Venue, new: Waiting, now_ms: int) -> str:
+    def _enqueue(self, venue: Venue, new: Waiting, now_ms: int) -> Wording:
         """Give a request its place in the queue, if there is one. Return a refusal, or ""."""
         request, applicant = new.request, new.request.applicant
         if self._make_room(venue, new, now_ms):
@@ -332,7 +327,7 @@ class Desk:
         self.withdraw(new.identity)
         if applicant.guest:
             is_full = new.pool == Pool.ARRIVALS and venue.seats
-            return describe(Receipt(ReceiptCode.TABLE_FULL, (GUESTS_MAX,))) if is_full else ""
+            return receipt_text(Receipt(ReceiptCode.TABLE_FULL, (GUESTS_MAX,))) if is_full else ""
         advice = ", or ask for the link" if new.pool == Pool.UNINVITED_COMPUTERS else ""
         return f"{WAITING_MAX[new.pool]} others are already waiting to join: try again soon{advice}"
 
@@ -411,23 +406,23 @@ class Desk:
         is_phone = bool(waiting.request.applicant.guest)
         return is_phone and (is_blocked or self.addresses.is_blocked(waiting.identity))
 
-    def _refusal(self, venue: Venue, new: Waiting) -> str:
+    def _refusal(self, venue: Venue, new: Waiting) -> Wording:
         """Return why a join request is refused instead of awaiting a decision, or ""."""
         applicant, host = new.request.applicant, _own_name(venue)
         if self._is_blocked(new):
-            return f"{host} has removed all phones of your address: ask them to let you back in"
+            return Text("join_address_removed", {"host": host})
         if refusal := _table_refusal(venue, applicant) or self._declined_text(venue, applicant):
             return refusal
         is_uninvited = new.request.standing(venue.roster) == Standing.UNINVITED
         if is_uninvited and self._declines_by_source[new.source] >= DECLINES_PER_SOURCE:
-            return f"{host} declined your request: ask for the table's link"
+            return Text("join_declined_needs_link", {"host": host})
         if self._exceeds_address(venue, new) and self.addresses.state_of(new.source) == "declined":
-            return f"{host} lets no more phones join from your address: ask them why"
+            return Text("join_address_full", {"host": host})
         if new.pool == Pool.ARRIVALS and self.request_by(new.identity) == new.request:
             return ""  # It keeps the name that it has.
         return self._conflict(venue, new.request)
 
-    def _conflict(self, venue: Venue, request: DeskRequest) -> str:
+    def _conflict(self, venue: Venue, request: DeskRequest) -> Wording:
         """Return a refusal if other requests hold the name or the last seats, otherwise ""."""
         roster, applicant, name = venue.roster, request.applicant, request.applicant.nickname
         is_uninvited = request.standing(roster) == Standing.UNINVITED
@@ -446,15 +441,15 @@ class Desk:
 
         if rivals(self._queue.named(name)):
             if applicant.replaces or request.claims_place:
-                return f"someone else is asking for {name}'s seat: tell the table that it isn't you"
-            return f"another player is named {name}: choose another name"
+                return Text("join_seat_contested", {"name": name})
+            return Text("join_name_in_use", {"name": name})
         if applicant.guest or not venue.seats:
             return ""
         pools = map(self._queue.pool, (Pool.KNOWN_COMPUTERS, Pool.INVITED_COMPUTERS))
         is_full = 1 + len(rivals(itertools.chain(*pools))) >= venue.seats
-        return f"the table is full: it has {venue.seats} seats" if is_full else ""
+        return Text("join_lobby_full", {"count": venue.seats}) if is_full else ""
 
-    def _declined_text(self, venue: Venue, applicant: Member) -> str:
+    def _declined_text(self, venue: Venue, applicant: Member) -> Wording:
         """Return the message for an applicant whose request has been declined, otherwise "".
 
         A join request counts as declined if the local player has declined it, or if so many
@@ -474,7 +469,7 @@ class Desk:
             names = [_own_name(venue)]
         elif len(validators) - len(names) >= venue.approvals_needed(applicant):
             return ""
-        return f"{names[0]} declined your request: ask them before you try again"
+        return Text("join_declined", {"name": names[0]})
 
     def _make_room(self, venue: Venue, new: Waiting, now_ms: int) -> bool:
         """Make room in the queue of join requests for `new`. Return False if there is none.
@@ -702,6 +697,8 @@ class Desk:
         applicant, membership = request.applicant, venue.membership
         standing = request.standing(venue.roster)
         note = stranger_note(Entry.of(applicant), venue.roster, venue.closing_stacks)
+        if request.claims_place:
+            note = Text("applicant_other_browser", {"name": applicant.nickname})
         return JoinRequestView(
             id=request.id,
             key=applicant.identity.hex(),
@@ -713,11 +710,11 @@ class Desk:
             approved=venue.me in request.approvers or self._is_approved(venue, request),
             uninvited=standing == Standing.UNINVITED and not request.approvers,
             replaces=applicant.replaces,
-            note=f"{applicant.nickname} in another browser" if request.claims_place else note,
+            note=note,
         )
 
 
-def stranger_note(entry: Entry, roster: Roster, names: Collection[str]) -> str:
+def stranger_note(entry: Entry, roster: Roster, names: Collection[str]) -> Wording:
     """Return a warning if an applicant uses a known person's name with a new key, otherwise "".
 
     `entry` is the applicant. A person is known if they are in `roster`, as approved or removed, or
@@ -726,9 +723,9 @@ def stranger_note(entry: Entry, roster: Roster, names: Collection[str]) -> str:
     if roster.knows(entry):
         return ""
     if any(removed.has_name(entry.name) for removed in roster.removed):
-        return "removed earlier"
+        return Text("applicant_removed")
     is_taken = name_key(entry.name) in names or name_key(entry.name) in roster.names
-    return "on a new device" if is_taken else ""
+    return Text("applicant_new_device") if is_taken else ""
 
 
 def _is_arrival(roster: Roster, request: DeskRequest) -> bool:
@@ -746,7 +743,7 @@ def _own_name(venue: Venue) -> str:
     return "the host" if venue.me is None else venue.membership.members[venue.me].nickname
 
 
-def _table_refusal(venue: Venue, applicant: Member) -> str:
+def _table_refusal(venue: Venue, applicant: Member) -> Wording:
     """Return why an applicant cannot join even if the validators approve, otherwise "".
 
     If the table has ended, only an applicant who was removed from the group or barred from the
@@ -755,16 +752,18 @@ def _table_refusal(venue: Venue, applicant: Member) -> str:
     """
     membership = venue.membership
     if venue.roster.is_removed(applicant.identity):
-        return f"{_own_name(venue)} has removed you from this group: ask them to let you back in"
+        return Text("join_removed", {"host": _own_name(venue)})
     if key_id(applicant.identity) in venue.params.barred:
-        return describe(Receipt(ReceiptCode.REMOVED))
+        return receipt_text(Receipt(ReceiptCode.REMOVED))
     if membership.has_ended:
         return ""
     if venue.params.join_rule == JoinRule.CLOSED and (applicant.guest or not venue.seats):
-        return describe(Receipt(ReceiptCode.CLOSED_TABLE))
+        return receipt_text(Receipt(ReceiptCode.CLOSED_TABLE))
     lock = None if applicant.replaces else membership.admission_refusal()
     receipt = lock or membership.validate_applicant(applicant)
-    return "" if receipt is None or receipt.code == ReceiptCode.PARTY_FULL else describe(receipt)
+    return (
+        "" if receipt is None or receipt.code == ReceiptCode.PARTY_FULL else receipt_text(receipt)
+    )
 
 
 def _seat_named(venue: Venue, applicant: Member) -> tuple[int, ...]:

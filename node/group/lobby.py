@@ -46,8 +46,8 @@ from node.results.people import People
 from node.results.summary import PlayerResult
 from node.storage.keystore import Keys
 from node.storage.table_file import Table, is_accepted_by, sign_accept
+from node.texts import Text, TextValue
 from node.views.lobby import Agreement
-from node.views.wording import join_names
 
 GRACE_MS = 2_000
 """How long a node waits for a new table to start before it tells its player what is in the way.
@@ -433,7 +433,7 @@ class Lobby:
 
     def _differences(
         self, draft: Descriptor, params: GameParams, situation: Situation
-    ) -> list[str]:
+    ) -> list[Text]:
         """Return a sentence for each way in which `draft` differs from what the player agreed to.
 
         `draft` is the host's proposed table descriptor. It must have passed `_acceptable_params`,
@@ -443,7 +443,9 @@ class Lobby:
         shown = {computer.member: computer for computer in screen.computers}
         stacks = dict(screen.stacks)
         texts = [
-            f"{member.nickname} is left out." for member in shown if member not in draft.members
+            Text("note_left_out", {"name": member.nickname})
+            for member in shown
+            if member not in draft.members
         ]
         for slot, (member, stack) in enumerate(zip(draft.members, draft.stacks, strict=True)):
             name, votes = member.nickname, slot in draft.validators
@@ -451,22 +453,28 @@ class Lobby:
                 pass
             elif member not in shown:
                 if not self._may_add(member.identity, name, situation):
-                    texts.append(f"{name} plays too.")
+                    texts.append(Text("note_plays_too", {"name": name}))
             elif votes != shown[member].votes and not _all_must_vote(draft, shown.values()):
-                texts.append(f"{name}'s computer {'votes' if votes else 'does not vote'}.")
+                texts.append(
+                    Text("note_votes", {"name": name})
+                    if votes
+                    else Text("note_does_not_vote", {"name": name})
+                )
             if stack not in {stacks.get(member.identity), situation.expected_stack(terms, name)}:
-                texts.append(f"{name} starts with {stack:,}.")
+                texts.append(Text("note_stack", {"name": name, "stack": stack}))
         if params.rebuys_used not in {situation.rebuys if terms.continues else (), screen.rebuys}:
-            texts.append("The count of rebuys differs from yours.")
+            texts.append(Text("note_rebuys"))
         played, expected = params.length_played, situation.length_played if terms.continues else 0
         if played not in {expected, screen.length_played}:
             if params.hands:
-                texts.append(f"The match continues with hand {played + 1} of {params.hands}.")
+                texts.append(Text("note_hand", {"hand": played + 1, "hands": params.hands}))
             elif abs(played - expected) > MINUTES_APART_MAX:
-                texts.append(f"The game has {params.minutes - played} min left.")
+                texts.append(Text("note_minutes", {"count": params.minutes - played}))
         barred = _entries_among(situation.roster, params.barred)
         return texts + [
-            f"{entry.name} is barred." for entry in barred if entry not in screen.barred
+            Text("note_barred", {"name": entry.name})
+            for entry in barred
+            if entry not in screen.barred
         ]
 
     # What the player sees.
@@ -536,7 +544,7 @@ class Lobby:
             without=named(without),
         )
 
-    def _screen(self, situation: Situation, *, is_due: bool) -> tuple[Screen, list[str]]:
+    def _screen(self, situation: Situation, *, is_due: bool) -> tuple[Screen, list[Text]]:
         """Return the lobby screen to show, and sentences on what changed since the player agreed.
 
         The host may have drafted a table that differs from the one to which the player agreed. If
@@ -584,7 +592,7 @@ class Lobby:
         ]
         return tuple(entry for entry in dict.fromkeys(new) if entry.identity != self._identity)
 
-    def _disputes(self, screen: Screen, situation: Situation) -> dict[tuple[bytes, bytes], str]:
+    def _disputes(self, screen: Screen, situation: Situation) -> dict[tuple[bytes, bytes], Text]:
         """Return a sentence for each case in which one computer refuses to play with another.
 
         Only refusals by the computers on `screen` count. The keys are the identity keys of the
@@ -593,13 +601,18 @@ class Lobby:
         names = {computer.identity: computer.member.nickname for computer in screen.computers}
         disputes = {}
         for by, peer in situation.peers.items():
-            for key, name in (names | {self._identity: "you"}).items():
-                if by not in names:
-                    continue
+            if by not in names:
+                continue
+            for key, name in (names | {self._identity: ""}).items():
+                values: dict[str, TextValue] = {"by": names[by], "name": name}
                 if key_id(key) in peer.removed:
-                    disputes[by, key] = f"{names[by]} has removed {name}."
+                    disputes[by, key] = (
+                        Text("note_removed", values) if name else Text("note_removed_you", values)
+                    )
                 elif any(key in consent.left_out for consent in peer.consent):
-                    disputes[by, key] = f"{names[by]} wants to play without {name}."
+                    disputes[by, key] = (
+                        Text("note_without", values) if name else Text("note_without_you", values)
+                    )
         return disputes
 
     def _waiting_for(self, situation: Situation, *, is_late: bool, differs: bool) -> list[bytes]:
@@ -627,7 +640,7 @@ class Lobby:
         idle = (key for key in self._unsigned(self._draft, situation) if key in self._listed)
         return [key for key in idle if not (consents[key].draft or consents[key].accept)] or [host]
 
-    def _notes(self, screen: Screen, situation: Situation) -> list[str]:
+    def _notes(self, screen: Screen, situation: Situation) -> list[Text]:
         """Return the warnings to show before the player agrees to start the table on `screen`.
 
         The warnings point out unknown computers, a table at which only some computers vote, people
@@ -640,7 +653,7 @@ class Lobby:
             if computer.identity == self._identity or computer in shown or roster.knows(entry):
                 continue
             if note := stranger_note(entry, roster, situation.closing_stacks):
-                texts.append(f"Is this {entry.name}, {note}?")
+                texts.append(Text("note_is_this", {"name": entry.name, "note": note}))
             else:
                 strangers.append(entry.name)
         computers, namesakes = {Entry.of(c.member) for c in screen.computers}, list[str]()
@@ -648,22 +661,26 @@ class Lobby:
             if entry not in computers or roster.knows(entry):
                 (namesakes if self._people().has_name(entry.name) else strangers).append(entry.name)
         if namesakes:
-            names = join_names(sorted(namesakes))
-            texts.append(f"On a new device, which counts under that name in new games: {names}.")
+            names = tuple(sorted(namesakes))
+            texts.append(Text("note_new_devices", {"names": names}))
         if strangers:
             # At a table, these may be players of the game that has just ended.
-            label = "New to you" if situation.host else "Not yet approved by you"
-            texts.append(f"{label}: {join_names(sorted(strangers))}.")
+            names = tuple(sorted(strangers))
+            texts.append(
+                Text("note_strangers", {"names": names})
+                if situation.host
+                else Text("note_not_approved", {"names": names})
+            )
         voters = [computer.member.nickname for computer in screen.computers if computer.votes]
         if len(voters) == 1 < len(screen.computers):
-            texts.append(f"Only {voters[0]}'s computer votes, so {voters[0]} is the house.")
+            texts.append(Text("note_house", {"name": voters[0]}))
         elif 0 < len(voters) < len(screen.computers):
-            texts.append(f"Only {join_names(sorted(voters))} vote now. Any computer can later.")
+            texts.append(Text("note_voters", {"names": tuple(sorted(voters))}))
         others = {entry.name for entry in screen.barred} - {
             c.member.nickname for c in screen.computers
         }
         if others and not screen.shows_draft:
-            texts.append(f"Removed by another player: {join_names(sorted(others))}.")
+            texts.append(Text("note_removed_elsewhere", {"names": tuple(sorted(others))}))
         return texts + stack_notes(screen, situation)
 
 
@@ -818,7 +835,7 @@ def validate_terms(terms: Terms) -> str | None:
     return rules if isinstance(rules, str) else validate_params(params, 1)
 
 
-def stack_notes(screen: Screen, situation: Situation) -> list[str]:
+def stack_notes(screen: Screen, situation: Situation) -> list[Text]:
     """Return a warning if the lobby proposes other opening stacks than this node expects.
 
     The node computes the expected stacks from the buy-in or from its stored results of earlier
@@ -830,10 +847,15 @@ def stack_notes(screen: Screen, situation: Situation) -> list[str]:
     for member in (computer.member for computer in screen.computers):
         expected = situation.expected_stack(terms, member.nickname)
         if (stack := stacks.get(member.identity, expected)) != expected:
-            wrong.append(f"{member.nickname} {expected:,} instead of {stack:,}")
+            wrong.append(
+                Text(
+                    "note_expected_stack",
+                    {"name": member.nickname, "expected": expected, "stack": stack},
+                )
+            )
     if wrong and terms.keeps_stacks and not situation.closing_stacks:
-        return ["You have no results of this group, so you cannot check the stacks."]
-    return [f"By your own results, the stacks should be {', '.join(wrong)}."] if wrong else []
+        return [Text("note_stacks_unknown")]
+    return [Text("note_stacks_differ", {"stacks": tuple(wrong)})] if wrong else []
 
 
 def _sorted(computers: Iterable[Computer]) -> tuple[Computer, ...]:

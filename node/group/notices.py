@@ -4,12 +4,17 @@ from collections.abc import Hashable
 
 from node.errors import printable_line
 from node.runtime.events import EventDispatcher, Notice, WarningsChanged
+from node.texts import Text, Wording
 
 WARNINGS_MAX = 8
 """The most warnings from `Notices.warn` that are kept.
 
 The limit is needed because a remote host can cause a new warning with each lobby that it opens.
 """
+
+
+def _printable(text: Wording) -> Wording:
+    return printable_line(text) if isinstance(text, str) else text
 
 
 class Notices:
@@ -22,62 +27,62 @@ class Notices:
     def __init__(self, events: EventDispatcher) -> None:
         """Start with no warnings. Notices will be published to `events`."""
         self._events = events
-        self._told_last = ""
-        self._by_topic: dict[Hashable, str] = {}
+        self._told_last: Wording = ""
+        self._by_topic: dict[Hashable, Wording] = {}
 
     @property
-    def warnings(self) -> tuple[str, ...]:
+    def warnings(self) -> tuple[Wording, ...]:
         """The distinct warnings that still apply, oldest first."""
-        return tuple(dict.fromkeys(self._by_topic.values()))
+        return tuple({str(text): text for text in self._by_topic.values()}.values())
 
     @property
-    def copy_warning(self) -> str:
+    def copy_warning(self) -> Wording:
         """The warning that another computer has this player's keys, or "".
 
         Next to this warning, the app offers to start as a new player.
         """
         return self._by_topic.get("copy", "")
 
-    def tell(self, text: str) -> None:
+    def tell(self, text: Wording) -> None:
         """Publish a notice for terminals to print.
 
         The web page ignores the notice, because it already shows that information in other ways.
         """
-        self._events.publish(Notice(text))
+        self._events.publish(Notice(str(text)))
 
-    def tell_once(self, text: str) -> None:
+    def tell_once(self, text: Wording) -> None:
         """Publish a notice for terminals, unless the last `tell_once` call had the same text."""
         if text != self._told_last:
             self._told_last = text
             self.tell(text)
 
-    def warn(self, text: str) -> None:
+    def warn(self, text: Wording) -> None:
         """Publish a warning and keep it until `clear`. Do nothing if it is already kept."""
-        line = printable_line(text)
-        older = [topic for topic, kept in self._by_topic.items() if topic == kept != line]
+        line = str(_printable(text))
+        older = [topic for topic, kept in self._by_topic.items() if topic == str(kept) != line]
         for topic in older[: 1 - WARNINGS_MAX]:
             del self._by_topic[topic]
-        self.warn_about(line, line)
+        self.warn_about(line, text)
 
-    def warn_about(self, topic: Hashable, text: str) -> None:
+    def warn_about(self, topic: Hashable, text: Wording) -> None:
         """Replace the warning about `topic`, or withdraw it if `text` is "".
 
         Warnings about other topics never evict this one. To bound memory, the caller must therefore
         use a limited number of topics.
         """
-        if (line := printable_line(text)) == self._by_topic.get(topic, ""):
+        if (line := _printable(text)) == self._by_topic.get(topic, ""):
             return
         self._by_topic.pop(topic, None)
         if line:
-            self.tell(line)
+            self.tell(printable_line(str(line)))
             self._by_topic[topic] = line
         self._events.publish(WarningsChanged())
 
-    def warn_of_outage(self, outage: str) -> None:
-        """Show why no relay can be reached, or withdraw that warning if `outage` is ""."""
-        self.warn_about("relays", outage and f"Warning: {outage}.")
+    def warn_of_outage(self, outage: Text | None) -> None:
+        """Show why no relay can be reached, or withdraw that warning if `outage` is None."""
+        self.warn_about("relays", Text("warning_relay_outage", outage.values) if outage else "")
 
-    def warn_of_copy(self, text: str) -> None:
+    def warn_of_copy(self, text: Wording) -> None:
         """Set the warning that another computer has this player's keys, or clear it with ""."""
         self.warn_about("copy", text)
 

@@ -66,6 +66,7 @@ from node.storage.internet import (
 from node.storage.keystore import Keys
 from node.storage.store import STORE_FILE
 from node.storage.table_file import Table, params_of, sign_join
+from node.texts import Text
 from node.views.lobby import AddressState, Agreement
 from node.watched import Watched
 from transport.base import Counters, LinkFault
@@ -377,7 +378,7 @@ class Place(ABC):
 
     async def _open_hall(self) -> None:
         """Give the player's approval to making this lobby or table a hall."""
-        raise OperatorError("only the host can let more phones into a lobby")
+        raise OperatorError(Text("only_host_opens_hall"))
 
     def knows(self, identity: bytes) -> bool:
         """Return True if the player knows the computer with this identity key.
@@ -441,7 +442,7 @@ class Place(ABC):
         """
         player = self.group.player
         if self.internet is None or self.next_table is not None:
-            raise OperatorError("a site needs an open table that is played over the internet")
+            raise OperatorError(Text("site_needs_internet"))
         if player.internet.over(player.config.internet).site:
             raise OperatorError(
                 "change your site where you set it: in bitcraps.toml or on the command line"
@@ -472,12 +473,9 @@ class Place(ABC):
         requests = () if venue is None else group.desk.requests(venue)
         request = next((request for request in requests if request.id == request_id), None)
         if venue is None or request is None:
-            raise OperatorError(
-                "that player is no longer waiting to join: check the list of players",
-                ErrorCode.NOT_FOUND,
-            )
+            raise OperatorError(Text("no_longer_waiting"), ErrorCode.NOT_FOUND)
         if approves and not venue.may_approve:
-            raise OperatorError("only a player whose computer votes can let someone in")
+            raise OperatorError(Text("only_voters_admit"))
         if approves:
             group.set_roster(group.roster.approve([Entry.of(request.applicant)]))
         is_vouched_for = request.applicant.replaces or venue.claims_owner(request.applicant)
@@ -615,7 +613,7 @@ class Place(ABC):
         self.step()
         screen = self._screen(shown)
         if (terms := terms or screen.terms) is None:
-            raise OperatorError("that offer has changed: look at the table and decide again")
+            raise OperatorError(Text("offer_changed"))
         left_out = [self._lobby.others_named(screen, normalize_name(name)) for name in without]
         if not all(left_out):
             raise OperatorError(
@@ -639,7 +637,7 @@ class Place(ABC):
 
     def _screen(self, shown: str = "") -> Screen:
         if (screen := self._lobby.screen(shown)) is None:
-            raise OperatorError("the list of players has changed: look at it and decide again")
+            raise OperatorError(Text("players_changed"))
         return screen
 
     def _move_to(self, table: Table) -> None:

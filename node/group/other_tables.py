@@ -20,7 +20,9 @@ from node.group.stall_watch import StallWatch
 from node.network import mdns
 from node.replica.genesis import Descriptor
 from node.runtime.runtime import ProtocolRuntime
+from node.texts import Text, Wording
 from node.views.next_game import OfferView
+from node.views.wording import as_sentence
 from transport.base import parse_address
 
 log = logging.getLogger(__name__)
@@ -68,10 +70,10 @@ class OtherTables:
         self._stall, self._seat_request = stall, seat_request
         self._known_name, self._has_attended, self._own_stack = known_name, has_attended, own_stack
         self._ignored_until: dict[bytes, float] = {}
-        self._failure = ""
+        self._failure: Wording = ""
 
     @property
-    def failure(self) -> str:
+    def failure(self) -> Wording:
         """A sentence on why an attempt to join another table has just failed, or ""."""
         has_failed = trio.current_time() < max(self._ignored_until.values(), default=-math.inf)
         return self._failure if has_failed and not self._stall.has_company else ""
@@ -112,12 +114,13 @@ class OtherTables:
                 with trio.move_on_after(JOIN_SECONDS):
                     await self._seat_request.wait_for_seat()
                     continue
-                reason = "they have not let you in yet; ask them to admit you"
+                reason: Wording = Text("rejoin_not_admitted")
             except OperatorError as error:
-                reason = str(error)
+                reason = error.wording
             log.warning("cannot join the group's other table reason=%s", reason)
             self._ignored_until[identity] = trio.current_time() + FAILED_OFFER_SECONDS
-            self._failure = f"You could not rejoin the others: {reason}."
+            detail = as_sentence(reason) if isinstance(reason, str) else reason
+            self._failure = Text("rejoin_failed", {"detail": detail})
 
     async def search_lan(self, nursery: trio.Nursery, own_identity: bytes) -> None:
         """Look for the group's known computers on the LAN by mDNS, and dial those without a link.

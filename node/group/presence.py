@@ -156,13 +156,17 @@ class Answer(Record, frozen=True):
 
     The request has `approvals` of the `needed` approvals by validators. `refusal` is worded for the
     applicant to read. `members` lists the table's members in slot order, and is sent only once the
-    applicant is a member.
+    applicant is a member. With `code` and its values `name` and `count`, the applicant can show the
+    refusal in its player's language.
     """
 
     approvals: Uint = 0
     needed: Uint = 0
     refusal: Annotated[str, Meta(max_length=REFUSAL_CHARS_MAX)] = ""
     members: Annotated[tuple[AddressEntry, ...], Meta(max_length=PLAYERS_MAX)] = ()
+    code: Annotated[str, Meta(max_length=REFUSAL_CHARS_MAX)] = ""
+    name: Annotated[tuple[Text, ...], _OPTIONAL] = ()
+    count: Uint = 0
 
 
 class Presence(Record, frozen=True):
@@ -228,6 +232,7 @@ def parse_presence(frame: bytes, sender: bytes) -> Presence:
     if presence.sender.identity != sender:
         raise DecodeError("the presence is that of another node")
     computers, names = [presence.sender], [*presence.online, *presence.house]
+    names += (name for answer in presence.answer for name in answer.name)
     for room in presence.room:
         computers += room.computers
         names += (room.terms.name, *room.people, *(phone.name for phone in room.phones))

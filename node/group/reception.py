@@ -9,19 +9,15 @@ import msgspec
 from node.clock import monotonic_ms
 from node.group.desk import Desk, Held, Venue, verified_applicant
 from node.group.peers import Peer
-from node.group.presence import (
-    REFUSAL_CHARS_MAX,
-    Answer,
-    Computer,
-    Presence,
-    SignedRequest,
-)
+from node.group.presence import Answer, Computer, Presence, SignedRequest
 from node.group.request_queue import DeskRequest, Standing
+from node.group.seat_request import refusal_answer
 from node.network.address_book import AddressEntry
 from node.network.interfaces import address_group
 from node.replica.genesis import RULES_VERSION, MemberKeys
 from node.replica.membership import JOIN_BYTES_MAX
 from node.storage import keystore
+from node.texts import Text, Wording
 from node.views.lobby import AddressView, JoinRequestView
 from node.views.versions import OTHER_RULES_REFUSAL, versions_text
 from transport.base import BROKER_PATH
@@ -78,13 +74,13 @@ class Reception:
         wake: Callable[[], None],
     ) -> None:
         """`introduce` is called for an admitted computer, and returns the members' addresses."""
-        self.version_text = ""
+        self.version_text: Wording = ""
         self._desk, self._own_name, self._venue = desk, own_name, venue
         self._is_invited, self._invites_phone = is_invited, invites_phone
         self._introduce, self._wake = introduce, wake
         self._wakes = TokenBucket(WAKES_PER_SECOND, WAKES_BURST)
         self._is_open_to_nearby = False
-        self._refusals = WeakKeyDictionary[Peer, str]()  # Each stands until its peer stops asking.
+        self._refusals = WeakKeyDictionary[Peer, Answer]()  # Each stands while its peer asks.
 
     def open_to_nearby(self) -> None:
         """Let nearby computers ask to join without an invite."""
@@ -117,7 +113,7 @@ class Reception:
         *,
         withdraws: bool,
         new_seat: bool = False,
-    ) -> DeskRequest | NameTaken | Held | str | None:
+    ) -> DeskRequest | NameTaken | Held | Wording | None:
         """Handle a phone's new or repeated join request, from the IP address `source` or `RELAY`.
 
         `secret` is that of the phone's invite. With `withdraws`, the phone cancels its request.
@@ -157,9 +153,11 @@ class Reception:
             return NameTaken(holder.nickname, desk.free_name(venue, applicant), bool(holder.guest))
         if isinstance(answer, Held):
             return answer
-        if new_seat and answer.refusal and (free_name := desk.free_name(venue, applicant)) != name:
+        if isinstance(answer, Answer):
+            return desk.read(venue, signed)
+        if new_seat and (free_name := desk.free_name(venue, applicant)) != name:
             return NameTaken(name, free_name, may_restore=False)
-        return answer.refusal or desk.read(venue, signed)
+        return answer
 
     def answer(self, peer: Peer, venue: Venue | None) -> Answer | None:
         """Handle a peer's join request, and return the answer, or None if none is needed.
@@ -176,8 +174,8 @@ class Reception:
             if not answer.refusal:
                 return answer
             log.info("newcomer refused peer=%s reason=%s", peer.link.remote, answer.refusal)
-            self._refusals[peer] = answer.refusal[:REFUSAL_CHARS_MAX]
-        return Answer(refusal=self._refusals[peer])
+            self._refusals[peer] = answer
+        return self._refusals[peer]
 
     def _receive_computer(self, peer: Peer, presence: Presence, venue: Venue) -> Answer:
         link, sender = peer.link, presence.sender.member
@@ -192,7 +190,7 @@ class Reception:
             self._is_open_to_nearby and not presence.secret and link.path.name != BROKER_PATH
         )
         if not (is_invited or is_nearby or venue.roster.is_removed(link.peer)):
-            return Answer(refusal="this link is no longer valid: ask for the new one")
+            return refusal_answer(Text("join_link_expired"))
         if not _is_own_request(envelope, presence.sender, venue.chain_id):
             return Answer(refusal="the join request is not that of this computer")
         signed = SignedRequest(envelope, int(is_invited))
@@ -200,7 +198,7 @@ class Reception:
         answer = self._desk.receive(venue, signed, source, monotonic_ms(), LINGER_MS)
         assert not isinstance(answer, Held), "only a phone is held"
         if answer is not None:
-            return answer
+            return answer if isinstance(answer, Answer) else refusal_answer(answer)
         members = self._introduce(presence.sender)
         return Answer(members=members) if members else Answer(refusal="this key has a phone's seat")
 

@@ -9,7 +9,7 @@ import trio
 from consensus.crypto.signing import KeyId, key_id
 from consensus.protocol.validators import faults_tolerated
 from node.errors import ErrorCode, OperatorError
-from node.game.receipts import describe
+from node.game.receipts import receipt_text
 from node.group.notices import Notices
 from node.group.peers import Peers
 from node.group.presence import Presence
@@ -17,6 +17,7 @@ from node.group.roster import NOTED_MAX, REMOVED_MAX, Entry, Roster
 from node.replica.membership import Membership, Remove, RemoveGuests
 from node.replica.names import normalize_name
 from node.runtime.runtime import ProtocolRuntime
+from node.texts import Text
 
 PENDING_ROLL_SECONDS = 10.0
 """The longest time that a node waits for a pending roll to settle before it stops voting.
@@ -74,9 +75,9 @@ class Removals:
         devices = [e for e in known if e.has_name(name) and e.identity not in tables]
         devices += (Entry.of(membership.members[slot]) for slot in slots)
         if me in slots:
-            raise OperatorError("you can't remove yourself: leave the table instead")
+            raise OperatorError(Text("cannot_remove_self"))
         if not devices:
-            raise OperatorError(f"nobody in this group is named {name!r}", ErrorCode.NOT_FOUND)
+            raise OperatorError(Text("nobody_named", {"name": repr(name)}), ErrorCode.NOT_FOUND)
         self._set_roster(self._roster().remove(devices))
         self.withdraw_warnings(keep=self._known_unwelcome - {d.identity for d in devices})
         self._known_unwelcome.update(device.identity for device in devices)
@@ -88,7 +89,7 @@ class Removals:
         if slots and me is not None and membership.may_approve(me):
             (result,) = await self._runtime.submit((Remove(slots[0]),))
             if result.receipt.code:
-                raise OperatorError(describe(result.receipt))
+                raise OperatorError(receipt_text(result.receipt))
 
     async def vote_out_blocked(self, is_blocked: Callable[[bytes], bool]) -> None:
         """Vote to remove the phones of blocked addresses, in one motion. Raises `OperatorError`.
@@ -177,10 +178,7 @@ class Removals:
         for member in unwelcome:
             if member.identity not in self._known_unwelcome:
                 self._known_unwelcome.add(member.identity)
-                text = (
-                    f"You removed {member.nickname}, but they are at this table. Let them back in, "
-                    "remove them again, or leave."
-                )
+                text = Text("warning_removed_present", {"name": member.nickname})
                 self._notices.warn_about(("unwelcome", member.identity), text)
 
     def warn_if_removed(
@@ -192,7 +190,7 @@ class Removals:
         """
         for identity, presence in peers.presences().items():
             if name := known_name(identity):
-                text = f"{name} has removed you from the group, so the others may play without you."
+                text = Text("warning_removed_you", {"name": name})
                 is_removed = own_id in presence.removed
                 (self.removers.add if is_removed else self.removers.discard)(identity)
                 self._notices.warn_about(("removed by", identity), text if is_removed else "")

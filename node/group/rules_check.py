@@ -6,6 +6,7 @@ import trio
 
 from node.errors import OperatorError
 from node.game.registry import validate_offered_params
+from node.texts import Wording
 
 
 class RulesCheck:
@@ -17,7 +18,7 @@ class RulesCheck:
 
     def __init__(self, checked: Iterable[bytes], on_progress: Callable[[], None]) -> None:
         """`checked` holds encoded game parameters that need no check."""
-        self.progress = ""
+        self.progress: Wording = ""
         self._checked, self._on_progress = set(checked), on_progress
         self._checking = trio.Lock()
 
@@ -32,7 +33,7 @@ class RulesCheck:
         `validate_offered_params`). The check runs in a worker thread, because it can take seconds.
         """
 
-        def show(text: str) -> None:
+        def show(text: Wording) -> None:
             self.progress = text
             self._on_progress()
 

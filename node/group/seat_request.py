@@ -4,11 +4,35 @@ from collections.abc import Awaitable, Callable, Sequence
 
 from node.errors import OperatorError, printable_line
 from node.group.peers import Peers
-from node.group.presence import (
-    Presence,
-)
+from node.group.presence import REFUSAL_CHARS_MAX, Answer, Presence
 from node.network.address_book import AddressEntry
+from node.texts import Text, Wording, as_clause
 from node.watched import Watched
+
+REFUSAL_CODES = frozenset({
+    "join_declined", "join_declined_needs_link", "join_link_expired", "join_lobby_full",
+    "join_name_in_use", "join_removed", "join_seat_contested", "receipt_closed_table",
+    "receipt_duplicate_member", "receipt_locked", "receipt_removed", "receipt_table_full",
+})  # fmt: skip
+"""The only messages that a peer can select, so that it cannot speak for this node."""
+
+
+def refusal_answer(reason: Wording) -> Answer:
+    """Return the answer that refuses a computer's join request."""
+    words = as_clause(reason)[:REFUSAL_CHARS_MAX]
+    if isinstance(reason, str) or reason.code not in REFUSAL_CODES:
+        return Answer(refusal=words)
+    name, count = reason.values.get("name"), reason.values.get("count", 0)
+    assert isinstance(count, int), "a count selects the plural form"
+    return Answer(refusal=words, code=reason.code, name=(str(name),) if name else (), count=count)
+
+
+def refusal_text(answer: Answer, host: str) -> Text:
+    """Return the message for a refusal by the peer named `host`."""
+    if answer.code not in REFUSAL_CODES:
+        return Text("join_refused", {"name": host, "detail": printable_line(answer.refusal)})
+    (name,) = answer.name or (host,)
+    return Text(answer.code, {"host": host, "name": name, "count": answer.count})
 
 
 class SeatRequest:
@@ -66,8 +90,7 @@ class SeatRequest:
                 if presence is not None and presence.answer:
                     (answer,), name = presence.answer, presence.sender.member.nickname
                     if answer.refusal:
-                        refusal = printable_line(answer.refusal)
-                        raise OperatorError(f"{name}'s computer refused: {refusal}")
+                        raise OperatorError(refusal_text(answer, name))
                     if answer.members:
                         await self._take_seat(presence, answer.members)
                 await changed.wait()

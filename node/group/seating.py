@@ -59,6 +59,7 @@ from node.storage.internet import (
 )
 from node.storage.keystore import Keys, credentials_of
 from node.storage.table_file import Table, member_of
+from node.texts import Text, Wording, as_clause
 from node.views.lobby import LobbyPlayer, LobbyView
 from node.views.versions import versions_text
 from node.views.wording import fault_tolerance_text
@@ -84,21 +85,15 @@ REPORT_SECONDS = 3
 Afterwards the joining node shows the error to its own player.
 """
 
-_UNKNOWN_HOST = (
-    "Warning: this game counts toward the standings of one of your groups, but you have not played "
-    "in that group with the computer that this link leads to."
-)
-_OWN_LINK = (
-    "this link names you as the host: use another player's link. If your BitCraps folder was "
-    "copied to the computer that sent it, open the link again with both on the same Wi-Fi"
-)
+_UNKNOWN_HOST = Text("warning_unknown_host")
+_OWN_LINK = Text("own_link")
 """The error shown when an invite names this player as the host, and dialing that host fails.
 
 Such an invite may be outdated or forged, or it may list only a relay. A different error is shown if
 the dial reaches a computer that has a copy of this player's keys.
 """
 
-Show = Callable[[LobbyView | None, str], None]
+Show = Callable[[LobbyView | None, Wording], None]
 """A callback that shows the progress toward a table.
 
 It receives the lobby, or None outside one, and a sentence on what the node waits for, or "".
@@ -152,7 +147,7 @@ class HostedLobby(Place):
         self._room: Room | None = None
         self._arrivals: list[DeskRequest] = []
         self._uninvited: list[DeskRequest] = []
-        self._relay_warning = ""
+        self._relay_warning: Text | None = None
         self._has_internet = trio.Event()
         if internet is not None:
             self._has_internet.set()
@@ -164,9 +159,9 @@ class HostedLobby(Place):
         """
         name = self._own_name(is_table=is_table)
         if self._lobby.click is not None:
-            raise OperatorError("the game is starting: press Cancel first")
+            raise OperatorError(Text("game_is_starting"))
         if any(name_key(other.applicant.nickname) == name_key(name) for other in self._arrivals):
-            raise OperatorError(f"{name} is here on another device: press Leave on it first")
+            raise OperatorError(Text("here_on_other_device", {"name": name}))
         self._set_name(name)
         self.step()
 
@@ -201,7 +196,7 @@ class HostedLobby(Place):
     async def _open_hall(self) -> None:
         """Add the rule `hall`. The other computers agree to it as to any change of the rules."""
         if self.next_table is not None:
-            raise OperatorError("the game has just started: decide again at the table")
+            raise OperatorError(Text("game_just_started"))
         params = encode_params(replace(decode_params(self._plan.params), hall=1))
         self._rules_check.trust(params)
         self._plan = replace(self._plan, params=params)
@@ -251,10 +246,7 @@ class HostedLobby(Place):
         internet = _host_internet(self.group.player, plan)
         assert internet is not None, "it was asked for"
         if internet.relay_only:
-            raise OperatorError(
-                "this table would show your IP address to remote players, and you have chosen to "
-                "hide it: close it, and create one with “Over the internet”"
-            )
+            raise OperatorError(Text("table_shows_address"))
         return internet
 
     def switch_to_internet(self) -> None:
@@ -264,7 +256,7 @@ class HostedLobby(Place):
         has already started, or if `internet_offer` raises it.
         """
         if self.next_table is not None:
-            raise OperatorError("the game has already started")
+            raise OperatorError(Text("game_already_started"))
         self.internet = self._inherited = self.internet_offer()
         self.group.notices.tell_once(self.internet.notice)
         self._has_internet.set()
@@ -365,7 +357,7 @@ class Joiner(Place):
         """
         group = self.group
         if group.roster.is_removed(self._invite.host):
-            raise OperatorError("you have removed the player who sent this link from the group")
+            raise OperatorError(Text("link_of_removed_player"))
 
         async def dial() -> Link:
             player = group.player
@@ -378,7 +370,7 @@ class Joiner(Place):
         except OperatorError:
             if self._has_met_copy:
                 group.notices.warn_of_copy(COPY_FOUND)
-                raise OperatorError("you cannot join a computer that has your own keys") from None
+                raise OperatorError(Text("join_own_keys")) from None
             if (table := self._unfinished_table()) is not None:
                 return self._return_to(table)
             if self._invite.host == group.identity:
@@ -456,12 +448,12 @@ class Joiner(Place):
                     break
                 except OperatorError:
                     if trio.current_time() >= deadline and self.next_table is None:
-                        raise OperatorError("the host left before you had a seat") from None
+                        raise OperatorError(Text("host_left")) from None
 
     async def _require_answer(self) -> None:
         await trio.sleep(ANSWER_SECONDS)
         if self._host is None and self.next_table is None:
-            raise OperatorError("the host did not respond to the join request")
+            raise OperatorError(Text("join_unanswered"))
 
     async def _confirm(self) -> None:
         """Agree automatically to each table that the host proposes, for bots and scripts."""
@@ -472,7 +464,7 @@ class Joiner(Place):
             if is_asked and screen.terms is not None and self.next_table is None:
                 self._observe()
                 for note in stack_notes(screen, self._situation()):
-                    self.group.notices.warn(f"Warning: {note[0].lower()}{note[1:]}")
+                    self.group.notices.warn(f"Warning: {as_clause(note)}.")
                 await self.press(screen.id)
 
     @override
@@ -497,7 +489,7 @@ class Joiner(Place):
     def _update(self, situation: Situation) -> None:
         heard = self.group.peers.heard().get(self._invite.host)
         if heard is None:
-            self._show(None, "Reconnecting to the host…" if self._host else "")
+            self._show(None, Text("progress_reconnecting") if self._host else "")
             return
         peer, host = heard
         if not host.room:
@@ -508,9 +500,12 @@ class Joiner(Place):
         removed = [
             c.member.nickname for c in room.computers if situation.roster.is_removed(c.identity)
         ]
-        notes = (*self.agreement.notes, *(f"You have removed {name}." for name in removed))
+        notes = (
+            *self.agreement.notes,
+            *(Text("note_you_removed", {"name": name}) for name in removed),
+        )
         own_name = self._own.member.nickname
-        versions = [(own_name, keystore.VERSION), ("the host", peer.link.peer_version)]
+        versions = (own_name, keystore.VERSION), (Text("versions_host"), peer.link.peer_version)
         lobby = LobbyView(
             table=room.terms.name, params=room.terms.params, seats=room.seats,
             keeps_stacks=bool(room.terms.keeps_stacks),
@@ -540,10 +535,7 @@ class Joiner(Place):
         )
         if any(data_dir.table_dir(chain_id).superseded.exists() for chain_id in chain_ids):
             if (later := self._unfinished_table()) is None:
-                raise OperatorError(
-                    "this link leads to a table that you left with Continue: ask for a link to a "
-                    "new game"
-                )
+                raise OperatorError(Text("link_to_left_table"))
             if self.next_table is None:
                 self._adopt_relays(later)
                 self._return_to(later)
@@ -551,10 +543,7 @@ class Joiner(Place):
             if self._shown_terms and not all(
                 has_rules(signed.descriptor, self._shown_terms) for signed in presence.table
             ):
-                raise OperatorError(
-                    "the host has started a game with other rules than its lobby showed: open the "
-                    "link again if you still want to join"
-                )
+                raise OperatorError(Text("started_with_other_rules"))
             await super()._take_seat(presence, members)
         elif self.next_table is None:
             later = (
@@ -595,7 +584,7 @@ class Joiner(Place):
         write_internet(table_dir.internet, internet)
 
 
-def _waiting_text(host: Presence) -> str:
+def _waiting_text(host: Presence) -> Wording:
     """Return the sentence that tells a joining player that their request awaits approval.
 
     `host` is the latest status message of the node that sent the invite. The result is "" if that
@@ -604,10 +593,10 @@ def _waiting_text(host: Presence) -> str:
     if (answer := next((answer for answer in host.answer if answer.needed), None)) is None:
         return ""
     if answer.needed > 1:
-        return f"Waiting to be admitted: {answer.approvals} of {answer.needed} approvals."
+        return Text("progress_approvals", {"approvals": answer.approvals, "count": answer.needed})
     if host.chain_id == NO_CHAIN:
-        return "Waiting for the host to let you in…"
-    return "Waiting to be admitted."
+        return Text("progress_host_admits")
+    return Text("progress_admission")
 
 
 def make_current(data_dir: DataDir, table: Table) -> None:
@@ -616,7 +605,7 @@ def make_current(data_dir: DataDir, table: Table) -> None:
     Raises `OperatorError` if the table has been deleted meanwhile.
     """
     if not data_dir.table_dir(table.chain_id).table.exists():
-        raise OperatorError(f"{table.descriptor.name!r} was deleted: open a new table instead")
+        raise OperatorError(Text("table_deleted", {"table": repr(table.descriptor.name)}))
     if data_dir.current() != data_dir.table_dir(table.chain_id):
         data_dir.make_current(table.chain_id)
 
@@ -630,7 +619,7 @@ def _with_status(data_dir: DataDir, show: Show) -> Iterator[Show]:
     with status_file(data_dir.lobby) as set_status:
         shown = ""
 
-        def show_and_store(lobby: LobbyView | None, progress: str) -> None:
+        def show_and_store(lobby: LobbyView | None, progress: Wording) -> None:
             nonlocal shown
             show(lobby, progress)
             if (status := lobby_status(lobby, progress)) != shown:
@@ -742,26 +731,19 @@ def _joiner_internet(invite: Invite, group: OpenGroup) -> InternetSettings | Non
         saved = replace(saved, relay_only=True)
     options = player.internet.over(saved)
     if options.relay_only and not invite.relays:
-        raise OperatorError(
-            "this invite names no relay, so joining would reveal your IP address: ask for an "
-            "invite with internet play",
-            hint="or add --direct",
-        )
+        raise OperatorError(Text("invite_reveals_address"), hint="or add --direct")
     if options.enabled is False and not invite.addresses:
-        raise OperatorError(
-            "this host can be reached only through a relay, but internet play is turned off",
-            hint="add --internet",
-        )
+        raise OperatorError(Text("invite_needs_internet"), hint="add --internet")
     return choose_internet(player.internet, saved, invite.internet)
 
 
-def lobby_status(lobby: LobbyView | None, progress: str = "") -> str:
+def lobby_status(lobby: LobbyView | None, progress: Wording = "") -> str:
     """Return a message that explains why the node has no table yet, such as missing players.
 
     Commands in other processes show this message.
     """
     if lobby is None:
-        waiting = f": {progress[0].lower()}{progress[1:].rstrip('.…')}" if progress else ""
+        waiting = f": {as_clause(progress).removesuffix('…')}" if progress else ""
         return f"this node has no seat yet{waiting}"
     names = lobby.agreement.computers
     joined, missing = f"joined so far: {', '.join(names)}", lobby.seats - len(names)
@@ -772,7 +754,7 @@ def lobby_status(lobby: LobbyView | None, progress: str = "") -> str:
     else:
         needed = "1 more player needs" if missing == 1 else f"{missing} more players need"
         status = f"the table has not started: {needed} to join with the invite; {joined}"
-    return f"{status}; {lobby.warning}" if lobby.warning else status
+    return f"{status}; {as_clause(lobby.warning)}" if lobby.warning else status
 
 
 def _describe(descriptor: Descriptor, notices: Notices) -> None:

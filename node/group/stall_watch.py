@@ -7,7 +7,9 @@ import trio
 from node.group.peers import Peers
 from node.runtime.reporting import absent_validators, diagnose_table
 from node.runtime.runtime import ProtocolRuntime
+from node.texts import Wording
 from node.views.diagnosis import TOO_FEW_VALIDATORS, Cause
+from node.views.wording import as_sentence
 
 STALL_SECONDS = 30
 """How long a table is stalled before the player is advised to continue the game at a new table.
@@ -76,9 +78,11 @@ class StallWatch:
         return trio.current_time() - self._stalled_since >= STALL_SECONDS
 
     @property
-    def reason(self) -> str:
+    def reason(self) -> Wording:
         """The value for `NextGameView.reason`."""
         membership = self._runtime.replica.final.membership
         if membership.has_ended:
             return TOO_FEW_VALIDATORS if membership.lacks_validators else ""
-        return self._stall_text if self.is_stalled_for_long else ""
+        return (
+            as_sentence(self._stall_text) if self.is_stalled_for_long and self._stall_text else ""
+        )

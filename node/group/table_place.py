@@ -16,7 +16,7 @@ from typing_extensions import override
 from consensus.crypto.signing import key_id
 from node.errors import NoTableError, OperatorError
 from node.game.params import decode_params, encode_params
-from node.game.receipts import describe
+from node.game.receipts import receipt_text
 from node.group.desk import Venue
 from node.group.lobby import (
     Screen,
@@ -49,6 +49,7 @@ from node.runtime.runtime import ProtocolRuntime
 from node.settings.table_rules import change_params, changed_settings
 from node.storage.internet import InternetSettings
 from node.storage.table_file import Table, member_of
+from node.texts import Text, Wording
 from node.views.lobby import AddressState
 from node.views.next_game import NextGameView, OfferView, next_game_text
 
@@ -65,7 +66,7 @@ BATCH_SECONDS = 0.1
 """Pause between two batches of approvals in a hall, where a batch costs a pass over all seats."""
 FILL_SECONDS_PER_SEAT = 0.000_2
 """After a batch that was not full, the pause grows with the hall, so that the next one fills."""
-GAME_IS_LIVE = "this game is still running: end the game for everyone first"
+GAME_IS_LIVE = Text("game_still_running")
 
 
 class TablePlace(Place):
@@ -103,7 +104,7 @@ class TablePlace(Place):
         )  # fmt: skip
         self.next_game = NextGameView()
         self.offer: OfferView | None = None
-        self.offer_text = ""
+        self.offer_text: Wording = ""
         self._runtime, self._exchange = runtime, exchange
         self._counters = runtime.mesh.counters
         self.removals = Removals(runtime, group.notices, lambda: group.roster, group.set_roster)
@@ -234,7 +235,7 @@ class TablePlace(Place):
     async def _open_hall(self) -> None:
         (result,) = await self._runtime.submit((OpenHall(),))
         if result.receipt.code:
-            raise OperatorError(describe(result.receipt))
+            raise OperatorError(receipt_text(result.receipt))
 
     @override
     def decide_address(self, address: str, state: AddressState) -> None:
@@ -406,11 +407,11 @@ class TablePlace(Place):
         if offer:
             terms = self._screen(shown).terms
             if terms is None or terms.id != offer:
-                raise OperatorError("that offer has changed: look at the table and decide again")
+                raise OperatorError(Text("offer_changed"))
             await self.press(shown, terms, without=without)
         elif inviter := self._screen(shown).offered_by:
             if inviter not in dict(self._other_tables.offers()):
-                raise OperatorError("that offer has changed: look at the table and decide again")
+                raise OperatorError(Text("offer_changed"))
             self._lobby.cancel()
             self._seat_request.begin(inviter)
             self.step()
@@ -448,7 +449,7 @@ class TablePlace(Place):
         """
         self._require_stopped()
         if (click := self._lobby.click) is None:
-            raise OperatorError("agree to continue or to a new game first")
+            raise OperatorError(Text("agree_first"))
         without = without or self.agreement.waiting_for
         await self.press(shown, click.consent.terms, without=without, is_proposal=True)
 
@@ -466,7 +467,7 @@ class TablePlace(Place):
 
     def _require_stopped(self) -> None:
         if self._runtime.replica.player is None:
-            raise OperatorError("your node is still catching up with this table: try again soon")
+            raise OperatorError(Text("still_catching_up"))
         self.step()
         if not self._is_stopped:
             raise OperatorError(GAME_IS_LIVE)
@@ -644,18 +645,18 @@ class TablePlace(Place):
         names = {key: self._known_name(key) for key in situation.peers}
         names[self.group.identity] = self._own.member.nickname
         view = NextGameView(
-            **msgspec.to_builtins(self.agreement),
+            **msgspec.structs.asdict(self.agreement),
             is_possible=True,
             reason=self._stall.reason,
             absent=absent_validators(self._runtime)[1],
             offer="" if terms is None else terms.id,
-            terms="" if terms is None else _terms_text(terms, self._same_terms),
+            terms=() if terms is None else _terms_text(terms, self._same_terms),
             supporters=tuple(names[key] for key in supporters),
         )
         if self.group.identity not in supporters:  # The others have proposed something else.
             view = replace(view, has_agreed=False, must_confirm=False, waiting_for=())
         if checking := self._rules_check.progress:
-            return replace(view, is_checking=True, text=checking)
+            return replace(view, is_checking=True, text=str(checking))
         is_removal = self._runtime.is_suspended or (bool(view.without) and self._stall.lacks_quorum)
         is_suggested = terms is not None or is_removal or self._stall.is_stalled_for_long
         return replace(view, text=next_game_text(view)) if is_suggested and not self.offer else view
@@ -684,13 +685,16 @@ def _unless_results_are_lost() -> Iterator[None]:
         pass
 
 
-def _terms_text(terms: Terms, same_terms: Terms) -> str:
+def _terms_text(terms: Terms, same_terms: Terms) -> tuple[Wording, ...]:
     """Describe the stacks and the changed settings of a proposed next game.
 
-    Return "" if the proposal is to continue the current game unchanged.
+    Return () if the proposal is to continue the current game unchanged.
     """
     if terms == same_terms:
-        return ""
-    stacks = "the same stacks" if terms.keeps_stacks else "fresh stacks"
-    changes = changed_settings(*map(decode_params, (same_terms.params, terms.params)))
-    return "; ".join((stacks, *changes)) if changes else f"{stacks}, the same rules"
+        return ()
+    if changes := changed_settings(*map(decode_params, (same_terms.params, terms.params))):
+        stacks = Text("next_same_stacks") if terms.keeps_stacks else Text("next_fresh_stacks")
+        return stacks, *changes
+    if terms.keeps_stacks:
+        return (Text("next_same_stacks_and_rules"),)
+    return (Text("next_fresh_stacks_same_rules"),)

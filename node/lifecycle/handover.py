@@ -13,6 +13,7 @@ from node.game.cash_out import bet_value
 from node.game.session import Phase
 from node.game.state import GameState
 from node.runtime.runtime import ProtocolRuntime
+from node.texts import Text, TextValue
 
 
 class Handover(msgspec.Struct, frozen=True, kw_only=True):
@@ -25,7 +26,7 @@ class Handover(msgspec.Struct, frozen=True, kw_only=True):
         was_seated: The node's player had a seat there, and so gets one at the next table.
     """
 
-    cashed_out: Mapping[bytes, tuple[str, ...]]
+    cashed_out: Mapping[bytes, tuple[Text, ...]]
     was_locked: bool
     was_seated: bool
 
@@ -43,22 +44,22 @@ class Handover(msgspec.Struct, frozen=True, kw_only=True):
         )
 
 
-def _cash_outs(game: GameState) -> dict[int, tuple[str, ...]]:
+def _cash_outs(game: GameState) -> dict[int, tuple[Text, ...]]:
     """Return one message for each open bet, grouped by the slot of its player.
 
     The message gives the chips for which the bet was cashed out, or says that the bet is on hold
     until the last roll can be settled.
     """
-    texts: dict[int, tuple[str, ...]] = {}
+    texts: dict[int, tuple[Text, ...]] = {}
     for session in filter(None, game.sessions):
         rules = session.rules
         for seat in filter(None, session.seats):
             for key, bet in sorted(seat.bets.items()):
+                values: dict[str, TextValue] = {"bet": rules.bet_name(key), "stake": bet.stake}
                 if session.phase == Phase.CLOSED:
-                    fate = "is on hold until the last roll can be settled"
+                    text = Text("bet_on_hold", values)
                 else:
                     chips = bet_value(rules, game.params.rake_bp, session.board, key, bet)
-                    fate = f"was cashed out for {chips:,}"
-                text = f"Your {rules.bet_name(key)} bet of {bet.stake:,} {fate}."
+                    text = Text("bet_cashed_out", {**values, "chips": chips})
                 texts[seat.player] = (*texts.get(seat.player, ()), text)
     return texts

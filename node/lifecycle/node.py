@@ -27,6 +27,7 @@ from node.errors import (
     NodeEndedError,
     NoTableError,
     OperatorError,
+    printable_line,
     trying_to,
     unwrap_operator_error,
 )
@@ -67,6 +68,7 @@ from node.storage.player import (
 )
 from node.storage.table_file import Table
 from node.storage.version_mark import write_mark
+from node.texts import Text, Wording
 from node.views.lobby import LobbyView
 from node.watched import Watched
 
@@ -86,7 +88,7 @@ class Joining(msgspec.Struct, frozen=True):
     """
 
     lobby: LobbyView | None = None
-    progress: str = ""
+    progress: Wording = ""
 
 
 class Hosting(msgspec.Struct, frozen=True):
@@ -217,7 +219,7 @@ class Node:
     def host(self, config: Config, plan: NewTable) -> None:
         """Host a lobby with the settings in `plan`, and then play at the table that it founds."""
 
-        def show(lobby: LobbyView | None, _progress: str) -> None:
+        def show(lobby: LobbyView | None, _progress: Wording) -> None:
             self._enter(Joining() if lobby is None else Hosting(lobby))
 
         async def find_table(group: OpenGroup) -> Table:
@@ -256,7 +258,7 @@ class Node:
     def require_home(self) -> None:
         """Raise `OperatorError` unless the node is in the stage `AtHome` (no lobby or table)."""
         if not isinstance(self.stage.value, AtHome):
-            raise OperatorError("you already have a table open: go to Home first")
+            raise OperatorError(Text("table_already_open"))
 
     def _begin(
         self,
@@ -355,13 +357,13 @@ class Node:
         except OperatorError as error:
             if not self.options.has_home:
                 raise
-            self._show_bluetooth_problem(str(error))
+            self._show_bluetooth_problem(error.wording)
         else:
             self.notices.tell_once(bluetooth_notice())
 
-    def _show_bluetooth_problem(self, problem: str) -> None:
+    def _show_bluetooth_problem(self, problem: Wording) -> None:
         """Warn that Bluetooth does not work, or withdraw that warning if `problem` is ""."""
-        warning = problem and f"{problem}. Until then, this game uses only the network."
+        warning = problem and Text("warning_bluetooth", {"problem": problem})
         self.notices.warn_about("bluetooth", warning)
 
     async def _play_at(
@@ -401,7 +403,7 @@ class Node:
         self._keys = self._results = None
         old = replace_player(self.data_dir)
         self.notices.warn_of_copy("")
-        self.notices.warn(f"You are a new player: choose another name. The old data is in {old}")
+        self.notices.warn(Text("warning_new_player", {"folder": printable_line(str(old))}))
 
     @property
     def results(self) -> ResultStore:
@@ -442,10 +444,7 @@ class Node:
         """
         self.require_home()
         if not force and any(table.has_unsettled_roll for table in tables):
-            raise OperatorError(
-                "a roll is not settled yet and may need this computer's shares: if you delete "
-                "them, its chips may stay on hold forever"
-            )
+            raise OperatorError(Text("shares_still_needed"))
         for table in tables:
             delete_files(self.data_dir, table.chain_id)
 

@@ -10,32 +10,46 @@ import trio
 from node.errors import OperatorError, install_hint
 from node.network.mdns import DiscoveredTable
 from node.storage.keystore import Keys, credentials_of
+from node.texts import Text, Wording
 from transport.features import HAS_BLUEZ
 
 if TYPE_CHECKING:  # Every command imports this module, and most need neither of these.
     from node.network.mesh import LocalLinkFactory
-    from transport.ble.adapter import Bluetooth
+    from transport.ble.adapter import Bluetooth, NoBluetoothError
 
 
-def bluetooth_notice() -> str:
+def bluetooth_notice() -> Text:
     """Return a notice for players: a Bluetooth table needs a Linux host, and has a size limit."""
     from transport.ble.gatt import CONNECTIONS_MAX
 
-    return (
-        "Over Bluetooth, a table needs a Linux computer as its host, because Windows and macOS "
-        f"cannot accept connections. One Linux computer can carry {CONNECTIONS_MAX} others."
-    )
+    return Text("bluetooth_notice", {"count": CONNECTIONS_MAX})
 
 
-def hosting_warning() -> str:
+def hosting_warning() -> Wording:
     """Return why nobody can reach this computer's lobby over Bluetooth, or "" if they can."""
-    return "" if HAS_BLUEZ else "nobody can join over Bluetooth unless a Linux computer hosts"
+    return "" if HAS_BLUEZ else Text("bluetooth_needs_linux")
+
+
+def _problem_text(error: "NoBluetoothError") -> Text:
+    match error.cause:
+        case "missing":
+            return Text("bluetooth_missing")
+        case "too_old":
+            return Text("bluetooth_too_old")
+        case "off":
+            return Text("bluetooth_off")
+        case "denied":
+            return Text("bluetooth_denied")
+        case "no_service":
+            if HAS_BLUEZ:
+                return Text("bluetooth_no_bluez", {"detail": str(error)})
+            return Text("bluetooth_no_service", {"detail": str(error)})
 
 
 class Adapter:
     """The Bluetooth adapter that all scans and links of a node share, opened on first use."""
 
-    def __init__(self, on_scanned: Callable[[str], None] = lambda _problem: None) -> None:
+    def __init__(self, on_scanned: Callable[[Wording], None] = lambda _problem: None) -> None:
         """Create the adapter, which can be used only inside the `running` context.
 
         `on_scanned` is called after each scan with the reason why it failed, or with "".
@@ -59,9 +73,12 @@ class Adapter:
 
         with trio.CancelScope(shield=True):  # Cancelled links still need the thread to close.
             async with asyncio_thread() as thread:
-                self._bluetooth = Bluetooth(thread, self._on_scanned)
+                self._bluetooth = Bluetooth(thread, self._report_scan)
                 task_status.started()
                 await self._closed.wait()
+
+    def _report_scan(self, error: "NoBluetoothError | None") -> None:
+        self._on_scanned("" if error is None else _problem_text(error))
 
     async def check(self) -> "Bluetooth":
         """Check that Bluetooth works now, and return the open adapter.
@@ -73,10 +90,7 @@ class Adapter:
         try:
             from transport.ble.adapter import NoBluetoothError
         except ImportError:
-            raise OperatorError(
-                "Bluetooth needs a package that is not installed: see the installation guide",
-                hint=install_hint("ble"),
-            ) from None
+            raise OperatorError(Text("bluetooth_not_installed"), hint=install_hint("ble")) from None
         async with self._opening:
             if self._bluetooth is None:
                 await self._nursery.start(self._keep_open)
@@ -84,7 +98,7 @@ class Adapter:
         try:
             await self._bluetooth.check()
         except NoBluetoothError as error:
-            raise OperatorError(str(error)) from None
+            raise OperatorError(_problem_text(error)) from None
         return self._bluetooth
 
     async def scan(self) -> tuple[DiscoveredTable, ...]:

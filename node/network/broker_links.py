@@ -20,6 +20,7 @@ from node.network.nat_traversal import LinkOwner
 from node.network.path_choice import Path
 from node.network.peer import PeerState
 from node.storage.internet import PUBLIC_RELAYS, InternetSettings
+from node.texts import Text
 from transport.base import LinkRefused
 from transport.broker.rendezvous import Rendezvous, broker_label
 from transport.broker.session import BrokerError, BrokerUrl, Obstacle
@@ -63,19 +64,19 @@ async def _refuse(*_: object) -> None:
     """Refuse an incoming stream: the stream is closed as soon as this handler returns."""
 
 
-def relay_outage(rendezvous: Rendezvous) -> str:
-    """Return a message for the player if every broker has failed, and otherwise ""."""
+def relay_outage(rendezvous: Rendezvous) -> Text | None:
+    """Return a message for the player if every broker has failed, and otherwise None."""
     failures = {broker.url: broker.error for broker in rendezvous.status if broker.error}
     if len(failures) < len({broker.url for broker in rendezvous.status}):
-        return ""
+        return None
     reasons = printable_line("; ".join(f"{url.host}: {error}" for url, error in failures.items()))
-    return f"no relay can be reached ({reasons}): {relay_advice(failures)}"
+    return Text("relay_outage", {"detail": reasons, "advice": relay_advice(failures)})
 
 
-async def watch_outage(rendezvous: Rendezvous, show: Callable[[str], None]) -> None:
+async def watch_outage(rendezvous: Rendezvous, show: Callable[[Text | None], None]) -> None:
     """Check at intervals whether all brokers are unreachable, until cancelled.
 
-    After each check, `show` is called with a message for the player, or with "" if there is no
+    After each check, `show` is called with a message for the player, or with None if there is no
     outage.
     """
     await trio.sleep(OUTAGE_CHECK_SECONDS)  # The first connections need time.
@@ -84,24 +85,20 @@ async def watch_outage(rendezvous: Rendezvous, show: Callable[[str], None]) -> N
         await wait_for_tick(OUTAGE_CHECK_SECONDS)
 
 
-def relay_advice(failures: Mapping[BrokerUrl, BrokerError]) -> str:
-    """Return advice for the player on how to fix these failed connections to MQTT brokers."""
+def relay_advice(failures: Mapping[BrokerUrl, BrokerError]) -> Text:
+    """Return a clause that tells the player how to fix these failed connections to MQTT brokers."""
     obstacles = {error.obstacle for error in failures.values()}
     if obstacles == {Obstacle.DNS}:
-        return "check your internet connection and this computer's DNS settings"
+        return Text("relay_advice_dns")
     if obstacles == {Obstacle.PROXY}:
-        return "check this computer's proxy settings"
+        return Text("relay_advice_proxy")
     if obstacles == {Obstacle.PORT} and all(url.port != HTTPS_PORT for url in failures):
         # Only a connection to some third party could show whether that port is open.
         ports = ", ".join(map(str, sorted({url.port for url in failures})))
-        is_built_in = all(str(url) in PUBLIC_RELAYS for url in failures)
-        return (
-            f"some networks allow only port {HTTPS_PORT}, and "
-            f"{'the built-in' if is_built_in else 'the chosen'} relays use other ports ({ports}); "
-            "if web pages load, try another network, such as a phone's hotspot, or the host must "
-            f"choose a relay on port {HTTPS_PORT}"
-        )
-    return "check your internet connection; if it works, the host must choose another relay"
+        if all(str(url) in PUBLIC_RELAYS for url in failures):
+            return Text("relay_advice_built_in_ports", {"port": HTTPS_PORT, "ports": ports})
+        return Text("relay_advice_chosen_ports", {"port": HTTPS_PORT, "ports": ports})
+    return Text("relay_advice_connection")
 
 
 class BrokerLinks:

@@ -13,6 +13,7 @@ from node.errors import OperatorError
 from node.replica.genesis import ADDRESSES_MAX, RULES_VERSION, SECRET_BYTES, AddressText, Bytes16
 from node.storage.internet import InternetSettings, Servers, validate_servers
 from node.storage.table_file import validate_addresses
+from node.texts import Text, TextValue, Wording
 
 INVITE_PREFIX = f"bitcraps{RULES_VERSION}:"
 INVITE_CHARS_MAX = 2048
@@ -34,7 +35,6 @@ No character of an invite needs escaping, so such a byte is not part of the invi
 _FOREIGN = re.compile(r"&(?:amp|gt|nbsp|#[0-9]+);|[^A-Za-z0-9_:-]")
 """An HTML entity, or a character that no invite contains."""
 _PHONE_LINK = re.compile(r"#(invite|node)=(?!.*table=)")
-_COPY_AGAIN = "copy the whole link again, or ask the host for a new one"
 
 
 class Invite(Record, frozen=True):
@@ -79,7 +79,7 @@ class Invite(Record, frozen=True):
 class OtherRulesError(OperatorError):
     """The invite is well-formed, but comes from a program with a different `RULES_VERSION`."""
 
-    def __init__(self, message: str, invite: Invite) -> None:
+    def __init__(self, message: Wording, invite: Invite) -> None:
         """Keep `invite`, so that the player can tell its sender that the rules versions differ."""
         super().__init__(message)
         self.invite = invite
@@ -117,18 +117,15 @@ def parse_invite(text: str) -> Invite:
             except OperatorError as error:
                 errors.append(error)
     if len(invites) > 1:
-        raise OperatorError(f"the text contains {len(invites)} different invites; paste only one")
+        raise OperatorError(Text("invite_several", {"count": len(invites)}))
     if invites:
         return invites.pop()
     if errors:
         raise next((error for error in errors if isinstance(error, OtherRulesError)), errors[-1])
     if _PHONE_LINK.search(joined):
-        raise OperatorError(
-            "this link is for phones: open it in a browser, or ask the host to copy the full link"
-        )
+        raise OperatorError(Text("invite_for_phones"))
     raise OperatorError(
-        f"{joined[:24]!r} is not an invite: paste the host's whole link, or the line that starts "
-        f"with {INVITE_PREFIX!r}"
+        Text("not_an_invite", {"text": repr(joined[:24]), "prefix": repr(INVITE_PREFIX)})
     )
 
 
@@ -141,11 +138,9 @@ def _decode_invite(version: int, text: str) -> Invite:
     """Decode and validate the invite at the start of `text`, ignoring anything after it."""
     if version == RULES_VERSION:
         return _decode_fields(text)
-    advice = "ask the host to" if version < RULES_VERSION else "you need to"
-    message = (
-        f"the invite is for rules version {version}, but this BitCraps uses version "
-        f"{RULES_VERSION}: {advice} update BitCraps"
-    )
+    versions: dict[str, TextValue] = {"theirs": str(version), "ours": str(RULES_VERSION)}
+    is_older = version < RULES_VERSION
+    message = Text("invite_older", versions) if is_older else Text("invite_newer", versions)
     try:
         invite = _decode_fields(text)
     except OperatorError:
@@ -183,9 +178,9 @@ def _decode_body(text: str) -> bytes:
     chars = (8 * (header_bytes + size) + 5) // 6
     is_plausible = size >= INVITE_BYTES_MIN and len(INVITE_PREFIX) + chars <= INVITE_CHARS_MAX
     if len(text) < (chars if is_plausible else 3):
-        raise OperatorError(f"the invite is cut off: {_COPY_AGAIN}")
+        raise OperatorError(Text("invite_cut_off"))
     if is_plausible:
         data = base64.urlsafe_b64decode(text[:chars] + "=" * (-chars % 4))
         if _encode_body(body := data[header_bytes:]) == text[:chars]:
             return body
-    raise OperatorError(f"the invite is damaged: {_COPY_AGAIN}")
+    raise OperatorError(Text("invite_damaged"))

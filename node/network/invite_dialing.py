@@ -12,6 +12,7 @@ from node.network.interfaces import is_in_own_subnet
 from node.network.invite import Invite
 from node.network.mesh import LocalLinkFactory
 from node.storage.keystore import Keys, credentials_of
+from node.texts import Text, Wording
 from transport.base import Counters, LinkFault, LinkRefused, PortClosed, parse_address
 from transport.broker.rendezvous import Rendezvous
 from transport.endpoint import dial, dial_first
@@ -56,14 +57,11 @@ async def dial_inviter(
         with suppress(LinkRefused):
             return await bluetooth(invite.group, NO_CHAIN).dial(invite.host)
     if rendezvous is not None:
-        raise OperatorError(
-            relay_outage(rendezvous)
-            or "the host is not responding through the relay: ask whether the table is still open"
-        )
+        raise OperatorError(relay_outage(rendezvous) or Text("host_silent_relay"))
     raise OperatorError(_failure_text(failures, has_bluetooth=bluetooth is not None))
 
 
-def _failure_text(failures: Mapping[str, LinkRefused], *, has_bluetooth: bool) -> str:
+def _failure_text(failures: Mapping[str, LinkRefused], *, has_bluetooth: bool) -> Wording:
     """Return a message for the player with the likely reasons why the host was not reached.
 
     It may list several, because a firewall, a guest Wi-Fi, an absent host and a host in another
@@ -72,37 +70,23 @@ def _failure_text(failures: Mapping[str, LinkRefused], *, has_bluetooth: bool) -
     """
     near = {text: error for text, error in failures.items() if _is_neighbor(text)}
     if has_bluetooth and not near:
-        return (
-            "the host is not responding over the network or Bluetooth: move closer, and ask "
-            "whether the table is still open"
-        )
+        return Text("host_silent_bluetooth")
     for text, error in failures.items():
         if error.fault is LinkFault.HANDSHAKE:
-            return f"the node at {text} is playing with another group: ask for a new invite"
+            return Text("host_in_other_group", {"address": text})
     relevant = (near or failures).items()
     for text, error in relevant:
         if error.fault is LinkFault.LOOKUP:
-            return f"{error.detail}: check your internet connection and the DNS settings"
+            return Text("host_lookup_failed", {"detail": error.detail})
         if error.fault is not LinkFault.BROKEN:
-            return f"the host is not responding ({text}: {error.fault}): try again"
+            return Text("host_link_failed", {"address": text, "detail": str(error.fault)})
     if closed := [text for text, error in relevant if isinstance(error, PortClosed)]:
-        return (
-            f"the host is not responding ({' and '.join(sorted(closed))} refused the connection): "
-            "ask whether the table is still open. If it is, a firewall may be rejecting you. The "
-            "host can press “Nobody can connect?” in the lobby, and switch to internet play"
-        )
+        return Text("host_port_closed", {"addresses": tuple(sorted(closed))})
+    if not failures:
+        return Text("host_without_address")
     if near:
-        return (
-            f"the host is not responding at {' or '.join(near)}, which is in your network's "
-            "address range. If the table is open and you are on the same Wi-Fi, a firewall may be "
-            "blocking you, or this is a guest Wi-Fi that keeps devices apart. Ask the host to "
-            "press “Nobody can connect?” in the lobby"
-        )
-    return (
-        f"the host is not responding at {' or '.join(failures) or 'any address'}, which is outside "
-        "your network: ask whether the table is still open. If it is, connect to the host's "
-        "Wi-Fi, or ask for a link with internet play"
-    )
+        return Text("host_silent_nearby", {"addresses": tuple(near)})
+    return Text("host_silent_outside", {"addresses": tuple(failures)})
 
 
 def _is_neighbor(text: str) -> bool:

@@ -23,6 +23,7 @@ from node.network.interfaces import local_addresses
 from node.network.invite import Invite, format_invite, parse_invite, rules_version_of
 from node.replica.genesis import RULES_VERSION
 from node.replica.names import validate_name
+from node.texts import Text, Wording
 from transport.base import Address
 from transport.features import share_port
 from transport.wakeup import wait_for_tick
@@ -57,7 +58,7 @@ class DiscoveredTable(msgspec.Struct, frozen=True):
     member: str
     invite: Invite | None
     has_started: bool = False
-    version_text: str = ""
+    version_text: Wording = ""
 
     def require_invite(self) -> Invite:
         """Return the invite. Raises `OperatorError` if the table has another rules version."""
@@ -241,7 +242,7 @@ def parse_advertisement(
         # Another version may allow names that this one must not show.
         name, member = ("?" if validate_name("name", text) else text for text in (name, member))
         # Anyone nearby can claim a newer version, so that is no reason to recommend an update.
-        text = f"{member} has another version of BitCraps"
+        text = Text("nearby_other_version", {"name": member})
         yield DiscoveredTable(name, member, None, version_text=text)
         return
     if validate_name("table name", name) or validate_name("nickname", member):

@@ -41,7 +41,7 @@ async def _check_relay(url: BrokerUrl) -> DiagnosticResult:
             milliseconds = round(1000 * (trio.current_time() - started_at))
     except BrokerError as error:
         message = f"the relay {url} cannot be used: {printable_line(str(error))}"
-        return DiagnosticResult("relay", False, message, relay_advice({url: error}))
+        return DiagnosticResult("relay", False, message, str(relay_advice({url: error})))
     message = f"the relay {url} connected and delivered a test message in {milliseconds} ms"
     return DiagnosticResult("relay", True, message, is_sufficient=True)
 

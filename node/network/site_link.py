@@ -7,10 +7,10 @@ from urllib.parse import urlencode
 
 from consensus.encoding import digest
 from node.storage.internet import InternetSettings
+from node.texts import Text, Wording
 
 API_VERSION = "v1"
 """The version of the web API. The static website for guests has one folder for each version."""
-NO_SITE = "Only computers can join from afar, until you add a site for phones in the lobby."
 
 
 def guest_secret(rendezvous_secret: bytes) -> bytes:
@@ -59,7 +59,7 @@ def guest_link(address: str, invite: str, table_invite: str = "") -> str:
     return f"{origin}/#{fragment}".removesuffix("#")
 
 
-def internet_notice(internet: InternetSettings | None, *, is_host: bool) -> str:
+def internet_notice(internet: InternetSettings | None, *, is_host: bool) -> Wording:
     """Return a notice that names the servers used for internet play, or "" without any.
 
     If the group has no website for guests, the notice for a host also says that remote phones
@@ -67,4 +67,6 @@ def internet_notice(internet: InternetSettings | None, *, is_host: bool) -> str:
     """
     if internet is None:
         return ""
-    return f"{internet.notice} {NO_SITE}" if is_host and not internet.site else internet.notice
+    if is_host and not internet.site:
+        return Text("internet_without_site", {"notice": internet.notice})
+    return internet.notice

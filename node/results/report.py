@@ -23,6 +23,7 @@ from node.results.standings import (
     standings,
 )
 from node.results.summary import Result, Status, Summary, summary_id
+from node.texts import Text
 
 ID_CHARS = 16
 """The number of hexadecimal digits in the id of a result, as the player sees it.
@@ -33,11 +34,11 @@ of the one that the player saw.
 
 ResultState: TypeAlias = Literal["played", "verified", "confirmed", "waiting", "rejected"]
 _VERDICTS = {
-    "played": "You played in this game.",
-    "verified": "It counts.",
-    "confirmed": "You confirmed it, so it counts.",
-    "waiting": "It counts only if you confirm it.",
-    "rejected": "You rejected it.",
+    "played": Text("result_played"),
+    "verified": Text("result_verified"),
+    "confirmed": Text("result_confirmed"),
+    "waiting": Text("result_waiting"),
+    "rejected": Text("result_rejected"),
 }
 
 
@@ -64,7 +65,7 @@ class ResultView(msgspec.Struct, frozen=True, kw_only=True):
     time_ms: int
     status: str
     state: ResultState
-    trust: str
+    trust: tuple[Text, ...]
 
 
 class GameTable(msgspec.Struct, frozen=True, kw_only=True):
@@ -259,9 +260,7 @@ def _latest_table(
     games: Sequence[HeldResult], latest: dict[bytes, HeldResult], group: str
 ) -> HeldResult:
     if not games:
-        raise OperatorError(
-            "there are no results yet: open a table, or join one", ErrorCode.NOT_FOUND
-        )
+        raise OperatorError(Text("no_results_yet"), ErrorCode.NOT_FOUND)
     if not group:
         return games[-1]
     matches = [
@@ -302,14 +301,13 @@ def _result_views(
             state = "played"
         elif held.decision:
             state = "confirmed" if held.decision == Decision.CONFIRMED else "rejected"
+        sender = names.get(held.sender) or Text("result_unknown_sender")
         if summary.chain_id in attended:
-            doubt = "it goes beyond the last block that your computer saw"
+            origin = Text("result_beyond_own", {"sender": sender})
         elif charges_player(summary, me, my_names):
-            doubt = "it says that you played, but your computer was not at that table"
+            origin = Text("result_not_attended", {"sender": sender})
         else:
-            doubt = _dice_doubt(held, state)
-        sender = names.get(held.sender) or "another player"
-        origin = "" if state == "played" else f"From {sender}; {doubt}. "
+            origin = _dice_doubt(held, state, sender)
         is_superseded = summary.status == Status.OPEN and held.id in counting and held is not latest
         views[held.id] = ResultView(
             id=held.id.hex()[:ID_CHARS],
@@ -319,16 +317,17 @@ def _result_views(
             time_ms=summary.time_ms,
             status="superseded" if is_superseded else summary.status.name.lower(),
             state=state,
-            trust=origin + _VERDICTS[state],
+            trust=(_VERDICTS[state],) if state == "played" else (origin, _VERDICTS[state]),
         )
     return views
 
 
-def _dice_doubt(held: HeldResult, state: ResultState) -> str:
-    """Return a clause on how far to trust the dice of a game that this node did not play in."""
+def _dice_doubt(held: HeldResult, state: ResultState, sender: str | Text) -> Text:
+    """Return a sentence on how far to trust the dice of a game that this node did not play in."""
     if not held.is_verified:
-        return "your computer cannot verify it"
+        return Text("result_unverified", {"sender": sender})
     if (founders := len(held.summary.founders)) == 1:
-        return "one computer made the dice, so its owner could fix them"
-    known = "" if state == "verified" else ", but fewer than two are known to you"
-    return f"{founders} computers made the dice{known}"
+        return Text("result_one_computer", {"sender": sender})
+    if state == "verified":
+        return Text("result_known_dice", {"sender": sender, "count": founders})
+    return Text("result_unknown_dice", {"sender": sender, "count": founders})

@@ -35,6 +35,7 @@ from node.results.standings import (
 )
 from node.results.summary import ENTRIES_MAX, EVIDENCE_BYTES_MAX, Result, summary_id
 from node.storage.files import read_record, write_atomic
+from node.texts import Text
 from node.views.table import Carried, PlayerView
 
 __all__ = ["ResultStore", "Source"]
@@ -298,7 +299,7 @@ class ResultStore:
         """
         held = find_result(self.all(), result)
         if held.source == Source.OWN:
-            raise OperatorError("you played in that game, so its result always counts")
+            raise OperatorError(Text("own_result_counts"))
         chain_id = held.summary.chain_id
         decided = replace(held, decision=Decision.CONFIRMED if counts else Decision.REJECTED)
         self._replace(chain_id, merge([*self._tables[chain_id], decided]))

@@ -9,7 +9,7 @@ from collections.abc import Iterator, Sequence
 
 from node.errors import printable_line
 from node.results.people import KEY_CHARS
-from node.results.report import ID_CHARS, StandingsReport
+from node.results.report import ID_CHARS, ResultView, StandingsReport
 from node.results.standings import Standings
 from node.time_format import local_time
 from node.views.wording import plural, signed
@@ -29,7 +29,7 @@ def standings_text(report: StandingsReport) -> str:
     for table in report.tables:
         if table.result.state != "played":
             prefix = f"Table result {table.result.id}: " if len(report.tables) > 1 else ""
-            lines.append(f"  {prefix}{printable_line(table.result.trust)}")
+            lines.append(f"  {prefix}{_trust_text(table.result)}")
     lines += _standings_rows(report.game, has_games=False)
     if result.status != "ended":
         lines.append("  Stacks include the cash-out value of any bets that are up.")
@@ -55,7 +55,7 @@ def results_text(report: StandingsReport) -> str:
     """Return one line per game result of the group, and a hint on confirming undecided ones."""
     lines = [
         f"{result.id}  {_date(result.time_ms)}  {printable_line(result.name)}: "
-        f"{printable_line(result.trust)}"
+        f"{_trust_text(result)}"
         for result in report.results
     ]
     if any(result.state == "waiting" for result in report.results):
@@ -130,3 +130,7 @@ def _date(time_ms: int) -> str:
     if not time_ms:
         return "not begun "
     return f"{local_time(time_ms):%Y-%m-%d}"
+
+
+def _trust_text(result: ResultView) -> str:
+    return printable_line(" ".join(map(str, result.trust)))

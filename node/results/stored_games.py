@@ -32,6 +32,7 @@ from node.storage.journal import open_for_reading
 from node.storage.store import STORE_FILE
 from node.storage.table_file import OtherVersionError, Table, load_table, params_of
 from node.storage.watermark import WATERMARK_FILE, SigningWatermark
+from node.texts import Text
 
 
 class StoredGame(msgspec.Struct, frozen=True, kw_only=True):
@@ -287,10 +288,7 @@ def _is_empty(data_dir: DataDir, tables: Sequence[StoredGame], results: ResultSt
 
 def _check_deletable(data_dir: DataDir, game: StoredGame) -> None:
     if game.is_current and game.unfinished_table is not None:
-        raise OperatorError(
-            f"{game.name} is your current table, and its game is not over: end the game, or "
-            "host or join another table first"
-        )
+        raise OperatorError(Text("delete_current_table", {"table": game.name}))
     root, height = data_dir.table_dir(game.chain_id).root, 0
     if game.table is not None and (root / STORE_FILE).exists():
         # The result is all that can be saved of a damaged store.
@@ -302,7 +300,4 @@ def _check_deletable(data_dir: DataDir, game: StoredGame) -> None:
             f"the result of this table is not stored yet: start {program} once, then try again"
         )
     if game.has_unsettled_roll:
-        raise OperatorError(
-            "the last roll of this table is pending, and may need this computer's shares: "
-            "try again after you have played with its other players"
-        )
+        raise OperatorError(Text("delete_pending_roll"))

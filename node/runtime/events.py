@@ -14,6 +14,7 @@ import trio
 
 from node.errors import ErrorCode, NodeEndedError, OperatorError
 from node.replica.effects import BlockExecuted, DiceRevealed, PeerId
+from node.texts import Wording
 from node.views.lobby import LobbyView
 
 EVENTS_MAX = 256
@@ -87,7 +88,7 @@ class StageChanged(msgspec.Struct, frozen=True):
     """
 
     lobby: LobbyView | None = None
-    progress: str = ""
+    progress: Wording = ""
 
 
 class Notice(msgspec.Struct, frozen=True):

@@ -18,6 +18,7 @@ from node.game.receipts import BlockResult, Receipt, ReceiptCode
 from node.replica.guest_budget import GUEST_ACTION_BYTES_MAX, GUEST_ACTIONS_AHEAD_MAX
 from node.replica.membership import Membership
 from node.replica.mempool import Action
+from node.texts import Text
 
 RESULT_TIMEOUT_SECONDS = 20
 """How long a node waits for the result of an action that it forwards for a guest (a browser).
@@ -28,9 +29,7 @@ action.
 GAP_TIMEOUT_SECONDS = 0.4
 """The wait instead if this node lacks an earlier action of the guest, which may be lost."""
 
-RESULT_UNKNOWN = (
-    "this node does not know the result; check the table to see whether your request went through"
-)
+RESULT_UNKNOWN = Text("outcome_unknown")
 
 Outcome: TypeAlias = tuple[int, tuple[Receipt, ...]]
 """The block height (0 if no block included the action) and a receipt for each operation."""

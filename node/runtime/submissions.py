@@ -15,16 +15,14 @@ from node.errors import ErrorCode, OperatorError
 from node.replica.effects import Submission, SubmissionResult
 from node.replica.mempool import AnyOperation
 from node.runtime.statistics import RuntimeCounters
+from node.texts import Text
 
 PENDING_MAX = 65_536
 """Maximum number of operations submitted at this node that may await their results.
 
 A table could not finalize more than this in the time that a player is willing to wait.
 """
-RESULT_UNKNOWN = (
-    "this node was far behind and downloaded the current table; check the table to see "
-    "whether your request went through"
-)
+RESULT_UNKNOWN = Text("outcome_unknown_after_download")
 
 Callback: TypeAlias = Callable[[SubmissionResult | None], None]
 """Receives the result of one operation, or None if no result will arrive."""

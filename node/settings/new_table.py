@@ -12,6 +12,7 @@ from functools import cache
 import msgspec
 
 from node.errors import OperatorError
+from node.game.craps.params import CrapsParams
 from node.game.options import StakeLimits, rule_help
 from node.game.params import GameParams, dice_text, encode_params
 from node.game.registry import (
@@ -26,13 +27,13 @@ from node.game.registry import (
     valid_rules,
     validate_edges,
     validate_params,
-    variant_of,
 )
 from node.game.rules import GameRules
 from node.replica.genesis import MEMBERS_MAX
 from node.replica.names import normalize_name, validate_name, with_suffix
 from node.settings.defaults import BUY_IN, MAX_BET, MIN_BET, bet_limits, stake_limits
 from node.settings.table_rules import format_rule_value, parse_params
+from node.texts import Text, Wording
 
 TABLE_SUFFIX = "'s table"
 """Follows the host's nickname in the default name of a table."""
@@ -59,15 +60,14 @@ class Pace(msgspec.Struct, frozen=True):
     """
 
     id: str
-    label: str
     betting_min_ms: int
     betting_max_ms: int
 
 
 PACES = (
-    Pace("relaxed", "Relaxed", 30_000, 60_000),
-    Pace("normal", "Normal", GameParams().betting_min_ms, GameParams().betting_max_ms),
-    Pace("fast", "Fast", 5_000, 15_000),
+    Pace("relaxed", 30_000, 60_000),
+    Pace("normal", GameParams().betting_min_ms, GameParams().betting_max_ms),
+    Pace("fast", 5_000, 15_000),
 )
 
 
@@ -130,8 +130,7 @@ class TableForm(msgspec.Struct, frozen=True):
     presets: tuple[Preset, ...]
     paces: tuple[Pace, ...]
     rules: Mapping[str, tuple[RuleField, ...]]
-    name_suffix: str = TABLE_SUFFIX
-    internet_notice: str = ""
+    internet_notice: Wording = ""
 
 
 @cache
@@ -243,14 +242,14 @@ def parse_form(request: TableRequest) -> tuple[str, GameParams, GameRules]:
     return name, params, rules
 
 
-def _validate_amounts(request: TableRequest) -> str | None:
+def _validate_amounts(request: TableRequest) -> Text | None:
     buy_in, minimum, maximum = request.buy_in, request.min_bet, request.max_bet
     if not 1 <= buy_in <= BUY_IN_MAX:
-        return f"the buy-in is {buy_in:,}; choose 1 to {BUY_IN_MAX:,} chips"
+        return Text("invalid_buy_in", {"value": buy_in, "count": BUY_IN_MAX})
     if not 1 <= minimum <= buy_in:
-        return f"the min bet is {minimum:,}; choose from 1 up to the buy-in of {buy_in:,}"
+        return Text("invalid_min_bet", {"value": minimum, "limit": buy_in})
     if not minimum <= maximum <= BUY_IN_MAX:
-        return f"the max bet is {maximum:,}; choose {minimum:,} (the min bet) to {BUY_IN_MAX:,}"
+        return Text("invalid_max_bet", {"value": maximum, "minimum": minimum, "limit": BUY_IN_MAX})
     return None
 
 
@@ -262,21 +261,25 @@ def _with_labels(problem: str, game: str) -> str:
     return re.sub(r"^\w+(?=:| = | is | has )", lambda m: labels.get(m[0], m[0]), problem)
 
 
-def table_summary(params: GameParams, rules: GameRules) -> str:
-    """Return one line with a table's game, main bet limits, buy-in, length and any extra dice."""
-    limits = next(iter(stake_limits(rules.options).values()))
-    bets = f"Bets {limits.minimum:,}-{limits.maximum:,}"
-    length = f"{params.minutes} min" if params.minutes else ""
-    title = variant_of(rules).capitalize() if params.hands else game_title(rules)
+def table_summary(params: GameParams, rules: GameRules) -> tuple[Wording, ...]:
+    """Return labels for a table's game, main bet limits, buy-in, length and any extra dice."""
+    terms = [game_title(rules)]
     if params.hands:
-        bets = f"Stakes {stake_in_hand(rules, 1):,}-{stake_in_hand(rules, params.hands):,}"
-        length = f"{params.hands}-hand match"
-    terms = (
-        title,
-        bets,
-        f"Buy-in {params.buy_in:,}",
-        length,
-        "Hall" * params.hall,
-        dice_text(params),
-    )
-    return " · ".join(filter(None, terms))
+        first, last = stake_in_hand(rules, 1), stake_in_hand(rules, params.hands)
+        terms.append(Text("terms_stakes", {"first": first, "last": last}))
+    else:
+        if isinstance(rules.options, CrapsParams):
+            odds = OPTION_FORMATS[NUMBERS[rules.name]]["odds"].show(rules.options.odds)
+            terms.append(Text("terms_odds", {"odds": odds}))
+        limits = next(iter(stake_limits(rules.options).values()))
+        terms.append(Text("terms_bets", {"min": limits.minimum, "max": limits.maximum}))
+    terms.append(Text("terms_buy_in", {"chips": params.buy_in}))
+    if params.hands:
+        terms.append(Text("terms_hands", {"count": params.hands}))
+    if params.minutes:
+        terms.append(Text("terms_minutes", {"count": params.minutes}))
+    if params.hall:
+        terms.append(Text("terms_hall"))
+    if isinstance(dice := dice_text(params), Text):
+        terms.append(dice)
+    return tuple(terms)

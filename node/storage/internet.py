@@ -19,6 +19,7 @@ from node.errors import OperatorError
 from node.replica.genesis import SECRET_BYTES, Bytes16
 from node.storage import release_site
 from node.storage.files import read_if_present, read_record, write_atomic
+from node.texts import Text
 from transport.base import Address, parse_address
 from transport.broker.session import BROKERS_MAX, BrokerUrl, parse_broker_url
 
@@ -83,21 +84,18 @@ class InternetSettings(Record, frozen=True):
         return () if self.relay_only else tuple(map(parse_address, self.stun))
 
     @property
-    def notice(self) -> str:
+    def notice(self) -> Text:
         """The sentences that tell a player which servers their computer contacts."""
         operators = PUBLIC_RELAYS | PUBLIC_STUN_SERVERS
         servers = [
             *zip(self.relays, (url.host for url in self.brokers), strict=True),
             *zip(self.stun, (address.host for address in self.stun_servers), strict=False),
         ]
-        names = dict.fromkeys(
-            f"{host} (run by {operators[text]})" if text in operators else host
-            for text, host in servers
-        )
-        return (
-            f"Internet play uses {', '.join(names)}. Whoever runs such a server sees your IP "
-            "address, but cannot read or change the game."
-        )
+        names: dict[str, str | Text] = {host: host for _, host in servers}
+        for text, host in servers:
+            if text in operators:
+                names[host] = Text("internet_server", {"host": host, "operator": operators[text]})
+        return Text("internet_notice", {"servers": tuple(names.values())})
 
 
 class InternetOptions(msgspec.Struct, frozen=True, kw_only=True):

@@ -142,5 +142,5 @@ def _refusal_text(receipt: Receipt, view: TableView, rules: GameRules) -> str:
     message = describe(receipt, rules)
     if receipt.code == ReceiptCode.NOT_SHOOTER:
         (player,) = receipt.values
-        message = message.replace(f"player {player}", view.players[player].name)
+        message = message.replace(f"player {player:,}", view.players[player].name)
     return message

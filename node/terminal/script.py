@@ -55,9 +55,10 @@ from node.terminal.table_text import (
     render_table,
     turn_text,
 )
+from node.texts import join_names
 from node.views.lobby import JoinRequestView, LobbyView
 from node.views.table import TableView
-from node.views.wording import as_sentence, join_names
+from node.views.wording import as_sentence
 
 CONFIRM_SECONDS = 60
 """How long a command waits for the node's reply. Its operations stay pending after that."""
@@ -234,7 +235,7 @@ async def _next_game_outcome(node: NodeAccess, command: NextGame, old_chain: str
     view = await _wait(node, lambda view: not is_waiting(view))
     if view.chain != old_chain:
         return "\n".join((*view.next_game.move_notices, "The next game has started."))
-    text = view.offer_text or view.next_game.text or turn_text(view)
+    text = str(view.offer_text) or view.next_game.text or turn_text(view)
     if view.next_game.is_possible and command.action != "cancel" and not is_waiting(view):
         raise OperatorError(text)
     return text

@@ -9,10 +9,11 @@ from node.control.requests import LeaveReply, RemoveReply
 from node.replica.genesis import MEMBERS_MAX
 from node.replica.guest_budget import PARTY_GUESTS_MAX
 from node.replica.names import name_key, normalize_name
+from node.texts import join_names, some_names
 from node.views.lobby import AddressView, LobbyView, address_text
 from node.views.next_game import start_without_text
 from node.views.table import MotionView, SessionView, TableView
-from node.views.wording import align_columns, as_sentence, join_names, plural, some_names
+from node.views.wording import align_columns, as_sentence, plural
 
 GAME_OVER = "Game over. Type `continue` to play on with the same stacks, or `new game`."
 
@@ -190,7 +191,8 @@ def motion_text(motion: MotionView, view: TableView) -> str:
         case "remove":
             goal = command = f"remove {view.players[motion.removes].name}"
         case "remove_guests":
-            goal, command = f"remove the phones of {motion.names}", f"agree {motion_code(motion)}"
+            names = some_names(motion.names, motion.count)
+            goal, command = f"remove the phones of {names}", f"agree {motion_code(motion)}"
         case "open_hall":
             goal, command = f"let more than {PARTY_GUESTS_MAX} phones in", "hall open"
         case _:
@@ -240,10 +242,10 @@ def waiting_changes(before: TableView, after: TableView) -> list[str]:
             messages.append("Enough players are back online. Play resumes.")
     if after.next_game.text not in {"", before.next_game.text}:
         messages.append(after.next_game.text)
-    if after.version_text not in {"", before.version_text}:
-        messages.append(as_sentence(after.version_text))
+    if after.version_text and after.version_text != before.version_text:
+        messages.append(str(after.version_text))
     if after.offer_text != before.offer_text:
-        messages.append(after.offer_text or "The other game is no longer available.")
+        messages.append(str(after.offer_text) or "The other game is no longer available.")
     if after.welcome_text and before.me < 0:
         messages.append(after.welcome_text)
     return messages

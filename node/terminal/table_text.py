@@ -22,10 +22,11 @@ from node.terminal.status_text import (
     waiting_changes,
     waiting_text,
 )
+from node.texts import join_names, some_names
 from node.views.crowd import RAIL_PLAYERS, Ranking
 from node.views.diagnosis import pause_text
 from node.views.table import BetView, PayoutView, PlayerView, RollView, TableView
-from node.views.wording import as_sentence, fault_tolerance_text, join_names, signed, some_names
+from node.views.wording import as_sentence, fault_tolerance_text, signed
 
 WIDTH = 78
 """Maximum width of the rendered table, in columns."""
@@ -104,9 +105,9 @@ def render_table(view: TableView, pending: Sequence[str] = (), width: int = WIDT
 
 def member_notices(view: TableView) -> list[str]:
     """Return notices about players who do not vote, cheated, are absent or want to join."""
-    warnings = view.dice_text, view.no_vote_text, view.clock_text, view.version_text
+    warnings = str(view.dice_text), view.no_vote_text, view.clock_text
     texts = [as_sentence(text) for text in warnings if text]
-    texts += filter(None, (view.offer_text, view.welcome_text))
+    texts += filter(None, (str(view.version_text), str(view.offer_text), view.welcome_text))
     if view.ended:
         return texts
     active = [player for player in view.players if not player.removed]

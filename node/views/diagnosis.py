@@ -20,13 +20,14 @@ from node.game.session import Phase
 from node.game.state import GameState
 from node.replica.membership import OFFENCES, conviction_text, offence_text
 from node.replica.status import ReplicaStatus
-from node.views.wording import join_names, plural
+from node.texts import Text, as_clause, join_names
+from node.views.wording import plural
 
 CLOCK_SKEW_MS_MIN = 60_000
 """Smallest clock skew that is reported to the user. Consensus tolerates any skew (PROTOCOL 8)."""
 NAMES_MAX = 3
 """The most players that a message lists as kept out. Those who have waited longest come first."""
-TOO_FEW_VALIDATORS = "the game is over because too few voting players are left to keep it fair"
+TOO_FEW_VALIDATORS = Text("too_few_voters")
 
 
 class Cause(enum.Enum):
@@ -131,7 +132,7 @@ def explain(
     `held_up` holds those whose messages arrive late through a forwarder or a relay.
     """
     if status.final.membership.has_ended:
-        advice = f"{TOO_FEW_VALIDATORS}: type `continue` to play on at a new table"
+        advice = f"{as_clause(TOO_FEW_VALIDATORS)}: type `continue` to play on at a new table"
         return Diagnosis(
             cause=Cause.ENDED,
             player=advice if status.final.membership.lacks_validators else "the game is over",

@@ -4,6 +4,8 @@ from typing import Literal, TypeAlias
 
 import msgspec
 
+from node.texts import Text, Wording
+
 RELAY = "relay"
 """The one address of all phones that come through a relay, which hides their IP addresses."""
 PROXY = "proxy"
@@ -64,7 +66,7 @@ class JoinRequestView(msgspec.Struct, frozen=True, kw_only=True):
     approved: bool = False
     uninvited: bool = False
     replaces: tuple[int, ...] = ()
-    note: str = ""
+    note: Wording = ""
 
 
 class Agreement(msgspec.Struct, frozen=True, kw_only=True):
@@ -89,7 +91,7 @@ class Agreement(msgspec.Struct, frozen=True, kw_only=True):
     shown: str = ""
     computers: tuple[str, ...] = ()
     phones: tuple[str, ...] = ()
-    notes: tuple[str, ...] = ()
+    notes: tuple[Text, ...] = ()
     has_agreed: bool = False
     must_confirm: bool = False
     waiting_for: tuple[str, ...] = ()
@@ -107,7 +109,7 @@ class LobbyPlayer(msgspec.Struct, frozen=True):
     name: str
     kind: Literal["computer", "phone"]
     request: str = ""
-    note: str = ""
+    note: Wording = ""
 
 
 class LobbyView(msgspec.Struct, frozen=True, kw_only=True):
@@ -138,4 +140,4 @@ class LobbyView(msgspec.Struct, frozen=True, kw_only=True):
     removed_names: tuple[str, ...] = ()
     addresses: tuple[AddressView, ...] = ()
     asks_for_hall: bool = False
-    warning: str = ""
+    warning: Wording = ""

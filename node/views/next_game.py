@@ -7,8 +7,8 @@ from collections.abc import Sequence
 
 import msgspec
 
+from node.texts import Text, Wording, join_names
 from node.views.lobby import Agreement
-from node.views.wording import join_names
 
 
 class OfferView(msgspec.Struct, frozen=True):
@@ -44,13 +44,13 @@ class NextGameView(Agreement, frozen=True, kw_only=True):
 
     Attributes:
         is_possible: The table has ended or is stalled, so `continue` and `new game` are accepted.
-        reason: A clause on why the table is stuck, or why it ended although nobody chose to end it.
-            Otherwise "".
+        reason: A sentence on why the table is stuck, or why it ended although nobody chose to end
+            it. Otherwise "".
         absent: The validators to which this node has no link.
         removed_by: Those who have removed the node's owner from the group, if nobody else is left
             to play with. No next game is offered then.
         offer: The id of the terms with the most support, or "" if nobody has proposed any.
-        terms: A description of these terms, or "" if rules and stacks stay the same.
+        terms: The stacks and each changed rule of these terms. Empty if both stay the same.
         supporters: The players who have consented to the offer, proposers first.
         is_checking: The node is computing the house edges of unusual rules, and `text` says so.
         text: What the node's owner should know or type now, as sentences, or "".
@@ -62,16 +62,16 @@ class NextGameView(Agreement, frozen=True, kw_only=True):
     """
 
     is_possible: bool = False
-    reason: str = ""
+    reason: Wording = ""
     absent: tuple[str, ...] = ()
     removed_by: tuple[str, ...] = ()
     offer: str = ""
-    terms: str = ""
+    terms: tuple[Wording, ...] = ()
     supporters: tuple[str, ...] = ()
     is_checking: bool = False
     text: str = ""
     has_moved: bool = False
-    cashed_out: tuple[str, ...] = ()
+    cashed_out: tuple[Text, ...] = ()
     is_seating: bool = False
     was_locked: bool = False
 
@@ -88,7 +88,8 @@ class NextGameView(Agreement, frozen=True, kw_only=True):
         locked.
         """
         unlocked = "The new table is unlocked, so that players can return. Type `lock` to lock it."
-        return (*self.cashed_out, unlocked) if self.was_locked else self.cashed_out
+        bets = tuple(map(str, self.cashed_out))
+        return (*bets, unlocked) if self.was_locked else bets
 
 
 def start_without_text(names: Sequence[str]) -> str:
@@ -116,7 +117,7 @@ def next_game_text(view: NextGameView) -> str:
             return f"Waiting for {awaited} to agree. Type `start` to go on without {awaited}."
         return "Starting the next game."
     if view.offer:
-        wish = f"a new game ({view.terms})" if view.terms else "to continue"
+        wish = f"a new game ({'; '.join(map(str, view.terms))})" if view.terms else "to continue"
         left_out = join_names(sorted({*view.absent, *view.without}))
         without = f" without {left_out}" if left_out else ""
         verb = "wants" if len(view.supporters) == 1 else "want"

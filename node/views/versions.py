@@ -4,7 +4,7 @@ from collections import Counter
 from collections.abc import Sequence
 from typing import TypeAlias
 
-from node.views.wording import join_names
+from node.texts import Text, TextValue, Wording
 
 Version: TypeAlias = tuple[int, ...]
 """The rules version and the release's major, minor and patch number, or () if it is unknown."""
@@ -13,7 +13,7 @@ NAMES_MAX = 3
 """More players than this are counted instead of named, so that the notice fits on a phone."""
 
 
-def versions_text(computers: Sequence[tuple[str, Version]]) -> str:
+def versions_text(computers: Sequence[tuple[str | Text, Version]]) -> Wording:
     """Return a sentence on who has another version, or "" if all known versions are equal.
 
     A computer can claim any version, to lure the others into installing a false update. The
@@ -28,21 +28,20 @@ def versions_text(computers: Sequence[tuple[str, Version]]) -> str:
     if len(counts := Counter(version for _, version in known)) < 2:
         return ""
     has_same_rules = len({version[0] for version in counts}) == 1
-    problem = (
-        "different versions of BitCraps can slow or stop the game"
-        if has_same_rules
-        else "different versions of BitCraps cannot play together"
-    )
     ((common, count),) = counts.most_common(1)
     outdated = [name for name, version in known if version < common]
     if outdated and 2 * count > len(computers):
         release = ".".join(map(str, common[1:]))
-        return f"{problem}: {_listed(outdated)} should update to {release}, like most computers"
+        values = {"release": release, **_listed(outdated)}
+        if has_same_rules:
+            return Text("release_outdated", values)
+        return Text("rules_outdated", values)
     own_name, own_version = computers[0]
     others = [name for name, version in known if version != own_version]
-    verb = "does" if len(others) == 1 else "do"
-    return f"{problem}: {_listed(others)} {verb} not have the same version as {own_name}"
+    values = {"name": own_name, **_listed(others)}
+    return Text("release_differs", values) if has_same_rules else Text("rules_differ", values)
 
 
-def _listed(names: Sequence[str]) -> str:
-    return join_names(names) if len(names) <= NAMES_MAX else f"{len(names)} players"
+def _listed(names: Sequence[str | Text]) -> dict[str, TextValue]:
+    counted = Text("versions_players", {"count": len(names)})
+    return {"names": tuple(names) if len(names) <= NAMES_MAX else counted, "count": len(names)}

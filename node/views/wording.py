@@ -1,9 +1,6 @@
-"""English lists and plurals for messages."""
+"""English wording for the terminal and the logs."""
 
 from collections.abc import Sequence
-
-NAMES_LISTED_MAX = 16
-NAMES_OF_A_CROWD = 3
 
 
 def name_at(names: Sequence[str], slot: int | None) -> str:
@@ -12,19 +9,6 @@ def name_at(names: Sequence[str], slot: int | None) -> str:
     A node can receive messages from a member before it knows their name.
     """
     return names[slot] if slot is not None and slot < len(names) else "a new player"
-
-
-def join_names(names: Sequence[str]) -> str:
-    """Join names as an English list, such as `anna, ben and carla`."""
-    *leading, last = names or [""]
-    return f"{', '.join(leading)} and {last}" if leading else last
-
-
-def some_names(names: Sequence[str]) -> str:
-    """Join names as an English list, which for a crowd ends like `carla and 997 others`."""
-    if len(names) > NAMES_LISTED_MAX:
-        names = *names[:NAMES_OF_A_CROWD], f"{len(names) - NAMES_OF_A_CROWD:,} others"
-    return join_names(names)
 
 
 def plural(count: int, noun: str) -> str:

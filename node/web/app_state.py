@@ -5,6 +5,7 @@ from typing import Literal
 import msgspec
 
 from node.results.standings import PlayerStanding
+from node.texts import Wording
 from node.web.lobby import LobbyState, NearbyTable
 from node.web.static_files import build_id
 
@@ -96,15 +97,15 @@ class AppState(msgspec.Struct, frozen=True, kw_only=True):
     nickname: str = ""
     practice: bool = False
     is_table: bool = False
-    error: str = ""
-    progress: str = ""
-    internet_notice: str = ""
+    error: Wording = ""
+    progress: Wording = ""
+    internet_notice: Wording = ""
     backs_up_phones: bool | None = None
-    warnings: tuple[str, ...] = ()
-    copy_warning: str = ""
+    warnings: tuple[Wording, ...] = ()
+    copy_warning: Wording = ""
     lobby: LobbyState | None = None
     bluetooth: bool = False
-    bluetooth_notice: str = ""
-    bluetooth_problem: str = ""
+    bluetooth_notice: Wording = ""
+    bluetooth_problem: Wording = ""
     nearby: tuple[NearbyTable, ...] = ()
     groups: tuple[HomeGroup, ...] = ()

@@ -44,6 +44,7 @@ from node.runtime.events import BlockFinalized, GroupChanged
 from node.storage.app_settings import load_app_settings, update_app_settings
 from node.storage.keystore import credentials_of, verify_link_signature
 from node.system import raise_open_files_limit
+from node.texts import Text
 from node.watched import Watched
 from node.web.app_state import AppState
 from node.web.budget import Budget
@@ -81,7 +82,7 @@ because browser storage is tied to the origin and open pages reconnect to that p
 """
 LOBBY_PAUSE_SECONDS = 0.002
 """The pause between two updates of a lobby, for each player to whom they are sent."""
-NEEDS_LINK = "this table opens only with its current link: ask the host for it"
+NEEDS_LINK = Text("needs_current_link")
 _INVITE = re.compile("(?:^|&)invite=((?:[0-9a-fA-F]{2})+)(?:&|$)")
 _PASS = re.compile(f"(?:^|&)pass=([0-9a-fA-F]{{{2 * (KEY_BYTES + SIGNATURE_BYTES)}}})(?:&|$)")
 
@@ -207,8 +208,7 @@ class GuestServer(BaseServer):
             self._announce(f"{host}:{self._port}")
         elif not group.internet.site:
             raise OperatorError(
-                "while your IP address is hidden, phones can join only through a site",
-                hint="name one with --site, or leave out --relay-only",
+                Text("phones_need_site"), hint="name one with --site, or leave out --relay-only"
             )
         group.serve_phones(serves=True)
 
@@ -272,9 +272,7 @@ class GuestServer(BaseServer):
         if there is no network.
         """
         if not (networks := local_networks()):
-            raise OperatorError(
-                "phones need Wi-Fi, and this computer is not connected to a network"
-            )
+            raise OperatorError(Text("phones_need_wifi"))
         return networks.get(self._network) or next(iter(networks.values()))
 
     async def _bind(self) -> None:
@@ -298,9 +296,7 @@ class GuestServer(BaseServer):
         update_app_settings(self._node.data_dir, guest_port=port)
         if saved.guest_port not in {0, port}:
             self._node.notices.warn(
-                f"Port {saved.guest_port} is in use, so phones now join on port {port}. Earlier "
-                "links and open pages no longer work: guests scan the new QR code, and those who "
-                "had a seat ask to restore it."
+                Text("warning_guest_port", {"old": str(saved.guest_port), "port": str(port)})
             )
 
     def _announce(self, address: str) -> None:
@@ -366,9 +362,7 @@ class GuestServer(BaseServer):
                 address = f"{self._lan_host()}:{self._port}"
                 is_in_code = not (self.feed.site_link or self._group.public_url)
                 if address != self.address.value and is_in_code:
-                    self._node.notices.warn(
-                        "This computer's address has changed, so guests need the new QR code."
-                    )
+                    self._node.notices.warn(Text("warning_address_changed"))
                 if (address, local_networks()) != (self.address.value, self.feed.guest_networks):
                     self._announce(address)
             await wait_for_tick(ADDRESS_POLL_SECONDS)
@@ -481,7 +475,7 @@ class GuestServer(BaseServer):
 
 def _require_game(app: AppState) -> None:
     if app.stage == "lobby":
-        raise OperatorError("the game has not started: wait for the host", ErrorCode.UNAVAILABLE)
+        raise OperatorError(Text("game_not_started"), ErrorCode.UNAVAILABLE)
 
 
 def pass_digest(server_address: str) -> bytes:

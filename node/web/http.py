@@ -26,6 +26,7 @@ import trio
 
 from node.errors import ErrorCode
 from node.network.interfaces import address_group
+from node.texts import Text, Wording, as_clause, text_of
 from node.web.budget import Budget, Client, Part, Ticket
 from node.web.channel import Channel
 from node.web.websocket import READ_BYTES, WRITE_TIMEOUT_SECONDS, HandshakeError, WebSocket
@@ -119,10 +120,11 @@ Handler = Callable[[HttpRequest], Awaitable[Response | Upgrade]]
 
 
 class ErrorReply(msgspec.Struct, frozen=True):
-    """The body of an error response. `error` is a message that can be shown to a player."""
+    """The body of an error response. `error` is in English, and `text` can be translated."""
 
     error: str
     code: ErrorCode
+    text: Text | msgspec.UnsetType = msgspec.UNSET
 
 
 STATUSES = {
@@ -141,9 +143,10 @@ STATUSES = {
 """The HTTP status of each error code. A client may repeat a request after 429 and 503."""
 
 
-def error_response(code: ErrorCode, text: str, headers: Headers = ()) -> Response:
+def error_response(code: ErrorCode, wording: Wording, headers: Headers = ()) -> Response:
     """Return a response with an `ErrorReply`."""
-    return Response(STATUSES[code], msgspec.json.encode(ErrorReply(text, code)), JSON, headers)
+    reply = ErrorReply(as_clause(wording), code, text_of(wording))
+    return Response(STATUSES[code], msgspec.json.encode(reply), JSON, headers)
 
 
 WRONG_HOST = Response(

@@ -19,6 +19,7 @@ from msgspec.structs import replace
 
 from node.control.api import Route, decoding
 from node.errors import ErrorCode, OperatorError
+from node.texts import text_of
 from node.views.crowd import RAIL_PLAYERS
 from node.watched import Watched
 from node.web.app_state import AppState
@@ -309,7 +310,9 @@ class LiveSession:
             self._heartbeat_due_at = trio.current_time() + self._keepalive.seconds
 
     def _send_error(self, request_id: int, error: OperatorError) -> None:
-        self._send(_encode(ErrorMessage(request_id, str(error), error.code)))
+        self._send(
+            _encode(ErrorMessage(request_id, str(error), error.code, text_of(error.wording)))
+        )
 
     # The client's messages.
 

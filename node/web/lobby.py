@@ -17,12 +17,12 @@ from node.qr import qr_rows
 from node.replica.genesis import lobby_id_of
 from node.replica.names import TABLE_MARK
 from node.settings.new_table import table_summary
+from node.texts import Text, Wording
 from node.views.crowd import RAIL_PLAYERS
 from node.views.lobby import AddressView, Agreement, JoinRequestView, LobbyPlayer, LobbyView
-from node.views.wording import as_sentence
 
-NO_PHONES = "Phones cannot join, because this table allows no late arrivals."
-NO_GUEST_SERVER = "Phones cannot join, because this computer could not open their page."
+NO_PHONES = Text("phones_not_allowed")
+NO_GUEST_SERVER = Text("phones_not_served")
 
 
 class LobbyState(msgspec.Struct, frozen=True, kw_only=True):
@@ -37,7 +37,8 @@ class LobbyState(msgspec.Struct, frozen=True, kw_only=True):
         you: On a computer, the viewer's nickname.
         is_host: Whether the viewer is the host. Only the host gets `link`, `address`, `qr` and
             `requests`.
-        terms: The table's main rules in one line.
+        terms: The table's main rules, as short labels.
+        hands: The length of the match, or 0 in other games.
         game: The name of the game or of its variant, which selects the help that the page shows.
         players: The host and then the others, in order of arrival, which gives their colors. A
             phone gets only the first `RAIL_PLAYERS`.
@@ -66,7 +67,8 @@ class LobbyState(msgspec.Struct, frozen=True, kw_only=True):
     is_table: bool = False
     you: str = ""
     is_host: bool = False
-    terms: str
+    terms: tuple[Wording, ...]
+    hands: int = 0
     game: str = ""
     players: tuple[LobbyPlayer, ...]
     count: int
@@ -82,8 +84,8 @@ class LobbyState(msgspec.Struct, frozen=True, kw_only=True):
     requests: tuple[JoinRequestView, ...] = ()
     addresses: tuple[AddressView, ...] = ()
     asks_for_hall: bool = False
-    notice: str = ""
-    internet_notice: str = ""
+    notice: Wording = ""
+    internet_notice: Wording = ""
 
 
 class NearbyTable(msgspec.Struct, frozen=True):
@@ -103,13 +105,14 @@ class NearbyTable(msgspec.Struct, frozen=True):
     host: str
     address: str
     started: bool
-    version_text: str = ""
+    version_text: Wording = ""
 
 
 def public_lobby(lobby: LobbyView, group: OpenGroup) -> LobbyState:
     """Return the lobby's state as it is shown to guests, who play in a browser."""
     is_table = lobby.players[0].name.endswith(TABLE_MARK)
-    rules = _rules(lobby.params)
+    params, rules = decode_params(lobby.params), _rules(lobby.params)
+    terms = table_summary(params, rules)
     return LobbyState(
         game=variant_of(rules),
         table=lobby.table,
@@ -117,8 +120,8 @@ def public_lobby(lobby: LobbyView, group: OpenGroup) -> LobbyState:
         chain=lobby_id_of(group.id).hex(),
         host=lobby.players[0].name.removesuffix(TABLE_MARK),
         is_table=is_table,
-        terms=table_summary(decode_params(lobby.params), rules)
-        + (" · Stacks kept" if lobby.keeps_stacks else ""),
+        terms=(*terms, Text("terms_stacks_kept")) if lobby.keeps_stacks else terms,
+        hands=params.hands,
         players=tuple(
             LobbyPlayer(player.name, player.kind) for player in lobby.players[:RAIL_PLAYERS]
         ),
@@ -134,7 +137,7 @@ def owners_lobby(lobby: LobbyView, group: OpenGroup, guest_address: str) -> Lobb
     state = replace(
         public_lobby(lobby, group),
         you=group.player.config.nickname, agreement=lobby.agreement,
-        removed_names=lobby.removed_names, notice=lobby.warning and as_sentence(lobby.warning),
+        removed_names=lobby.removed_names, notice=lobby.warning,
         internet_notice=internet_notice(internet, is_host=False),
         players=lobby.players,
     )  # fmt: skip

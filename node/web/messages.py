@@ -8,6 +8,7 @@ from msgspec import Meta
 from node.control.api import Request
 from node.errors import ErrorCode
 from node.group.reception import NameTaken
+from node.texts import Text, Wording
 from node.web.app_state import AppState
 
 RequestId: TypeAlias = Annotated[int, Meta(ge=1, le=2**53 - 1)]
@@ -44,15 +45,17 @@ class JoinReply(msgspec.Struct, frozen=True):
         status: `seated` in the lobby, `waiting` for an approval or a seat, `refused`, or `done` if
             the phone is a member or has withdrawn. `moved` means that the node has gone to another
             lobby or table, so the page must sign a new request for that one.
-        refused: The reason for a refusal, or "".
-        held: A sentence on why the phone has to wait for a seat, or "".
+        refused: The reason for a refusal in English, or "".
+        text: The same reason, if it can be translated.
+        held: Why the phone has to wait for a seat, or "".
         taken: Present if a request with `new_seat` is refused because of its name.
     """
 
     status: Literal["seated", "waiting", "refused", "done", "moved"]
     refused: str = ""
     taken: NameTaken | msgspec.UnsetType = msgspec.UNSET
-    held: str = ""
+    held: Wording = ""
+    text: Text | msgspec.UnsetType = msgspec.UNSET
 
     @property
     def is_final(self) -> bool:
@@ -90,6 +93,7 @@ class ErrorMessage(msgspec.Struct, frozen=True, tag="error"):
     id: int
     error: str
     code: ErrorCode
+    text: Text | msgspec.UnsetType = msgspec.UNSET
 
 
 class JoinMessage(msgspec.Struct, frozen=True, tag="join"):

@@ -15,7 +15,7 @@ from node.control.api import Caller, Callers, Request, Routes
 from node.control.requests import Submit
 from node.errors import ErrorCode, OperatorError
 from node.game.odds import entry_statistics
-from node.game.receipts import Receipt, describe
+from node.game.receipts import Receipt, receipt_text
 from node.game.rules import CatalogEntry, GameRules
 from node.group.desk import Held, verified_applicant
 from node.group.open_group import Place
@@ -26,6 +26,7 @@ from node.replica.membership import JOIN_BYTES_MAX
 from node.results.game_report import GameReport
 from node.results.inspection import find_roll
 from node.results.standings_text import standings_csv
+from node.texts import Text, Wording, as_clause, text_of
 from node.web.app_state import AppState
 from node.web.feed import PageState, PlayersPage
 from node.web.guests import Guest
@@ -220,7 +221,7 @@ class OperationResult(msgspec.Struct, frozen=True, omit_defaults=True):
 
     `refused` is empty on success. If both fields are set, the block included the operation and
     refused it. An operation that is refused at height 0 is in no block and never will be.
-    `code` is that of the receipt, and 0 on success.
+    `code` is that of the receipt, and 0 on success. `text` is `refused` in translatable form.
 
     The first result of a guest's recent action has its `page-action-proof`, in hexadecimal.
     """
@@ -229,15 +230,18 @@ class OperationResult(msgspec.Struct, frozen=True, omit_defaults=True):
     refused: str
     proof: str = ""
     code: int = 0
+    text: Text | msgspec.UnsetType = msgspec.UNSET
 
 
 def _results(
     answers: Iterable[tuple[int, Receipt]], rules: GameRules
 ) -> tuple[OperationResult, ...]:
-    return tuple(
-        OperationResult(height, describe(receipt, rules) if receipt.code else "", code=receipt.code)
-        for height, receipt in answers
-    )
+    return tuple(_result(height, receipt, rules) for height, receipt in answers)
+
+
+def _result(height: int, receipt: Receipt, rules: GameRules) -> OperationResult:
+    reason = receipt_text(receipt, rules) if receipt.code else ""
+    return OperationResult(height, as_clause(reason), code=receipt.code, text=text_of(reason))
 
 
 @ROUTES.add("POST /operations", body="operations")
@@ -317,12 +321,14 @@ class JoinAsGuest(LiveRequest, frozen=True, tag="join"):
             self.envelope, caller.address, secret, withdraws=self.withdraw, new_seat=self.new_seat
         )
         if isinstance(outcome, NameTaken):
-            text = f"The name {outcome.name} is taken. Pick another name."
-            return JoinReply("refused", text, outcome)
+            text = Text("join_name_taken", {"name": outcome.name})
+            return JoinReply("refused", str(text), outcome, text=text)
         if isinstance(outcome, Held):
             return JoinReply("waiting", held=outcome.reason)
-        if outcome is None or isinstance(outcome, str):
-            return JoinReply("refused", outcome) if outcome else JoinReply("done")
+        if not outcome:
+            return JoinReply("done")
+        if isinstance(outcome, Wording):
+            return JoinReply("refused", as_clause(outcome), text=text_of(outcome))
         is_seated = venue.seats and outcome.standing(venue.roster) != Standing.UNINVITED
         return JoinReply("seated" if is_seated else "waiting")
 

@@ -127,7 +127,7 @@ class BaseServer(ABC):
         except OperatorError as error:
             is_unauthorized = error.code is ErrorCode.UNAUTHORIZED
             headers = (("WWW-Authenticate", "Bearer"),) if is_unauthorized else ()
-            return error_response(error.code, str(error), headers)
+            return error_response(error.code, error.wording, headers)
 
     async def _route(self, request: HttpRequest, visitor: Visitor) -> Response:
         path = request.path.removeprefix(API)

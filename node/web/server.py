@@ -14,10 +14,11 @@ from typing_extensions import override
 
 from node.clock import wall_clock_ms
 from node.control.api import Callers, Route
-from node.errors import UNEXPECTED_ERROR, ErrorCode, OperatorError
+from node.errors import ErrorCode, OperatorError
 from node.recording.log_setup import log_failure
 from node.storage.app_settings import load_app_settings, update_app_settings
 from node.storage.config import DataDir
+from node.texts import Text, Wording
 from node.web.budget import Budget
 from node.web.http import (
     LOOPBACK_BYTES_MAX,
@@ -120,13 +121,13 @@ class OwnerServer(BaseServer):
         try:
             return await super().handle_api(request)
         except Exception as error:  # noqa: BLE001  # The page shows it.
-            return error_response(ErrorCode.INTERNAL, str(self.report_bug(error)))
+            return error_response(ErrorCode.INTERNAL, self.report_bug(error).wording)
 
     @override
     def report_bug(self, error: Exception) -> OperatorError:
         """Log an unexpected exception, and return an error that names the log file."""
         log_failure(error)
-        text = f"{UNEXPECTED_ERROR}: the details are in {self._owner().app.value.log_file}"
+        text = Text("unexpected_error_logged", {"path": self._owner().app.value.log_file})
         return OperatorError(text, ErrorCode.INTERNAL)
 
     @override
@@ -140,7 +141,7 @@ class OwnerServer(BaseServer):
         if self._has_token(request):
             return self._owner()
         if "authorization" in request.headers:
-            problem = "this link has expired: start BitCraps again to get a new one"
+            problem: Wording = Text("page_link_expired")
         elif request.path == LIVE_PATH:
             problem = "send the `token` in the `hello`; it follows # in the link"
         else:

@@ -14,7 +14,7 @@ from node.web.static_files import read_static_files
 
 _POLICY = (
     "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; "
-    "manifest-src 'self'; connect-src wss:; base-uri 'none'; form-action 'none'"
+    "manifest-src 'self'; connect-src 'self' wss:; base-uri 'none'; form-action 'none'"
 )
 """The Content Security Policy of the static site.
 

@@ -17,13 +17,16 @@ from importlib.resources.abc import Traversable
 from pathlib import PurePosixPath
 
 from consensus.encoding import encode
+from node.errors import OperatorError
 from node.replica.genesis import RULES_VERSION
+from node.web.catalogs import with_fallback
 from node.web.http import HttpRequest, Response
 
 CONTENT_TYPES = {
     ".html": "text/html; charset=utf-8",
     ".css": "text/css; charset=utf-8",
     ".js": "text/javascript; charset=utf-8",
+    ".json": "application/json",
     ".svg": "image/svg+xml",
 }
 """The content type for each file name suffix. Files with other suffixes are not served."""
@@ -60,7 +63,14 @@ def is_static_path(path: str) -> bool:
 @cache
 def read_static_files() -> Mapping[str, bytes]:
     """Return the content of each static file by its relative name, such as `ui/dom.js`."""
-    files, body = dict(_source_files()), f'<body data-build="{build_id()}">'
+    files = dict(_source_files())
+    languages = [path.stem for path in map(PurePosixPath, files) if path.match("texts/*.json")]
+    for name in (f"texts/{language}.json" for language in languages if language != "en"):
+        try:
+            files[name] = with_fallback(files[name], files["texts/en.json"])
+        except ValueError as error:
+            raise OperatorError(f"the catalog {name} is not valid JSON: {error}") from None
+    body = f'<body data-build="{build_id()}" data-languages="{" ".join(languages)}">'
     return files | {"index.html": files["index.html"].replace(b"<body>", body.encode())}
 
 

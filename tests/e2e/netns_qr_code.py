@@ -18,6 +18,7 @@ from playwright.sync_api import Page, expect, sync_playwright
 from node.network.invite import parse_invite
 from node.storage.app_settings import update_app_settings
 from node.storage.config import DataDir
+from tests.english import english
 from tests.harness.chromium import CHROMIUM, CHROMIUM_ARGS
 from tests.harness.homes import ip, new_namespace
 from tests.node.network.netns_addresses import as_friend, connect_wifi
@@ -119,8 +120,8 @@ def check_ports(root: Path, _wired: int, _wireless: int) -> None:
                 socket.create_server((host, 9000), family=family),
             ):
                 assert assert_leads_to(anna, "Anna") == 7778, host
-            state = anna.wait_for(lambda state: state["warnings"])
-            assert "Port 7777 is in use" in state["warnings"][0]
+            state = anna.wait_for(lambda state: english(state["warnings"]))
+            assert "Port 7777 is in use" in english(state["warnings"])[0]
             invite = parse_invite(state["lobby"]["link"])
             assert parse_address(invite.addresses[0]).port != 9000, host
             anna.call("app/home", {})

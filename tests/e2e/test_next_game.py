@@ -13,7 +13,9 @@ from node.network.interfaces import local_addresses
 from node.storage.app_settings import load_app_settings
 from node.storage.config import DataDir
 from node.system import IS_WINDOWS
+from node.texts import as_clause
 from node.views.table import TableView
+from tests.english import english
 from tests.node.node_processes import NodeProcesses, nodes, read_until, roll_if_dealt, type_line
 from tests.node.processes import (
     TIMEOUT_SECONDS,
@@ -60,7 +62,7 @@ def test_two_computers_continue_and_roll_after_the_third_is_killed_with_bets_up(
     (page, token), (metrics,) = sorted((link.split("/#") for link in links), key=len, reverse=True)
     data_dir = DataDir(nodes.data_dir("anna"))
     old = nodes.wait_for("anna", lambda view: not view.quorum_shortfall)
-    assert GAME_IS_LIVE in nodes.type("anna", "continue", code=1)
+    assert as_clause(GAME_IS_LIVE) in nodes.type("anna", "continue", code=1)
 
     with start("play", "--data", nodes.data_dir("anna")) as terminal:
         type_line(terminal, "sit\npass 30")
@@ -119,7 +121,7 @@ def test_script_must_agree_again_after_the_others_have_left_out_a_player(
     nodes.wait_for("anna", lambda view: view.next_game.waiting_for == ("carla",))
     with nodes.type_in_background("anna", "start") as waiting:
         view = nodes.wait_for("ben", lambda view: view.next_game.must_confirm)
-        assert "anna wants to play without carla." in view.next_game.notes
+        assert "anna wants to play without carla." in english(view.next_game.notes)
         assert nodes.type("ben", "continue") == "The next game has started."
         waiting.communicate(timeout=TIMEOUT_SECONDS)
     assert waiting.returncode == 0
@@ -134,7 +136,7 @@ def test_new_game_command_says_that_unusual_rules_are_being_checked(
     nodes.wait_for("anna", lambda view: view.ended)
     data_dir = nodes.data_dir("anna")
     output, _ = run_checked("play", "--data", data_dir, stdin_text="new game field_2=3\n")
-    assert CHECKING_EDGES in output
+    assert str(CHECKING_EDGES) in output
 
 
 def test_script_never_agrees_to_rules_that_another_player_proposes(

@@ -42,7 +42,9 @@ def test_killed_computer_rejoins_with_its_stack_votes_and_has_the_same_standings
     )
     # The terminal wraps the sentence if the offer arrives before it first draws the table.
     read_until(carla.stdout, "anna and ben continued without you")
-    (stack,) = re.findall(offer, nodes.wait_for("carla", lambda view: view.offer_text).offer_text)
+    (stack,) = re.findall(
+        offer, str(nodes.wait_for("carla", lambda view: view.offer_text).offer_text)
+    )
     type_line(carla, "continue")
     read_until(carla.stdout, rf"Welcome back\. Your stack is {stack}\.")
     for name in NAMES:

@@ -40,7 +40,7 @@ def test_script_opens_a_lobby_plays_a_roll_and_leaves(nodes: NodeProcesses) -> N
     lines = ("-c", "sit", "-c", "pass 10", "-c", "pass 99999", "-c", "field 5")
     output, errors = run_checked("play", *lines, "--data", nodes.data_dir("anna"), code=1)
     assert output == "you take a seat\nyou bet pass 10\n"
-    assert errors == "bitcraps: 100009 chips on pass: the maximum is 500\n"
+    assert errors == "bitcraps: 100,009 chips on pass: the maximum is 500\n"
     assert nodes.wait_for("anna", bool).layout == 10
     assert nodes.type("anna", "open").startswith("anna opened session 1")
     assert nodes.type("anna", "sit 1") == "Place a bet, then type `roll`."

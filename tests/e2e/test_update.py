@@ -28,6 +28,7 @@ from tests.e2e.freeze import (
     start_game,
 )
 from tests.e2e.rooms import LAPTOP, Room, join_from_phone, room
+from tests.english import english
 from tests.node.processes import ROOT, read_files, run_checked, usage_error, wait_until
 from tests.node.web.apps import TIMEOUT_SECONDS, UNTIMED_RULES, App, roll_once, running_app
 
@@ -118,7 +119,7 @@ def test_two_versions_never_share_a_directory(newer: Path, tmp_path: Path) -> No
         data = "--data", old.data_dir
         assert "another version of BitCraps is running" in run_newer(newer, "status", *data)[1]
         assert old.link in run_newer(newer, "app", "--no-browser", *data)[1]
-        old.wait_for(lambda state: OTHER_VERSION in state["warnings"])
+        old.wait_for(lambda state: str(OTHER_VERSION) in english(state["warnings"]))
     with NewerApp(newer, old.data_dir) as new:
         new.open_lobby()
         new.start_game()

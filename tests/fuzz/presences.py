@@ -33,6 +33,7 @@ from node.group.roster import Entry, Roster
 from node.replica.genesis import MEMBERS_MAX, Join, build_descriptor
 from node.replica.membership import Membership, genesis_members
 from node.storage.table_file import Table, sign_accept, sign_join
+from tests.english import english
 from tests.fuzz.files import CONTROL_CHARACTER
 from tests.fuzz.links import (
     COMPUTERS,
@@ -168,7 +169,12 @@ class _Node:
             self.lobby.roster_after(table, self.roster)
             return table
         view, click = self.lobby.view(situation, now_ms), self.lobby.click
-        shown = *view.notes, *view.computers, *view.phones, *(request.name for request in requests)
+        shown = (
+            *english(view.notes),
+            *view.computers,
+            *view.phones,
+            *(request.name for request in requests),
+        )
         assert not CONTROL_CHARACTER.search("".join(shown))
         screen = self.lobby.screen("")
         assert screen is not None

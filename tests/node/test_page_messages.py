@@ -13,6 +13,7 @@ import pytest
 
 from node.cli.main import commands
 from node.control.commands import COMMAND_NAMES
+from node.web.catalogs import read_catalog
 from node.web.static_files import read_static_files
 from tests.node.processes import usage_error
 from tests.node.web.apps import running_app
@@ -71,12 +72,11 @@ def test_the_pages_own_texts_name_no_command_or_option() -> None:
     sentences = [
         text
         for name, content in read_static_files().items()
-        if name.endswith(".js")
-        for text in re.findall(r'"([^"\n]* [^"\n]*)"', content.decode())
+        if name.endswith(".json")
+        for text in read_catalog(content).values()
     ]
     assert "BitCraps has ended." in sentences
-    without_css = (text.replace("var(--", "") for text in sentences)
-    assert [*filter(TERMINAL_ADVICE.search, without_css)] == []
+    assert [*filter(TERMINAL_ADVICE.search, sentences)] == []
 
 
 @pytest.mark.extended

@@ -48,7 +48,7 @@ def test_removed_computer_is_told_so_and_is_not_offered_continue(
             removed = run.computers[1]
             assert removed.screen is not None
             if nodes == 4:  # Only this table can vote a computer out.
-                return removed.screen.error
+                return str(removed.screen.error)
             view = await removed.call(GetView())
             assert "removed you" in _node_text(await removed.call(GetStatus()))
         assert not view.next_game.is_possible, view.next_game.text

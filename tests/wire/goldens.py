@@ -410,7 +410,8 @@ def admission() -> list[Golden]:
         (Entry(bytes(range(32)), "Pia", 1),),
     )
     consent = Consent(terms, bytes(16), 1, (members[0].identity,), (example.descriptor,), accept)
-    request, answer = SignedRequest(join, 1), Answer(1, 3, "the table is full", (example.contact,))
+    request = SignedRequest(join, 1)
+    answer = Answer(1, 3, "the table is full", (example.contact,), "join_lobby_full", ("Ann",), 4)
     presence = Presence(
         host, example.chain_id, (example.table.record,), NAMES[:2], NAMES[3:], 1, removed, (room,),
         (consent,), (request,), SECRET, (digest("golden", b"request"),), (answer,), 9, 1, 2, 1,

@@ -12,6 +12,7 @@ from collections.abc import AsyncIterator, Callable, Collection
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field
 from functools import partial
+from typing import Literal, TypeAlias
 
 import trio
 from bleak import BleakClient, BleakScanner
@@ -70,19 +71,23 @@ NO_SIGNAL_DBM = -127
 which no advertisement has been received in this scan.
 """
 
-_UNAVAILABLE = "Bluetooth is unavailable: "
-_UNAVAILABLE_MESSAGES = {
-    Reason.NO_BLUETOOTH: "no adapter was found; plug in a Bluetooth adapter",
-    Reason.NO_BLE_CENTRAL_ROLE: "the adapter is too old; plug in a Bluetooth Low Energy adapter",
-    Reason.POWERED_OFF: "the adapter is off; turn on Bluetooth in the system settings",
+Cause: TypeAlias = Literal["missing", "too_old", "off", "denied", "no_service"]
+_CAUSES: dict[Reason, Cause] = {
+    Reason.NO_BLUETOOTH: "missing",
+    Reason.NO_BLE_CENTRAL_ROLE: "too_old",
+    Reason.POWERED_OFF: "off",
 }
-_PERMISSION_MESSAGE = (
-    "permission denied; allow this program to use Bluetooth in the system settings"
-)
 
 
 class NoBluetoothError(Exception):
-    """Bluetooth is unavailable on this computer. The message explains how to fix that."""
+    """Bluetooth is unavailable on this computer. `cause` says why."""
+
+    def __init__(self, error: Exception) -> None:
+        """Classify an exception from `bleak`, and keep its message."""
+        super().__init__(str(error))
+        self.cause: Cause = "no_service"
+        if isinstance(error, BleakBluetoothNotAvailableError):
+            self.cause = _CAUSES.get(error.reason, "denied")
 
 
 # Not a Struct, because equality must ignore `device`.
@@ -111,12 +116,14 @@ class Bluetooth:
     """
 
     def __init__(
-        self, thread: AsyncioThread, on_scanned: Callable[[str], None] = lambda _problem: None
+        self,
+        thread: AsyncioThread,
+        on_scanned: Callable[[NoBluetoothError | None], None] = lambda _problem: None,
     ) -> None:
         """Use this computer's Bluetooth stack, in the event loop of `thread`."""
         self.can_listen = HAS_BLUEZ
         self._on_scanned = on_scanned
-        """Called in the trio thread after each scan, with the reason why it failed or with ""."""
+        """Called in the trio thread after each scan, with the reason why it failed or with None."""
         self._thread = thread
         self._devices: dict[str, ConnectedDevice] = {}
         self._table_infos: dict[DiscoveredDevice, bytes | None] = {}  # None after a failed read
@@ -139,13 +146,8 @@ class Bluetooth:
         try:
             async with self._scanner():
                 pass
-        except BleakBluetoothNotAvailableError as error:
-            raise NoBluetoothError(_advice_for(error)) from error
         except Exception as error:  # bleak passes on platform-specific exceptions.
-            hint = "; on Linux install and start bluez" if HAS_BLUEZ else ""
-            raise NoBluetoothError(
-                f"{_UNAVAILABLE}the Bluetooth service does not respond ({error}){hint}"
-            ) from error
+            raise NoBluetoothError(error) from error
 
     @asynccontextmanager
     async def _scanner(self) -> AsyncIterator[BleakScanner]:
@@ -168,7 +170,7 @@ class Bluetooth:
         self, is_wanted: Callable[[DiscoveredDevice], bool], count: int
     ) -> list[DiscoveredDevice]:
         """Scan until `count` wanted devices are found, for at most 5 s. Log a failure."""
-        found, problem = dict[DiscoveredDevice, None](), ""
+        found, problem = dict[DiscoveredDevice, None](), None
         try:
             async with self._scanner() as scanner, asyncio.timeout(SCAN_SECONDS):
                 async for device, advertisement in scanner.advertisement_data():
@@ -185,7 +187,7 @@ class Bluetooth:
         except Exception as error:  # noqa: BLE001  (bleak passes on platform-specific exceptions)
             log.warning("bluetooth scan failed reason=%r", error)
             if isinstance(error, BleakBluetoothNotAvailableError):
-                problem = _advice_for(error)
+                problem = NoBluetoothError(error)
         self._thread.token.run_sync_soon(self._on_scanned, problem)
         return list(found)
 
@@ -332,10 +334,6 @@ class Bluetooth:
                 async for connection in accept_receiver:
                     connection.close_after(0)
                 await self._thread.call(server.remove_listener(service_uuid, enqueue))
-
-
-def _advice_for(error: BleakBluetoothNotAvailableError) -> str:
-    return _UNAVAILABLE + _UNAVAILABLE_MESSAGES.get(error.reason, _PERMISSION_MESSAGE)
 
 
 async def _read(client: BleakClient, uuid: str) -> tuple[BleakGATTService, bytes]:

@@ -34,6 +34,7 @@ from node.game.craps.payouts import PLACE
 from node.game.dice import SIDES
 from node.game.parsing import EXAMPLE_STAKES, example_command, first_accepted_stake
 from node.game.rules import BetKey, Bets, Board, GameRules
+from node.texts import as_clause
 
 ParseResult = Sequence[tuple[BetKey, int]] | str
 """A list of (bet key, chips) pairs, or an error message."""
@@ -161,7 +162,11 @@ def _assign_stakes(
             if stake := first_accepted_stake(rules, board, bets, keys):
                 return f"{name} for how many chips? Type `{name} {stake}`"
             refusal = rules.check_bet(board, bets, keys[0], EXAMPLE_STAKES[0])
-            return f"{name!r} needs an amount" if refusal is None else rules.describe(refusal)
+            return (
+                f"{name!r} needs an amount"
+                if refusal is None
+                else as_clause(rules.describe(refusal))
+            )
         chips = first_accepted_stake(rules, board, bets, keys, sorted(EXAMPLE_STAKES)) or 1
     elif is_split and not phrase.each:
         per_part, remainder = chips // count, chips % count
@@ -234,7 +239,9 @@ def _parse_max_odds(rules: ParserRules, phrase: Phrase, board: Board, bets: Bets
     if any(maximum for _, maximum, _ in limits):
         return "you already have max odds"
     refusal = rules.check_bet(board, bets, keys[0], 1)
-    return "this table does not offer odds" if refusal is None else rules.describe(refusal)
+    return (
+        "this table does not offer odds" if refusal is None else as_clause(rules.describe(refusal))
+    )
 
 
 def _parse_press(

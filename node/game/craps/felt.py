@@ -18,6 +18,7 @@ from node.game.craps.rules import CrapsRules
 from node.game.craps.vig import VIG_KINDS, exact_vig_unit
 from node.game.felt import BettingArea, BoxLabel, Combination, CombinationPart
 from node.game.rules import BetKey, Bets, Board
+from node.texts import Text
 
 _LINE_ODDS = (CrapsBet.PASS_ODDS, CrapsBet.DONT_PASS_ODDS)
 _COMBINATION_TITLES = {
@@ -119,12 +120,12 @@ def _combination(
     )
     reasons = [area_of[key].closed_reason for key in unit]
     if max_units < min_units:
-        reasons.append("one of these bets would go over its maximum: bet the others one at a time")
+        reasons.append(Text("bet_combination_over_limit"))
     return Combination(
         name=word,
         title=_COMBINATION_TITLES[word],
         rule=rule,
-        closed_reason=next(filter(None, reasons), ""),
+        closed_reason=next((reason for reason in reasons if reason), ""),
         min_units=min_units,
         max_units=max_units,
         parts=tuple(

@@ -63,9 +63,10 @@ from node.game.rules import (
     Settlement,
     intern_key,
 )
+from node.texts import Text, Wording
 
 GAME_NAME = "craps"
-SHOOTER_REQUIREMENT = "a pass or don't pass bet"
+SHOOTER_REQUIREMENT = Text("shooter_bet_line")
 
 _PASS, _DONT_PASS = bet_key(CrapsBet.PASS), bet_key(CrapsBet.DONT_PASS)
 
@@ -409,7 +410,7 @@ class CrapsRules:
         """Return the board after the outcome, and True if it was a seven-out (R3, R4)."""
         return advance(board, outcome, self.params.points)
 
-    def describe(self, refusal: Refusal) -> str:
+    def describe(self, refusal: Refusal) -> Wording:
         """Return the player-facing message for a craps refusal."""
         return describe(refusal)
 

@@ -1,11 +1,13 @@
 /** @file Entry point of the web UI. Chooses the screen from the state of the app and the game. */
 
-import { fill, formatList } from "./lib/format.js";
+import { failedCheckText } from "./game/failure.js";
+import { formatList } from "./lib/format.js";
 import { isOnSite, linkedTable } from "./lib/site.js";
 import { app, game, onRedraw, setApp } from "./lib/store.js";
 import { becomeTableScreen, hasControls, isBigScreen, isOwner } from "./lib/viewer.js";
 import { isLinkSupported } from "./net/link.js";
 import { followApp } from "./net/live.js";
+import { loadLanguage } from "./panels/language.js";
 import { renderOverlay, warningList } from "./panels/notices.js";
 import { endedScreen } from "./panels/program.js";
 import * as home from "./screens/home/home.js";
@@ -19,13 +21,16 @@ import { arrangeBigScreen } from "./screens/table/big_screen.js";
 import { connect } from "./screens/table/connection.js";
 import { drawTable, updateModel } from "./screens/table/table.js";
 import * as topBar from "./screens/table/top_bar.js";
-import { TEXT } from "./texts/panels.js";
+import { t } from "./texts/catalog.js";
 import { refreshSheet, toast } from "./ui/dialog.js";
 import { $, keepUntranslated, patch } from "./ui/dom.js";
 import { keepAwake } from "./ui/wake_lock.js";
 
+/** @type {Parameters<typeof greeting>[0] | undefined} What the page shows until it has an app. */
+let greetingKey;
+
 function draw() {
-  if (!app) return;
+  if (!app) return void (greetingKey && showGreeting(greetingKey));
   $("advice")?.remove();
   if (game) updateModel();
   game?.names.forEach(keepUntranslated);
@@ -104,6 +109,7 @@ async function start() {
 
 /** @param {Parameters<typeof greeting>[0]} key */
 function showGreeting(key) {
+  greetingKey = key;
   const relays = formatList(linkedTable?.relayHosts ?? []);
   patch($("screen"), guestScreen("", greeting(key, { relays })));
   $("advice")?.remove();
@@ -121,15 +127,19 @@ function onBack() {
   const dialog = [$("confirm"), $("sheet")].find((each) => each.open);
   dialog?.close();
   if (dialog || closeForm()) catchBack();
-  else toast(TEXT.back);
+  else toast(t("panels.back"));
 }
 
 /** @param {unknown} error Null for what is no exception of ours, such as a browser's notice. */
-const showBug = (error) => error && toast(fill(TEXT.bug, { error: String(error) }));
+function showBug(error) {
+  if (!error) return;
+  // A dishonest node can send a state that cannot be drawn, which must not hide the warning.
+  toast(game?.verificationFailed ? failedCheckText() : t("panels.bug", { error: String(error) }));
+}
 
 addEventListener("error", (event) => showBug(event.error));
 addEventListener("unhandledrejection", (event) => showBug(event.reason));
 addEventListener("click", catchBack, true);
 addEventListener("popstate", onBack);
 onRedraw(draw);
-start();
+loadLanguage().then(start);

@@ -46,6 +46,10 @@ declare global {
       ? (T & { error?: undefined }) | (Failure & { [index: number]: undefined })
       : Either<T, Failure>;
 
+  /** `Api<"Text">`, whose recursive schema `Complete` cannot expand. */
+  type NodeText = { code: string; values?: Record<string, NodeValue> };
+  type NodeValue = string | number | NodeText | (string | NodeText)[];
+
   type NodeMessage = Api<"NodeMessage">;
   type ClientMessage<Type> = Partial<Extract<Schemas["ClientMessage"], { type: Type }>>;
   /** The fields that the sender of a request on the live socket chooses. */

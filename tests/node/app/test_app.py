@@ -24,6 +24,7 @@ from node.storage.config import DataDir
 from node.storage.keystore import Keys, create_keys
 from node.storage.table_file import member_of, sign_join
 from node.web.server import TOKEN_IDLE_MS_MAX
+from tests.english import english
 from tests.harness.servers import LOOPBACK, Authority, Server, running_nats
 from tests.node.processes import is_node_running, wait_until
 from tests.node.web.apps import TIMEOUT_SECONDS, UNTIMED_RULES, App, roll_once, running_app
@@ -90,7 +91,7 @@ def test_name_from_the_lobby_is_not_approved_in_the_next_game(start_app: StartAp
     ben.wait_for_view(lambda view: view["join_requests"] or len(view["players"]) > 2)
     ben.call("operations", {"op": "sit"})  # An approval would be final before this.
     (request,) = anna.call("table")["view"]["join_requests"]
-    assert (request["approvals"], request["note"]) == (0, "on a new device")
+    assert (request["approvals"], english(request["note"])) == (0, "on a new device")
 
 
 @pytest.fixture(scope="module")
@@ -167,7 +168,7 @@ def test_plain_bitcraps_shows_the_app_that_is_already_running(idle_app: App) -> 
         capture_output=True, text=True, check=True, timeout=TIMEOUT_SECONDS,
     )  # fmt: skip
     assert idle_app.link in second.stderr.split()
-    assert OTHER_VERSION not in idle_app.call("app")["warnings"]
+    assert str(OTHER_VERSION) not in english(idle_app.call("app")["warnings"])
 
 
 @pytest.mark.process
@@ -178,7 +179,7 @@ def test_page_says_that_another_version_was_started(start_app: StartApp) -> None
         [sys.executable, "-P", "-c", program, "app", "--no-browser", "--data", app.data_dir],
         check=True, timeout=TIMEOUT_SECONDS,
     )  # fmt: skip
-    app.wait_for(lambda state: OTHER_VERSION in state["warnings"])
+    app.wait_for(lambda state: str(OTHER_VERSION) in english(state["warnings"]))
 
 
 @pytest.mark.posix("file modes")
@@ -219,8 +220,8 @@ def test_resumed_table_leaves_a_port_that_another_program_has_taken(start_app: S
     anna.call("app/home", {})
     with occupy(port := load_app_settings(DataDir(anna.data_dir)).table_port):
         anna.call("app/resume", {"id": chain})
-        state = anna.wait_for(lambda state: state["warnings"] or state["error"])
-        assert f"Port {port} is in use" in "".join(state["warnings"]), state
+        state = anna.wait_for(lambda state: english(state["warnings"]) or state["error"])
+        assert f"Port {port} is in use" in "".join(english(state["warnings"])), state
         anna.wait_for_stage("table")
         roll_once({anna: {}, ben: {}})
         first, *_ = parse_invite(anna.call("invite")["invite"]).addresses
@@ -232,7 +233,7 @@ def test_relay_outage_is_shown_to_a_joiner_and_at_a_table_while_it_lasts(
     start_app: StartApp, authority: Authority
 ) -> None:
     def has_outage(state: dict[str, list[str]]) -> bool:
-        return any("no relay can be reached" in warning for warning in state["warnings"])
+        return any("no relay can be reached" in warning for warning in english(state["warnings"]))
 
     with running_nats(authority, LOOPBACK, port := free_address().port) as relay:
         options = "--relay-only", f"--relay={relay.url}"
@@ -242,7 +243,7 @@ def test_relay_outage_is_shown_to_a_joiner_and_at_a_table_while_it_lasts(
         anna.start_game()
         ben.wait_for_stage("table")
         carla.call("app/join", {"nickname": "Carla", "link": link})
-        carla.wait_for(lambda state: "admitted" in state["progress"])
+        carla.wait_for(lambda state: "admitted" in english(state["progress"]))
     for app in anna, ben, carla:
         app.wait_for(has_outage)
     with running_nats(authority, LOOPBACK, port):
@@ -293,7 +294,7 @@ def test_lobby_leads_to_neither_port_that_another_program_has_taken(start_app: S
     old = load_app_settings(DataDir(app.data_dir))
     with socket.create_server(("127.0.0.1", old.guest_port)), occupy(old.table_port):
         link = app.open_lobby()["lobby"]["link"]
-        (warning,) = app.wait_for(lambda state: state["warnings"])["warnings"]
+        (warning,) = english(app.wait_for(lambda state: english(state["warnings"]))["warnings"])
         with urlopen(f"http://{urlsplit(link).netloc}/api/v1/app") as response:
             assert json.load(response)["lobby"]["host"] == "Anna"
     assert f"Port {old.guest_port} is in use, so phones now join on port " in warning

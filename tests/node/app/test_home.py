@@ -11,6 +11,7 @@ from playwright.sync_api import Browser, Page, expect
 
 from node.results.result_store import ResultStore, Source
 from node.storage.config import DataDir
+from tests.english import english
 from tests.node.processes import wait_until
 from tests.node.results.summaries import result_of
 from tests.node.web.accessibility import assert_accessible
@@ -92,7 +93,7 @@ def test_refused_form_names_the_value_and_keeps_the_entries(home: Page, app: App
     press(home, "Create table")
     lobby = app.wait_for_stage("lobby")["lobby"]
     assert lobby["table"] == "Anna's table"
-    assert lobby["terms"] == "Crapless · 5x odds · Bets 10-500 · Buy-in 2,500"
+    assert " · ".join(english(lobby["terms"])) == "Crapless · 5x odds · Bets 10-500 · Buy-in 2,500"
 
 
 def test_form_fits_a_small_laptop_and_a_match_drops_what_it_has_no_use_for(
@@ -116,7 +117,9 @@ def test_form_fits_a_small_laptop_and_a_match_drops_what_it_has_no_use_for(
     expect(home.locator("#rule-minutes, #table-min_bet, #rule-vig_on_win")).to_have_count(0)
     expect(home.get_by_label("Late arrivals")).to_have_value("1")
     press(home, "Create table")
-    assert app.wait_for_stage("lobby")["lobby"]["terms"].endswith("5-hand match")
+    assert " · ".join(english(app.wait_for_stage("lobby")["lobby"]["terms"])).endswith(
+        "5-hand match"
+    )
 
 
 def test_next_game_of_a_group_starts_from_its_last_rules(home: Page, app: App) -> None:
@@ -148,7 +151,7 @@ def test_game_with_a_length_calls_the_last_shooter_and_ends_with_that_hand(
     expect(home.get_by_text("Last shooter after 1 min of play")).to_be_visible()
     home.get_by_role("radio", name="Relaxed").check()
     press(home, "Create table")
-    assert app.wait_for_stage("lobby")["lobby"]["terms"].endswith(" · 1 min")
+    assert " · ".join(english(app.wait_for_stage("lobby")["lobby"]["terms"])).endswith(" · 1 min")
     app.start_game()
     with home.expect_popup() as opened:
         press(home, "Open the big screen")
@@ -203,7 +206,7 @@ def test_sic_bo_table_is_listed_and_can_be_resumed(home: Page, app: App) -> None
     home.get_by_label("Max odds").fill("2x")  # A rule of craps, which sic bo would refuse.
     home.get_by_role("radio", name="Sic bo").check()
     press(home, "Create table")
-    assert app.wait_for_stage("lobby")["lobby"]["terms"].startswith("Sic bo")
+    assert " · ".join(english(app.wait_for_stage("lobby")["lobby"]["terms"])).startswith("Sic bo")
     app.start_game()
     home.get_by_role("button", name="Players").wait_for()
     app.call("app/home", {})

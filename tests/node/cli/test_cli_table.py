@@ -406,7 +406,7 @@ def test_unsound_rules_give_a_notice_and_a_one_line_error_and_change_nothing(
     before = read_files(data_dirs[0])
     output, errors = run_checked(*HOST_ALONE, "--data", data_dirs[0], *options, code=2)
     notice, error = errors.splitlines()
-    assert (output, notice) == ("", CHECKING_EDGES)
+    assert (output, notice) == ("", str(CHECKING_EDGES))
     assert message in error
     assert read_files(data_dirs[0]) == before
 

@@ -36,6 +36,7 @@ from node.storage.keystore import Keys, load_keys
 from node.storage.table_file import TABLE_TAG, Table, load_table, member_of, sign_accept
 from node.storage.watermark import WATERMARK_FILE, SigningWatermark
 from node.system import IS_WINDOWS
+from tests.english import english
 from tests.node.processes import (
     TIMEOUT_SECONDS,
     Process,
@@ -240,7 +241,7 @@ def test_joiner_compares_the_opening_stacks_with_its_own_results(
     )  # fmt: skip
     stacks = {name_key(name): stack for name, stack in known.items()}
     situation = Situation(own=ben, roster=Roster(), peers={}, present=screen, closing_stacks=stacks)
-    assert "".join(stack_notes(screen, situation)) == notice
+    assert "".join(english(stack_notes(screen, situation))) == notice
 
 
 @pytest.mark.process
@@ -334,8 +335,8 @@ def test_new_players_start_a_game_and_later_its_next_game(
     assert (first.descriptor.name, read_config(ben).nickname) == ("anna's table", "ben")
     output, _ = run_checked("play", "--data", ben.root, stdin_text="sit\npass 70\nquit\n")
     assert f"`bitcraps play --data {ben.root}`" in output
-    assert CHECKING_EDGES in stop(host)
-    assert CHECKING_EDGES in stop(joiner)
+    assert str(CHECKING_EDGES) in stop(host)
+    assert str(CHECKING_EDGES) in stop(joiner)
 
     host, _ = open_lobby("--new-game")
     host.kill()

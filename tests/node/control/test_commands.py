@@ -31,6 +31,7 @@ from node.game.registry import CRAPS
 from node.game.rules import Bet, BetKey, Board
 from node.terminal.completion import complete_line
 from node.terminal.table_text import COMMAND_HELP, help_text
+from node.texts import Text, as_clause
 from node.views.lobby import JoinRequestView
 from node.views.next_game import NextGameView, next_game_text
 from node.views.table import BetView, PayoutView, RollView, TableView
@@ -362,7 +363,7 @@ def test_every_command_form_in_the_help_parses() -> None:
 
 def test_example_bets_in_refusals_and_documents_all_parse() -> None:
     texts = [
-        RULES.describe(refusal)
+        as_clause(RULES.describe(refusal))
         for key in ALL_KEYS
         if ALL_KEYS[key] in FLAT_OF and (refusal := RULES.check_bet(OPENING, {}, key, 10))
     ]
@@ -468,7 +469,7 @@ def test_command_about_a_person_means_exactly_one_request(typed: str, command: C
 def test_player_in_a_dispute_is_told_a_command_that_leaves_the_other_out(has_agreed: bool) -> None:
     next_game = NextGameView(
         offer="terms", shown="screen", supporters=("anna",), disputed=("anna",),
-        notes=("anna has removed you.",), has_agreed=has_agreed,
+        notes=(Text("note_removed_you", {"by": "anna"}),), has_agreed=has_agreed,
     )  # fmt: skip
     (line,) = CODE_SPAN.findall(next_game_text(next_game))
     command = parse_line(line, replace(TABLE, next_game=next_game), RULES)

@@ -25,6 +25,7 @@ from node.game.registry import (
 from node.game.rules import Bet, GameRules
 from node.settings.new_table import TableRequest, table_settings
 from node.settings.table_rules import parse_params
+from node.texts import Wording
 
 AMOUNTS = (1, 2, 3, 7, 19, 21, 333, 10_001, CHIPS_MAX)
 OTHER_VALUES = {
@@ -118,7 +119,7 @@ def functions_called(profile: cProfile.Profile) -> list[object]:
 @each_preset
 def test_host_and_joiner_compute_no_edge_for_a_preset_with_odd_limits(preset: Preset) -> None:
     limits = dict(limit.split("=") for limit in sample_limits(preset, seed=3)) | {"hands": "0"}
-    shown: list[str] = []
+    shown: list[Wording] = []
     with cProfile.Profile() as profile:
         _, params = table_settings(TableRequest("A", preset=preset.id, rules=limits), shown.append)
         assert validate_offered_params(params, shown.append) is None
@@ -134,7 +135,7 @@ class CheckStartedError(Exception):
 @pytest.mark.slow
 @each_preset
 def test_any_rule_other_than_a_limit_starts_the_exact_check(preset: Preset) -> None:
-    def stop(_text: str) -> None:
+    def stop(_text: Wording) -> None:
         raise CheckStartedError
 
     changes = OTHER_VALUES[preset.game]
@@ -148,7 +149,7 @@ def test_any_rule_other_than_a_limit_starts_the_exact_check(preset: Preset) -> N
 
 def test_exact_check_is_announced_until_it_ends_and_gives_its_verdict() -> None:
     params, rules = parse_params("sicbo", ["double_pay=8", "number=3-7"])
-    shown: list[str] = []
+    shown: list[Wording] = []
     problem = validate_offered_params(encode_params(params), shown.append)
     assert problem is not None
     assert problem == validate_house_edge(rules)

@@ -5,6 +5,10 @@ import re
 import pytest
 
 from consensus.encoding import decode_as, encode
+from node.game.craps import refusals
+from node.game.craps.bets import CrapsBet
+from node.game.craps.refusals import CrapsRefusal
+from node.game.one_roll import OneRollRefusal
 from node.game.operations import PlaceBet, Ready, Roll, TakeDown
 from node.game.receipts import (
     GAME_CODES,
@@ -14,7 +18,10 @@ from node.game.receipts import (
     ReturnedBet,
     RollResult,
     describe,
+    receipt_text,
 )
+from node.game.rules import Refusal
+from node.texts import Text
 from tests.node.game.tables import GameHarness, with_bank
 from tests.node.game.tiny import FIELD, RIDE, STAY, UNIT
 
@@ -42,7 +49,7 @@ VALUES: dict[ReceiptCode, tuple[int, ...]] = {
 def test_every_receipt_code_has_a_message_that_includes_its_values(code: ReceiptCode) -> None:
     values = VALUES.get(code, ())
     message = describe(Receipt(code, values or (91, 92)))
-    assert all(str(value) in message for value in values)
+    assert all(f"{value:,}" in message for value in values)
     assert "{" not in message
     assert message[0].islower() or message[0].isdigit()
     # Every refusal has two parts: the reason, and what to do about it.
@@ -53,6 +60,23 @@ def test_every_receipt_code_has_a_message_that_includes_its_values(code: Receipt
 def test_wait_is_given_in_seconds_and_rounded_up(code: ReceiptCode) -> None:
     assert " 15 seconds" in describe(Receipt(code, (14_192,)))
     assert re.search(r" 1 second\b", describe(Receipt(code, (1,))))
+
+
+@pytest.mark.parametrize("code", CrapsRefusal)
+def test_every_craps_refusal_fills_its_placeholders(code: CrapsRefusal) -> None:
+    assert "{" not in str(refusals.describe(Refusal(code, (CrapsBet.COME_ODDS, 6, 7, 5, 10))))
+
+
+@pytest.mark.parametrize("code", OneRollRefusal)
+def test_every_one_roll_refusal_fills_its_placeholders(code: OneRollRefusal) -> None:
+    assert "{" not in str(code.text(7, 5, bet="small", game="sicbo"))
+
+
+def test_receipt_is_a_sentence_for_the_page_and_a_clause_for_the_terminal() -> None:
+    receipt = Receipt(ReceiptCode.NOT_ENOUGH_CHIPS, (1, 0))
+    assert receipt_text(receipt) == Text("receipt_not_enough_chips", {"count": 1, "stack": 0})
+    assert str(receipt_text(receipt)) == "You need 1 chip but have only 0: bet less."
+    assert describe(receipt) == "you need 1 chip but have only 0: bet less"
 
 
 def test_shared_receipt_codes_are_below_the_game_specific_range() -> None:

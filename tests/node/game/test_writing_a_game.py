@@ -12,7 +12,7 @@ from consensus.encoding import encode
 from node.game.odds import analyze, validate_house_edge
 from node.game.operations import PassDice, PlaceBet, Roll
 from node.game.receipts import ReceiptCode, describe
-from node.game.registry import GameChoice, GameFactory, load_games
+from node.game.registry import GameChoice, GameFactory, game_title, load_games
 from node.game.rules import GameRules
 from tests.node.game.tables import SHORT_TIMERS, GameHarness
 
@@ -66,6 +66,10 @@ def test_example_game_can_be_played_in_a_real_session() -> None:
     table.expect_ok((2, PassDice(0)))
 
 
+def test_example_game_has_a_title_without_an_entry_in_the_catalog() -> None:
+    assert game_title(rules()) == rules().name
+
+
 def test_example_game_pays_every_total_as_documented() -> None:
     for total in range(2, 13):
         table = game()
@@ -96,7 +100,7 @@ def test_odds_analyzer_computes_the_house_edges_of_the_example_game() -> None:
 def test_example_game_parses_bet_commands_and_describes_refusals() -> None:
     assert rules().parse_bet(["seven", "5"], (), {}) == [((SEVEN, 0), 5)]
     refusal = game().expect_refusal(0, PlaceBet(0, UNDER, 0, 1_001))
-    assert describe(refusal, rules()) == "1001 chips on under: the maximum is 1000"
+    assert describe(refusal, rules()) == "1,001 chips on under: the maximum is 1,000"
 
 
 def test_invalid_options_for_the_example_game_return_an_error_message() -> None:

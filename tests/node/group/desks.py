@@ -18,6 +18,7 @@ from node.replica.membership import Admit, Member, Membership, needs_one_approva
 from node.replica.names import name_key
 from node.storage.keystore import Keys
 from node.storage.table_file import member_of, sign_join
+from node.texts import Wording, as_clause
 
 CHAIN = b"c" * 32
 PARAMS = GameParams(buy_in=1_000, join_rule=JoinRule.OPEN)
@@ -75,7 +76,7 @@ class Clerk:
 
     def receive(
         self, envelope: bytes, *, invited: bool = True, source: str = ""
-    ) -> Answer | Held | None:
+    ) -> Answer | Held | Wording | None:
         request = SignedRequest(envelope, int(invited))
         return self.desk.receive(self.venue, request, source, self.table.now_ms, LIFETIME_MS)
 
@@ -84,7 +85,9 @@ class Clerk:
         answer = self.receive(signed(device, guest), invited=invited, source=source)
         if isinstance(answer, Held):
             return f"held: {answer.reason}"
-        return "seated" if answer is None else answer.refusal
+        if isinstance(answer, Wording):
+            return as_clause(answer)
+        return "seated" if answer is None else ""
 
     @property
     def requests(self) -> list[DeskRequest]:

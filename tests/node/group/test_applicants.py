@@ -23,6 +23,7 @@ from node.replica.genesis import MEMBERS_MAX, Join
 from node.replica.membership import Admit, SetLocked
 from node.storage.keystore import Keys
 from node.storage.table_file import member_of, sign_accept, sign_join
+from tests.english import english
 from tests.node.group.groups import PARAMS, PLAN, Player, open_place, party, start, together
 from tests.node.group.lobbies import KEYS, RawPeer, visit
 from tests.node.nodes import until
@@ -82,7 +83,9 @@ async def test_known_computer_that_claims_to_see_a_copy_only_causes_a_warning_in
         opened.set_roster(opened.roster.approve([Entry(mal.own.identity, "Mal")]))
         place = await ann.node.place()
         await mal.send(sees_copy=1)
-        await place.stepped.wait_for(lambda _: "Mal's computer" in ann.node.notices.copy_warning)
+        await place.stepped.wait_for(
+            lambda _: "Mal's computer" in english(ann.node.notices.copy_warning)
+        )
         await mal.send()
         await place.stepped.wait_for(lambda _: not ann.node.notices.warnings)
         assert (ann.node.keys, await ann.node.place()) == (keys, place)
@@ -101,7 +104,7 @@ async def test_invite_holder_with_copied_keys_hides_no_warning_and_blames_no_pla
                 peer = await visit(group.nursery, invite, name, keys)
                 await peer.ask(invite)
         real, copied = ann.node.notices.warnings
-        assert (real, copied.partition(",")[0]) == ("real", "Two computers are playing as p0")
+        assert (real, str(copied).partition(",")[0]) == ("real", "Two computers are playing as p0")
 
 
 @at_each_place
@@ -211,7 +214,9 @@ async def test_declined_computer_is_told_and_can_ask_again(tmp_path: Path) -> No
         await place.stepped.wait_for(lambda _: not place.group.desk.declined)
         cy.join(await ann.link())
         await bob.approve("Cy")
-        await cy.node.stage.wait_for(lambda stage: "1 of 2" in getattr(stage, "progress", ""))
+        await cy.node.stage.wait_for(
+            lambda stage: "1 of 2" in english(getattr(stage, "progress", ""))
+        )
         await ann.approve("Cy")
         await together(ann, bob, cy)
 

@@ -27,6 +27,8 @@ from node.replica.membership import (
     new_member,
 )
 from node.storage.table_file import sign_join
+from node.texts import Wording, as_clause
+from tests.english import english
 from tests.node.group.desks import (
     CHAIN,
     CODE,
@@ -65,8 +67,8 @@ def test_invalid_request_is_refused_and_never_listed() -> None:
         (signed("Cy", consensus_key=member_keys("Bob").consensus_key), invalid),
     ):
         answer = ann.receive(envelope)
-        assert isinstance(answer, Answer)
-        assert reason in answer.refusal
+        assert isinstance(answer, Wording)
+        assert reason in as_clause(answer)
         forwarded = replace(ann.presence, requests=(SignedRequest(envelope, 1),))
         bob.changes = {"members": {forwarded.sender.identity: forwarded}}
         assert ann.listed == bob.listed == []
@@ -166,7 +168,7 @@ def test_name_is_held_only_by_an_applicant_who_is_invited(ann: Clerk) -> None:
 @pytest.mark.parametrize("is_seated", [False, True])
 def test_copy_of_a_consensus_key_keeps_nobody_out(ann: Clerk, is_seated: bool) -> None:
     key, invalid = member_keys("Cy").consensus_key, describe(Receipt(ReceiptCode.JOIN_INVALID))
-    assert ann.receive(signed("Mal", consensus_key=key)) == Answer(refusal=invalid)
+    assert ann.receive(signed("Mal", consensus_key=key)) == invalid
     assert ann.receive(signed("Pat", 1, consensus_key=key)) == Answer(0, 1)
     ann.click()
     if is_seated:
@@ -532,7 +534,7 @@ def test_unknown_key_under_a_known_name_is_pointed_out(ann: Clerk) -> None:
     ann.expect_stack("Gina", 5)
     for device in ("Bob", "cy#2", "Gina", "Mal#2", "Dee"):
         ann.ask(device)
-    notes = [ann.desk.view(ann.venue, request).note for request in ann.requests]
+    notes = [english(ann.desk.view(ann.venue, request).note) for request in ann.requests]
     assert notes == ["", "on a new device", "on a new device", "removed earlier", ""]
 
 

@@ -30,6 +30,7 @@ from node.runtime.events import WarningsChanged
 from node.storage.keystore import Keys
 from node.storage.table_file import member_of, sign_join
 from node.views.table import TableView
+from tests.english import english
 from tests.node.group.groups import PARAMS, Player, end_game, party, player_names, start, together
 
 GINA, GINA_AGAIN = Keys(b"g" * 32), Keys(b"G" * 32)
@@ -50,7 +51,7 @@ async def test_start_approves_the_lobby_and_its_phones_need_no_further_tap(tmp_p
         bob.join(link)
         await ann.ask_as_phone(GINA, "Gina", parse_invite(link).secret)
         lobby = await bob.lobby(lambda lobby: len(lobby.players) == 3)
-        assert lobby.agreement.notes == ("New to you: Ann and Gina.",)
+        assert english(lobby.agreement.notes) == ("New to you: Ann and Gina.",)
         await start(ann, bob)
         await ann.ask_as_phone(GINA, "Gina")
         await bob.view(lambda view: player_names(view) == ["Ann", "Bob", "Gina"])
@@ -66,7 +67,7 @@ async def test_nobody_starts_with_a_computer_that_their_screen_did_not_show(tmp_
         await cy.control.call(AgreeToLobby((await cy.lobby()).agreement.shown))
         await ann.control.call(StartGame())
         asked = (await bob.lobby(lambda lobby: lobby.agreement.must_confirm)).agreement
-        assert "Cy plays too." in asked.notes
+        assert "Cy plays too." in english(asked.notes)
         await ann.lobby(lambda lobby: lobby.agreement.waiting_for == ("Bob",))
         await bob.control.call(AgreeToLobby(asked.shown))
         await together(ann, bob, cy)
@@ -208,14 +209,16 @@ async def test_validator_removed_at_a_small_table_stays_out(tmp_path: Path) -> N
         # Ann's offer can reach Cy before Cy's screen lists Mal's computer.
         view = await cy.view(lambda view: view.next_game.offer and view.next_game.without)
         asked = view.next_game
-        assert (asked.notes, asked.without) == (("Ann has removed Mal.",), ("Mal",))
+        assert (english(asked.notes), asked.without) == (("Ann has removed Mal.",), ("Mal",))
         await cy.agree()
         assert player_names(await together(ann, cy, after=old)) == ["Ann", "Cy"]
         assert (await mal.view()).offer is None
         with mal.node.events.subscribe(WarningsChanged) as changes:
             while not mal.node.notices.warnings:
                 await changes.receive()
-        assert mal.node.notices.warnings[0].startswith("Ann has removed you from the group")
+        assert english(mal.node.notices.warnings)[0].startswith(
+            "Ann has removed you from the group"
+        )
         await mal.go_home()
         mal.join(await cy.link())
         assert "removed" in await mal.error()
@@ -254,7 +257,7 @@ async def test_removed_phone_with_a_new_key_needs_a_click_despite_the_old_link(
         assert "has removed you" in str(await ann.ask_as_phone(GINA, "Gina", secret))
         await ann.ask_as_phone(GINA_AGAIN, "Gina", secret)
         (request,) = (await ann.view()).join_requests
-        assert (request.note, request.approved) == ("removed earlier", False)
+        assert (english(request.note), request.approved) == ("removed earlier", False)
         await ann.control.call(DecideRequest(request.id, "decline"))
         assert "declined" in str(await ann.ask_as_phone(GINA_AGAIN, "Gina", secret))
 
@@ -308,7 +311,7 @@ async def test_host_who_missed_a_removal_is_told(tmp_path: Path, lets_back: bool
             await start(cy, ann, mal)
             return
         lobby = await cy.lobby(lambda lobby: len(lobby.players) == 3)
-        assert lobby.agreement.notes == ("Ann has removed Mal.",)
+        assert english(lobby.agreement.notes) == ("Ann has removed Mal.",)
         await ann.control.call(AgreeToLobby((await ann.lobby()).agreement.shown))
         await cy.control.call(StartGame(lobby.agreement.shown, without=("Mal",)))
         await together(ann, cy)
@@ -356,11 +359,10 @@ async def test_lobby_says_who_votes_unless_everyone_does(tmp_path: Path) -> None
         bob = await group.player("Bob", options=NodeOptions(votes=False))
         link = await ann.host()
         bob.join(link)
-        assert (
-            "Only Ann's computer votes, so Ann is the house." in (await bob.lobby()).agreement.notes
+        assert "Only Ann's computer votes, so Ann is the house." in english(
+            (await bob.lobby()).agreement.notes
         )
         cy.join(link)
-        assert (
-            "Only Ann and Cy vote now. Any computer can later."
-            in (await cy.lobby()).agreement.notes
+        assert "Only Ann and Cy vote now. Any computer can later." in english(
+            (await cy.lobby()).agreement.notes
         )

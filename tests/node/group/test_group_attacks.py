@@ -24,6 +24,7 @@ from node.results.stored_games import delete_files, list_games
 from node.storage.internet import InternetSettings, write_internet
 from node.storage.keystore import Keys, credentials_of
 from node.storage.table_file import Table, member_of
+from tests.english import english
 from tests.node.group.groups import (
     PARAMS,
     Party,
@@ -79,7 +80,7 @@ async def test_remove_approves_no_device_that_the_removed_player_admitted(
         place.step()
         if has_accomplice:
             assert not place.next_game.has_agreed
-            assert "Not yet approved by you: Eve." in place.next_game.notes
+            assert "Not yet approved by you: Eve." in english(place.next_game.notes)
         else:
             await until(lambda: place.next_table is not None)
         assert place.group.roster.entries == ()
@@ -144,7 +145,7 @@ async def test_computer_that_is_known_only_from_the_last_game_is_named_and_can_b
         await next_lobby(ann)
         await start(ann)
         await offer_from_mal(group, ann, mal)
-        assert (await ann.view()).offer_text.startswith("Bob and Mal continued")
+        assert str((await ann.view()).offer_text).startswith("Bob and Mal continued")
         await ann.control.call(dismissal)
         assert (await ann.view()).offer is None
 

@@ -39,6 +39,7 @@ from node.replica.genesis import MEMBERS_MAX, Descriptor, build_descriptor, lobb
 from node.replica.names import name_key
 from node.results.summary import PlayerResult
 from node.storage.table_file import Table, params_of, sign_accept
+from tests.english import english
 from tests.stress.group_cluster import (
     FRESH_TERMS,
     GROUP,
@@ -272,7 +273,7 @@ def test_founder_who_gives_up_the_vote_after_the_hosts_click_takes_one_more_clic
     bob.press(FRESH_TERMS)
     settle(ann, bob)
     house = "Only Ann's computer votes, so Ann is the house."
-    assert ann.agreement.notes == ("Bob's computer does not vote.", house)
+    assert english(ann.agreement.notes) == ("Bob's computer does not vote.", house)
     ann.press()
     settle(ann, bob)
     assert len(founded(ann, bob).descriptor.validators) == 1
@@ -283,7 +284,10 @@ def test_host_who_missed_a_removal_is_told_and_bars_the_key() -> None:
     ann.remove(Entry.of(mal.own.member))
     settle(*nodes)
     press(*nodes)
-    assert (cy.agreement.notes[0], cy.agreement.without) == ("Ann has removed Mal.", ("Mal",))
+    assert (english(cy.agreement.notes)[0], cy.agreement.without) == (
+        "Ann has removed Mal.",
+        ("Mal",),
+    )
     cy.press(without=["Mal"])
     settle(*nodes)
     assert params_of(founded(cy, ann)).barred == (key_id(mal.identity),)
@@ -297,7 +301,7 @@ def test_click_on_a_screen_from_before_a_removal_does_not_wait_for_that_person()
     ann.remove(Entry.of(mal.own.member))
     ann.press(FRESH_TERMS, shown=shown)
     settle(ann)
-    assert (ann.agreement.notes, ann.agreement.waiting_for) == (("Mal is left out.",), ())
+    assert (english(ann.agreement.notes), ann.agreement.waiting_for) == (("Mal is left out.",), ())
 
 
 @pytest.mark.slow
@@ -446,7 +450,11 @@ def test_changed_draft_is_not_signed_and_the_others_start_without_its_host(case:
     press(ann, bob)
     lie(mal, [ann, bob], (DIFFERENCES | REFUSED)[case](*nodes))
     assert (consent_of(ann).accept, ann.agreement.waiting_for) == (b"", ("Mal",))
-    assert ann.agreement.must_confirm == (case in ann.agreement.notes) == (case in DIFFERENCES)
+    assert (
+        ann.agreement.must_confirm
+        == (case in english(ann.agreement.notes))
+        == (case in DIFFERENCES)
+    )
     press(ann, bob, without=["Mal"])
     assert founded(ann, bob).descriptor.stacks == (10_000, 10_000)
 
@@ -467,7 +475,7 @@ def test_other_count_of_rebuys_takes_a_click() -> None:
     params = encode_params(replace(params_of(ann.table), rebuys_used=((name_id("Ann"), 3),)))
     draft = draft_for(mal, ann, params=params, continues=terms.continues)
     lie(mal, [ann], consent=(Consent(terms, GROUP, draft=(draft,)),))
-    assert ann.agreement.notes == ("The count of rebuys differs from yours.",)
+    assert english(ann.agreement.notes) == ("The count of rebuys differs from yours.",)
     assert not consent_of(ann).accept
 
 
@@ -500,7 +508,10 @@ def test_host_that_is_a_block_ahead_may_carry_one_minute_less() -> None:
 def test_larger_difference_in_minutes_takes_a_click() -> None:
     mal, ann = at_timed_table()
     timed_draft(mal, ann, 2)
-    assert (ann.agreement.notes, consent_of(ann).accept) == (("The game has 58 min left.",), b"")
+    assert (english(ann.agreement.notes), consent_of(ann).accept) == (
+        ("The game has 58 min left.",),
+        b"",
+    )
     press(ann, terms=consent_of(ann).terms)
     assert consent_of(ann).accept
 
@@ -528,7 +539,7 @@ def test_host_cannot_vote_alone_because_nobody_wants_to_vote() -> None:
     press(ann)
     lie(mal, [ann], draft_for(mal, ann, voters=1))
     notes = "Mal's computer votes.", "Only Mal's computer votes, so Mal is the house."
-    assert (consent_of(ann).accept, ann.agreement.notes) == (b"", notes)
+    assert (consent_of(ann).accept, english(ann.agreement.notes)) == (b"", notes)
 
 
 @pytest.mark.parametrize("host_votes", [0, 1])
@@ -542,7 +553,7 @@ def test_player_is_not_made_to_vote_by_a_host_whose_computer_was_shown_as_voting
     lie(mal, [ann], draft_for(mal, ann), sender=replace(mal.own, votes=host_votes))
     notes = () if host_votes else ("Ann's computer votes.",)  # No click accepts the first draft.
     assert (consent_of(ann).accept, ann.agreement.must_confirm) == (b"", bool(notes))
-    assert set(notes) <= set(ann.agreement.notes)
+    assert set(notes) <= set(english(ann.agreement.notes))
 
 
 def test_friend_who_has_not_clicked_is_named_even_if_the_host_has_drafted() -> None:
@@ -556,7 +567,7 @@ def test_draft_without_a_friend_who_has_not_clicked_is_shown() -> None:
     mal, ann, _ = seated("Mal", "Ann", "Bob")
     press(ann)
     lie(mal, [ann], draft_for(mal, ann))
-    assert ann.agreement.notes == ("Bob is left out.",)
+    assert english(ann.agreement.notes) == ("Bob is left out.",)
 
 
 def test_host_is_named_if_its_draft_waits_for_an_absent_friend() -> None:
@@ -608,7 +619,7 @@ def test_founder_cannot_evict_another() -> None:
     ann, bob, mal = seated("Ann", "Bob", "Mal")
     press(ann, bob)
     lie(mal, [ann, bob], consent=(Consent(FRESH_TERMS, GROUP, left_out=(bob.identity,)),))
-    assert ann.agreement.notes == ("Mal wants to play without Bob.",)
+    assert english(ann.agreement.notes) == ("Mal wants to play without Bob.",)
     assert ann.agreement.waiting_for == ("Mal",)
     press(ann, bob, without=["Mal"])
     founded(ann, bob)
@@ -625,7 +636,10 @@ def test_player_is_not_asked_again_to_leave_out_the_same_person() -> None:
     press(*nodes[3:], ann)
     press(bob, cy, without=["Mal"])
     settle(ann, bob, cy)
-    assert (bob.agreement.notes[0], bob.agreement.must_confirm) == ("Mal plays too.", False)
+    assert (english(bob.agreement.notes)[0], bob.agreement.must_confirm) == (
+        "Mal plays too.",
+        False,
+    )
     assert (bob.agreement.waiting_for, ann.agreement.must_confirm) == (("Ann",), True)
 
 
@@ -710,7 +724,7 @@ def hosted(*names: str) -> list[GroupNode]:
 
 def test_new_table_has_the_players_shown_at_start_and_puts_them_on_every_roster() -> None:
     nodes = ann, bob, host = hosted("Ann", "Bob", "Hal")
-    assert ann.agreement.notes == ("New to you: Bob and Hal.",)
+    assert english(ann.agreement.notes) == ("New to you: Bob and Hal.",)
     assert host.agreement.phones == ()
     press(*nodes, terms=None)
     founded(*nodes)
@@ -746,10 +760,13 @@ def test_room_cannot_hide_a_stack_by_listing_a_computer_twice() -> None:
     ann, mal = hosted("Ann", "Mal")
     room = Room(FRESH_TERMS, 2, (mal.own, mal.own, ann.own), (99_000, 10_000, 10_000), ("Mal",))
     lie(mal, [ann], room=(room,))
-    assert ann.agreement.notes == ("New to you: Mal.",)
+    assert english(ann.agreement.notes) == ("New to you: Mal.",)
     press(ann)
     lie(mal, [ann], draft_for(mal, ann, stacks={mal.identity: 99_000}), room=(room,))
-    assert (consent_of(ann).accept, ann.agreement.notes[0]) == (b"", "Mal starts with 99,000.")
+    assert (consent_of(ann).accept, english(ann.agreement.notes)[0]) == (
+        b"",
+        "Mal starts with 99,000.",
+    )
 
 
 @pytest.mark.parametrize(("name", "guest"), [("Mal", 1), ("Max", 0)])
@@ -783,4 +800,4 @@ def test_match_continues_only_with_the_hand_that_this_node_knows(hand: int) -> N
     draft = draft_for(mal, ann, params=drafted, continues=terms.continues)
     lie(mal, [ann], consent=(Consent(terms, GROUP, draft=(draft,)),))
     notes = () if hand == 1 else (f"The match continues with hand {hand} of 5.",)
-    assert (ann.agreement.notes, bool(consent_of(ann).accept)) == (notes, not notes)
+    assert (english(ann.agreement.notes), bool(consent_of(ann).accept)) == (notes, not notes)

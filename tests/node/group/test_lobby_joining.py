@@ -8,17 +8,20 @@ import trio
 from msgspec.structs import replace
 
 from consensus.crypto.signing import Domain, build_envelope, key_id, parse_envelope, sign_envelope
-from consensus.encoding import encode
+from consensus.encoding import DecodeError, encode
 from netsim.cluster.genesis import build_signed_table
 from node.errors import OperatorError
 from node.game.params import encode_params
-from node.group.presence import Answer, Terms
+from node.group.presence import Answer, Presence, Terms, parse_presence, presence_frame
+from node.group.seat_request import REFUSAL_CODES, refusal_answer, refusal_text
 from node.lifecycle.node import Joining
 from node.network.address_book import AddressEntry, PeerAddrs
 from node.network.invite import parse_invite
 from node.network.invite_dialing import dial_inviter
 from node.replica.genesis import name_id
 from node.storage.table_file import SignedTable
+from node.texts import Text
+from tests.fuzz.links import COMPUTERS
 from tests.node.group.groups import PARAMS, party
 from tests.node.group.hostile_hosts import (
     GROUP,
@@ -172,10 +175,24 @@ async def test_newcomer_stores_a_valid_table_but_trusts_nobody_for_that(tmp_path
 async def test_refusal_is_shown_without_control_characters(tmp_path: Path) -> None:
     async with hostile_host(tmp_path) as host:
         await host.accept()
-        await host.peer.send(answer=(Answer(refusal="no\x1b[J\nway"),))
+        await host.peer.send(answer=(Answer(refusal="no\x1b[J\nway", code="copy_found"),))
         error = await host.error()
         assert error.startswith("Mal's computer refused: no")
         assert error.isprintable()
+
+
+@pytest.mark.parametrize("code", sorted(REFUSAL_CODES))
+def test_ordinary_refusal_arrives_as_a_code_with_its_values(code: str) -> None:
+    reason = Text(code, {"host": "Ann", "name": "Ben", "count": 4})
+    assert refusal_text(refusal_answer(reason), "Ann") == reason
+    assert str(refusal_text(Answer(refusal="no", code=code), "Mal")).endswith(".")
+
+
+def test_name_in_a_refusal_must_be_valid() -> None:
+    answer = Answer(refusal="no", code="join_declined", name=("\x1b[J",))
+    frame = presence_frame(Presence(COMPUTERS[0], answer=(answer,)))
+    with pytest.raises(DecodeError, match="unprintable"):
+        parse_presence(frame, COMPUTERS[0].identity)
 
 
 @pytest.mark.parametrize("closes_links", [False, True])

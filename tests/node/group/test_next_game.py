@@ -130,7 +130,7 @@ async def test_view_says_so_while_the_unusual_rules_of_a_new_game_are_checked(
         async with trio.open_nursery() as nursery:
             nursery.start_soon(propose)
             view = await node.wait_for_view(lambda view: view.next_game.is_checking)
-        assert view.next_game.text == CHECKING_EDGES
+        assert view.next_game.text == str(CHECKING_EDGES)
         assert not (await node.view()).next_game.is_checking
 
 

@@ -38,7 +38,7 @@ def test_warnings_that_are_repeated_at_each_step_are_told_once_however_many_appl
 
 def test_only_the_warning_of_a_copy_outlasts_a_game() -> None:
     notices = Notices(EventDispatcher())
-    notices.warn_of_outage("no relay")
+    notices.warn_about("relays", "no relay")
     notices.warn_of_copy("copied")
     notices.clear()
     assert (notices.warnings, notices.copy_warning) == (("copied",), "copied")

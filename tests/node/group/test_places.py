@@ -31,6 +31,7 @@ from node.storage.internet import InternetOptions, InternetSettings
 from node.storage.keystore import Keys, credentials_of
 from node.storage.table_file import member_of, sign_join
 from node.storage.watermark import SigningWatermark
+from tests.english import english
 from tests.node.group.groups import (
     PARAMS,
     PLAN,
@@ -146,7 +147,7 @@ async def test_notice_of_another_version_outlasts_the_next_applicant(tmp_path: P
         newer = await visit(group.nursery, invite, "Ben", version=(RULES_VERSION + 1, 0, 0, 0))
         assert await newer.ask(invite)
         assert not await (await visit(group.nursery, invite, "Bob")).ask(invite)
-        assert "Ben" in (await ann.node.place()).reception.version_text
+        assert "Ben" in str((await ann.node.place()).reception.version_text)
 
 
 async def test_only_known_computers_and_applicants_keep_their_links(tmp_path: Path) -> None:
@@ -263,7 +264,9 @@ async def test_joiner_keeps_its_link_waits_for_the_host_and_advertises_nothing(
         place = await host.bob.node.place()
         peer, told = await tell(place, host.peer, answer=(Answer(0, 1),))
         assert (bool(told.sender.addresses), peer.scope.deadline) == (True, math.inf)
-        assert "the host to let you in" in getattr(host.bob.node.stage.value, "progress", "")
+        assert "the host to let you in" in english(
+            getattr(host.bob.node.stage.value, "progress", "")
+        )
         assert place.advertisement("Friday", "10.0.0.1:1") is None
 
 

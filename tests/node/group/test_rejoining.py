@@ -60,7 +60,7 @@ async def test_returning_computer_rejoins_with_its_stack_through_a_member_that_d
         await group.start("Anna", table)
         await group.start("Ben", table)
         carla = await group.start("Carla", group.table("Carla", "Ben"))
-        view = await wait_for(carla, lambda view: "Anna and Ben" in view.offer_text)
+        view = await wait_for(carla, lambda view: "Anna and Ben" in str(view.offer_text))
         text = f"{OFFER} Only Anna's computer votes there, so Anna is the house."
         assert text in member_notices(view)
         assert view.offer == OfferView(("Anna", "Ben"), 8_400, "Anna")
@@ -100,8 +100,8 @@ async def test_offer_that_fails_is_explained_and_can_be_accepted_again_later(
         carla = await group.start("Carla", group.table("Carla", "Anna"))
         await wait_for(carla, lambda view: view.offer)
         await group.press_continue("Carla")
-        view = await wait_for(carla, lambda view: view.offer_text.startswith("You could not"))
-        assert "this table is locked" in view.offer_text
+        view = await wait_for(carla, lambda view: str(view.offer_text).startswith("You could not"))
+        assert "this table is locked" in str(view.offer_text)
         assert (view.offer, view.next_game.has_agreed) == (None, False)
         await anna.runtime.submit([SetLocked(0)])
         await wait_for(carla, lambda view: view.offer)
@@ -121,7 +121,7 @@ async def test_only_one_request_to_rejoin_runs_and_it_fails_if_nobody_approves(
         for _ in range(3):
             await group.press_continue("Carla")
         assert carla.view().offer_text == "Waiting for Anna to let you in."
-        await wait_for(carla, lambda view: "have not let you in" in view.offer_text)
+        await wait_for(carla, lambda view: "have not let you in" in str(view.offer_text))
         await wait_for(anna, lambda view: not view.join_requests)
 
 

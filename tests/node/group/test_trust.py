@@ -31,6 +31,7 @@ from node.results.summary import Status
 from node.storage.config import DataDir
 from node.storage.table_file import Table, load_table, member_of
 from node.storage.watermark import SigningWatermark
+from tests.english import english
 from tests.node.group.groups import PARAMS, Player, end_game, party, player_names, start, together
 from tests.node.group.lobbies import visit
 from tests.node.nodes import submit_all, until
@@ -122,7 +123,7 @@ async def test_roll_that_a_removed_validator_withholds_is_on_hold_until_its_shar
         assert not old.is_suspended
         view = await together(ann, after=old.table.chain_id.hex())
         assert (player_names(view), view.own.stack) == (["Ann"], 900)
-        assert "on hold" in view.next_game.cashed_out[0]
+        assert "on hold" in english(view.next_game.cashed_out)[0]
 
         def status() -> Status:
             result = ann.node.results.get(old.table.chain_id)
@@ -142,7 +143,7 @@ async def test_suspension_survives_a_restart_and_ends_with_let_back_in(tmp_path:
         await restart(ann)
         old = await together(ann, cy, mal)
         assert (table_of(ann).runtime.is_suspended, old.removed_names) == (True, ("Mal",))
-        assert "You removed Mal" in ann.node.notices.warnings[0]
+        assert "You removed Mal" in english(ann.node.notices.warnings)[0]
         await cy.view(lambda view: view.next_game.is_possible)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(cy.control.submit, [SetLocked(1)])
@@ -150,7 +151,7 @@ async def test_suspension_survives_a_restart_and_ends_with_let_back_in(tmp_path:
             assert not table_of(cy).runtime.replica.final.membership.is_locked
             await ann.control.call(LetBack("Mal"))
         view = await cy.view(lambda view: not view.next_game.is_possible)
-        assert (view.chain, ann.node.notices.warnings) == (old.chain, ())
+        assert (view.chain, english(ann.node.notices.warnings)) == (old.chain, ())
 
 
 async def test_beside_a_removed_key_a_newcomer_is_warned_and_takes_no_vote_or_seat(
@@ -178,7 +179,9 @@ async def test_beside_a_removed_key_a_newcomer_is_warned_and_takes_no_vote_or_se
         await mal.approve("Ann")
         await together(ann, cy, after=old.chain_id.hex())
         await until(lambda: bool(ann.node.notices.warnings))
-        assert "You removed Mal, but they are at this table" in ann.node.notices.warnings[0]
+        assert (
+            "You removed Mal, but they are at this table" in english(ann.node.notices.warnings)[0]
+        )
         await ann.view(lambda view: not view.next_game.is_seating)
         await trio.sleep(1)
         await ann.control.submit([SetLocked(0)])  # Whatever she submitted before is now final.
@@ -199,8 +202,11 @@ async def test_player_who_missed_a_newcomer_needs_one_click(tmp_path: Path) -> N
         assert "Eve" not in friends(cy)
         old = await end_game(ann, bob, cy, dee, eve)
         voters = "Only Ann, Bob, Cy and Dee vote now. Any computer can later."
-        assert (await ann.view()).next_game.notes == (voters,)
-        assert (await cy.view()).next_game.notes == ("Not yet approved by you: Eve.", voters)
+        assert english((await ann.view()).next_game.notes) == (voters,)
+        assert english((await cy.view()).next_game.notes) == (
+            "Not yet approved by you: Eve.",
+            voters,
+        )
         for player in (ann, bob, cy, dee, eve):
             await player.control.call(NextGame(action="new"))
         await together(ann, bob, cy, dee, eve, after=old)
@@ -224,7 +230,7 @@ async def test_two_halves_of_a_group_meet_with_one_click_each(tmp_path: Path) ->
         for player in (bob, cy, dee):
             player.join(link)
         lobby = await dee.lobby(lambda lobby: len(lobby.players) == 4)
-        assert lobby.agreement.notes == ("New to you: Ann and Bob.",)
+        assert english(lobby.agreement.notes) == ("New to you: Ann and Bob.",)
         await start(*halves)
         assert (friends(bob), friends(dee)) == (["Ann", "Cy", "Dee"], ["Ann", "Bob", "Cy"])
 
@@ -238,8 +244,8 @@ async def test_strangers_table_of_the_same_name_is_another_group_or_brings_a_war
         plan, old = await plan_after(ann), table_of(ann).runtime.table
         await ann.go_home()
         ann.join(await mal.host(plan if copies_id else None))
-        assert (await ann.lobby()).agreement.notes == ("New to you: Mal.",)
-        warnings = ann.node.notices.warnings
+        assert english((await ann.lobby()).agreement.notes) == ("New to you: Mal.",)
+        warnings = english(ann.node.notices.warnings)
         assert ["you have not played" in text for text in warnings] == [True] * copies_id
         if not copies_id:
             await start(mal, ann)
@@ -334,7 +340,7 @@ async def test_new_laptop_needs_clicks_and_keeps_its_players_row(tmp_path: Path)
         await together(ann, after=old)
         laptop.join(link)
         (request,) = (await ann.view(lambda view: view.join_requests)).join_requests
-        assert (request.note, request.approved) == ("removed earlier", False)
+        assert (english(request.note), request.approved) == ("removed earlier", False)
         await ann.approve("Bob")
         await together(ann, laptop)
         rows = (await ann.control.call(GetStandings())).history.players
@@ -349,7 +355,7 @@ async def test_new_laptop_in_a_lobby_replaces_the_old_one_on_the_roster(tmp_path
         await bob.go_home()
         laptop.join(await ann.host(plan))
         lobby = await ann.lobby(lambda lobby: len(lobby.players) == 2)
-        assert lobby.agreement.notes == ("Is this Bob, on a new device?",)
+        assert english(lobby.agreement.notes) == ("Is this Bob, on a new device?",)
         await start(ann, laptop)
         assert table_of(ann).place.group.roster.entries == (
             Entry.of(member_of(laptop.keys, "Bob")),

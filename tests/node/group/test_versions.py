@@ -15,8 +15,10 @@ from node.runtime.reporting import table_view
 from node.storage.keystore import VERSION, credentials_of
 from node.terminal.status_text import waiting_changes
 from node.terminal.table_text import member_notices
+from node.texts import as_clause
 from node.views.versions import OTHER_RULES_REFUSAL, Version, versions_text
 from node.views.wording import as_sentence
+from tests.english import english
 from tests.node.group.groups import party, start
 from tests.node.group.lobbies import KEYS, LOOPBACK, visit
 from tests.node.processes import new_data_dir
@@ -49,7 +51,7 @@ def test_version_is_named_only_if_most_computers_have_it(
     versions: list[Version], ending: str
 ) -> None:
     text = versions_text(list(zip("ABCDEFG", versions, strict=False)))
-    assert text == (
+    assert as_clause(text) == (
         ending and f"different versions of BitCraps can slow or stop the game: {ending}"
     )
 
@@ -86,8 +88,8 @@ async def test_computers_without_a_link_count_against_a_claimed_version(tmp_path
     for member in members[1:]:
         member.credentials = replace(member.credentials, version=(RULES_VERSION, 9, 1, 2))
     async with started(members, start=range(3)):
-        view = await wait_for_view(members[0], lambda view: " and " in view.version_text)
-        assert view.version_text.endswith("do not have the same version as player 0")
+        view = await wait_for_view(members[0], lambda view: " and " in english(view.version_text))
+        assert as_clause(view.version_text).endswith("do not have the same version as player 0")
 
 
 @pytest.mark.slow
@@ -105,7 +107,7 @@ async def test_other_rules_are_reported_only_for_holders_of_the_invite(
             peer = await visit(group.nursery, invite, name, version=NEWER_RULES)
             assert await peer.ask(replace(invite, secret=secret)) == OTHER_RULES_REFUSAL
         shown = (await ann.view()).version_text if has_started else (await ann.lobby()).warning
-        assert shown == (
+        assert as_clause(shown) == (
             "different versions of BitCraps cannot play together: "
             "ben does not have the same version as Ann"
         )

@@ -227,7 +227,7 @@ async def test_wrong_opening_stack_or_unknown_host_stays_a_warning_until_the_pla
         earlier_results(carla.data_dir.results, "Carla")
         carla.join(config_of("Carla"), await open_lobby(other, host, plan))
         await reach(carla, AtTable)
-        warnings = carla.notices.warnings
+        warnings = tuple(map(str, carla.notices.warnings))
         assert [warning in text for text in warnings] == ([True] if warning else [])
         assert await Control(carla).call(GetWarnings()) == warnings
         carla.go_home()

@@ -19,6 +19,7 @@ from node.network.invite_dialing import dial_inviter
 from node.network.nat_traversal import NatTraversal
 from node.storage.internet import InternetOptions, InternetSettings
 from node.storage.keystore import credentials_of
+from node.texts import Text
 from tests.node.group.groups import PARAMS, party
 from tests.node.group.lobbies import KEYS, run_in_virtual_time
 from tests.node.network.meshes import (
@@ -108,11 +109,13 @@ async def test_host_and_joiner_see_a_warning_when_no_relay_can_be_reached(tmp_pa
         anna = await group.player("anna")
         plan = NewTable(name="friday", params=encode_params(PARAMS), internet=internet)
         invite = parse_invite(await anna.host(plan))
-        warning = (await anna.lobby(lambda lobby: lobby.warning)).warning
+        warning = str((await anna.lobby(lambda lobby: lobby.warning)).warning)
     with pytest.raises(OperatorError, match=r"no relay can be reached \(127\.0\.0\.1: ") as caught:
         async with open_rendezvous(invite.internet, credentials_of(KEYS[1])) as rendezvous:
             await dial_inviter(KEYS[1], invite, None, rendezvous)
-    assert warning.startswith("no relay can be reached")
+    assert warning.startswith("No relay can be reached")
+    assert isinstance(outage := caught.value.wording, Text)
+    assert isinstance(outage.values["advice"], Text)
     assert "hunter2" not in warning + str(caught.value)
 
 

@@ -15,6 +15,7 @@ from node.results.report import NewDevice
 from node.results.result_store import LABELS_FILE, ResultStore, Source
 from node.storage.files import write_atomic
 from node.storage.keystore import Keys
+from tests.english import english
 from tests.node.group.groups import PARAMS, Party, Player, end_game, party, start, together
 from tests.node.nodes import until
 from tests.node.results.summaries import GROUP, key_of, nets_of, report_of, result_of
@@ -109,7 +110,7 @@ async def test_start_ready_and_approving_a_restored_seat_recognize_a_phone(tmp_p
         ann, bob, secret = await second_lobby(group)
         await ann.ask_as_phone(PHONE, "Gina", secret)
         for player in (ann, bob):
-            await player.lobby(lambda lobby: MARK in lobby.agreement.notes)
+            await player.lobby(lambda lobby: MARK in english(lobby.agreement.notes))
         await start(ann, bob)
         await ann.ask_as_phone(PHONE, "Gina", secret)
         assert await games_of_ginas(ann) == await games_of_ginas(bob) == [2]
@@ -133,7 +134,7 @@ async def test_false_phone_gets_neither_row_nor_stack_and_play_again_does_not_me
         assert (await bob.view()).players[2].stack == PARAMS.buy_in
         old = await end_game(ann, bob)
         for player in (ann, bob):
-            view = await player.view(lambda view: MARK in view.next_game.notes)
+            view = await player.view(lambda view: MARK in english(view.next_game.notes))
             await player.control.call(NextGame(action="new", shown=view.next_game.shown))
         await together(ann, bob, after=old)
         await ann.ask_as_phone(PHONE, "Gina", secret)

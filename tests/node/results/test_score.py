@@ -14,6 +14,7 @@ from node.results.standings_text import standings_csv, standings_text
 from node.results.summary import NO_COLOR, Status
 from node.views.history import GameHistory, Hand
 from node.views.table import PlayerViews
+from tests.english import english
 from tests.node.replica.memberships import make_membership
 from tests.node.results.summaries import GROUP, decide_best, key_of, nets_of, report_of, result_of
 from tests.node.tables import make_table
@@ -134,7 +135,7 @@ def test_missed_game_that_charges_the_players_key_or_name_waits(
     missed = result_of("week 2", {device: -900, "Ben": 0}, height=2, founders=("Ben", "Cy"))
     assert store.add(missed, Source.VERIFIED, BEN)
     assert (nets_of(store)["Ann"], states_of(store)) == (5, ["played", "waiting"])
-    assert "it says that you played" in report_of(store).results[1].trust
+    assert "it says that you played" in english(report_of(store).results[1].trust[0])
     decide_best(store, "week 2", counts=True)
     store.set_alias(key_of(device).hex(), "Ann")
     assert min(nets_of(store).values()) == -895

@@ -16,6 +16,7 @@ from node.settings.new_table import (
     table_summary,
 )
 from node.settings.table_rules import describe_params, parse_params, rule_settings
+from tests.english import english
 
 SKIP_EDGES = {"allow_unsound": "1"}
 
@@ -38,7 +39,7 @@ def table_of(request: TableRequest) -> tuple[GameParams, GameRules]:
 )
 def test_every_preset_gives_a_table_with_the_default_limits(preset: str, game: str) -> None:
     table = table_of(TableRequest("Anna", preset=preset))
-    assert table_summary(*table) == f"{game} · Bets 5-500 · Buy-in 1,000"
+    assert " · ".join(english(table_summary(*table))) == f"{game} · Bets 5-500 · Buy-in 1,000"
 
 
 @pytest.mark.parametrize(
@@ -103,12 +104,14 @@ def test_invalid_value_is_refused_with_its_label(values: dict[str, Any], message
 
 def test_lobbies_name_the_rule_that_allows_several_sets_of_dice() -> None:
     table = parse_params("craps", ["max_sessions=100"])
-    assert table_summary(*table).endswith("Up to 100 sets of dice: players can roll on their own")
+    assert " · ".join(english(table_summary(*table))).endswith(
+        "Up to 100 sets of dice: players can roll on their own"
+    )
     assert describe_params(*table).endswith("max_sessions=100")
 
 
 def test_default_table_is_a_match() -> None:
-    summary = table_summary(*table_of(TableRequest("Anna")))
+    summary = " · ".join(english(table_summary(*table_of(TableRequest("Anna")))))
     assert summary == "Craps · Stakes 10-100 · Buy-in 1,000 · 5-hand match"
 
 

@@ -28,6 +28,7 @@ from node.storage.internet import (
     write_internet,
 )
 from node.storage.keystore import Keys
+from tests.english import english
 from tests.node.group.groups import party
 
 PRIVATE = InternetSettings(("wss://anna:hunter2@a.invalid",), ("s.invalid:3478",), "", b"s" * 16)
@@ -79,9 +80,9 @@ def test_tests_cannot_use_the_built_in_servers() -> None:
 def test_notice_names_servers_and_their_operators_but_no_password() -> None:
     assert validate_servers(PUBLIC.relays, PUBLIC.stun) is None
     for operator in (PUBLIC_RELAYS | PUBLIC_STUN_SERVERS).values():
-        assert f"(run by {operator})" in PUBLIC.notice
-    assert PRIVATE.notice.startswith("Internet play uses a.invalid, s.invalid. ")
-    assert "hunter2" not in PRIVATE.notice
+        assert f"(run by {operator})" in english(PUBLIC.notice)
+    assert english(PRIVATE.notice).startswith("Internet play uses a.invalid and s.invalid. ")
+    assert "hunter2" not in english(PRIVATE.notice)
 
 
 @pytest.mark.parametrize(

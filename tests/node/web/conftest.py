@@ -32,7 +32,7 @@ from tests.node.web.live_client import LiveClient
 from tests.ports import free_ports
 
 if TYPE_CHECKING:
-    from playwright.sync_api import Browser, Page, Route, ViewportSize
+    from playwright.sync_api import Browser, BrowserContext, Page, Route, ViewportSize
 
 ROOT = Path(__file__).parents[3]
 TIMEOUT_SECONDS = 40
@@ -225,6 +225,13 @@ def four_nodes(tmp_path: Path) -> Iterator[FourNodeTable]:
             node.communicate(timeout=TIMEOUT_SECONDS)  # Closing stdin makes the node exit.
 
 
+@pytest.fixture
+def context(browser: Browser) -> Iterator[BrowserContext]:
+    """A new browser context without animations. The fixture `show` opens its pages in it."""
+    with browser.new_context(reduced_motion="reduce") as context:
+        yield context
+
+
 Visit = Callable[[str], "Page"]
 
 
@@ -310,6 +317,7 @@ def static_page(browser: Browser) -> Iterator[Page]:
     with browser.new_page(viewport=PHONE, reduced_motion="reduce") as page:
         page.route("**", serve)
         page.goto("http://table.example/#secret")  # The token makes this the owner's page.
+        page.evaluate('import("/texts/catalog.js").then((catalog) => catalog.useLanguage("en"))')
         yield page
 
 

@@ -1,23 +1,24 @@
 """Invented tables, and a live socket that shows them on a page without a node."""
 
 from collections.abc import Callable, Iterator
-from importlib import resources
 from mimetypes import guess_type
 from urllib.parse import urlsplit
 
 import msgspec
 import pytest
 from msgspec.structs import replace
-from playwright.sync_api import Browser, Page, Route
+from playwright.sync_api import BrowserContext, Page, Route
 
 from node.game.craps.params import CrapsParams
 from node.game.craps.rules import CrapsRules
 from node.game.rules import GameRules
+from node.texts import Text
 from node.views.lobby import LobbyPlayer
 from node.views.table import BetView, PayoutView, PlayerView, RollView, TableView
 from node.web.app_state import AppState
 from node.web.feed import PageState, TablePart, game_page_state
 from node.web.lobby import LobbyState
+from node.web.static_files import read_static_files
 from tests.node.view_fixtures import RULES, TABLE
 from tests.node.web.layout import WIDE
 
@@ -28,7 +29,8 @@ BET_KEYS = {
 DICE = ((3, 2), (6, 1), (2, 2), (3, 1), (4, 2), (5, 4), (4, 4))
 STAGED_NODE_JS = """(() => {
   const states = [];
-  let socket;
+  let socket, onHello;
+  window.connected = new Promise((resolve) => (onHello = resolve));
   const push = (message) => socket?.onmessage({ data: JSON.stringify(message) });
   window.sendEvent = (type, json) => {
     const reset = !states.some((earlier) => earlier.type === "table");
@@ -47,6 +49,7 @@ STAGED_NODE_JS = """(() => {
       const { type, id, operations, envelope } = await JSON.parse(text);
       if (type === "hello") {
         socket = this;
+        onHello();
         return states.forEach(push);
       }
       if (operations || envelope) {
@@ -61,7 +64,9 @@ STAGED_NODE_JS = """(() => {
       clearInterval(this.heartbeats);
     }
   };
+  const fetchFile = fetch;
   window.fetch = async (url, { method, body } = {}) => {
+    if (String(url).includes("/texts/")) return fetchFile(url);
     if (method === "POST") posted.push([url.replace("/api/v1/", ""), JSON.parse(body ?? "{}")]);
     return Response.json({ error: "" });
   };
@@ -74,7 +79,8 @@ Every request fails at once. With `holdsReplies`, a tap instead waits for a call
 """
 Open = Callable[..., Page]
 LOBBY = LobbyState(
-    table="Friday", group="", chain="", host="Anna", you="Anna", is_host=True, terms="Craps",
+    table="Friday", group="", chain="", host="Anna", you="Anna", is_host=True,
+    terms=(Text("terms_craps"),),
     tolerated=0, count=1, players=(LobbyPlayer("Anna", "computer"),),
 )  # fmt: skip
 
@@ -139,21 +145,22 @@ def send(
 
 
 @pytest.fixture
-def show(browser: Browser) -> Iterator[Open]:
+def show(context: BrowserContext) -> Iterator[Open]:
     """Return a function that opens the page at a table or on another screen, without a node."""
-    context = browser.new_context(viewport=WIDE, reduced_motion="reduce")
     context.set_default_timeout(10_000)
-    files = resources.files("node.web") / "static"
+    files = read_static_files()
     errors: list[str] = []
 
     def serve(route: Route) -> None:
         name = urlsplit(route.request.url).path.strip("/") or "index.html"
-        route.fulfill(body=(files / name).read_text("utf-8"), content_type=guess_type(name)[0])
+        route.fulfill(body=files[name], content_type=guess_type(name)[0])
 
     def open_page(state: TableView | AppState, rules: GameRules = RULES, query: str = "") -> Page:
         page = context.new_page()
+        page.set_viewport_size(WIDE)
         page.on("pageerror", lambda error: errors.append(str(error)))
         page.goto(f"http://table.example/{query}#secret")
+        page.evaluate("connected")
         if isinstance(state, AppState):
             send_event(page, "app", state)
         else:
@@ -164,7 +171,6 @@ def show(browser: Browser) -> Iterator[Open]:
     context.route("**", serve)
     context.add_init_script(STAGED_NODE_JS)
     yield open_page
-    context.close()
     assert errors == []
 
 

@@ -9,6 +9,7 @@ from urllib.parse import urlsplit
 import pytest
 from playwright.sync_api import Locator, Page, expect
 
+from tests.english import english
 from tests.node.web.accessibility import assert_accessible
 from tests.node.web.apps import App
 from tests.node.web.conftest import (
@@ -201,7 +202,7 @@ def test_only_the_new_link_leads_to_the_table_after_a_reset(
     for part in urlsplit(old).fragment.split("&"):  # One is for phones, and one for computers.
         expect(page.locator("#invite")).not_to_contain_text(part)
     ben.call("app/join", {"nickname": "Ben", "link": old})
-    assert "no longer valid" in ben.wait_for_stage("home")["error"]
+    assert "no longer valid" in english(ben.wait_for_stage("home")["error"])
     ben.call("app/join", {"nickname": "Ben", "link": page.locator("#invite").inner_text()})
     shows(page, "Ben wants to join from a computer")
     press(page.get_by_role("dialog"), "Approve")

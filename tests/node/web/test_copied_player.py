@@ -8,6 +8,7 @@ from playwright.sync_api import Page, expect
 
 from node.storage.config import DataDir, write_config
 from node.storage.keystore import load_keys
+from tests.english import english
 from tests.node.web.accessibility import assert_accessible
 from tests.node.web.apps import UNTIMED_RULES, App, roll_once
 from tests.node.web.conftest import Visit
@@ -76,8 +77,10 @@ def test_copy_joins_the_table_of_the_original_instead_of_resuming_it(
     with start_copy(ben) as copy:
         copy.call("app/join", {"nickname": "Ben", "link": link})
         state = copy.wait_for(lambda state: state["error"])
-        assert (state["stage"], state["copy_warning"][: len(FOUND)]) == ("home", FOUND)
-        assert ben.wait_for(lambda state: FOUND in state["copy_warning"])["stage"] == "table"
+        assert (state["stage"], english(state["copy_warning"])[: len(FOUND)]) == ("home", FOUND)
+        assert (
+            ben.wait_for(lambda state: FOUND in english(state["copy_warning"]))["stage"] == "table"
+        )
 
         copy.kill()  # Leave what a crash leaves after the key has been moved.
         data_dir = DataDir(copy.data_dir)

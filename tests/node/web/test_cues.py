@@ -11,12 +11,13 @@ pytestmark = pytest.mark.extended
 
 STATIC = resources.files("node.web") / "static"
 PAGE_HTML = '<!doctype html><script type="module" src="page.js"></script><body></body>'
-POLICY = {"Content-Security-Policy": "default-src 'none'; script-src 'self'"}
+POLICY = {"Content-Security-Policy": "default-src 'none'; script-src 'self'; connect-src 'self'"}
 PAGE_JS = """
 import * as cues from "./ui/cues.js";
 import { h, patch } from "./ui/dom.js";
 import { keepAwake } from "./ui/wake_lock.js";
 import { onRedraw, redraw } from "./lib/store.js";
+import { useLanguage } from "./texts/catalog.js";
 
 // Record the calls to browser functions whose effects a test cannot observe.
 Object.assign(window, { cues, keepAwake, vibrations: [], sounds: [], locks: [] });
@@ -30,7 +31,7 @@ if (navigator.wakeLock)
   navigator.wakeLock.request = async () => locks[locks.push({ release() { this.off = 1; } }) - 1];
 
 onRedraw(() => patch(document.body, cues.muteButton(), h("button", "Bet")));
-redraw();
+useLanguage("en").then(redraw);
 """
 RENDER_JS = """async () => {
   const results = {};

@@ -1,59 +1,28 @@
 """The screen at the end of a game."""
 
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 
-import msgspec
 import pytest
-from msgspec.structs import replace
-from playwright.sync_api import Page, expect
+from playwright.sync_api import expect
 
-from node.results.game_report import Excerpts, build_game_report
-from node.results.report import NewDevice, build_report
-from node.results.summary import Status
-from node.views.history import GameHistory, Hand
+from node.results.report import NewDevice
 from node.web.app_state import AppState
-from node.web.feed import game_page_state
-from tests.node.results.summaries import key_of, result_of
-from tests.node.view_fixtures import RULES
 from tests.node.web.accessibility import assert_accessible
 from tests.node.web.apps import UNTIMED_RULES, App
 from tests.node.web.conftest import Visit, play_one_roll
 from tests.node.web.layout import SMALL
 from tests.node.web.pages import shows
 from tests.node.web.phones import ask_for_seat
+from tests.node.web.staged_matches import ENDING, show_ending
 from tests.node.web.staged_tables import (
-    FULL_TABLE,
     Open,
-    send_event,
     show,
 )
 
 __all__ = ["show"]
 
 pytestmark = [pytest.mark.extended, pytest.mark.slow]
-
-
-def show_ending(page: Page, nets: Mapping[str, int], *new_devices: NewDevice) -> Page:
-    """End the game on a page of the fixture `show`."""
-    summary = replace(result_of("Friday", nets).summary, status=Status.ENDED)
-    history = GameHistory(
-        height=1, rolls=9, dice=2, totals={7: 9}, samples=[(-120,)], best_rolls={0: 300},
-        longest=Hand(shooter=len(nets) - 1, start=0, rolls=9, points=2),
-    )  # fmt: skip
-    standings = replace(build_report([], summary), new_devices=new_devices)
-    report = Excerpts(build_game_report(standings, lambda _: history)).for_device("")
-    script = "(json) => { window.fetch = async () => new Response(json); }"
-    page.evaluate(script, msgspec.json.encode(report).decode())
-    view = replace(ENDING, ended=True)
-    send_event(page, "table", game_page_state(RULES, view))
-    page.locator(".summary").wait_for()
-    return page
-
-
-ENDING = replace(
-    FULL_TABLE, chain=key_of("Friday").hex(), height=1, member_keys=(key_of("Anna").hex(),)
-)
 
 
 @pytest.mark.parametrize(

@@ -15,6 +15,7 @@ from node.replica.mempool import sign_action
 from node.storage.app_settings import load_app_settings, update_app_settings
 from node.storage.config import DataDir
 from node.web.guests import PORTS
+from tests.english import english
 from tests.node.processes import binary_output, run_checked, wait_until
 from tests.node.web.accessibility import assert_accessible
 from tests.node.web.apps import App, fetch, start_together
@@ -58,7 +59,7 @@ async def test_guest_server_moves_from_a_busy_port_and_says_so(tmp_path: Path) -
         port = load_app_settings(host.node.data_dir).guest_port
         assert port != old
         assert host.feed.guest_address.endswith(f":{port}")
-        (warning,) = (await host.feed.page_state())["warnings"]
+        (warning,) = english((await host.feed.page_state())["warnings"])
         assert warning.startswith(f"Port {old} is in use, so phones now join on port {port}.")
         assert (await get_index(port)).startswith(b"HTTP/1.1 200")
 

@@ -98,11 +98,11 @@ def test_host_and_joiner_see_that_unusual_rules_are_being_checked(
     host.get_by_text("More", exact=True).click()
     host.get_by_label("Field 2 pays").fill("3")
     host.get_by_role("button", name="Create table").click()
-    host.get_by_role("status").get_by_text(CHECKING_EDGES).wait_for()
+    host.get_by_role("status").get_by_text(str(CHECKING_EDGES)).wait_for()
 
     ben.call("app/join", {"nickname": "Ben", "link": anna.wait_for_stage("lobby")["lobby"]["link"]})
     joiner.get_by_role("button", name="Ready").click()
-    joiner.get_by_role("status").get_by_text(CHECKING_EDGES).wait_for()
+    joiner.get_by_role("status").get_by_text(str(CHECKING_EDGES)).wait_for()
     host.get_by_role("button", name="Start now").click()
     assert ben.wait_for_stage("table")["progress"] == ""
 

@@ -200,6 +200,15 @@ def test_lobby_shows_the_newest_arrivals_and_start(show: Open, size: int) -> Non
     assert_accessible(page)
 
 
+def test_lobby_explains_the_goal_of_a_match(show: Open) -> None:
+    page = show(AppState(stage="lobby", lobby=replace(LOBBY, is_table=True, hands=3)))
+    for screen in SCREENS:
+        resize(page, screen)
+        expect(page.get_by_role("list", name="How to play")).to_contain_text("the end of hand 3")
+        expect(page.get_by_role("button", name="Start now")).to_be_in_viewport(ratio=0.9)
+    assert_accessible(page)
+
+
 def test_table_screen_names_a_player_before_it_declines_them(show: Open) -> None:
     players = (*LOBBY.players, LobbyPlayer("Eve", "phone", request="7"))
     page = show(AppState(stage="lobby", lobby=replace(LOBBY, is_table=True, players=players)))

@@ -7,14 +7,10 @@ import pytest
 from msgspec.structs import replace
 from playwright.sync_api import Page, expect
 
-from node.game.craps.option_format import read_kinds
-from node.game.craps.params import CrapsParams
 from node.game.craps.refusals import CrapsRefusal
-from node.game.craps.rules import CrapsRules
-from node.game.options import StakeLimits
 from node.game.receipts import Receipt, ReceiptCode, describe
 from node.game.registry import CRAPS, encode_choice
-from node.views.table import MatchView, PayoutView, TableView
+from node.views.table import MatchView
 from node.web.app_state import AppState
 from tests.node.web.accessibility import assert_accessible
 from tests.node.web.conftest import (
@@ -26,11 +22,17 @@ from tests.node.web.conftest import (
 )
 from tests.node.web.layout import CLIPPED_JS, PHONE, SIZES, SMALL, WIDE
 from tests.node.web.phones import sit_down
+from tests.node.web.staged_matches import (
+    FINALE,
+    LAST_HAND,
+    OPENING,
+    RULES,
+    TARGET,
+    match,
+)
 from tests.node.web.staged_tables import (
     FULL_TABLE,
     Open,
-    player,
-    rolls,
     send,
     show,
     show_table,
@@ -41,28 +43,6 @@ __all__ = ["show"]
 
 pytestmark = [pytest.mark.extended, pytest.mark.slow]
 
-LIMITS = StakeLimits(5, 500)
-CLOSED = tuple(map(int, read_kinds("advanced")))
-RULES = CrapsRules(CrapsParams(closed=CLOSED, line=LIMITS, number=LIMITS, field=LIMITS))
-
-
-def match(stakes: dict[str, int], point: int, dice: str, won: dict[str, int]) -> TableView:
-    """Return the third hand after `dice` such as "24 61". Anna has `won` on the last roll."""
-    payouts = tuple(PayoutView(player=0, name=name, chips=n, stake=40) for name, n in won.items())
-    recent = rolls(*(tuple(map(int, pair)) for pair in dice.split()), payouts=payouts)
-    others = (player(each.name, each.net, {"pass": 40}) for each in FULL_TABLE.players[1:])
-    return replace(
-        FULL_TABLE, players=(player("Anna", -250, stakes), *others), rolls=len(recent),
-        recent_rolls=recent, board=(point, *FULL_TABLE.board[1:]),
-        match=MatchView(hand=3, hands=5, stake=40, next_stake=60),
-    )  # fmt: skip
-
-
-TARGET = match({"pass": 40, "place 8": 42}, 6, "24 53", {"place 8": 49, "field": -40})
-OPENING = match({}, 0, "24 61", {"pass": -40, "odds": -40, "field": -40})
-LAST_HAND = MatchView(hand=5, hands=5, stake=100, next_stake=0, is_quick=True, ending_totals=(6, 7))
-RIVALS = player("Anna", 10, {"pass": 40}), player("Ben", 0, {"dont": 40})
-FINALE = replace(TARGET, match=LAST_HAND, shooter=1, players=RIVALS)
 JARGON = re.compile(r"\b(point|pass (bet|line)|field|come-out|puck|voting player)", re.IGNORECASE)
 
 
@@ -133,7 +113,7 @@ def test_no_status_refusal_or_receipt_uses_jargon(show: Open) -> None:
     for view in (OPENING, match({"pass": 40}, 6, "24", {}), paused, FINALE, TARGET):
         send(page, view, RULES)
         assert not JARGON.search(page.locator("body").aria_snapshot())
-    assert [code for code in ReceiptCode if JARGON.search(code.message)] == []
+    assert [code for code in ReceiptCode if JARGON.search(describe(Receipt(code, (2, 3))))] == []
 
     def answer_a_bet(code: int) -> None:
         page.evaluate("holdsReplies = true, posted.length = 0")
@@ -229,7 +209,7 @@ def test_phone_has_at_most_16_controls_and_shows_them_all(show: Open) -> None:
     expect(page.locator("[aria-disabled]")).to_have_count(0)
     assert_accessible(page)
     page.get_by_role("button", name="How to play").click()
-    expect(page.get_by_role("dialog").get_by_role("listitem")).to_have_count(3)
+    expect(page.get_by_role("dialog").get_by_role("listitem")).to_have_count(4)
     expect(page.get_by_role("dialog")).to_contain_text("most chips by the end of hand 5")
     assert_accessible(page)
 

@@ -20,6 +20,7 @@ from node.replica.genesis import RULES_VERSION
 from node.storage.internet import InternetSettings
 from node.web.site import write_site
 from node.web.static_files import build_id
+from tests.english import english
 from tests.harness.servers import LOOPBACK, Authority, Server
 from tests.node.tables import INVITE
 from tests.node.web.accessibility import assert_accessible
@@ -148,7 +149,7 @@ def test_phone_joins_through_the_site_and_plays_on_without_its_host(
     with ExitStack() as stack:
         options = ("--relay", mosquitto.url, "--site", site)
         anna = stack.enter_context(running_app(tmp_path / "Anna", *options))
-        assert LOOPBACK in anna.call("app/rules")["internet_notice"]
+        assert LOOPBACK in english(anna.call("app/rules")["internet_notice"])
         rules = {"betting_min_ms": "200", "betting_max_ms": "300000"}  # No roll without a tap.
         link = anna.open_lobby(internet=True, rules=rules)["lobby"]["link"]
         phone.goto(link)
@@ -156,9 +157,8 @@ def test_phone_joins_through_the_site_and_plays_on_without_its_host(
         names = ("Carl", "Dora", "Emil")
         others = [stack.enter_context(running_app(tmp_path / name)) for name in names]
         for name, app in zip(names, others, strict=True):
-            assert (
-                LOOPBACK
-                in app.call("app/join", {"nickname": name, "link": link})["internet_notice"]
+            assert LOOPBACK in english(
+                app.call("app/join", {"nickname": name, "link": link})["internet_notice"]
             )
         other = others[-1]
         for app in others:

@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from node.web.catalogs import with_fallback
 from node.web.http import HttpRequest, Response
 from node.web.static_files import build_id, is_static_path, static_response
 
@@ -23,7 +24,11 @@ def fetch(path: str = "/", method: str = "GET", accepts: str = "", stored: str =
 
 
 def served(file: Path) -> bytes:
-    return file.read_bytes().replace(b"<body>", f'<body data-build="{build_id()}">'.encode())
+    if file.suffix == ".json" and file.stem != "en":
+        return with_fallback(file.read_bytes(), file.with_stem("en").read_bytes())
+    languages = " ".join(catalog.stem for catalog in sorted(STATIC.glob("texts/*.json")))
+    body = f'<body data-build="{build_id()}" data-languages="{languages}">'
+    return file.read_bytes().replace(b"<body>", body.encode())
 
 
 def test_every_static_file_is_served_compressed() -> None:

@@ -7,6 +7,7 @@ import pytest
 from playwright.sync_api import Page, expect
 
 from node.replica import names
+from tests.english import english
 from tests.node.web.accessibility import assert_accessible
 from tests.node.web.apps import App
 from tests.node.web.conftest import Visit
@@ -55,7 +56,7 @@ def test_refusal_appears_at_its_field_while_typing(
     host.get_by_role("button", name="Create table").click()
     lobby = app.wait_for_stage("lobby")["lobby"]
     assert (lobby["host"], lobby["table"]) == ("山田 太郎", "Friday night")
-    assert "Buy-in 2,000" in lobby["terms"]
+    assert "Buy-in 2,000" in " · ".join(english(lobby["terms"]))
 
     link = app.wait_for(lambda state: state["lobby"]["address"])["lobby"]["link"]
     phone, name = visit(re.sub(r"//.*?:", "//127.0.0.1:", link, count=1)), "\u0639\u200c\u0631"

@@ -9,6 +9,7 @@ from node.network.invite import format_invite, parse_invite
 from node.network.mdns import DiscoveredTable, parse_advertisement
 from node.network.site_link import guest_link
 from node.replica.genesis import RULES_VERSION
+from tests.english import english
 from tests.node.tables import INVITE
 
 
@@ -63,6 +64,9 @@ def test_table_with_other_rules_is_listed_without_advice_to_update(
     invite = f"bitcraps{RULES_VERSION + step}:in any format"
     nearby.update(parse_advertisement(invite, "Friday", member, "yes"))
     (entry,) = nearby.listing()
-    assert (entry.table, entry.version_text) == ("Friday", f"{who} has another version of BitCraps")
+    assert (entry.table, english(entry.version_text)) == (
+        "Friday",
+        f"{who} has another version of BitCraps",
+    )
     with pytest.raises(OperatorError, match="has another version"):
         nearby.invite(entry.id)

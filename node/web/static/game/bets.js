@@ -1,10 +1,10 @@
 /** @file Describes a bet, and says why it is closed. */
 
-import { capitalize, fill, formatList } from "../lib/format.js";
-import { PLAIN, TEXT } from "../texts/table.js";
+import { errorText, formatNames, nodeText } from "../lib/format.js";
+import { hasText, inEnglish, t } from "../texts/catalog.js";
 
 /**
- * Return [label, rule] of a bet. Falls back to the node's wording if `TEXT` has none.
+ * Return [label, rule] of a bet. Falls back to the node's wording if the catalog has none.
  *
  * @param {Game} game
  * @param {string} name
@@ -17,12 +17,15 @@ export function describeBet({ hasPuck, areas, pointNumbers, bar }, name) {
     : { lay: "layodds", pass: pointNumbers.includes(11) && "craplessPass" };
   const key = aliases[word] || word;
   const n = numbers.join(" ");
-  const texts = hasPuck && TEXT.bets[key];
+  if (hasPuck && hasText(`english.bets.${key}`)) {
+    const label = t(`english.bets.${key}`, { n });
+    return [label.includes(n) ? label : `${label} ${n}`, t(`table.betRules.${key}`, { n, bar })];
+  }
   const area = areas.get(name);
-  if (!texts)
-    return [n || !area ? name : capitalize(area.group), area ? `${capitalize(area.rule)}.` : ""];
-  const label = n && !texts[0].includes("{n}") ? `${texts[0]} ${n}` : texts[0];
-  return [fill(label, { n }), fill(texts[1], { n, bar })];
+  return [
+    n || !area ? inEnglish(name) : nodeText(area.group),
+    area ? nodeText(`${area.rule}.`) : "",
+  ];
 }
 
 /**
@@ -34,7 +37,9 @@ export function describeBet({ hasPuck, areas, pointNumbers, bar }, name) {
 export function plainBet({ point, pointNumbers, bar }, name) {
   const [word, n = point] = name.startsWith("place ") ? name.split(" ") : [name];
   const key = word === "pass" && pointNumbers.includes(11) ? "craplessPass" : word;
-  return PLAIN.bets[key]?.map((text) => fill(text, { n, craps: bar === 2 ? 12 : 2 }));
+  if (!hasText(`plain.bets.${key}.title`)) return undefined;
+  const values = { n, craps: bar === 2 ? 12 : 2 };
+  return [t(`plain.bets.${key}.title`, values), t(`plain.bets.${key}.rule`, values)];
 }
 
 /**
@@ -52,14 +57,18 @@ export const betTitle = (game, name) =>
  * @param {Game} game
  */
 export function blockedReason(game) {
-  if (game.isInOtherTab) return TEXT.status.otherTab[0];
-  if (game.connectionError) return TEXT.blocked.disconnected;
-  if (game.isRemoved) return TEXT.status[game.isReplaced ? "replaced" : "removed"][0];
-  if (game.view.ended) return TEXT.status.ended[0];
-  if (game.rolling) return TEXT.blocked.rolling;
+  if (game.isInOtherTab) return t("table.status.otherTab.title");
+  if (game.connectionError) return t("table.blocked.disconnected");
+  if (game.isRemoved)
+    return t(game.isReplaced ? "table.status.replaced.title" : "table.status.removed.title");
+  if (game.view.ended) return t("table.status.ended.title");
+  if (game.rolling) return t("table.blocked.rolling");
   if (game.waitingFor.length)
-    return fill(TEXT.blocked.paused, { name: formatList(game.waitingFor) });
-  return game.isSeated ? "" : TEXT.blocked.notSeated;
+    return t("table.blocked.paused", {
+      name: formatNames(game.waitingFor),
+      count: game.waitingFor.length,
+    });
+  return game.isSeated ? "" : t("table.blocked.notSeated");
 }
 
 /**
@@ -71,7 +80,8 @@ export function blockedReason(game) {
 export function closedReason(game, name) {
   if (blockedReason(game)) return blockedReason(game);
   const { closed_reason: reason, max_bet: max } = /** @type {BettingArea} */ (game.areas.get(name));
-  if (reason && max) return fill(TEXT.maxBet, { n: max });
-  if (reason && game.isSimple) return PLAIN.refused.bet;
-  return reason && (TEXT.betClosed[name] ?? `${capitalize(reason)}.`);
+  if (reason && max) return t("table.maxBet", { n: max });
+  if (reason && game.isSimple) return t("plain.refused.bet");
+  if (!reason) return "";
+  return hasText(`table.betClosed.${name}`) ? t(`table.betClosed.${name}`) : errorText(reason);
 }

@@ -1,10 +1,10 @@
 /** @file Submits the viewer's bets, and tracks the changes that are not final yet. */
 
-import { fill } from "../lib/format.js";
+import { errorText } from "../lib/format.js";
 import { sessionStorage } from "../lib/storage.js";
 import { game, redraw } from "../lib/store.js";
 import { isOwner } from "../lib/viewer.js";
-import { PLAIN, TEXT } from "../texts/table.js";
+import { inEnglish, t } from "../texts/catalog.js";
 import {
   availableChips,
   combinationStakes,
@@ -18,8 +18,10 @@ import { betTitle, blockedReason, closedReason } from "./bets.js";
 import { feedback } from "./feedback.js";
 import { op, submit } from "./operations.js";
 
-/** @typedef {keyof typeof TEXT.toolPrompt} Tool */
+/** @typedef {"press" | "down" | "explain"} Tool */
 
+/** The tools that apply to the next bet that is tapped. */
+export const TOOLS = ["press", "down", "explain"];
 const USUAL_CHIP = 5;
 
 /** The viewer's choices, and their changes that are not final. Only this module writes it. */
@@ -155,11 +157,11 @@ export function placeBet(name, amount, title = betTitle(game, name)) {
   const area = /** @type {BettingArea} */ (game.areas.get(name));
   const stake = game.displayedBets[name] ?? 0;
   const n = amount ?? roundStake(game, name, betting.chip);
-  if (n > roomOn(game, name)) return feedback.say(fill(TEXT.maxBet, { n: area.max_bet }));
-  if (n > availableChips(game)) return feedback.say(TEXT.notEnoughChips);
+  if (n > roomOn(game, name)) return feedback.say(t("table.maxBet", { n: area.max_bet }));
+  if (n > availableChips(game)) return feedback.say(t("table.notEnoughChips"));
   if (n === (amount ?? betting.chip))
-    feedback.say(fill(TEXT.placed, { n: stake + n, bet: title }), true);
-  else feedback.say(fill(TEXT.rounded, { n }));
+    feedback.say(t("table.placed", { n: stake + n, bet: title }), true);
+  else feedback.say(t("table.rounded", { n }));
   return changeStakes([[name, n]], op.bet(name, n));
 }
 
@@ -171,10 +173,10 @@ export function placeBet(name, amount, title = betTitle(game, name)) {
 export function placeCombination(combination) {
   const stakes = combinationStakes(combination, betting.chip);
   const n = totalStake(stakes);
-  const reason = blockedReason(game) || combination.closed_reason;
+  const reason = blockedReason(game) || errorText(combination.closed_reason);
   if (reason) return feedback.say(reason);
-  if (n > availableChips(game)) return feedback.say(TEXT.notEnoughChips);
-  feedback.say(fill(TEXT.placed, { n, bet: combination.title }));
+  if (n > availableChips(game)) return feedback.say(t("table.notEnoughChips"));
+  feedback.say(t("table.placed", { n, bet: inEnglish(combination.title) }));
   return changeStakes(stakes, op.bets(stakes));
 }
 
@@ -186,7 +188,7 @@ export function placeCombination(combination) {
  */
 export async function callBets(names, isOn) {
   if (await submit(names.map((name) => op.call(name, isOn))))
-    feedback.say(isOn ? TEXT.myBets.turnedOn : TEXT.myBets.turnedOff, true);
+    feedback.say(isOn ? t("table.myBets.turnedOn") : t("table.myBets.turnedOff"), true);
 }
 
 /**
@@ -196,8 +198,8 @@ export async function callBets(names, isOn) {
  */
 export function takeDown(name, amount = Infinity) {
   const stake = game.displayedBets[name];
-  if (!stake) return feedback.say(TEXT.noBetHere);
-  feedback.say(game.isSimple ? PLAIN.takeBack.done : TEXT.takenDown, true);
+  if (!stake) return feedback.say(t("table.noBetHere"));
+  feedback.say(game.isSimple ? t("plain.takeBack.done") : t("table.takenDown"), true);
   return amount < stake
     ? changeStakes([[name, -amount]], op.reduce(name, amount))
     : changeStakes([[name, -stake]], op.takeDown(name));
@@ -206,7 +208,7 @@ export function takeDown(name, amount = Infinity) {
 export function repeatBets() {
   if (blockedReason(game)) return feedback.say(blockedReason(game));
   const bets = repeatableBets(game);
-  if (!bets.length) feedback.say(TEXT.nothingToRepeat);
+  if (!bets.length) feedback.say(t("table.nothingToRepeat"));
   for (const [name, n] of bets) placeBet(name, n);
 }
 
@@ -218,13 +220,13 @@ export function selectTool(name) {
 
 /** @param {string} name */
 export function onToolButton(name) {
-  if (name in TEXT.toolPrompt) {
+  if (TOOLS.includes(name)) {
     selectTool(betting.tool === name ? null : /** @type {Tool} */ (name));
-    return betting.tool && feedback.say(TEXT.toolPrompt[betting.tool], true);
+    return betting.tool && feedback.say(t(`table.toolPrompt.${betting.tool}`), true);
   }
   if (name === "repeat") return repeatBets();
   const last = betting.undoStack.pop();
-  if (!last) return feedback.say(TEXT.nothingToUndo);
+  if (!last) return feedback.say(t("table.nothingToUndo"));
   const depth = betting.undoStack.length;
   for (const [bet, chips] of last)
     if (chips > 0) takeDown(bet, chips);

@@ -1,9 +1,14 @@
 /** @file The stickman's call for a roll. */
 
 import { total } from "../lib/total.js";
-import { CALLS, COME_OUT_CALLS, NUMBER_CALLS, NUMBER_WORDS } from "../texts/calls.js";
+import { hasText, t } from "../texts/catalog.js";
 
 /** @import { Outcome } from "./rolls.js" */
+
+/** A total that no dice can show, as from a dishonest node, stays a number. @param {number} n */
+const spelled = (n) => ({
+  number: hasText(`english.numbers.${n}`) ? t(`english.numbers.${n}`) : n,
+});
 
 /**
  * Return the call for a roll of two dice (craps) or three (sic bo).
@@ -13,16 +18,15 @@ import { CALLS, COME_OUT_CALLS, NUMBER_CALLS, NUMBER_WORDS } from "../texts/call
  */
 export function rollCall({ dice, outcome }) {
   const n = total(dice);
-  const word = NUMBER_WORDS[n];
   const isAllSame = dice.every((die) => die === dice[0]);
   if (dice.length === 3) {
-    if (isAllSame) return `Triple ${NUMBER_WORDS[dice[0]]}!`;
-    return `${n > 10 ? "Big" : "Small"}, ${word}!`;
+    if (isAllSame) return t("english.calls.triple", spelled(dice[0]));
+    return t(n > 10 ? "english.calls.big" : "english.calls.small", spelled(n));
   }
-  if (outcome === "natural" || outcome === "craps") return COME_OUT_CALLS[n];
-  if (outcome === "pointSet") return `The point is ${word}.`;
-  if (outcome !== "number") return CALLS[outcome];
-  return NUMBER_CALLS[n] ?? `${isAllSame ? "Hard" : "Easy"} ${word}!`;
+  const listed = outcome === "number" ? `english.calls.number.${n}` : `english.calls.comeOut.${n}`;
+  if (hasText(`english.calls.${outcome}`)) return t(`english.calls.${outcome}`, spelled(n));
+  if (hasText(listed)) return t(listed);
+  return t(isAllSame ? "english.calls.hard" : "english.calls.easy", spelled(n));
 }
 
 /**
@@ -47,9 +51,11 @@ export function stickmanCall({
   hasNewShooter,
   hasBetSinceRoll,
 }) {
-  if (rolling) return earlyRoll ? rollCall(earlyRoll) : CALLS.rolling;
-  if (!hasPuck) return lastRoll ? rollCall(lastRoll) : CALLS.placeBets;
-  if (hasNewShooter) return CALLS.newShooter;
+  if (rolling) return earlyRoll ? rollCall(earlyRoll) : t("english.calls.rolling");
+  if (!hasPuck) return lastRoll ? rollCall(lastRoll) : t("english.calls.placeBets");
+  if (hasNewShooter) return t("english.calls.newShooter");
   if (lastRoll && (point || !hasBetSinceRoll)) return rollCall(lastRoll);
-  return lastRoll?.outcome === "sevenOut" ? CALLS.newShooter : CALLS.comingOut;
+  return lastRoll?.outcome === "sevenOut"
+    ? t("english.calls.newShooter")
+    : t("english.calls.comingOut");
 }

@@ -1,9 +1,9 @@
 /** @file Verifies the node's rolls and results against the table's signatures. */
 
-import { fill } from "../lib/format.js";
+import { ownerName } from "../lib/format.js";
 import { game, redraw } from "../lib/store.js";
 import { isBigScreen, isOwner } from "../lib/viewer.js";
-import { TEXT } from "../texts/table.js";
+import { t } from "../texts/catalog.js";
 import { withVerifiedBets } from "../verify/bets.js";
 import { genesisValidators } from "../verify/finality.js";
 import { diceFromProof, fromHex, toHex } from "../verify/proof.js";
@@ -72,7 +72,7 @@ export function checkedGame(state) {
   if (checks.table?.chain !== chain) {
     const descriptor = fromHex(state.descriptor);
     const { table: id, epoch, names } = genesisValidators(descriptor);
-    if (toHex(id) !== chain) throw new Error(TEXT.trust.wrongRules);
+    if (toHex(id) !== chain) throw new Error(t("table.trust.wrongRules"));
     checks.table = { chain, descriptor, validatorSet: { epoch, names } };
     checks.requestedHeight = 0;
   }
@@ -171,7 +171,8 @@ export async function verifyResults(state, envelope, operations, results) {
   const isAccepted = await verifyAccepted(state, results[0] ?? {}, envelope, positions);
   if (state.chain !== game.chain) return;
   if (isAccepted === false) reportFailedCheck();
-  if (isAccepted === null) feedback.say(fill(TEXT.trust.receiptUnchecked, { name: game.host }));
+  if (isAccepted === null)
+    feedback.say(t("table.trust.receiptUnchecked", { name: ownerName(game.host) }));
   for (const position of positions) checks.operationValidity.set(operations[position], isAccepted);
   feedback.resultsChecked();
 }

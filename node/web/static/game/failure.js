@@ -2,7 +2,7 @@
 
 import { localStorage } from "../lib/storage.js";
 import { game, redraw } from "../lib/store.js";
-import { TEXT } from "../texts/table.js";
+import { t } from "../texts/catalog.js";
 import { feedback } from "./feedback.js";
 
 /**
@@ -13,10 +13,16 @@ import { feedback } from "./feedback.js";
 export const hasFailedCheck = (chain) =>
   game?.verificationFailed || Boolean(localStorage.getItem(`failed ${chain}`));
 
+export const failedCheckText = () =>
+  `${t("table.trust.failed.title")} ${t("table.trust.failed.text")}`;
+
 /** Warn that the node has sent something that contradicts the table's signatures. */
 export function reportFailedCheck() {
   localStorage.setItem(`failed ${game.chain}`, "1");
   game.verificationFailed = true;
-  redraw();
-  feedback.say(TEXT.trust.failed.join(" "));
+  try {
+    redraw();
+  } finally {
+    feedback.say(failedCheckText());
+  }
 }

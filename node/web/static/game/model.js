@@ -8,7 +8,7 @@
  * players. Whatever is said about everybody must then come from `totals`.
  */
 
-import { LISTED_MAX } from "../lib/format.js";
+import { errorText, LISTED_MAX } from "../lib/format.js";
 import { guestInvite, hasControls, isOwner } from "../lib/viewer.js";
 import { outcomesOf } from "./rolls.js";
 
@@ -53,7 +53,7 @@ export function buildGame(state) {
     ...state,
     view,
     guest_invite: state.guest_invite || guestInvite,
-    connectionError: state.node_error,
+    connectionError: errorText(state.node_error),
     disconnectedAt: Infinity, // In `performance.now()` time.
     isJoining: view.me < 0 && !isOwner && hasControls,
     myName: me?.name,

@@ -1,15 +1,29 @@
 /** @file Chooses the player's next step from the game model. */
 
-import { fill, formatList } from "../lib/format.js";
+import { formatNames } from "../lib/format.js";
 import { msUntil } from "../net/clock.js";
-import { TEXT } from "../texts/table.js";
+import { hasText, t } from "../texts/catalog.js";
 import { availableChips, canAffordBet, repeatableBets, suggestedStake } from "./amounts.js";
 import { describeBet } from "./bets.js";
 import { outageOf } from "./model.js";
 import { rollWaitText } from "./stickman.js";
 
-/** @typedef {keyof typeof TEXT.step} Step */
-/** @typedef {[step: Step, placeholders?: object, secondary?: Step | false]} NextStep */
+/** @import { Tool } from "./betting.js" */
+/** @typedef {keyof typeof import("../texts/en.json")["table"]["step"]} Step */
+/** @typedef {[step: Step, values?: object, secondary?: Step | false]} NextStep */
+
+/**
+ * Return [label, caption] of a step's button. The caption may be "".
+ *
+ * @param {Step} step
+ * @param {object} [values] The placeholders, and the `label` or `caption` if the catalog has none.
+ * @returns {string[]}
+ */
+export const stepTexts = (step, values = {}) =>
+  ["label", "caption"].map((part) => {
+    const key = `table.step.${step}.${part}`;
+    return hasText(key) ? t(key, values) : (Reflect.get(values, part) ?? "");
+  });
 
 /**
  * Return true if the viewer's bets allow a roll. Pending changes to a line bet count.
@@ -30,20 +44,20 @@ function hasBetToRoll({ hasPuck, point, has_shooter_bet: hasBet, view, myBets, d
  * @param {Game} game The game model.
  * @param {object} ui State that only the page has.
  * @param {number} ui.chip The selected chip value.
- * @param {?keyof typeof TEXT.toolPrompt} ui.tool The selected tool, if any.
+ * @param {?Tool} ui.tool The selected tool, if any.
  * @param {boolean} ui.hasBetSinceRoll Whether the viewer has bet since the last roll.
  * @returns {NextStep}
  */
 export function nextStep(game, ui) {
-  if (ui.tool) return ["tool", { prompt: TEXT.toolPrompt[ui.tool] }];
+  if (ui.tool) return ["tool", { label: t(`table.toolPrompt.${ui.tool}`) }];
   if (game.isInOtherTab) return ["playHere"];
   if (outageOf(game) === "expired") return ["expired"];
   if (game.isRemoved) return ["removed"];
   if (game.view.ended) return ["ended"];
   if (game.connectionError || !game.isMember) return [outageOf(game) || "reconnecting"];
-  if (game.waitingFor.length) return ["paused", { name: formatList(game.waitingFor) }];
+  if (game.waitingFor.length) return ["paused", { name: formatNames(game.waitingFor) }];
   if (game.rolling) return ["rolling"];
-  if (!game.isSeated) return ["sit", { n: game.stack }];
+  if (!game.isSeated) return ["sit", { count: game.stack }];
   return bettingStep(game, ui);
 }
 
@@ -87,8 +101,9 @@ function bettingStep(game, { chip, hasBetSinceRoll }) {
     // A list of bets would be cut off, and hide what the tap costs.
     const n = repeatable.reduce((total, [, chips]) => total + chips, 0);
     const count = repeatable.length;
-    const bet = count > 1 ? fill(TEXT.betCount, { count }) : describeBet(game, repeatable[0][0])[0];
-    return ["repeat", { bets: fill(TEXT.placed, { n, bet }) }, skipStep];
+    const [bet] = describeBet(game, repeatable[0][0]);
+    const caption = t(count > 1 ? "table.placedOnSeveral" : "table.placed", { n, count, bet });
+    return ["repeat", { caption }, skipStep];
   }
   if (!game.hasPuck && !hasBets) return ["tapBet", {}, skipStep];
   if (game.hasPuck && !game.point && !myBets.pass && !myBets.dont && stake("pass"))
@@ -102,11 +117,14 @@ function bettingStep(game, { chip, hasBetSinceRoll }) {
     return ["odds", { n: stake("odds") }, skipStep];
   if (isShooter && isRollAllowed) return ["rollAnyway"];
   if (isShooter)
-    return [game.view.shooter_tentative ? "mayRollSoon" : "rollSoon", { wait: rollWaitText(game) }];
+    return [
+      game.view.shooter_tentative ? "mayRollSoon" : "rollSoon",
+      { caption: rollWaitText(game) },
+    ];
   if (game.may_pass_dice) return ["passDice"];
   if (game.isReady) return ["waiting", {}, stayStep];
   const isKnown = game.shooter && !game.shooter.me && !game.view.shooter_tentative;
-  return ["ready", { shooter: isKnown ? fill(TEXT.isShooter, { ...game.shooter }) : "" }, stayStep];
+  return ["ready", { caption: isKnown ? t("table.isShooter", { ...game.shooter }) : "" }, stayStep];
 }
 
 /** @param {Game} game */
@@ -136,16 +154,16 @@ function matchStep(game, shouldPick) {
   if (view.match?.is_quick && view.roll_allowed_ms) {
     const s = Math.ceil(msUntil(view.roll_allowed_ms) / 1000);
     if (s > 0) return [shooter?.me ? "quickMine" : "quick", { s }];
-    return shooter?.me ? ["rollAnyway"] : ["quickDue", shooter];
+    return shooter?.me ? ["rollAnyway"] : ["quickDue", { name: shooter?.name }];
   }
   if (shooter?.me) {
     const rollStep = matchRollStep(game);
     if (shouldPick) return [view.roll_allowed_ms ? "pickOrRoll" : "pickToRoll", {}, rollStep];
-    return [rollStep || "rollSoon", { wait: rollWaitText(game) }];
+    return [rollStep || "rollSoon", { caption: rollWaitText(game) }];
   }
   if (game.isReady) return [shouldPick && !view.roll_allowed_ms ? "pickFirst" : "waiting"];
   if (shouldPick) return ["pickBet", {}, "ready"];
-  return ["ready", { shooter: shooter && fill(TEXT.isShooter, shooter) }];
+  return ["ready", { caption: shooter && t("table.isShooter", shooter) }];
 }
 
 // A tap that was meant for one of these steps is also right for the others.

@@ -1,11 +1,11 @@
 /** @file Builds operations (docs/api.md) and submits them in batches that fit an action. */
 
-import { capitalize, fill } from "../lib/format.js";
+import { refusalOf } from "../lib/format.js";
 import { game, redraw } from "../lib/store.js";
 import { isOwner } from "../lib/viewer.js";
 import * as guest from "../net/guest.js";
 import { sendOperations } from "../net/requests.js";
-import { PLAIN, TEXT } from "../texts/table.js";
+import { t } from "../texts/catalog.js";
 import { betKey } from "../verify/bets.js";
 import { GUEST_LIMITS, OWNER_LIMITS } from "./action_limits.js";
 import { verifyResults } from "./checks.js";
@@ -179,8 +179,8 @@ async function sendTap() {
   if (!refusals.length) return;
   // A reason without a block comes first, because it may say that the outcome is unknown.
   const reason = refusalText(refusals.find(({ height }) => !height) ?? refusals[0]);
-  const [count, n] = [results.length, results.length - refusals.length];
-  feedback.say(n ? fill(TEXT.partlyRefused, { n, count, reason }) : reason);
+  const [total, count] = [results.length, results.length - refusals.length];
+  feedback.say(count ? t("table.partlyRefused", { count, total, reason }) : reason);
 }
 
 /**
@@ -189,8 +189,8 @@ async function sendTap() {
  * @param {Result} result
  */
 function refusalText({ refused, code = 0 }) {
-  if (game.isSimple && code === SHOOTER_NEEDS_BET) return PLAIN.refused.roll;
-  return game.isSimple && code >= GAME_CODES ? PLAIN.refused.bet : capitalize(refused);
+  if (game.isSimple && code === SHOOTER_NEEDS_BET) return t("plain.refused.roll");
+  return game.isSimple && code >= GAME_CODES ? t("plain.refused.bet") : refused;
 }
 
 /** @param {Promise<Result>[]} results */
@@ -221,7 +221,7 @@ function takeBatch() {
   const { outbox } = sending;
   // The table would refuse these too, but the bets for the next roll would wait behind them.
   while (outbox.length && isForPastRoll(outbox[0].operation))
-    settle(/** @type {Entry} */ (outbox.shift()), { height: 0, refused: TEXT.tooLate });
+    settle(/** @type {Entry} */ (outbox.shift()), { height: 0, refused: t("table.tooLate") });
   const operations = outbox.map((entry) => entry.operation);
   let count = 1;
   while (count < operations.length && fitsOneAction(operations.slice(0, count + 1))) count += 1;
@@ -255,9 +255,12 @@ async function sendBatch(batch) {
     ? { results: await sendOperations(operations) }
     : await guest.submit(state, operations.map(toProtocol));
   await previous; // The node may answer in any order, but taps get their results in theirs.
-  const error = Array.isArray(reply) ? TEXT.outcomeUnknown : reply.error;
-  const failure = { height: 0, refused: error || TEXT.blocked.disconnected };
-  batch.forEach((entry, i) => settle(entry, (Array.isArray(reply) && reply[i]) || failure));
+  const error = Array.isArray(reply) ? t("table.outcomeUnknown") : reply.error;
+  const failure = { height: 0, refused: error || t("table.blocked.disconnected") };
+  batch.forEach((entry, i) => {
+    const result = Array.isArray(reply) && reply[i];
+    settle(entry, result ? { ...result, refused: refusalOf(result) } : failure);
+  });
   // One at a time, so that the proof of the seat is requested only once.
   if (envelope && Array.isArray(reply))
     sending.resultChecks = sending.resultChecks.finally(() =>
@@ -268,6 +271,6 @@ async function sendBatch(batch) {
 /** Drop the operations that have not been sent yet, because their table is gone. */
 export function dropOutbox() {
   for (const entry of sending.outbox.splice(0))
-    settle(entry, { height: 0, refused: TEXT.previousGame });
+    settle(entry, { height: 0, refused: t("table.previousGame") });
   sending.newest = null;
 }

@@ -1,11 +1,11 @@
 /** @file Chooses the status text and the countdown from the game model. */
 
-import { fill, formatList } from "../lib/format.js";
+import { formatList, formatNames, memberName, nodeText } from "../lib/format.js";
 import { app } from "../lib/store.js";
 import { total } from "../lib/total.js";
 import { hasControls, isBigScreen } from "../lib/viewer.js";
 import { msUntil } from "../net/clock.js";
-import { PLAIN, TEXT } from "../texts/table.js";
+import { t } from "../texts/catalog.js";
 import { canAffordBet } from "./amounts.js";
 import { stickmanCall } from "./calls.js";
 import { outageOf } from "./model.js";
@@ -23,14 +23,14 @@ const AUTO_ROLL_SECONDS = 10; // The automatic roll is counted down only in its 
 export function statusOf(game) {
   const amounts = game.rolling || game.connectionError ? [] : Object.values(game.winnings);
   const net = total(amounts);
-  const resultText = TEXT.hint[net > 0 ? "won" : net ? "lost" : "even"];
-  const result = amounts.length ? fill(resultText, { n: Math.abs(net) }) : "";
+  const resultKey = net > 0 ? "table.hint.won" : net ? "table.hint.lost" : "table.hint.even";
+  const result = amounts.length ? t(resultKey, { n: Math.abs(net) }) : "";
   const key = noticeKey(game);
   const [headline, hint] = key ? noticeTexts(game, key) : [callOf(game), hintOf(game, result)];
   if (game.isTapWaiting && !key && !game.rolling)
-    return { headline, result: "", hint: TEXT.hint.tapWaiting, net, isCall: true };
+    return { headline, result: "", hint: t("table.hint.tapWaiting"), net, isCall: true };
   // These sentences stay until the viewer's first bet or the first roll of the next game.
-  const cashedOut = hasControls ? game.view.next_game.cashed_out : [];
+  const cashedOut = hasControls ? game.view.next_game.cashed_out.map(nodeText) : [];
   if (cashedOut.length && !game.connectionError && !Object.keys(game.myBets).length) {
     const sentences = game.isSeated ? cashedOut : [hint, ...cashedOut];
     return { headline, result: "", hint: sentences.join(" "), net, isCall: false };
@@ -45,8 +45,8 @@ export function statusOf(game) {
  * @param {Game} game
  */
 export function clockText({ view: { minutes_left: n }, hasPuck }) {
-  if (n === 0) return TEXT.clock[hasPuck ? "lastHand" : "lastRoll"];
-  return n ? fill(TEXT.clock.left, { n }) : "";
+  if (n === 0) return t(hasPuck ? "table.clock.lastHand" : "table.clock.lastRoll");
+  return n ? t("table.clock.left", { count: n }) : "";
 }
 
 const state = {
@@ -74,9 +74,9 @@ export const usesPlainWords = (game) => game.isSimple || (isBigScreen && Boolean
  */
 function meaningOf({ rolling, earlyRoll, recentRolls, point }) {
   const roll = rolling ? earlyRoll : recentRolls.at(-1);
-  if (!roll) return rolling ? "" : PLAIN.firstRoll;
+  if (!roll) return rolling ? "" : t("plain.firstRoll");
   const isKnown = point || roll.outcome !== "number";
-  return isKnown ? fill(PLAIN.meanings[roll.outcome], { n: total(roll.dice), point }) : "";
+  return isKnown ? t(`plain.meanings.${roll.outcome}`, { n: total(roll.dice), point }) : "";
 }
 
 /** @param {Game} game */
@@ -84,9 +84,9 @@ const hasShooterTimedOut = (game) => game.shooterChange?.reason === "timedOut";
 
 /** @param {Game} game */
 function callOf(game) {
-  if (isLastCall(game)) return `${clockText(game)}!`;
+  if (isLastCall(game)) return t(game.hasPuck ? "table.lastCall.hand" : "table.lastCall.roll");
   if (usesPlainWords(game))
-    return meaningOf(game) || (game.rolling ? TEXT.diceOut : PLAIN.firstRoll);
+    return meaningOf(game) || (game.rolling ? t("table.diceOut") : t("plain.firstRoll"));
   return stickmanCall({
     ...game,
     lastRoll: game.recentRolls.at(-1),
@@ -112,37 +112,43 @@ function needsBetToRejoin(game) {
  * @param {string} result
  */
 function hintOf(game, result) {
-  if (game.rolling) return TEXT.hint.noMoreBets;
-  if (isLastCall(game) && game.hasPuck && !result) return TEXT.hint.lastHand;
+  if (game.rolling) return t("table.hint.noMoreBets");
+  if (isLastCall(game) && game.hasPuck && !result) return t("table.hint.lastHand");
   // A tentative shooter is not named, because another player's bet may still take the dice.
   const shooter = game.view.shooter_tentative ? null : game.shooter;
   const values = { name: shooter?.name, n: game.point };
   if (needsBetToRejoin(game) && !shooter?.me && !hasShooterTimedOut(game))
-    return TEXT.hint[result ? "betToRejoin" : "sittingOut"];
+    return t(result ? "table.hint.betToRejoin" : "table.hint.sittingOut");
   if (game.shooterChange) {
     const { reason, previous } = game.shooterChange;
-    return fill(TEXT.shooterChange[reason], { previous: previous.me ? TEXT.you : previous.name });
+    return t(`table.shooterChange.${reason}.${previous.me ? "me" : "other"}`, previous);
   }
   if (game.point && !usesPlainWords(game)) {
     const lineBet = game.myBets.pass ? "pass" : game.myBets.dont && "dontPass";
-    if (lineBet && !result) return fill(TEXT.hint[lineBet], values);
-    if (game.recentRolls.at(-1)?.outcome !== "pointSet") return fill(TEXT.hint.point, values);
+    if (lineBet && !result) return t(`table.hint.${lineBet}`, values);
+    if (game.recentRolls.at(-1)?.outcome !== "pointSet") return t("table.hint.point", values);
   }
-  if (!shooter) return TEXT.hint.placeBets;
-  if (usesPlainWords(game)) return fill(PLAIN.shooter[shooter.me ? "me" : "other"], values);
-  return fill(TEXT.hint[shooter.me ? "hasDiceMe" : "hasDice"], values);
+  if (!shooter) return t("table.hint.placeBets");
+  if (usesPlainWords(game))
+    return t(shooter.me ? "plain.shooter.me" : "plain.shooter.other", values);
+  return t(shooter.me ? "table.hint.hasDiceMe" : "table.hint.hasDice", values);
 }
 
 /**
- * Return [headline, hint] for a key in `TEXT.status`.
+ * Return [headline, hint] for a key in the section table.status.
  *
  * @param {Game} game
- * @param {keyof typeof TEXT.status} key
+ * @param {string} key
  */
 function noticeTexts(game, key) {
-  const removers = formatList(game.view.next_game.removed_by);
-  const values = { pausedBy: game.view.paused_by, name: removers || formatList(game.waitingFor) };
-  return TEXT.status[key].map((text) => fill(text, values));
+  const removers = game.view.next_game.removed_by;
+  const names = removers.length ? removers : game.waitingFor;
+  const values = {
+    pausedBy: memberName(game.view.paused_by),
+    name: formatNames(names),
+    count: names.length,
+  };
+  return [t(`table.status.${key}.title`, values), t(`table.status.${key}.hint`, values)];
 }
 
 /**
@@ -176,11 +182,11 @@ export function rollWaitText(game) {
   );
   const name = game.isCrowd ? "" : formatList(stillBetting.map((player) => player.name));
   const s = Math.ceil(msUntil(game.view.roll_allowed_ms) / 1000);
-  return fill(TEXT.rollWait[name ? "forPlayers" : "forTimer"], { name, s });
+  return t(name ? "table.rollWait.forPlayers" : "table.rollWait.forTimer", { name, s });
 }
 
 /**
- * Return the key in `TEXT.status` of the notice that replaces the call, or "" during play.
+ * Return the key in the section table.status of the notice that replaces the call, or "" during play.
  *
  * @param {Game} game
  */

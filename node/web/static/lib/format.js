@@ -1,21 +1,15 @@
-/** @file Formats numbers, lists and texts for players. */
+/** @file Formats numbers, lists and the node's texts in the page's language. */
 
-/**
- * Replace the {placeholders} in a text. Numbers get thousands separators, and "a" becomes "an"
- * before 8 and 11. The computer "Anna (table)" is called Anna's.
- *
- * @param {string} text
- * @param {object} [values]
- */
-export function fill(text, values = {}) {
-  return text
-    .replace(/\{(\w+)\}/g, (_, name) => (Reflect.get(values, name) ?? "").toLocaleString("en"))
-    .replace(/ \(table\)(?=[’']s (computer|table|guest)| to let | can merge )/g, "")
-    .replace(/\ba (?=8\b|11\b)/g, "an ");
-}
+import { hasText, inEnglish, numberFormat, perLanguage, t } from "../texts/catalog.js";
+
+const ordinalRules = perLanguage((tag) => new Intl.PluralRules(tag, { type: "ordinal" }));
+/** The English texts have no comma before "and", as in British usage. @param {string} tag */
+const listLocale = (tag) => (tag === "en" ? "en-GB" : tag);
+const andList = perLanguage((tag) => new Intl.ListFormat(listLocale(tag)));
+const orList = perLanguage((tag) => new Intl.ListFormat(listLocale(tag), { type: "disjunction" }));
 
 /** @param {number} n */
-export const chips = (n) => n.toLocaleString("en");
+export const chips = (n) => numberFormat().format(n);
 /**
  * Format a net result: "+5", "−5" or "0".
  *
@@ -24,14 +18,18 @@ export const chips = (n) => n.toLocaleString("en");
 export const signed = (n) => (n > 0 ? "+" : n < 0 ? "−" : "") + chips(Math.abs(n));
 /** @param {string} text */
 export const capitalize = (text) => text[0].toUpperCase() + text.slice(1);
-/** Make a sentence of a node's message, which may be empty. @param {string} text */
-export const sentence = (text) => text && capitalize(text).replace(/[^.?!]$/, "$&.");
 /**
  * Join items as "a, b and c".
  *
  * @param {(string | number)[]} items
  */
-export const formatList = (items) => items.join(", ").replace(/, ([^,]*)$/, " and $1");
+export const formatList = (items) => andList().format(items.map(String));
+/**
+ * Join items as "a, b or c".
+ *
+ * @param {(string | number)[]} items
+ */
+export const formatAlternatives = (items) => orList().format(items.map(String));
 
 /** More players than this are a crowd, which the screens summarize. The node has the same limit. */
 export const LISTED_MAX = 16;
@@ -44,16 +42,71 @@ const CROWD_NAMES = 3;
  * @param {number} count The number of players, if `names` has only some of them.
  */
 export function formatNames(names, count = names.length) {
-  if (count <= Math.min(LISTED_MAX, names.length)) return formatList(names);
-  return formatList([...names.slice(0, CROWD_NAMES), `${chips(count - CROWD_NAMES)} others`]);
+  if (count <= Math.min(LISTED_MAX, names.length)) return formatList(names.map(memberName));
+  const named = names.slice(0, CROWD_NAMES).map(memberName);
+  return formatList([...named, t("format.others", { count: count - named.length })]);
 }
 
-const ORDINALS = new Intl.PluralRules("en", { type: "ordinal" });
-/** @type {Record<string, string>} */
-const SUFFIXES = { one: "st", two: "nd", few: "rd", other: "th" };
 /**
  * Format a place, such as "1st" or "212th".
  *
  * @param {number} n
  */
-export const ordinal = (n) => chips(n) + SUFFIXES[ORDINALS.select(n)];
+export const ordinal = (n) => t(`format.ordinal.${ordinalRules().select(n)}`, { n });
+
+/** The placeholders that a node fills with English. */
+const ENGLISH_VALUES = ["bet", "detail"];
+/** A message may repeat a value, so each level of nested texts could double the length. */
+const NODE_TEXT_CHARS_MAX = 2000;
+
+/**
+ * Return the words for a `Text` of the node (node/texts.py). A string is one that stays English.
+ *
+ * A node can select only the catalog's section "node", so it cannot make the page claim a check.
+ *
+ * @param {NodeText | string | null | undefined} text
+ * @returns {string}
+ */
+export function nodeText(text) {
+  if (!text) return "";
+  if (typeof text === "string") return inEnglish(capitalize(text));
+  if (!hasText(`node.${text.code}`)) return t("format.unknownCode");
+  const values = Object.entries(text.values ?? {}).map(([name, value]) => [
+    name,
+    ENGLISH_VALUES.includes(name) && typeof value === "string"
+      ? inEnglish(value)
+      : nodeValue(value),
+  ]);
+  return t(`node.${text.code}`, Object.fromEntries(values)).slice(0, NODE_TEXT_CHARS_MAX);
+}
+
+/** @param {NodeValue} value @returns {string | number} */
+function nodeValue(value) {
+  if (Array.isArray(value)) return formatNames(value.map((item) => String(nodeValue(item))));
+  if (typeof value === "string") return memberName(value);
+  return typeof value === "object" ? nodeText(value) : value;
+}
+
+/**
+ * Return the sentence for a node's error or refusal. One that is a string is only a clause.
+ *
+ * @param {NodeText | string | undefined} text
+ */
+export function errorText(text) {
+  if (typeof text === "string") return nodeText(text.replace(/[^.?!]$/, "$&."));
+  return text?.values?.bet ? capitalize(nodeText(text)) : nodeText(text); // A bet may start it.
+}
+
+/** Return why a request was refused, or "". @param {{refused?: string, text?: NodeText}} result */
+export const refusalOf = ({ refused, text }) => (refused ? errorText(text ?? refused) : "");
+
+/**
+ * Return the name of the person whose computer is the member `name`, as in "Anna (table)".
+ *
+ * @param {string} name
+ */
+export const ownerName = (name) => name.replace(/ \(table\)$/, "");
+
+/** Return a member's name for display. Its mark " (table)" is translated. @param {string} name */
+export const memberName = (name) =>
+  name === ownerName(name) ? name : t("format.tableComputer", { name: ownerName(name) });

@@ -1,5 +1,6 @@
 /** @file Reads typed names and numbers, as `node/replica/names.py` and `parse_amount` do. */
 
+import { t } from "../texts/catalog.js";
 import { LIMITS, LOOK_ALIKES, PATTERNS } from "./typed_codes.js";
 
 /** Return a typed or pasted name as the table stores it. @param {string} text */
@@ -12,20 +13,19 @@ const visiblePart = (text) => cleanName(text).replace(PATTERNS.invisible, "");
 /**
  * Return why a typed name would be refused, or "". The caller decides about an empty one.
  *
- * @param {string} label Starts the sentence.
+ * @param {"own" | "table"} whose
  * @param {string} text
  */
-export function nameProblem(label, text) {
+export function nameProblem(whose, text) {
   const { length } = [...cleanName(text)];
   const visible = visiblePart(text);
   if (length > LIMITS.chars)
-    return `${label} has ${length} characters; it must have 1 to ${LIMITS.chars}.`;
+    return t(`names.${whose}.tooLong`, { count: length, limit: LIMITS.chars });
   if (cleanName(text).replace(PATTERNS.sequence, "").match(PATTERNS.invisible))
-    return `${label} has an unprintable character; delete the name and type it again.`;
-  if (/^[\p{Mn}\p{Me}]/u.test(visible))
-    return `${label} has an accent without a visible character before it; remove that accent.`;
+    return t(`names.${whose}.unprintable`);
+  if (/^[\p{Mn}\p{Me}]/u.test(visible)) return t(`names.${whose}.looseAccent`);
   if (visible.match(/[\p{Mn}\p{Me}]+/gu)?.some((marks) => [...marks].length > LIMITS.marks))
-    return `${label} has more than ${LIMITS.marks} accents on one character; remove some.`;
+    return t(`names.${whose}.manyAccents`, { count: LIMITS.marks });
   return "";
 }
 
@@ -33,8 +33,8 @@ export function nameProblem(label, text) {
 export function ownNameProblem(text) {
   const folded = [...visiblePart(text).normalize("NFKD").toLowerCase()];
   const key = folded.map((char) => LOOK_ALIKES[char] ?? char).join("");
-  if (!key.endsWith("(table)")) return nameProblem("Your name", text);
-  return "Your name ends in (table), which marks a table's screen; leave that out.";
+  if (!key.endsWith("(table)")) return nameProblem("own", text);
+  return t("names.own.tableMark");
 }
 
 /**

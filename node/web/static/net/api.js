@@ -1,7 +1,7 @@
 /** @file HTTP requests to the server in use (docs/api.md). Those of live play are in requests.js. */
 
 import { isOwner } from "../lib/viewer.js";
-import { readJson } from "./received.js";
+import { failureOf, readJson } from "./received.js";
 import { GUEST_TIMEOUT_MS, timeoutSignal } from "./retry.js";
 import { fetchFrom, server } from "./servers.js";
 
@@ -31,7 +31,9 @@ function apiFetch(path, options) {
  */
 export async function request(method, path, body) {
   try {
-    return await readJson(await apiFetch(path, { method, body: JSON.stringify(body) }));
+    const response = await apiFetch(path, { method, body: JSON.stringify(body) });
+    const reply = await readJson(response);
+    return /** @type {OrFailure<Reply<M, Path>>} */ (response.ok ? reply : failureOf(reply));
   } catch {
     return /** @type {OrFailure<Reply<M, Path>>} */ ({ error: "" });
   }
@@ -51,7 +53,7 @@ export const saveAs = (name, href) =>
 export async function download(path, name) {
   try {
     const response = await apiFetch(path);
-    if (!response.ok) return await readJson(response);
+    if (!response.ok) return failureOf(await readJson(response));
     saveAs(name, URL.createObjectURL(await response.blob()));
     return null;
   } catch {

@@ -9,7 +9,7 @@
 
 import { rememberLink } from "../lib/site.js";
 import { localStorage } from "../lib/storage.js";
-import { TEXT } from "../texts/table.js";
+import { t } from "../texts/catalog.js";
 import { encode } from "../verify/cbor.js";
 import { publicKey, sign } from "../verify/ed25519.js";
 import { headerOf, signedBytes } from "../verify/finality.js";
@@ -207,7 +207,7 @@ function nextSeq({ server, view }) {
  * @returns {Promise<Submitted>}
  */
 export async function submit(game, operations) {
-  if (chain !== game.chain) return { results: { error: TEXT.status.ended[0] } };
+  if (chain !== game.chain) return { results: { error: t("table.status.ended.title") } };
   const action = { table: chain, server: game.server, seq: nextSeq(game) };
   // Without a salt, a node could name a used sequence number and replay the proof of an equal tap.
   const envelope = signEnvelope(ACTION, encode([action.seq, operations]), randomSeed());

@@ -1,6 +1,6 @@
 /** @file The requests on the live socket, and which of them are repeated after a failure. */
 
-import { TEXT } from "../texts/table.js";
+import { t } from "../texts/catalog.js";
 import { readySocket, stayConnected } from "./live.js";
 import { GUEST_TIMEOUT_MS, retryDelay } from "./retry.js";
 import { inviteFor, isAbandoned } from "./servers.js";
@@ -9,7 +9,7 @@ import { NO_ANSWER } from "./socket.js";
 /** @import { LiveSocket } from "./socket.js" */
 
 const TEMPORARY_ERRORS = ["rate_limited", "unavailable", "node_ended"];
-const OUTCOME_UNKNOWN = { error: TEXT.outcomeUnknown };
+const outcomeUnknown = () => ({ error: t("table.outcomeUnknown") });
 
 /** @typedef {OrFailure<Api<"OperationResult">[]>} Results */
 
@@ -38,7 +38,7 @@ export const sendOperations = (operations) =>
     const socket = await readySocket();
     if (!socket) return NO_ANSWER;
     const results = await socket.request("operations", { operations });
-    return results === NO_ANSWER ? OUTCOME_UNKNOWN : results;
+    return results === NO_ANSWER ? outcomeUnknown() : results;
   });
 
 /**
@@ -75,7 +75,7 @@ async function flushActions() {
   for (let socket = null; actions.size && !socket; ) {
     socket = await readySocket();
     for (const action of actions)
-      if (isAbandoned(action.source)) finish(action, OUTCOME_UNKNOWN, action.source);
+      if (isAbandoned(action.source)) finish(action, outcomeUnknown(), action.source);
       else if (socket && !action.isSent) attempt(action, socket);
   }
 }
@@ -90,7 +90,7 @@ async function attempt(action, socket) {
   if (TEMPORARY_ERRORS.includes(results.code ?? "")) return retryDelay(failures).then(flushActions);
   // A repeated action may have executed at a table that the node has left since.
   const isKnown = !failures || Array.isArray(results);
-  finish(action, isKnown ? results : OUTCOME_UNKNOWN, socket.server);
+  finish(action, isKnown ? results : outcomeUnknown(), socket.server);
 }
 
 /** @param {Action} action @param {Results} results @param {Server} answeredBy */

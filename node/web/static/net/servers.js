@@ -5,6 +5,7 @@
  * A fallback is any other, which the guest has not chosen (docs/threat-model.md).
  */
 
+import { errorText } from "../lib/format.js";
 import { isOnSite, linkedTable } from "../lib/site.js";
 import { localStorage } from "../lib/storage.js";
 import { guestInvite, isOutside, isOwner, ownerToken } from "../lib/viewer.js";
@@ -234,7 +235,7 @@ function withKnownServers(state) {
 export function acceptState(state) {
   // A fallback's address may belong to a different group by now.
   if (hasFailedOver() && state.group !== group) throw new Error("");
-  if (state.node_error && hasFallbacks()) throw new Error(state.node_error);
+  if (state.node_error && hasFallbacks()) throw new Error(errorText(state.node_error));
   group = state.group;
   updateFallbacks(state);
   return { ...(hasFailedOver() ? withKnownServers(state) : state), server };

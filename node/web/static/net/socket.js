@@ -2,7 +2,7 @@
 
 import { setClock } from "./clock.js";
 import { createStateReader } from "./patches.js";
-import { parseReceived } from "./received.js";
+import { failureOf, parseReceived } from "./received.js";
 import { openChannel } from "./servers.js";
 
 const MESSAGE_CHARS_MAX = 16 << 20; // Bounds what a hostile node can make the page parse.
@@ -170,7 +170,9 @@ export class LiveSocket {
       case "reply":
         return this.#settle(message.id, message.result);
       case "error":
-        return message.id ? this.#settle(message.id, message) : this.close(message);
+        return message.id
+          ? this.#settle(message.id, failureOf(message))
+          : this.close(failureOf(message));
       case "heartbeat":
         this.idleTimeoutMs = Math.min(message.timeout_ms, IDLE_TIMEOUT_MS_MAX) || IDLE_TIMEOUT_MS;
         return;

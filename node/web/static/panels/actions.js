@@ -1,12 +1,12 @@
 /** @file What the controls send to the node, and the questions that they ask first. */
 
 import { op, submit } from "../game/operations.js";
-import { capitalize, fill, formatList, formatNames } from "../lib/format.js";
+import { formatList, formatNames, ownerName, refusalOf } from "../lib/format.js";
 import { sessionStorage } from "../lib/storage.js";
 import { app, game } from "../lib/store.js";
 import { isOwner, isPublicAddress } from "../lib/viewer.js";
 import { request } from "../net/api.js";
-import { PUBLIC, TEXT } from "../texts/panels.js";
+import { t } from "../texts/catalog.js";
 import { closeSheet, confirm, toast } from "../ui/dialog.js";
 import { $, h } from "../ui/dom.js";
 
@@ -32,24 +32,26 @@ export async function post(path, body = undefined) {
   // The app's state has an `error` too, which is empty like that of a network error.
   if (reply?.error === undefined || "stage" in reply)
     return /** @type {Reply<"POST", Path>} */ (reply);
-  toast(reply.error || TEXT.offline);
+  toast(reply.error || t("panels.offline"));
   return null;
 }
 
 /**
- * @param {Exclude<keyof typeof TEXT.confirm, "nobody" | "alsoReset" | "newCode" | "votes" | "noVote" | "guests">} question
+ * @param {string} question Its key below `panels.confirm` in the catalog.
  * @param {object} [values]
  * @param {Child} [option]
  */
 export function ask(question, values, option = undefined) {
-  const [title, text, action] = TEXT.confirm[question].map((part) => fill(part, values));
+  const [title, text, action] = ["title", "text", "action"].map((part) =>
+    t(`panels.confirm.${question}.${part}`, values),
+  );
   return confirm({ title, text, option, action });
 }
 
 export const stopServing = () => post("guests?serves=false");
 
 export async function rebuy() {
-  if (await ask("rebuy", { n: game.rebuy })) submit([op.rebuy()]);
+  if (await ask("rebuy", { count: game.rebuy })) submit([op.rebuy()]);
 }
 
 /**
@@ -70,7 +72,7 @@ export async function approve(request) {
   post(`requests/${request.id}/approve`);
 }
 
-export const votesNeeded = () => (game.validators.length > 1 ? TEXT.confirm.votes : "");
+export const votesNeeded = () => (game.validators.length > 1 ? t("panels.confirm.votes") : "");
 
 export async function endGame() {
   if (await ask("end", { votes: votesNeeded() })) submit([op.endGame()]);
@@ -80,7 +82,7 @@ export async function endGame() {
 export async function removeGuests({ guests, names }) {
   if (!(await ask("removeGuests", { names, votes: votesNeeded() }))) return;
   const [result] = (await post("operations", { op: "remove_guests", guests })) ?? [];
-  if (result?.refused) toast(capitalize(result.refused));
+  if (result?.refused) toast(refusalOf(result));
 }
 
 /**
@@ -103,15 +105,20 @@ export async function remove(player) {
   const tables = game.members.filter((member) => member.is_table).length;
   const values = {
     name,
+    owner: ownerName(name),
     votes: votesNeeded(),
-    others: formatNames(others, game.playerCount + tables - 2) || TEXT.confirm.nobody,
-    house: game.validators.length === 2 ? TEXT.stalled.alone : "",
+    others: formatNames(others, game.playerCount + tables - 2),
+    house: game.validators.length === 2 ? t("panels.stalled.alone") : "",
   };
   const box = h("input", { id: "reset-link", type: "checkbox" });
   const option = player.guest
-    ? h("p", isPublicAddress(game.guest_address) ? PUBLIC.linkStays : TEXT.confirm.newCode)
-    : h("label.option hbox", box, fill(TEXT.confirm.alsoReset, { name }));
-  if (!(await ask(isNeeded(player) ? "removeAndContinue" : "remove", values, option))) return;
+    ? h(
+        "p",
+        isPublicAddress(game.guest_address) ? t("public.linkStays") : t("panels.confirm.newCode"),
+      )
+    : h("label.option hbox", box, t("panels.confirm.alsoReset", { name }));
+  const continuing = values.others ? "removeAndContinue" : "removeAndContinueAlone";
+  if (!(await ask(isNeeded(player) ? continuing : "remove", values, option))) return;
   if (!player.guest && $("reset-link").checked) await post("invite/reset");
   await post("remove", { name });
 }
@@ -119,7 +126,7 @@ export async function remove(player) {
 /** Return the warning for phones that may play through this computer, or "" if there are none. */
 export const guestsWarning = () =>
   isOwner && game.guest_address && (game.isCrowd || game.members.some(({ guest }) => guest))
-    ? TEXT.confirm.guests
+    ? t("panels.confirm.guests")
     : "";
 
 /** Give up the seat. The owner also hands the vote back and stops the node. */
@@ -132,8 +139,11 @@ export async function leave() {
     if (await submit([op.leave()])) sessionStorage.setItem("left", game.chain);
     return;
   }
-  toast(TEXT.leaving);
+  toast(t("panels.leaving"));
   const absent = (await post("leave"))?.stalls_on ?? [];
-  if (absent.length && (await ask("leaveAndStall", { name: formatList(absent) })))
+  if (
+    absent.length &&
+    (await ask("leaveAndStall", { name: formatList(absent), count: absent.length }))
+  )
     post("leave?force=1");
 }

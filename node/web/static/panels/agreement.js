@@ -1,14 +1,20 @@
 /** @file The agreement on a table (PROTOCOL 15.4), for the lobby, Play again and Continue. */
 
-import { fill, formatList, formatNames } from "../lib/format.js";
-import { AGREEMENT as TEXT } from "../texts/lobby.js";
+import { formatList, formatNames, nodeText } from "../lib/format.js";
+import { t } from "../texts/catalog.js";
 import { primaryButton, singleClick } from "../ui/controls.js";
 import { h } from "../ui/dom.js";
 import { icon } from "../ui/icons.js";
 
 /** @import { IconName } from "../ui/icons.js" */
 
-/** @typedef {[label: string, caption?: string, fields?: NextGameRequest]} Choice A way to agree. */
+/**
+ * @typedef {object} Choice A way to agree.
+ * @property {string} prefix The key above its texts: `label`, `without` for the label that names
+ *   who is left out, and `caption` if it is the first choice.
+ * @property {NextGameRequest} [fields]
+ * @property {boolean} [hidesCaption]
+ */
 
 /** @param {string} text */
 export const statusLine = (text) => h("p.consent", { role: "status" }, text);
@@ -16,10 +22,11 @@ export const statusLine = (text) => h("p.consent", { role: "status" }, text);
 /**
  * Return who would play, and the notes. Names that the screen has `listed` are not repeated.
  *
- * @param {Api<"Agreement">} agreement
+ * @param {Api<"Agreement"> & {remarks?: string[]}} agreement `remarks` are the page's own notes.
  * @param {string[]} listed
  */
-function facts({ computers: shown, phones, notes, without }, listed) {
+function facts({ computers: shown, phones, notes, remarks = [], without }, listed) {
+  const sentences = [...notes.map(nodeText), ...remarks];
   const computers = shown.filter((name) => !without.includes(name));
   const names = [...computers, ...phones];
   const isListed = String(names.sort()) === String([...listed].sort());
@@ -30,8 +37,12 @@ function facts({ computers: shown, phones, notes, without }, listed) {
     "div.agreement",
     { "aria-live": "polite" },
     !isListed &&
-      h("p", devices("laptop", TEXT.computers, computers), devices("phone", TEXT.phones, phones)),
-    notes.length > 0 && h("p.remarks", icon("info"), notes.join(" ")),
+      h(
+        "p",
+        devices("laptop", t("agreement.computers"), computers),
+        devices("phone", t("agreement.phones"), phones),
+      ),
+    sentences.length > 0 && h("p.remarks", icon("info"), sentences.join(" ")),
   );
 }
 
@@ -53,35 +64,36 @@ export function agreementControls(agreement, place) {
   const { without = [], disputed = [], waiting_for: awaited = [] } = awaiting ? {} : agreement;
   /** @param {string} label @param {() => unknown} action */
   const button = (label, action) => h("button.secondary", { onclick: singleClick(action) }, label);
-  /** @param {string} label @param {string[]} names */
-  const labelWithout = (label, names) =>
-    names.length ? fill(TEXT.without, { label, name: formatList(names) }) : label;
   /** @param {Choice} choice */
   const agree = (choice, index = 0) => {
-    const [label, caption, fields] = choice;
-    const text = labelWithout(label, hasAgreed ? without : [...absent, ...without]);
+    const { prefix, fields, hidesCaption } = choice;
+    const names = formatList(hasAgreed ? without : [...absent, ...without]);
+    const text = names ? t(`${prefix}.without`, { names }) : t(`${prefix}.label`);
     const click = () => send({ ...fields, shown, without });
     if (index) return button(text, click);
+    const caption = !hidesCaption && t(`${prefix}.caption`);
     return primaryButton([text, caption], { onclick: singleClick(click) });
   };
   /** @param {string[]} names */
   const leaveOut = (names) =>
-    button(labelWithout(TEXT.start, names), () =>
-      send({ ...choices[0][2], shown, without: names }),
+    button(t("agreement.startWithout", { names: formatList(names) }), () =>
+      send({ ...choices[0].fields, shown, without: names }),
     );
   const name = formatList(awaited);
-  const status = TEXT[name ? "waiting" : disputed.length ? "choose" : "starting"];
+  const status = name
+    ? t("agreement.waiting", { name, count: awaited.length })
+    : t(disputed.length ? "agreement.choose" : "agreement.starting");
   const mustChoose = disputed.length > 0 && !without.length; // These cannot all play together.
   const isWaiting = hasAgreed && !mustConfirm;
   return [
     facts(agreement, listed),
-    isWaiting && statusLine(awaiting || fill(status, { name })),
+    isWaiting && statusLine(awaiting || status),
     !hasAgreed && !mustChoose && choices.map(agree),
-    mustConfirm && agree([...TEXT.confirm, choices[0][2]]),
+    mustConfirm && agree({ prefix: "agreement.confirm", fields: choices[0].fields }),
     isWaiting && name && leaveOut(awaited),
     disputed
       .filter((other) => other !== (isWaiting ? name : formatList(without)))
       .map((other) => leaveOut([other])),
-    hasAgreed && button(TEXT.cancel, cancel),
+    hasAgreed && button(t("agreement.cancel"), cancel),
   ];
 }

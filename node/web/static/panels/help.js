@@ -1,29 +1,36 @@
 /** @file The three pictures that explain craps, for the lobby and the table's help button. */
 
-import { PLAIN } from "../texts/table.js";
+import { t } from "../texts/catalog.js";
 import { h } from "../ui/dom.js";
 import { dice } from "../ui/icons.js";
 
-/** @param {number[]} faces @param {keyof typeof PLAIN.help.labels} tone */
+/** @param {number[]} faces @param {"wins" | "loses" | "target"} tone */
 const example = (faces, tone) =>
-  h(`span.example ${tone}`, h("span", dice(faces)), h("b", PLAIN.help.labels[tone]));
+  h(`span.example ${tone}`, h("span", dice(faces)), h("b", t(`help.labels.${tone}`)));
 
-const PICTURES = [
-  [example([3, 4], "wins"), example([1, 2], "loses")],
-  [example([2, 4], "target")],
-  [example([5, 1], "wins"), example([5, 2], "loses")],
-];
+/** @param {string} key @param {Child[]} examples */
+const step = (key, examples, text = t(`help.steps.${key}.text`)) =>
+  h(
+    "li",
+    h("div", { "aria-hidden": "true" }, examples),
+    h("p", h("b", t(`help.steps.${key}.title`)), " ", text),
+  );
 
-/** Return the pictures with their captions. @param {boolean} [isCrapless] */
-export function howToPlay(isCrapless) {
-  const steps = PLAIN.help.steps.map(([title, text], index) => {
-    const isChanged = isCrapless && index === 0;
-    const picture = h(
-      "div",
-      { "aria-hidden": "true" },
-      PICTURES[index].slice(0, isChanged ? 1 : 2),
-    );
-    return h("li", picture, h("p", h("b", title), " ", isChanged ? PLAIN.help.crapless : text));
-  });
-  return h("ol.how-to-play", { "aria-label": PLAIN.help.title }, steps);
+/**
+ * Return the pictures with their captions.
+ *
+ * @param {boolean} [isCrapless]
+ * @param {number} [hands] The length of a match, whose goal then comes first.
+ */
+export function howToPlay(isCrapless, hands = 0) {
+  const seven = example([3, 4], "wins");
+  const steps = [
+    hands > 0 && h("li.match-goal", t("plain.help.goal", { hands })),
+    isCrapless
+      ? step("first", [seven], t("help.crapless"))
+      : step("first", [seven, example([1, 2], "loses")]),
+    step("target", [example([2, 4], "target")]),
+    step("last", [example([5, 1], "wins"), example([5, 2], "loses")]),
+  ];
+  return h("ol.how-to-play", { "aria-label": t("plain.help.title") }, steps);
 }

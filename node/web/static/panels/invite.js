@@ -1,13 +1,13 @@
 /** @file The sheets that bring a player to a running table: Invite, and Restore seat. */
 
 import { op, submit } from "../game/operations.js";
-import { capitalize, fill, formatList } from "../lib/format.js";
+import { formatList, nodeText } from "../lib/format.js";
 import { isOnSite, shareLink } from "../lib/site.js";
 import { app, game } from "../lib/store.js";
 import { guestInvite, isOutside, isOwner, isPublicAddress } from "../lib/viewer.js";
 import { request } from "../net/api.js";
 import { tryPublicLink } from "../net/servers.js";
-import { PUBLIC, REACH, TEXT } from "../texts/panels.js";
+import { t } from "../texts/catalog.js";
 import { primaryButton } from "../ui/controls.js";
 import { copyText, openSheet, refreshSheet } from "../ui/dialog.js";
 import { $, h } from "../ui/dom.js";
@@ -15,8 +15,6 @@ import { icon } from "../ui/icons.js";
 import { ask, mayModerate, post, stopServing } from "./actions.js";
 import { checkPublicAddress, publicAddressField, publicReach } from "./public_address.js";
 import { qrFigure } from "./qr_code.js";
-
-const WORDS = TEXT.invite;
 
 const state = {
   /**
@@ -50,7 +48,7 @@ async function resetLink() {
   await checkPublicAddress();
 }
 
-const resetButton = () => h("button.secondary", { onclick: resetLink }, WORDS.reset);
+const resetButton = () => h("button.secondary", { onclick: resetLink }, t("panels.invite.reset"));
 
 /**
  * Explain how the guest with this name gets their seat on another phone.
@@ -58,9 +56,12 @@ const resetButton = () => h("button.secondary", { onclick: resetLink }, WORDS.re
  * @param {string} name
  */
 export function openRestore(name) {
-  const [title, text] = TEXT.restoreSheet.map((part) => fill(part, { name }));
   if (isOutside) checkPublicLink();
-  openSheet(() => [title, h("p", text), phoneAccess()]);
+  openSheet(() => [
+    t("panels.restoreSheet.title", { name }),
+    h("p", t("panels.restoreSheet.text", { name })),
+    phoneAccess(),
+  ]);
 }
 
 /** @param {string} label @param {OnClick} onclick */
@@ -71,17 +72,25 @@ function phoneAccess() {
   if (isOnSite) return copyable(shareLink());
   if (isOutside) {
     if (state.publicLink === "valid") return copyable(`${origin}/#invite=${guestInvite}`);
-    const texts = { checking: PUBLIC.checking, refused: WORDS.askHost, unanswered: TEXT.offline };
+    const texts = {
+      checking: t("public.checking"),
+      refused: t("panels.invite.askHost"),
+      unanswered: t("panels.offline"),
+    };
     return h("p", texts[state.publicLink]);
   }
   if (game.guest_address || game.site_link) return qrFigure();
-  if (!navigator.onLine) return h("p", WORDS.noNetwork);
-  return goldButton(WORDS.allowPhones, () => post("guests"));
+  if (!navigator.onLine) return h("p", t("panels.invite.noNetwork"));
+  return goldButton(t("panels.invite.allowPhones"), () => post("guests"));
 }
 
 /** @param {string} link @param {Child} [beside] */
 function copyable(link, beside = undefined) {
-  const copy = h("button.secondary", { onclick: () => copyText("invite") }, WORDS.copy);
+  const copy = h(
+    "button.secondary",
+    { onclick: () => copyText("invite") },
+    t("panels.invite.copy"),
+  );
   return [h("code", { id: "invite" }, link), h("div.pair", copy, beside)];
 }
 
@@ -106,19 +115,26 @@ export function linkReach(link, hasInternet, address) {
     return h("div.reach", h("small", publicReach()), field);
   }
   const site = link.match(/^(https:[^#]*\/)v\d+\/#/)?.[1] ?? "";
-  const reach = fill(REACH[site ? "anywhere" : hasInternet ? "computers" : "local"], { site });
-  const field = h("label.input", REACH.site, h("input", { id: "site", type: "url", value: site }));
-  const form = h("form", { onsubmit: saveSite }, field, h("button.secondary", REACH.save));
-  const summary = h("summary", site ? REACH.changeSite : REACH.addSite, icon("down"));
+  const reach = t(site ? "reach.anywhere" : hasInternet ? "reach.computers" : "reach.local", {
+    site,
+  });
+  const field = h(
+    "label.input",
+    t("reach.site"),
+    h("input", { id: "site", type: "url", value: site }),
+  );
+  const form = h("form", { onsubmit: saveSite }, field, h("button.secondary", t("reach.save")));
+  const summary = h("summary", site ? t("reach.changeSite") : t("reach.addSite"), icon("down"));
   const ontoggle = () => $("site").focus(); // This also scrolls to it.
-  const details = hasInternet && h("details", { ontoggle }, summary, form, h("small", REACH.help));
+  const details =
+    hasInternet && h("details", { ontoggle }, summary, form, h("small", t("reach.help")));
   const publicField = publicAddressField("", null);
-  return h("div.reach", h("small", `${reach} ${REACH.paste}`), publicField, details);
+  return h("div.reach", h("small", `${reach} ${t("reach.paste")}`), publicField, details);
 }
 
 function linkSection() {
   const { reply } = state;
-  if (reply.error !== undefined) return h("p.warning", capitalize(reply.error || TEXT.offline));
+  if (reply.error !== undefined) return h("p.warning", reply.error || t("panels.offline"));
   if (!reply.invite) return null;
   const { guest_address: address, guest_invite: secret, site_link: siteLink } = game;
   const link = isPublicAddress(address)
@@ -126,7 +142,7 @@ function linkSection() {
     : `http://${address}/#invite=${secret}&table=${reply.invite}`;
   const reset = resetButton();
   return [
-    h("p", address || siteLink ? WORDS.link : WORDS.code),
+    h("p", address || siteLink ? t("panels.invite.link") : t("panels.invite.code")),
     copyable(address && !siteLink ? link : reply.invite, reset), // With a site, that is a link.
     (address || siteLink) && linkReach(siteLink, Boolean(game.internet_notice), address),
   ];
@@ -136,33 +152,36 @@ function linkSection() {
 function failoverAdvice() {
   const others = game.view.guest_servers.filter(([, address]) => address !== game.guest_address);
   const name = formatList(others.map(([host]) => host));
-  return fill(name ? WORDS.failover : WORDS.noFailover, { name });
+  return name ? t("panels.invite.failover", { name }) : t("panels.invite.noFailover");
 }
 
 function inviteSheet() {
-  if (game.view.ended) return [WORDS.title, h("p", WORDS.ended)];
+  if (game.view.ended) return [t("panels.invite.title"), h("p", t("panels.invite.ended"))];
   if (game.view.locked) {
-    const unlock = goldButton(TEXT.players.unlock, () => submit([op.setLocked(false)]));
-    return [WORDS.title, h("p", WORDS.locked), mayModerate() && unlock];
+    const unlock = goldButton(t("panels.players.unlock"), () => submit([op.setLocked(false)]));
+    return [t("panels.invite.title"), h("p", t("panels.invite.locked")), mayModerate() && unlock];
   }
-  if (isOutside && state.publicLink !== "valid") return [WORDS.title, phoneAccess()];
+  if (isOutside && state.publicLink !== "valid") return [t("panels.invite.title"), phoneAccess()];
   if (!isOwner)
     return [
-      WORDS.title,
-      h("p", isOnSite || isOutside ? WORDS.share : WORDS.scanOnPhone),
+      t("panels.invite.title"),
+      h("p", isOnSite || isOutside ? t("panels.invite.share") : t("panels.invite.scanOnPhone")),
       phoneAccess(),
     ];
   const worksAnywhere = game.site_link || isPublicAddress(game.guest_address);
   const localAdvice =
-    game.guest_address && !worksAnywhere ? [WORDS.sameNetwork, failoverAdvice()] : [];
+    game.guest_address && !worksAnywhere ? [t("panels.invite.sameNetwork"), failoverAdvice()] : [];
   return [
-    WORDS.title,
-    game.full && h("p.warning", WORDS.full),
-    worksAnywhere ? h("p", WORDS.scanAnywhere) : game.guest_address && h("p", WORDS.scan),
+    t("panels.invite.title"),
+    game.full && h("p.warning", t("panels.invite.full")),
+    worksAnywhere
+      ? h("p", t("panels.invite.scanAnywhere"))
+      : game.guest_address && h("p", t("panels.invite.scan")),
     phoneAccess(),
-    app.bluetooth && !app.practice && h("p", WORDS.bluetooth),
+    app.bluetooth && !app.practice && h("p", t("panels.invite.bluetooth")),
     linkSection(),
-    [...localAdvice, game.internet_notice].map((text) => text && h("small", text)),
-    game.guest_address && h("button.compact plain", { onclick: stopServing }, WORDS.stopServing),
+    [...localAdvice, nodeText(game.internet_notice)].map((text) => text && h("small", text)),
+    game.guest_address &&
+      h("button.compact plain", { onclick: stopServing }, t("panels.invite.stopServing")),
   ];
 }

@@ -1,9 +1,9 @@
 /** @file The way to the next table: the dialog of a stalled game, and Play again. */
 
-import { capitalize, fill, formatList, formatNames } from "../lib/format.js";
+import { formatList, formatNames, nodeText, ownerName } from "../lib/format.js";
 import { game } from "../lib/store.js";
 import { isOwner } from "../lib/viewer.js";
-import { TEXT } from "../texts/panels.js";
+import { t } from "../texts/catalog.js";
 import { primaryButton } from "../ui/controls.js";
 import { closeSheet, openSheet } from "../ui/dialog.js";
 import { $, h } from "../ui/dom.js";
@@ -13,7 +13,6 @@ import { agreementControls, statusLine } from "./agreement.js";
 
 /** @import { Choice } from "./agreement.js" */
 
-const { next: NEXT, stalled: STALLED } = TEXT;
 const SHEET_CLASS = "stalled";
 
 const state = {
@@ -24,8 +23,8 @@ const state = {
 /** @param {NextGameRequest} fields */
 const send = (fields) => post("next-game", fields);
 const cancel = () => send({ action: "cancel" });
-/** @param {string} text */
-const reasonLine = (text) => text && h("p.reason", `${capitalize(text)}.`);
+/** @param {NodeText | string} text */
+const reasonLine = (text) => text && h("p.reason", nodeText(text));
 const isConnectedMember = () =>
   game?.isMember && !game.isRemoved && !game.connectionError && !game.isInOtherTab;
 
@@ -42,21 +41,31 @@ export const isStalled = () =>
  */
 function offerControls({ names, stack, house, is_asking: isAsking }) {
   const name = formatNames(names);
-  const decline = h("button.compact", { onclick: cancel }, NEXT.declineOffer);
-  if (isAsking) return [statusLine(fill(NEXT.asking, { name })), decline];
-  const moved = fill(NEXT.moved, { name, n: stack });
+  const decline = h("button.compact", { onclick: cancel }, t("panels.next.declineOffer"));
+  const count = names.length;
+  if (isAsking) {
+    const owners = formatNames(names.map(ownerName));
+    return [statusLine(t("panels.next.asking", { name: owners, count })), decline];
+  }
+  const moved = t("panels.next.moved", { name, count, stack });
   return [
-    statusLine(`${moved} ${house && fill(NEXT.house, { name: house })}`),
-    primaryButton([NEXT.rejoin], { onclick: () => send({ shown: game.view.next_game.shown }) }),
+    statusLine(
+      `${moved} ${house && t("panels.next.house", { name: house, owner: ownerName(house) })}`,
+    ),
+    primaryButton([t("panels.next.rejoin")], {
+      onclick: () => send({ shown: game.view.next_game.shown }),
+    }),
     !game.view.next_game.has_agreed && decline, // The agreement has its own Cancel.
   ];
 }
 
 /** Return who has proposed which game. */
 function proposal() {
-  const { offer, supporters, terms } = game.view.next_game;
-  const name = formatList(supporters);
-  return offer && statusLine(fill(terms ? NEXT.proposed : NEXT.proposedSame, { name, terms }));
+  const { offer, supporters } = game.view.next_game;
+  const terms = game.view.next_game.terms.map(nodeText).join("; ");
+  const name = formatNames(supporters);
+  const key = terms ? "panels.next.proposed" : "panels.next.proposedSame";
+  return offer && statusLine(t(key, { name, terms, count: supporters.length }));
 }
 
 /**
@@ -66,18 +75,17 @@ function proposal() {
  */
 function controls(choices) {
   const { next_game: next, offer, offer_text: problem } = game.view;
-  if (next.is_checking) return statusLine(next.text);
+  if (next.is_checking) return statusLine(t("node.progress_edges"));
   if (offer && !next.has_agreed) return offerControls(offer);
   if (!next.is_possible) return null; // The node has no screen to agree to yet.
-  const [label, caption] = choices[0];
   const isAlone = next.computers.length === 1 && game.validators.length > 1;
-  const agreement = { ...next, notes: isAlone ? [...next.notes, STALLED.alone] : next.notes };
+  const agreement = { ...next, remarks: isAlone ? [t("panels.stalled.alone")] : [] };
   return [
-    offer ? offerControls(offer) : problem && h("p.reason", problem),
+    offer ? offerControls(offer) : reasonLine(problem),
     !next.has_agreed && proposal(),
     agreementControls(agreement, {
       choices: next.offer
-        ? [[label, game.view.ended ? "" : caption, { offer: next.offer }]]
+        ? [{ ...choices[0], fields: { offer: next.offer }, hidesCaption: Boolean(game.view.ended) }]
         : choices,
       send,
       cancel,
@@ -92,10 +100,11 @@ function controls(choices) {
 export function playAgain() {
   if (!isConnectedMember() || !game.view.ended) return null;
   const why = reasonLine(game.view.next_game.reason);
-  if (!isOwner) return h("div.play-again", why, proposal() || statusLine(NEXT.forGuests));
+  if (!isOwner)
+    return h("div.play-again", why, proposal() || statusLine(t("panels.next.forGuests")));
   /** @type {Choice[]} */
-  const choices = [[...NEXT.playAgain, { action: "new" }]];
-  if (!game.view.match?.is_over) choices.push([NEXT.keepStacks]);
+  const choices = [{ prefix: "panels.next.playAgain", fields: { action: "new" } }];
+  if (!game.view.match?.is_over) choices.push({ prefix: "panels.next.keepStacks" });
   return h("div.play-again", why, controls(choices));
 }
 
@@ -104,7 +113,9 @@ function computers() {
   const item = ({ name, votes }, index) => {
     const isOffline = game.view.offline.includes(name);
     const face = avatar(name, colorOf(index), isOffline ? "off" : "");
-    const state = isOffline ? h("small.down", STALLED.offline) : h("small", STALLED.online);
+    const state = isOffline
+      ? h("small.down", t("panels.stalled.offline"))
+      : h("small", t("panels.stalled.online"));
     return votes && h("li", face, h("b", name), state);
   };
   return h("ul.computers wrapping", game.view.players.map(item));
@@ -112,30 +123,34 @@ function computers() {
 
 function stalledSheet() {
   const { next_game: next, offer, offline, quorum_shortfall: shortfall } = game.view;
-  const choices = () => h("div.choices wrapping", controls([STALLED.continue]));
-  if (isOwner && offer) return [STALLED.movedTitle, choices()];
+  const choices = () =>
+    h("div.choices wrapping", controls([{ prefix: "panels.stalled.continue" }]));
+  if (isOwner && offer) return [t("panels.stalled.movedTitle"), choices()];
   const online = game.validators.filter((name) => !offline.includes(name));
   const isRemoval =
     next.disputed.length > 0 ||
     game.validators.some((name) => game.view.removed_names.includes(name));
   const [title, why] = shortfall
-    ? [STALLED.title[Number(offline.length > 1)], STALLED[game.view.tolerated ? "why" : "whyAll"]]
+    ? ["panels.stalled.title", game.view.tolerated ? "panels.stalled.why" : "panels.stalled.whyAll"]
     : isRemoval && !game.view.tolerated
-      ? [STALLED.removalTitle, STALLED.removalWhy]
-      : [STALLED.stuckTitle, STALLED.stuckWhy];
+      ? ["panels.stalled.removalTitle", "panels.stalled.removalWhy"]
+      : ["panels.stalled.stuckTitle", "panels.stalled.stuckWhy"];
   const intro = [
-    fill(title, { name: formatList(offline) }),
+    t(title, { name: formatList(offline), count: offline.length }),
     shortfall > 0 && computers(),
-    h("p", fill(why, { needed: online.length + shortfall, count: game.validators.length })),
+    h("p", t(why, { needed: online.length + shortfall, count: game.validators.length })),
   ];
   if (!isOwner)
-    return [...intro, statusLine(fill(STALLED.forGuests, { name: formatList(online) }))];
+    return [
+      ...intro,
+      statusLine(t("panels.stalled.forGuests", { name: formatList(online), count: online.length })),
+    ];
   return [
     ...intro,
     !shortfall && reasonLine(next.reason),
     choices(),
-    !next.has_agreed && h("button.secondary", { onclick: closeSheet }, STALLED.wait),
-    !next.terms && h("small", STALLED.terms),
+    !next.has_agreed && h("button.secondary", { onclick: closeSheet }, t("panels.stalled.wait")),
+    !next.terms.length && h("small", t("panels.stalled.terms")),
   ];
 }
 

@@ -1,10 +1,10 @@
 /** @file Notices that appear on every screen: join requests, votes, and the node's warnings. */
 
 import { op, submit } from "../game/operations.js";
-import { capitalize, fill, formatList } from "../lib/format.js";
+import { formatList, formatNames, memberName, nodeText } from "../lib/format.js";
 import { game, redraw } from "../lib/store.js";
 import { isOwner } from "../lib/viewer.js";
-import { PROGRAM, TEXT } from "../texts/panels.js";
+import { t } from "../texts/catalog.js";
 import { singleClick } from "../ui/controls.js";
 import { cue } from "../ui/cues.js";
 import { closeSheet, setDialogNotices } from "../ui/dialog.js";
@@ -17,8 +17,8 @@ import { openHall, seatQuestions } from "./seats.js";
 /**
  * @typedef {object} Notice
  * @property {string} key Changes when the notice has to be shown again.
- * @property {string} subject
- * @property {string} text Completes the sentence that `subject` begins.
+ * @property {string} text
+ * @property {string} [subject] Who or what it is about. It is bold if `text` begins with it.
  * @property {number} [seat] The subject's index for the avatar, or -1 for a newcomer.
  * @property {string} [count] The state of the vote, such as "1 of 2".
  * @property {boolean} [isUrgent] Somebody is waiting for the viewer's decision.
@@ -28,7 +28,6 @@ import { openHall, seatQuestions } from "./seats.js";
  * @property {[string, () => unknown] | false} [refuse] Replaces the button that dismisses it.
  */
 
-const WORDS = TEXT.notices;
 const PAGE_TITLE = document.title;
 
 const state = {
@@ -47,24 +46,27 @@ function requestNotice(request) {
   const device = request.guest ? "phone" : "computer";
   // If the computers expect different stacks, there is a request for each.
   const hasRival = game.view.join_requests.some((other) => other.key === key && other.id !== id);
-  const remarks = [
-    request.uninvited && WORDS.uninvited,
-    (hasRival || stack !== game.view.buy_in) && fill(WORDS.stack, { n: stack }),
-  ];
-  const wish = [WORDS[device], ...remarks.filter(Boolean)].join(", ");
-  const text = approved ? WORDS.approved : replaces.length ? WORDS.restore : wish;
-  const asks = note && text === wish;
-  const label = replaces.length ? WORDS.restoreSeat : WORDS.approve;
+  const namesStack = hasRival || stack !== game.view.buy_in;
+  const link = request.uninvited ? "uninvited" : "invited";
+  const wish = `${device}.${link}${namesStack ? "WithStack" : ""}`;
+  const situation = approved ? "approved" : replaces.length ? "restore" : wish;
+  const doubt =
+    note && situation === wish && t("panels.notices.isThis", { name, note: nodeText(note) });
+  const text = t(`panels.notices.request.${situation}`, { name, count: stack });
+  const label = replaces.length ? t("panels.notices.restoreSeat") : t("panels.notices.approve");
   return {
     key: `join ${id} ${approved}`,
-    subject: asks ? fill(WORDS.isThis, { name, note }) : name,
-    text: asks ? capitalize(text) : text,
+    subject: doubt || name,
+    text: doubt ? `${doubt} ${text}` : text,
     seat: -1,
-    count: request.approvals ? fill(TEXT.count, request) : "",
+    count: request.approvals ? t("panels.count", request) : "",
     isUrgent: !approved,
     needsConfirmation: replaces.length > 0,
     accept: !approved && actions.mayModerate() && [label, () => actions.approve(request)],
-    refuse: !approved && [WORDS.decline, () => actions.post(`requests/${id}/decline`)],
+    refuse: !approved && [
+      t("panels.notices.decline"),
+      () => actions.post(`requests/${id}/decline`),
+    ],
   };
 }
 
@@ -79,16 +81,28 @@ function motionNotice(motion) {
     end_game: actions.endGame,
     open_hall: openHall,
   };
+  const others = approvers
+    .filter((index) => index !== me)
+    .map((index) => memberName(players[index].name));
+  const voters = formatList(isUrgent ? others : [t("panels.notices.you"), ...others]);
+  const values = {
+    voters,
+    count: approvers.length,
+    name: memberName(players[removes]?.name ?? ""),
+    names: formatNames(motion.names, motion.count),
+  };
   return {
     key: `motion ${kind} ${removes} ${guests} ${approvers}`,
-    subject: formatList(approvers.map((index) => (index === me ? WORDS.you : players[index].name))),
-    text: fill(WORDS[kind], players[removes] ?? motion),
-    seat: approvers[0],
-    count: fill(TEXT.count, { approvals: approvers.length, needed }),
+    subject: voters,
+    text: isUrgent
+      ? t(`panels.notices.othersVoted.${kind}`, values)
+      : t(`panels.notices.youVoted.${kind}`, values),
+    seat: isUrgent ? approvers[0] : me,
+    count: t("panels.count", { approvals: approvers.length, needed }),
     isUrgent,
     isQuestion: kind === "remove_guests",
     needsConfirmation: kind !== "open_hall",
-    accept: isUrgent && [WORDS.agree, agree[kind]],
+    accept: isUrgent && [t("panels.notices.agree"), agree[kind]],
   };
 }
 
@@ -97,8 +111,8 @@ function* allNotices() {
   if (!isOwner || !game?.isMember || game.connectionError || game.isInOtherTab) return;
   const { view } = game;
   if (isStalled() && !game.waitingFor.length) {
-    const [subject, text] = WORDS.stuck;
-    yield { key: "stuck", subject, text, accept: [WORDS.options, openStalled] };
+    const text = t("panels.notices.stuck");
+    yield { key: "stuck", text, accept: [t("panels.notices.options"), openStalled] };
   }
   if (view.ended || game.waitingFor.length || game.isRemoved) return; // No vote could take effect.
   // What the node approves by itself needs no notice.
@@ -109,14 +123,20 @@ function* allNotices() {
   if (!actions.mayModerate()) return;
   yield* view.motions.map(motionNotice);
   if (game.view.paused_by) {
-    const subject = game.view.paused_by === game.myName ? WORDS.you : game.view.paused_by;
+    const name = memberName(game.view.paused_by);
+    const isMe = game.view.paused_by === game.myName;
     const resume = () => submit([op.setPaused(false)]);
-    yield { key: "paused", subject, text: WORDS.paused, accept: [TEXT.players.resume, resume] };
+    yield {
+      key: "paused",
+      subject: isMe ? t("panels.notices.you") : name,
+      text: isMe ? t("panels.notices.youPaused") : t("panels.notices.paused", { name }),
+      accept: [t("panels.players.resume"), resume],
+    };
   }
   if (view.next_game.was_locked) {
-    const [subject, text] = WORDS.unlocked;
+    const text = t("panels.notices.unlocked");
     const lock = () => submit([op.setLocked(true)]);
-    yield { key: "unlocked", subject, text, accept: [TEXT.players.lock, lock] };
+    yield { key: "unlocked", text, accept: [t("panels.players.lock"), lock] };
   }
 }
 
@@ -138,8 +158,7 @@ export function announceNotices() {
   const urgent = urgentNotices();
   if (urgent.some(({ key }) => !state.announced.has(key))) cue("request");
   state.announced = new Set(urgent.map(({ key }) => key));
-  const [text] = urgent.map((notice) => `${notice.subject} ${notice.text}`);
-  const title = (text ? fill(WORDS.title, { n: urgent.length, text }) : "") + PAGE_TITLE;
+  const title = urgent.length ? `(${urgent.length}) ${urgent[0].text} · ${PAGE_TITLE}` : PAGE_TITLE;
   if (document.title !== title) document.title = title;
 }
 
@@ -150,16 +169,17 @@ function dismiss(key, keys = state.dismissed) {
 }
 
 /** @param {Notice} notice */
-export function noticeRow({ key, subject, text, seat, count, isQuestion, accept, refuse }) {
+export function noticeRow({ key, subject = "", text, seat, count, isQuestion, accept, refuse }) {
+  const bold = text.startsWith(subject) ? subject : "";
   /** @param {string} style @param {[string, () => unknown]} choice */
   const button = (style, [label, action]) =>
     h(`button.compact ${style}`, { onclick: singleClick(action) }, label);
   return h(
     isQuestion ? "div.request question hbox" : "div.request hbox",
-    { role: "group", "aria-label": `${subject} ${text}`.trim() },
+    { role: "group", "aria-label": text },
     seat !== undefined && avatar(game.view.players[seat]?.name ?? subject, colorOf(seat)),
-    h("p", h("b", subject), ` ${text} `, count && h("span.tag", count)),
-    button("plain", refuse || [WORDS.dismiss, () => dismiss(key)]),
+    h("p", h("b", bold), `${text.slice(bold.length)} `, count && h("span.tag", count)),
+    button("plain", refuse || [t("panels.notices.dismiss"), () => dismiss(key)]),
     accept && button("yes", accept),
   );
 }
@@ -186,17 +206,21 @@ async function replacePlayer() {
 export function warningList({ app, game }) {
   // The page may stop following the app's state while it is at a table.
   const warnings = (isOwner && (game ?? app).warnings) || [];
-  const copyWarning = app.has_home && (game ? game.copy_warning : app.copy_warning);
-  const rows = (isOwner && app.isOffline ? [fill(PROGRAM.offline, app)] : warnings)
-    .filter((text) => !state.dismissedWarnings.has(text))
-    .sort((a, b) => Number(b === copyWarning) - Number(a === copyWarning)) // Only one is visible.
-    .map((text) =>
+  const copyWarning = app.has_home && nodeText((game ?? app).copy_warning);
+  const notices =
+    isOwner && app.isOffline
+      ? [{ key: "offline", text: t("program.offline", app) }]
+      : warnings.map((warning) => ({ key: JSON.stringify(warning), text: nodeText(warning) }));
+  const rows = notices
+    .filter(({ key }) => !state.dismissedWarnings.has(key))
+    // Only the first is visible.
+    .sort((a, b) => Number(b.text === copyWarning) - Number(a.text === copyWarning))
+    .map(({ key, text }) =>
       noticeRow({
-        key: text,
-        subject: "",
+        key,
         text,
-        refuse: [WORDS.dismiss, () => dismiss(text, state.dismissedWarnings)],
-        accept: text === copyWarning && [WORDS.newPlayer, replacePlayer],
+        refuse: [t("panels.notices.dismiss"), () => dismiss(key, state.dismissedWarnings)],
+        accept: text === copyWarning && [t("panels.notices.newPlayer"), replacePlayer],
       }),
     );
   return h("div.notices", { "aria-live": "polite" }, rows);

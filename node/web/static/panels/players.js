@@ -1,12 +1,12 @@
 /** @file The players sheet: everyone's chips, and the controls that run the table. */
 
 import { op, submit } from "../game/operations.js";
-import { capitalize, chips, fill, ordinal, signed } from "../lib/format.js";
+import { chips, memberName, nodeText, ordinal, ownerName, signed } from "../lib/format.js";
 import { app, game, redraw } from "../lib/store.js";
 import { isOwner } from "../lib/viewer.js";
 import { request } from "../net/api.js";
 import { retryDelay } from "../net/retry.js";
-import { BAR, PROGRAM, SEARCH, SEATS, TEXT } from "../texts/panels.js";
+import { hasText, t } from "../texts/catalog.js";
 import { netClass, rowText, singleClick } from "../ui/controls.js";
 import { muteButton } from "../ui/cues.js";
 import { openSheet } from "../ui/dialog.js";
@@ -24,6 +24,7 @@ import {
   votesNeeded,
 } from "./actions.js";
 import { openInvite, openRestore } from "./invite.js";
+import { openLanguages } from "./language.js";
 import { openProblems, quit } from "./program.js";
 import { openStandings } from "./report/report.js";
 import { searchControls } from "./search.js";
@@ -31,13 +32,11 @@ import { addressList, openHall, sharedAddress } from "./seats.js";
 
 /** @import { IconName } from "../ui/icons.js" */
 
-const WORDS = TEXT.players;
-
 const state = {
   expanded: -1, // The index of the player whose controls are shown.
   query: { search: "", offset: 0 },
   /** @type {OrFailure<Reply<"GET", "players">>} The page of a crowd that the node has sent last. */
-  found: { error: SEARCH.loading },
+  found: { error: "" },
   foundFor: "", // The request and the state of the table to which `found` belongs.
   isSearching: false,
 };
@@ -63,7 +62,7 @@ async function search() {
 export function openPlayers() {
   state.expanded = -1;
   state.query = { search: "", offset: 0 };
-  state.found = { error: SEARCH.loading };
+  state.found = { error: t("search.loading") };
   state.foundFor = "";
   openSheet(playersSheet, "drawer");
 }
@@ -90,7 +89,7 @@ const isNameUnderVote = (name) =>
 function withCount(label, kind, removes = -1) {
   const motion = game.view.motions.find((open) => open.kind === kind && open.removes === removes);
   if (!motion) return label;
-  const count = fill(TEXT.count, { approvals: motion.approvers.length, needed: motion.needed });
+  const count = t("panels.count", { approvals: motion.approvers.length, needed: motion.needed });
   return [label, " ", h("span.tag", count)];
 }
 
@@ -98,13 +97,22 @@ function withCount(label, kind, removes = -1) {
 function playerControls(player, index) {
   const mayRemove = isNeeded(player) ? !game.connectionError : isLive();
   return [
-    player.guest && h("button.compact", { onclick: () => openRestore(player.name) }, WORDS.restore),
+    player.guest &&
+      h("button.compact", { onclick: () => openRestore(player.name) }, t("panels.players.restore")),
     h(
       "button.compact danger",
       { disabled: !mayRemove, onclick: () => remove(player) },
-      withCount(WORDS.remove, "remove", index),
+      withCount(t("panels.players.remove"), "remove", index),
     ),
   ];
+}
+
+/** @param {string} [path] An entry of the view's `connections`. */
+function connectionText(path = "") {
+  const name = path.match(/^through (.+)/)?.[1];
+  if (name) return t("panels.players.through", { name: memberName(name) });
+  const key = `panels.players.connection.${path}`;
+  return hasText(key) ? t(key) : "";
 }
 
 /** @param {PlayerView} player @param {number} index */
@@ -113,37 +121,53 @@ function playerRow(player, index, rank = 0) {
   const isMe = index === view.me;
   const { net } = player;
   const problem = player.cheated
-    ? capitalize(player.offence)
+    ? nodeText(player.offence)
     : isUnderVote(index)
-      ? WORDS.underVote
-      : view.offline.includes(player.name) && WORDS.offline;
+      ? t("panels.players.underVote")
+      : view.offline.includes(player.name) && t("panels.players.offline");
   const role =
-    index === view.shooter ? WORDS.shooter : !player.seated && !player.is_table && WORDS.away;
-  const path = view.connections[index];
-  const connection = path === "relay" ? WORDS.viaRelay : path && capitalize(path);
+    index === view.shooter
+      ? t("panels.players.shooter")
+      : !player.seated && !player.is_table && t("panels.players.away");
+  const connection = connectionText(view.connections[index]);
   const shared = player.guest && sharedAddress(view.addresses, player.name);
   const details = problem || [rank && ordinal(rank), role, connection].filter(Boolean).join(" · ");
   // Such as the computer that is used as the table, whose owner plays by phone.
   const plays = player.seated || net || player.bets.length || (isMe && !player.is_table);
   const onlyServes = !player.guest && !plays;
-  const label = onlyServes ? WORDS.computerOf : isMe ? WORDS.you : "{name}";
+  const label = onlyServes
+    ? t("panels.players.computerOf", { name: ownerName(player.name) })
+    : isMe
+      ? t("panels.players.you", player)
+      : memberName(player.name);
   const summary = [
     avatar(player.name, player.color),
     h(
       "span.who",
-      h("b", fill(label, player)),
+      h("b", label),
       h(
         "small",
         icon(player.guest ? "phone" : "laptop"),
-        h(details ? "span.device" : "span", player.guest ? WORDS.phone : WORDS.computer),
+        h(
+          details ? "span.device" : "span",
+          player.guest ? t("panels.players.phone") : t("panels.players.computer"),
+        ),
         problem ? h("span.down", problem) : details,
       ),
       shared && h("small", shared),
     ),
     !onlyServes && [
       !view.match &&
-        h("span.amount", h("span.visually-hidden", WORDS.stack), chips(player.bought_in + net)),
-      h(`span.net ${netClass(net)}`, h("span.visually-hidden", WORDS.net), signed(net)),
+        h(
+          "span.amount",
+          h("span.visually-hidden", t("panels.players.stack"), " "),
+          chips(player.bought_in + net),
+        ),
+      h(
+        `span.net ${netClass(net)}`,
+        h("span.visually-hidden", t("panels.players.net"), " "),
+        signed(net),
+      ),
     ],
   ];
   if (isMe || !mayModerate())
@@ -171,12 +195,20 @@ export function removedList(names) {
   /** @param {string} name */
   const row = (name) => {
     const onclick = singleClick(() => post("let-back", { name }));
-    const button = { "aria-label": `${WORDS.letBack}: ${name}`, onclick };
+    const button = { "aria-label": t("panels.players.letBackNamed", { name }), onclick };
     const isHere = game?.members.some((member) => member.name === name);
-    const text = rowText(name, isHere && WORDS.stillHere);
-    return h("li", avatar(name, -1), text, h("button.compact", button, WORDS.letBack));
+    const text = rowText(name, isHere && t("panels.players.stillHere"));
+    return h(
+      "li",
+      avatar(name, -1),
+      text,
+      h("button.compact", button, t("panels.players.letBack")),
+    );
   };
-  const heading = [h("h3", WORDS.removed), h("small", WORDS.removedHint)];
+  const heading = [
+    h("h3", t("panels.players.removed")),
+    h("small", t("panels.players.removedHint")),
+  ];
   return names.length > 0 && h("div.removed", heading, h("ul.list", names.map(row)));
 }
 
@@ -185,18 +217,20 @@ const control = (symbol, label, onclick, isEnabled = isLive()) =>
   h("button", { onclick, disabled: !isEnabled }, icon(symbol), h("span", label));
 
 const pauseControl = () =>
-  control("pause", game.view.paused_by ? WORDS.resume : WORDS.pause, () =>
-    submit([op.setPaused(!game.view.paused_by)]),
+  control(
+    "pause",
+    game.view.paused_by ? t("panels.players.resume") : t("panels.players.pause"),
+    () => submit([op.setPaused(!game.view.paused_by)]),
   );
 
-const endControl = () => control("flag", withCount(WORDS.end, "end_game"), endGame);
+const endControl = () => control("flag", withCount(t("panels.players.end"), "end_game"), endGame);
 
 /** Return the controls that the table screen shows all the time. */
 export const screenControls = () =>
   h(
     "div.table-controls wrapping",
-    control("people", WORDS.title, openPlayers, true),
-    control("link", BAR.invite, openInvite, true),
+    control("people", t("panels.players.title"), openPlayers, true),
+    control("link", t("bar.invite"), openInvite, true),
     mayModerate() && [pauseControl(), endControl()],
     muteButton(),
   );
@@ -206,17 +240,18 @@ function tableControls() {
   return [
     mayModerate() && [
       (isLocked || !app?.practice) &&
-        control("lock", isLocked ? WORDS.unlock : WORDS.lock, () =>
+        control("lock", isLocked ? t("panels.players.unlock") : t("panels.players.lock"), () =>
           submit([op.setLocked(!isLocked)]),
         ),
       pauseControl(),
-      game.party_is_full && control("people", withCount(SEATS.openHall, "open_hall"), openHall),
+      game.party_is_full &&
+        control("people", withCount(t("seats.openHall"), "open_hall"), openHall),
     ],
-    control("chart", WORDS.standings, openStandings, true),
-    control("leave", WORDS.leave, leave, isOwner || (game.isSeated && isLive())),
+    control("chart", t("panels.players.standings"), openStandings, true),
+    control("leave", t("panels.players.leave"), leave, isOwner || (game.isSeated && isLive())),
     mayModerate() && endControl(),
-    isOwner && control("info", PROGRAM.problems, openProblems, true),
-    isOwner && control("close", PROGRAM.quit, quit, true),
+    isOwner && control("info", t("program.problems"), openProblems, true),
+    isOwner && control("close", t("program.quit"), quit, true),
   ];
 }
 
@@ -225,24 +260,26 @@ function playersSheet() {
   const rows = game.isCrowd
     ? state.found.players?.map(({ player, slot, rank }) => playerRow(player, slot, rank))
     : game.view.players.map((player, slot) => !player.removed && playerRow(player, slot));
-  const notice = state.found.players ? "" : state.found.error || TEXT.offline;
+  const notice = state.found.players ? "" : state.found.error || t("panels.offline");
   // Rebuys are limited, so one is offered only once half of the buy-in is lost.
   const mayRebuy =
     game.rebuy > 0 && game.rebuy >= game.view.buy_in / 2 && !game.isRemoved && isLive();
   return [
-    WORDS.title,
+    t("panels.players.title"),
     h(
       "div.player-lists",
       { tabindex: 0 },
-      addressList(game.view.addresses, mayModerate() ? votesNeeded() : TEXT.confirm.noVote),
+      addressList(game.view.addresses, mayModerate() ? votesNeeded() : t("panels.confirm.noVote")),
       game.isCrowd && searchControls(state.query, state.found.total ?? 0, notice),
       h("ul.roster", rows),
       removedList(game.view.removed_names.filter((name) => !isNameUnderVote(name))),
     ),
     h(
       "div.table-controls wrapping",
-      mayRebuy && h("button.rebuy", { onclick: rebuy }, fill(WORDS.rebuy, { n: game.rebuy })),
+      mayRebuy &&
+        h("button.rebuy", { onclick: rebuy }, t("panels.players.rebuy", { n: game.rebuy })),
       (isOwner || game.isMember) && tableControls(),
+      control("globe", t("language.title"), openLanguages, true),
     ),
   ];
 }

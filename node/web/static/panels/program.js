@@ -1,12 +1,12 @@
 /** @file The owner's controls for the program itself: Quit, and reporting a problem. */
 
-import { fill } from "../lib/format.js";
 import { app, game, redraw } from "../lib/store.js";
 import { download } from "../net/api.js";
-import { PROGRAM } from "../texts/panels.js";
+import { t } from "../texts/catalog.js";
 import { closeSheet, openSheet, toast } from "../ui/dialog.js";
 import { h } from "../ui/dom.js";
 import { ask, guestsWarning, post } from "./actions.js";
+import { languageButton } from "./language.js";
 
 const state = {
   /** A tab may not be following the app's state, so it remembers its own Quit. */
@@ -29,7 +29,12 @@ export async function quit() {
 export function endedScreen() {
   if (!(state.hasQuit || app.has_quit)) return null;
   closeSheet();
-  return h("main.ended", { role: "status" }, h("h1", PROGRAM.ended), h("p", PROGRAM.endedHint));
+  return h(
+    "main.ended",
+    { role: "status" },
+    h("h1", t("program.ended")),
+    h("p", t("program.endedHint")),
+  );
 }
 
 /**
@@ -38,7 +43,7 @@ export function endedScreen() {
  */
 async function save(path, name) {
   const failure = await download(path, name);
-  if (failure) toast(failure.error || fill(PROGRAM.offline, app));
+  if (failure) toast(failure.error || t("program.offline", app));
 }
 
 async function saveReport() {
@@ -54,15 +59,20 @@ const saveLog = () => save("app/log-file", "bitcraps-log.txt");
 
 export const openProblems = () =>
   openSheet(() => [
-    PROGRAM.problems,
-    h("p.path", fill(PROGRAM.log, app)),
-    h("p", PROGRAM.report),
-    h("button.secondary", { onclick: saveReport }, state.isSaving ? PROGRAM.saving : PROGRAM.save),
-    h("button.secondary", { onclick: saveLog }, PROGRAM.saveLog),
+    t("program.problems"),
+    h("p.path", t("program.log", app)),
+    h("p", t("program.report")),
+    h(
+      "button.secondary",
+      { onclick: saveReport },
+      state.isSaving ? t("program.saving") : t("program.save"),
+    ),
+    h("button.secondary", { onclick: saveLog }, t("program.saveLog")),
   ]);
 
-/** Return both controls as links, for the header of Home or of a lobby. */
+/** Return both controls as links, and the language switch, for the header of Home or of a lobby. */
 export const programLinks = () => [
-  h("button.link", { onclick: openProblems }, PROGRAM.problems),
-  h("button.link", { onclick: quit }, PROGRAM.quit),
+  h("button.link", { onclick: openProblems }, t("program.problems")),
+  h("button.link", { onclick: quit }, t("program.quit")),
+  languageButton(),
 ];

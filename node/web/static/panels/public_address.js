@@ -1,8 +1,8 @@
 /** @file The owner's field for the https address at which a proxy serves the table. */
 
-import { capitalize, fill } from "../lib/format.js";
+import { nodeText } from "../lib/format.js";
 import { redraw } from "../lib/store.js";
-import { PUBLIC, REACH } from "../texts/panels.js";
+import { t } from "../texts/catalog.js";
 import { copyText } from "../ui/dialog.js";
 import { $, h } from "../ui/dom.js";
 import { icon } from "../ui/icons.js";
@@ -42,20 +42,20 @@ function ontoggle({ target }) {
 
 /** Return who can use the public link, as far as the latest check has shown. */
 export const publicReach = () =>
-  state.reply?.finding?.works === false ? PUBLIC.failed : PUBLIC.reach;
+  state.reply?.finding?.works === false ? t("public.failed") : t("public.reach");
 
 function statusLine() {
-  if (!state.reply) return PUBLIC.checking;
+  if (!state.reply) return t("public.checking");
   const { finding, port } = state.reply;
   if (finding)
-    return h(finding.works ? "strong" : "strong.problem", `${capitalize(finding.message)}.`);
-  return port ? fill(PUBLIC.help, { port: `${port}` }) : "";
+    return h(finding.works ? "strong" : "strong.problem", nodeText(`${finding.message}.`));
+  return port ? t("public.help", { port: `${port}` }) : "";
 }
 
 /** @param {string} link */
 const localLink = (link) => [
   h("span.visually-hidden", { id: "local-link", "aria-hidden": "true" }, link),
-  h("button.secondary", { onclick: () => copyText("local-link") }, PUBLIC.copyLocal),
+  h("button.secondary", { onclick: () => copyText("local-link") }, t("public.copyLocal")),
 ];
 
 /**
@@ -66,13 +66,13 @@ const localLink = (link) => [
  */
 export function publicAddressField(url, reset) {
   const input = h("input", { id: "public-url", name: "url", inputmode: "url", value: url });
-  const field = h("label.input", PUBLIC.label, input);
+  const field = h("label.input", t("public.label"), input);
   return h(
     "details",
     { ontoggle },
-    h("summary", url ? PUBLIC.change : PUBLIC.add, icon("down")),
+    h("summary", url ? t("public.change") : t("public.add"), icon("down")),
     h("p", { "aria-live": "polite" }, statusLine()),
-    h("form", { onsubmit: save }, field, h("button.secondary", REACH.save)),
+    h("form", { onsubmit: save }, field, h("button.secondary", t("reach.save"))),
     url && state.reply && h("div.pair", localLink(state.reply.local_link), reset),
   );
 }

@@ -3,8 +3,7 @@
 import { isOnSite } from "../lib/site.js";
 import { game } from "../lib/store.js";
 import { isOutside, isPublicAddress, isTableScreen } from "../lib/viewer.js";
-import { TEXT } from "../texts/panels.js";
-import { TEXT as TABLE_TEXT } from "../texts/table.js";
+import { t } from "../texts/catalog.js";
 import { h } from "../ui/dom.js";
 import { icon } from "../ui/icons.js";
 import { post } from "./actions.js";
@@ -24,7 +23,7 @@ export function lobbyCode(rows) {
   const viewBox = `${-QR_MARGIN} ${-QR_MARGIN} ${size} ${size}`;
   return h(
     "svg.qr",
-    { viewBox, role: "img", "aria-label": TABLE_TEXT.qrCode },
+    { viewBox, role: "img", "aria-label": t("table.qrCode") },
     h("path", { d: runs.join("") }),
   );
 }
@@ -47,13 +46,17 @@ function qrSource({ guest_address: address, guest_invite: invite, site_link: lin
  */
 export function networkSwitch(networks, address) {
   const options = Object.entries(networks).map(([value, host]) => {
-    const name = /^wl/.test(value) ? "Wi-Fi" : /^(eth|en[opsx])/.test(value) ? "Ethernet" : value;
+    const name = /^wl/.test(value)
+      ? t("panels.invite.wifi")
+      : /^(eth|en[opsx])/.test(value)
+        ? t("panels.invite.ethernet")
+        : value;
     return h("option", { value, selected: address.startsWith(`${host}:`) }, `${name} · ${host}`);
   });
   /** @param {FieldEvent} event */
   const onchange = ({ target }) => post("guests/network", { interface: target.value });
   const select = h("select", { onchange }, options);
-  return options.length > 1 && h("label.input", TEXT.invite.network, select, icon("down"));
+  return options.length > 1 && h("label.input", t("panels.invite.network"), select, icon("down"));
 }
 
 /**
@@ -66,8 +69,8 @@ export const addressToType = (address) => (isPublicAddress(address) ? "" : addre
 /** Return the QR code of the guest server, captioned with its address. */
 export function qrFigure() {
   const address = addressToType(game.guest_address);
-  const caption = address && h("figcaption", TABLE_TEXT.typeAddress, h("strong", address));
-  const image = h("img", { src: qrSource(game), alt: address || TABLE_TEXT.qrCode });
+  const caption = address && h("figcaption", t("table.typeAddress"), h("strong", address));
+  const image = h("img", { src: qrSource(game), alt: address || t("table.qrCode") });
   const networks = !game.site_link && networkSwitch(game.guest_networks, address);
   return h("figure.qr", image, networks, caption);
 }

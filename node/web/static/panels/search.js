@@ -1,8 +1,7 @@
 /** @file Finds players by name in a list that is too long to show, one page at a time. */
 
-import { fill } from "../lib/format.js";
 import { redraw } from "../lib/store.js";
-import { SEARCH } from "../texts/panels.js";
+import { t } from "../texts/catalog.js";
 import { h } from "../ui/dom.js";
 
 /** As many as one reply to `GET players` has. */
@@ -31,17 +30,17 @@ export function searchControls(query, total, notice) {
     type: "search",
     value: query.search,
     maxlength: 24,
-    placeholder: SEARCH.label,
-    "aria-label": SEARCH.label,
+    placeholder: t("search.label"),
+    "aria-label": t("search.label"),
     oninput: ({ target }) => update({ search: target.value.trim(), offset: 0 }),
   });
   const [first, last] = [query.offset + 1, query.offset + PAGE_ROWS];
-  const range = fill(SEARCH.range, { first, last: Math.min(last, total), total });
+  const range = t("search.range", { first, last: Math.min(last, total), total });
   return h(
     "div.input search",
     field,
-    turn("‹", SEARCH.previous, query.offset - PAGE_ROWS),
-    turn("›", SEARCH.next, last),
-    h("small", { role: "status" }, notice || (first > total ? SEARCH.none : range)),
+    turn("‹", t("search.previous"), query.offset - PAGE_ROWS),
+    turn("›", t("search.next"), last),
+    h("small", { role: "status" }, notice || (first > total ? t("search.none") : range)),
   );
 }

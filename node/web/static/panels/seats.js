@@ -1,7 +1,7 @@
 /** @file The owner's decisions on many phones at once: a hall, and the phones of one address. */
 
-import { fill, formatNames } from "../lib/format.js";
-import { SEATS } from "../texts/panels.js";
+import { formatNames } from "../lib/format.js";
+import { t } from "../texts/catalog.js";
 import { rowText, singleClick } from "../ui/controls.js";
 import { h } from "../ui/dom.js";
 import { ask, post } from "./actions.js";
@@ -18,7 +18,14 @@ export const openHall = () => post("hall/approve");
 const decide = ({ address }, state) => post("addresses", { address, state });
 
 /** @param {Address} address */
-const nameOf = ({ address }) => (address === RELAY ? SEATS.relay : address);
+const nameOf = ({ address }) => (address === RELAY ? t("seats.relay") : address);
+
+/** @param {string} prefix The key above its texts. @param {object} [values] */
+function question(prefix, values) {
+  const subject = t(`${prefix}.title`, values);
+  const text = `${subject} ${t(`${prefix}.question`)}`;
+  return { subject, text, isUrgent: true, isQuestion: true };
+}
 
 /**
  * Return the questions that waiting phones have raised.
@@ -28,29 +35,20 @@ const nameOf = ({ address }) => (address === RELAY ? SEATS.relay : address);
  */
 export function* seatQuestions({ addresses, asks_for_hall: asksForHall }) {
   if (asksForHall) {
-    const [subject, text] = SEATS.hall;
     yield {
       key: "hall",
-      subject,
-      text,
-      isUrgent: true,
-      isQuestion: true,
-      accept: [SEATS.openHall, openHall],
-      refuse: [SEATS.decline, () => post("hall/decline")],
+      ...question("seats.hall"),
+      accept: [t("seats.openHall"), openHall],
+      refuse: [t("seats.decline"), () => post("hall/decline")],
     };
   }
   for (const each of addresses.filter(({ is_asking: isAsking }) => isAsking)) {
-    const texts = each.address === RELAY ? SEATS.askRelay : SEATS.askAddress;
-    const phonesHave = fill(each.keys === 1 ? SEATS.onePhone : SEATS.phones, each);
-    const [subject, text] = texts.map((part) => fill(part, { ...each, phonesHave }));
+    const prefix = each.address === RELAY ? "seats.askRelay" : "seats.askAddress";
     yield {
       key: `address ${each.address}`,
-      subject,
-      text,
-      isUrgent: true,
-      isQuestion: true,
-      accept: [SEATS.allow, () => decide(each, "allowed")],
-      refuse: [SEATS.decline, () => decide(each, "declined")],
+      ...question(prefix, { address: each.address, count: each.keys }),
+      accept: [t("seats.allow"), () => decide(each, "allowed")],
+      refuse: [t("seats.decline"), () => decide(each, "declined")],
     };
   }
 }
@@ -64,7 +62,7 @@ export function* seatQuestions({ addresses, asks_for_hall: asksForHall }) {
 export function sharedAddress(addresses, name) {
   const found = addresses.find(({ names }) => names.length > 1 && names.includes(name));
   if (!found) return "";
-  return found.address === RELAY ? SEATS.sharesRelay : fill(SEATS.shares, found);
+  return found.address === RELAY ? t("seats.sharesRelay") : t("seats.shares", found);
 }
 
 /**
@@ -89,12 +87,15 @@ export function addressList(addresses, votes = "") {
     const who = names.length > 0 && formatNames(names);
     return h(
       "li",
-      rowText(name, [SEATS.states[state], who].filter(Boolean).join(" · ")),
-      state === "declined" && button(SEATS.allow, () => decide(each, "allowed")),
-      state === "blocked" && button(SEATS.letBack, () => decide(each, "limited")),
-      names.length > 0 && button(SEATS.removeAll, remove, "danger"),
+      rowText(
+        name,
+        [state !== "limited" && t(`seats.states.${state}`), who].filter(Boolean).join(" · "),
+      ),
+      state === "declined" && button(t("seats.allow"), () => decide(each, "allowed")),
+      state === "blocked" && button(t("seats.letBack"), () => decide(each, "limited")),
+      names.length > 0 && button(t("seats.removeAll"), remove, "danger"),
     );
   };
-  const heading = [h("h3", SEATS.title), h("small", SEATS.hint)];
+  const heading = [h("h3", t("seats.title")), h("small", t("seats.hint"))];
   return addresses.length > 0 && h("div.addresses", heading, h("ul.list", addresses.map(row)));
 }

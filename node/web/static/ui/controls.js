@@ -1,6 +1,7 @@
 /** @file The buttons and labels that several screens share. */
 
-import { sentence, signed } from "../lib/format.js";
+import { signed } from "../lib/format.js";
+import { t } from "../texts/catalog.js";
 import { h } from "./dom.js";
 
 /**
@@ -20,6 +21,18 @@ export const singleClick = (action) => (event) => void (event.detail > 1 || acti
  */
 export const primaryButton = ([label, caption], properties = {}) =>
   h("button.primary", properties, h("strong", label), caption && h("span", caption));
+
+/**
+ * Return the two texts of a button or a choice, which the catalog has below `prefix`.
+ *
+ * @param {string} prefix
+ * @param {object} [values]
+ * @returns {[label: string, caption: string]}
+ */
+export const captioned = (prefix, values) => [
+  t(`${prefix}.label`, values),
+  t(`${prefix}.caption`, values),
+];
 
 /**
  * Return a switch. It shows `isOn`, and so stays as it is if the change is refused.
@@ -47,8 +60,7 @@ export function checkedField(label, field, problem) {
 }
 
 /** Return the line for the refusal of the field `id`. @param {string} id @param {string} text */
-export const refusal = (id, text) =>
-  h("p.refusal", { id: `${id}-problem`, role: "alert" }, sentence(text));
+export const refusal = (id, text) => h("p.refusal", { id: `${id}-problem`, role: "alert" }, text);
 
 /**
  * Return the text of a row in a list: a title, with details below it.
@@ -58,7 +70,12 @@ export const refusal = (id, text) =>
  * @param {string} [doubt] Something to check first, such as "on a new device".
  */
 export const rowText = (title, details, doubt) =>
-  h("p.who", h("b", title), doubt && h("small.down", `${doubt}?`), details && h("small", details));
+  h(
+    "p.who",
+    h("b", title),
+    doubt && h("small.down", t("format.doubt", { doubt })),
+    details && h("small", details),
+  );
 
 /**
  * Return the class that colors a net result.

@@ -7,6 +7,7 @@
 
 import { localStorage } from "../lib/storage.js";
 import { redraw } from "../lib/store.js";
+import { t } from "../texts/catalog.js";
 import { h } from "./dom.js";
 import { icon } from "./icons.js";
 
@@ -137,6 +138,11 @@ function toggleSound() {
 export const muteButton = () =>
   h(
     "button.icon-button",
-    { id: "sound", "aria-label": "Sound", "aria-pressed": String(isSoundOn), onclick: toggleSound },
+    {
+      id: "sound",
+      "aria-label": t("controls.sound"),
+      "aria-pressed": String(isSoundOn),
+      onclick: toggleSound,
+    },
     icon(isSoundOn ? "sound" : "mute"),
   );

@@ -1,6 +1,6 @@
 /** @file Modal sheets, confirmations and brief messages. */
 
-import { capitalize } from "../lib/format.js";
+import { t } from "../texts/catalog.js";
 import { primaryButton } from "./controls.js";
 import { $, h, patch } from "./dom.js";
 
@@ -48,7 +48,7 @@ export function refreshSheet() {
 
 function drawSheet() {
   const [title, ...body] = renderSheet();
-  const close = h("button.close", { "aria-label": "Close", onclick: closeSheet }, "×");
+  const close = h("button.close", { "aria-label": t("controls.close"), onclick: closeSheet }, "×");
   patch(
     $("sheet"),
     h("header", h("h2", { id: "sheet-title" }, title), close),
@@ -65,7 +65,7 @@ function drawSheet() {
  *   `option` is a control below the text. `action` and `cancel` are the labels of the buttons.
  * @returns {Promise<boolean>}
  */
-export function confirm({ title, text, option, action, cancel = "Cancel" }) {
+export function confirm({ title, text, option, action, cancel = t("controls.cancel") }) {
   const dialog = $("confirm");
   if (dialog.open) return Promise.resolve(false);
   return new Promise((resolve) => {
@@ -96,7 +96,7 @@ export function toast(text, screenReaderOnly = false) {
   const selector = $("sheet").open ? "#sheet .toast" : "body > .toast";
   const element = /** @type {Element} */ (document.querySelector(selector));
   patch(element); // Screen readers must also announce a repeated message.
-  patch(element, capitalize(text));
+  patch(element, text);
   element.classList.toggle("show", !screenReaderOnly);
   clearTimeout(toastTimer);
   toastTimer = setTimeout(() => element.classList.remove("show"), TOAST_MS);
@@ -109,5 +109,5 @@ export function toast(text, screenReaderOnly = false) {
  */
 export function copyText(id) {
   getSelection()?.selectAllChildren($(id));
-  if (document.execCommand("copy")) toast("Copied.");
+  if (document.execCommand("copy")) toast(t("controls.copied"));
 }

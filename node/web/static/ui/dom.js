@@ -1,5 +1,7 @@
 /** @file A small virtual DOM. Text is never parsed as markup. */
 
+import { ENGLISH, splitByLanguage } from "../texts/catalog.js";
+
 /**
  * Return the element with this id. Use `?.` on the result if the page may not have one.
  *
@@ -25,12 +27,29 @@ export class VNode {
  * Anything but a `VNode` becomes text, so that JSON from a server cannot pose as an element.
  *
  * @param {unknown[]} children
+ * @param {boolean} isHtml SVG does not show the elements that `withLanguages` adds.
  */
-const flattenChildren = (children) =>
+const flattenChildren = (children, isHtml = true) =>
   children
     .flat(9)
     .filter((child) => child != null && child !== false && child !== "")
-    .map((child) => (child instanceof VNode ? child : String(child)));
+    .map((child) => (child instanceof VNode ? child : String(child)))
+    .map((child) => (isHtml && typeof child === "string" ? withLanguages(child) : child));
+
+/**
+ * Put the English parts of a text into elements that say so. The result is one inline node.
+ *
+ * @param {string} text
+ * @returns {Drawn}
+ */
+function withLanguages(text) {
+  const parts = splitByLanguage(text);
+  if (parts.length === 1) return text;
+  return h(
+    "bdi",
+    parts.map((part, index) => (index % 2 ? h("bdi", { lang: ENGLISH }, part) : part)),
+  );
+}
 
 /**
  * Create a virtual element: h("p.one two", {id: "x"}, "text", [children]). Strings are never
@@ -47,7 +66,7 @@ export function h(tag, ...children) {
   return new VNode(
     name,
     className ? { class: className, ...properties } : properties,
-    flattenChildren(children),
+    flattenChildren(children, !SVG_TAGS.includes(name)),
   );
 }
 

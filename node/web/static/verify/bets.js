@@ -15,7 +15,7 @@ import { decode } from "./cbor.js";
 /** @typedef {BettingArea & {chips: number}} Part */
 /** @typedef {BetKind & BetExtras & {name: string, number: number, step: number}} Bet */
 
-const OVER_MAXIMUM = "one of these bets would go over its maximum: bet the others one at a time";
+const OVER_MAXIMUM = { code: "bet_combination_over_limit", values: {} };
 const CRAPS = 1;
 const PARAMS_FIELD = 6; // In the descriptor.
 const [VIG_EXACT, VIG_UP] = [0, 3];

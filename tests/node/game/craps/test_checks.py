@@ -10,6 +10,7 @@ from node.game.craps.rules import CrapsRules
 from node.game.craps.vig import gross_win
 from node.game.options import StakeLimits
 from node.game.rules import Bet, BetKey, Bets
+from node.texts import as_clause
 from tests.node.game.craps.table import KEYS, RULES, board_at
 
 LAY_ODDS = KEYS["lay"]
@@ -91,7 +92,7 @@ def test_each_class_of_bet_has_its_own_limits_on_the_total_stake() -> None:
         assert over_limit.code == CrapsRefusal.OVER_LIMIT
     zero_stake = rules.check_bet(board, {}, KEYS["pass"], 0)
     assert zero_stake is not None
-    assert rules.describe(zero_stake) == "0 chips on pass: the minimum is 1"
+    assert as_clause(rules.describe(zero_stake)) == "0 chips on pass: the minimum is 1"
 
 
 @pytest.mark.parametrize(
@@ -111,7 +112,7 @@ def test_stake_that_would_not_pay_in_whole_chips_is_refused(name: str, unit: int
         if refusal:
             below = chips - chips % unit
             assert refusal.values[2:] == (chips, below, below + unit)
-            assert RULES.describe(refusal) == (
+            assert as_clause(RULES.describe(refusal)) == (
                 f"{chips} chips on {name} will not pay in whole chips; "
                 f"make the total {below} or {below + unit}"
             )
@@ -164,7 +165,7 @@ def test_stake_too_small_for_its_vig_is_refused_with_the_minimum_stake(
 ) -> None:
     refusal = RULES.check_bet(OPENING, {}, KEYS[bet], chips)
     assert refusal is not None
-    assert str(minimum) in RULES.describe(refusal)
+    assert str(minimum) in as_clause(RULES.describe(refusal))
     assert RULES.check_bet(OPENING, {}, KEYS[bet], minimum) is None
     bets = {KEYS[bet]: Bet(2 * minimum, 1)}
     refusal = RULES.check_reduce(OPENING, bets, KEYS[bet], 2 * minimum - chips)
@@ -206,7 +207,10 @@ def test_contract_bet_can_be_taken_down_only_before_it_is_locked_in(name: str) -
     assert RULES.check_reduce(before, bets, KEYS[name], 10) is None
     refusal = RULES.check_reduce(after, bets, KEYS[name], 1)
     assert refusal is not None
-    assert RULES.describe(refusal) == f"{name} is a contract bet: it stays up until it is decided"
+    assert (
+        as_clause(RULES.describe(refusal))
+        == f"{name} is a contract bet: it stays up until it is decided"
+    )
     assert not RULES.is_contract(before, KEYS[name])
 
 

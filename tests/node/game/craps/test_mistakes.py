@@ -5,6 +5,7 @@ import pytest
 from node.game.craps.bets import ALL_KEYS
 from node.game.craps.refusals import CrapsRefusal
 from node.game.rules import Bet, BetKey, Bets
+from node.texts import as_clause
 from tests.node.game.craps.casino import DICE_PAIRS
 from tests.node.game.craps.table import KEYS, RULES, board_at, distributed_chips, roll
 
@@ -93,7 +94,7 @@ def test_nonexistent_bet_is_refused(key: BetKey) -> None:
     ):
         assert refusal is not None
         assert refusal.code == CrapsRefusal.NO_SUCH_BET
-        assert RULES.describe(refusal) == f"craps has no bet {key.kind}/{key.number}"
+        assert as_clause(RULES.describe(refusal)) == f"craps has no bet {key.kind}/{key.number}"
 
 
 def test_settlements_do_not_depend_on_the_order_of_the_bets() -> None:

@@ -216,7 +216,7 @@ def test_analyzer_follows_combined_bets_until_the_last_one_is_decided() -> None:
         ),
         (["pass:10", "odds:60"], "60 chips on odds: max odds on this flat bet are 30"),
         (["dance:1"], "'dance' is not a bet; `help bets` lists them"),
-        (["come:70000"], "70000 chips on come: the maximum is 2000"),
+        (["come:70000"], "70,000 chips on come: the maximum is 2,000"),
         (
             ["pass:10", "odds 6:10"],
             "odds 6: you need a come bet on 6 to take odds; "

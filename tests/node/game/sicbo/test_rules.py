@@ -24,6 +24,7 @@ from node.game.registry import (
 from node.game.rules import Bet, BetKey, GameRules
 from node.game.sicbo.params import SicboParams
 from node.game.sicbo.rules import GAME_NAME, ROLLS, SicboBet, load_rules, make_rules
+from node.texts import as_clause
 
 RULES = make_rules(SicboParams())
 KEYS = {RULES.bet_name(key): key for entry in RULES.bet_catalog() for key, _ in entry.bets}
@@ -198,7 +199,7 @@ def refusal_message(
 ) -> str | None:
     bets = {key: Bet(existing_stake, 1)} if existing_stake else {}
     refusal = rules.check_bet(BOARD, bets, key, amount)
-    return None if refusal is None else rules.describe(refusal)
+    return None if refusal is None else as_clause(rules.describe(refusal))
 
 
 def test_table_limits_apply_to_the_total_stake_of_a_bet() -> None:
@@ -236,14 +237,14 @@ def test_bet_can_be_taken_down_or_reduced_as_far_as_the_minimum() -> None:
         refusal = rules.check_reduce(BOARD, bets, key, 1)
         assert refusal is not None
         assert refusal.code == code
-        assert rules.describe(refusal)
+        assert as_clause(rules.describe(refusal))
 
 
 def test_sic_bo_bets_cannot_be_turned_off_have_no_vig_or_dependents_and_are_removable() -> None:
     bets = {KEYS["small"]: Bet(10, 1)}
     refusal = RULES.check_working(BOARD, bets, KEYS["small"], 2)
     assert refusal is not None
-    assert "the next roll decides it" in RULES.describe(refusal)
+    assert "the next roll decides it" in as_clause(RULES.describe(refusal))
     assert RULES.check_working(BOARD, {}, KEYS["small"], 2) is not None
     assert RULES.vig(KEYS["small"], 10) == 0
     assert RULES.dependents(bets, KEYS["small"]) == ()

@@ -1,15 +1,15 @@
 /** @file The bankroll chart and the dice histogram, as SVG images with a text alternative. */
 
-import { chips, fill, signed } from "../../lib/format.js";
-import { TEXT } from "../../texts/results.js";
+import { chips, signed } from "../../lib/format.js";
+import { language, t } from "../../texts/catalog.js";
 import { h } from "../../ui/dom.js";
 import { playerClass } from "../../ui/player.js";
-import { counted } from "./format.js";
 
 const LINE_HEIGHT = 15;
 const CHAR_WIDTH = 7; // An upper estimate for the chart's 13 px font.
 const AXIS_HEIGHT = 22;
 const LABELS_MAX = 12;
+const ONE_DECIMAL = { minimumFractionDigits: 1, maximumFractionDigits: 1 };
 
 /**
  * Return the multiples of 1, 2 or 5 times a power of ten in a range: at most `count` + 1.
@@ -56,10 +56,9 @@ function describeBankrolls(charts, players) {
     const values = charts.bankrolls[row];
     const [low, high] = [Math.min(...values), Math.max(...values)].map(signed);
     const last = signed(values.at(-1) ?? 0);
-    return fill(TEXT.bankrollAlternative, { name, low, high, last });
+    return t("results.bankrollAlternative", { name, low, high, last });
   });
-  const rolls = counted(charts.rolls, "roll");
-  return [fill(TEXT.bankrollsAlternative, { rolls }), ...lines].join(" ");
+  return [t("results.bankrollsAlternative", { count: charts.rolls }), ...lines].join(" ");
 }
 
 /**
@@ -90,7 +89,7 @@ export function bankrollChart(charts, players, width) {
   const series = (player) => {
     const points = charts.bankrolls[player.row].map((net, i) => [x(charts.positions[i]), y(net)]);
     const labelY = labelYs[labeled.indexOf(player)];
-    const label = player.isMe ? TEXT.you : shorten(player.name, nameChars);
+    const label = player.isMe ? t("results.you") : shorten(player.name, nameChars);
     const rebuys = charts.rebuys.filter(([row]) => row === player.row);
     return h(
       `g.series ${playerClass(player.color)}${player.isMe ? " me" : ""}`,
@@ -110,7 +109,7 @@ export function bankrollChart(charts, players, width) {
   /** @param {Api<"Hand">} hand */
   const band = ({ start, end }) => [
     h("rect.band", { x: x(start), width: x(end) - x(start), height: bottom, rx: 4 }),
-    text(Math.max(x((start + end) / 2), left + 40), 12, "middle", TEXT.longestHand),
+    text(Math.max(x((start + end) / 2), left + 40), 12, "middle", t("results.longestHand")),
   ];
   return image(
     width,
@@ -122,7 +121,7 @@ export function bankrollChart(charts, players, width) {
       text(left - 7, y(level) + 4, "end", signed(level)),
     ]),
     ticks(0, charts.rolls, width > 500 ? 6 : 4).map((position) =>
-      text(x(position), height - 4, "middle", position ? chips(position) : TEXT.firstRoll),
+      text(x(position), height - 4, "middle", position ? chips(position) : t("results.firstRoll")),
     ),
     charts.gaps.map((position) => h("path.gap", { d: `M${x(position)} 0V${bottom}` })),
     players.map(series).reverse(),
@@ -143,12 +142,16 @@ export function diceHistogram(totals, width) {
   const y = (count) => bottom - ((bottom - 2) * count) / most;
   const hasRoomForCounts = column >= (CHAR_WIDTH - 1) * `×${Math.round(most)}`.length;
   const lines = totals.map(({ total, count, expected }) =>
-    fill(TEXT.totalAlternative, { total, count, expected: expected.toFixed(1) }),
+    t("results.totalAlternative", {
+      total,
+      rolled: count,
+      expected: expected.toLocaleString(language, ONE_DECIMAL),
+    }),
   );
   return image(
     width,
     height,
-    [TEXT.diceAlternative, ...lines].join(" "),
+    [t("results.diceAlternative"), ...lines].join(" "),
     totals.map(({ total, count, expected }, i) => {
       /** @param {number} fraction */
       const at = (fraction) => (i + fraction) * column;

@@ -1,14 +1,9 @@
-/** @file Formats the counts and times of a result. */
+/** @file Formats the times and file names of a result. */
 
-import { chips } from "../../lib/format.js";
+import { language } from "../../texts/catalog.js";
 
-/**
- * Return "1 roll" or "1,000 rolls".
- *
- * @param {number} count
- * @param {string} noun
- */
-export const counted = (count, noun) => `${chips(count)} ${noun}${count === 1 ? "" : "s"}`;
+/** @param {number} count @param {"hour" | "minute"} unit */
+const withUnit = (count, unit) => count.toLocaleString(language, { style: "unit", unit });
 
 /**
  * Return "1 hr 12 min", or "" for less than half a minute.
@@ -18,15 +13,24 @@ export const counted = (count, noun) => `${chips(count)} ${noun}${count === 1 ? 
 export function duration(ms) {
   const minutes = Math.round(ms / 60_000);
   const parts = [
-    minutes >= 60 && `${Math.floor(minutes / 60)} hr`,
-    minutes % 60 && `${minutes % 60} min`,
+    minutes >= 60 && withUnit(Math.floor(minutes / 60), "hour"),
+    minutes % 60 && withUnit(minutes % 60, "minute"),
   ];
   return parts.filter(Boolean).join(" ");
 }
 
 /** @param {number} ms */
 export const date = (ms) =>
-  new Date(ms).toLocaleString("en", { dateStyle: "medium", timeStyle: "short" });
+  new Date(ms).toLocaleString(language, { dateStyle: "medium", timeStyle: "short" });
+
+/** Return a date and time without the year. @param {number} ms */
+export const shortDate = (ms) =>
+  new Date(ms).toLocaleString(language, {
+    month: "short",
+    day: "numeric",
+    hour: "numeric",
+    minute: "2-digit",
+  });
 
 /** Return a name such as "friday-night.csv". @param {string} title @param {string} extension */
 export function fileName(title, extension) {

@@ -1,8 +1,8 @@
 /** @file The podium and the awards, on the page and as a picture to keep. */
 
-import { fill, ordinal, signed } from "../../lib/format.js";
+import { ordinal, signed } from "../../lib/format.js";
 import { saveAs } from "../../net/api.js";
-import { TEXT } from "../../texts/results.js";
+import { t } from "../../texts/catalog.js";
 import { netChips, primaryButton } from "../../ui/controls.js";
 import { openSheet } from "../../ui/dialog.js";
 import { h } from "../../ui/dom.js";
@@ -33,7 +33,7 @@ function stepsOf(contenders) {
     const tied = ranking.filter((player) => player.net === net);
     const players = tied.slice(0, NAMES_PER_STEP);
     const names = players.map(({ name }) => name);
-    if (tied.length > players.length) names.push(TEXT.andOthers);
+    if (tied.length > players.length) names.push(t("results.andOthers"));
     return { place: index + 1, net, players, names };
   });
 }
@@ -46,15 +46,16 @@ export function podium(ranking) {
     const block = h("p", h("b", ordinal(place)), netChips(net));
     return h(`li.place-${place} vbox`, h("div", faces), labels, block);
   });
-  return h("ol.podium", { "aria-label": TEXT.podium }, steps);
+  return h("ol.podium", { "aria-label": t("results.podium") }, steps);
 }
 
 /** @param {Api<"ReportReply">} report */
 const awardsOf = ({ charts, standings }) =>
-  (charts?.awards ?? []).map((award) => {
-    const [title, feat] = TEXT.awards[award.kind];
-    return { title, name: standings.game.players[award.row].name, feat: fill(feat, award) };
-  });
+  (charts?.awards ?? []).map(({ kind, row, amount }) => ({
+    title: t(`results.awards.${kind}.title`),
+    name: standings.game.players[row].name,
+    feat: t(`results.awards.${kind}.feat`, { amount, count: amount }),
+  }));
 
 /** @param {Api<"ReportReply">} report */
 export function awards(report) {
@@ -103,7 +104,7 @@ function paint(report, headline) {
     write(name, x, FLOOR_Y + 125, 42);
     write(feat, x, FLOOR_Y + 168, 26, "--soft");
   });
-  write(TEXT.brand, middle, PICTURE_PX - 40, 28, "--soft");
+  write(t("results.brand"), middle, PICTURE_PX - 40, 28, "--soft");
   return canvas.toDataURL();
 }
 
@@ -117,9 +118,9 @@ export function openPicture(report, headline) {
   const src = paint(report, headline);
   const onclick = () => saveAs(fileName(report.standings.result.name, "png"), src);
   openSheet(() => [
-    TEXT.picture,
+    t("results.picture"),
     h("img.picture", { src, alt: headline }),
-    h("p.note", TEXT.pictureHint),
-    primaryButton([TEXT.savePicture], { onclick }),
+    h("p.note", t("results.pictureHint")),
+    primaryButton([t("results.savePicture")], { onclick }),
   ]);
 }

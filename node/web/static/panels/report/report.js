@@ -4,7 +4,7 @@ import { game, redraw } from "../../lib/store.js";
 import { isBigScreen, isOwner } from "../../lib/viewer.js";
 import { request, saveAs } from "../../net/api.js";
 import { retryDelay } from "../../net/retry.js";
-import { TEXT } from "../../texts/results.js";
+import { hasText, t } from "../../texts/catalog.js";
 import { openSheet, toast } from "../../ui/dialog.js";
 import { h } from "../../ui/dom.js";
 import { icon } from "../../ui/icons.js";
@@ -53,7 +53,7 @@ export class Report {
         this.data = /** @type {Api<"ReportReply">} */ (reply);
         return redraw();
       }
-      this.error = results ? "" : reply.error || TEXT.unreachable;
+      this.error = results ? "" : reply.error || t("results.unreachable");
       redraw();
       await retryDelay();
     }
@@ -75,9 +75,10 @@ export const hasPodium = ({ standings }) =>
 export function drawSummary({ standings, charts }, me) {
   const { result, game: totals } = standings;
   const [ranking, phase] = [sections.rankingOf(totals, me), phaseOf(standings)];
+  const note = `results.status.${result.status}`;
   return [
     sections.summary(result.name, charts, ranking, phase, totals.on_hold, totals.ranked),
-    TEXT.status[result.status] && h("p.note", TEXT.status[result.status]),
+    hasText(note) && h("p.note", t(note)),
   ];
 }
 
@@ -114,7 +115,7 @@ function drawReport(report) {
 /** @param {string} id @param {"confirm" | "reject"} choice */
 async function decide(id, choice) {
   const reply = await request("POST", `results/${id}/${choice}`);
-  if (!reply.result) return toast(reply.error || TEXT.unreachable);
+  if (!reply.result) return toast(reply.error || t("results.unreachable"));
   reports.decisions++;
   openResult(reply.result.id);
 }
@@ -122,7 +123,7 @@ async function decide(id, choice) {
 /** @param {string} device @param {string} name */
 export async function setAlias(device, name) {
   const reply = await request("POST", "aliases", { device, name });
-  if (reply) return toast(reply.error || TEXT.unreachable);
+  if (reply) return toast(reply.error || t("results.unreachable"));
   reports.decisions++;
   redraw();
 }
@@ -135,7 +136,7 @@ function downloadButton({ data }) {
     const text = encodeURIComponent(`\ufeff${data.csv}`);
     saveAs(fileName(data.standings.result.name, "csv"), `data:text/csv;charset=utf-8,${text}`);
   };
-  return h("button.secondary download hbox", { onclick }, icon("download"), TEXT.download);
+  return h("button.secondary download hbox", { onclick }, icon("download"), t("results.download"));
 }
 
 /** @param {Report} report */
@@ -143,7 +144,11 @@ export function pictureButton({ data }) {
   if (!(data && hasPodium(data))) return null;
   const totals = data.standings.game;
   const headline = sections.headline(sections.rankingOf(totals, ""), "final", totals.ranked);
-  return h("button.secondary", { onclick: () => openPicture(data, headline) }, TEXT.picture);
+  return h(
+    "button.secondary",
+    { onclick: () => openPicture(data, headline) },
+    t("results.picture"),
+  );
 }
 
 /** @param {string} title @param {Report} report @param {() => unknown} [load] */
@@ -152,7 +157,7 @@ export function openReport(title, report, load) {
     load?.();
     const body = report.data
       ? drawReport(report.data)
-      : h("p", { role: "status" }, report.error || TEXT.loading);
+      : h("p", { role: "status" }, report.error || t("results.loading"));
     const files = h("div.pair", pictureButton(report), downloadButton(report));
     return [title, h("div.result", body, files)];
   }, "result-sheet");
@@ -165,13 +170,13 @@ export function openReport(title, report, load) {
  */
 export function openResult(id) {
   const report = new Report(id);
-  openReport(TEXT.result, report, () => report.load(reports.decisions));
+  openReport(t("results.result"), report, () => report.load(reports.decisions));
 }
 
 /** Show the standings of the current game in a sheet, which follows the rolls. */
 export function openStandings() {
   const report = new Report(game.chain);
-  openReport(TEXT.standings, report, () =>
+  openReport(t("results.standings"), report, () =>
     report.load(`${game.view.rolls} ${game.view.ended} ${reports.decisions}`, game.view.height),
   );
 }

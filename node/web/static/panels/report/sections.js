@@ -1,14 +1,14 @@
 /** @file The parts of a result: headline, ledger, charts and the group's standings. */
 
-import { chips, fill, formatList, ordinal } from "../../lib/format.js";
+import { chips, formatList, nodeText, ordinal } from "../../lib/format.js";
 import { isOwner } from "../../lib/viewer.js";
-import { TEXT } from "../../texts/results.js";
+import { t } from "../../texts/catalog.js";
 import { netChips, rowText, singleClick } from "../../ui/controls.js";
 import { h } from "../../ui/dom.js";
 import { icon } from "../../ui/icons.js";
 import { avatar } from "../../ui/player.js";
 import { bankrollChart, diceHistogram } from "./charts.js";
-import { counted, date, duration } from "./format.js";
+import { date, duration } from "./format.js";
 
 /** @typedef {"final" | "open"} Phase */
 /** @typedef {Omit<Ranked, "devices" | "rebuys" | "wins" | "games" | "row"> & Partial<Ranked>} Line */
@@ -34,13 +34,14 @@ export const rankingOf = ({ players }, myIdentity) =>
 /** @param {Line[]} ranking @param {Phase} phase @param {number} ranked How many have a place. */
 export function headline(ranking, phase, ranked) {
   const names = ranking.filter((player) => player.place === 1).map((player) => player.name);
-  const texts = TEXT.headline[phase];
-  if (!ranking.some((player) => player.net && player.place)) return texts.even;
-  if (ranked === 1) return fill(TEXT.alone, { name: names[0] });
+  if (!ranking.some((player) => player.net && player.place))
+    return t(`results.headline.${phase}.even`);
+  if (ranked === 1) return t("results.alone", { name: names[0] });
   const nextPlace = ranking[names.length]?.place || ranked + 1;
   const count = nextPlace - 1;
-  if (count > WINNERS_NAMED_MAX) return fill(texts.many, { count });
-  return fill(names.length > 1 ? texts.several : texts.one, { names: formatList(names) });
+  if (count > WINNERS_NAMED_MAX) return t(`results.headline.${phase}.crowd`, { count });
+  const winners = names.length > 1 ? "tied" : "single";
+  return t(`results.headline.${phase}.${winners}`, { names: formatList(names) });
 }
 
 /**
@@ -57,23 +58,29 @@ export function headline(ranking, phase, ranked) {
 export function summary(name, charts, lines, phase, onHold, count) {
   const ranking = lines.filter((player) => player.place);
   const me = ranking.find((player) => player.isMe);
-  const facts = [name, charts && counted(charts.rolls, "roll"), duration(charts?.duration_ms ?? 0)];
+  const facts = [
+    name,
+    charts && t("results.rollCount", { count: charts.rolls }),
+    duration(charts?.duration_ms ?? 0),
+  ];
   const place = me && ordinal(me.place);
   const isTied = ranking.filter((player) => player.net === me?.net).length > 1;
   /** @param {Line} line */
   const mayMove = (line) =>
     lines.some((other) => other !== line && Math.abs(other.net - line.net) <= onHold);
   const title =
-    onHold && ranking.slice(0, 1).every(mayMove) ? TEXT.undecided : headline(ranking, phase, count);
+    onHold && ranking.slice(0, 1).every(mayMove)
+      ? t("results.undecided")
+      : headline(ranking, phase, count);
   const hasWon = phase === "final" && me?.place === 1 && !isTied && count > 1;
-  const settledText = hasWon ? TEXT.youWin : TEXT[isTied ? "tied" : "place"][phase];
-  const placeText = me && onHold && mayMove(me) ? TEXT.atLeast : settledText;
+  const placeKey = isTied ? `results.tied.${phase}` : `results.place.${phase}`;
+  const settledText = hasWon ? t("results.youWin") : t(placeKey, { place, total: count });
+  const placeText = me && onHold && mayMove(me) ? t("results.atLeast") : settledText;
   return h(
     "div.summary",
     { role: "status" },
     h("div", h("p.rules", facts.filter(Boolean).join(" · ")), h("h1", title)),
-    me &&
-      h("p.mine", h("span", fill(placeText, { place, count })), me.net !== 0 && netChips(me.net)),
+    me && h("p.mine", h("span", placeText), me.net !== 0 && netChips(me.net)),
   );
 }
 
@@ -98,24 +105,24 @@ function playerTable(label, ranking, columns, onHold, omitted) {
   const players = ranking.map((player) => {
     const { name, color, isMe } = player;
     const mark = omitted ? h("small", player.place > 0 && `${player.place}.`) : avatar(name, color);
-    const title = h("div.hbox", mark, h("span", name, isMe && TEXT.youMark));
+    const title = h("div.hbox", mark, h("span", isMe ? t("results.youNamed", { name }) : name));
     const amounts = columns.map(([, field]) => chips(player[field] ?? 0));
     return row(title, [...amounts, netChips(player.net)], isMe);
   });
   if (omitted) {
     const amounts = columns.map(([, field]) => isChips(field) && chips(omitted[field]));
-    players.push(row(fill(TEXT.others, omitted), [...amounts, netChips(omitted.net)]));
+    players.push(row(t("format.others", omitted), [...amounts, netChips(omitted.net)]));
   }
-  const titles = [TEXT.player, ...columns.map(([title]) => title), TEXT.net];
+  const titles = [t("results.player"), ...columns.map(([title]) => title), t("results.net")];
   const headings = titles.map((title) => h("th", { scope: "col" }, title));
   const totals = columns.map(([, field]) => isChips(field) && chips(sum(field)));
-  const held = onHold > 0 && row(TEXT.onHold, [...columns.map(() => ""), chips(onHold)]);
+  const held = onHold > 0 && row(t("results.onHold"), [...columns.map(() => ""), chips(onHold)]);
   return h(
     "table",
     { "aria-label": label },
     h("thead", h("tr", headings)),
     h("tbody", players),
-    h("tfoot", row(TEXT.total, [...totals, netChips(sum("net"))]), held),
+    h("tfoot", row(t("results.total"), [...totals, netChips(sum("net"))]), held),
   );
 }
 
@@ -131,10 +138,13 @@ const heading = (title, hint) => h("div.heading wrapping", h("h2", title), h("sm
 export function ledger(ranking, phase, onHold, omitted) {
   /** @type {Column[]} */
   const columns = [
-    [TEXT.buyIns, "bought_in"],
-    [TEXT.stack[phase], "stack"],
+    [t("results.buyIns"), "bought_in"],
+    [t(`results.stack.${phase}`), "stack"],
   ];
-  return h("section.panel ledger", playerTable(TEXT.ledger, ranking, columns, onHold, omitted));
+  return h(
+    "section.panel ledger",
+    playerTable(t("results.ledger"), ranking, columns, onHold, omitted),
+  );
 }
 
 /**
@@ -150,12 +160,12 @@ export function leaders({ group, game, history }, myIdentity) {
     ({ row, place, isMe }) => place && (isMe || row < LEADERS_LISTED),
   );
   const items = shown.map(({ place, name, color, wins, net }) => {
-    const score = isSeason && h("b.net", counted(wins, "win"));
+    const score = isSeason && h("b.net", t("results.winCount", { count: wins }));
     return h("li", h("small", place), avatar(name, color), rowText(name), score, netChips(net));
   });
   const count = totals.ranked;
-  const hint = count > shown.length && fill(TEXT.excerpt, { shown: shown.length, count });
-  const title = heading(isSeason ? TEXT.mostWins : TEXT.thisGame, hint);
+  const hint = count > shown.length && t("results.excerpt", { shown: shown.length, count });
+  const title = heading(isSeason ? t("results.mostWins") : t("results.thisGame"), hint);
   return count > 0 && h("section.panel leaders", title, h("ol.list", items));
 }
 
@@ -168,23 +178,25 @@ export function leaders({ group, game, history }, myIdentity) {
  */
 export function chartPanels(charts, ranking, width) {
   if (!charts?.rolls) {
-    const note = charts && !charts.gaps.length ? TEXT.noRolls : TEXT.noCharts;
+    const note = charts && !charts.gaps.length ? t("results.noRolls") : t("results.noCharts");
     return h("section.panel", h("p.note", note));
   }
   /** @param {string} className @param {string} label */
   const key = (className, label) => [h("i", { class: `key ${className}` }), label];
-  const rebuyKey = charts.rebuys.length > 0 && key("rebuy", TEXT.rebuy);
+  const rebuyKey = charts.rebuys.length > 0 && key("rebuy", t("results.rebuy"));
   return [
     h(
       "section.panel",
-      heading(TEXT.bankrolls, [TEXT.bankrollsHint, rebuyKey]),
+      heading(t("results.bankrolls"), [t("results.bankrollsHint"), rebuyKey]),
       bankrollChart(charts, ranking, width),
-      charts.gaps.length > 0 &&
-        h("p.note", fill(TEXT.gaps, { rolls: counted(charts.rolls, "roll") })),
+      charts.gaps.length > 0 && h("p.note", t("results.gaps", { count: charts.rolls })),
     ),
     h(
       "section.panel",
-      heading(TEXT.dice, [key("bar", TEXT.rolled), key("expected", TEXT.expected)]),
+      heading(t("results.dice"), [
+        key("bar", t("results.rolled")),
+        key("expected", t("results.expected")),
+      ]),
       diceHistogram(charts.dice, width),
     ),
   ];
@@ -200,12 +212,16 @@ export function groupStandings({ group, history, result }, myIdentity) {
   if (group.games < 2 && !["waiting", "rejected"].includes(result.state)) return null;
   /** @type {Column[]} */
   const columns = [
-    [TEXT.wins, "wins"],
-    [TEXT.games, "games"],
+    [t("results.wins"), "wins"],
+    [t("results.games"), "games"],
   ];
   const ranking = rankingOf(history, myIdentity);
-  const table = playerTable(TEXT.group, ranking, columns, history.on_hold, history.omitted);
-  return h("section.panel all-games", heading(TEXT.group, counted(group.games, "game")), table);
+  const table = playerTable(t("results.group"), ranking, columns, history.on_hold, history.omitted);
+  return h(
+    "section.panel all-games",
+    heading(t("results.group"), t("results.gameCount", { count: group.games })),
+    table,
+  );
 }
 
 /**
@@ -221,18 +237,22 @@ export function gameList({ results, result: shown }, onOpen) {
   others.sort((a, b) => isWaiting(b) - isWaiting(a));
   /** @param {Api<"ResultView">} result */
   const item = (result) => {
-    const title = `${result.name} · ${result.time_ms ? date(result.time_ms) : TEXT.notBegun}`;
-    const action = isWaiting(result) ? TEXT.review : TEXT.view;
+    const title = `${result.name} · ${result.time_ms ? date(result.time_ms) : t("results.notBegun")}`;
+    const action = isWaiting(result) ? "results.review" : "results.view";
     // The id of a running game's result changes with each block, but that of its table does not.
     const onclick = () => onOpen(result.state === "played" ? result.chain : result.id);
     return h(
       "li",
-      rowText(title, result.trust),
-      h("button.secondary", { "aria-label": `${action} ${title}`, onclick }, action),
+      rowText(title, result.trust.map(nodeText).join(" ")),
+      h(
+        "button.secondary",
+        { "aria-label": t(`${action}.named`, { name: title }), onclick },
+        t(`${action}.label`),
+      ),
     );
   };
   const list = h("ul.list", others.slice(0, GAMES_LISTED_MAX).map(item));
-  return others.length > 0 && h("section.panel", heading(TEXT.gameList), list);
+  return others.length > 0 && h("section.panel", heading(t("results.gameList")), list);
 }
 
 /**
@@ -245,10 +265,14 @@ export function decision(result, onDecide) {
   if (result.state === "played") return null;
   /** @param {"confirm" | "reject"} choice */
   const button = (choice) =>
-    h("button.secondary", { onclick: () => onDecide(result.id, choice) }, TEXT[choice]);
+    h(
+      "button.secondary",
+      { onclick: () => onDecide(result.id, choice) },
+      t(`results.decide.${choice}`),
+    );
   return h(
     "section.panel decision hbox wrapping",
-    h("p", { role: "status" }, result.trust),
+    h("p", { role: "status" }, result.trust.map(nodeText).join(" ")),
     isOwner && ["waiting", "rejected"].includes(result.state) && button("confirm"),
     isOwner && result.state !== "rejected" && button("reject"),
   );
@@ -263,9 +287,13 @@ export function decision(result, onDecide) {
 export function newDevices(devices, onAlias) {
   const items = devices.map(({ device, name, row }) => {
     const onclick = singleClick(() => onAlias(device, name));
-    return h("li", rowText(row), h("button.secondary", { onclick }, fill(TEXT.merge, { name })));
+    return h("li", rowText(row), h("button.secondary", { onclick }, t("results.merge", { name })));
   });
-  const parts = [heading(TEXT.newDevices), h("p.note", TEXT.newDevicesNote), h("ul.list", items)];
+  const parts = [
+    heading(t("results.newDevices")),
+    h("p.note", t("results.newDevicesNote")),
+    h("ul.list", items),
+  ];
   return items.length > 0 && h("section.panel new-devices", parts);
 }
 
@@ -284,24 +312,24 @@ export function deviceList({ players }, onAlias) {
     const field = {
       // A browser ignores `selected` after the first choice, so a new id replaces the field.
       id: `device-${device}-${names.indexOf(person.name)}-${names.length}`,
-      "aria-label": fill(TEXT.countsAs, { id }),
+      "aria-label": t("results.countsAs", { id }),
       onchange: (event) => onAlias(device, event.target.value),
     };
     const options = [
       names.map((name) => h("option", { value: name, selected: name === person.name }, name)),
-      h("option", { value: "" }, TEXT.ownName),
+      h("option", { value: "" }, t("results.ownName")),
     ];
     return h(
       "li",
-      rowText(person.name, fill(TEXT.device, { id })),
+      rowText(person.name, t("results.device", { id })),
       h("div.input", h("select", field, options), icon("down")),
     );
   };
   const items = players.flatMap((person) => person.devices.map(item(person)));
   return h(
     "details.panel devices",
-    h("summary", h("h2", TEXT.devices), icon("down")),
-    h("p.note", TEXT.devicesNote),
+    h("summary", h("h2", t("results.devices")), icon("down")),
+    h("p.note", t("results.devicesNote")),
     h("ul.list", items),
   );
 }

@@ -1,9 +1,9 @@
 /** @file Sends the requests that leave the home screen, one at a time, and keeps their error. */
 
-import { sentence } from "../../lib/format.js";
+import { errorText } from "../../lib/format.js";
 import { redraw } from "../../lib/store.js";
 import { request } from "../../net/api.js";
-import { HOME } from "../../texts/home.js";
+import { t } from "../../texts/catalog.js";
 import { switchButton } from "../../ui/controls.js";
 import { h } from "../../ui/dom.js";
 import { state } from "./state.js";
@@ -27,7 +27,7 @@ export function showError(place = "", text = "") {
  */
 export function errorLine(place, fallback = "") {
   const text = state.error.text ? (state.error.place === place ? state.error.text : "") : fallback;
-  return h("p.error", { role: "alert" }, sentence(text));
+  return h("p.error", { role: "alert" }, text);
 }
 
 /**
@@ -47,7 +47,7 @@ export async function send(place, path, body) {
   state.isBusy = false;
   // A successful reply may be the app's state, whose `error` is empty like that of a network error.
   const hasFailed = "error" in reply && !("stage" in reply);
-  showError(place, hasFailed ? reply.error || HOME.offline : "");
+  showError(place, hasFailed ? reply.error || t("home.offline") : "");
   return hasFailed ? null : /** @type {Reply<Method, `app/${Path}`>} */ (reply);
 }
 
@@ -58,6 +58,6 @@ export async function send(place, path, body) {
  */
 export function bluetoothSwitch({ bluetooth: on, bluetooth_problem: problem }) {
   const onclick = () => send("bluetooth", "bluetooth", { on: !on });
-  const button = switchButton([HOME.bluetooth, HOME.bluetoothHint], on, onclick);
-  return h("div.bluetooth", button, errorLine("bluetooth", problem));
+  const button = switchButton([t("home.bluetooth"), t("home.bluetoothHint")], on, onclick);
+  return h("div.bluetooth", button, errorLine("bluetooth", errorText(problem)));
 }

@@ -1,13 +1,12 @@
 /** @file The home screen: new table, join, practice, and the player's groups. */
 
-import { fill, formatNames, signed } from "../../lib/format.js";
+import { errorText, formatNames, nodeText, signed } from "../../lib/format.js";
 import { redraw } from "../../lib/store.js";
 import { cleanName, ownNameProblem } from "../../lib/typed.js";
 import { programLinks } from "../../panels/program.js";
-import { counted } from "../../panels/report/format.js";
+import { shortDate } from "../../panels/report/format.js";
 import { openResult } from "../../panels/report/report.js";
-import { HOME } from "../../texts/home.js";
-import { PROGRAM } from "../../texts/panels.js";
+import { t } from "../../texts/catalog.js";
 import { checkedField, primaryButton, rowText } from "../../ui/controls.js";
 import { confirm } from "../../ui/dialog.js";
 import { $, h } from "../../ui/dom.js";
@@ -44,7 +43,7 @@ export function render({ app }) {
  */
 const withName = (nickname, action) => (event) => {
   event.preventDefault();
-  if (!cleanName(nickname)) showError("start", HOME.needsName);
+  if (!cleanName(nickname)) showError("start", t("home.needsName"));
   else if (!ownNameProblem(nickname)) return action(cleanName(nickname));
   $("nickname").focus();
 };
@@ -56,31 +55,33 @@ function welcome(app, nickname) {
     state.typedName = event.target.value;
     showError();
   };
-  const onclick = withName(nickname, (name) => send("start", "practice", { nickname: name }));
+  const onclick = withName(nickname, (name) =>
+    send("start", "practice", { nickname: name, name: t("home.practiceTable") }),
+  );
   const [group] = app.groups;
   const newTable = { id: "open-form", type: "button", onclick: withName(nickname, openForm) };
   const field = { id: "nickname", value: nickname, autocomplete: "nickname", oninput };
   return h(
     "section.cloth",
-    h("header", h("p.brand hbox", die(5), HOME.brand), programLinks()),
+    h("header", h("p.brand hbox", die(5), t("home.brand")), programLinks()),
     h(
       "form.middle",
       { onsubmit: withName(nickname, (name) => openForm(name, group)) },
       TOSSED_DICE,
-      h("h1", HOME.headline),
-      h("p.lead", HOME.lead),
-      checkedField(HOME.name, field, ownNameProblem(nickname)),
-      group && primaryButton([HOME.nextGame, group.name], { id: "next-game" }),
+      h("h1", t("home.headline")),
+      h("p.lead", t("home.lead")),
+      checkedField(t("home.name"), field, ownNameProblem(nickname)),
+      group && primaryButton([t("home.nextGame.label"), group.name], { id: "next-game" }),
       h(
         "div.pair",
         group
-          ? h("button.secondary", newTable, HOME.newTable)
-          : primaryButton([HOME.newTable], { id: "open-form" }),
-        h("button.secondary", { type: "button", onclick }, HOME.practice),
+          ? h("button.secondary", newTable, t("home.newTable"))
+          : primaryButton([t("home.newTable")], { id: "open-form" }),
+        h("button.secondary", { type: "button", onclick }, t("home.practice")),
       ),
-      errorLine("start", app.error),
-      app.error && h("p.note path", fill(PROGRAM.log, app)),
-      h("p.note", { role: "status" }, app.progress),
+      errorLine("start", errorText(app.error)),
+      app.error && h("p.note path", t("program.log", app)),
+      h("p.note", { role: "status" }, nodeText(app.progress)),
     ),
   );
 }
@@ -90,11 +91,11 @@ function joinForm(nickname) {
   const onsubmit = withName(nickname, (name) =>
     state.link.trim()
       ? send("join", "join", { nickname: name, link: state.link.trim() })
-      : showError("join", HOME.needsLink),
+      : showError("join", t("home.needsLink")),
   );
   const field = {
-    "aria-label": HOME.link,
-    placeholder: HOME.linkHint,
+    "aria-label": t("home.link"),
+    placeholder: t("home.linkHint"),
     autocomplete: "off",
     spellcheck: "false",
     value: state.link,
@@ -102,8 +103,8 @@ function joinForm(nickname) {
     oninput: (event) => void (state.link = event.target.value),
   };
   return [
-    h("h2", HOME.joinTitle),
-    h("form.paste", { onsubmit }, h("input", field), h("button.compact", HOME.join)),
+    h("h2", t("home.joinTitle")),
+    h("form.paste", { onsubmit }, h("input", field), h("button.compact", t("home.join.label"))),
     errorLine("join"),
   ];
 }
@@ -119,35 +120,41 @@ function joinForm(nickname) {
 const row = (id, name, details, ...controls) =>
   h("li", { id }, rowText(name, details.filter(Boolean).join(" · ")), controls);
 
-/** @param {string} text @param {string} label @param {string} name @param {OnClick} onclick */
-const rowButton = (text, label, name, onclick) =>
-  h("button.compact", { "aria-label": fill(label, { name }), onclick }, text);
+/** @param {string} prefix @param {string} name @param {OnClick} onclick */
+const rowButton = (prefix, name, onclick) =>
+  h(
+    "button.compact",
+    { "aria-label": t(`${prefix}.named`, { name }), onclick },
+    t(`${prefix}.label`),
+  );
 
 /** @param {App} app @param {string} nickname */
 function nearbyTables(app, nickname) {
   const rows = app.nearby.map(({ id, table, host, address, started, version_text: notice }) => {
-    if (notice) return row(`nearby-${id}`, table, [notice]);
+    if (notice) return row(`nearby-${id}`, table, [nodeText(notice)]);
     const join = withName(nickname, (name) => send("join", "join", { nickname: name, nearby: id }));
     const details = [
-      host && fill(started ? HOME.through : HOME.hostedBy, { name: host }),
-      started ? HOME.started : HOME.inLobby,
-      address || HOME.bluetooth,
+      host && t(started ? "home.through" : "home.hostedBy", { name: host }),
+      started ? t("home.started") : t("home.inLobby"),
+      address || t("home.bluetooth"),
     ];
-    return row(`nearby-${id}`, table, details, rowButton(HOME.join, HOME.joinNamed, table, join));
+    return row(`nearby-${id}`, table, details, rowButton("home.join", table, join));
   });
   return [
-    h("h3.hbox", h("i.dot"), HOME.nearby),
-    rows.length ? h("ul.list", rows) : h("p.note", HOME.noneNearby),
+    h("h3.hbox", h("i.dot"), t("home.nearby")),
+    rows.length ? h("ul.list", rows) : h("p.note", t("home.noneNearby")),
     bluetoothSwitch(app),
-    h("p.note", app.bluetooth_notice),
+    h("p.note", nodeText(app.bluetooth_notice)),
   ];
 }
 
 /** @param {App} app @param {string} nickname */
 function groupList({ groups }, nickname) {
   return [
-    h("h2.later", HOME.groups),
-    groups.length ? groups.map((group) => groupCard(group, nickname)) : h("p.note", HOME.noGames),
+    h("h2.later", t("home.groups")),
+    groups.length
+      ? groups.map((group) => groupCard(group, nickname))
+      : h("p.note", t("home.noGames")),
     errorLine("games"),
   ];
 }
@@ -173,23 +180,23 @@ function groupCard(group, nickname) {
     h(
       "li.hbox",
       avatar(name, color),
-      index === group.me ? HOME.you : name,
-      h("b.net", counted(wins, "win")),
+      index === group.me ? t("home.you") : name,
+      h("b.net", t("results.winCount", { count: wins })),
     );
   const nextGame = withName(nickname, (host) => openForm(host, group));
   return h(
     "div.group",
     { id: `group-${id}`, role: "group", "aria-label": name },
-    h("header", h("h3.hbox", name), rowButton(HOME.nextGame, HOME.nextGameNamed, name, nextGame)),
-    h("ul.people wrapping", { "aria-label": HOME.standings }, people.map(person)),
+    h("header", h("h3.hbox", name), rowButton("home.nextGame", name, nextGame)),
+    h("ul.people wrapping", { "aria-label": t("home.standings") }, people.map(person)),
     group.results_waiting > 0 &&
-      h("p.note", fill(HOME.resultsWaiting, { n: group.results_waiting })),
+      h("p.note", t("home.resultsWaiting", { n: group.results_waiting })),
     h("ul.list", rows),
     h(
       "footer",
-      h("button.all", { onclick: toggle }, isExpanded ? HOME.done : HOME.allGames),
+      h("button.all", { onclick: toggle }, isExpanded ? t("home.done") : t("home.allGames")),
       isExpanded &&
-        h("button.all", { onclick: () => remove("group", group, games) }, HOME.deleteGroup),
+        h("button.all", { onclick: () => remove("group", group, games) }, t("home.deleteGroup")),
     ),
   );
 }
@@ -202,22 +209,20 @@ function groupCard(group, nickname) {
  */
 function gameRow(game, canDelete) {
   const { id, name, date_ms: dateMs, players, winners } = game;
-  const date = new Date(dateMs).toLocaleDateString("en", { month: "short", day: "numeric" });
-  const time = new Date(dateMs).toLocaleTimeString("en", { timeStyle: "short" });
   const resume = () => send("games", "resume", { id });
   return row(
     `game-${id}`,
-    winners.length ? fill(HOME.won, { names: formatNames(winners) }) : name,
+    winners.length ? t("home.won", { names: formatNames(winners), count: winners.length }) : name,
     [
-      dateMs && `${date}, ${time}`,
-      players === 1 ? HOME.onePlayer : fill(HOME.players, { players }),
-      game.net && fill(HOME.yourResult, { net: signed(game.net) }),
-      game.has_older_rules && HOME.olderRules,
+      dateMs && shortDate(dateMs),
+      t("home.players", { count: players }),
+      game.net && t("home.yourResult", { net: signed(game.net) }),
+      game.has_older_rules && t("home.olderRules"),
     ],
-    game.has_result && rowButton(HOME.results, HOME.resultsNamed, name, () => openResult(id)),
+    game.has_result && rowButton("home.results", name, () => openResult(id)),
     canDelete
-      ? rowButton(HOME.delete, HOME.deleteNamed, name, () => remove("game", game, [game]))
-      : game.can_resume && rowButton(HOME.resume, HOME.resumeNamed, name, resume),
+      ? rowButton("home.delete", name, () => remove("game", game, [game]))
+      : game.can_resume && rowButton("home.resume", name, resume),
   );
 }
 
@@ -229,9 +234,10 @@ function gameRow(game, canDelete) {
  * @param {Api<"EarlierGame">[]} games
  */
 async function remove(kind, { id, name }, games) {
-  const [title, effect] = HOME.deleting[kind];
+  const title = t(`home.deleting.${kind}.title`, { name });
+  const effect = t(`home.deleting.${kind}.text`);
   const isUnsettled = games.some((game) => game.has_unsettled_roll);
-  const text = isUnsettled ? `${HOME.unsettled} ${effect}` : effect;
-  if (await confirm({ title: fill(title, { name }), text, action: HOME.delete }))
+  const text = isUnsettled ? `${t("home.unsettled")} ${effect}` : effect;
+  if (await confirm({ title, text, action: t("home.delete.label") }))
     send("games", `${kind}s/${id}/delete?force=${Number(isUnsettled)}`, {});
 }

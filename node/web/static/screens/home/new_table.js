@@ -1,24 +1,24 @@
 /** @file The New table form. Its presets, paces and rules come from `GET /api/v1/app/rules`. */
 
-import { chips, fill } from "../../lib/format.js";
+import { chips, errorText, nodeText } from "../../lib/format.js";
 import { redraw } from "../../lib/store.js";
 import { nameProblem, parseAmount } from "../../lib/typed.js";
 import { request } from "../../net/api.js";
-import { NEW_TABLE as TEXTS } from "../../texts/home.js";
-import { checkedField, primaryButton, refusal } from "../../ui/controls.js";
+import { ENGLISH, inEnglish, splitByLanguage, t } from "../../texts/catalog.js";
+import { captioned, checkedField, primaryButton, refusal } from "../../ui/controls.js";
 import { $, h } from "../../ui/dom.js";
 import { icon } from "../../ui/icons.js";
 import { bluetoothSwitch, errorLine, send, showError } from "./actions.js";
 import { state } from "./state.js";
 
-/** @typedef {keyof typeof TEXTS.amounts} Amount */
+/** @typedef {typeof AMOUNTS[number]} Amount */
 /** @typedef {Omit<Api<"TableRequest">, Amount> & Record<Amount, string> } Values */
 /**
  * @template T
  * @typedef {[id: T, title: string, detail?: string]} Option
  */
 
-const AMOUNTS = /** @type {[Amount, string][]} */ (Object.entries(TEXTS.amounts));
+const AMOUNTS = /** @type {const} */ (["buy_in", "min_bet", "max_bet"]);
 /** The rules that keep their values when the host chooses another format. */
 const KEPT_RULES = ["join_rule", "rebuys_max", "minutes"];
 
@@ -36,15 +36,17 @@ export async function openForm(nickname, group) {
   newTable.form = reply;
   newTable.problem = "";
   const host = [...nickname];
-  while (nameProblem(TEXTS.name, host.join("") + reply.name_suffix)) host.pop();
-  const name = group?.name ?? host.join("") + reply.name_suffix;
+  const defaultName = () =>
+    splitByLanguage(t("newTable.defaultName", { name: host.join("") })).join("");
+  while (host.length && nameProblem("table", defaultName())) host.pop();
+  const name = group?.name ?? defaultName();
   newTable.values = /** @type {never} */ ({
     ...reply.defaults,
     nickname,
     name,
     group: group?.id ?? "",
   });
-  for (const [key] of AMOUNTS) newTable.values[key] = chips(reply.defaults[key]);
+  for (const key of AMOUNTS) newTable.values[key] = chips(reply.defaults[key]);
   showError();
   $("new-table-title").focus();
 }
@@ -74,7 +76,7 @@ function requestBody() {
   const isSet = ([name, text]) => text || !gameRules().find((rule) => rule.name === name)?.is_limit;
   /** @type {Omit<Values, Amount> & Partial<Record<Amount, string | number>>} */
   const body = { ...values, rules: Object.fromEntries(entered.filter(isSet)) };
-  for (const [key] of AMOUNTS)
+  for (const key of AMOUNTS)
     body[key] = isAsked(key) ? (parseAmount(values[key]) ?? undefined) : undefined;
   return body;
 }
@@ -89,11 +91,18 @@ async function check() {
   return true;
 }
 
-/** Return the node's problem if it is about the field with this label. @param {string} label */
-function errorFor(label) {
+/** Return the node's problem if it is about this amount. @param {string} key */
+function amountError(key) {
   const { problem } = newTable;
+  return typeof problem === "object" && problem.code === `invalid_${key}` ? errorText(problem) : "";
+}
+
+/** Return the node's problem if it is about the rule with this label. @param {string} label */
+function ruleError(label) {
+  const { problem } = newTable;
+  if (typeof problem !== "string") return "";
   const [subject] = problem.replace(/^the /, "").split(/:| = | is | has /);
-  return subject.toLowerCase() === label.toLowerCase() ? problem : "";
+  return subject.toLowerCase() === label.toLowerCase() ? errorText(problem) : "";
 }
 
 /** @param {Event} event */
@@ -118,7 +127,7 @@ const isMatch = () => "hands" in chosenPreset().rules;
 /** A match has stakes in place of limits. @param {Amount} key */
 const isAsked = (key) => key === "buy_in" || !isMatch();
 /** @param {Api<"Pace">} pace */
-const timeOf = (pace) => ({ seconds: pace.betting_min_ms / 1000 });
+const timeOf = (pace) => ({ count: pace.betting_min_ms / 1000 });
 
 /**
  * Return a rule's value as text, or undefined if the chosen game has no such rule.
@@ -148,39 +157,57 @@ export function renderForm(app) {
   const { values, form } = newTable;
   const { isBusy } = state;
   if (!values) return null;
-  const back = h("button.back hbox", { onclick: closeForm }, icon("back"), TEXTS.back);
+  const back = h("button.back hbox", { onclick: closeForm }, icon("back"), t("newTable.back"));
   /** @type {Option<string>[]} */
-  const presets = form.presets.map(({ id, label, summary }) => [id, label, summary]);
-  const title = values.group ? TEXTS.nextTitle : TEXTS.title;
+  const presets = form.presets.map(({ id }) => [
+    id,
+    t(`newTable.presets.${id}.label`),
+    t(`newTable.presets.${id}.summary`),
+  ]);
+  /** @type {Option<boolean>[]} */
+  const reaches = [
+    [false, ...captioned("newTable.reaches.local")],
+    [true, ...captioned("newTable.reaches.internet")],
+  ];
+  const title = values.group ? t("newTable.nextTitle") : t("newTable.title");
   return h(
     "main.split",
     { id: "new-table" },
-    h("section.cloth", h("header", back), h("div.middle", sign(), h("p.lead", TEXTS.signNote))),
+    h(
+      "section.cloth",
+      h("header", back),
+      h("div.middle", sign(), h("p.lead", t("newTable.signNote"))),
+    ),
     h(
       "form.wood",
       { onsubmit: create },
       h(
         "div.scroll",
         h("h1", { id: "new-table-title", tabindex: "-1" }, title),
-        textField("name", TEXTS.name, nameProblem(TEXTS.name, values.name)),
-        radioGroup("preset", TEXTS.format, presets, choosePreset),
+        textField("name", t("newTable.name"), nameProblem("table", values.name)),
+        radioGroup("preset", t("newTable.format"), presets, choosePreset),
         h(
           "div.reach",
-          radioGroup("internet", TEXTS.reach, TEXTS.reaches, (internet) => update({ internet })),
-          values.internet && h("p.note", icon("info"), form.internet_notice),
+          radioGroup("internet", t("newTable.reach"), reaches, (internet) => update({ internet })),
+          values.internet && h("p.note", icon("info"), nodeText(form.internet_notice)),
         ),
         h(
           "details",
           { id: "more-settings" },
-          h("summary", h("b", TEXTS.more), h("small", TEXTS.moreHint), icon("down")),
+          h(
+            "summary",
+            h("b", t("newTable.more")),
+            h("small", t("newTable.moreHint")),
+            icon("down"),
+          ),
           moreFields(app),
         ),
       ),
       h(
         "footer",
         errorLine("create"),
-        app.progress && h("p.note", { role: "status" }, icon("info"), app.progress),
-        primaryButton([isBusy ? TEXTS.creating : TEXTS.create]),
+        app.progress && h("p.note", { role: "status" }, icon("info"), nodeText(app.progress)),
+        primaryButton([isBusy ? t("newTable.creating") : t("newTable.create")]),
       ),
     ),
   );
@@ -190,9 +217,19 @@ export function renderForm(app) {
 function moreFields(app) {
   const { form, values } = newTable;
   /** @type {Option<string>[]} */
-  const paces = form.paces.map((pace) => [pace.id, pace.label, fill(TEXTS.paceTime, timeOf(pace))]);
-  const amounts = AMOUNTS.map(([key, label]) => {
-    const unreadable = parseAmount(values[key]) === null ? fill(TEXTS.notANumber, { label }) : "";
+  const paces = form.paces.map((pace) => [
+    pace.id,
+    t(`newTable.paces.${pace.id}`),
+    t("newTable.paceTime", timeOf(pace)),
+  ]);
+  /** @type {Option<boolean>[]} */
+  const stackChoices = [
+    [false, ...captioned("newTable.stackChoices.fresh")],
+    [true, ...captioned("newTable.stackChoices.kept")],
+  ];
+  const amounts = AMOUNTS.map((key) => {
+    const label = t(`newTable.amounts.${key}`);
+    const unreadable = parseAmount(values[key]) === null ? t("newTable.notANumber", { label }) : "";
     return isAsked(key) && textField(key, label, unreadable, "numeric");
   });
   const joining = gameRules().filter(({ name }) => name === "join_rule");
@@ -203,10 +240,10 @@ function moreFields(app) {
     h("div", h("ul.list", joining.map(ruleField)), bluetoothSwitch(app)),
     h("div.amounts", amounts),
     values.group &&
-      radioGroup("keep_stacks", TEXTS.stacks, TEXTS.stackChoices, (keeps) =>
+      radioGroup("keep_stacks", t("newTable.stacks"), stackChoices, (keeps) =>
         update({ keep_stacks: keeps }),
       ),
-    radioGroup("pace", TEXTS.pace, paces, (pace) => update({ pace })),
+    radioGroup("pace", t("newTable.pace"), paces, (pace) => update({ pace })),
     h("ul.list", others.map(ruleField)),
   );
 }
@@ -221,12 +258,12 @@ function sign() {
   };
   const figures = isMatch()
     ? [
-        [TEXTS.hands, ruleValue("hands")],
-        [TEXTS.chips, amount("buy_in")],
+        [t("newTable.hands"), ruleValue("hands")],
+        [t("newTable.chips"), amount("buy_in")],
       ]
     : [
-        [TEXTS.minimum, amount("min_bet")],
-        [TEXTS.maximum, amount("max_bet")],
+        [t("newTable.minimum"), amount("min_bet")],
+        [t("newTable.maximum"), amount("max_bet")],
       ];
   const game = ruleValue("crapless") === "1" ? "crapless" : chosenPreset().game;
   const [odds, minutes] = [ruleValue("odds"), parseAmount(ruleValue("minutes") ?? "") ?? 0];
@@ -234,15 +271,15 @@ function sign() {
   return h(
     "div.sign",
     h("p.name", values.name),
-    h("p.game", TEXTS.games[game]),
+    h("p.game", t(`newTable.games.${game}`)),
     h(
       "dl",
       { class: figures[1][1].length > 5 && "long" },
       figures.map(([label, value]) => h("div", h("dt", label), h("dd", value))),
     ),
-    odds && h("p.game", isMatch() ? TEXTS.risingStakes : fill(TEXTS.odds, { odds })),
-    h("p", fill(TEXTS.terms, { buyIn: amount("buy_in"), ...timeOf(pace) })),
-    minutes > 0 && h("p", fill(TEXTS.minutes, { n: minutes })),
+    odds && h("p.game", isMatch() ? t("newTable.risingStakes") : t("newTable.odds", { odds })),
+    h("p", t("newTable.terms", { buyIn: amount("buy_in"), ...timeOf(pace) })),
+    minutes > 0 && h("p", t("newTable.minutes", { count: minutes })),
   );
 }
 
@@ -251,7 +288,7 @@ function textField(key, label, ownProblem, inputmode = "text") {
   /** @param {FieldEvent} event */
   const oninput = (event) => update({ [key]: event.target.value });
   const field = { id: `table-${key}`, value: newTable.values[key], autocomplete: "off", oninput };
-  return h("div", checkedField(label, { ...field, inputmode }, ownProblem || errorFor(label)));
+  return h("div", checkedField(label, { ...field, inputmode }, ownProblem || amountError(key)));
 }
 
 /**
@@ -283,19 +320,22 @@ function ruleField({ name, label, meaning, choices, is_limit: isLimit }) {
   /** @param {FieldEvent} event */
   const oninput = (event) =>
     update({ rules: { ...newTable.values.rules, [name]: event.target.value } });
-  const [notes, isRefused] = [`${id}-meaning ${id}-problem`, Boolean(errorFor(label))];
+  const [notes, isRefused] = [`${id}-meaning ${id}-problem`, Boolean(ruleError(label))];
   const field = { id, "aria-describedby": notes, "aria-invalid": String(isRefused), oninput };
   const options = Object.entries(choices).map(([key, text]) =>
-    h("option", { value: key, selected: key === value }, text),
+    h("option", { value: key, selected: key === value, lang: ENGLISH }, text),
   );
-  const placeholder = isLimit && TEXTS.followsLimits;
+  const placeholder = isLimit && t("newTable.followsLimits");
   const control = options.length
     ? [h("select", field, options), icon("down")]
     : h("input", { ...field, value, placeholder, autocomplete: "off" });
-  const texts = [h("label", { for: id }, label), h("small", { id: `${id}-meaning` }, meaning)];
+  const texts = [
+    h("label", { for: id }, inEnglish(label)),
+    h("small", { id: `${id}-meaning` }, inEnglish(meaning)),
+  ];
   return h(
     "li",
     h("p.who", texts),
-    h("div.value", h("div.input", control), refusal(id, errorFor(label))),
+    h("div.value", h("div.input", control), refusal(id, ruleError(label))),
   );
 }

@@ -17,7 +17,7 @@ export const state = {
     form: /** @type {never} */ (undefined),
     /** @type {Values} The form's values, with amounts as typed. Undefined while it is closed. */
     values: /** @type {never} */ (undefined),
-    /** The first problem that the node has found in the values, or "". */
+    /** @type {Api<"TableCheck">["problem"]} The first problem that the node has found, or "". */
     problem: "",
   },
 };

@@ -6,13 +6,21 @@
  */
 
 import { outageOf } from "../../game/model.js";
-import { fill } from "../../lib/format.js";
+import { memberName, nodeText, refusalOf } from "../../lib/format.js";
 import { app, game, redraw } from "../../lib/store.js";
 import * as guest from "../../net/guest.js";
-import { TEXT } from "../../texts/lobby.js";
-import { primaryButton } from "../../ui/controls.js";
+import { inEnglish, t } from "../../texts/catalog.js";
+import { captioned, primaryButton } from "../../ui/controls.js";
 import { h } from "../../ui/dom.js";
-import { arrivals, greeting, guestScreen, nameForm, playerCount, welcome } from "./parts.js";
+import {
+  arrivals,
+  greeting,
+  guestScreen,
+  nameForm,
+  playerCount,
+  termsLine,
+  welcome,
+} from "./parts.js";
 import { state } from "./state.js";
 
 /** @import { StatusKey } from "./parts.js" */
@@ -40,7 +48,7 @@ function nameToAsk() {
 function forgetReply() {
   joining.status = "";
   joining.held = "";
-  joining.problem = "";
+  joining.problem = null;
   joining.namesake = undefined;
 }
 
@@ -58,12 +66,15 @@ export function continueJoining() {
 }
 
 /** @param {Api<"JoinReply">} reply */
-function onReply({ status, held = "", taken, refused = "" }) {
+function onReply({ status, held = "", taken, refused, text }) {
   if (!nameToAsk()) return; // The lobby has closed, and the table's state is on its way.
   joining.status = status;
   joining.held = held;
   joining.namesake = taken;
-  joining.problem = taken?.may_restore ? fill(TEXT.isThisYou, taken) : refused;
+  const problem = () =>
+    taken?.may_restore ? t("lobby.isThisYou", taken) : refusalOf({ refused, text });
+  joining.problem = problem() ? problem : null;
+  joining.problemCode = text?.code ?? "";
   if (status === "seated") guest.remember("restoring", "");
   if (joining.problem) guest.remember("asking", "");
   continueJoining();
@@ -82,7 +93,8 @@ function ask(name, restores = false) {
 /** @param {string} name */
 function onName(name) {
   if (name) return ask(name);
-  joining.problem = TEXT.nameMissing;
+  joining.problem = () => t("lobby.nameMissing");
+  joining.problemCode = "";
   joining.namesake = undefined;
   redraw();
 }
@@ -96,18 +108,19 @@ function leave() {
 const button = (className, label, onclick) =>
   h("button", { class: className, type: "button", onclick }, label);
 
-const LEAVE_BUTTON = button("compact plain", TEXT.leave, leave);
+const leaveButton = () => button("compact plain", t("lobby.leave"), leave);
 
 /** Return the form for a name, with the ways out if that name is taken. @param {string} terms */
 function form(terms) {
-  const { namesake, problem } = joining;
-  const taken = namesake;
+  const problem = joining.problem?.() ?? "";
+  const taken = joining.namesake;
   const remedy =
-    taken?.may_restore && button("secondary", TEXT.askRestore, () => ask(taken.name, true));
+    taken?.may_restore && button("secondary", t("lobby.askRestore"), () => ask(taken.name, true));
   return nameForm({ onName, problem, freeName: taken?.free_name, remedy, terms });
 }
 
-const isDeclined = () => joining.problem.includes(" declined your request");
+const isDeclined = () =>
+  Boolean(joining.problem) && joining.problemCode.startsWith("join_declined");
 
 /**
  * Return the screen of a guest in a lobby. `lobby` is null if this computer does not host it.
@@ -121,7 +134,7 @@ function renderLobby({ lobby, isOffline = false }) {
     lobby.is_table && joining.namesake?.name === lobby.host && !joining.namesake.may_restore;
   if (isFreed) {
     // The host's computer has become the table.
-    joining.problem = "";
+    joining.problem = null;
     joining.namesake = undefined;
   }
   continueJoining();
@@ -132,33 +145,37 @@ function renderLobby({ lobby, isOffline = false }) {
   const players = isOffline || isCrowd ? [] : listed.slice(tables);
   /** @param {StatusKey} key @param {Child} [below] */
   const screen = (key, below) =>
-    guestScreen(lobby.table, greeting(key, { ...lobby, held: joining.held }, players), below);
+    guestScreen(
+      lobby.table,
+      greeting(key, { ...lobby, held: nodeText(joining.held) }, players),
+      below,
+    );
   const you = nameToAsk();
   if (isOffline) return screen("lost");
   if (isDeclined()) return screen("declined");
-  if (!you) return screen("form", form(lobby.terms));
-  if (joining.held) return screen("held", h("footer.wood", LEAVE_BUTTON));
+  if (!you) return screen("form", form(termsLine(lobby)));
+  if (joining.held) return screen("held", h("footer.wood", leaveButton()));
   const isListed = isCrowd || lobby.players.some(({ name }) => name === you);
   if (joining.status !== "seated" || !isListed) {
     const key = joining.status === "waiting" ? "waiting" : "sending";
-    return screen(key, h("footer.wood", LEAVE_BUTTON));
+    return screen(key, h("footer.wood", leaveButton()));
   }
   guest.remember("asking", you); // The guest sees the rules here, so Start needs no further tap.
-  const awaiting = h("p.awaiting", fill(TEXT.waitingForStart, lobby));
+  const awaiting = h("p.awaiting", t("lobby.waitingForStart", lobby));
   const others = isCrowd ? h("h2", playerCount(lobby.count - tables)) : arrivals({ ...lobby, you });
-  const footer = h("footer.wood", others, h("small", lobby.terms), awaiting, LEAVE_BUTTON);
+  const footer = h("footer.wood", others, h("small", termsLine(lobby)), awaiting, leaveButton());
   return guestScreen(lobby.table, welcome({ ...lobby, you }), footer);
 }
 
 /**
- * Return the key in `TEXT.status` that describes the situation of a guest at a table.
+ * Return the key below `lobby.status` that describes the situation of a guest at a table.
  *
  * @returns {StatusKey}
  */
 function statusKey() {
   const [pending] = game.view.join_requests;
   if (game.isInOtherTab) return "otherTab";
-  if (game.connectionError) return /** @type {StatusKey} */ (outageOf(game));
+  if (game.connectionError) return outageOf(game);
   if (game.view.ended) return guest.recall("asking") || returningName() ? "ended" : "form";
   if (isDeclined()) return "declined";
   if (nameToAsk()) {
@@ -180,11 +197,14 @@ export function renderJoining() {
   if (!game.isJoining) return null;
   const [key, changed] = [statusKey(), guest.changedTerms(game)];
   const values = {
-    ...game.view.join_requests[0],
-    held: joining.held,
-    host: game.host,
+    approvals: game.view.join_requests[0]?.approvals,
+    count: game.view.join_requests[0]?.needed,
+    held: nodeText(joining.held),
+    host: memberName(game.host),
     name: returningName(),
-    terms: [...changed.slice(0, TERMS_SHOWN), ...(changed[TERMS_SHOWN] ? ["…"] : [])].join(", "),
+    terms: inEnglish(
+      [...changed.slice(0, TERMS_SHOWN), ...(changed[TERMS_SHOWN] ? ["…"] : [])].join(", "),
+    ),
   };
   /** @type {[string, number][]} */
   const players = game.members
@@ -201,13 +221,13 @@ function showForm() {
 
 /** @param {StatusKey} key @param {{name: string}} values */
 function controls(key, values) {
-  if (key === "form") return form(game.view.dice_text);
+  if (key === "form") return form(nodeText(game.view.dice_text));
   if (key === "newRules") {
-    const labels = TEXT.follow.map((text) => fill(text, values));
+    const labels = captioned("lobby.follow", values);
     return h("footer.wood", primaryButton(labels, { onclick: () => ask(values.name) }));
   }
-  if (["waiting", "held", "restoring"].includes(key)) return h("footer.wood", LEAVE_BUTTON);
+  if (["waiting", "held", "restoring"].includes(key)) return h("footer.wood", leaveButton());
   if (key !== "full" && key !== "locked") return null;
-  const restore = button("compact plain", TEXT.restore, showForm);
-  return h("footer.wood", h("p.problem", { role: "alert" }, joining.problem), restore);
+  const restore = button("compact plain", t("lobby.restore"), showForm);
+  return h("footer.wood", h("p.problem", { role: "alert" }, joining.problem?.()), restore);
 }

@@ -1,19 +1,18 @@
 /** @file The lobby on a computer, and the choice of screen for a guest who has no seat yet. */
 
 import { TAP_GUARD_MS } from "../../game/next_step.js";
-import { fill } from "../../lib/format.js";
+import { nodeText } from "../../lib/format.js";
 import { app } from "../../lib/store.js";
 import { isOwner } from "../../lib/viewer.js";
 import { post } from "../../panels/actions.js";
 import { agreementControls } from "../../panels/agreement.js";
-import { howToPlay } from "../../panels/help.js";
 import { linkReach } from "../../panels/invite.js";
 import { noticeRow } from "../../panels/notices.js";
 import { removedList } from "../../panels/players.js";
 import { programLinks } from "../../panels/program.js";
 import { addressToType, lobbyCode, networkSwitch } from "../../panels/qr_code.js";
 import { addressList, seatQuestions } from "../../panels/seats.js";
-import { DOCTOR, TEXT } from "../../texts/lobby.js";
+import { t } from "../../texts/catalog.js";
 import { rowText, singleClick, switchButton } from "../../ui/controls.js";
 import { cue } from "../../ui/cues.js";
 import { confirm, copyText } from "../../ui/dialog.js";
@@ -22,7 +21,7 @@ import { icon, TOSSED_DICE } from "../../ui/icons.js";
 import { avatar } from "../../ui/player.js";
 import { openDoctor } from "./doctor.js";
 import { renderJoining } from "./joining.js";
-import { arrivals, guestScreen, statusText, welcome } from "./parts.js";
+import { arrivals, guestScreen, lobbyHelp, statusText, termsLine, welcome } from "./parts.js";
 import { state } from "./state.js";
 
 /**
@@ -42,8 +41,11 @@ export function render({ app }) {
  * @param {App} app
  */
 function renderProgress({ progress, internet_notice: notice }) {
-  const texts = [h("h1", progress || TEXT.joining), notice && h("p.lead", notice)];
-  const cancel = h("button.secondary", { onclick: () => post("app/home") }, TEXT.cancel);
+  const texts = [
+    h("h1", nodeText(progress) || t("lobby.joining")),
+    notice && h("p.lead", nodeText(notice)),
+  ];
+  const cancel = h("button.secondary", { onclick: () => post("app/home") }, t("lobby.cancel"));
   const middle = [TOSSED_DICE, h("div", { role: "status" }, texts)];
   return guestScreen("", middle, h("footer.wood", phonesOption(), cancel));
 }
@@ -52,7 +54,7 @@ function renderProgress({ progress, internet_notice: notice }) {
 function phonesOption() {
   const checked = app.backs_up_phones;
   const onchange = () => post("app/phones", { allows: !checked });
-  const text = h("span", TEXT.servePhones, h("small", TEXT.servePhonesHint));
+  const text = h("span", t("lobby.servePhones"), h("small", t("lobby.servePhonesHint")));
   const box = h("input", { type: "checkbox", checked, onchange });
   return checked !== null && h("label.option hbox", box, text);
 }
@@ -64,8 +66,12 @@ function renderLobby(lobby, { progress, bluetooth_notice: bluetoothNotice }) {
   const status = mustConfirm ? "changed" : hasAgreed ? "joined" : "invited";
   const leave = async () => {
     const affectsOthers = lobby.is_host && lobby.players.length > 1;
-    if (!affectsOthers || (await confirm({ ...TEXT.confirmClose, action: TEXT.close })))
-      await post("app/home");
+    const question = {
+      title: t("lobby.confirmClose.title"),
+      text: t("lobby.confirmClose.text"),
+      action: t("lobby.close"),
+    };
+    if (!affectsOthers || (await confirm(question))) await post("app/home");
   };
   return h(
     lobby.is_host && lobby.is_table ? "main.split on-table" : "main.split",
@@ -75,8 +81,8 @@ function renderLobby(lobby, { progress, bluetooth_notice: bluetoothNotice }) {
       h(
         "header",
         h("strong.title", lobby.table),
-        h("span.rules", lobby.terms),
-        h("button.link", { onclick: leave }, lobby.is_host ? TEXT.close : TEXT.leave),
+        h("span.rules", termsLine(lobby)),
+        h("button.link", { onclick: leave }, lobby.is_host ? t("lobby.close") : t("lobby.leave")),
         programLinks(),
       ),
       h("div.middle", lobby.is_host ? invitation(lobby) : welcome(lobby, status)),
@@ -91,16 +97,16 @@ function renderLobby(lobby, { progress, bluetooth_notice: bluetoothNotice }) {
         removedList(lobby.removed_names),
         requestList(lobby.requests),
         !lobby.is_table && addressList(lobby.addresses),
-        lobby.is_host && lobby.game !== "sicbo" && howToPlay(lobby.game === "crapless"),
+        lobby.is_host && lobbyHelp(lobby.game, lobby.hands),
       ),
       h(
         "footer",
-        lobby.notice && h("p.warning", { role: "alert" }, h("strong", lobby.notice)),
-        lobby.internet_notice && h("p.note", icon("info"), lobby.internet_notice),
-        lobby.bluetooth && h("p.note", icon("info"), bluetoothNotice),
+        lobby.notice && h("p.warning", { role: "alert" }, h("strong", nodeText(lobby.notice))),
+        lobby.internet_notice && h("p.note", icon("info"), nodeText(lobby.internet_notice)),
+        lobby.bluetooth && h("p.note", icon("info"), nodeText(bluetoothNotice)),
         h("p.note", icon("info"), toleranceText(lobby)),
         lobby.is_host && (lobby.qr.length > 0 || lobby.is_table) && tableScreenOption(lobby),
-        progress && h("p.awaiting", { role: "status" }, progress),
+        progress && h("p.awaiting", { role: "status" }, nodeText(progress)),
         phonesOption(),
         !progress && h("div.choices wrapping", startControls(lobby)),
       ),
@@ -110,18 +116,20 @@ function renderLobby(lobby, { progress, bluetooth_notice: bluetoothNotice }) {
 
 /** @param {LobbyState} lobby */
 const tableScreenOption = ({ is_table: isOn, you }) =>
-  switchButton([TEXT.tableScreen, fill(TEXT.tableScreenHints[Number(isOn)], { you })], isOn, () =>
-    post("app/use-as-table", { on: !isOn }),
+  switchButton(
+    [t("lobby.tableScreen"), t(`lobby.tableScreenHints.${isOn ? "on" : "off"}`, { you })],
+    isOn,
+    () => post("app/use-as-table", { on: !isOn }),
   );
 
 /** @param {LobbyState} lobby */
 const startControls = ({ agreement, is_host: isHost, host, players }) =>
   agreementControls(agreement, {
-    choices: [isHost ? TEXT.start : TEXT.ready],
+    choices: [{ prefix: isHost ? "lobby.start" : "lobby.ready" }],
     send: (click) =>
       isHost ? post("app/start", click) : post("app/ready", { shown: click.shown }),
     cancel: () => post("app/cancel"),
-    awaiting: isHost ? "" : fill(TEXT.waitingForStart, { host }),
+    awaiting: isHost ? "" : t("lobby.waitingForStart", { host }),
     listed: players.map(({ name }) => name),
   });
 
@@ -130,10 +138,17 @@ function declineButton(lobby, { name, request }) {
   if (!request) return h("i.icon-button");
   const onclick = singleClick(async () => {
     // On the table's screen each arrival moves the rows, so a click can hit another player.
-    const question = { title: fill(TEXT.confirmDecline, { name }), action: TEXT.decline };
+    const question = {
+      title: t("lobby.confirmDecline", { name }),
+      action: t("lobby.decide.decline.label"),
+    };
     if (!lobby.is_table || (await confirm(question))) post(`requests/${request}/decline`);
   });
-  return h("button.icon-button", { "aria-label": `${TEXT.decline} ${name}`, onclick }, "×");
+  return h(
+    "button.icon-button",
+    { "aria-label": t("lobby.decide.decline.named", { name }), onclick },
+    "×",
+  );
 }
 
 /** @param {LobbyState} lobby */
@@ -150,19 +165,28 @@ const linkAndCode = ({ address, link, networks, qr, internet_notice: notice }) =
     "div.address hbox wrapping",
     networkSwitch(networks, address),
     address &&
-      h("p", h("small", addressToType(address) ? TEXT.typeAddress : TEXT.leadsTo), h("b", address)),
-    h("button.secondary", { onclick: () => copyText("lobby-link") }, icon("link"), TEXT.copyLink),
+      h(
+        "p",
+        h("small", addressToType(address) ? t("lobby.typeAddress") : t("lobby.leadsTo")),
+        h("b", address),
+      ),
+    h(
+      "button.secondary",
+      { onclick: () => copyText("lobby-link") },
+      icon("link"),
+      t("lobby.copyLink"),
+    ),
   ),
   qr.length > 0 && linkReach(link, Boolean(notice), address),
-  h("button.trouble", { onclick: openDoctor }, DOCTOR.title),
+  h("button.trouble", { onclick: openDoctor }, t("doctor.title")),
   h("span.visually-hidden", { id: "lobby-link", "aria-hidden": "true" }, link),
 ];
 
 /** @param {LobbyState} lobby */
 function toleranceText({ players, tolerated }) {
-  const n = players.filter((player) => player.kind === "computer").length;
-  const key = n === 1 ? "alone" : tolerated > 1 ? "some" : tolerated ? "one" : "none";
-  return fill(TEXT.tolerance[key], { n, tolerated });
+  const count = players.filter((player) => player.kind === "computer").length;
+  const key = count === 1 ? "alone" : tolerated > 1 ? "some" : tolerated ? "single" : "none";
+  return t(`lobby.tolerance.${key}`, { count, tolerated });
 }
 
 /**
@@ -187,16 +211,16 @@ function requestList(requests) {
      */
     const button = (decision, className, isEnabled) => {
       const onclick = () => isEnabled() && post(`requests/${id}/${decision}`);
-      const label = TEXT[decision];
-      return h(`button.compact ${className}`, { "aria-label": `${label} ${name}`, onclick }, label);
+      const properties = { "aria-label": t(`lobby.decide.${decision}.named`, { name }), onclick };
+      return h(`button.compact ${className}`, properties, t(`lobby.decide.${decision}.label`));
     };
     return h(
       "li.request hbox",
       avatar(name, -1),
-      rowText(name, fill(TEXT.wantsToJoin, { kind: guest ? "phone" : "computer" }), note),
+      rowText(name, t(`lobby.wantsToJoin.${guest ? "phone" : "computer"}`), nodeText(note)),
       button("decline", "plain", () => true),
       button("approve", "yes", () => performance.now() >= enabledAt),
     );
   });
-  return h("ul.requests", { "aria-label": TEXT.requests, "aria-live": "polite" }, rows);
+  return h("ul.requests", { "aria-label": t("lobby.requests"), "aria-live": "polite" }, rows);
 }

@@ -1,36 +1,39 @@
 /** @file The parts that the lobby's screens share. */
 
-import { fill, formatList, LISTED_MAX } from "../../lib/format.js";
+import { formatList, LISTED_MAX, nodeText, ownerName } from "../../lib/format.js";
 import { linkedTable } from "../../lib/site.js";
 import { localStorage } from "../../lib/storage.js";
 import { redraw } from "../../lib/store.js";
 import { cleanName, ownNameProblem } from "../../lib/typed.js";
 import { isLinkDamaged } from "../../lib/viewer.js";
 import { howToPlay } from "../../panels/help.js";
+import { languageButton } from "../../panels/language.js";
 import { PAGE_ROWS, searchControls } from "../../panels/search.js";
 import { sharedAddress } from "../../panels/seats.js";
-import { TEXT } from "../../texts/lobby.js";
-import { checkedField, primaryButton, rowText } from "../../ui/controls.js";
+import { hasText, t } from "../../texts/catalog.js";
+import { captioned, checkedField, primaryButton, rowText } from "../../ui/controls.js";
 import { $, h } from "../../ui/dom.js";
 import { icon, TOSSED_DICE } from "../../ui/icons.js";
 import { avatar, initial, playerClass } from "../../ui/player.js";
 import { state } from "./state.js";
 
-/** @typedef {keyof typeof TEXT.status} StatusKey */
+/** @typedef {string} StatusKey A key below `lobby.status` in the catalog. */
 
 const FACES_SHOWN = 6;
 
-/** @param {number} n */
-export const playerCount = (n) => fill(TEXT.here[n === 1 ? 0 : 1], { n });
+/** @param {number} count */
+export const playerCount = (count) => t("lobby.here", { count });
 
 /**
- * Return the headline and hint of a key in `TEXT.status`, as a live region.
+ * Return the headline and hint of a status, as a live region.
  *
  * @param {StatusKey} key
- * @param {object} [values]
+ * @param {{host?: string, [name: string]: unknown}} [values]
  */
 export function statusText(key, values = {}) {
-  const [headline, hint] = TEXT.status[key].map((text) => fill(text, values));
+  const owner = ownerName(values.host ?? "");
+  const headline = t(`lobby.status.${key}.title`, { ...values, owner });
+  const hint = hasText(`lobby.status.${key}.hint`) && t(`lobby.status.${key}.hint`, values);
   return h("div", { id: "lobby-status", role: "status" }, h("h1", headline), h("p.lead", hint));
 }
 
@@ -48,12 +51,12 @@ export function arrivals({ players, you, addresses, is_table: isTable, is_host: 
       "li",
       avatar(name, index),
       rowText(
-        (isHost ? index === 0 : name === you) ? fill(TEXT.you, { name }) : name,
+        (isHost ? index === 0 : name === you) ? t("lobby.you", { name }) : name,
         !isTable && sharedAddress(addresses, name), // Everybody sees the table's screen.
-        note,
+        nodeText(note),
       ),
-      index === 0 && h("em.tag", TEXT.hostTag),
-      h("small.device", icon(kind === "phone" ? "phone" : "laptop"), TEXT.kind[kind]),
+      index === 0 && h("em.tag", t("lobby.hostTag")),
+      h("small.device", icon(kind === "phone" ? "phone" : "laptop"), t(`lobby.kind.${kind}`)),
       decline?.({ name, request }),
     );
   const entries = [...players.entries()].slice(Number(isTable));
@@ -73,13 +76,13 @@ export function arrivals({ players, you, addresses, is_table: isTable, is_host: 
  * @param {LobbyState} lobby
  * @param {StatusKey} [key]
  */
-export function welcome({ players, host, you: name, game }, key = "joined") {
+export function welcome({ players, host, you: name, game, hands }, key = "joined") {
   const found = players.findIndex((player) => player.name === name);
   const index = found < 0 ? players.length : found; // A phone gets only the start of a long list.
   return [
     h(`b.hero ${playerClass(index)}`, { "aria-hidden": "true" }, initial(name)),
     statusText(key, { name, host }),
-    game !== "sicbo" && howToPlay(game === "crapless"),
+    lobbyHelp(game, hands),
   ];
 }
 
@@ -87,7 +90,7 @@ export function welcome({ players, host, you: name, game }, key = "joined") {
  * Return two dice, the status, and the avatars of `players`, which are [name, color].
  *
  * @param {StatusKey} key
- * @param {object} [values]
+ * @param {{host?: string, [name: string]: unknown}} [values]
  * @param {[string, number][]} [players]
  * @param {number} [count] The number of players, if `players` has only some of them.
  */
@@ -113,13 +116,14 @@ export const guestScreen = (table, middle, ...below) =>
   h(
     "main.guest vbox",
     { id: "lobby" },
-    h("header", h("strong.title", table)),
+    h("header", h("strong.title", table), languageButton()),
     h("div.middle", middle),
     below,
   );
 
-const siteNote = () =>
-  fill(TEXT.siteNote, { site: location.host, relays: formatList(linkedTable?.relayHosts ?? []) });
+/** @param {string[]} relays */
+const siteNote = (relays) =>
+  t("lobby.siteNote", { site: location.host, relays: formatList(relays), count: relays.length });
 
 /**
  * Return the form in which a guest enters a name.
@@ -155,7 +159,9 @@ export function nameForm({ onName, problem, terms, freeName, remedy }) {
     autocomplete: "nickname",
     enterkeyhint: "go",
   };
-  const labels = offered ? [fill(TEXT.joinAs, { name: offered }), TEXT.orRename] : TEXT.takeSeat;
+  const labels = offered
+    ? [t("lobby.joinAs", { name: offered }), t("lobby.orRename")]
+    : captioned("lobby.takeSeat");
   /** @param {MouseEvent} event The second tap of a double tap must not accept that name. */
   const onclick = (event) => void (offered && event.detail > 1 && event.preventDefault());
   return h(
@@ -163,13 +169,23 @@ export function nameForm({ onName, problem, terms, freeName, remedy }) {
     { onsubmit },
     h(
       "div.fields",
-      checkedField(TEXT.name, { ...field, oninput }, ownNameProblem(state.typedName) || problem),
+      checkedField(
+        t("lobby.name"),
+        { ...field, oninput },
+        ownNameProblem(state.typedName) || problem,
+      ),
       remedy,
-      isLinkDamaged && h("p.problem", TEXT.damagedLink),
-      localStorage.isTemporary && h("p.problem", TEXT.notSaved),
+      isLinkDamaged && h("p.problem", t("lobby.damagedLink")),
+      localStorage.isTemporary && h("p.problem", t("lobby.notSaved")),
       terms && h("p.rules", terms),
-      linkedTable && h("p.note", icon("info"), siteNote()),
+      linkedTable && h("p.note", icon("info"), siteNote(linkedTable.relayHosts)),
     ),
     h("footer.wood", primaryButton(labels, { type: "submit", onclick })),
   );
 }
+
+/** Return a table's main rules in one line. @param {Api<"LobbyState">} lobby */
+export const termsLine = (lobby) => lobby.terms.map(nodeText).join(" · ");
+
+/** Return the help for a game, if there is any. @param {string} game @param {number} hands */
+export const lobbyHelp = (game, hands) => game !== "sicbo" && howToPlay(game === "crapless", hands);

@@ -21,10 +21,13 @@ export const state = {
   },
 
   joining: {
-    chain: "", // The id of the lobby or table to which the next five fields belong.
+    chain: "", // The id of the lobby or table to which the next six fields belong.
     status: "", // That of the latest `JoinReply`.
-    held: "", // Why that reply says that the guest has to wait for a seat.
-    problem: "", // Why the last request was refused, or not sent.
+    /** @type {Api<"JoinReply">["held"]} Why the guest has to wait for a seat. */
+    held: "",
+    /** @type {?() => string} Words why the last request was refused, or not sent. */
+    problem: null,
+    problemCode: "", // That of the node's text for `problem`.
     /** @type {Api<"NameTaken"> | undefined} Who has the name that was entered, if anybody. */
     namesake: undefined,
     isRestoring: false, // The guest wants the form although the table takes nobody new.

@@ -1,6 +1,6 @@
 /** @file The screen at the end of a game. */
 
-import { fill } from "../../lib/format.js";
+import { ownerName } from "../../lib/format.js";
 import { game, redraw } from "../../lib/store.js";
 import { hasControls, isBigScreen, isOwner } from "../../lib/viewer.js";
 import { request } from "../../net/api.js";
@@ -18,7 +18,7 @@ import {
   setAlias,
 } from "../../panels/report/report.js";
 import * as sections from "../../panels/report/sections.js";
-import { TEXT } from "../../texts/results.js";
+import { t } from "../../texts/catalog.js";
 import { cue } from "../../ui/cues.js";
 import { toast } from "../../ui/dialog.js";
 import { h } from "../../ui/dom.js";
@@ -41,9 +41,10 @@ function drawEnding(report) {
       hasPodium(report) && h("div.honors", podium(standings.game.players), awards(report)),
       h(
         "div",
-        isUnmerged && h("p.panel", fill(TEXT.ownRow, { host: game.host, name: game.myName })),
+        isUnmerged &&
+          h("p.panel", t("results.ownRow", { host: ownerName(game.host), name: game.myName })),
         hasControls && sections.newDevices(standings.new_devices, setAlias),
-        (isOwner || isBigScreen) && joinCode(TEXT.scan),
+        (isOwner || isBigScreen) && joinCode(t("results.scan")),
         sections.leaders(standings, me),
       ),
     ),
@@ -56,7 +57,7 @@ function drawEnding(report) {
  * @param {string} error
  */
 function drawLastState(error) {
-  const note = h("p.note", error ? TEXT.noReport : TEXT.loading);
+  const note = h("p.note", error ? t("results.noReport") : t("results.loading"));
   // In a crowd, the view has too few of the players to rank them. While the report loads, a
   // ledger would give away the podium.
   if (game.isCrowd || !error) return note;
@@ -81,7 +82,7 @@ function drawLastState(error) {
       ranked.length,
     ),
     note,
-    game.view.layout > 0 && h("p.note", TEXT.faceValue),
+    game.view.layout > 0 && h("p.note", t("results.faceValue")),
     h("div.columns", h("div", sections.ledger(ranking, "final", 0))),
   ];
 }
@@ -95,8 +96,8 @@ function playFanfare() {
 }
 
 async function goHome() {
-  const { error } = await request("POST", "app/home");
-  if (error) toast(error);
+  const reply = await request("POST", "app/home");
+  if (!reply.stage && reply.error) toast(reply.error);
 }
 
 /**
@@ -121,21 +122,24 @@ export function render({ app }) {
   if (state.finalReport?.id !== game.chain) state.finalReport = new Report(game.chain);
   const report = state.finalReport;
   report.load(reports.decisions, game.view.height);
-  const openDetails = () => openReport(TEXT.details, report);
+  const openDetails = () => openReport(t("results.details"), report);
   const isRevealing = state.watchedChain === game.chain && report.data && hasPodium(report.data);
   if (isRevealing) playFanfare();
-  const saved = isOwner ? TEXT.saved : fill(TEXT.savedAtHost, { host: game.host });
+  const saved = isOwner
+    ? t("results.saved")
+    : t("results.savedAtHost", { host: ownerName(game.host) });
   return h(
     isRevealing ? "div.vbox revealing" : "div.vbox",
     { id: "results" },
-    game.verificationFailed && h("p.warning wood", { role: "alert" }, TEXT.verificationFailed),
+    game.verificationFailed &&
+      h("p.warning wood", { role: "alert" }, t("results.verificationFailed")),
     h("main.result", report.data ? drawEnding(report.data) : drawLastState(report.error)),
     hasControls &&
       h(
         "footer.wood",
-        h("p.saved", app.practice ? TEXT.notSaved : [icon("check"), saved]),
-        app.has_home && h("button.secondary", { onclick: goHome }, TEXT.home),
-        report.data && h("button.secondary", { onclick: openDetails }, TEXT.details),
+        h("p.saved", app.practice ? t("results.notSaved") : [icon("check"), saved]),
+        app.has_home && h("button.secondary", { onclick: goHome }, t("results.home")),
+        report.data && h("button.secondary", { onclick: openDetails }, t("results.details")),
         pictureButton(report),
         playAgain(),
       ),

@@ -13,16 +13,18 @@ import {
 import { blockedReason, closedReason, describeBet } from "../../game/bets.js";
 import { betting, callBets, placeBet, takeDown } from "../../game/betting.js";
 import { op, submit } from "../../game/operations.js";
-import { fill, chips as formatChips } from "../../lib/format.js";
+import { chips as formatChips } from "../../lib/format.js";
 import { game } from "../../lib/store.js";
 import { request } from "../../net/api.js";
-import { TEXT } from "../../texts/table.js";
+import { hasText, inEnglish, perLanguage, t } from "../../texts/catalog.js";
 import { primaryButton, rowText, singleClick } from "../../ui/controls.js";
 import { closeSheet, openSheet, refreshSheet } from "../../ui/dialog.js";
 import { h } from "../../ui/dom.js";
 import { bettors, chipTray } from "./chips.js";
 import { combinationProperties, moreBetGroups } from "./felt.js";
 import { state } from "./state.js";
+
+const edgeFormat = perLanguage((tag) => new Intl.NumberFormat(tag, { minimumFractionDigits: 2 }));
 
 /** @param {() => unknown} action */
 const closeThen = (action) => () => {
@@ -37,18 +39,19 @@ const closeThen = (action) => () => {
  */
 function combinationButton(combination) {
   const { name, title, rule } = combination;
-  const cost = fill(TEXT.placeBet, { n: totalStake(combinationStakes(combination, betting.chip)) });
-  const wins = TEXT.combinations[name] ?? rule.replace("place ", "");
-  const texts = [h("b", title), " ", h("span", cost), " ", h("small", wins)];
+  const cost = t("table.placeBet", { n: totalStake(combinationStakes(combination, betting.chip)) });
+  const key = `table.combinations.${name}`;
+  const wins = hasText(key) ? t(key) : inEnglish(rule.replace("place ", ""));
+  const texts = [h("b", inEnglish(title)), " ", h("span", cost), " ", h("small", wins)];
   return h("button", combinationProperties(combination), texts);
 }
 
 export function moreBetsSheet() {
   return [
-    TEXT.moreBets[0],
-    h("div.chip-picker hbox", h("span", TEXT.chipValue), chipTray(false, "chip2")),
+    t("table.moreBets"),
+    h("div.chip-picker hbox", h("span", t("table.chipValue")), chipTray(false, "chip2")),
     game.combinations.length > 0 && [
-      h("h3", TEXT.groups.combinations),
+      h("h3", t("table.groups.combinations")),
       h("div.combinations", game.combinations.map(combinationButton)),
     ],
     moreBetGroups(),
@@ -72,10 +75,10 @@ function houseEdgeText(name) {
     });
   }
   const edge = houseEdges.get(bet);
-  if (edge === null) return TEXT.edgeLoading;
-  if (!Number(edge)) return TEXT.edgeNone;
-  const meaning = fill(TEXT.edgeExplained, { n: Math.round(100 / Number(edge)) });
-  return [h("strong", fill(TEXT.edge, { edge })), " ", meaning];
+  if (edge === null) return t("table.edgeLoading");
+  if (!Number(edge)) return t("table.edgeNone");
+  const meaning = t("table.edgeExplained", { n: Math.round(100 / Number(edge)) });
+  return [h("strong", t("table.edge", { edge: edgeFormat().format(Number(edge)) })), " ", meaning];
 }
 
 /**
@@ -101,31 +104,33 @@ export function openBetSheet(name, wanted = game.displayedBets[name]) {
 function betSheet(name, offer) {
   const area = game.areas.get(name);
   const [title, rule] = describeBet(game, name);
-  if (!area) return [title, h("p", TEXT.odds.decided)];
+  if (!area) return [title, h("p", t("table.odds.decided"))];
   const reason = closedReason(game, name);
   const stake = game.displayedBets[name];
   const others = bettors()
     .filter((player) => !player.me && player.stakes[name])
-    .map((player) => `${player.name} ${formatChips(player.stakes[name])}`);
+    .map((player) => `${player.name} ${formatChips(player.stakes[name])}`)
+    .join(", ");
   const n = offer || area.min_bet;
-  const add = fill(stake ? TEXT.pressBet : TEXT.placeBet, { n });
-  const warning = reason || (n >= roomOn(game, name) && fill(TEXT.maxBet, { n: area.max_bet }));
+  const add = t(stake ? "table.pressBet" : "table.placeBet", { n });
+  const warning = reason || (n >= roomOn(game, name) && t("table.maxBet", { n: area.max_bet }));
   return [
     title,
     area.pays &&
       h(
         "p.big",
-        fill(TEXT.pays, { payout: area.pays }),
-        area.win > 0 && h("small", fill(TEXT.payoutExample, { n, won: profit(area, n) })),
+        t("table.pays", { payout: inEnglish(area.pays) }),
+        area.win > 0 && h("small", t("table.payoutExample", { n, won: profit(area, n) })),
       ),
     h("p", { translate: "yes" }, rule), // Its numbers are totals, not amounts.
     h("p.edge", houseEdgeText(name)),
-    stake && h("p", fill(TEXT.yourBet, { n: stake })),
-    others.length > 0 && h("p", !game.isCrowd && `${TEXT.otherBets}: `, others.join(", ")),
+    stake && h("p", t("table.yourBet", { n: stake })),
+    others && h("p", game.isCrowd ? others : t("table.otherBets", { stakes: others })),
     warning && h("p.warning", warning),
     h(
       "div.row",
-      stake && h("button.secondary", { onclick: closeThen(() => takeDown(name)) }, TEXT.takeDown),
+      stake &&
+        h("button.secondary", { onclick: closeThen(() => takeDown(name)) }, t("table.takeDown")),
       !reason && offer > 0 && primaryButton([add], { onclick: closeThen(() => placeBet(name, n)) }),
     ),
   ];
@@ -143,7 +148,7 @@ export function openOddsSheet(names) {
     // A roll can decide a bet while the sheet is open.
     const areas = names.flatMap((name) => game.areas.get(name) ?? []);
     const current = areas.filter((area) => game.displayedBets[area.flat]);
-    if (!current.length) return [TEXT.odds.title, h("p", TEXT.odds.decided)];
+    if (!current.length) return [t("table.odds.title"), h("p", t("table.odds.decided"))];
     const [[title, ...body], ...others] = current.map((area) => oddsSection(area, offers));
     return [title, body, others.map(([heading, ...rest]) => [h("h3", heading), rest])];
   }, "odds-sheet");
@@ -162,7 +167,7 @@ function oddsSection(area, offers) {
   const current = oddsAmounts(game, name, most || affordableStake(game, name));
   const [max, amounts] = offers.get(name) ?? [most, current];
   if (amounts.length) offers.set(name, [max, amounts]);
-  const reason = closedReason(game, name) || (!amounts.length && TEXT.notEnoughChips);
+  const reason = closedReason(game, name) || (!amounts.length && t("table.notEnoughChips"));
   const stake = game.displayedBets[name];
   /** @param {number} n */
   const amountButton = (n) => {
@@ -170,19 +175,20 @@ function oddsSection(area, offers) {
     return h(
       isMax ? "button.primary" : "button.secondary",
       { onclick: closeThen(() => placeBet(name, n)) },
-      h("strong", fill(isMax ? TEXT.odds.max : "{n}", { n })),
+      h("strong", isMax ? t("table.odds.max", { n }) : formatChips(n)),
       " ",
-      h("span", fill(TEXT.odds.wins, { n: profit(area, n) })),
+      h("span", t("table.odds.wins", { n: profit(area, n) })),
     );
   };
   return [
-    fill(flat.startsWith("dont") ? TEXT.odds.lay : TEXT.odds.take, {
+    t(flat.startsWith("dont") ? "table.odds.lay" : "table.odds.take", {
       bet: describeBet(game, flat)[0],
     }),
-    h("p", fill(stake ? TEXT.odds.addTo : TEXT.odds.pays, { payout: area.pays, n: stake })),
-    !reason && !max && h("p.warning", TEXT.odds.mayBeRefused),
+    h("p", t(stake ? "table.odds.addTo" : "table.odds.pays", { payout: area.pays, n: stake })),
+    !reason && !max && h("p.warning", t("table.odds.mayBeRefused")),
     reason ? h("p.warning", reason) : h("div.amounts", amounts.map(amountButton)),
-    stake && h("button.compact", { onclick: closeThen(() => takeDown(name)) }, TEXT.odds.takeDown),
+    stake &&
+      h("button.compact", { onclick: closeThen(() => takeDown(name)) }, t("table.odds.takeDown")),
   ];
 }
 
@@ -200,7 +206,7 @@ function myBetsSheet() {
     return h(
       "button.secondary",
       { onclick: closeThen(() => callBets(names, isOn)), disabled: disabled || !names.length },
-      isOn ? TEXT.myBets.allOn : TEXT.myBets.allOff,
+      isOn ? t("table.myBets.allOn") : t("table.myBets.allOff"),
     );
   };
   /** @param {Api<"BetControl">} control */
@@ -210,23 +216,27 @@ function myBetsSheet() {
     const button = (label, onclick) =>
       h("button.compact", { onclick, disabled, "aria-label": `${label}: ${bet}` }, label);
     const takeDownOnce = singleClick(() => takeDown(name));
-    const stake = fill(isOn ? "{n}" : TEXT.myBets.off, { n: game.displayedBets[name] });
+    const n = game.displayedBets[name];
+    const stake = isOn ? formatChips(n) : t("table.myBets.off", { n });
     return h(
       "li",
       rowText(bet, stake),
       canCall &&
-        button(isOn ? TEXT.myBets.turnOff : TEXT.myBets.turnOn, () => callBets([name], !isOn)),
-      canTakeDown && button(TEXT.tools.down, takeDownOnce),
+        button(isOn ? t("table.myBets.turnOff") : t("table.myBets.turnOn"), () =>
+          callBets([name], !isOn),
+        ),
+      canTakeDown && button(t("table.tools.down"), takeDownOnce),
     );
   };
   const pass = closeThen(() => submit([op.passDice()]));
   return [
-    TEXT.myBets.title,
+    t("table.myBets.title"),
     controls.some((control) => control.can_call) && [
       h("div.pair", callAllButton(false), callAllButton(true)),
-      h("small", TEXT.myBets.offExplained),
+      h("small", t("table.myBets.offExplained")),
     ],
-    game.may_pass_dice && h("button.secondary", { onclick: pass, disabled }, TEXT.step.passDice[0]),
-    controls.length ? h("ul.list", controls.map(row)) : h("p", TEXT.myBets.none),
+    game.may_pass_dice &&
+      h("button.secondary", { onclick: pass, disabled }, t("table.step.passDice.label")),
+    controls.length ? h("ul.list", controls.map(row)) : h("p", t("table.myBets.none")),
   ];
 }

@@ -5,15 +5,15 @@
  * The table screen looks the same, but it replaces the owner's tab, and so has their controls.
  */
 
+import { failedCheckText } from "../../game/failure.js";
 import { netsOf } from "../../game/rolls.js";
 import { clockText, countdownOf } from "../../game/stickman.js";
-import { fill, signed } from "../../lib/format.js";
+import { signed } from "../../lib/format.js";
 import { game } from "../../lib/store.js";
 import { isTableScreen } from "../../lib/viewer.js";
 import { screenControls } from "../../panels/players.js";
 import { joinCode } from "../../panels/qr_code.js";
-import { TEXT as RACE } from "../../texts/race.js";
-import { TEXT } from "../../texts/table.js";
+import { t } from "../../texts/catalog.js";
 import { $, h, keepUntranslated, patch } from "../../ui/dom.js";
 import { avatar, colorOf } from "../../ui/player.js";
 import { drawMatchBoard } from "./match_board.js";
@@ -72,11 +72,11 @@ export function drawBigScreen() {
   const shooter = game.shooter && !game.view.shooter_tentative && game.shooter.name;
   const values = { name: shooter, n: game.view.rolls + 1 };
   const status = game.verificationFailed
-    ? h("p.down", { role: "alert" }, TEXT.trust.failed.join(" "))
-    : h("p.lead", fill(TEXT.bigScreen[shooter ? "shooter" : "rolls"], values));
+    ? h("p.down", { role: "alert" }, failedCheckText())
+    : h("p.lead", t(shooter ? "table.bigScreen.shooter" : "table.bigScreen.rolls", values));
   patch($("table-name"), h("h2", game.view.table, clockLine(game)), status);
   if (isTableScreen) patch($("screen-controls"), screenControls());
-  patch($("join-code"), joinCode(TEXT.bigScreen.scan));
+  patch($("join-code"), joinCode(t("table.bigScreen.scan")));
 }
 
 /**
@@ -88,8 +88,8 @@ function drawCountdown(countdown) {
   if (!countdown) return;
   const { kind, seconds } = countdown;
   const isQuick = kind === "betting" && game.view.match?.is_quick;
-  const [caption, label] = isQuick ? RACE.countdown : TEXT.countdown[kind];
+  const key = isQuick ? "quick" : kind;
   element.className = seconds <= LAST_SECONDS ? "last-seconds" : "";
-  element.setAttribute("aria-label", fill(label, { s: seconds }));
-  patch(element, dial(countdown), h("b", seconds), h("span", caption));
+  element.setAttribute("aria-label", t(`table.countdown.${key}.label`, { count: seconds }));
+  patch(element, dial(countdown), h("b", seconds), h("span", t(`table.countdown.${key}.caption`)));
 }

@@ -2,14 +2,15 @@
 
 import { trayChips } from "../../game/amounts.js";
 import { betting, selectChip } from "../../game/betting.js";
-import { fill, chips as formatChips } from "../../lib/format.js";
+import { chips as formatChips } from "../../lib/format.js";
 import { game } from "../../lib/store.js";
 import { isBigScreen } from "../../lib/viewer.js";
-import { TEXT } from "../../texts/table.js";
+import { t } from "../../texts/catalog.js";
 import { h } from "../../ui/dom.js";
 import { colorOf, initial, playerClass } from "../../ui/player.js";
 import { state } from "./state.js";
 
+/** Part of the felt's lettering. Other languages' short forms do not fit on a chip. */
 const COMPACT = new Intl.NumberFormat("en", { notation: "compact" });
 const STAKES_SPOKEN = 8;
 
@@ -34,7 +35,7 @@ export const shortAmount = (n) => (n < 1000 ? n : COMPACT.format(n));
  */
 
 /** In a crowd, this stands for all players together, including the viewer. */
-const EVERYONE = { name: TEXT.crowd.everyone, index: Infinity, me: false };
+const EVERYONE = { index: Infinity, me: false };
 
 /**
  * Return the players whose chips the felt shows. The viewer's stakes include the pending changes.
@@ -46,7 +47,9 @@ export function bettors() {
   const shown = players
     .filter(({ me, index }) => !isCrowd || me || index === state.highlightedIndex)
     .map((player) => (player.me ? { ...player, stakes: displayedBets } : player));
-  return isCrowd ? [...shown, { ...EVERYONE, stakes: totals.chips }] : shown;
+  return isCrowd
+    ? [...shown, { ...EVERYONE, name: t("table.crowd.everyone"), stakes: totals.chips }]
+    : shown;
 }
 
 /**
@@ -60,14 +63,14 @@ export function stakesOn(name, oddsName = "") {
     .filter((player) => player.stakes[name])
     .map((player) => {
       const { [name]: chips, [oddsName]: odds } = player.stakes;
-      const mark = name.startsWith("dontcome ") ? TEXT.dontComeMark : "";
+      const mark = name.startsWith("dontcome ") ? t("english.felt.dontComeMark") : "";
       if (player.index === EVERYONE.index) return { player, chips: chips + (odds ?? 0), mark };
       if (!player.me) return { player, chips, odds, mark };
       return {
         player,
         chips,
         odds,
-        mark: game.betControls.get(name)?.is_working === false ? TEXT.off : mark,
+        mark: game.betControls.get(name)?.is_working === false ? t("english.felt.off") : mark,
         areOddsOff: game.betControls.get(oddsName)?.is_working === false,
         isPending: Boolean(betting.pending[name] || betting.pending[oddsName]),
         offersOdds: !odds && name.includes(" ") && game.areas.get(oddsName)?.closed_reason === "",
@@ -123,7 +126,9 @@ function largeChip({ player, chips, odds, areOddsOff, mark, isPending, offersOdd
   return h(
     `span.with-odds hbox ${odds ? "" : "offer "}${colorClass(player)}`,
     chip,
-    odds ? h("span", areOddsOff && h("i", TEXT.off), `+${shortAmount(odds)}`) : TEXT.oddsOffer,
+    odds
+      ? h("span", areOddsOff && h("i", t("english.felt.off")), `+${shortAmount(odds)}`)
+      : t("english.felt.oddsOffer"),
   );
 }
 
@@ -146,10 +151,10 @@ export const describeStakes = (stakes) =>
     .sort((a, b) => Number(b.player.me) - Number(a.player.me))
     .slice(0, STAKES_SPOKEN)
     .flatMap(({ player, chips, odds, areOddsOff, mark, isPending }) => [
-      player.me ? fill(TEXT.yourBet, { n: chips }) : `${player.name}: ${formatChips(chips)}`,
-      mark === TEXT.dontComeMark ? TEXT.bets.dontcome[0] : mark,
-      odds && fill(areOddsOff ? TEXT.withOddsOff : TEXT.withOdds, { n: odds }),
-      isPending && TEXT.pending,
+      player.me ? t("table.yourBet", { n: chips }) : `${player.name}: ${formatChips(chips)}`,
+      mark === t("english.felt.dontComeMark") ? t("english.bets.dontcome") : mark,
+      odds && t(areOddsOff ? "table.withOddsOff" : "table.withOdds", { n: odds }),
+      isPending && t("table.pending"),
     ]);
 
 const MATCH_COLORS = [5, 25, 100]; // A match's chips look like the chips with these values.
@@ -164,5 +169,5 @@ export function chipTray(isDisabled, name = "chip") {
     return h(`label.chip c${color}`, input, h("span.centered", n));
   };
   const options = trayChips(game).map(chipOption);
-  return h("fieldset.tray", { inert: isDisabled, "aria-label": TEXT.chipValue }, options);
+  return h("fieldset.tray", { inert: isDisabled, "aria-label": t("table.chipValue") }, options);
 }

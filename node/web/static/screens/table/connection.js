@@ -17,7 +17,7 @@ import {
 } from "../../game/checks.js";
 import { detectShooterChange } from "../../game/model.js";
 import { dropOutbox, op, submit } from "../../game/operations.js";
-import { fill } from "../../lib/format.js";
+import { ownerName } from "../../lib/format.js";
 import { isOnSite } from "../../lib/site.js";
 import { app, game, redraw, setGame } from "../../lib/store.js";
 import { hasControls, isOwner, isTableScreen } from "../../lib/viewer.js";
@@ -25,9 +25,9 @@ import * as guest from "../../net/guest.js";
 import { followTable } from "../../net/live.js";
 import { hasFailedOver } from "../../net/servers.js";
 import { hasLeft } from "../../panels/actions.js";
-import { TEXT } from "../../texts/table.js";
+import { t } from "../../texts/catalog.js";
 import { closeSheet, toast } from "../../ui/dialog.js";
-import { $ } from "../../ui/dom.js";
+import { $, patch } from "../../ui/dom.js";
 import { smallScreen, wideScreen } from "./felt.js";
 import { state } from "./state.js";
 
@@ -43,6 +43,14 @@ addEventListener("beforeunload", (event) => hasFailedOver() && !isOnSite && even
 
 /** False for the owner, and on a big screen that only watches. */
 const hasGuestKey = !isOwner && hasControls;
+
+/** Return the notice that the page uses another member's guest server, or "". */
+export function failoverNotice() {
+  if (connection.failedHost === null) return "";
+  const names = { previous: ownerName(connection.failedHost), name: ownerName(game.host) };
+  const notice = t("table.failedOver", names);
+  return isOnSite ? notice : `${notice} ${t("table.doNotReload")}`;
+}
 
 /** Drop everything that belongs to the previous table. A page on a fallback cannot reload. */
 function forgetTable() {
@@ -65,15 +73,16 @@ export function connect({ comesFromLobby, onGuestUpdate }) {
   connection.shouldSit ||= !isTableScreen && (comesFromLobby || app.practice);
   for (const size of [smallScreen, wideScreen])
     size.addEventListener("change", () => game && redraw());
-  [$("headline").textContent, $("hint").textContent] = TEXT.status.loading;
+  patch($("headline"), t("table.status.loading.title"));
+  patch($("hint"));
   /** @param {string} message */
   const onDisconnect = (message) => {
     connection.shouldSit = !isOwner;
     if (game) {
-      game.connectionError = message || TEXT.blocked.disconnected;
+      game.connectionError = message || t("table.blocked.disconnected");
       game.disconnectedAt = Math.min(game.disconnectedAt, performance.now());
       redraw();
-    } else if (message) $("hint").textContent = message;
+    } else if (message) patch($("hint"), message);
   };
   const onReplaced = () => {
     connection.isInOtherTab = true;
@@ -104,11 +113,8 @@ function onState(next, onGuestUpdate) {
   }
   dropConfirmedChanges();
   if (hasControls && before && before.host !== game.host) {
-    const text = isOnSite ? TEXT.failedOver : `${TEXT.failedOver} ${TEXT.doNotReload}`;
-    connection.failoverNotice = hasFailedOver()
-      ? fill(text, { previous: before.host, name: game.host })
-      : "";
-    if (connection.failoverNotice) toast(connection.failoverNotice);
+    connection.failedHost = hasFailedOver() ? before.host : null;
+    if (hasFailedOver()) toast(failoverNotice());
   }
   // Proofs that were unavailable may be available after reconnecting, so retry those rolls.
   if (before?.connectionError) resetRollValidity((isValid) => isValid !== null);

@@ -3,10 +3,10 @@
 import { blockedReason, closedReason, describeBet } from "../../game/bets.js";
 import { betting, placeCombination } from "../../game/betting.js";
 import { areaOf, BOX_NUMBERS, lineOddsBet } from "../../game/model.js";
-import { capitalize, fill, signed } from "../../lib/format.js";
+import { nodeText, signed } from "../../lib/format.js";
 import { game } from "../../lib/store.js";
 import { isBigScreen } from "../../lib/viewer.js";
-import { TEXT } from "../../texts/table.js";
+import { hasText, inEnglish, t } from "../../texts/catalog.js";
 import { $, h, patch } from "../../ui/dom.js";
 import { die } from "../../ui/icons.js";
 import { bettors, chipRow, describeStakes, stakesOn } from "./chips.js";
@@ -100,8 +100,8 @@ function betButton(name, label, extra) {
     },
     [
       title,
-      payout && fill(TEXT.pays, { payout }),
-      BARRED_BETS.includes(name) && fill(TEXT.bar, game),
+      payout && t("table.pays", { payout }),
+      BARRED_BETS.includes(name) && t("english.felt.bar", game),
       ...describeStakes(stakes),
       reason,
       won && signed(won),
@@ -122,13 +122,17 @@ function betButton(name, label, extra) {
  * @param {string} payout
  */
 function payoutLabel({ name, pays: allPayouts }, payout) {
-  if (BARRED_BETS.includes(name)) return fill(TEXT.paysBarred, { bar: game.bar, payout });
+  if (BARRED_BETS.includes(name)) return t("english.felt.paysBarred", { bar: game.bar, payout });
   if (!BETS_WITH_PAYS_LABEL.includes(name)) return payout;
-  if (name !== "field") return fill(TEXT.pays, { payout });
+  if (name !== "field") return t("english.felt.pays", { payout });
   const [two, twelve] = [2, 12].map(
     (n) => allPayouts.match(new RegExp(`([\\d:]+) on ${n}(, |$)`))?.[1] ?? payout,
   );
-  return fill(two === twelve ? TEXT.paysField : TEXT.paysFieldEach, { payout, two, twelve });
+  return t(two === twelve ? "english.felt.paysField" : "english.felt.paysFieldEach", {
+    payout,
+    two,
+    twelve,
+  });
 }
 
 /**
@@ -143,7 +147,10 @@ function numberBox(n) {
   const hasMyChips = stakes.some(({ player }) => player.me);
   // A chip with odds is as wide as two without.
   const isWide = stakes.some(({ odds, offersOdds, mark }) => odds || offersOdds || mark);
-  const label = [fill(TEXT.lane[hasMyChips ? 1 : 0], { n }), ...describeStakes(stakes)];
+  const label = [
+    t(hasMyChips ? "table.lane.mine" : "table.lane.others", { n }),
+    ...describeStakes(stakes),
+  ];
   const lane = h(
     hasMyChips ? "button.lane" : "div.lane",
     {
@@ -152,7 +159,9 @@ function numberBox(n) {
       role: !hasMyChips && "img",
       "aria-label": label.filter(Boolean).join(", "),
     },
-    stakes.length ? chipRow(stakes, isWide ? 1 : roomOn("lane")) : h("small", TEXT.bets.come[0]),
+    stakes.length
+      ? chipRow(stakes, isWide ? 1 : roomOn("lane"))
+      : h("small", t("english.bets.come")),
   );
   const isPoint = n === game.point;
   return h(
@@ -160,7 +169,7 @@ function numberBox(n) {
     betButton(`place ${n}`, n),
     Object.keys(LANE_BETS).some((bet) => game.areas.has(bet) || game.areas.has(`${bet} ${n}`)) &&
       lane,
-    isPoint && h("span.puck centered", { "aria-hidden": "true" }, TEXT.on),
+    isPoint && h("span.puck centered", { "aria-hidden": "true" }, t("english.felt.on")),
   );
 }
 
@@ -239,9 +248,12 @@ function moreBetsButton(onclick) {
   return control(
     blockedReason(game) ? "bet more idle" : "bet more",
     { id: "more", onclick },
-    [TEXT.moreBets[0], ...describeStakes(stakes), won && signed(won)],
-    h("span.name", TEXT.moreBets[0]),
-    h("span.pay", TEXT.moreBets[wideScreen.matches ? 2 : 1]),
+    [t("table.moreBets"), ...describeStakes(stakes), won && signed(won)],
+    h("span.name", t("table.moreBets")),
+    h(
+      "span.pay",
+      t(wideScreen.matches ? "english.felt.moreBetsWide" : "english.felt.moreBetsNarrow"),
+    ),
     chipRow(stakes, roomOn("more")),
     winBadge(won),
   );
@@ -308,6 +320,12 @@ export function moreBetGroups(heading = "h3") {
   });
 }
 
+/** @param {string} group */
+function groupTitle(group) {
+  const key = `table.groups.${group.replaceAll(" ", "-")}`;
+  return hasText(key) ? t(key) : nodeText(group);
+}
+
 /**
  * Return a group of bets below its title, or false if the table offers none of them.
  *
@@ -316,7 +334,7 @@ export function moreBetGroups(heading = "h3") {
  */
 const groupSection = (key, buttons, heading = "h2", style = key) =>
   buttons.some(Boolean) &&
-  h(`section.group ${style}`, h(heading, TEXT.groups[key] ?? capitalize(key)), h("div", buttons));
+  h(`section.group ${style}`, h(heading, groupTitle(key)), h("div", buttons));
 
 /** @param {Combination} combination */
 export const combinationProperties = (combination) => ({
@@ -331,8 +349,8 @@ function sideGroups() {
     h(
       "button.bet",
       combinationProperties(combination),
-      h("span.name", combination.title),
-      h("span.pay", TEXT.combinationNumbers[combination.name]),
+      h("span.name", inEnglish(combination.title)),
+      h("span.pay", t(`english.felt.combinationNumbers.${combination.name}`)),
     );
   const combinations = game.combinations.filter(({ name }) => SIDE_COMBINATIONS.includes(name));
   const oneRoll = [...oneRollBets(), ...combinations.map(combinationButton)];

@@ -4,12 +4,12 @@ import { describeBet } from "../../game/bets.js";
 import { rollCall } from "../../game/calls.js";
 import { checkListedRoll, historyRolls, rollKey } from "../../game/checks.js";
 import { netsOf, topWins } from "../../game/rolls.js";
-import { fill, formatList, signed } from "../../lib/format.js";
+import { formatList, memberName, ownerName, signed } from "../../lib/format.js";
 import { game } from "../../lib/store.js";
 import { total } from "../../lib/total.js";
 import { isBigScreen } from "../../lib/viewer.js";
 import { request } from "../../net/api.js";
-import { TEXT } from "../../texts/table.js";
+import { t } from "../../texts/catalog.js";
 import { primaryButton } from "../../ui/controls.js";
 import { openSheet, refreshSheet } from "../../ui/dialog.js";
 import { $, h, patch } from "../../ui/dom.js";
@@ -19,7 +19,8 @@ import { fromHex, readProof, toHex } from "../../verify/proof.js";
 import { state } from "./state.js";
 
 /** @param {string} name */
-const rolledBy = (name) => fill(name ? TEXT.rolledBy : TEXT.rolledByOne, { name });
+const rolledBy = (name) =>
+  name ? t("table.rolledBy", { name: ownerName(name) }) : t("table.rolledByOne");
 
 /**
  * Return what the page has checked about a roll, or that it could not check.
@@ -30,8 +31,9 @@ const rolledBy = (name) => fill(name ? TEXT.rolledBy : TEXT.rolledByOne, { name 
  */
 function checkText(game, roll, validity) {
   const net = signed(new Map(netsOf(roll)).get(game.view.me) ?? 0);
-  if (validity === null) return fill(TEXT.notVerified, { name: game.host });
-  if (validity === true) return game.view.me < 0 ? TEXT.verifiedDice : fill(TEXT.verified, { net });
+  if (validity === null) return t("table.notVerified", { name: ownerName(game.host) });
+  if (validity === true)
+    return game.view.me < 0 ? t("table.verifiedDice") : t("table.verified", { net });
   return validity && rolledBy(validity.house);
 }
 
@@ -53,7 +55,7 @@ export function drawHistory(game) {
     };
     if (isBigScreen) return h("li", attributes, smallDice(dice), total(dice));
     // Only the latest roll is a tab stop. Its sheet has buttons that lead to the other rolls.
-    const label = { "aria-label": fill(TEXT.rollSheet.open, { n: total(dice) }) };
+    const label = { "aria-label": t("table.rollSheet.open", { n: total(dice) }) };
     const isLatest = number === game.view.rolls;
     return h("li", attributes, isLatest ? h("button", label, total(dice)) : total(dice));
   };
@@ -67,7 +69,7 @@ const smallDice = (dice) => h("span.small-dice", drawDice(dice));
  * @typedef {object} ProofEntry
  * @property {?number[]} dice
  * @property {[number, Bytes][]} secrets
- * @property {string} message
+ * @property {string} status The key of its message in the section table.fairness, or "".
  * @property {Bytes} [proof]
  * @property {number} [epoch]
  */
@@ -82,7 +84,7 @@ function readSecrets(reply) {
     const proof = fromHex(reply.proof);
     return { proof, dice: reply.dice, ...readProof(proof) };
   } catch {
-    return { message: TEXT.fairness.unavailable }; // The node's words could pose as a verdict.
+    return { status: "unavailable" }; // The node's words could pose as a verdict.
   }
 }
 
@@ -97,7 +99,7 @@ function loadProof(key, serial, number) {
   const { proofCache } = state;
   if (!proofCache.has(key)) {
     /** @type {ProofEntry} */
-    const entry = { dice: null, secrets: [], message: "" };
+    const entry = { dice: null, secrets: [], status: "" };
     proofCache.set(key, entry);
     request("GET", `rolls/${number}?session=${serial}`).then((reply) => {
       Object.assign(entry, readSecrets(reply));
@@ -127,21 +129,22 @@ export function fairnessSection(game, number) {
   /** @param {number} dealer */
   const secretLabel = (dealer) => {
     const name = isCurrentEpoch && names[dealer];
-    if (!name) return fill(TEXT.fairness.unnamedSecret, { n: dealer + 1 });
-    return name === game.myName ? TEXT.fairness.mySecret : fill(TEXT.fairness.secret, { name });
+    if (!name) return t("table.fairness.unnamedSecret", { n: dealer + 1 });
+    return name === game.myName
+      ? t("table.fairness.mySecret")
+      : t("table.fairness.secret", { name: memberName(name) });
   };
   /** @param {[number, Bytes]} secret */
   const secretItem = ([dealer, bytes]) =>
     h(
       "li",
       h("span", secretLabel(dealer)),
-      h("code", bytes.length ? `${toHex(bytes).slice(0, 12)}…` : TEXT.fairness.noSecret),
+      h("code", bytes.length ? `${toHex(bytes).slice(0, 12)}…` : t("table.fairness.noSecret")),
     );
   const verify = async () => {
-    entry.message = TEXT.fairness.verifying;
+    entry.status = "verifying";
     refreshSheet();
-    const result = await checkListedRoll(game, entry, roll, { serial, number, game: gameName });
-    entry.message = fill(TEXT.fairness[result], { dice: formatList(dice ?? []) });
+    entry.status = await checkListedRoll(game, entry, roll, { serial, number, game: gameName });
     refreshSheet();
   };
   // A set never shrinks to one validator, but it may have grown since the roll.
@@ -151,13 +154,15 @@ export function fairnessSection(game, number) {
       : /** @type {{house?: string}} */ (game.rollValidity?.get(rollKey(roll)))?.house;
   const isSolo = house !== undefined || entry.secrets.length === 1;
   const source = !isSolo ? "shared" : house ? "house" : "formerHouse";
+  const message =
+    entry.status && t(`table.fairness.${entry.status}`, { dice: formatList(dice ?? []) });
   return [
-    h("h3", TEXT.fairness.title),
-    h("p", fill(TEXT.fairness[source], { name: house })),
+    h("h3", t("table.fairness.title")),
+    h("p", t(`table.fairness.${source}`, { name: ownerName(house ?? "") })),
     dice &&
       h("div.secrets hbox", h("ul", entry.secrets.map(secretItem)), h("div.dice", drawDice(dice))),
-    entry.proof && primaryButton([TEXT.fairness.verify], { onclick: verify }),
-    h("p.verify-result", { role: "status" }, entry.message),
+    entry.proof && primaryButton([t("table.fairness.verify")], { onclick: verify }),
+    h("p.verify-result", { role: "status" }, message),
   ];
 }
 
@@ -169,31 +174,32 @@ export function fairnessSection(game, number) {
  */
 function payoutSection(game, number) {
   const roll = game.recentRolls.find((recent) => recent.number === number);
-  if (!roll) return [fill(TEXT.rollSheet.shortTitle, { n: number })];
+  if (!roll) return [t("table.rollSheet.shortTitle", { n: number })];
   const values = { n: number, dice: formatList(roll.dice), total: total(roll.dice) };
   const players = [...new Set(roll.payouts.map((payout) => payout.player))];
   /** @param {Api<"PayoutView">} payout */
   const payoutText = ({ name, chips, moved_to: movedTo }) => {
     const [bet] = describeBet(game, name);
-    if (movedTo && !chips) return fill(TEXT.rollSheet.moved, { bet, n: movedTo.split(" ").pop() });
-    return chips ? `${bet} ${signed(chips)}` : fill(TEXT.rollSheet.returned, { bet });
+    if (movedTo && !chips) return t("table.rollSheet.moved", { bet, n: movedTo.split(" ").pop() });
+    return chips ? `${bet} ${signed(chips)}` : t("table.rollSheet.returned", { bet });
   };
   /** @param {number} player */
   const playerItem = (player) => {
-    const name = player === game.view.me ? TEXT.you : game.names[player];
+    const name = player === game.view.me ? t("table.you") : game.names[player];
     const payouts = roll.payouts.filter((payout) => payout.player === player);
     return h("li", h("b", name), ": ", formatList(payouts.map(payoutText)));
   };
   const validity = game.rollValidity.get(rollKey(roll));
-  const { noDecision } = game.isCrowd ? TEXT.crowd : TEXT.rollSheet;
+  const statement = checkText(game, roll, validity);
+  const noDecision = t(game.isCrowd ? "table.crowd.noDecision" : "table.rollSheet.noDecision");
   const wins = formatList(topWins(roll));
   return [
-    fill(TEXT.rollSheet.title, values),
+    t("table.rollSheet.title", values),
     players.length ? h("ul.payouts", players.map(playerItem)) : h("p", noDecision),
-    validity && h("p", `${validity === true ? "✓ " : ""}${checkText(game, roll, validity)}.`),
-    validity === null && h("p.warning", checkText(game, roll, validity)),
-    validity === false && h("p.warning", TEXT.fairness.invalid),
-    wins && [h("h3", TEXT.crowd.topWins), h("p", wins)],
+    validity && h("p", validity === true && "✓ ", t("table.rollSheet.check", { statement })),
+    validity === null && h("p.warning", statement),
+    validity === false && h("p.warning", t("table.fairness.invalid")),
+    wins && [h("h3", t("table.crowd.topWins")), h("p", wins)],
   ];
 }
 
@@ -223,7 +229,7 @@ function rollList() {
     const texts = [h("span", rollCall(roll)), h("span.chips hbox", netsOf(roll).map(result))];
     return h("li", h("button", attributes, smallDice(roll.dice), texts));
   };
-  return [h("h3", TEXT.history), h("ol.roll-list", game.recentRolls.map(rollItem).reverse())];
+  return [h("h3", t("table.history")), h("ol.roll-list", game.recentRolls.map(rollItem).reverse())];
 }
 
 function rollSheet() {
@@ -232,7 +238,7 @@ function rollSheet() {
     const target = state.selectedRoll + delta;
     const onclick = () => selectRoll(target);
     const disabled = target < 1 || target > game.view.rolls;
-    return h("button.secondary", { id, onclick, disabled }, TEXT.rollSheet[id]);
+    return h("button.secondary", { id, onclick, disabled }, t(`table.rollSheet.${id}`));
   };
   return [
     ...payoutSection(game, state.selectedRoll),

@@ -12,9 +12,8 @@ import {
   takeDown,
 } from "../../game/betting.js";
 import { areaOf } from "../../game/model.js";
-import { fill } from "../../lib/format.js";
 import { game } from "../../lib/store.js";
-import { TEXT } from "../../texts/table.js";
+import { t } from "../../texts/catalog.js";
 import { toast } from "../../ui/dialog.js";
 import { $ } from "../../ui/dom.js";
 import { openBetSheet, openMyBets, openOddsSheet } from "./bet_sheets.js";
@@ -52,7 +51,7 @@ function onLaneTap(number) {
   );
   if (odds.length) return openOddsSheet(odds.map((area) => area.name));
   const hasMovedBet = [`come ${number}`, `dontcome ${number}`].some((bet) => game.myBets[bet]);
-  return hasMovedBet ? openMyBets() : toast(fill(TEXT.odds.emptyLane, { n: number }));
+  return hasMovedBet ? openMyBets() : toast(t("table.odds.emptyLane", { n: number }));
 }
 
 /**
@@ -72,7 +71,7 @@ function applyTool(toolName, name) {
   }
   return Object.keys(stakes).some((bet) => areaOf(bet) === name)
     ? openMyBets()
-    : toast(TEXT.noBetHere);
+    : toast(t("table.noBetHere"));
 }
 
 /** @type {(event: Event, selector: string) => Found} */

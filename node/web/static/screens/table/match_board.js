@@ -1,10 +1,10 @@
 /** @file A match on the big screen: the rules, the announcements, the race and the finale. */
 
-import { fill, formatList } from "../../lib/format.js";
+import { formatList } from "../../lib/format.js";
 import { game } from "../../lib/store.js";
 import { hasControls } from "../../lib/viewer.js";
 import { howToPlay } from "../../panels/help.js";
-import { TEXT } from "../../texts/race.js";
+import { t } from "../../texts/catalog.js";
 import { cue } from "../../ui/cues.js";
 import { $, h, keepUntranslated, patch } from "../../ui/dom.js";
 import { avatar } from "../../ui/player.js";
@@ -18,13 +18,13 @@ import { state } from "./state.js";
 export function drawMatchBoard(match) {
   patch($("progress"), progress(match), !match.is_over && [shooterCard(), crowdSplit()]);
   // A ranking would give away the podium.
-  if (match.is_over) return patch($("felt"), h("h2.suspense", TEXT.over));
+  if (match.is_over) return patch($("felt"), h("h2.suspense", t("race.over")));
   const rows = raceRows();
   announceChanges(match, rows);
   const n = game.totals.players - rows.filter(({ slot }) => slot >= 0).length;
-  const more = n > 0 && h("p.unlisted", fill(TEXT.more, { n }));
+  const more = n > 0 && h("p.unlisted", t("race.more", { count: n }));
   if (!game.view.rolls && !rows[0]?.place) return patch($("felt"), introduction(rows), more);
-  const heading = h("header", leadHeading(rows), h("p", h("i.stripes"), TEXT.nextRoll));
+  const heading = h("header", leadHeading(rows), h("p", h("i.stripes"), t("race.nextRoll")));
   patch($("felt"), h("div", { role: "status" }, banner(match)), heading, race(rows), more);
   layOutRace(rows, match.stake);
 }
@@ -51,14 +51,14 @@ function announceChanges({ hand, hands }, rows) {
 }
 
 /** @param {Match} match */
-const handName = (match) => fill(match.hand === match.hands ? TEXT.lastHand : TEXT.hand, match);
+const handName = (match) => t(match.hand === match.hands ? "race.lastHand" : "race.hand", match);
 
 /** @param {Match} match */
 function progress(match) {
   const steps = Array.from({ length: match.hands }, (_, n) =>
     h("i", { class: n < match.hand && "reached" }),
   );
-  return h("div", h("h2", handName(match)), h("div.steps", steps), fill(TEXT.stakes, match));
+  return h("div", h("h2", handName(match)), h("div.steps", steps), t("race.stakes", match));
 }
 
 function shooterCard() {
@@ -70,11 +70,11 @@ function shooterCard() {
     h(
       "div.hbox",
       avatar(shooter.name, shooter.color),
-      point > 0 && h("p.centered", h("small", TEXT.target), h("b", point)),
+      point > 0 && h("p.centered", h("small", t("race.target")), h("b", point)),
     ),
-    h("strong", fill(TEXT.shooter, shooter)),
+    h("strong", t("race.shooter", shooter)),
     shooterChange?.reason === "timedOut" &&
-      h("small.why", fill(TEXT.timedOut, shooterChange.previous)),
+      h("small.why", t("race.timedOut", shooterChange.previous)),
   );
 }
 
@@ -87,17 +87,18 @@ function crowdSplit() {
   return h(
     "div.sides vbox",
     sided > 0 && [
-      h("b.up", fill(TEXT.with, { percent, name: shooter.name })),
+      h("b.up", t("race.with", { count: percent, name: shooter.name })),
       h("svg", { "aria-hidden": "true" }, h("rect", { width: `${percent}%`, height: "100%" })),
-      h("b.down", fill(TEXT.against, { percent: 100 - percent })),
+      h("b.down", t("race.against", { count: 100 - percent })),
     ],
-    !view.match?.is_quick && h("p", fill(TEXT.ready, totals)),
+    !view.match?.is_quick &&
+      h("p", t("race.ready", { count: totals.ready, players: totals.players })),
   );
 }
 
 /** @param {RaceRow[]} rows */
 const introduction = (rows) => [
-  h("header", h("h2", TEXT.goal)),
+  h("header", h("h2", t("race.goal"))),
   howToPlay(game.pointNumbers.includes(11)),
   h("div.starters wrapping", rows.map(nameTag)),
 ];
@@ -105,36 +106,36 @@ const introduction = (rows) => [
 /** @param {RaceRow[]} rows */
 function leadHeading(rows) {
   const [first, second] = rows;
-  if (!first?.place) return h("h2", TEXT.goal);
-  if (!hasLeader(rows)) return h("h2", TEXT.noLeader);
-  if (!second?.place) return h("h2", fill(TEXT.leadsAlone, first));
-  if (second.place === 1) return h("h2", TEXT.tied);
+  if (!first?.place) return h("h2", t("race.goal"));
+  if (!hasLeader(rows)) return h("h2", t("race.noLeader"));
+  if (!second?.place) return h("h2", t("race.leadsAlone", first));
+  if (second.place === 1) return h("h2", t("race.tied"));
   const values = { name: first.name, n: first.net - second.net };
   return state.match.shown.isNewLeader
-    ? h("h2.new-leader", { id: `leader-${first.slot}` }, fill(TEXT.newLeader, values))
-    : h("h2", fill(TEXT.leads, values));
+    ? h("h2.new-leader", { id: `leader-${first.slot}` }, t("race.newLeader", values))
+    : h("h2", t("race.leads", values));
 }
 
 /** Return the finale, or announce a hand until its first roll. @param {Match} match */
 function banner(match) {
   if (game.finale.length) return h("ul.finale", game.finale.map(endingCard));
   if (game.decision !== "sevenOut") return null;
-  const detail = fill(match.hand === match.hands ? TEXT.lastHandRule : TEXT.newHand, match);
+  const detail = t(match.hand === match.hands ? "race.lastHandRule" : "race.newHand", match);
   return h(
     "div.announcement hbox",
     h("h2", handName(match)),
-    h("p.vbox", game.shooter && h("strong", fill(TEXT.shooter, game.shooter)), detail),
+    h("p.vbox", game.shooter && h("strong", t("race.shooter", game.shooter)), detail),
   );
 }
 
 /** @param {Game["finale"][number]} ending */
-function endingCard({ total, winners, winner_count: n }) {
+function endingCard({ total, winners, winner_count: count }) {
   winners.forEach(keepUntranslated);
-  const text = [TEXT.nobodyWins, TEXT.wins, TEXT.share][n] ?? TEXT.manyShare;
-  const result = h("strong", fill(text, { names: formatList(winners), n }));
+  const key = ["race.nobodyWins", "race.wins", "race.share"][count] ?? "race.manyShare";
+  const result = h("strong", t(key, { name: winners[0], names: formatList(winners), count }));
   return h(
     "li.hbox",
     h("b.centered", { "aria-hidden": "true" }, total),
-    h("p.vbox", fill(TEXT.ifTotal, { total }), result),
+    h("p.vbox", t("race.ifTotal", { total }), result),
   );
 }

@@ -1,7 +1,7 @@
 /** @file The viewer's rank, and what the next roll wins or loses. Both views show these. */
 
-import { fill, ordinal, signed } from "../../lib/format.js";
-import { PLAIN } from "../../texts/table.js";
+import { formatAlternatives, ordinal, signed } from "../../lib/format.js";
+import { t } from "../../texts/catalog.js";
 import { h } from "../../ui/dom.js";
 import { shortAmount } from "./chips.js";
 
@@ -13,33 +13,25 @@ import { shortAmount } from "./chips.js";
  */
 export function standingLine({ rank, rival, totals, isCrowd, view: { match } }) {
   const lead = rival?.lead ?? 0;
-  const text = isCrowd
-    ? PLAIN.crowdRank
-    : PLAIN.rank[lead > 0 ? "behind" : lead < 0 ? "ahead" : "level"];
+  const gap = lead > 0 ? "behind" : lead < 0 ? "ahead" : "level";
+  const key = isCrowd ? "plain.crowdRank" : `plain.rank.${gap}`;
   const values = {
     rank: ordinal(rank),
-    count: totals.ranked,
+    players: totals.ranked,
     n: Math.abs(lead),
     name: rival?.name,
   };
   return h(
     "p.standing",
-    h(
-      "b",
-      rank > 0 && !match?.is_over && (isCrowd ? totals.ranked > 1 : rival) && fill(text, values),
-    ),
-    match && h("span", fill(match.hand === match.hands ? PLAIN.lastHand : PLAIN.hand, match)),
+    h("b", rank > 0 && !match?.is_over && (isCrowd ? totals.ranked > 1 : rival) && t(key, values)),
+    match && h("span", t(match.hand === match.hands ? "plain.lastHand" : "plain.hand", match)),
   );
 }
 
-const ALTERNATIVES = new Intl.ListFormat("en", { type: "disjunction" });
-
 /** Return what the strip shows. @param {Game} game */
 export function outlookCaption({ places, view: { match } }) {
-  if (!match || !places.length) return PLAIN.outlook;
-  return fill(PLAIN.finale.caption, {
-    totals: ALTERNATIVES.format(match.ending_totals.map(String)),
-  });
+  if (!match || !places.length) return t("plain.outlook");
+  return t("plain.finale.caption", { totals: formatAlternatives(match.ending_totals) });
 }
 
 /** @typedef {{style: string, title: string, text: string}} Cell */
@@ -58,7 +50,7 @@ function chipsCell({ outlook }, n) {
   const amount = worst ? signed(worst)[0] + shortAmount(Math.abs(worst)) : "0";
   return {
     style: worst > 0 ? "wins" : best < 0 ? "loses" : isExact ? "" : "varies",
-    title: fill(isExact ? PLAIN.exact : PLAIN.range, {
+    title: t(isExact ? "plain.exact" : "plain.range", {
       n,
       worst: signed(worst),
       best: signed(best),
@@ -76,11 +68,11 @@ function chipsCell({ outlook }, n) {
  */
 function placeCell({ places, rank, view: { match } }, n) {
   const [place, ends] = [places[n - 2], match?.ending_totals.includes(n)];
-  if (!place) return { style: "", title: fill(PLAIN.finale.unranked, { n }), text: "·" };
+  if (!place) return { style: "", title: t("plain.finale.unranked", { n }), text: "·" };
   const tone = (ends && place === 1) || place < rank ? "wins" : rank && place > rank ? "loses" : "";
   return {
     style: `${tone} ${ends ? "ends" : ""}`,
-    title: fill(PLAIN.finale[ends ? "ends" : "continues"], { n, place: ordinal(place) }),
+    title: t(ends ? "plain.finale.ends" : "plain.finale.continues", { n, place: ordinal(place) }),
     text: place < 100 ? ordinal(place) : String(place), // A cell has room for four characters.
   };
 }

@@ -1,11 +1,11 @@
 /** @file Draws each player's color, status, stack and net result. */
 
 import { topWins } from "../../game/rolls.js";
-import { chips, fill, ordinal, signed } from "../../lib/format.js";
+import { chips, ordinal, signed } from "../../lib/format.js";
 import { redraw } from "../../lib/store.js";
 import { isBigScreen } from "../../lib/viewer.js";
 import { openPlayers } from "../../panels/players.js";
-import { TEXT } from "../../texts/table.js";
+import { t } from "../../texts/catalog.js";
 import { netClass } from "../../ui/controls.js";
 import { $, h, patch } from "../../ui/dom.js";
 import { die } from "../../ui/icons.js";
@@ -41,25 +41,27 @@ export function drawPlayers(game) {
 
 /** @param {Game} game */
 function crowdSummary({ totals, rank, recentRolls }) {
-  const size = rank && !isBigScreen ? TEXT.crowd.rank : TEXT.crowd.players;
+  const size = rank && !isBigScreen ? "table.crowd.rank" : "table.crowd.players";
   const counts = [
-    h("b", fill(size, { rank: ordinal(rank), n: totals.players })),
-    h("span", fill(TEXT.crowd.ready, totals)),
+    h("b", t(size, { rank: ordinal(rank), n: totals.ranked, count: totals.players })),
+    h("span", t("table.crowd.ready", { count: totals.ready })),
   ];
   if (isBigScreen) return h("p", counts);
-  const wins = topWins(recentRolls.at(-1)).join(" · ") || TEXT.crowd.noWins;
+  const wins = topWins(recentRolls.at(-1)).join(" · ");
   return h(
     "button",
     { onclick: openPlayers },
     counts,
-    h("small", `${TEXT.crowd.topWins}: ${wins}`),
+    h("small", t(wins ? "table.crowd.wins" : "table.crowd.noWins", { wins })),
   );
 }
 
 /** @param {Player} player */
 function playerItem({ name, index, color, me, status, bought_in: boughtIn, net }) {
-  const shownName = me ? TEXT.you : name;
-  const statusText = status === "sitting-out" ? TEXT.sitsOut[me ? "me" : "other"] : status;
+  const shownName = me ? t("table.you") : name;
+  const statusText = t(
+    `table.playerStatus.${me && status === "sitting-out" ? "meSittingOut" : status}`,
+  );
   const content = [
     avatar(name, color),
     h(
@@ -72,7 +74,7 @@ function playerItem({ name, index, color, me, status, bought_in: boughtIn, net }
     h(`span.player-net ${netClass(net)}`, signed(net)),
   ];
   const button = {
-    title: `${name}: ${TEXT.highlightBets}`,
+    title: t("table.highlightBets", { name }),
     "aria-pressed": String(index === state.highlightedIndex),
     onclick: () => toggleHighlight(index),
   };

@@ -1,8 +1,8 @@
 /** @file The race on the big screen: a bar for each player, and what the next roll can change. */
 
-import { fill, LISTED_MAX, signed } from "../../lib/format.js";
+import { LISTED_MAX, signed } from "../../lib/format.js";
 import { game } from "../../lib/store.js";
-import { TEXT } from "../../texts/race.js";
+import { hasText, t } from "../../texts/catalog.js";
 import { $, h } from "../../ui/dom.js";
 import { die } from "../../ui/icons.js";
 import { avatar, playerClass } from "../../ui/player.js";
@@ -67,18 +67,21 @@ export const nameTag = ({ name, color, slot, ready }) =>
     avatar(name, color),
     h("strong", name),
     slot === game.view.shooter && die(5),
-    ready && !game.view.match?.is_quick && h("i.up", { role: "img", "aria-label": TEXT.done }, "✓"),
+    ready &&
+      !game.view.match?.is_quick &&
+      h("i.up", { role: "img", "aria-label": t("race.done") }, "✓"),
   );
 
 /** @param {RaceRow} row */
 function riding({ slot, best, worst }) {
-  if (slot < 0) return h("small", TEXT.notAtTable);
+  if (slot < 0) return h("small", t("race.notAtTable"));
   if (!best.net && !worst.net) {
     const status = game.players.find(({ index }) => index === slot)?.status ?? "watching";
-    return h("small", TEXT.absent[status] ?? TEXT.nothingRiding);
+    const key = `race.absent.${status}`;
+    return h("small", t(hasText(key) ? key : "race.nothingRiding"));
   }
   /** @param {RaceRow["best"]} result */
-  const text = ({ net, total }) => fill(TEXT.riding, { net: signed(net), total });
+  const text = ({ net, total }) => t("race.riding", { net: signed(net), total });
   return [h("span", best.net > 0 && text(best)), h("span.down", worst.net < 0 && text(worst))];
 }
 
@@ -91,7 +94,10 @@ export function race(rows) {
       { id: `racer-${row.slot}`, "data-seat": row.slot },
       h("b.race-place", row.place || "–"),
       nameTag(row),
-      h("div.track", row.place ? [h("b", signed(row.net)), h("i")] : h("small", TEXT.unranked)),
+      h(
+        "div.track",
+        row.place ? [h("b", signed(row.net)), h("i")] : h("small", t("race.unranked")),
+      ),
       h("p.riding", riding(row)),
     );
   });

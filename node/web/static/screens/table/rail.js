@@ -2,15 +2,22 @@
 
 import { availableChips, chipsInPlay, suggestedStake } from "../../game/amounts.js";
 import { blockedReason } from "../../game/bets.js";
-import { betting, onToolButton, placeBet, repeatBets, selectTool } from "../../game/betting.js";
-import { nextStep, updateTapGuard } from "../../game/next_step.js";
+import {
+  betting,
+  onToolButton,
+  placeBet,
+  repeatBets,
+  selectTool,
+  TOOLS,
+} from "../../game/betting.js";
+import { nextStep, stepTexts, updateTapGuard } from "../../game/next_step.js";
 import { op, submit } from "../../game/operations.js";
 import { countdownOf } from "../../game/stickman.js";
-import { chips, fill } from "../../lib/format.js";
+import { chips } from "../../lib/format.js";
 import { game } from "../../lib/store.js";
 import { howToPlay } from "../../panels/help.js";
 import { openStalled } from "../../panels/next_game.js";
-import { PLAIN, TEXT } from "../../texts/table.js";
+import { t } from "../../texts/catalog.js";
 import { openSheet } from "../../ui/dialog.js";
 import { $, h, patch } from "../../ui/dom.js";
 import { openMyBets } from "./bet_sheets.js";
@@ -74,27 +81,27 @@ const ACTIONS = { ...PROMPTED_ACTIONS, paused: openStalled, tool: () => selectTo
 
 const openHelp = () =>
   openSheet(() => [
-    PLAIN.help.title,
-    game.view.match && h("p", fill(PLAIN.help.goal, game.view.match)),
-    howToPlay(game.pointNumbers.includes(11)),
+    t("plain.help.title"),
+    howToPlay(game.pointNumbers.includes(11), game.view.match?.hands),
   ]);
 
 /** @param {boolean} inert Whether betting is blocked. */
 function toolButtons(inert) {
-  /** @param {[string, string]} tool */
-  const toolButton = ([name, text]) => {
+  /** @param {string} name */
+  const toolButton = (name) => {
+    const text = t(`table.tools.${name}`);
     const onclick = () => onToolButton(name);
-    const isPressed = name in TEXT.toolPrompt && String(betting.tool === name);
+    const isPressed = TOOLS.includes(name) && String(betting.tool === name);
     return h("button", { id: `tool-${name}`, "aria-pressed": isPressed, inert, onclick }, text);
   };
-  const otherView = PLAIN.views[game.isSimple ? "full" : "simple"];
+  const otherView = t(game.isSimple ? "plain.views.full" : "plain.views.simple");
   // The switch comes first in both views, so that it keeps its element and the focus.
   return [
     game.hasPuck && h("button", { id: "switch-view", onclick: switchView }, otherView),
-    game.isSimple && h("button", { id: "help", onclick: openHelp }, PLAIN.help.title),
+    game.isSimple && h("button", { id: "help", onclick: openHelp }, t("plain.help.title")),
     game.isSimple
-      ? h("button", { id: "take-back", onclick: openTakeBack }, PLAIN.takeBack.button)
-      : Object.entries(TEXT.tools).map(toolButton),
+      ? h("button", { id: "take-back", onclick: openTakeBack }, t("plain.takeBack.button"))
+      : ["undo", "repeat", ...TOOLS].map(toolButton),
   ];
 }
 
@@ -105,7 +112,7 @@ export function drawRail() {
   const ariaDisabled = guardMs > 0 ? "true" : null;
   clearTimeout(rail.tapGuardTimer);
   if (ariaDisabled) rail.tapGuardTimer = setTimeout(drawRail, guardMs + 1);
-  const [label, caption] = TEXT.step[step].map((text) => fill(text, values));
+  const [label, caption] = stepTexts(step, values);
   const mayThrow = THROW_STEPS.includes(step) || THROW_STEPS.includes(secondaryStep);
   $("table").classList.toggle("may-throw", mayThrow);
   const isBlocked = Boolean(blockedReason(game));
@@ -117,7 +124,9 @@ export function drawRail() {
   if (!hidesResult(game))
     rail.myChips = { available: availableChips(game), inPlay: chipsInPlay(game) };
   const { available, inPlay } = rail.myChips;
-  const stackNote = inPlay ? fill(TEXT.inPlay, { n: inPlay }) : TEXT.chips;
+  const stackNote = inPlay
+    ? t("table.inPlay", { n: inPlay })
+    : t("table.chips", { count: available });
   const stack = h("p", h("strong", chips(available)), h("span", stackNote));
   const isBroke = step === "rebuy" && !available;
   const countdown = !isBlocked && !betting.tool && countdownOf(game);
@@ -126,11 +135,11 @@ export function drawRail() {
     countdown &&
     h("i.ring", { "aria-hidden": "true", "data-seconds": countdown.seconds }, dial(countdown));
   const style = `${step in PROMPTED_ACTIONS ? "" : "passive"}${ring ? " timed" : ""}`;
-  const hint = THROW_STEPS.includes(step) && touchScreen.matches ? TEXT.swipe : caption;
+  const hint = THROW_STEPS.includes(step) && touchScreen.matches ? t("table.swipe") : caption;
   $("rail").className = isBroke ? "broke" : "";
   patch(
     $("rail"),
-    isBroke && h("div", h("h2", TEXT.broke[0]), h("p", TEXT.broke[1])),
+    isBroke && h("div", h("h2", t("table.broke.title")), h("p", t("table.broke.hint"))),
     !isBroke && [
       h("div.stack hbox", stack, chipTray(isBlocked)),
       h("div.tools wrapping", toolButtons(isBlocked)),
@@ -139,8 +148,8 @@ export function drawRail() {
       "div.actions",
       game.isSeated &&
         !(isBroke || game.isSimple) &&
-        h("button.secondary", { id: "my-bets", onclick: openMyBets }, TEXT.myBets.title),
-      secondaryStep && stepButton("secondary", secondaryStep, "", TEXT.step[secondaryStep][0]),
+        h("button.secondary", { id: "my-bets", onclick: openMyBets }, t("table.myBets.title")),
+      secondaryStep && stepButton("secondary", secondaryStep, "", stepTexts(secondaryStep)[0]),
       stepButton("primary", step, style, h("strong", label), caption && h("span", hint), ring),
     ),
   );

@@ -5,12 +5,12 @@ import { betTitle, blockedReason, plainBet } from "../../game/bets.js";
 import { betting, placeBet, selectTool, takeDown } from "../../game/betting.js";
 import { lineOddsBet } from "../../game/model.js";
 import { TAP_GUARD_MS } from "../../game/next_step.js";
-import { fill, formatList } from "../../lib/format.js";
+import { formatList } from "../../lib/format.js";
 import { localStorage } from "../../lib/storage.js";
 import { app, game, redraw } from "../../lib/store.js";
 import { total } from "../../lib/total.js";
 import { isBigScreen } from "../../lib/viewer.js";
-import { PLAIN, TEXT } from "../../texts/table.js";
+import { t } from "../../texts/catalog.js";
 import { netChips, primaryButton, rowText, singleClick } from "../../ui/controls.js";
 import { closeSheet, openSheet, toast } from "../../ui/dialog.js";
 import { $, h, patch } from "../../ui/dom.js";
@@ -18,6 +18,7 @@ import { chipRow, stakesOn } from "./chips.js";
 import { outlookCaption, outlookStrip, standingLine } from "./outlook.js";
 import { state } from "./state.js";
 
+const SIDES = ["pass", "dont"];
 const LIKELY_NUMBERS = [6, 8, 5]; // Two of these are offered besides the point.
 
 const { simple } = state;
@@ -53,8 +54,9 @@ function offeredBets() {
  * @param {string} name
  */
 function titleOf(name) {
-  const [side, shooter] = [PLAIN.sides[name], !game.view.shooter_tentative && game.shooter];
-  return side && shooter ? fill(shooter.me ? side.me : side.other, shooter) : betTitle(game, name);
+  const shooter = !game.view.shooter_tentative && game.shooter;
+  if (!shooter || !SIDES.includes(name)) return betTitle(game, name);
+  return t(`plain.sides.${name}.${shooter.me ? "me" : "other"}`, shooter);
 }
 
 /**
@@ -66,11 +68,12 @@ function card(area) {
   const { name } = area;
   const n = simple.shown.prices[name];
   const isShort = affordableStake(game, name, Infinity) && !affordableStake(game, name);
-  const [limit, advice] = isShort ? PLAIN.tooFewChips : PLAIN.atLimit;
+  const limit = t(isShort ? "plain.tooFewChips.label" : "plain.atLimit.label");
+  const advice = t(isShort ? "plain.tooFewChips.hint" : "plain.atLimit.hint");
   const refusal = blockedReason(game) || (n ? "" : advice);
   const isGuarded = Boolean(simple.guardTimer);
-  const wins = fill(area.win ? TEXT.odds.wins : PLAIN.winsAtLeast, { n: profit(area, n) || n });
-  const price = fill(game.displayedBets[name] ? PLAIN.addToBet : TEXT.placeBet, { n });
+  const wins = t(area.win ? "table.odds.wins" : "plain.winsAtLeast", { n: profit(area, n) || n });
+  const price = t(game.displayedBets[name] ? "plain.addToBet" : "table.placeBet", { n });
   const mine = stakesOn(name).filter(({ player }) => player.me);
   return h(
     "button.offer-card",
@@ -86,7 +89,7 @@ function card(area) {
 }
 
 /**
- * Return the key in `PLAIN.reasons` that says why a roll has decided a bet.
+ * Return the key in the section plain.reasons that says why a roll has decided a bet.
  *
  * @param {Roll} roll
  * @param {Api<"PayoutView">} payout
@@ -98,6 +101,10 @@ function reasonFor({ dice, outcome }, { name, chips }) {
   if (outcome === "natural" || outcome === "craps") return "opening";
   return total(dice) === 7 ? "sevenFirst" : "numberFirst";
 }
+
+/** Return `text` with its `part` in bold. @param {string} text @param {string} part */
+const withBold = (text, part) =>
+  text.split(part).map((rest, index) => [index > 0 && h("b", part), rest]);
 
 /**
  * Return what the viewer's bets won or lost on a roll, with one line for each reason.
@@ -112,9 +119,10 @@ function resultLines(roll) {
   return [...new Set(decided.map(groupOf))].map((group) => {
     const payouts = decided.filter((payout) => groupOf(payout) === group);
     const titles = formatList(payouts.map(({ name }) => betTitle(game, name)));
-    const reason = fill(PLAIN.reasons[reasonFor(roll, payouts[0])], { n: total(roll.dice) });
+    const values = { bets: titles, count: payouts.length, n: total(roll.dice) };
+    const line = t(`plain.reasons.${reasonFor(roll, payouts[0])}`, values);
     const net = total(payouts.map(({ chips }) => chips));
-    return h("li", netChips(net), " ", h("span", h("b", titles), `: ${reason}`));
+    return h("li", netChips(net), " ", h("span", withBold(line, titles)));
   });
 }
 
@@ -124,18 +132,18 @@ function resultLines(roll) {
  * @param {string[]} offered
  */
 function otherBetsLines(offered) {
-  const offText = game.point ? PLAIN.resting : PLAIN.awaitsTarget;
+  const offKey = game.point ? "plain.resting" : "plain.awaitsTarget";
   const [sentences, listed] = /** @type {string[][]} */ ([[], []]);
   for (const [name, n] of Object.entries(game.displayedBets)) {
     if (offered.includes(name)) continue;
-    const [side, values] = [PLAIN.sides[name], { n, bet: titleOf(name), target: game.point }];
+    const values = { n, bet: titleOf(name), target: game.point };
     const isOff = game.betControls.get(name)?.is_working === false;
-    if (side) sentences.push(fill(side.inPlay, values));
-    else listed.push(fill(isOff ? offText : PLAIN.staked, values));
+    if (SIDES.includes(name)) sentences.push(t(`plain.sides.${name}.inPlay`, values));
+    else listed.push(t(isOff ? offKey : "plain.staked", values));
   }
   return [
     sentences.length > 0 && h("li.main-bet", sentences.join(" ")),
-    listed.length > 0 && h("li", h("small", fill(PLAIN.inPlay, { bets: listed.join(", ") }))),
+    listed.length > 0 && h("li", h("small", t("plain.inPlay", { bets: listed.join(", ") }))),
   ];
 }
 
@@ -143,7 +151,7 @@ export const openTakeBack = () => openSheet(takeBackSheet, "my-bets");
 
 /** List the viewer's bets, with a button for each that the rules release, and one for all those. */
 function takeBackSheet() {
-  const [words, stakes] = [PLAIN.takeBack, game.displayedBets];
+  const stakes = game.displayedBets;
   const disabled = Boolean(blockedReason(game));
   const controls = [...game.betControls.values()].filter(({ name }) => stakes[name]);
   const free = controls.filter((control) => control.can_take_down).map(({ name }) => name);
@@ -156,22 +164,22 @@ function takeBackSheet() {
     });
   const rows = controls.map(({ name }) => {
     const [bet, isFree] = [titleOf(name), free.includes(name)];
-    const note = isFree ? words[name === "dont" && game.point ? "final" : "stake"] : words.stays;
+    const note = !isFree ? "stays" : name === "dont" && game.point ? "final" : "stake";
     const button = {
       onclick: takeBack([name]),
       disabled,
-      "aria-label": fill(words.label, { bet }),
+      "aria-label": t("plain.takeBack.label", { bet }),
     };
     return h(
       "li",
-      rowText(bet, fill(note, { n: stakes[name] })),
-      isFree && h("button.compact", button, words.button),
+      rowText(bet, t(`plain.takeBack.${note}`, { count: stakes[name] })),
+      isFree && h("button.compact", button, t("plain.takeBack.button")),
     );
   });
-  const all = fill(words.all, { n: total(free.map((name) => stakes[name])) });
+  const all = t("plain.takeBack.all", { count: total(free.map((name) => stakes[name])) });
   return [
-    words.title,
-    rows.length ? h("ul.list", rows) : h("p", TEXT.myBets.none),
+    t("plain.takeBack.title"),
+    rows.length ? h("ul.list", rows) : h("p", t("table.myBets.none")),
     free.length > 1 && primaryButton([all], { onclick: takeBack(free), disabled }),
   ];
 }
@@ -208,14 +216,15 @@ export function drawSimpleView() {
   patch($("side"));
   const results = roll ? resultLines(roll) : [];
   if (game.view.match?.is_over) {
-    const summary = results.length ? results : h("li", TEXT.crowd.noDecision);
+    const summary = results.length ? results : h("li", t("table.crowd.noDecision"));
     return patch($("felt"), standingLine(game), h("ul.reasons", summary));
   }
+  const advice = t(game.point ? "plain.advice.target" : "plain.advice.noTarget");
   const lines = [...results, ...otherBetsLines(offered)].filter(Boolean);
   patch(
     $("felt"),
     standingLine(game),
-    h("ul.reasons", lines.length ? lines : h("li", h("small", PLAIN.advice[game.point ? 1 : 0]))),
+    h("ul.reasons", lines.length ? lines : h("li", h("small", advice))),
     h("div", h("small", { "aria-hidden": "true" }, outlookCaption(game)), outlookStrip(game)),
     h("div.offers", offered.flatMap((name) => game.areas.get(name) ?? []).map(card)),
   );

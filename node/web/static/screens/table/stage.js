@@ -2,11 +2,11 @@
 
 import { handLength } from "../../game/rolls.js";
 import { countdownOf, statusOf, usesPlainWords } from "../../game/stickman.js";
-import { capitalize, fill, formatList } from "../../lib/format.js";
+import { formatList, nodeText } from "../../lib/format.js";
 import { redraw } from "../../lib/store.js";
 import { hasControls } from "../../lib/viewer.js";
 import { msUntil } from "../../net/clock.js";
-import { TEXT } from "../../texts/table.js";
+import { t } from "../../texts/catalog.js";
 import { cue } from "../../ui/cues.js";
 import { $, h, patch } from "../../ui/dom.js";
 import { die } from "../../ui/icons.js";
@@ -145,7 +145,7 @@ function playCues(game, { net }, before) {
 /** @param {Game} game @param {Status} status @param {boolean} isNewRoll */
 function drawStatus(game, { headline, result, hint, net, isCall }, isNewRoll) {
   $("versions").hidden = !game.view.version_text;
-  patch($("versions"), capitalize(`${game.view.version_text}.`));
+  patch($("versions"), nodeText(game.view.version_text));
   $("status").className = isCall ? "call" : "";
   // Screen readers must announce a new roll even if the text is unchanged.
   if (isNewRoll) for (const id of ["headline", "hint"]) patch($(id));
@@ -178,14 +178,15 @@ function drawDice(game) {
   const dice = roll?.dice ?? (game.hasPuck ? [0, 0] : [0, 0, 0]);
   const heat = Math.min(1, Math.max(0, hand - HOT_ROLLS + 1) / (HOTTEST_ROLLS - HOT_ROLLS + 1));
   // The page knows only the recent rolls, and the hand may have begun before them.
-  const n = hand === game.recentRolls.length && hand < game.view.rolls ? `${hand}+` : hand;
+  const mayBeLonger = hand === game.recentRolls.length && hand < game.view.rolls;
+  const hotKey = mayBeLonger ? "table.hotHandAtLeast" : "table.hotHand";
   $("table").style.setProperty("--heat", String(heat));
   patch(
     $("dice"),
     dice.map((face, index) => die(face, `die-${shown.landed}-${index}`)),
-    heat > 0 && !usesPlainWords(game) && h("b.heat", fill(TEXT.hotHand, { n })),
+    heat > 0 && !usesPlainWords(game) && h("b.heat", t(hotKey, { count: hand })),
   );
-  const blank = shown.isOut ? TEXT.diceOut : TEXT.fairness.noRolls;
+  const blank = shown.isOut ? t("table.diceOut") : t("table.fairness.noRolls");
   $("dice").setAttribute("aria-label", roll ? formatList(dice) : blank);
 }
 
@@ -206,8 +207,11 @@ function drawOutcome(game) {
   patch(
     $("puck"),
     game.hasPuck && [
-      h("b.centered", game.point ? TEXT.on : TEXT.off),
-      h("span", game.point ? `${TEXT.point} ${game.point}` : TEXT.noPoint),
+      h("b.centered", game.point ? t("english.felt.on") : t("english.felt.off")),
+      h(
+        "span",
+        game.point ? t("english.felt.point", { n: game.point }) : t("english.felt.noPoint"),
+      ),
     ],
   );
 }

@@ -23,7 +23,8 @@ export const state = {
   connection: {
     shouldSit: !isOwner, // The viewer takes a seat as soon as that is possible.
     pageHost: "", // The player whose computer served this page.
-    failoverNotice: "", // Shown while the page uses another member's guest server.
+    /** @type {?string} The previous host, while the page uses another member's guest server. */
+    failedHost: null,
     isInOtherTab: false,
   },
 

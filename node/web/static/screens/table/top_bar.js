@@ -4,20 +4,20 @@ import { betTitle } from "../../game/bets.js";
 import { betting } from "../../game/betting.js";
 import { checks } from "../../game/checks.js";
 import { clockText } from "../../game/stickman.js";
-import { fill, formatList } from "../../lib/format.js";
+import { formatNames, memberName, ownerName } from "../../lib/format.js";
 import { isOnSite } from "../../lib/site.js";
 import { game } from "../../lib/store.js";
 import { BIG_SCREEN_QUERY, isOutside, isOwner } from "../../lib/viewer.js";
 import { openInvite } from "../../panels/invite.js";
 import { urgentNotices } from "../../panels/notices.js";
 import { openPlayers } from "../../panels/players.js";
-import { BAR } from "../../texts/panels.js";
-import { TEXT } from "../../texts/table.js";
+import { t } from "../../texts/catalog.js";
 import { muteButton } from "../../ui/cues.js";
 import { openSheet } from "../../ui/dialog.js";
 import { h } from "../../ui/dom.js";
 import { icon } from "../../ui/icons.js";
 import { clockLine } from "./big_screen.js";
+import { failoverNotice } from "./connection.js";
 import { wideScreen } from "./felt.js";
 import { fairnessSection } from "./history.js";
 import { state } from "./state.js";
@@ -29,11 +29,10 @@ import { state } from "./state.js";
  */
 export function render({ app, game }) {
   const [level, values] = trustLevel(game);
-  const [long, short] = BAR.trust[level].map((text) => fill(text, values));
-  const invite = game.view.locked ? BAR.locked : BAR.invite;
+  const invite = game.view.locked ? t("bar.locked") : t("bar.invite");
   const waiting = urgentNotices().length;
   const tableLabel = `${`${game.view.table} ${clockText(game)}`.trim()}: ${invite}`;
-  const playersLabel = waiting ? fill(BAR.waiting, { n: waiting }) : BAR.players;
+  const playersLabel = waiting ? t("bar.waiting", { count: waiting }) : t("bar.players");
   return [
     h(
       "button.table hbox",
@@ -47,8 +46,8 @@ export function render({ app, game }) {
         "button",
         { id: "trust", class: `trust hbox ${level}`, onclick: () => openSheet(trustSheet) },
         h("i.dot"),
-        h("span.on-wide", long),
-        h("span.on-narrow", short),
+        h("span.on-wide", t(`bar.trust.${level}.long`, values)),
+        h("span.on-narrow", t(`bar.trust.${level}.short`, values)),
       ),
     wideScreen.matches && bigScreenButton(),
     muteButton(),
@@ -62,28 +61,30 @@ export function render({ app, game }) {
 }
 
 function trustSheet() {
-  const { pageHost, failoverNotice } = state.connection;
+  const pageHost = ownerName(state.connection.pageHost);
   const { receipt } = betting;
   const { operationValidity } = checks;
   const [level, values] = trustLevel(game);
-  const [title, text] = TEXT.trust[level].map((template) => fill(template, values));
-  const origin = { name: game.host, pageHost, site: location.host };
-  const pageRisk = isOutside ? TEXT.trust.publicPage : TEXT.trust.localPage;
+  const origin = { name: ownerName(game.host), pageHost, site: location.host };
+  const pageRisk = t(isOutside ? "table.trust.publicPage" : "table.trust.localPage", origin);
   const guestSection = !isOwner && [
-    h("p", fill(isOnSite ? TEXT.siteTrust : `${TEXT.trust.guest} ${pageRisk}`, origin)),
-    failoverNotice && h("p.warning", failoverNotice),
+    h(
+      "p",
+      isOnSite ? t("table.siteTrust", origin) : `${t("table.trust.guest", origin)} ${pageRisk}`,
+    ),
+    failoverNotice() && h("p.warning", failoverNotice()),
   ];
   return [
-    title,
-    h("p", text),
+    t(`table.trust.${level}.title`, values),
+    h("p", t(`table.trust.${level}.text`, values)),
     guestSection,
-    game.view.rolls ? fairnessSection(game, game.view.rolls) : h("p", TEXT.fairness.noRolls),
+    game.view.rolls ? fairnessSection(game, game.view.rolls) : h("p", t("table.fairness.noRolls")),
     receipt && [
-      h("h3", TEXT.trust.receiptTitle),
-      h("p", fill(TEXT.trust.receipt, { ...receipt, bet: betTitle(game, receipt.name) })),
-      operationValidity.get(receipt.operation) && h("p", TEXT.trust.receiptVerified),
+      h("h3", t("table.trust.receiptTitle")),
+      h("p", t("table.trust.receipt", { ...receipt, bet: betTitle(game, receipt.name) })),
+      operationValidity.get(receipt.operation) && h("p", t("table.trust.receiptVerified")),
       operationValidity.get(receipt.operation) === null &&
-        h("p.warning", fill(TEXT.trust.receiptUnchecked, origin)),
+        h("p.warning", t("table.trust.receiptUnchecked", origin)),
     ],
   ];
 }
@@ -92,7 +93,7 @@ function trustSheet() {
  * Return [key, values] for the trust badge: the table's fault tolerance, or a current problem.
  *
  * @param {Game} game
- * @returns {[keyof typeof BAR.trust, object]}
+ * @returns {["failed" | "paused" | "house" | "unanimous" | "quorum", object]}
  */
 function trustLevel(game) {
   const { names } = game.validatorSet;
@@ -100,14 +101,14 @@ function trustLevel(game) {
   const online = Math.max(0, count - game.view.offline.length);
   if (game.verificationFailed) return ["failed", {}];
   if (game.waitingFor.length)
-    return ["paused", { name: formatList(game.waitingFor), online, count }];
-  if (count === 1) return ["house", { name: names[0] }];
+    return ["paused", { name: formatNames(game.waitingFor), online, count }];
+  if (count === 1) return ["house", { name: memberName(names[0]), owner: ownerName(names[0]) }];
   return [count < 4 ? "unanimous" : "quorum", { online, count }];
 }
 
 /** Return the button that opens the big screen. The new tab inherits the token or the invite. */
 function bigScreenButton() {
   const url = location.pathname + BIG_SCREEN_QUERY + (isOnSite ? location.hash : "");
-  const label = { "aria-label": TEXT.bigScreen.open, title: TEXT.bigScreen.open };
+  const label = { "aria-label": t("table.bigScreen.open"), title: t("table.bigScreen.open") };
   return h("button.icon-button", { ...label, onclick: () => window.open(url) }, icon("tv"));
 }

@@ -1,0 +1,101 @@
+"""Messages that the page shows in each player's language (docs/how-to/translate.md).
+
+The node sends a code and values. Their English words are in the section "node" of the page's
+catalog, from which the terminal and the logs also take them.
+"""
+
+import json
+import re
+from collections.abc import Mapping, Sequence
+from importlib import resources
+from typing import TypeAlias
+
+import msgspec
+from typing_extensions import override
+
+NAMES_LISTED_MAX = 16
+NAMES_OF_A_CROWD = 3
+_CATALOG = resources.files("node") / "web/static/texts/en.json"
+_ENGLISH: Mapping[str, str] = json.loads(_CATALOG.read_bytes())["node"]
+"""Read at import, because pure code words messages too, and must do no I/O."""
+_FIRST_WORD = re.compile(r"^(?!Bluetooth)[A-Z][a-z]*\b")
+"""Matches a word that has a capital only because it starts the sentence."""
+
+
+class Text(msgspec.Struct, frozen=True):
+    """A message for a player. `str` gives it in English.
+
+    Attributes:
+        code: The message's key in the catalog's section "node".
+        values: The values of its placeholders. The number `count` also selects the plural form,
+            and a tuple becomes a list such as "a, b and c".
+    """
+
+    code: str
+    values: dict[str, "TextValue"] = {}
+
+    @override
+    def __hash__(self) -> int:
+        """Hash the code, so that a record with a message can be a cache key."""
+        return hash(self.code)
+
+    @override
+    def __str__(self) -> str:
+        """Return the English words. Raises `KeyError` for an unknown code or a missing value."""
+        return _fill(_message_of(self), self)
+
+
+TextValue: TypeAlias = str | int | Text | tuple[str | Text, ...]
+Wording: TypeAlias = Text | str
+"""A `Text`, or a string that stays English, such as a diagnostic. An empty string says nothing."""
+
+
+def as_clause(wording: Wording) -> str:
+    """Return the English words without a capital and a period, as in an error message.
+
+    A value at the start, such as a name, keeps its spelling. A string is returned unchanged.
+    """
+    if isinstance(wording, str):
+        return wording
+    message = _message_of(wording).removesuffix(".")
+    return _fill(_FIRST_WORD.sub(lambda word: word[0].lower(), message), wording)
+
+
+def text_of(wording: Wording) -> Text | msgspec.UnsetType:
+    """Return the field `text` of a reply that also has the English words."""
+    return wording if isinstance(wording, Text) else msgspec.UNSET
+
+
+def join_names(names: Sequence[str]) -> str:
+    """Join names as an English list, such as `anna, ben and carla`."""
+    *leading, last = names or [""]
+    return f"{', '.join(leading)} and {last}" if leading else last
+
+
+def some_names(names: Sequence[str], count: int = 0) -> str:
+    """Join names as an English list, which for a crowd ends like `carla and 997 others`.
+
+    `count` is the size of the crowd, if `names` has only its start.
+    """
+    if (count := count or len(names)) > NAMES_LISTED_MAX:
+        names = *names[:NAMES_OF_A_CROWD], f"{count - NAMES_OF_A_CROWD:,} others"
+    return join_names(names)
+
+
+def _message_of(text: Text) -> str:
+    form = "one" if text.values.get("count") == 1 else "other"
+    return _ENGLISH.get(text.code) or _ENGLISH[f"{text.code}_{form}"]
+
+
+def _fill(message: str, text: Text) -> str:
+    return re.sub(r"\{\{(\w+)\}\}", lambda found: _in_english(text.values[found[1]]), message)
+
+
+def _in_english(value: TextValue) -> str:
+    match value:
+        case int():
+            return f"{value:,}"
+        case tuple():
+            return some_names([str(item) for item in value])
+        case _:
+            return str(value)

@@ -1,0 +1,155 @@
+"""The catalogs agree with each other, and with the code that uses their keys.
+
+The patterns for JavaScript rely on Biome's formatting.
+"""
+
+import ast
+import json
+import re
+import runpy
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import TypeAlias
+
+import pytest
+
+import node
+from node.web.catalogs import PLURAL_SUFFIX, with_fallback
+from node.web.static_files import read_static_files
+from tests.node.web.catalogs import ENGLISH, PLACEHOLDER, TRANSLATIONS
+
+Catalog: TypeAlias = Mapping[str, str]
+
+SCRIPTS = "".join(body.decode() for name, body in read_static_files().items() if name[-3:] == ".js")
+
+
+def values_by_key(catalog: Catalog) -> dict[str, set[str]]:
+    """Return the names of the values that each key needs, for all of its plural forms."""
+    values: dict[str, set[str]] = {}
+    for key, message in catalog.items():
+        base, is_plural = PLURAL_SUFFIX.subn("", key)
+        values.setdefault(base, set()).update(PLACEHOLDER.findall(message), ["count"] * is_plural)
+    return values
+
+
+def translation_problems(english: Catalog, translation: Catalog) -> Iterator[str]:
+    """Report missing and unused keys, and messages whose values or numbers differ."""
+    for key in english:
+        is_needed = not (key.startswith("english.") or key.endswith("_one"))
+        if is_needed and not translation.get(key):
+            yield f"{key} is missing"
+    for key, message in translation.items():
+        original = english.get(PLURAL_SUFFIX.sub("_other", key))
+        if original is None or key.startswith("english."):
+            yield f"{key} is unused"
+            continue
+        differing = {*PLACEHOLDER.findall(message)} ^ {*PLACEHOLDER.findall(original)}
+        if key.endswith(("_zero", "_one", "_two")):
+            differing.discard("count")  # A word may stand for the number.
+        if differing or re.search("[{}]", PLACEHOLDER.sub("", message)):
+            yield f"{key} has other values than in English"
+        is_card = key.startswith(("plain.bets.", "plain.sides."))
+        if is_card and dice_totals(message) != dice_totals(original):
+            yield f"{key} names other totals than in English"
+
+
+def dice_totals(message: str) -> set[int]:
+    return {*map(int, re.findall(r"\d+", message))} & {*range(2, 13)}
+
+
+def page_problems(english: Catalog, source: str) -> Iterator[str]:
+    """Report keys that are missing or unused, and plain calls of `t` that leave out a value.
+
+    A template stands for every key that it matches, and a prefix for every key below it.
+    """
+    needs = values_by_key(english)
+    sections = "|".join({key.partition(".")[0] for key in needs})
+    unused = {key for key in needs if not key.startswith("node.")}
+    mention = rf'(?<!\bh\()(["`])((?:{sections})\.(?:[\w.-]|\$\{{.*?\}})+)\1'
+    for _, name in sorted({*re.findall(mention, re.sub(r"\(\s+", "(", source))}):
+        pattern = re.compile(".+".join(map(re.escape, re.split(r"\$\{.*?\}", name))) + r"(\..+)?")
+        if not (keys := {*filter(pattern.fullmatch, needs)}):
+            yield f"{name} is missing"
+        unused -= keys
+    yield from (f"{key} is unused" for key in sorted(unused))
+    for key, given in re.findall(r'\bt\("([\w.-]+)"(?:, (\{[^{}]*\}))?\)', source):
+        names = {*re.findall(r"[{,]\s*(\w+)(?=:|,|\s*\})", given)}
+        if key not in needs:
+            yield f"{key} is not a text"
+        elif "..." not in given and needs[key] - names:
+            yield f"{key} needs {sorted(needs[key] - names)}"
+
+
+def node_texts() -> Iterator[tuple[str, set[str] | None]]:
+    """Yield each literal code of a `Text` in the node, with any literal names of its values."""
+    for path in Path(node.__file__).parent.rglob("*.py"):
+        source = path.read_text("utf-8")
+        is_filled_later = "(RefusalCode)" in source  # test_receipts.py checks those values.
+        for call in ast.walk(ast.parse(source if "Text(" in source else "")):
+            match call:
+                case ast.Call(ast.Name("Text"), [ast.Constant(str(code))]):
+                    yield code, None if is_filled_later else set()
+                case ast.Call(ast.Name("Text"), [ast.Constant(str(code)), ast.Dict(keys)]):
+                    names = {str(key.value) for key in keys if isinstance(key, ast.Constant)}
+                    yield code, names if len(names) == len(keys) else None
+                case ast.Call(ast.Name("Text"), [ast.Constant(str(code)), _]):
+                    yield code, None
+                case _:
+                    pass
+
+
+@pytest.mark.parametrize("language", sorted({"de", "es", "ja", *TRANSLATIONS}))
+def test_translation_has_the_keys_and_values_of_english(language: str) -> None:
+    assert list(translation_problems(ENGLISH, TRANSLATIONS[language])) == []
+
+
+def test_standalone_file_has_the_catalogs_and_all_other_static_files() -> None:
+    root = Path(__file__).resolve().parents[3]
+    packed = runpy.run_path(str(root / ".ci/standalone/contents.py"))["data_files"]()
+    served = {root / "node/web/static" / name for name in read_static_files()}
+    assert served - {Path(path) for path, _ in packed} == set()
+
+
+def test_page_uses_exactly_the_english_keys() -> None:
+    assert list(page_problems(ENGLISH, SCRIPTS + read_static_files()["index.html"].decode())) == []
+
+
+def test_node_sends_exactly_the_english_codes_with_their_values() -> None:
+    needs, texts = values_by_key(ENGLISH), [(f"node.{code}", names) for code, names in node_texts()]
+    assert {key for key, _ in texts} == {key for key in needs if key.startswith("node.")}
+    assert [key for key, names in texts if names is not None and needs[key] - names] == []
+
+
+@pytest.mark.parametrize(
+    ("translation", "problem"),
+    [
+        ({}, "is missing"),
+        ({"plain.bets.odds": "{{n}} vor 7", "old": "alt"}, "is unused"),
+        ({"plain.bets.odds": "{{m}} vor 7"}, "other values"),
+        ({"plain.bets.odds": "{{n}} {n} vor 7"}, "other values"),
+        ({"plain.bets.odds": "{{n}} vor 8"}, "other totals"),
+    ],
+)
+def test_bad_translation_is_reported(translation: Catalog, problem: str) -> None:
+    (found,) = translation_problems({"plain.bets.odds": "{{n}} before 7"}, translation)
+    assert problem in found
+
+
+@pytest.mark.parametrize(
+    ("source", "problem"),
+    [
+        ("", "is unused"),
+        ('t(won ? "home.won" : "home.lost", values)', "is missing"),
+        ('t("home.won", { n: name })', "needs ['name']"),
+    ],
+)
+def test_bad_use_of_a_key_is_reported(source: str, problem: str) -> None:
+    (found,) = page_problems({"home.won": "{{name}} won"}, source)
+    assert problem in found
+
+
+def test_served_catalog_gets_the_english_only_for_what_it_lacks() -> None:
+    english = {"a": {"yes": "Yes", "no": "No", "go": "Go"}, "n_one": "win", "n_other": "wins"}
+    german = {"a": {"yes": "Ja", "no": ""}, "n_other": "Siege"}
+    served = with_fallback(json.dumps(german).encode("utf-16"), json.dumps(english).encode())
+    assert json.loads(served.decode()) == german | {"fallback": {"a.no": "No", "a.go": "Go"}}
