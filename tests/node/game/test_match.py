@@ -73,6 +73,16 @@ def test_shooter_who_missed_a_roll_does_not_take_the_dice_back_by_betting() -> N
     assert game.state.shooter(0) == 1
 
 
+def test_bet_does_not_take_the_dice_after_everybody_has_sat_out() -> None:
+    game = start()
+    game.bet(1, PASS, 10)
+    game.roll(FOUR)
+    watch(game, FIVE, 30_000)
+    assert (sitting_out(game), game.state.shooter(0)) == ([0, 1], 0)
+    game.bet(1, FIELD, 10)
+    assert game.state.shooter(0) == 0
+
+
 @pytest.mark.parametrize(("hands", "quick_ms"), [(5, 8_000), (0, 30_000)])
 def test_only_a_match_is_quick_and_only_while_its_point_stays_on(hands: int, quick_ms: int) -> None:
     game = start(hands=hands)

@@ -642,6 +642,13 @@ def test_validator_measures_the_betting_time_that_a_block_claims_on_its_own_cloc
     assert execution.close_ms(None, state.time_ms) == 0, "a slot without a session"
 
 
+def test_validator_measures_a_quick_rolls_countdown_on_its_own_clock() -> None:
+    validator = ExecutionHarness(4)
+    validator.execute(*validator.build(bet(0, 1), time_ms=1_000))
+    quick = replace(validator.execution.final.game.session_in(0), is_quick=True)
+    assert validator.execution.close_ms(quick, 6_000) == 5_000
+
+
 def test_evidence_alone_is_no_work_and_an_ended_table_has_none() -> None:
     validator = ExecutionHarness(1, (encode((ITEM_EVIDENCE,)),))
     assert not validator.execution.has_work(validator.tip)

@@ -215,7 +215,7 @@ def test_fallback_gets_one_signature_per_tap_and_its_results_do_not_outlast_it(
     expect(phone.locator("#players .me:not(.watching)")).to_be_visible()
     wire = lose_host(phone, hostile)
     phone.locator("#bet-field").click()
-    expect(phone.locator("body > .toast")).to_have_text("Sign it again")
+    expect(phone.locator("body > .toast")).to_have_text("Sign it again.")
     assert hostile.count("action") == 1
 
     hostile.reply = None

@@ -40,10 +40,9 @@ def test_state_that_cannot_be_drawn_does_not_hide_a_failed_check(show: Open) -> 
 
 def test_warning_stays_dismissed_in_another_language(show: Open) -> None:
     page = show(AppState(stage="lobby", lobby=LOBBY, warnings=(Text("game_gone"),)))
-    page.route("**/texts/fr.json", lambda route: route.fulfill(json={"node": {"game_gone": "Non"}}))
     page.get_by_role("button", name="Dismiss").click()
     page.evaluate("""async () => {
-      await (await import("/texts/catalog.js")).useLanguage("fr");
+      await (await import("/texts/catalog.js")).useLanguage("de");
       (await import("/lib/store.js")).redraw();
     }""")
     expect(page.locator("#warnings")).to_have_text("")
