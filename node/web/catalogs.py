@@ -1,4 +1,4 @@
-"""Completes the page's translated catalogs with the English messages that they lack.
+"""Complete the page's translated catalogs with the English messages that they lack.
 
 A page then downloads one catalog instead of two, which keeps a visit within its size limit.
 """

@@ -30,7 +30,10 @@ import { keepAwake } from "./ui/wake_lock.js";
 let greetingKey;
 
 function draw() {
-  if (!app) return void (greetingKey && showGreeting(greetingKey));
+  if (!app) {
+    if (greetingKey) showGreeting(greetingKey);
+    return;
+  }
   $("advice")?.remove();
   if (game) updateModel();
   game?.names.forEach(keepUntranslated);

@@ -1,4 +1,4 @@
-"""How the page words the texts that a node sends."""
+"""How the page translates the texts that a node sends."""
 
 import pytest
 from msgspec.structs import replace

@@ -35,8 +35,8 @@ export function describeBet({ hasPuck, areas, pointNumbers, bar }, name) {
  * @param {string} name
  */
 export function plainBet({ point, pointNumbers, bar }, name) {
-  const [word, n = point] = name.startsWith("place ") ? name.split(" ") : [name];
-  const key = word === "pass" && pointNumbers.includes(11) ? "craplessPass" : word;
+  const [kind, n = point] = name.startsWith("place ") ? name.split(" ") : [name];
+  const key = kind === "pass" && pointNumbers.includes(11) ? "craplessPass" : kind;
   if (!hasText(`plain.bets.${key}.title`)) return undefined;
   const values = { n, craps: bar === 2 ? 12 : 2 };
   return [t(`plain.bets.${key}.title`, values), t(`plain.bets.${key}.rule`, values)];

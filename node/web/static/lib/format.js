@@ -17,7 +17,7 @@ export const chips = (n) => numberFormat().format(n);
  */
 export const signed = (n) => (n > 0 ? "+" : n < 0 ? "−" : "") + chips(Math.abs(n));
 /** @param {string} text */
-export const capitalize = (text) => text[0].toUpperCase() + text.slice(1);
+const capitalize = (text) => text[0].toUpperCase() + text.slice(1);
 /**
  * Join items as "a, b and c".
  *
@@ -60,9 +60,9 @@ const ENGLISH_VALUES = ["bet", "detail"];
 const NODE_TEXT_CHARS_MAX = 2000;
 
 /**
- * Return the words for a `Text` of the node (node/texts.py). A string is one that stays English.
+ * Translate a `Text` from the node (node/texts.py). A plain string stays English.
  *
- * A node can select only the catalog's section "node", so it cannot make the page claim a check.
+ * A code selects only from the section "node", so it cannot name one of the page's own verdicts.
  *
  * @param {NodeText | string | null | undefined} text
  * @returns {string}

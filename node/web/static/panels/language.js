@@ -19,7 +19,8 @@ const LANGUAGES = (document.body.dataset.languages ?? ENGLISH).split(" ");
  */
 function lookUp(tag) {
   const found = LANGUAGES.find((each) => each.toLowerCase() === tag.toLowerCase());
-  return found || !tag.includes("-") ? found : lookUp(tag.slice(0, tag.lastIndexOf("-")));
+  if (found || !tag.includes("-")) return found;
+  return lookUp(tag.slice(0, tag.lastIndexOf("-")));
 }
 
 /** Set the language and the texts of index.html, whose attributes name their keys. */
@@ -34,9 +35,8 @@ function drawDocument() {
 /** Load the language that the player has chosen, or else the browser's favorite, or English. */
 export async function loadLanguage() {
   const preferred = [localStorage.getItem(STORAGE_KEY) ?? "", ...navigator.languages];
-  await useLanguage(preferred.map(lookUp).find(Boolean) ?? ENGLISH).catch(() =>
-    useLanguage(ENGLISH),
-  );
+  const tag = preferred.map(lookUp).find(Boolean) ?? ENGLISH;
+  await useLanguage(tag).catch(() => useLanguage(ENGLISH));
   drawDocument();
 }
 

@@ -152,7 +152,7 @@ const openNotices = () =>
 export const urgentNotices = () => openNotices().filter((notice) => notice.isUrgent);
 
 /** Show waiting decisions in the tab's title, and play a sound for each new one. */
-export function announceNotices() {
+function announceNotices() {
   const keys = [...allNotices()].map(({ key }) => key);
   state.dismissed = new Set(keys.filter((key) => state.dismissed.has(key)));
   const urgent = urgentNotices();
@@ -189,7 +189,7 @@ export function noticeRow({ key, subject = "", text, seat, count, isQuestion, ac
  *
  * @param {boolean} [isInConfirmation] Leave out those that would need a second confirmation.
  */
-export function noticeList(isInConfirmation = false) {
+function noticeList(isInConfirmation = false) {
   const shown = openNotices().filter((notice) => !(isInConfirmation && notice.needsConfirmation));
   return h("div.notices", { "aria-live": "polite" }, shown.map(noticeRow));
 }

@@ -37,7 +37,7 @@ async function download(tag) {
 }
 
 /**
- * Switch to a language. If its catalog cannot be loaded, reject and stay.
+ * Switch to a language. If its catalog cannot be loaded, reject and keep the current one.
  *
  * @param {string} tag
  */

@@ -21,8 +21,8 @@ export function drawMatchBoard(match) {
   if (match.is_over) return patch($("felt"), h("h2.suspense", t("race.over")));
   const rows = raceRows();
   announceChanges(match, rows);
-  const n = game.totals.players - rows.filter(({ slot }) => slot >= 0).length;
-  const more = n > 0 && h("p.unlisted", t("race.more", { count: n }));
+  const count = game.totals.players - rows.filter(({ slot }) => slot >= 0).length;
+  const more = count > 0 && h("p.unlisted", t("race.more", { count }));
   if (!game.view.rolls && !rows[0]?.place) return patch($("felt"), introduction(rows), more);
   const heading = h("header", leadHeading(rows), h("p", h("i.stripes"), t("race.nextRoll")));
   patch($("felt"), h("div", { role: "status" }, banner(match)), heading, race(rows), more);

@@ -21,14 +21,15 @@ export function standingLine({ rank, rival, totals, isCrowd, view: { match } }) 
     n: Math.abs(lead),
     name: rival?.name,
   };
+  const hasRivals = isCrowd ? totals.ranked > 1 : rival;
   return h(
     "p.standing",
-    h("b", rank > 0 && !match?.is_over && (isCrowd ? totals.ranked > 1 : rival) && t(key, values)),
+    h("b", rank > 0 && !match?.is_over && hasRivals && t(key, values)),
     match && h("span", t(match.hand === match.hands ? "plain.lastHand" : "plain.hand", match)),
   );
 }
 
-/** Return what the strip shows. @param {Game} game */
+/** Return the caption of the strip. @param {Game} game */
 export function outlookCaption({ places, view: { match } }) {
   if (!match || !places.length) return t("plain.outlook");
   return t("plain.finale.caption", { totals: formatAlternatives(match.ending_totals) });
@@ -67,9 +68,12 @@ function chipsCell({ outlook }, n) {
  * @returns {Cell}
  */
 function placeCell({ places, rank, view: { match } }, n) {
-  const [place, ends] = [places[n - 2], match?.ending_totals.includes(n)];
+  const place = places[n - 2];
+  const ends = match?.ending_totals.includes(n);
   if (!place) return { style: "", title: t("plain.finale.unranked", { n }), text: "·" };
-  const tone = (ends && place === 1) || place < rank ? "wins" : rank && place > rank ? "loses" : "";
+  const isBetter = (ends && place === 1) || place < rank;
+  const isWorse = rank > 0 && place > rank;
+  const tone = isBetter ? "wins" : isWorse ? "loses" : "";
   return {
     style: `${tone} ${ends ? "ends" : ""}`,
     title: t(ends ? "plain.finale.ends" : "plain.finale.continues", { n, place: ordinal(place) }),

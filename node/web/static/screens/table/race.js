@@ -72,8 +72,8 @@ export const nameTag = ({ name, color, slot, ready }) =>
       h("i.up", { role: "img", "aria-label": t("race.done") }, "✓"),
   );
 
-/** @param {RaceRow} row */
-function riding({ slot, best, worst }) {
+/** Describe a player's best and worst result on the next roll. @param {RaceRow} row */
+function nextRollResults({ slot, best, worst }) {
   if (slot < 0) return h("small", t("race.notAtTable"));
   if (!best.net && !worst.net) {
     const status = game.players.find(({ index }) => index === slot)?.status ?? "watching";
@@ -98,7 +98,7 @@ export function race(rows) {
         "div.track",
         row.place ? [h("b", signed(row.net)), h("i")] : h("small", t("race.unranked")),
       ),
-      h("p.riding", riding(row)),
+      h("p.riding", nextRollResults(row)),
     );
   });
   return h(rows.length > TALL_ROWS_MAX ? "ol.vbox" : "ol.vbox tall", { id: "race" }, items);

@@ -149,7 +149,7 @@ function otherBetsLines(offered) {
 
 export const openTakeBack = () => openSheet(takeBackSheet, "my-bets");
 
-/** List the viewer's bets, with a button for each that the rules release, and one for all those. */
+/** List the viewer's bets, with a button for each that can be taken back, and one for all. */
 function takeBackSheet() {
   const stakes = game.displayedBets;
   const disabled = Boolean(blockedReason(game));
