@@ -57,7 +57,7 @@ class PauseChecker:
     def on_close(self) -> None:
         """Record that a block has closed betting for a roll.
 
-        A player may pause the table only once per roll. Closing the betting lets every player pause
+        Each of several validators may pause only once per roll. Closing the betting lets them pause
         again, unless a player's pause is still in force.
         """
         if not self.is_manual:

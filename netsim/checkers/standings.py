@@ -100,7 +100,7 @@ class CountedGame:
         _check_places("the game", shown, scores)
 
     def winners(self) -> list[str]:
-        """Return who has won if the game is over. Nobody has while chips on hold can change it."""
+        """Return the winners, assuming that the game is over; [] if chips on hold decide it."""
         nets, on_hold = self._contenders(self._bettors), self.shown.on_hold
         leaders = [name for name, net in nets.items() if net + on_hold >= max(nets.values())]
         return [] if len(self._bettors) < 2 or (on_hold and len(leaders) > 1) else leaders

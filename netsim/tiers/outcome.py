@@ -90,7 +90,8 @@ def describe_interruption(error: BaseException, table: int, now_ms: int) -> str:
     for frame, line in traceback.walk_tb(error.__traceback__):
         if frame.f_globals.get("__name__", "").startswith(PLUGIN_PREFIX):
             where = f" in {frame.f_code.co_qualname} ({frame.f_code.co_filename}, line {line})"
-    return f"{f'table {table} ' if table else ''}interrupted at {now_ms} ms{where}"
+    prefix = f"table {table} " if table else ""
+    return f"{prefix}interrupted at {now_ms} ms{where}"
 
 
 class TableResult(msgspec.Struct, frozen=True, kw_only=True):
