@@ -47,7 +47,7 @@ class OperatorError(Exception):
     advice belongs in the constructor's `hint`.
 
     Attributes:
-        wording: The message. It is a `Text` if a player can meet it in ordinary play.
+        wording: The message. It is a `Text` if it can occur in ordinary play.
         code: What the API passes on to its client.
         terminal_text: The message, followed by the hint.
     """
@@ -134,7 +134,7 @@ def trying_to(action: str) -> Iterator[None]:
 
 
 def is_explained(error: BaseException) -> bool:
-    """Return True for an error that is no bug: an `OperatorError`, or one of a file or resource.
+    """Return True for an expected error: an `OperatorError`, or a file or resource error.
 
     Even `Path.exists` raises, for a name that is too long or in another user's directory. The
     error for a missing temporary or current directory names no file.

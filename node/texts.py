@@ -1,6 +1,6 @@
 """Messages that the page shows in each player's language (docs/how-to/translate.md).
 
-The node sends a code and values. Their English words are in the section "node" of the page's
+The node sends a code and values. The English messages are in the section "node" of the page's
 catalog, from which the terminal and the logs also take them.
 """
 
@@ -17,7 +17,7 @@ NAMES_LISTED_MAX = 16
 NAMES_OF_A_CROWD = 3
 _CATALOG = resources.files("node") / "web/static/texts/en.json"
 _ENGLISH: Mapping[str, str] = json.loads(_CATALOG.read_bytes())["node"]
-"""Read at import, because pure code words messages too, and must do no I/O."""
+"""Read at import, because pure code formats messages too, and must do no I/O."""
 _FIRST_WORD = re.compile(r"^(?!Bluetooth)[A-Z][a-z]*\b")
 """Matches a word that has a capital only because it starts the sentence."""
 
@@ -41,17 +41,17 @@ class Text(msgspec.Struct, frozen=True):
 
     @override
     def __str__(self) -> str:
-        """Return the English words. Raises `KeyError` for an unknown code or a missing value."""
+        """Return the English text. Raises `KeyError` for an unknown code or a missing value."""
         return _fill(_message_of(self), self)
 
 
 TextValue: TypeAlias = str | int | Text | tuple[str | Text, ...]
 Wording: TypeAlias = Text | str
-"""A `Text`, or a string that stays English, such as a diagnostic. An empty string says nothing."""
+"""A `Text`, or a string that stays English, such as a diagnostic. "" means no message."""
 
 
 def as_clause(wording: Wording) -> str:
-    """Return the English words without a capital and a period, as in an error message.
+    """Return the English text without a capital and a period, as in an error message.
 
     A value at the start, such as a name, keeps its spelling. A string is returned unchanged.
     """
@@ -62,7 +62,7 @@ def as_clause(wording: Wording) -> str:
 
 
 def text_of(wording: Wording) -> Text | msgspec.UnsetType:
-    """Return the field `text` of a reply that also has the English words."""
+    """Return the field `text` of a reply that also has the message in English."""
     return wording if isinstance(wording, Text) else msgspec.UNSET
 
 

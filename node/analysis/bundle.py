@@ -33,7 +33,7 @@ RECORDINGS_MAX = 256
 The analysis compares the recordings of a table in pairs.
 """
 RUNNING_FILE = "running.txt"
-"""Lies beside the files of a recording whose node was running when the bundle was made."""
+"""Marks a recording whose node was running when the bundle was made."""
 _ENTRY_NAME = re.compile(rf"(|.*/)({RING_DIR}/(?:[0-9]{{8}}\.rec|{re.escape(RUNNING_FILE)}))")
 
 

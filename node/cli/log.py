@@ -293,7 +293,8 @@ def show(
 
     The events of several nodes are merged in causal order: a message is sent before it is received.
     """
-    followed, (since_ms, until_ms) = _followed(selection) if follow else (None, selection.period)
+    followed, period = _followed(selection) if follow else (None, selection.period)
+    since_ms, until_ms = period
     is_empty = True
     event_filter = EventFilter(
         since_ms=since_ms, until_ms=until_ms, peer=peer, kinds=kinds, blocks=blocks, views=views
@@ -394,7 +395,8 @@ def bundle(selection: _Selection, file: Path, *, names: bool) -> None:
         nodes = [[run.recorded for run in source.runs()] for source in sources]
         pseudonyms = None if names else pseudonyms_for([run for runs in nodes for run in runs])
         segments = map(original_segments if pseudonyms is None else pseudonyms.rewrite, nodes)
-        write_bundle(file, [*zip(segments, (source.is_running for source in sources), strict=True)])
+        are_running = (source.is_running for source in sources)
+        write_bundle(file, list(zip(segments, are_running, strict=True)))
     _print_sanitized(str(file))
     if pseudonyms is None:
         click.echo(REAL_NAMES_WARNING, err=True)

@@ -41,7 +41,7 @@ class WholeNumber(click.IntRange):
 
     @override
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
-        """Return the number. Click handles a sign or a long seed, and words the errors."""
+        """Return the number. Click handles a sign or a long seed, and reports the errors."""
         number = parse_amount(str(value))
         return int(super().convert(value if number is None else number, param, ctx))
 

@@ -64,7 +64,7 @@ PRESETS = (
     Preset("crapless", CRAPS_NAME, {"crapless": "1", "closed": "unusual"}),
     Preset("sicbo", SICBO_NAME, {}),
 )
-"""The choices in the app's New table form. The page's catalog has their words, by id."""
+"""The choices in the app's New table form. The page's catalog has their labels, by id."""
 
 
 def variant_of(rules: GameRules) -> str:

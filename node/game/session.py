@@ -341,7 +341,7 @@ class GameSession(msgspec.Struct, gc=False):
 
         A shooter who could have rolled, but left that to the timer, sits out too. A player who has
         asked never to be waited for (`stays_ready`) is exempt, except as the shooter. A quick roll
-        expects nothing of anybody, so it restarts the absence timers instead.
+        requires no player to act, so it restarts the absence timers instead.
         """
         if self.is_quick:
             self.active_ms = context.time_ms

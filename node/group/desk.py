@@ -761,9 +761,9 @@ def _table_refusal(venue: Venue, applicant: Member) -> Wording:
         return receipt_text(Receipt(ReceiptCode.CLOSED_TABLE))
     lock = None if applicant.replaces else membership.admission_refusal()
     receipt = lock or membership.validate_applicant(applicant)
-    return (
-        "" if receipt is None or receipt.code == ReceiptCode.PARTY_FULL else receipt_text(receipt)
-    )
+    if receipt is None or receipt.code == ReceiptCode.PARTY_FULL:
+        return ""
+    return receipt_text(receipt)
 
 
 def _seat_named(venue: Venue, applicant: Member) -> tuple[int, ...]:

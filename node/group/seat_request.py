@@ -14,17 +14,17 @@ REFUSAL_CODES = frozenset({
     "join_name_in_use", "join_removed", "join_seat_contested", "receipt_closed_table",
     "receipt_duplicate_member", "receipt_locked", "receipt_removed", "receipt_table_full",
 })  # fmt: skip
-"""The only messages that a peer can select, so that it cannot speak for this node."""
+"""The only messages that a peer can select, so that it cannot imitate this node's own."""
 
 
 def refusal_answer(reason: Wording) -> Answer:
     """Return the answer that refuses a computer's join request."""
-    words = as_clause(reason)[:REFUSAL_CHARS_MAX]
+    clause = as_clause(reason)[:REFUSAL_CHARS_MAX]
     if isinstance(reason, str) or reason.code not in REFUSAL_CODES:
-        return Answer(refusal=words)
+        return Answer(refusal=clause)
     name, count = reason.values.get("name"), reason.values.get("count", 0)
     assert isinstance(count, int), "a count selects the plural form"
-    return Answer(refusal=words, code=reason.code, name=(str(name),) if name else (), count=count)
+    return Answer(refusal=clause, code=reason.code, name=(str(name),) if name else (), count=count)
 
 
 def refusal_text(answer: Answer, host: str) -> Text:

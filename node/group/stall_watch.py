@@ -83,6 +83,6 @@ class StallWatch:
         membership = self._runtime.replica.final.membership
         if membership.has_ended:
             return TOO_FEW_VALIDATORS if membership.lacks_validators else ""
-        return (
-            as_sentence(self._stall_text) if self.is_stalled_for_long and self._stall_text else ""
-        )
+        if self.is_stalled_for_long and self._stall_text:
+            return as_sentence(self._stall_text)
+        return ""

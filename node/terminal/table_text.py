@@ -202,7 +202,8 @@ def _betting_text(view: TableView) -> str:
                 "You're the shooter. Type `roll` when betting is done. Not ready: "
                 f"{some_names(not_ready)}."
             )
-        if not ((view.layout or view.due_ms) if view.match else view.own.bets):
+        can_roll = (view.layout or view.due_ms) if view.match else view.own.bets
+        if not can_roll:
             return "Place a bet, then type `roll`."
         if not view.may_shoot:
             return f"You're the shooter, but you need {view.shooter_requirement} to roll."

@@ -162,11 +162,9 @@ def _assign_stakes(
             if stake := first_accepted_stake(rules, board, bets, keys):
                 return f"{name} for how many chips? Type `{name} {stake}`"
             refusal = rules.check_bet(board, bets, keys[0], EXAMPLE_STAKES[0])
-            return (
-                f"{name!r} needs an amount"
-                if refusal is None
-                else as_clause(rules.describe(refusal))
-            )
+            if refusal is None:
+                return f"{name!r} needs an amount"
+            return as_clause(rules.describe(refusal))
         chips = first_accepted_stake(rules, board, bets, keys, sorted(EXAMPLE_STAKES)) or 1
     elif is_split and not phrase.each:
         per_part, remainder = chips // count, chips % count
@@ -239,9 +237,9 @@ def _parse_max_odds(rules: ParserRules, phrase: Phrase, board: Board, bets: Bets
     if any(maximum for _, maximum, _ in limits):
         return "you already have max odds"
     refusal = rules.check_bet(board, bets, keys[0], 1)
-    return (
-        "this table does not offer odds" if refusal is None else as_clause(rules.describe(refusal))
-    )
+    if refusal is None:
+        return "this table does not offer odds"
+    return as_clause(rules.describe(refusal))
 
 
 def _parse_press(
