@@ -189,7 +189,8 @@ class _BetTimeline:
             if tracker.is_decided:
                 table = replica.setup.chain_id.hex()[:SHORT_ID_CHARS]
                 command = f"bitcraps prove --table {table} --bet {self._bet_id.text}"
-                self.lines.append(f"proof: {command} --out bet.proof; bitcraps verify bet.proof")
+                file = f"{table}-{self._bet_id.text}.proof"  # `--out` replaces no file.
+                self.lines.append(f"proof: {command} --out {file}; bitcraps verify {file}")
                 return
             if slot in result.closed:
                 self.delays.on_betting_closed()

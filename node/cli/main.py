@@ -17,7 +17,6 @@ from typing_extensions import override
 
 from node import __version__
 from node.cli.broken_pipe import BrokenPipeGroup
-from node.errors import OperatorError, RemovedError, describe_error, is_explained, printable_line
 
 EXIT_INTERRUPTED = 130
 """Exit code that shells report for a program stopped by Ctrl-C: 128 + SIGINT."""
@@ -144,20 +143,30 @@ def run_command(arguments: Sequence[str]) -> int:
     except click.exceptions.NoArgsIsHelpError as error:
         click.echo(error.format_message(), err=True)
         return error.exit_code
-    except click.ClickException as error:
-        click.echo(f"bitcraps: {printable_line(error.format_message())}", err=True)
-        context = error.ctx if isinstance(error, click.UsageError) else None
-        command = context.command_path.split()[1:2] if context else ()
-        return EXIT_USAGE if _CHECKING_COMMANDS.intersection(command) else error.exit_code
-    except OperatorError as error:
-        click.echo(f"bitcraps: {printable_line(error.terminal_text)}", err=True)
-        return 0 if isinstance(error, RemovedError) else 1
-    except OSError as error:
-        if not is_explained(error):
-            raise
-        click.echo(f"bitcraps: {describe_error(error)}", err=True)
-        return 2 if _CHECKING_COMMANDS.intersection(arguments[:1]) else 1
     except (click.Abort, KeyboardInterrupt):
         click.echo(err=True)
         return EXIT_INTERRUPTED
+    except Exception as error:
+        if (code := _report(error, arguments)) is None:
+            raise
     return code if isinstance(code, int) else 0
+
+
+def _report(error: Exception, arguments: Sequence[str]) -> int | None:
+    """Print an expected error in one line and return the exit code. Return None for a bug."""
+    from node import errors  # It loads the catalog, which `--help` does not need.
+
+    match error:
+        case click.ClickException():
+            click.echo(f"bitcraps: {errors.printable_line(error.format_message())}", err=True)
+            context = error.ctx if isinstance(error, click.UsageError) else None
+            command = context.command_path.split()[1:2] if context else ()
+            return EXIT_USAGE if _CHECKING_COMMANDS.intersection(command) else error.exit_code
+        case errors.OperatorError():
+            click.echo(f"bitcraps: {errors.printable_line(error.terminal_text)}", err=True)
+            return 0 if isinstance(error, errors.RemovedError) else 1
+        case OSError() if errors.is_explained(error):
+            click.echo(f"bitcraps: {errors.describe_error(error)}", err=True)
+            return 2 if _CHECKING_COMMANDS.intersection(arguments[:1]) else 1
+        case _:
+            return None

@@ -27,6 +27,9 @@ from node.game.sicbo.params import SicboParams
 from node.game.sicbo.rules import GAME_NAME as SICBO_NAME, load_rules as load_sicbo
 from node.texts import Text, Wording
 
+SIDES = {"pass": 1, "dont": -1}
+"""The names of the bets with (1) and against (-1) the shooter."""
+
 GameFactory: TypeAlias = Callable[[bytes], GameRules | str]
 """Builds rules from encoded options (empty for the defaults), or returns an error message."""
 OnProgress: TypeAlias = Callable[[Wording], None]
@@ -86,6 +89,13 @@ def game_title(rules: GameRules) -> Wording:
 def is_point_made(board: Board, dice: Sequence[int]) -> bool:
     """Return True if `dice` add up to the point on a craps `board`. False for other games."""
     return bool(board) and board[POINT] == sum(dice)
+
+
+def odds_terms(rules: GameRules) -> tuple[Text, ...]:
+    """Return a label for a table's limit on odds, if its game has one."""
+    if not isinstance(rules.options, CrapsParams):
+        return ()
+    return (Text("terms_odds", {"odds": CRAPS_FORMATS["odds"].show(rules.options.odds)}),)
 
 
 def keeps_point(before: Board, after: Board) -> bool:

@@ -227,7 +227,7 @@ class GameSession(msgspec.Struct, gc=False):
     is_match: bool = False
     """True at a table that plays a match. Like `rules`, it follows from the table's parameters."""
     is_quick: bool = False
-    """True in a match if the last roll left the point on, so that the next roll is quick (R33)."""
+    """True if the next roll of a match is quick, because there is nothing new to decide (R33)."""
     phase: Phase = Phase.OPEN
     rolls: int = 0
     """The number of settled rolls."""
@@ -523,7 +523,7 @@ class GameSession(msgspec.Struct, gc=False):
         return self.dice < len(self.seats) and self.is_seated(self.dice)
 
     def needs_roll(self) -> bool:
-        """Return True if a bet or a match's point is undecided.
+        """Return True if there is a bet, or a match's board has `deciding_totals`.
 
         If only bets counted, the owner of the last one could stop or restart a match's countdown.
         """

@@ -12,7 +12,6 @@ from functools import cache
 import msgspec
 
 from node.errors import OperatorError
-from node.game.craps.params import CrapsParams
 from node.game.options import StakeLimits, rule_help
 from node.game.params import GameParams, dice_text, encode_params
 from node.game.registry import (
@@ -23,6 +22,7 @@ from node.game.registry import (
     OnProgress,
     Preset,
     game_title,
+    odds_terms,
     stake_in_hand,
     valid_rules,
     validate_edges,
@@ -268,9 +268,7 @@ def table_summary(params: GameParams, rules: GameRules) -> tuple[Wording, ...]:
         first, last = stake_in_hand(rules, 1), stake_in_hand(rules, params.hands)
         terms.append(Text("terms_stakes", {"first": first, "last": last}))
     else:
-        if isinstance(rules.options, CrapsParams):
-            odds = OPTION_FORMATS[NUMBERS[rules.name]]["odds"].show(rules.options.odds)
-            terms.append(Text("terms_odds", {"odds": odds}))
+        terms += odds_terms(rules)
         limits = next(iter(stake_limits(rules.options).values()))
         terms.append(Text("terms_bets", {"min": limits.minimum, "max": limits.maximum}))
     terms.append(Text("terms_buy_in", {"chips": params.buy_in}))

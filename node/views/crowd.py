@@ -6,19 +6,19 @@ from collections.abc import Sequence
 
 import msgspec
 
+from node.game.registry import SIDES
 from node.views.table import TableView
 
 RAIL_PLAYERS = 16
 """The most players that fit on a screen. A table with more is a crowd."""
-_SIDES = {"pass": 1, "dont": -1}
 
 
 class Totals(msgspec.Struct, frozen=True):
     """How many players are not removed, how many are ready, and the chips on each bet by name.
 
     `betting` counts the seated players who have not said that they are done with this roll.
-    `ranked` counts those who have a rank, even if absent. At craps, `with_shooter` counts those who
-    have more on Pass than on Don't Pass, and `against_shooter` those who have less.
+    `ranked` counts those who have a rank, even if absent. `with_shooter` and `against_shooter`
+    count those who have more chips on that one of the two `SIDES`.
     """
 
     players: int = 0
@@ -39,7 +39,7 @@ def totals_of(view: TableView) -> Totals:
     present = [player for player in view.players if not (player.removed or player.is_table)]
     ready = sum(player.ready or player.stays_ready for player in present)
     betting = sum(player.seated and not player.ready for player in present)
-    sides = [sum(_SIDES.get(bet.name, 0) * bet.stake for bet in p.bets) for p in present]
+    sides = [sum(SIDES.get(bet.name, 0) * bet.stake for bet in p.bets) for p in present]
     return Totals(
         len(present), ready, dict(chips), betting,
         ranked=sum(player.is_ranked for player in present) + len(view.absent_players),
