@@ -111,6 +111,7 @@ def serve_forks() -> None:
             )
             sys.argv[1:] = arguments
             os.kill(os.getpid(), signal.SIGSTOP)  # Wait until strace has attached.
+            sys.stdin = open(0, encoding="utf-8", closefd=False)  # noqa: SIM115  (unread, as at a start)
             main()
         os.waitpid(child, os.WUNTRACED)
         tracer = subprocess.Popen(["strace", *options, "-p", str(child)]) if options else None

@@ -101,7 +101,7 @@ async def test_offer_that_fails_is_explained_and_can_be_accepted_again_later(
         await wait_for(carla, lambda view: view.offer)
         await group.press_continue("Carla")
         view = await wait_for(carla, lambda view: str(view.offer_text).startswith("You could not"))
-        assert "this table is locked" in str(view.offer_text)
+        assert "This table is locked" in str(view.offer_text)
         assert (view.offer, view.next_game.has_agreed) == (None, False)
         await anna.runtime.submit([SetLocked(0)])
         await wait_for(carla, lambda view: view.offer)

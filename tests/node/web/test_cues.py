@@ -68,6 +68,7 @@ def open_page(browser: Browser) -> Iterator[Open]:
         pages.append(page)
         page.route("**", serve)
         page.goto(f"http://{host}/")
+        page.get_by_role("button", name="Bet").wait_for()  # The first drawing empties the body.
         return page
 
     yield open_new

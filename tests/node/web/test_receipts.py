@@ -33,7 +33,7 @@ def test_refused_tap_is_signed_once_and_is_no_receipt_for_the_next(
     wire = Interceptor(phone)
     wire.on_sent["action"] = hold_and_swap
     phone.locator("#bet-field").click()
-    expect(phone.locator("body > .toast")).to_have_text("Sign it again")
+    expect(phone.locator("body > .toast")).to_have_text("Sign it again.")
     assert len(wire.sent("action")) == 1
     phone.locator("#bet-place-6").click()
     expect(phone.locator(".trust")).to_contain_text("Verification failed")
