@@ -27,9 +27,6 @@ from node.game.sicbo.params import SicboParams
 from node.game.sicbo.rules import GAME_NAME as SICBO_NAME, load_rules as load_sicbo
 from node.texts import Text, Wording
 
-SIDES = {"pass": 1, "dont": -1}
-"""The names of the bets with (1) and against (-1) the shooter."""
-
 GameFactory: TypeAlias = Callable[[bytes], GameRules | str]
 """Builds rules from encoded options (empty for the defaults), or returns an error message."""
 OnProgress: TypeAlias = Callable[[Wording], None]
@@ -89,6 +86,11 @@ def game_title(rules: GameRules) -> Wording:
 def is_point_made(board: Board, dice: Sequence[int]) -> bool:
     """Return True if `dice` add up to the point on a craps `board`. False for other games."""
     return bool(board) and board[POINT] == sum(dice)
+
+
+def side_of(bet_name: str) -> int:
+    """Return 1 for the main bet with the shooter, -1 for that against, and 0 for any other."""
+    return {"pass": 1, "dont": -1}.get(bet_name, 0)
 
 
 def odds_terms(rules: GameRules) -> tuple[Text, ...]:

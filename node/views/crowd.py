@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 import msgspec
 
-from node.game.registry import SIDES
+from node.game.registry import side_of
 from node.views.table import TableView
 
 RAIL_PLAYERS = 16
@@ -18,7 +18,7 @@ class Totals(msgspec.Struct, frozen=True):
 
     `betting` counts the seated players who have not said that they are done with this roll.
     `ranked` counts those who have a rank, even if absent. `with_shooter` and `against_shooter`
-    count those who have more chips on that one of the two `SIDES`.
+    count those who have more chips on that side than on the other.
     """
 
     players: int = 0
@@ -39,7 +39,7 @@ def totals_of(view: TableView) -> Totals:
     present = [player for player in view.players if not (player.removed or player.is_table)]
     ready = sum(player.ready or player.stays_ready for player in present)
     betting = sum(player.seated and not player.ready for player in present)
-    sides = [sum(SIDES.get(bet.name, 0) * bet.stake for bet in p.bets) for p in present]
+    sides = [sum(side_of(bet.name) * bet.stake for bet in p.bets) for p in present]
     return Totals(
         len(present), ready, dict(chips), betting,
         ranked=sum(player.is_ranked for player in present) + len(view.absent_players),
