@@ -345,13 +345,15 @@ class Desk:
         name, identity = applicant.nickname, applicant.identity
         hashes = (digest("free-name", identity + n.to_bytes(8)) for n in itertools.count())
         drawn = (int.from_bytes(value) % NAME_NUMBERS for value in hashes)
+
+        def is_free(each: str) -> bool:
+            return not self._queue.named(each) and venue.membership.slot_named(each) is None
+
         stem = re.sub(r" [0-9]+$", "", name)
+        if is_free(stem):  # The player has typed that number, as in "Agent 007".
+            stem = name
         numbered = (with_suffix(stem, f" {n}") for n in itertools.chain(range(2, 10), drawn))
-        return next(
-            free
-            for free in itertools.chain([name], numbered)
-            if not self._queue.named(free) and venue.membership.slot_named(free) is None
-        )
+        return next(filter(is_free, itertools.chain([name], numbered)))
 
     def withdraw(self, identity: bytes) -> None:
         """Drop the request of an applicant. They may ask again, even if they were declined."""

@@ -281,11 +281,11 @@ def test_code_of_a_member_without_a_vote_counts_until_it_misses_a_removal() -> N
 
 
 def test_free_name_is_that_of_no_member_and_no_applicant(ann: Clerk) -> None:
-    assert ann.ask("Ann 2", 1) == ann.ask("x" * 24, 1) == ""
-    wanted = "Bob 7", "ANN", "Ann 2", "x" * 24
+    assert ann.ask("Ann 2", 1) == ann.ask("Agent 007", 1) == ann.ask("x" * 24, 1) == ""
+    wanted = "Bob 7", "ANN", "Ann 2", "Agent 007", "x" * 24
     phones = (new_member(b"key", name, b"", b"", votes=False) for name in wanted)
     names = [ann.desk.free_name(ann.venue, phone) for phone in phones]
-    assert names == ["Bob 7", "ANN 3", "Ann 3", "x" * 22 + " 2"]
+    assert names == ["Bob 7", "ANN 3", "Ann 3", "Agent 007 2", "x" * 22 + " 2"]
 
 
 @pytest.mark.usefixtures("small_hall")
