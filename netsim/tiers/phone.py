@@ -249,8 +249,8 @@ class Phone:
         if "account_proof" in seat:
             for roll in document.get("proof", {}).get("rolls", ()):
                 self._proven_rolls.add((self._chain, roll["session"], roll["number"]))
-        basis = self._chain, me, view["epoch"], view["rolls"]
-        if seq and not view["ended"] and basis != self._proof_basis:
+        basis = self._chain, me, view["rolls"]  # A new epoch alone gives a page nothing to verify.
+        if seq and basis != self._proof_basis:
             self._proof_basis = basis
             self._unproven.set()
         self._is_stalled = view["quorum_shortfall"] > 0
@@ -276,7 +276,7 @@ class Phone:
             await self._unproven.wait()
             await trio.sleep(RETRY_SECONDS)  # A roll's proof may come with the next state.
             self._unproven = trio.Event()
-            if self.document and self.view["me"] >= 0:
+            if self.document and self.view["me"] >= 0 and not self.view["ended"]:
                 await self.fetch_proofs()
 
     # Failover.
