@@ -174,7 +174,7 @@ class GameParams(Record, frozen=True):
     kb_per_minute: Annotated[
         int,
         msgspec.Meta(ge=KB_PER_MINUTE_MIN, le=KB_PER_MINUTE_MAX),
-        RuleHelp("Data limit", "kB", "What one player may add to the game's record in a minute."),
+        RuleHelp("Data limit", "kB", "What a computer may add to the game's record in a minute."),
     ] = KB_PER_MINUTE_MIN
     hands: Annotated[
         int,
