@@ -11,7 +11,8 @@ never waits can be a `Job` instead, which takes its turn without the cost of a t
 
 **Memory.** A ticket also stands for the memory of a connection or a request. Beyond the limit, the
 client that holds the most loses its oldest ticket. Seats with more tickets than a page needs come
-first, so that one large response does not make an honest seat the victim.
+first, so that one large response does not make an honest seat the victim, and sockets within
+`SEAT_BYTES` come last.
 """
 
 import enum
@@ -82,6 +83,10 @@ BROWSER_BYTES = 128 << 10
 """The memory that one browser may need while it loads the page."""
 RECONNECTING_BYTES = 32 << 10
 """A known address that holds less has only one new socket, and is the last to lose memory."""
+SEAT_BYTES = 3 * SIZE_STEP_BYTES
+"""The memory of a seat's socket with two waiting taps. A hall has this much for every seat."""
+SPARED_SHARE_MAX = 0.92
+"""The most memory that such sockets keep, so that a reduced budget has room for new connections."""
 STREAM_WEIGHT = 3
 """How much more memory lasting tickets keep than others, whose loss a page does not notice."""
 
@@ -116,6 +121,8 @@ WEIGHTS = {Part.SEATS: 8, Part.STREAMS: 4, Part.ENTRANCE: 12, Part.KNOWN: 9, Par
 """The shares of the time. A seat that reconnects waits behind a whole listen queue in `ENTRANCE`,
 and then twice in `KNOWN` (`bench.flood`).
 """
+CROWD_WEIGHTS = WEIGHTS | {Part.SEATS: 16, Part.STREAMS: 6, Part.ENTRANCE: 5, Part.KNOWN: 6}
+"""The shares in a large crowd, where a tap waits behind thousands of seats (`bench.flood`)."""
 MEMORY_WEIGHTS = WEIGHTS | {Part.ENTRANCE: 6, Part.KNOWN: 3}
 """The shares of the memory, most of which a hall needs for the sockets that have proven a seat."""
 
@@ -135,12 +142,17 @@ class _FairQueue(Generic[Key, Item]):
 
     def __init__(self) -> None:
         self._waiting: dict[Key, OrderedDict[Item, None]] = {}
+        self._ahead = OrderedDict[Key, Item]()  # These pass all items in `_waiting`.
         self._order: list[tuple[float, int, Key]] = []  # A heap of the keys in `_waiting`.
         self._arrivals = count()
         self._used = OrderedDict[Key, float]()
         self._virtual_time = 0.0  # About what the busy keys have used.
 
-    def add(self, key: Key, item: Item) -> None:
+    def add(self, key: Key, item: Item, *, goes_ahead: bool = False) -> None:
+        """Queue an item. Only one item of each key goes ahead at a time."""
+        if goes_ahead and key not in self._ahead:
+            self._ahead[key] = item
+            return
         if not self._waiting:  # Nobody has waited for what was used so far.
             self._used.clear()
         if key not in self._waiting:
@@ -149,11 +161,15 @@ class _FairQueue(Generic[Key, Item]):
         self._waiting[key][item] = None
 
     def discard(self, key: Key, item: Item) -> None:
-        if key in self._waiting:
+        if key in self._ahead and self._ahead[key] == item:
+            del self._ahead[key]
+        elif key in self._waiting:
             self._waiting[key].pop(item, None)
 
     def first(self) -> tuple[Key, Item] | None:
         """Return the next item with its key, and leave it in the queue."""
+        if self._ahead:
+            return next(iter(self._ahead.items()))
         while self._order:
             start, _, key = self._order[0]
             if not self._waiting[key]:
@@ -182,12 +198,13 @@ class _Turns:
     """The tasks and jobs that wait for a turn, in fair order by part and then by client."""
 
     def __init__(self) -> None:
+        self.weights = WEIGHTS
         self._parts = _FairQueue[Part, None]()
         self._clients = {part: _FairQueue[str, Task | Job]() for part in Part}
         self._arrival = trio.lowlevel.ParkingLot()
 
-    def add(self, client: Client, work: Task | Job) -> None:
-        self._clients[client.part].add(client.name, work)
+    def add(self, client: Client, work: Task | Job, *, goes_ahead: bool = False) -> None:
+        self._clients[client.part].add(client.name, work, goes_ahead=goes_ahead)
         self._parts.add(client.part, None)
         if self._arrival:
             self._arrival.unpark()
@@ -195,10 +212,10 @@ class _Turns:
     def discard(self, client: Client, work: Task | Job) -> None:
         self._clients[client.part].discard(client.name, work)
 
-    async def wait(self, client: Client) -> None:
+    async def wait(self, client: Client, *, goes_ahead: bool = False) -> None:
         """Wait until `grant` chooses the calling task."""
         task = trio.lowlevel.current_task()
-        self.add(client, task)
+        self.add(client, task, goes_ahead=goes_ahead)
 
         def abort(_raise_cancel: object) -> trio.lowlevel.Abort:
             self.discard(client, task)
@@ -219,14 +236,14 @@ class _Turns:
             return None
         client, work = first
         self.discard(client, work)
-        self._parts.charge(client.part, PART_TURN_SECONDS / WEIGHTS[client.part])
+        self._parts.charge(client.part, PART_TURN_SECONDS / self.weights[client.part])
         if isinstance(work, Task):
             trio.lowlevel.reschedule(work)
             return client, None
         return client, work
 
     def charge(self, client: Client, seconds: float, client_seconds: float) -> None:
-        self._parts.charge(client.part, seconds / WEIGHTS[client.part])
+        self._parts.charge(client.part, seconds / self.weights[client.part])
         self._clients[client.part].charge(client.name, client_seconds)
 
     def _first(self) -> tuple[Client, Task | Job] | None:
@@ -254,7 +271,7 @@ class _Pool:
         # Addresses are free, so a browser must not lose to those that hold one connection each.
         self._equal_below = 0 if part is Part.SEATS else BROWSER_BYTES
         self._spared_below = RECONNECTING_BYTES if part is Part.KNOWN else 0
-        self._counts_tickets = part is Part.SEATS and is_lasting
+        self._has_seat_sockets = part is Part.SEATS and is_lasting
         self._tickets: dict[str, OrderedDict[Ticket, int]] = {}
         self._held: dict[str, int] = {}
         self._ranks: dict[str, _Rank] = {}
@@ -269,6 +286,12 @@ class _Pool:
         if not self._tickets[name]:
             del self._tickets[name]
 
+    @property
+    def is_modest(self) -> bool:
+        """True if it holds the seats' sockets, and every seat is within `SEAT_BYTES`."""
+        limit = _Rank(is_greedy=False, size_steps=SEAT_BYTES // SIZE_STEP_BYTES)
+        return self._has_seat_sockets and all(rank < limit for rank in self._by_rank)
+
     def victim(self) -> "Ticket":
         """Return the least recently used ticket of the client that holds the most."""
         name = next(iter(self._by_rank[max(self._by_rank)]))
@@ -281,7 +304,7 @@ class _Pool:
             if not self._by_rank[rank]:
                 del self._by_rank[rank]
         if held := held + size:
-            is_greedy = self._counts_tickets and len(self._tickets[name]) > MODEST_CONNECTIONS
+            is_greedy = self._has_seat_sockets and len(self._tickets[name]) > MODEST_CONNECTIONS
             counted = 0 if held < self._spared_below else max(held, self._equal_below)
             rank = _Rank(is_greedy, counted // SIZE_STEP_BYTES)
             self._held[name], self._ranks[name] = held, rank
@@ -421,11 +444,15 @@ class Budget(trio.abc.Instrument):
                 del self._tickets[task]
                 ticket.close()
 
-    async def next_turn(self) -> None:
-        """Wait for a turn of the calling task's client. Without a ticket, return at once."""
+    async def next_turn(self, *, goes_ahead: bool = False) -> None:
+        """Wait for a turn of the calling task's client. Without a ticket, return at once.
+
+        With `goes_ahead`, the turn passes the other clients of its part, but is charged as usual.
+        That is only for a short reply to a request that has already waited for a turn.
+        """
         if (ticket := self._tickets.get(trio.lowlevel.current_task())) is not None:
             self._bill(ticket)
-            await self._turns.wait(ticket.client)
+            await self._turns.wait(ticket.client, goes_ahead=goes_ahead)
             ticket.payer = ticket.client
 
     async def wait_for_batch(self) -> None:
@@ -492,7 +519,11 @@ class Budget(trio.abc.Instrument):
         """Evict tickets until their memory is within the limit."""
         pools = self.pools.values()
         while sum(pool.bytes for pool in pools) > self.bytes_max:
-            max(pools, key=lambda pool: pool.bytes / pool.weight).victim().evict()
+            max(pools, key=self._eviction_priority).victim().evict()
+
+    def _eviction_priority(self, pool: _Pool) -> float:
+        is_spared = pool.is_modest and pool.bytes <= SPARED_SHARE_MAX * self.bytes_max
+        return 0 if is_spared else pool.bytes / pool.weight
 
     async def run(self) -> None:
         """Grant turns until cancelled."""
@@ -509,6 +540,7 @@ class Budget(trio.abc.Instrument):
             await self._turns.wait_for_arrival()
             if self._spent_until > trio.current_time():
                 await trio.sleep_until(self._spent_until)
+            self._turns.weights = CROWD_WEIGHTS if self.is_crowded else WEIGHTS
             self._slice_left = min(self._slice_left, 0) + SLICE_SECONDS
             tasks = 0
             while tasks < TURNS_PER_PASS and self._slice_left > 0 and (turn := self._turns.grant()):

@@ -351,7 +351,7 @@ class ForwardAction(LiveRequest, frozen=True, tag="action"):
             )
         table = await caller.node.at_table()
         height, receipts = await table.runtime.forward(self.envelope)
-        await caller.next_turn()
+        await caller.server.budget.next_turn(goes_ahead=True)
         results = _results(((height, receipt) for receipt in receipts), table.rules)
         proof = table.runtime.recent_blocks.action_proof(height, self.envelope)
         return (replace(results[0], proof=proof.hex()), *results[1:]) if results else ()

@@ -10,10 +10,13 @@ import pytest
 import trio
 from trio.testing import MockClock
 
+from node.game.params import GUESTS_MAX
 from node.web import budget as limits
 from node.web.budget import ENTRANCE, Budget, Client, Part, Ticket
 from node.web.channel import SOCKET_BYTES
+from node.web.guests import HALL_BYTES
 from node.web.http import CONNECTION_BYTES
+from node.web.live import REQUEST_BYTES
 
 MS = 0.001
 KB = 1 << 10
@@ -32,12 +35,12 @@ class Load:
     def total(self) -> float:
         return sum(self.used.values())
 
-    async def request(self, client: Client, seconds: float) -> float:
+    async def request(self, client: Client, seconds: float, *, goes_ahead: bool = False) -> float:
         """Work for `seconds` with a new ticket, and return how long the turn took to come."""
         start = trio.current_time()
         with self.budget.ticket() as ticket:
             ticket.hold(client, 1)
-            await self.budget.next_turn()
+            await self.budget.next_turn(goes_ahead=goes_ahead)
             waited = trio.current_time() - start
             await trio.lowlevel.checkpoint()  # The work need not be in the turn's first step.
             self._clock.jump(seconds)
@@ -73,18 +76,21 @@ async def loaded(clock: MockClock) -> AsyncIterator[Load]:
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("is_crowded", [False, True])
 async def test_all_clients_together_get_their_share_of_the_time_by_part(
-    autojump_clock: MockClock,
+    autojump_clock: MockClock, *, is_crowded: bool
 ) -> None:
+    weights = limits.CROWD_WEIGHTS if is_crowded else limits.WEIGHTS
     async with loaded(autojump_clock) as load:
+        load.budget.is_crowded = is_crowded
         load.flood_from_everywhere()
         await trio.sleep(4)  # The saved time is used up.
         load.used.clear()
         await trio.sleep(4)
     assert load.total / 4 == pytest.approx(limits.TIME_SHARE, abs=0.04)
-    for part, weight in limits.WEIGHTS.items():
+    for part, weight in weights.items():
         used = sum(seconds for client, seconds in load.used.items() if client.part is part)
-        assert used / load.total == pytest.approx(weight / sum(limits.WEIGHTS.values()), abs=0.02)
+        assert used / load.total == pytest.approx(weight / sum(weights.values()), abs=0.02)
 
 
 @pytest.mark.slow
@@ -125,6 +131,25 @@ async def test_tap_does_not_wait_for_what_the_seats_stream_has_used(
         for _ in range(6):
             await load.request(Client(Part.STREAMS, ANN.name), 5 * MS)
         assert await load.request(ANN, MS) < 0.2
+
+
+async def test_one_reply_of_a_seat_passes_seats_that_have_used_less(
+    autojump_clock: MockClock,
+) -> None:
+    waits: list[float] = []
+
+    async def reply() -> None:
+        waits.append(await load.request(ANN, MS, goes_ahead=True))
+
+    async with loaded(autojump_clock) as load:
+        for number in range(500):
+            load.flood(itertools.repeat(Client(Part.SEATS, str(number))).__next__, 1)
+        await load.request(ANN, 5 * MS)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(reply)
+            nursery.start_soon(reply)
+    assert waits[0] < 0.2
+    assert waits[1] > 1
 
 
 async def test_jobs_are_charged_and_a_tap_passes_them(autojump_clock: MockClock) -> None:
@@ -269,6 +294,24 @@ def test_seats_new_socket_outlasts_the_later_connections_of_seats_that_open_seve
     flood = [held(budget, Client(Part.KNOWN, str(n % 500)), CONNECTION_BYTES) for n in range(2_000)]
     assert flood[0].is_evicted
     assert not waiting.is_evicted
+
+
+def test_flood_evicts_no_socket_of_a_full_hall_with_two_waiting_taps() -> None:
+    budget, size = Budget(HALL_BYTES), SOCKET_BYTES + 2 * (REQUEST_BYTES + 2 * KB)
+    seats = [Client(Part.SEATS, str(number)) for number in range(GUESTS_MAX)]
+    sockets = [held(budget, seat, size, is_lasting=True) for seat in seats]
+    for number, part, is_lasting in itertools.product(range(200), Part, (False, True)):
+        held(budget, Client(part, f"flood {number}"), 100 * KB, is_lasting=is_lasting)
+    assert not any(ticket.is_evicted for ticket in sockets)
+    assert sum(pool.bytes for pool in budget.pools.values()) <= HALL_BYTES
+    assert GUESTS_MAX * limits.SEAT_BYTES < limits.SPARED_SHARE_MAX * HALL_BYTES
+
+
+def test_seats_that_fill_a_reduced_budget_leave_room_for_a_new_connection() -> None:
+    budget = Budget(100 * SOCKET_BYTES)
+    for number in range(100):
+        held(budget, Client(Part.SEATS, str(number)), SOCKET_BYTES, is_lasting=True)
+    assert not held(budget, Client(Part.KNOWN, "Ann"), CONNECTION_BYTES).is_evicted
 
 
 def test_closed_ticket_holds_nothing_although_its_task_runs_one_more_step() -> None:
