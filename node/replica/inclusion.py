@@ -22,7 +22,7 @@ PERIOD_MS_MIN = 300
 """The shortest period of an `InclusionList`.
 
 A bet is signed within two periods, listed within one more, and overdue after another two. On a LAN
-that is 1.5 s. A page adds up to 0.4 s, so a bet counts if it is made 2 s before betting closes.
+that is 1.5 s. A page sends it at once, so a bet counts if it is made 2 s before betting closes.
 """
 PERIOD_ROUND_TRIPS = 4
 """The period on a slower network, in round trips. It is about twice what a block takes."""

@@ -257,7 +257,7 @@ async def test_flood_from_the_same_address_evicts_nothing_of_a_seat(
     seats = {"Ben"}
     async with running_server(seats) as connect, AsyncExitStack() as stack:
         own = [await hold(stack, connect, "127.0.0.1", by("Ann", LIVE))]
-        seats.add("Ann")  # A phone keeps the stream that it opened before it had a seat.
+        seats.add("Ann")  # A phone keeps the socket that it opened before it had a seat.
         await own[0].send_all(raw.frame(b""))
         own += [await hold(stack, connect, "127.0.0.1", by("Ann", one)) for one in (GET, LIVE)]
         flood = [
