@@ -6,9 +6,10 @@ that make a total, which the standard match does not offer, counts with its wors
 """
 
 from bisect import bisect_right
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from functools import lru_cache
-from typing import TypeAlias
+from itertools import chain
+from typing import NamedTuple
 
 import msgspec
 
@@ -21,7 +22,12 @@ WINNERS_NAMED = 3
 BETS_CACHED = 4_096
 """More than the different bets, by kind, number and stake, that a standard last hand allows."""
 
-_ByTotal: TypeAlias = tuple[int | None, ...]
+
+class _Gains(NamedTuple):
+    """What a bet gains over its face value on each total, and which totals settle or revalue it."""
+
+    chips: tuple[int, ...]
+    totals: tuple[int, ...]
 
 
 class Ending(msgspec.Struct, frozen=True):
@@ -39,16 +45,14 @@ class Ending(msgspec.Struct, frozen=True):
 class Finale:
     """The ranking of all players after each total of the next roll."""
 
-    def __init__(
-        self, rules: GameRules, board: Board, rake_bp: int, players: Sequence[PlayerView]
-    ) -> None:
-        """Rank `players`, whose bets are up on `board`."""
-        seats: list[tuple[BetView, ...]] = []
+    def __init__(self, players: Sequence[PlayerView], gains: Mapping[BetView, _Gains]) -> None:
+        """Rank `players`, given the `gains` of all their bets."""
+        seats: list[list[_Gains]] = []
         for player in players:  # The contract bets of a restored seat stay at its earlier slot.
-            seats.append(player.bets + (seats[player.replaces[0]] if player.replaces else ()))
-        gains = {bets: _seat_gains(rules, board, rake_bp, bets) for bets in dict.fromkeys(seats)}
+            earlier = seats[player.replaces[0]] if player.replaces else []
+            seats.append([gains[bet] for bet in player.bets] + earlier)
         self._players = players
-        rows = (_nets(player, gains[bets]) for player, bets in zip(players, seats, strict=True))
+        rows = map(_nets, players, seats)
         self._nets = dict(zip(TOTALS, zip(*rows, strict=True), strict=True))  # By total and slot.
         self._ascending = {
             total: sorted(net for net in nets if net is not None)
@@ -71,7 +75,16 @@ class Finale:
         return 0 if net is None else 1 + len(ascending) - bisect_right(ascending, net)
 
 
-_latest_finale = lru_cache(maxsize=1)(Finale)  # A state's table part and its seats share one.
+@lru_cache(maxsize=1)  # A state's table part and its seats share one.
+def _latest_finale(
+    rules: GameRules, board: Board, rake_bp: int, players: tuple[PlayerView, ...]
+) -> Finale:
+    bets = dict.fromkeys(chain.from_iterable(player.bets for player in players))
+    gains = {}
+    for bet in bets:
+        visible = rules.visible_board(board, (BetKey(bet.kind, bet.number),))
+        gains[bet] = _gains(rules, visible, rake_bp, bet, deciding_totals(board))
+    return Finale(players, gains)
 
 
 def finale_of(rules: GameRules, view: TableView) -> Finale | None:
@@ -81,29 +94,22 @@ def finale_of(rules: GameRules, view: TableView) -> Finale | None:
     return _latest_finale(rules, view.board, view.rake_bp, view.players + view.absent_players)
 
 
-def _nets(player: PlayerView, gains: _ByTotal) -> _ByTotal:
+def _nets(player: PlayerView, gains: Sequence[_Gains]) -> tuple[int | None, ...]:
     """Return a player's net winnings after each total, or None where they would have no rank."""
     if player.removed:
         return (None,) * len(TOTALS)
-    unchanged = player.net if player.is_ranked else None
-    return tuple(unchanged if gain is None else player.net + gain for gain in gains)
-
-
-def _seat_gains(rules: GameRules, board: Board, rake_bp: int, bets: Sequence[BetView]) -> _ByTotal:
-    """Return the sum of the bets' `_gains` for each total, or None where none is affected."""
-    sums: dict[int, int] = {}
-    for bet in bets:
-        visible = rules.visible_board(board, (BetKey(bet.kind, bet.number),))
-        for total, gain in _gains(rules, visible, rake_bp, bet, deciding_totals(board)).items():
-            sums[total] = sums.get(total, 0) + gain
-    return tuple(map(sums.get, TOTALS))
+    terms = [(player.net,) * len(TOTALS), *(each.chips for each in gains)]
+    nets = tuple(map(sum, zip(*terms, strict=True)))
+    if player.is_ranked:
+        return nets
+    ranked = {total for each in gains for total in each.totals}
+    return tuple(net if total in ranked else None for total, net in zip(TOTALS, nets, strict=True))
 
 
 @lru_cache(maxsize=BETS_CACHED)
 def _gains(
     rules: GameRules, board: Board, rake_bp: int, shown: BetView, ending_totals: tuple[int, ...]
-) -> dict[int, int]:
-    """Return what a bet gains over its face value, for each total that settles or revalues it."""
+) -> _Gains:
     bet = Bet(shown.stake, 0, shown.working, shown.vig)
     bets = {BetKey(shown.kind, shown.number): bet}
     gains: dict[int, int] = {}
@@ -116,4 +122,5 @@ def _gains(
         gain = value - bet.chips
         gains[total] = min(gain, gains.get(total, gain))
     settling = {total for outcome, total in enumerate(SUMS) if rules.settle(board, bets, outcome)}
-    return {total: gain for total, gain in gains.items() if gain or total in settling}
+    totals = tuple(total for total in TOTALS if gains[total] or total in settling)
+    return _Gains(tuple(gains[total] for total in TOTALS), totals)

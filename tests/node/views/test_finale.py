@@ -12,11 +12,12 @@ from node.game.craps.bets import CrapsBet
 from node.game.craps.dice import SUMS, outcome_of
 from node.game.registry import CRAPS, GAMES
 from node.views.crowd import RAIL_PLAYERS, Ranking, Rival, totals_of
-from node.views.finale import Ending
+from node.views.finale import Ending, finale_of
 from node.views.table import PlayerView, TableView, build_view
 from node.web.feed import TablePart, game_page_state
 from tests.node.game.real_games import MATCH
 from tests.node.game.tables import GameHarness
+from tests.work import count_lines
 
 NAMES = [f"P{slot}" for slot in range(8)]
 LATECOMER, SPECTATOR = 6, 7
@@ -139,3 +140,13 @@ def test_crowd_is_split_by_each_players_larger_line_bet() -> None:
         game.bet(slot, CrapsBet.DONT_PASS, chips)
     totals = totals_of(view_of(game))
     assert (totals.with_shooter, totals.against_shooter) == (2, 1)
+
+
+def test_tap_in_a_crowd_does_not_value_each_seats_bets_again() -> None:
+    game, rng = before_the_end(0), random.Random(0)
+    rules, view = game.session().rules, view_of(game)
+    bets = [bet for player in view.players for bet in player.bets]
+    first, *others = (replace(view.players[0], bets=(*rng.sample(bets, 6),)) for _ in range(500))
+    assert finale_of(rules, replace(view, players=(first, *others)))
+    tapped = replace(view, players=(replace(first, seq=first.seq + 1), *others))
+    assert count_lines(lambda: finale_of(rules, tapped)) < 50 * len(tapped.players)
