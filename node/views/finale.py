@@ -78,8 +78,10 @@ class Finale:
 @lru_cache(maxsize=1)  # A state's table part and its seats share one.
 def _latest_finale(
     rules: GameRules, board: Board, rake_bp: int, players: tuple[PlayerView, ...]
-) -> Finale:
+) -> Finale | None:
     bets = dict.fromkeys(chain.from_iterable(player.bets for player in players))
+    if len(bets) > BETS_CACHED:
+        return None  # Every tap would make the node value all of them again, which takes seconds.
     gains = {}
     for bet in bets:
         visible = rules.visible_board(board, (BetKey(bet.kind, bet.number),))
@@ -88,7 +90,10 @@ def _latest_finale(
 
 
 def finale_of(rules: GameRules, view: TableView) -> Finale | None:
-    """Return the rankings after the next roll, or None unless that roll can end a match."""
+    """Return the rankings after the next roll, or None unless that roll can end a match.
+
+    The result is also None while more than `BETS_CACHED` different bets are up.
+    """
     if not (view.match and view.match.ending_totals):
         return None
     return _latest_finale(rules, view.board, view.rake_bp, view.players + view.absent_players)

@@ -12,8 +12,8 @@ from node.game.craps.bets import CrapsBet
 from node.game.craps.dice import SUMS, outcome_of
 from node.game.registry import CRAPS, GAMES
 from node.views.crowd import RAIL_PLAYERS, Ranking, Rival, totals_of
-from node.views.finale import Ending, finale_of
-from node.views.table import PlayerView, TableView, build_view
+from node.views.finale import BETS_CACHED, Ending, finale_of
+from node.views.table import BetView, PlayerView, TableView, build_view
 from node.web.feed import TablePart, game_page_state
 from tests.node.game.real_games import MATCH
 from tests.node.game.tables import GameHarness
@@ -150,3 +150,14 @@ def test_tap_in_a_crowd_does_not_value_each_seats_bets_again() -> None:
     assert finale_of(rules, replace(view, players=(first, *others)))
     tapped = replace(view, players=(replace(first, seq=first.seq + 1), *others))
     assert count_lines(lambda: finale_of(rules, tapped)) < 50 * len(tapped.players)
+
+
+def test_finale_is_left_out_while_its_bets_would_overflow_the_cache() -> None:
+    game = before_the_end(0)
+    view = view_of(game)
+    field = BetView(kind=CrapsBet.FIELD, number=0, name="field", stake=100)
+    bets = (replace(field, stake=1 + n) for n in range(BETS_CACHED + 1))
+    crowd = tuple(PlayerView(name="", stack=0, bets=(bet,)) for bet in bets)
+    state = game_page_state(game.session().rules, replace(view, players=crowd, me=0))
+    assert (state.finale, state.places) == ((), ())
+    assert part_of(game, view).state.finale
