@@ -23,6 +23,7 @@ from node.group.reception import NameTaken
 from node.group.request_queue import Standing
 from node.replica.guest_budget import GUEST_ACTION_BYTES_MAX
 from node.replica.membership import JOIN_BYTES_MAX
+from node.replica.names import NAME_CHARS_MAX
 from node.results.game_report import GameReport
 from node.results.inspection import find_roll
 from node.results.standings_text import standings_csv
@@ -71,7 +72,7 @@ class GetTable(Request, frozen=True):
 class GetPlayers(Request, frozen=True):
     """Get the players whose names contain `search`, by rank: 20 after the first `offset`."""
 
-    search: Annotated[str, Meta(max_length=100)] = ""
+    search: Annotated[str, Meta(max_length=NAME_CHARS_MAX)] = ""
     offset: Number = 0
 
     async def handle(self, caller: Visitor) -> PlayersPage:
