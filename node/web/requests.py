@@ -132,8 +132,17 @@ class GetRoll(Request, frozen=True):
         for reply in latest.rolls if latest else ():  # The store may not have these yet.
             if (reply.session, reply.number) == (serial, self.number):
                 return reply
-        async with caller.thread_turn():
-            roll = await trio.to_thread.run_sync(find_roll, table_dir, self.number, serial)
+        try:
+            async with caller.thread_turn():
+                roll = await trio.to_thread.run_sync(find_roll, table_dir, self.number, serial)
+        except OperatorError as error:
+            if error.code is ErrorCode.NOT_FOUND or not isinstance(caller, Guest):
+                raise
+            # A storage error names a local path.
+            raise OperatorError(
+                "the host's computer cannot read its stored rolls: ask the host to open this roll",
+                ErrorCode.INTERNAL,
+            ) from None
         return RollReply(roll.session, roll.number, roll.height, roll.dice, roll.proof.hex())
 
 

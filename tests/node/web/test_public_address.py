@@ -1,5 +1,6 @@
 """What the guest server gives to requests from outside, with and without the table's code."""
 
+import sys
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
@@ -19,6 +20,7 @@ from node.control.requests import ResetInvite
 from node.group.roster import load_roster
 from node.network.public_url import parse_proxy, parse_public_url
 from node.storage.keystore import Keys
+from node.storage.store import STORE_FILE
 from node.views.lobby import PROXY
 from node.web.budget import Budget, Client, Part
 from node.web.guests import pass_digest
@@ -204,6 +206,17 @@ async def test_code_shows_the_table_but_no_local_address(host: GuestHost) -> Non
     for origin in f"http://{local}", f"http://{NAME}", "https://other.example":
         assert (await get(host, f"{API}/table", code_of(host), origin=origin)).status == 403
         assert (await get(host, f"{API}/live", origin=origin)).status == 403
+
+
+@pytest.mark.skipif(sys.platform == "win32", reason="Windows cannot rename an open file")
+async def test_unreadable_store_shows_no_local_path(host: GuestHost, tmp_path: Path) -> None:
+    assert (await get(host, f"{API}/rolls/1", code_of(host))).status == 404
+    (store,) = (table.root / STORE_FILE for table in host.node.data_dir.tables())
+    moved = store.rename(tmp_path / "moved")
+    response = await get(host, f"{API}/rolls/1", code_of(host))
+    moved.rename(store)
+    assert tmp_path.name not in response.body.decode()
+    assert response.status == 500
 
 
 async def test_public_code_invites_no_computer(host: GuestHost) -> None:
