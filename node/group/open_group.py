@@ -544,6 +544,8 @@ class Place(ABC):
         if venue is not None and (slot := venue.membership.slot_of(key_id(identity))) is not None:
             member = venue.membership.members[slot]
             return member.identity == identity and bool(member.guest) and not member.removed
+        if self.group.desk.addresses.is_blocked(identity):
+            return False
         return (identity, 1) in self._invited or roster.has_phone(identity)
 
     def _may_watch(self, peer: Peer) -> bool:

@@ -248,6 +248,16 @@ async def test_phone_in_the_lobby_keeps_its_place_after_a_reset(lobby: GuestHost
     assert await is_admitted(lobby, pass_of(GUS))
 
 
+async def test_pass_from_a_blocked_address_does_not_outlast_a_reset(lobby: GuestHost) -> None:
+    await ask(lobby, MAL, "Mal")
+    await Control(lobby.node).call(ResetInvite())
+    async with outside_socket(lobby, pass_of(MAL)) as socket:
+        await socket.next("app")
+        (await lobby.node.place()).decide_address(PROXY, "blocked")
+        assert not await is_admitted(lobby, pass_of(MAL))
+        assert (await socket.next("error"))["code"] == "unauthorized"
+
+
 @pytest.mark.parametrize("resets", [True, False])
 async def test_watcher_is_cut_off_when_the_link_ends(host: GuestHost, *, resets: bool) -> None:
     async with outside_socket(host, code_of(host)) as socket:
