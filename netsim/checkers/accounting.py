@@ -305,13 +305,13 @@ class AccountingChecker:
             return
         session.idle = {p: None for p in waiting if session.last_ms[p] < session.since_ms}
         needs_line_bet = isinstance(self._game, CrapsReference)
-        needs_no_bet = session.point or self._params.hands
         session.could_roll = {
             player: None
             for player, bets in session.seats.items()
             if caller is None
+            and not self._params.hands
             and (not session.crowd_ms or session.crowd_ms < self._params.betting_max_ms)
-            and (needs_no_bet or (bets.keys() & LINE_BETS if needs_line_bet else bets))
+            and (session.point or (bets.keys() & LINE_BETS if needs_line_bet else bets))
         }
 
     def _restart_timers(self, *, was_manual: bool) -> None:

@@ -50,7 +50,7 @@ class SessionModel:
     """The players who did nothing while betting was open for the requested roll."""
     sitting_out: dict[int, None] = field(default_factory=dict)
     could_roll: dict[int, None] = field(default_factory=dict)
-    """If a timer requested the roll, the players whose bets would have let them shoot."""
+    """If a timer requested the roll outside a match, the players whose bets let them shoot."""
     is_in_hand: bool = False
     """True if the last roll did not end the hand."""
     is_quick: bool = False

@@ -339,15 +339,16 @@ class GameSession(msgspec.Struct, gc=False):
     def sit_out_idle(self, context: GuardContext) -> None:
         """Mark the players who did nothing in this betting window as sitting out (R5).
 
-        A shooter who could have rolled, but left that to the timer, sits out too. A player who has
-        asked never to be waited for (`stays_ready`) is exempt, except as the shooter. A quick roll
-        requires no player to act, so it restarts the absence timers instead.
+        A shooter who could have rolled, but left that to the timer, sits out too. That does not
+        apply in a match, where a rival could cause it by passing the dice at the last moment. A
+        player who has asked never to be waited for (`stays_ready`) is exempt, except as the
+        shooter. A quick roll requires no player to act, so it restarts the absence timers instead.
         """
         if self.is_quick:
             self.active_ms = context.time_ms
             return
         had_time_to_roll = not self.crowd_ms or self.crowd_ms < context.params.betting_max_ms
-        if self.held and self.caller == NOBODY and had_time_to_roll:
+        if self.held and self.caller == NOBODY and had_time_to_roll and not self.is_match:
             self.writable_seat(self.dice).sitting_out = True
         sets = self.sets
         acted = sets.last_active(self.since_ms, INT_MAX)

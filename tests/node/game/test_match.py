@@ -73,6 +73,17 @@ def test_shooter_who_missed_a_roll_does_not_take_the_dice_back_by_betting() -> N
     assert game.state.shooter(0) == 1
 
 
+@pytest.mark.parametrize("handover", [(op.PassDice(0),), (op.Leave(0), op.Sit(0))])
+def test_player_who_gets_the_dice_at_the_last_moment_keeps_them(
+    handover: tuple[op.Operation, ...],
+) -> None:
+    game = start(betting_min_ms=15_000)
+    game.bet(1, PASS, 10)
+    game.expect_ok(*((0, operation) for operation in handover), ms=29_900)
+    watch(game, FOUR, 100)
+    assert (sitting_out(game), game.state.shooter(0)) == ([], 1)
+
+
 def test_bet_does_not_take_the_dice_after_everybody_has_sat_out() -> None:
     game = start()
     game.bet(1, PASS, 10)
