@@ -234,7 +234,7 @@ def _is_rejection(value: ast.expr) -> bool:
         case ast.JoinedStr():
             return True
         case ast.Call(func=ast.Name(id=name)):
-            return name in {"Receipt", "Refusal"}
+            return name in {"Receipt", "Refusal", "Text"}
         case ast.Name(id=name):
             return name.startswith("_") and name.isupper()
         case _:

@@ -36,7 +36,7 @@ def object_to(size):
     problems = []
     is_allowed = size > 1 and size != 5
     if size in {3}:
-        problems.append("three")
+        problems.append(Text("three"))
     return "too large" if size == 9 else problems or is_allowed
 '''
 NAMES = [
@@ -86,7 +86,7 @@ def test_mutation_probe_records_a_check_that_fires_and_disabling_it_accepts_the_
     tree, checks = instrument("m.py", SOURCE, ["drop", "object_to"])
     assert checks == NAMES
     probe = Probe()
-    module: dict[str, Any] = {"Refusal": str, "_probe": probe}
+    module: dict[str, Any] = {"Refusal": str, "Text": str, "_probe": probe}
     exec(compile(tree, "m.py", "exec"), module)
     assert module[function](*arguments) == original_result
     assert probe.fired == {NAMES[check]}
