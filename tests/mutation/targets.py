@@ -204,6 +204,7 @@ AREAS = {
             "tests/node/group/test_group_attacks.py",
             "tests/node/group/test_next_game.py",
             "tests/node/group/test_rejoining.py",
+            "tests/node/web/test_public_address.py",
         ),
     ),
     "lobby": Area(
@@ -239,6 +240,7 @@ AREAS = {
             "tests/node/group/test_lobby_joining.py",
             "tests/node/group/test_applicants.py",
             "tests/node/group/test_group_attacks.py",
+            "tests/node/group/test_seats_at_nodes.py",
         ),
     ),
     "handshake": Area(
@@ -308,6 +310,7 @@ AREAS = {
             "tests/node/web/test_gateway.py",
             "tests/node/web/test_guest_server.py",
             "tests/node/web/test_live.py",
+            "tests/node/web/test_public_address.py",
             "tests/node/runtime/test_guest_actions.py",
         ),
     ),
@@ -417,6 +420,9 @@ REASONS: Mapping[str, str] = {
     "transport/broker/rendezvous.py Rendezvous._handle_payload: broker.accept_echo(payload)": (
         "an optimization: a node's own publish has no segment for that node"
     ),
+    "node/web/routes.py BaseServer.check_caller: self._role is Callers.GUESTS": (
+        "it only selects the words of a refusal"
+    ),
     "node/web/guest_gateway.py Gateway._proven_key: signature": (
         "an optimization: an empty signature also fails verification"
     ),
@@ -428,6 +434,13 @@ REASONS: Mapping[str, str] = {
         "node/group/desk.py Desk._declined_text: "
         "self._declined or any((peer.declined for peer in venue.members.values()))"
     ): ("an optimization: if nobody has declined, enough validators are left to approve"),
+    "node/group/desk.py Desk._make_room: victim": "a full pool has a first request",
+    "node/group/open_group.py Place.expects_phone: member.identity == identity": (
+        "a test would need two keys with the same key id"
+    ),
+    "node/group/reception.py Reception.asks_for_hall: venue is not None": (
+        "only a hosted lobby and a table ask, and both have a venue"
+    ),
     "node/group/roster.py Roster.approve: not new.guest": (
         "an optimization: a phone replaces only the entry of its own key, which is dropped anyway"
     ),

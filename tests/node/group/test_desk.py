@@ -150,6 +150,7 @@ def test_source_that_fills_the_places_loses_all_but_one_to_others(ann: Clerk) ->
     others = [f"other {number}" for number in range(limit - 1)]
     for number in range(limit):
         assert ann.ask(f"p{number}", invited=False) == ""
+    assert ann.ask("p0", invited=False) == ""  # A renewed request is still the oldest.
     for name in others:
         assert ann.ask(name, invited=False, source=name) == ""
         assert "ask for the link" in ann.ask(f"p{limit - 1}", invited=False)

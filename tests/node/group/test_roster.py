@@ -40,6 +40,12 @@ def test_an_approval_is_for_one_key_name_and_role(entry: Entry, is_known: bool) 
     assert roster.knows(entry) == is_known
 
 
+def test_only_an_approved_phone_is_a_known_phone() -> None:
+    roster = Roster().approve([BOB, GINA])
+    devices = BOB, GINA, device(3, guest=1)
+    assert [each for each in devices if roster.has_phone(each.identity)] == [GINA]
+
+
 @pytest.mark.parametrize(
     ("new", "kept"),
     [

@@ -7,7 +7,9 @@ from msgspec.structs import replace
 
 from node.errors import OperatorError
 from node.group.addresses import KEYS_MAX, SEATS_PER_ADDRESS, Addresses, load_addresses
-from node.group.desk import RETURN_MS, Approves
+from node.group.desk import HALL_ARRIVALS_MAX, RETURN_MS, WAITING_MAX, Approves
+from node.group.request_queue import Pool
+from node.replica.execution import MEMBER_OPERATIONS_MAX
 from node.replica.guest_budget import PARTY_GUESTS_MAX
 from node.replica.membership import Remove
 from tests.node.group.desks import CODE, LIFETIME_MS, Clerk, Table, entry
@@ -65,6 +67,51 @@ def test_click_on_a_further_phone_costs_nobody_in_a_full_lobby_their_seat() -> N
     assert set(arrive(ann, PARTY_GUESTS_MAX)) == {""}
 
 
+def test_phone_that_gets_the_code_in_a_full_lobby_wants_a_hall_until_that_is_declined() -> None:
+    ann = host(in_lobby=True)
+    arrive(ann, PARTY_GUESTS_MAX)
+    assert (ann.ask("Eve", 1, invited=False), ann.presence.wants_hall) == ("", 0)
+    assert (ann.ask("Eve", 1).startswith("held"), ann.presence.wants_hall) == (True, 1)
+    ann.desk.declines_hall = True
+    assert not ann.desk.wants_hall(ann.venue)
+
+
+def test_waiting_phone_is_not_approved_once_the_party_is_full() -> None:
+    ann = host()
+    ann.ask("late", 1)
+    for number in range(PARTY_GUESTS_MAX):
+        ann.table.seat_phone(f"p{number}")
+    assert (ann.listed, ann.desk.due_approvals(ann.venue)) == (["late"], [])
+
+
+def test_hall_bounds_its_queue_and_approves_one_block_at_a_time() -> None:
+    ann = host()
+    ann.table.membership.open_hall()
+    assert set(arrive(ann, HALL_ARRIVALS_MAX + 1)) == {""}
+    assert len(ann.desk.waiting) == HALL_ARRIVALS_MAX
+    assert len(ann.desk.due_approvals(ann.venue)) == MEMBER_OPERATIONS_MAX
+
+
+def test_address_cannot_fill_the_places_for_uninvited_phones_in_the_lobby_of_a_hall() -> None:
+    ann, limit = host(in_lobby=True), WAITING_MAX[Pool.UNINVITED_PHONES]
+    ann.table.membership.open_hall()
+    for number in range(limit):
+        ann.ask(f"p{number}", 1, invited=False, source=OFFICE)
+    ann.ask("Eve", 1, invited=False, source="192.0.2.8")
+    assert (len(ann.listed), ann.listed[-1]) == (limit, "Eve")
+
+
+def test_renewed_request_keeps_its_turn_and_its_name_until_it_expires() -> None:
+    ann = host()
+    ann.ask("Sam#2", 1, invited=False)
+    assert ann.ask("Sam", 1) == ann.ask("Tom", 1) == ""
+    ann.know(entry("Sam#2", 1))
+    waiting = ann.desk.waiting
+    assert (ann.ask("Sam", 1), ann.desk.waiting) == ("", waiting)
+    pass_time(ann, LIFETIME_MS)
+    assert ann.desk.waiting == []
+
+
 def test_full_party_restores_seats_and_gives_away_a_free_one() -> None:
     ann = host()
     arrive(ann, PARTY_GUESTS_MAX)
@@ -94,12 +141,21 @@ def test_new_table_keeps_the_seats_of_returning_phones_for_a_while() -> None:
     ann, returning = host(), [f"p{number}" for number in range(PARTY_GUESTS_MAX - 2)]
     ann.desk.clear(ann.roster, [entry(name).identity for name in returning])
     assert [bool(answer) for answer in arrive(ann, 3, "new")] == [False, False, True]
+    assert ann.ask("new1", 1) == ""
     assert not ann.desk.asks_for_hall(ann.venue)
     assert set(arrive(ann, len(returning) - 1)) == {""}
     ann.table.settle()
     assert "kept" in ann.ask("new2", 1)
     pass_time(ann, RETURN_MS)
     assert ann.ask("new2", 1) == ""
+
+
+def test_no_seat_is_kept_for_a_phone_that_has_returned_through_another_node() -> None:
+    ann, returning = host(), [f"p{number}" for number in range(PARTY_GUESTS_MAX - 1)]
+    ann.desk.clear(ann.roster, [entry(name).identity for name in returning])
+    ann.table.seat_phone("p0")
+    pass_time(ann, 0)
+    assert ann.ask("new", 1) == ""
 
 
 @pytest.mark.parametrize("way", ["at once", "lobby", "withdrawing", "next table", "uninvited"])
@@ -146,6 +202,19 @@ def test_limit_of_an_address_holds_back_no_key_that_has_played_and_no_restored_s
     assert ann.ask("Bob", source=OFFICE) == ""
 
 
+@pytest.mark.parametrize("in_lobby", [False, True])
+def test_only_a_phone_that_would_get_a_new_seat_counts_for_its_address(in_lobby: bool) -> None:
+    ann = host(in_lobby=in_lobby)
+    assert ann.ask("Eve", 1, invited=False, source=OFFICE) == ""
+    assert set(arrive(ann, SEATS_PER_ADDRESS, source=OFFICE)) == {""}
+    if not in_lobby:
+        ann.table.settle()
+    ann.desk.approves = Approves.EVERYONE
+    assert ann.ask("p0#2", 1, source=OFFICE) == ""
+    assert entry("p0#2").identity not in ann.desk.addresses
+    assert "seat" in ann.ask("p0#3", 1, source=OFFICE)
+
+
 def test_blocked_address_is_refused_with_all_of_its_keys_wherever_they_ask() -> None:
     ann, bob = Table("Ann", "Bob").clerks
     arrive(ann, 2, source=OFFICE)
@@ -157,6 +226,7 @@ def test_blocked_address_is_refused_with_all_of_its_keys_wherever_they_ask() -> 
     assert ann.desk.waiting == ann.requests == []
     for device, source in ("new", OFFICE), ("Gina", OFFICE), ("p0", "192.0.2.8"):
         assert "removed all phones of your address" in ann.ask(device, 1, source=source)
+    assert ann.ask("Carl", source=OFFICE) == ""
     ann.desk.addresses.set_state(OFFICE, "limited")
     assert ann.ask("new", 1, source=OFFICE) == ""
 

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from consensus.encoding import digest, encode
 from node.control.requests import DecideAddress, DecideHall, NextGame, RemovePlayer
+from node.errors import OperatorError
 from node.game.operations import Sit
 from node.game.params import decode_params, encode_params
 from node.group.addresses import SEATS_PER_ADDRESS
@@ -95,6 +96,25 @@ async def test_host_opens_the_hall_in_its_lobby_and_the_others_agree_again(tmp_p
         assert not lobby.agreement.has_agreed
         await start(ann, bob)
         await seat(ann, range(PARTY_GUESTS_MAX + 1))
+
+
+async def test_hall_is_refused_by_a_lobby_or_table_that_has_ended(tmp_path: Path) -> None:
+    async with party(tmp_path) as group:
+        ann = await group.player("Ann")
+        await ann.host()
+        lobby = await ann.node.place()
+        await start(ann)
+        with pytest.raises(OperatorError, match="has just started"):
+            await lobby.decide_hall(approves=True)
+        await end_game(ann)
+        with pytest.raises(OperatorError, match="game is over"):
+            await ann.control.call(DecideHall("approve"))
+
+
+async def test_table_without_requests_submits_no_approvals(tmp_path: Path) -> None:
+    async with party(tmp_path) as group:
+        (ann,) = await group.table("Ann")
+        assert not await (await ann.node.at_table()).place._submit_batch()
 
 
 async def test_address_has_its_seats_once_for_all_games_and_restarts(tmp_path: Path) -> None:

@@ -125,6 +125,21 @@ async def test_request_loses_the_share_of_a_removed_seat_before_any_push(host: G
         assert [*parts, session.client.part] == [Part.SEATS, Part.KNOWN]
 
 
+async def test_socket_is_admitted_again_until_it_has_a_seat_and_for_each_join(
+    host: GuestHost,
+) -> None:
+    async with host.socket(GUS) as socket:
+        await socket.next("table")
+        (session,) = host.server.live.admitted
+        session._stop_watching()
+        await host.join(GUS, "Gus")
+        await socket.call("seat_proof", chain="")
+        assert session.client.part is Part.SEATS
+        visitor = session._visitor
+        await socket.call("join", **await host.join_fields(GUS, "Gus"))
+        assert session._visitor is not visitor
+
+
 async def test_later_hello_restarts_the_document_for_its_key(host: GuestHost) -> None:
     await host.join(GUS, "Gus")
     async with host.socket() as socket:

@@ -17,7 +17,8 @@ from netsim.tiers.browser import Browser
 from node.app.requests import ROUTES
 from node.control.control import Control
 from node.control.requests import ResetInvite
-from node.group.roster import load_roster
+from node.errors import OperatorError
+from node.group.roster import Entry, load_roster
 from node.network.public_url import parse_proxy, parse_public_url
 from node.storage.keystore import Keys
 from node.storage.store import STORE_FILE
@@ -28,6 +29,7 @@ from node.web.http import HttpRequest, HttpServer, Response
 from node.web.proxy import ReverseProxy
 from node.web.routes import API
 from tests.harness import raw_socket as raw
+from tests.node.nodes import until
 from tests.node.web.guest_host import GuestHost, Socket, hosting_lobby, request_for
 from transport.base import parse_address
 
@@ -236,6 +238,35 @@ async def test_removal_keeps_the_link_and_reset_keeps_only_the_seats(host: Guest
     assert await is_admitted(host, pass_of(GUS))
     for refused in code, pass_of(MAL), pass_of(GUS, host.server.address.value):
         assert not await is_admitted(host, refused)
+
+
+async def test_only_a_phone_that_nobody_has_removed_needs_no_code(host: GuestHost) -> None:
+    place = host.table.place
+    for keys, name in (GUS, "Gus"), (MAL, "Mal"):
+        await ask(host, keys, name)
+        await host.wait_for_guest(name)
+    members = host.table.runtime.replica.final.membership.members
+    assert [place.expects_phone(each.identity) for each in members] == [False, True, True]
+    await place.remove("Mal")
+    await until(lambda: place.group.roster.is_removed(MAL.identity.public_key))
+    place.group.set_roster(place.group.roster.let_back("Mal").remove([Entry.of(members[1])]))
+    assert not any(place.expects_phone(each.identity) for each in members)
+
+
+async def test_pass_counts_only_at_a_table_that_still_has_its_address(
+    host: GuestHost, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await ask(host, GUS, "Gus")
+    await host.wait_for_guest("Gus")
+    request = from_outside(host, f"{API}/app", pass_of(GUS))
+    assert host.server.visitor(request).address == CLIENT
+    with monkeypatch.context() as patch:
+        patch.setattr(host.table.place.group, "place", None)  # As while the group is being opened.
+        with pytest.raises(OperatorError, match="link"):
+            host.server.visitor(request)
+    await host.server.set_public_url("https://other.example")
+    with pytest.raises(OperatorError, match="link"):
+        host.server.visitor(request)
 
 
 async def test_phone_in_the_lobby_keeps_its_place_after_a_reset(lobby: GuestHost) -> None:
