@@ -222,6 +222,8 @@ def is_in_own_subnet(host: str) -> bool:
     for entry in chain.from_iterable(psutil.net_if_addrs().values()):
         if entry.family == family:
             prefix = (entry.netmask or 32) if ip.version == 4 else _IPV6_LINK_BITS
+            if entry.address == "::1":  # Its /64 has every IPv4-mapped address (RFC 4291 2.5.5.2).
+                prefix = ip.max_prefixlen
             if ip in ipaddress.ip_network(f"{entry.address}/{prefix}", strict=False):
                 return True
     return False
