@@ -206,6 +206,18 @@ def test_fallback_cannot_add_elements_or_addresses_to_the_page(
     assert "192.0.2.1" not in phone.content() + servers
 
 
+def test_invite_sheet_names_only_the_address_that_the_host_has_listed(
+    visit: Visit, hostile: HostileServer
+) -> None:
+    networks = {"eth0": "192.0.2.1", "eth1": "192.0.2.1"}
+    hostile.forge = lambda state: state.update(guest_address="192.0.2.1", guest_networks=networks)
+    phone = sit_down(visit, hostile.guest_url, "Jo")
+    lose_host(phone, hostile)
+    phone.evaluate("import('/panels/invite.js').then((m) => m.openInvite())")
+    expect(phone.locator("figure.qr strong")).to_have_text(hostile.address)
+    assert "192.0.2.1" not in phone.content()
+
+
 def test_fallback_gets_one_signature_per_tap_and_its_results_do_not_outlast_it(
     visit: Visit, hostile: HostileServer
 ) -> None:

@@ -222,7 +222,13 @@ export const isAbandoned = (source) => source.url !== "" && source !== server;
  */
 function withKnownServers(state) {
   const [host] = /** @type {string[]} */ (fallbacks.find(([, url]) => url === server.url));
-  return { ...state, host, view: { ...state.view, guest_servers: guestServers } };
+  return {
+    ...state,
+    host,
+    guest_address: isOnSite ? "" : server.url.replace("http://", ""),
+    guest_networks: {},
+    view: { ...state.view, guest_servers: guestServers },
+  };
 }
 
 /**
