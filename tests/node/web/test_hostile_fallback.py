@@ -31,11 +31,15 @@ from tests.node.web.conftest import (
 )
 from tests.node.web.interception import Interceptor, Message
 from tests.node.web.phones import FRAME_IS_LOADED_JS, sit_down
-from tests.node.web.playing import bet_on_field
+from tests.node.web.playing import TAP_ALL_JS, bet_on_field
 
 pytestmark = pytest.mark.extended
 
 HEARTBEAT_SECONDS = 0.5
+EXPECT_ERROR_JS = """addEventListener("error", (event) => {
+  window.reported = event.error.name;
+  event.preventDefault();
+}, { once: true })"""
 
 
 class HostileServer(ThreadingHTTPServer):
@@ -235,6 +239,30 @@ def test_fallback_gets_one_signature_per_tap_and_its_results_do_not_outlast_it(
     wire.wait_until(lambda: hostile.count("action") == 2)
     regain_host(wire)
     expect(phone.locator("#bet-field .my-chip")).to_have_count(0)
+    bet_on_field(phone, 5)
+
+
+@pytest.mark.parametrize(
+    ("name", "view", "result"),
+    [
+        ("Kim", {"session": 0.5}, {}),
+        ("Lou", {}, {"refused": "no", "text": {"code": {"toString": 0}}}),
+        ("Max", {}, {"height": {"toString": 0}}),
+    ],
+    ids=["session", "text", "height"],
+)
+def test_malformed_value_from_a_fallback_leaves_no_tap_pending(
+    visit: Visit, hostile: HostileServer, name: str, view: Message, result: Message
+) -> None:
+    hostile.forged_view, hostile.reply = view, [result, result]
+    phone = sit_down(visit, hostile.guest_url, name)
+    expect(phone.locator("#players .me:not(.watching)")).to_be_visible()
+    wire = lose_host(phone, hostile)
+    phone.evaluate(EXPECT_ERROR_JS)
+    phone.evaluate(TAP_ALL_JS, ["#bet-field"] * 2)
+    expect(phone.locator("#bet-field .my-chip")).to_have_count(0)
+    assert phone.evaluate("window.reported") == "TypeError"
+    regain_host(wire)
     bet_on_field(phone, 5)
 
 

@@ -209,11 +209,26 @@ async function countWaitingTap(results) {
  */
 async function flushOutbox() {
   sending.isSending = true;
-  for (let batch = takeBatch(); batch.length; batch = takeBatch()) {
-    sending.answered.push(sendBatch(batch).catch(reportError));
-    if (sending.answered.length === LIMITS.ahead) await sending.answered.shift();
+  try {
+    for (let batch = takeBatch(); batch.length; batch = takeBatch()) {
+      sending.answered.push(sendBatch(batch).catch((error) => failEntries(batch, error)));
+      if (sending.answered.length === LIMITS.ahead) await sending.answered.shift();
+    }
+  } catch (error) {
+    failEntries(sending.outbox.splice(0), error);
   }
   sending.isSending = false;
+}
+
+/**
+ * Give operations a result after an exception, which a server's malformed value can cause.
+ *
+ * @param {Entry[]} entries
+ * @param {unknown} error
+ */
+function failEntries(entries, error) {
+  for (const entry of entries) settle(entry, { height: 0, refused: t("table.outcomeUnknown") });
+  reportError(error);
 }
 
 /** Remove and return as many of the oldest operations in the outbox as fit into one action. */
@@ -259,7 +274,8 @@ async function sendBatch(batch) {
   const failure = { height: 0, refused: error || t("table.blocked.disconnected") };
   batch.forEach((entry, i) => {
     const result = Array.isArray(reply) && reply[i];
-    settle(entry, result ? { ...result, refused: refusalOf(result) } : failure);
+    if (!result) settle(entry, failure);
+    else settle(entry, { ...result, height: Number(result.height), refused: refusalOf(result) });
   });
   // One at a time, so that the proof of the seat is requested only once.
   if (envelope && Array.isArray(reply))
