@@ -5,29 +5,40 @@ import shutil
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+from playwright.sync_api import Page, expect, sync_playwright
+
 from node import __version__
 from node.group.roster import load_roster
 from node.storage.config import DataDir
 from node.storage.keystore import load_keys
+from tests.e2e.rooms import PHONE, TIMEOUT_MS, on_loopback
+from tests.harness.chromium import CHROMIUM, CHROMIUM_ARGS
 from tests.node.processes import ROOT
 from tests.node.web.apps import UNTIMED_RULES, App, State, roll_once, running_app
+from tests.node.web.phones import ask_for_seat
+from tests.node.web.playing import place_first_bet
 
 FROZEN = ROOT / "tests/data/frozen"
 EXPECTED_FILE = "expected.json"
+PHONE_FILE = "phone.json"
+"""The local storage of Cleo's browser."""
 LOCAL_FILES = ("*.log", "*.lock", "*.sock", "*-shm", "recorder", "peers.bin", "bitcraps-app.bin")
 """The files that can name this machine's paths, addresses or processes."""
 
 
-def start_game(host: App, friend: App, **settings: object) -> None:
+def start_game(host: App, friend: App, phone: Page | None = None, **settings: object) -> None:
     link = host.open_lobby("Anna", rules=UNTIMED_RULES, **settings)["lobby"]["link"]
+    if phone:
+        phone.goto(on_loopback(link))
+        ask_for_seat(phone, "Cleo").get_by_text("You’re in").wait_for()
     friend.join_lobby("Ben", link)
     host.wait_for(lambda state: not state["lobby"]["agreement"]["waiting_for"])
     host.start_game()
     friend.wait_for_stage("table")
 
 
-def play_two_games(host: App, friend: App) -> None:
-    """Finish a game, and stay at the group's next one after its first roll."""
+def play_two_games(host: App, friend: App, phone: Page | None = None) -> None:
+    """Finish a game, and stay at the next one, which `phone` joins, after its first roll."""
     bets = {host: {"field": 100}, friend: {"field": 30}}
     start_game(host, friend)
     roll_once(bets)
@@ -37,7 +48,9 @@ def play_two_games(host: App, friend: App) -> None:
         app.wait_for_view(lambda view: view["ended"])
     friend.call("app/home", {})
     (group,) = host.call("app/home", {})["groups"]
-    start_game(host, friend, group=group["id"])
+    start_game(host, friend, phone, group=group["id"])
+    if phone:
+        place_first_bet(phone)
     roll_once(bets)
 
 
@@ -54,18 +67,23 @@ def lasting_facts(root: Path, standings: State) -> State:
     }
 
 
-def freeze(target: Path) -> None:
+def freeze(target: Path, phone: Page) -> None:
     """Play two games, and copy the host's data directory to `target`, which must not exist."""
     with TemporaryDirectory() as temporary:
         root = Path(temporary)
         with running_app(root / "Anna") as anna, running_app(root / "Ben") as ben:
-            play_two_games(anna, ben)
+            play_two_games(anna, ben, phone)
+            storage = phone.evaluate("({ ...localStorage })")
             facts = lasting_facts(anna.data_dir, anna.call("standings"))
             anna.call("app/home", {})
         shutil.copytree(anna.data_dir, target, ignore=shutil.ignore_patterns(*LOCAL_FILES))
-    (target / EXPECTED_FILE).write_text(json.dumps(facts, indent=2) + "\n", encoding="utf-8")
+    for name, content in (EXPECTED_FILE, facts), (PHONE_FILE, storage):
+        (target / name).write_text(json.dumps(content, indent=2) + "\n", encoding="utf-8")
 
 
 if __name__ == "__main__":
-    freeze(FROZEN / __version__)
+    expect.set_options(timeout=TIMEOUT_MS)
+    with sync_playwright() as playwright:
+        browser = playwright.chromium.launch(executable_path=CHROMIUM, args=CHROMIUM_ARGS)
+        freeze(FROZEN / __version__, browser.new_page(viewport=PHONE))
     print(f"Commit {FROZEN / __version__}, and never change it.")

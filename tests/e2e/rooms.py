@@ -75,7 +75,7 @@ class Room:
         return self.open(name, app.link, LAPTOP)
 
     def phone(self, name: str, link: str) -> Player:
-        return self.open(name, re.sub(r"//[^:]+", "//127.0.0.1", link, count=1), PHONE)
+        return self.open(name, on_loopback(link), PHONE)
 
     def open(self, name: str, link: str, viewport: ViewportSize) -> Player:
         context = self._browser.new_context(viewport=viewport, reduced_motion="reduce")
@@ -92,6 +92,10 @@ class Room:
 def room(browser: Browser, tmp_path: Path) -> Iterator[Room]:
     with ExitStack() as stack:
         yield Room(browser, tmp_path, stack)
+
+
+def on_loopback(link: str) -> str:
+    return re.sub(r"//[^:]+", "//127.0.0.1", link, count=1)
 
 
 def join_from_phone(player: Player) -> None:

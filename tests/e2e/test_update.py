@@ -10,6 +10,7 @@ import subprocess
 import sys
 import tempfile
 from pathlib import Path
+from urllib.parse import urljoin
 
 import pytest
 from playwright.sync_api import expect
@@ -17,20 +18,24 @@ from typing_extensions import override
 
 from node.app.servers import OTHER_VERSION
 from node.results.result_store import ResultStore
+from node.storage.app_settings import update_app_settings
 from node.storage.config import DataDir
 from node.storage.files import write_file
 from tests.e2e.freeze import (
     EXPECTED_FILE,
     FROZEN,
+    PHONE_FILE,
     freeze,
     lasting_facts,
     play_two_games,
     start_game,
 )
-from tests.e2e.rooms import LAPTOP, Room, join_from_phone, room
+from tests.e2e.rooms import LAPTOP, Player, Room, join_from_phone, on_loopback, room
 from tests.english import english
 from tests.node.processes import ROOT, read_files, run_checked, usage_error, wait_until
 from tests.node.web.apps import TIMEOUT_SECONDS, UNTIMED_RULES, App, roll_once, running_app
+from tests.node.web.playing import place_first_bet
+from tests.ports import free_ports
 
 __all__ = ["room"]
 
@@ -158,23 +163,47 @@ def test_open_pages_reload_and_a_phone_keeps_its_key(
     assert room.errors == []
 
 
-@pytest.mark.process
+def return_to_lobby(room: Room, link: str, storage: dict[str, str]) -> Player:
+    """Open a lobby's link in a browser with this local storage. Cleo gets in without a tap."""
+    cleo = room.phone("Cleo", urljoin(link, "/icon.svg"))  # It has the origin, but no script.
+    cleo.page.evaluate("(items) => { Object.assign(localStorage, items); }", storage)
+    cleo.page.goto(on_loopback(link))
+    cleo.sees("You’re in, Cleo.")
+    return cleo
+
+
 @pytest.mark.parametrize("version", [*sorted(path.name for path in FROZEN.glob("*/")), "this"])
-def test_frozen_directory_is_read_and_its_group_plays_on(version: str, tmp_path: Path) -> None:
+def test_frozen_directory_is_read_and_its_group_plays_on(
+    version: str, room: Room, tmp_path: Path
+) -> None:
+    """No phone played in `0.3.0`, so `0.3.0-phone` was made later with the same release."""
     frozen, root = FROZEN / version, tmp_path / "Anna"
     if version == "this":
-        freeze(frozen := tmp_path / "frozen")
+        with room.phone("Cleo", "about:blank").page as phone:
+            freeze(frozen := tmp_path / "frozen", phone)
     for path, content in read_files(frozen).items():
         assert not any(os.fsencode(p) + b"/" in content for p in (ROOT, tempfile.gettempdir()))
         write_file(root / path.relative_to(frozen), content, replace=False)  # Git loses the mode.
     expected = json.loads((frozen / EXPECTED_FILE).read_bytes())
     output, errors = run_checked("standings", "--json", "--data", root)
     assert (errors, lasting_facts(root, json.loads(output))) == ("", expected)
+    update_app_settings(DataDir(root), guest_port=free_ports(1)[0])
     with App(root) as app:
         (group,) = app.wait_for_stage("home")["groups"]
         assert len(group["games"]) == 2
-        app.open_lobby(group=group["id"], keep_stacks=True, rules=UNTIMED_RULES)
+        lobby = app.open_lobby(group=group["id"], keep_stacks=True, rules=UNTIMED_RULES)["lobby"]
+        cleo = None
+        if version != "0.3.0":
+            storage = json.loads((frozen / PHONE_FILE).read_bytes())
+            cleo = return_to_lobby(room, lobby["link"], storage)
         app.start_game()
+        if cleo:
+            app.call("operations", {"op": "sit"})  # Or Anna's computer counts as the table.
+            place_first_bet(cleo.page)
+            _, key = app.wait_for_view(lambda view: len(view["players"]) == 2)["member_keys"]
+            assert expected["roster"][key] == "Cleo"
         facts = lasting_facts(root, app.call("standings"))
-        assert facts["stacks"] == {"Anna": expected["stacks"]["Anna"]}
-        assert facts["nets"] == expected["nets"]
+        del expected["stacks"]["Ben"]
+        for fact in "roster", "stacks", "nets":
+            assert facts[fact] == expected[fact], fact
+    assert room.errors == []
