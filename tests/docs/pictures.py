@@ -127,18 +127,24 @@ def roll(app: App, phones: Mapping[str, Page]) -> State:
     return app.wait_for_view(lambda after: after["rolls"] > view["rolls"])
 
 
-def film_match(app: App, screen: Page, phones: Mapping[str, Page]) -> Film:
-    """Play the match. Record a bet that Anna wins on an opening roll, and then the podium."""
+def film_match(app: App, screen: Page, phones: Mapping[str, Page]) -> Film | None:
+    """Play the match. Record a bet that Anna wins on an opening roll of Ben's, and the podium.
+
+    Return None if Ben's hand, which is the second, has no such roll.
+    """
     film, view = Film(screen, phones["Anna"]), app.call("table")["view"]
     while not (view["ended"] or view["match"]["is_over"]):
         if view["match"]["is_quick"]:  # The clock makes these rolls.
             view = app.wait_for_view(lambda after: after["rolls"] > view["rolls"])  # noqa: B023
             continue
+        shooter = view["players"][view["shooter"]]["name"]
+        if shooter == "Carla" and not film.frames:
+            return None
         if not view["board"][0]:
             for name, phone in phones.items():
                 if not any(one["name"] == name and one["bets"] for one in view["players"]):
                     tap(phone, SIDES[name])
-        if film.frames or view["board"][0]:
+        if film.frames or view["board"][0] or shooter != "Ben":
             view = roll(app, phones)
             continue
         with film.scene():
@@ -151,7 +157,6 @@ def film_match(app: App, screen: Page, phones: Mapping[str, Page]) -> Film:
                 film.frames.clear()
             else:
                 film.record(2800)
-    assert film.frames, "Anna won no bet in this match; run the script again"
     for page in (screen, phones["Anna"]):
         page.locator("#results .podium").wait_for()
     with film.scene():
@@ -159,9 +164,13 @@ def film_match(app: App, screen: Page, phones: Mapping[str, Page]) -> Film:
     return film
 
 
-def record_match(path: Path, directory: Path) -> None:
-    """Film a short match of three phones at one computer, which has its data in `directory`."""
-    with App(directory) as app, open_page(1280, 720) as screen:
+def record_match() -> Film | None:
+    """Start a short match of three phones at one computer, and return `film_match` of it."""
+    with (
+        tempfile.TemporaryDirectory(prefix="bitcraps-") as directory,
+        App(Path(directory)) as app,
+        open_page(1280, 720) as screen,
+    ):
         rules = UNTIMED_RULES | {"hands": "3"}
         link = app.open_lobby(preset="match", rules=rules)["lobby"]["link"]
         browser = screen.context.browser
@@ -173,13 +182,15 @@ def record_match(path: Path, directory: Path) -> None:
         screen.goto(app.link)
         screen.get_by_role("switch", name="Use this screen").click()
         screen.get_by_text("To play, scan the code").wait_for()
-        for name, phone in phones.items():
+        for name, phone in phones.items():  # One at a time, since the dice pass in seat order.
             phone.goto(link)
             ask_for_seat(phone, name)
-        screen.get_by_text("3 players are here").wait_for()
-        app.start_game()
+            if name == "Anna":
+                phone.get_by_text("You’re in").wait_for()
+                app.start_game()
+            phone.locator("#players .me:not(.watching)").wait_for(state="attached")
         phones["Carla"].get_by_role("radio", name="20").check()
-        film_match(app, screen, phones).save(path)
+        return film_match(app, screen, phones)
 
 
 async def stall(processes: Sequence[NodeProcess]) -> None:
@@ -221,7 +232,7 @@ def capture_commands(target: Path, directory: Path) -> None:
     """Run the README's commands for testers and developers, and take pictures of the results."""
     _, simulated = run_from_readme("netsim run ", directory, code=0)
     command, diagnosis = run_from_readme("bitcraps log ", directory, code=1)
-    with open_page(1060, 822, scale=1.5) as page:
+    with open_page(1060, 908, scale=1.5) as page:
         page.goto((directory / simulated.splitlines()[-1]).as_uri())
         overview = page.locator("#overview")
         overview.drag_to(
@@ -236,7 +247,9 @@ def capture_commands(target: Path, directory: Path) -> None:
 if __name__ == "__main__":
     pictures = Path(sys.argv[1])
     pictures.mkdir(parents=True, exist_ok=True)
+    while (match_film := record_match()) is None:
+        print("Anna won no bet on Ben's opening rolls. Playing another match.")
+    match_film.save(pictures / "roll.webp")
     with tempfile.TemporaryDirectory(prefix="bitcraps-") as temp_dir:
-        record_match(pictures / "roll.webp", Path(temp_dir) / "match")
         trio.run(play, Path(temp_dir))
         capture_commands(pictures, Path(temp_dir))
