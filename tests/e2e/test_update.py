@@ -33,7 +33,7 @@ from tests.e2e.freeze import (
 from tests.e2e.rooms import LAPTOP, Player, Room, join_from_phone, on_loopback, room
 from tests.english import english
 from tests.node.processes import ROOT, read_files, run_checked, usage_error, wait_until
-from tests.node.web.apps import TIMEOUT_SECONDS, UNTIMED_RULES, App, roll_once, running_app
+from tests.node.web.apps import TIMEOUT_SECONDS, UNTIMED_RULES, App, State, roll_once, running_app
 from tests.node.web.playing import place_first_bet
 from tests.ports import free_ports
 
@@ -172,8 +172,40 @@ def return_to_lobby(room: Room, link: str, storage: dict[str, str]) -> Player:
     return cleo
 
 
-@pytest.mark.parametrize("version", [*sorted(path.name for path in FROZEN.glob("*/")), "this"])
-def test_frozen_directory_is_read_and_its_group_plays_on(
+def restore(frozen: Path, root: Path) -> State:
+    """Copy a frozen directory to `root`, check what is read from it, and return those facts."""
+    for path, content in read_files(frozen).items():
+        assert not any(os.fsencode(p) + b"/" in content for p in (ROOT, tempfile.gettempdir()))
+        write_file(root / path.relative_to(frozen), content, replace=False)  # Git loses the mode.
+    expected: State = json.loads((frozen / EXPECTED_FILE).read_bytes())
+    output, errors = run_checked("standings", "--json", "--data", root)
+    assert (errors, lasting_facts(root, json.loads(output))) == ("", expected)
+    update_app_settings(DataDir(root), guest_port=free_ports(1)[0])
+    return expected
+
+
+def open_next_lobby(app: App) -> State:
+    (group,) = app.wait_for_stage("home")["groups"]
+    assert len(group["games"]) == 2
+    return app.open_lobby(group=group["id"], keep_stacks=True, rules=UNTIMED_RULES)
+
+
+@pytest.mark.process
+@pytest.mark.parametrize("version", sorted(path.name for path in FROZEN.glob("*/")))
+def test_frozen_directory_is_read_and_its_group_plays_on(version: str, tmp_path: Path) -> None:
+    expected = restore(FROZEN / version, root := tmp_path / "Anna")
+    with App(root) as app:
+        open_next_lobby(app)
+        app.start_game()
+        facts = lasting_facts(root, app.call("standings"))
+        assert facts["stacks"] == {"Anna": expected["stacks"]["Anna"]}
+        assert facts["nets"] == expected["nets"]
+
+
+@pytest.mark.parametrize(
+    "version", [*sorted(path.parent.name for path in FROZEN.glob(f"*/{PHONE_FILE}")), "this"]
+)
+def test_frozen_phone_keeps_its_seat_in_the_next_game(
     version: str, room: Room, tmp_path: Path
 ) -> None:
     """No phone played in `0.3.0`, so `0.3.0-phone` was made later with the same release."""
@@ -181,27 +213,14 @@ def test_frozen_directory_is_read_and_its_group_plays_on(
     if version == "this":
         with room.phone("Cleo", "about:blank").page as phone:
             freeze(frozen := tmp_path / "frozen", phone)
-    for path, content in read_files(frozen).items():
-        assert not any(os.fsencode(p) + b"/" in content for p in (ROOT, tempfile.gettempdir()))
-        write_file(root / path.relative_to(frozen), content, replace=False)  # Git loses the mode.
-    expected = json.loads((frozen / EXPECTED_FILE).read_bytes())
-    output, errors = run_checked("standings", "--json", "--data", root)
-    assert (errors, lasting_facts(root, json.loads(output))) == ("", expected)
-    update_app_settings(DataDir(root), guest_port=free_ports(1)[0])
+    expected, storage = restore(frozen, root), json.loads((frozen / PHONE_FILE).read_bytes())
     with App(root) as app:
-        (group,) = app.wait_for_stage("home")["groups"]
-        assert len(group["games"]) == 2
-        lobby = app.open_lobby(group=group["id"], keep_stacks=True, rules=UNTIMED_RULES)["lobby"]
-        cleo = None
-        if version != "0.3.0":
-            storage = json.loads((frozen / PHONE_FILE).read_bytes())
-            cleo = return_to_lobby(room, lobby["link"], storage)
+        cleo = return_to_lobby(room, open_next_lobby(app)["lobby"]["link"], storage)
         app.start_game()
-        if cleo:
-            app.call("operations", {"op": "sit"})  # Or Anna's computer counts as the table.
-            place_first_bet(cleo.page)
-            _, key = app.wait_for_view(lambda view: len(view["players"]) == 2)["member_keys"]
-            assert expected["roster"][key] == "Cleo"
+        app.call("operations", {"op": "sit"})  # Or Anna's computer counts as the table.
+        place_first_bet(cleo.page)
+        _, key = app.wait_for_view(lambda view: len(view["players"]) == 2)["member_keys"]
+        assert expected["roster"][key] == "Cleo"
         facts = lasting_facts(root, app.call("standings"))
         del expected["stacks"]["Ben"]
         for fact in "roster", "stacks", "nets":
