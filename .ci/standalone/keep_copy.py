@@ -28,7 +28,10 @@ from node.errors import OperatorError, trying_to
 FOLDER = Path(sys.prefix)
 COPY = FOLDER / "running" / Path(sys.executable).name
 CHECK_SECONDS = 0.1
-"""The least time between two checks, so that a series of imports does not cause one each."""
+"""The least time between two checks, so that a series of imports does not cause one each.
+
+The use of a file fails if it was deleted since the last check.
+"""
 MAGIC = b"MEI\x0c\x0b\x0a\x0b\x0e"
 TRAILER = struct.Struct("!8xIII68x")
 """Ends PyInstaller's archive (CArchive): its size, and the offset and size of its index."""
@@ -83,7 +86,7 @@ class UnpackedFiles:
 
     def _unpack(self, member: Member) -> None:
         """Write a file if it is missing. This is atomic, because the bots share the folder."""
-        if os.path.lexists(member.path):
+        if os.access(member.path, os.F_OK):  # On Windows, `stat` may open the file, which is slow.
             return
         data = self._archive[member.span]
         if member.is_compressed:

@@ -4,11 +4,13 @@ The Linux file runs in a root directory that has no Python and no other program.
 runs under Wine, whose drive C: has no Python either.
 """
 
+import fnmatch
 import json
 import re
 import shutil
 import signal
 import subprocess
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -19,6 +21,7 @@ import pytest
 from playwright.sync_api import expect
 
 from node.cli.options import DATA_VARIABLE
+from node.web.static_files import read_static_files
 from tests.harness.servers import Server
 from tests.node.processes import ROOT, TIMEOUT_SECONDS, Process, wait_until
 from tests.node.web.conftest import Visit, play_one_roll, visit  # noqa: F401  (a fixture)
@@ -41,6 +44,8 @@ ENTER_ROOT = """
 """
 """Runs in a mount namespace of its own, so that the mounts end with the process."""
 NAMES = ("linux", "windows")
+CHECK_SECONDS = 0.1
+"""How long the file may overlook a deletion. `keep_copy.py` can be imported only inside it."""
 
 Commands = dict[str, tuple[str, ...]]
 
@@ -88,8 +93,18 @@ def double_click(command: tuple[str, ...], **variables: str) -> Iterator[tuple[P
                     child.kill()
 
 
+def assert_serves_page(base: str) -> None:
+    """Compare the catalogs with the source code's, and the page, which has a hash of all files."""
+    files = read_static_files()
+    catalogs = fnmatch.filter(files, "texts/*.json")
+    assert len(catalogs) > 1
+    for name in (*catalogs, "index.html"):
+        with urlopen(base + name, timeout=TIMEOUT_SECONDS) as response:
+            assert response.read() == files[name], name
+
+
 @pytest.mark.parametrize("name", NAMES)
-def test_file_plays_a_practice_roll_in_the_browser_and_quits(
+def test_file_plays_a_practice_roll_serves_all_languages_and_quits(
     name: str,
     commands: Commands,
     visit: Visit,  # noqa: F811
@@ -108,6 +123,7 @@ def test_file_plays_a_practice_roll_in_the_browser_and_quits(
         play_one_roll(link, page)
         page.close()
         base, _, token = link.partition("#")
+        assert_serves_page(base)
         request = Request(f"{base}api/v1/app/quit", b"{}", {"Authorization": f"Bearer {token}"})
         urlopen(request, timeout=TIMEOUT_SECONDS).close()
         output, _ = app.communicate(timeout=TIMEOUT_SECONDS)
@@ -207,7 +223,11 @@ def test_linux_file_can_be_moved_and_lose_its_unpacked_files_while_it_runs(
         file.rename(tmp_path / "moved")
         page = visit(link)
         page.get_by_label("Your name").fill("Anna")
+        (program,) = psutil.Process(app.pid).children()
+        program.suspend()  # Otherwise `rm` could find a directory refilled, and fail.
         subprocess.run(["rm", "-r", *tmp_path.glob(deleted)], check=True)
+        time.sleep(CHECK_SECONDS)
+        program.resume()
         page.get_by_role("button", name="Practice with bots").click()
         table_name = page.locator("#bar .table strong")
         expect(table_name).to_have_text("Practice", timeout=TIMEOUT_SECONDS * 1000)
