@@ -248,7 +248,7 @@ def summarize_soak(results: Sequence[Result]) -> str:
 
 
 def summarize_standalone(results: Sequence[Result]) -> str:
-    games, start = results
+    _, games, start = results
     sizes = " and ".join(re.findall(r"bitcraps-\S+: ([\d.]+ MB)", games.output))
     ratio = json.loads(find_last(r"^\{.*", start)[0])["ratio"]
     return f"{count_tests([games])}; {sizes}; starts in {ratio} times the installed command's time"
@@ -257,11 +257,21 @@ def summarize_standalone(results: Sequence[Result]) -> str:
 # Jobs.
 
 
-def make_jobs(python: str, *targets: str) -> list[Job]:
-    """Return a job for each make target, with a virtual environment for that interpreter."""
-    variables = (f"PYTHON={python}", f"VENV=.venv/{python}")
-    install = Job("install", ("make", f".venv/{python}/.test", *variables))
-    return [install, *(Job(target, ("make", target, *variables)) for target in targets)]
+def make_jobs(python: str, *targets: str, **modules: Sequence[str]) -> list[Job]:
+    """Return jobs that use a virtual environment for that interpreter.
+
+    Args:
+        python: The interpreter's command.
+        targets: The make targets, which run after the installation.
+        modules: By job name, a module with its arguments. These run last.
+    """
+    venv = f".venv/{python}"
+    variables = (f"PYTHON={python}", f"VENV={venv}")
+    return [
+        Job("install", ("make", f"{venv}/.test", *variables)),
+        *(Job(target, ("make", target, *variables)) for target in targets),
+        *(Job(name, (f"{venv}/bin/python", "-m", *module)) for name, module in modules.items()),
+    ]
 
 
 def long_test_jobs() -> list[Job]:
@@ -392,11 +402,11 @@ _TARGET_JOBS = [
 _CROWD_JOBS = [
     Job(f"phones-{size}", (*MODULE, "bench.crowd", "--guests", str(size))) for size in CROWD_SIZES
 ]
-_STANDALONE_JOBS = [
-    Job("games", ("make", "test-dist")),
-    Job("start", (*MODULE, "bench.startup", "--runs", "9", "--standalone",
-                  "dist/bitcraps-linux-x86_64")),
-]  # fmt: skip
+_STANDALONE_JOBS = make_jobs(
+    NEWEST_PYTHON,
+    "test-dist",
+    start=("bench.startup", "--runs", "9", "--standalone", "dist/bitcraps-linux-x86_64"),
+)
 _MUTANTS = (*MODULE, "tests.mutation", "--results", "{directory}/progress.jsonl")
 _FUZZ = (*MODULE, "tests.fuzz", "--directory", "{directory}/progress")
 _FLOOD_JOBS = [
@@ -420,8 +430,9 @@ STEPS = (
          inputs=(*PRODUCT_CODE, PROOF_TESTS)),
     Step("windows", "`make test-windows` for files, sockets and processes", windows_jobs(),
          summarize_windows, tuple(REQUIRED_PROGRAMS)),
-    Step("standalone", "`make test-dist`, and the start of the Linux file", _STANDALONE_JOBS,
-         summarize_standalone, (*REQUIRED_PROGRAMS, "chromium", "mosquitto", "unshare")),
+    Step("standalone", f"`make test-dist` with {NEWEST_PYTHON}, and the start of the Linux file",
+         _STANDALONE_JOBS, summarize_standalone,
+         (NEWEST_PYTHON, *REQUIRED_PROGRAMS, "chromium", "mosquitto", "unshare")),
     Step("bluetooth", "`make test-bluetooth`", bluetooth_jobs(), count_tests, tuple(LAB_PROGRAMS),
          (*PRODUCT_CODE, "tests/bluetooth_lab", "tests/transport/ble")),
     Step("speed", "The cost of a bet, and the delays to the dice", _SPEED_JOBS, summarize_speed,

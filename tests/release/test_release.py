@@ -351,6 +351,14 @@ def test_step_that_runs_a_package_of_tests_starts_again_when_that_package_change
         assert step.inputs == ALL_CODE or packages <= {*step.inputs}, step.name
 
 
+def test_standalone_step_uses_the_python_of_the_release_workflow() -> None:
+    workflow = (ROOT / ".github/workflows/release.yml").read_text("utf-8")
+    (version,) = re.findall(r'python-version: "(.+?)"', workflow)
+    (step,) = (step for step in plan.STEPS if step.name == "standalone")
+    for job in step.jobs:
+        assert set(re.findall(r"python([\d.]+)", " ".join(job.command))) == {version}, job.name
+
+
 def test_results_page_has_a_place_for_the_results() -> None:
     page = (ROOT / RESULTS_PAGE).read_text("utf-8")
     assert page.index(BEGIN_MARKER) < page.index(END_MARKER)
