@@ -55,6 +55,8 @@ BETS = tuple(
     for kind, number in ((CrapsBet.FIELD, 0), (CrapsBet.ANY_SEVEN, 0), (CrapsBet.HORN, 11))
 )
 """The bets that each player places before each roll. Every roll resolves all of them."""
+GUEST_CHIPS = 100_000
+"""The usual buy-in can be lost on `BETS` before a measurement ends."""
 TARGETS = {"pages_part": 0.25, "main_thread_ms": 16}
 """Five pages add at most 25% to a node's CPU time, and a roll is drawn within one frame."""
 WIDE = ViewportSize(width=1280, height=800)
@@ -206,7 +208,7 @@ async def measure_browser(root: Path, seconds: float) -> dict[str, object]:
         guests = [ScriptedGuest(n, table.runtime.table.chain_id) for n in range(1, PLAYERS)]
         await node.submit((CreateSession(CRAPS), Sit(0)))
         for guest in guests:
-            await node.submit((Admit(guest.join, (await node.view()).buy_in, ()),))
+            await node.submit((Admit(guest.join, GUEST_CHIPS, ()),))
             await guest.submit(table, Sit(0))
         async with trio.open_nursery() as nursery:
             address = await Servers(host, nursery).page.link(0, "--page-port")
