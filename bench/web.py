@@ -1,7 +1,8 @@
 """Benchmark the CPU cost of the web UI, on the node and in the browser.
 
 `node`: four nodes play with bots. Measures one node's CPU time per roll, first without open pages
-and then with five guests whose pages display and verify every roll.
+and then with five guests whose pages display and verify every roll. The browser slows the whole
+computer down, so `pages_part` is corrected by the `slowdown` of the nodes that serve no page.
 
 `browser`: eight players bet on every roll at ten rolls per second. Measures the time per roll on a
 page's main thread.
@@ -86,13 +87,14 @@ def load_and_join(address: str, pages: Sequence[Page]) -> None:
 
 
 class CpuUsage(NamedTuple):
-    """CPU seconds used by a process, and the rolls settled in that time."""
+    """CPU seconds used by the first node and by all others, and the rolls settled meanwhile."""
 
     seconds: float
+    others_seconds: float
     rolls: int
 
 
-async def measure_cpu(node: NodeAccess, process: int, seconds: float) -> CpuUsage:
+async def measure_cpu(node: NodeAccess, processes: Sequence[int], seconds: float) -> CpuUsage:
     """Measure CPU time for at least `seconds`, from one roll to another.
 
     Starting and ending on a roll makes the interval cover only complete betting rounds.
@@ -102,10 +104,11 @@ async def measure_cpu(node: NodeAccess, process: int, seconds: float) -> CpuUsag
         rolls = (await node.view()).rolls
         return (await node.wait_for_view(lambda view: view.rolls > rolls)).rolls
 
-    first, before = await next_roll(), cpu_seconds(process)
+    first, before = await next_roll(), {pid: cpu_seconds(pid) for pid in processes}
     await trio.sleep(seconds)
     last = await next_roll()
-    return CpuUsage(cpu_seconds(process) - before, last - first)
+    own, *others = (cpu_seconds(pid) - before[pid] for pid in processes)
+    return CpuUsage(own, sum(others), last - first)
 
 
 async def measure_node(root: Path, seconds: float) -> dict[str, object]:
@@ -123,7 +126,7 @@ async def measure_node(root: Path, seconds: float) -> dict[str, object]:
     )
     nodes = prepare(plan)
     async with open_table(plan, nodes), await open_control(nodes[0].data_dir.root) as node:
-        address, process = (await node.call(GetLinks())).owner, process_id(nodes[0])
+        address, processes = (await node.call(GetLinks())).owner, [*map(process_id, nodes)]
         seated, baseline_done, opened, finished = (trio.Event() for _ in range(4))
 
         def run_browsers(guest_url: str) -> None:
@@ -141,16 +144,18 @@ async def measure_node(root: Path, seconds: float) -> dict[str, object]:
                 partial(trio.to_thread.run_sync, run_browsers, start_guest_server(address))
             )
             await seated.wait()
-            baseline = await measure_cpu(node, process, seconds)
+            baseline = await measure_cpu(node, processes, seconds)
             baseline_done.set()
             await opened.wait()
-            watched = await measure_cpu(node, process, seconds)
+            watched = await measure_cpu(node, processes, seconds)
             finished.set()
     ms_per_roll = [1000 * usage.seconds / usage.rolls for usage in (baseline, watched)]
+    slowdown = (watched.others_seconds / watched.rolls) / (baseline.others_seconds / baseline.rolls)
     return {
         "node_roll_ms": ms_per_roll[0],
         f"node_roll_with_{PAGES}_pages_ms": ms_per_roll[1],
-        "pages_part": ms_per_roll[1] / ms_per_roll[0] - 1,
+        "slowdown": slowdown,
+        "pages_part": ms_per_roll[1] / slowdown / ms_per_roll[0] - 1,
         "rolls": baseline.rolls + watched.rolls,
     }
 
