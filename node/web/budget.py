@@ -51,6 +51,8 @@ one taking all turns and then waiting for long.
 """
 CREDIT_SECONDS = 0.01
 """The time for which a client that was idle goes ahead of the busy ones. It covers a few taps."""
+TOTAL_CREDIT_SECONDS = 2
+"""The most credit of a part's waiting clients together, for which a busy one has to wait."""
 CLIENT_STEP_SECONDS_MAX = 0.005
 """The most that a client is charged for one step. A longer one has done work for everybody, such
 as a garbage collection, and the client would have to wait until all others had used as much.
@@ -191,7 +193,8 @@ class _FairQueue(Generic[Key, Item]):
         self._virtual_time += seconds / (2 * max(1, len(self._waiting)))
 
     def _start(self, key: Key) -> float:
-        return max(self._used.get(key, -math.inf), self._virtual_time - CREDIT_SECONDS)
+        credit = min(CREDIT_SECONDS, TOTAL_CREDIT_SECONDS / max(1, len(self._waiting)))
+        return max(self._used.get(key, -math.inf), self._virtual_time - credit)
 
 
 class _Turns:

@@ -185,6 +185,22 @@ async def test_seat_that_played_alone_is_not_behind_those_who_start_a_flood(
         assert await load.request(ANN, MS) < 0.5
 
 
+@pytest.mark.slow
+async def test_tap_does_not_wait_for_the_credit_of_thousands_who_join_a_flood(
+    autojump_clock: MockClock,
+) -> None:
+    seats = [itertools.repeat(Client(Part.SEATS, str(n))).__next__ for n in range(3_000)]
+    async with loaded(autojump_clock) as load:
+        for seat in seats[:100]:
+            load.flood(seat, 2)
+        for _ in range(20):
+            await load.request(ANN, MS)
+        for seat in seats[100:]:
+            load.flood(seat, 1)
+        await trio.sleep(0.1)
+        assert await load.request(ANN, MS) < 12  # One turn for each takes 8 s.
+
+
 async def test_seat_that_met_a_long_pause_of_the_node_is_not_made_to_wait_for_it(
     autojump_clock: MockClock,
 ) -> None:
