@@ -51,8 +51,11 @@ one taking all turns and then waiting for long.
 """
 CREDIT_SECONDS = 0.01
 """The time for which a client that was idle goes ahead of the busy ones. It covers a few taps."""
-TOTAL_CREDIT_SECONDS = 2
-"""The most credit of a part's waiting clients together, for which a busy one has to wait."""
+TOTAL_CREDIT_SECONDS, TOTAL_DEBT_SECONDS = 2, 3
+"""How far a client can be ahead of the busy ones or behind them, times the number that wait.
+
+The sum is the most work for which a client waits, beyond one turn of each of the others.
+"""
 CLIENT_STEP_SECONDS_MAX = 0.005
 """The most that a client is charged for one step. A longer one has done work for everybody, such
 as a garbage collection, and the client would have to wait until all others had used as much.
@@ -184,7 +187,8 @@ class _FairQueue(Generic[Key, Item]):
         return None
 
     def charge(self, key: Key, seconds: float) -> None:
-        self._used[key] = self._start(key) + seconds
+        debt_max = TOTAL_DEBT_SECONDS / max(1, len(self._waiting))
+        self._used[key] = min(self._start(key) + seconds, self._virtual_time + debt_max)
         self._used.move_to_end(key)
         if len(self._used) > CLIENTS_REMEMBERED:
             self._used.popitem(last=False)

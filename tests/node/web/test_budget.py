@@ -201,6 +201,18 @@ async def test_tap_does_not_wait_for_the_credit_of_thousands_who_join_a_flood(
         assert await load.request(ANN, MS) < 12  # One turn for each takes 8 s.
 
 
+@pytest.mark.slow
+async def test_one_costly_tap_does_not_wait_until_thousands_have_used_as_much(
+    autojump_clock: MockClock,
+) -> None:
+    async with loaded(autojump_clock) as load:
+        for number in range(3_000):
+            load.flood(itertools.repeat(Client(Part.SEATS, str(number))).__next__, 1, MS)
+        await trio.sleep(5)
+        await load.request(ANN, limits.CLIENT_STEP_SECONDS_MAX)
+        assert await load.request(ANN, MS) < 12  # As much for each takes 20 s.
+
+
 async def test_seat_that_met_a_long_pause_of_the_node_is_not_made_to_wait_for_it(
     autojump_clock: MockClock,
 ) -> None:
