@@ -283,7 +283,9 @@ async def test_pass_from_a_blocked_address_does_not_outlast_a_reset(lobby: Guest
     await ask(lobby, MAL, "Mal")
     await Control(lobby.node).call(ResetInvite())
     async with outside_socket(lobby, pass_of(MAL)) as socket:
-        await socket.next("app")
+        # Only a change of the shown lobby makes the server check an idle socket again.
+        while len((await socket.next("app"))["state"]["lobby"]["players"]) < 2:
+            pass
         (await lobby.node.place()).decide_address(PROXY, "blocked")
         assert not await is_admitted(lobby, pass_of(MAL))
         assert (await socket.next("error"))["code"] == "unauthorized"
