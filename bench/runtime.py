@@ -52,6 +52,12 @@ def apply_checked(state: GameState, player: int, operation: Operation) -> None:
     assert receipt.code == 0, receipt
 
 
+def apply_refused(state: GameState, player: int, operation: Operation) -> None:
+    """Apply `operation` and assert that it is refused."""
+    receipt = state.apply(player, operation, 0)
+    assert receipt.code != 0, receipt
+
+
 def summarize(name: str, durations_us: Sequence[float]) -> dict[str, object]:
     """Return the p50 and p99 of `durations_us`, under keys that start with `name`."""
     ascending = sorted(durations_us)
@@ -68,7 +74,7 @@ def measure_bets() -> dict[str, object]:
     for session in range(SESSIONS_MAX):
         for player in range(PLAYERS):
             apply_checked(state, player, Sit(session))
-    bets, downs = [], []
+    bets, refusals, downs = [], [], []
     for i in range(BETS):
         if i % BLOCK_OPERATIONS == 0:
             state.end_block()
@@ -79,11 +85,14 @@ def measure_bets() -> dict[str, object]:
         place = PlaceBet(session, CrapsBet.PLACE, number, STAKE)
         down = TakeDown(session, CrapsBet.PLACE, number)
         bets.append(timed_us(lambda: apply_checked(state, player, place)))  # noqa: B023  (called at once)
+        too_large = PlaceBet(session, CrapsBet.PLACE, number, PARAMS.buy_in)
+        refusals.append(timed_us(lambda: apply_refused(state, player, too_large)))  # noqa: B023
         downs.append(timed_us(lambda: apply_checked(state, player, down)))  # noqa: B023
     return {
         "sessions": len(created),
         **summarize("create_session", created),
         **summarize("bet", bets),
+        **summarize("refusal", refusals),
         **summarize("take_down", downs),
     }
 
@@ -170,6 +179,7 @@ def format_results(result: dict[str, Any]) -> str:
     lines = [f"{'':34}{'p50 us':>10}{'p99 us':>10}"]
     for name, label in (
         ("bet", "one accepted bet"),
+        ("refusal", "refusing a bet that is too large"),
         ("take_down", "taking down one bet"),
         ("create_session", f"creating one of {result['sessions']} sessions"),
         ("block", f"a block of {result['block_operations']} operations"),
@@ -191,7 +201,8 @@ def main() -> None:
     arguments = parser.parse_args()
     result = measure()
     print(json.dumps(result, indent=2) if arguments.json else format_results(result))
-    exit_if_missed(Target("bet_p99_us", result["bet_p99_us"], BET_P99_US_MAX))
+    names = "bet_p99_us", "refusal_p99_us"
+    exit_if_missed(*(Target(name, result[name], BET_P99_US_MAX) for name in names))
 
 
 if __name__ == "__main__":
