@@ -91,8 +91,11 @@ def assert_checks_detect_violations(stores: list[Path]) -> None:
 def running_pids(root: Path) -> list[int]:
     """Return the IDs of running node processes whose data directory is under `root`."""
     pids = []
-    for lock in root.glob("**/store.lock"):
-        text = lock.read_text().strip()
+    for directory, _, _ in os.walk(root):  # Unlike `glob`, it skips a directory that was renamed.
+        try:
+            text = Path(directory, "store.lock").read_text().strip()
+        except FileNotFoundError:
+            continue
         if text.isdecimal() and Path(f"/proc/{text}").exists() and process_state(int(text)) != "Z":
             pids.append(int(text))
     return sorted({*pids})  # A node locks both its data directory and its table directory.
