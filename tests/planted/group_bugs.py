@@ -32,8 +32,10 @@ def _bug(name: str, rule: str, description: str, method: str, wrapper: Callable[
     return Bug(name, description, plant, rule, GROUP_SCENARIO, SEEDS)
 
 
-def _overlook(words: str) -> Callable[..., Any]:
-    return lambda differences, *args: [text for text in differences(*args) if words not in text]
+def _overlook(*codes: str) -> Callable[..., Any]:
+    return lambda differences, *args: [
+        text for text in differences(*args) if text.code not in codes
+    ]
 
 
 def _approve_by_key(approve: Any, self: Membership, slot: int, applicant: Any) -> Any:
@@ -80,15 +82,15 @@ GROUP_BUGS = (
     _bug("any-stack-approved", "computer-admission", "A known player is approved with any stack.",
          "approves_unasked", _any_stack),
     _bug("stranger-founds", "consent", "A node signs for a founder that it does not know.",
-         "_differences", _overlook("plays too")),
+         "_differences", _overlook("note_plays_too")),
     _bug("friend-dropped", "consent", "A node signs although a friend is missing.",
-         "_differences", _overlook("left out")),
+         "_differences", _overlook("note_left_out")),
     _bug("friend-barred", "consent", "A node signs although a friend is barred unseen.",
-         "_differences", _overlook("is barred")),
+         "_differences", _overlook("note_barred")),
     _bug("any-stack-signed", "consent", "A node signs for any opening stack.",
-         "_differences", _overlook("starts with")),
+         "_differences", _overlook("note_stack")),
     _bug("any-vote-signed", "consent", "A node signs although another's vote has changed.",
-         "_differences", _overlook("vote")),
+         "_differences", _overlook("note_votes", "note_does_not_vote")),
     _bug("any-terms-signed", "consent", "A node signs for other rules.",
          "_acceptable_params", _any_terms),
     _bug("barred-unchecked", "barred", "A node signs although a removed key may join.",
