@@ -336,7 +336,8 @@ class _Connection:
         """Tell the budget how much memory the connection needs now."""
         size = CONNECTION_BYTES + COPIES * self._request_bytes
         # A download that is larger than the budget, such as the owner's log, must not evict itself.
-        size += min(unsent_bytes, self._budget.bytes_max // 8)
+        # It therefore counts for less than `SPARED_SHARE_MAX` leaves free.
+        size += min(unsent_bytes, self._budget.bytes_max // 16)
         self._ticket.hold(self._client, size)
 
     async def _next_request(self) -> HttpRequest | None:

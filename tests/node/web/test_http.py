@@ -473,3 +473,17 @@ async def test_each_ping_takes_a_turn() -> None:
         while b"\x8a" not in data:
             data += await stream.receive_some()
         assert data.count(b"\x8a") < 100
+
+
+async def test_download_fits_beside_the_sockets_that_are_spared() -> None:
+    seats, body = [str(number) for number in range(90)], bytes(100 * SOCKET_BYTES)
+
+    async def serve(request: HttpRequest) -> Response | Upgrade:
+        return await echo(request) if request.path == LIVE_PATH else Response(200, body)
+
+    async with running_server(seats, len(body), serve) as connect, AsyncExitStack() as stack:
+        for seat in seats:
+            stream = await stack.enter_async_context(await connect())
+            await stream.send_all(by(seat, LIVE))
+            await stream.receive_some()
+        assert len(await exchange(connect, by("0", LAST_GET))) > len(body)
