@@ -54,7 +54,8 @@ CREDIT_SECONDS = 0.01
 TOTAL_CREDIT_SECONDS, TOTAL_DEBT_SECONDS = 2, 3
 """How far a client can be ahead of the busy ones or behind them, times the number that wait.
 
-The sum is the most work for which a client waits, beyond one turn of each of the others.
+The sum is the most work for which a client waits, beyond one turn of each of the others. The price
+is that clients whose turns exceed the debt limit get equal turns instead of equal time.
 """
 CLIENT_STEP_SECONDS_MAX = 0.005
 """The most that a client is charged for one step. A longer one has done work for everybody, such
@@ -194,7 +195,7 @@ class _FairQueue(Generic[Key, Item]):
             self._used.popitem(last=False)
         # Without this, a supply of new keys would stay ahead of all that have ever been served. It
         # is half the pace of the busy keys, so that they use their credit up.
-        self._virtual_time += seconds / (2 * max(1, len(self._waiting)))
+        self._virtual_time += min(seconds, debt_max) / (2 * max(1, len(self._waiting)))
 
     def _start(self, key: Key) -> float:
         credit = min(CREDIT_SECONDS, TOTAL_CREDIT_SECONDS / max(1, len(self._waiting)))

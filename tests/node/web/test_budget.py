@@ -275,6 +275,29 @@ async def test_threads_run_one_at_a_time_with_pauses_and_seats_pass_strangers(
     assert starts[1][1] == ANN
 
 
+async def test_idle_seat_passes_a_party_whose_threads_exceed_the_debt_limit(
+    autojump_clock: MockClock,
+) -> None:
+    budget, served = Budget(KB, trio.current_time), list[Client]()
+
+    async def run_threads(client: Client, count: int) -> None:
+        with budget.ticket(client):
+            for _ in range(count):
+                async with budget.thread_turn():
+                    served.append(client)
+                    await trio.sleep(0.3)
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(budget.run)
+        for number in range(63):
+            nursery.start_soon(run_threads, Client(Part.SEATS, str(number)), 10)
+        await trio.sleep(400)
+        served.clear()
+        await run_threads(ANN, 1)
+        nursery.cancel_scope.cancel()
+    assert served == [ANN]
+
+
 async def test_seat_makes_only_its_last_address_known_and_only_for_a_while(
     autojump_clock: MockClock,
 ) -> None:
