@@ -52,8 +52,9 @@ one taking all turns and then waiting for long.
 CREDIT_SECONDS = 0.01
 """The time for which a client that was idle goes ahead of the busy ones. It covers a few taps."""
 TOTAL_CREDIT_SECONDS, TOTAL_DEBT_SECONDS = 2, 3
-"""How far a client can be ahead of the busy ones or behind them, times the number that wait.
+"""Divided by the number of waiting clients, these limit the credit and the debt of each.
 
+Credit is the time that a client has used less than the busy ones, and debt what it has used more.
 The sum is the most work for which a client waits, beyond one turn of each of the others. The price
 is that clients whose turns exceed the debt limit get equal turns instead of equal time.
 """
@@ -92,7 +93,10 @@ RECONNECTING_BYTES = 32 << 10
 SEAT_BYTES = 3 * SIZE_STEP_BYTES
 """The memory of a seat's socket with two waiting taps. A hall has this much for every seat."""
 SPARED_SHARE_MAX = 0.92
-"""The most memory that such sockets keep, so that a reduced budget has room for new connections."""
+"""Sockets within `SEAT_BYTES` are spared from eviction only up to this share of the memory.
+
+A budget that the limit on open files has reduced thus keeps room for new connections.
+"""
 STREAM_WEIGHT = 3
 """How much more memory lasting tickets keep than others, whose loss a page does not notice."""
 
