@@ -46,6 +46,7 @@ export function arrangeBigScreen() {
   footer.append($("history"));
   $("table").append(footer, aside);
   $("table").classList.add("big-screen");
+  $("screen").classList.toggle("no-controls", !isTableScreen);
   for (const id of ["bar", "recent", "seats", "side", "rail"]) $(id).hidden = true;
   document.querySelector("meta[name=viewport]")?.setAttribute("content", `width=${WIDTH_PX}`);
   const zoom = () => Math.min(innerWidth / WIDTH_PX, innerHeight / HEIGHT_PX);

@@ -3,6 +3,8 @@
  * chips move.
  *
  * The animations run in a layer that takes no taps. All of them end within 1.45 s of the result.
+ * Each function measures before it draws, because a measurement after a change forces a layout.
+ * No two animations share a property of an element, or else the main thread draws every frame.
  */
 
 import { areaOf } from "../../game/model.js";
@@ -24,6 +26,7 @@ const SPIN_DEGREES = [1440, 1080, 360]; // Around x, y and z. Whole turns, so th
  * @type {Record<number, number[]>}
  */
 const FACE_DEGREES = { 1: [0, 0], 2: [-90, 0], 3: [0, -90], 4: [0, 90], 5: [90, 0], 6: [0, 180] };
+const FACES = [1, 2, 3, 4, 5, 6].map((n) => h("i", die(n)));
 const MOVING_CHIPS_MAX = 32;
 
 export const reducedMotion = matchMedia("(prefers-reduced-motion: reduce)");
@@ -40,45 +43,50 @@ export const isLanding = () => motion.landing !== null && motion.landing.playSta
 export const msUntilLanded = () => Math.max(0, motion.landsAt - now());
 
 /**
- * Return a point of an element in the layer's pixels, which the big screen zooms.
+ * Return the center and size of an element in the layer's pixels, which the big screen zooms.
  *
  * @param {Element} element
  */
-function pointOf(element, across = 0.5, down = 0.5) {
+function boxOf(element) {
   const [box, layer] = [element, $("motion")].map((each) => each.getBoundingClientRect());
   const scale = $("motion").offsetWidth / layer.width;
-  const x = box.left - layer.left + across * box.width;
-  return [x * scale, (box.top - layer.top + down * box.height) * scale];
+  const [width, height] = [box.width * scale, box.height * scale];
+  const x = (box.left - layer.left) * scale + width / 2;
+  const y = (box.top - layer.top) * scale + height / 2;
+  return { x, y, width, height };
 }
 
-/** @type {(point: number[], scale?: number) => string} Puts an element of the layer at a point. */
-const at = ([x, y], scale = 1) => `translate(${x}px, ${y}px) scale(${scale})`;
+const dieSize = () => Number.parseFloat(getComputedStyle($("thrown")).fontSize);
+
+/** @type {(point: {x: number, y: number}, scale?: number) => string} Places a moving element. */
+const at = ({ x, y }, scale = 1) => `translate(${x}px, ${y}px) scale(${scale})`;
 
 /** @type {(degrees: number[]) => string} Rotates a cube, with a tilt that makes a landed die look solid. */
 const turned = ([x, y, z]) =>
   `rotateX(14deg) rotateY(-10deg) rotateZ(${z}deg) rotateX(${x}deg) rotateY(${y}deg)`;
 
 /**
- * Draw new elements in a part of the layer, in place of its old ones, and return them.
+ * Draw the elements of a part of the layer, and return them without their earlier animations.
  *
  * @param {string} part
  * @param {Child[]} nodes
  */
 function spawn(part, nodes) {
-  const boxes = nodes.map((node) => h("div", { id: `moving-${motion.elementCount++}` }, node));
+  const earlier = $(part).getAnimations({ subtree: true });
+  for (const animation of earlier) if (animation !== motion.landing) animation.cancel();
+  const boxes = nodes.map((node) => h("div", node));
   patch($(part), boxes);
   return /** @type {HTMLElement[]} */ ([...$(part).children]);
 }
 
 /**
- * Empty a part of the layer when an animation of one of its current elements finishes.
+ * Empty a part of the layer when an animation finishes, unless `spawn` has cancelled it since.
  *
  * @param {string} part
- * @param {Element} element
  * @param {Animation} animation
  */
-function clearAfter(part, element, animation) {
-  animation.onfinish = () => element.isConnected && patch($(part));
+function clearAfter(part, animation) {
+  animation.onfinish = () => animation.playState === "finished" && spawn(part, []);
 }
 
 /**
@@ -90,9 +98,8 @@ function clearAfter(part, element, animation) {
 export function tumble(count, aim) {
   if (motion.tumbling.length || reducedMotion.matches) return;
   motion.thrownAt = now();
-  const faces = [1, 2, 3, 4, 5, 6].map((n) => h("i", die(n)));
-  const size = Number.parseFloat(getComputedStyle($("thrown")).fontSize);
-  const cubes = spawn("thrown", Array(count).fill(h("div.cube", faces)));
+  const [felt, size] = [boxOf($("felt")), dieSize()];
+  const cubes = spawn("thrown", Array(count).fill(h("div.cube", FACES)));
   motion.tumbling = cubes.map((element, index) => {
     element.querySelectorAll("i").forEach((face, side) => {
       const [x, y] = FACE_DEGREES[side + 1];
@@ -100,31 +107,32 @@ export function tumble(count, aim) {
     });
     const place = index - (count - 1) / 2;
     const scatter = Math.random() / 8;
-    /** @param {number} across @param {number} down @param {number} spread @param {number} scale */
-    const step = (across, down, spread, scale) => {
-      const [x, y] = pointOf($("felt"), 0.5 + across * aim, down);
-      return at([x + place * spread * size, y], scale);
-    };
+    /** @param {number} across @param {number} down @param {number} spread */
+    const point = (across, down, spread) => ({
+      x: felt.x + across * aim * felt.width + place * spread * size,
+      y: felt.y + (down - 0.5) * felt.height,
+    });
+    const end = point(0.08, 0.4 + scatter, 1.4);
     const path = [
-      { transform: step(-0.25, 1.1, 1.5, 1.5), opacity: 0 },
-      { transform: step(-0.15, 0.85, 1.7, 1.5), opacity: 1, offset: 0.08 },
-      { transform: step(0.08, 0.4 + scatter, 1.3, 0.95), offset: 0.3 },
-      { transform: step(0.25, 0.08, 1.7, 1.15), offset: 0.5, easing: "ease-out" },
-      { transform: step(0.15, 0.28 + scatter, 1.6, 0.95), offset: 0.75, easing: "ease-out" },
-      { transform: step(0.08, 0.4 + scatter, 1.4, 1), opacity: 1 },
-    ];
+      { ...point(-0.25, 1.1, 1.5), scale: 1.5, opacity: 0 },
+      { ...point(-0.15, 0.85, 1.7), scale: 1.5, opacity: 1, offset: 0.08 },
+      { ...point(0.08, 0.4 + scatter, 1.3), scale: 0.95, offset: 0.3 },
+      { ...point(0.25, 0.08, 1.7), scale: 1.15, offset: 0.5, easing: "ease-out" },
+      { ...point(0.15, 0.28 + scatter, 1.6), scale: 0.95, offset: 0.75, easing: "ease-out" },
+      { ...end, scale: 1, opacity: 1 },
+    ].map(({ x, y, ...keyframe }) => ({ ...keyframe, translate: `${x}px ${y}px` }));
     element.animate(path, { duration: FLIGHT_MS, fill: "forwards" });
     const spin = element.children[0].animate(
       { transform: [turned([0, 0, 0]), turned(SPIN_DEGREES)] },
       { duration: SPIN_MS, iterations: Infinity, iterationStart: Math.random() },
     );
-    return { element, spin };
+    return { element, spin, end };
   });
 }
 
 /** Take away the dice that have no result. */
 export function stopTumbling() {
-  if (motion.tumbling.length) patch($("thrown"));
+  if (motion.tumbling.length) spawn("thrown", []);
   motion.tumbling = [];
 }
 
@@ -134,11 +142,12 @@ export function stopTumbling() {
  * @param {number[]} faces
  */
 export function land(faces) {
+  const [homes, size] = [[...$("dice").children].map(boxOf), dieSize()];
   tumble(faces.length, 0.5); // The result can arrive without any news of the throw.
   const duration = Math.max(LANDING_MS, motion.thrownAt + FLIGHT_MS - now());
   motion.landsAt = now() + duration;
   if (reducedMotion.matches) return stopTumbling();
-  motion.tumbling.splice(0).forEach(({ element, spin }, index) => {
+  motion.tumbling.splice(0).forEach(({ element, spin, end }, index) => {
     const progress = spin.effect?.getComputedTiming().progress ?? 0;
     const from = SPIN_DEGREES.map((degrees) => degrees * progress);
     const rest = [...FACE_DEGREES[faces[index]], index % 2 ? 11 : -8];
@@ -148,15 +157,14 @@ export function land(faces) {
       { transform: [turned(from), turned(to)] },
       { duration, easing: "cubic-bezier(0.3, 0.5, 0.5, 1)", fill: "forwards" },
     );
-    const home = $("dice").children[index];
-    const scale = (pointOf(home, 1)[0] - pointOf(home, 0)[0]) / element.offsetWidth;
+    const home = homes[index];
     const timing = { delay: duration + AFTER_LANDING_MS - 250, duration: 250, easing: "ease-in" };
     const leaving = element.animate(
-      { transform: at(pointOf(home), scale) },
+      { transform: at({ x: home.x - end.x, y: home.y - end.y }, home.width / size) },
       { ...timing, fill: "forwards" },
     );
-    clearAfter("thrown", element, leaving);
-    home.animate({ opacity: [0, 0] }, duration + AFTER_LANDING_MS);
+    clearAfter("thrown", leaving);
+    $("dice").children[index].animate({ opacity: [0, 0] }, duration + AFTER_LANDING_MS);
   });
   if (isLanding()) return; // A quick series of rolls must not put off the redraw.
   motion.landing = $("thrown").animate(null, duration);
@@ -166,13 +174,14 @@ export function land(faces) {
 /**
  * Keep an element that tells the result invisible until the dice have landed.
  *
- * @param {?Element} element
+ * @param {Element} element
  */
 export function revealOnLanding(element) {
   if (reducedMotion.matches) return;
   /** @type {EffectTiming} */
   const timing = { delay: msUntilLanded(), duration: 200, fill: "backwards" };
-  element?.animate({ opacity: [0, 1] }, timing);
+  motion.reveal?.cancel();
+  motion.reveal = element.animate({ opacity: [0, 1] }, timing);
 }
 
 /** @param {...(?HTMLElement)} elements */
@@ -193,6 +202,20 @@ function chipOn(name, color) {
 }
 
 /**
+ * Return the place of a player's stack, or else the felt.
+ *
+ * @param {number} player
+ * @param {number} myIndex
+ */
+function stackOf(player, myIndex) {
+  /** @type {Found} */
+  const stack = player === myIndex ? document.querySelector("#rail .stack strong") : null;
+  /** @type {Found} */
+  const seat = document.querySelector(`:is(#race, #players) [data-seat="${player}"]`);
+  return firstShown(stack, seat) ?? $("felt");
+}
+
+/**
  * Rake in the losing chips of a roll, and slide each win to its bet and on to its owner.
  *
  * Call this while the felt still shows the bets from before the roll.
@@ -202,23 +225,22 @@ function chipOn(name, color) {
  */
 export function moveChips({ payouts }, myIndex) {
   if (reducedMotion.matches) return;
+  const felt = boxOf($("felt"));
+  const bank = { x: felt.x, y: felt.y - felt.height / 2 };
   const moves = payouts
     .filter(({ chips }) => chips)
     .sort((a, b) => Number(b.player === myIndex) - Number(a.player === myIndex))
     .slice(0, MOVING_CHIPS_MAX)
-    .map((payout) => ({ ...payout, color: playerClass(colorOf(payout.player)) }));
+    .map(({ name, player, chips }) => {
+      const color = playerClass(colorOf(player));
+      const target = chips > 0 ? boxOf(stackOf(player, myIndex)) : bank;
+      return { chips, color, bet: boxOf(chipOn(name, color)), target };
+    });
   /** @param {{chips: number, color: string}} move */
   const chip = ({ chips, color }) =>
     h(`b.my-chip ${color}`, `${chips > 0 ? "+" : ""}${shortAmount(Math.abs(chips))}`);
   spawn("paid", moves.map(chip)).forEach((element, index) => {
-    const { name, player, chips, color } = moves[index];
-    const bank = pointOf($("felt"), 0.5, 0);
-    const bet = pointOf(chipOn(name, color));
-    /** @type {Found} */
-    const stack = player === myIndex ? document.querySelector("#rail .stack strong") : null;
-    /** @type {Found} */
-    const seat = document.querySelector(`:is(#race, #players) [data-seat="${player}"]`);
-    const owner = pointOf(firstShown(stack, seat) ?? $("felt"));
+    const { chips, bet, target } = moves[index];
     const raked = [
       { transform: at(bet), opacity: 1, easing: "ease-in" },
       { transform: at(bank), opacity: 1, offset: 0.5 },
@@ -228,11 +250,11 @@ export function moveChips({ payouts }, myIndex) {
       { transform: at(bank, 0.6), opacity: 0, easing: "ease-out" },
       { transform: at(bet, 1.3), opacity: 1, offset: 0.35 },
       { transform: at(bet, 1.3), offset: 0.5, easing: "ease-in-out" },
-      { transform: at(owner, 1.1), opacity: 1, offset: 0.92 },
+      { transform: at(target, 1.1), opacity: 1, offset: 0.92 },
     ];
-    const end = { transform: at(chips > 0 ? owner : bank, 0.5), opacity: 0 };
+    const end = { transform: at(target, 0.5), opacity: 0 };
     /** @type {EffectTiming} */
     const timing = { duration: AFTER_LANDING_MS, fill: "both" };
-    clearAfter("paid", element, element.animate([...(chips > 0 ? paid : raked), end], timing));
+    clearAfter("paid", element.animate([...(chips > 0 ? paid : raked), end], timing));
   });
 }

@@ -180,7 +180,7 @@ function drawDice(game) {
   // The page knows only the recent rolls, and the hand may have begun before them.
   const mayBeLonger = hand === game.recentRolls.length && hand < game.view.rolls;
   const hotKey = mayBeLonger ? "table.hotHandAtLeast" : "table.hotHand";
-  $("table").style.setProperty("--heat", String(heat));
+  for (const id of ["dice", "felt"]) $(id).style.setProperty("--heat", String(heat));
   patch(
     $("dice"),
     dice.map((face, index) => die(face, `die-${shown.landed}-${index}`)),

@@ -49,13 +49,18 @@ export const state = {
   },
 
   motion: {
-    /** @type {{element: HTMLElement, spin: Animation}[]} The dice that wait for their result. */
+    /**
+     * The dice that wait for their result. `end` is where a die's flight ends.
+     *
+     * @type {{element: HTMLElement, spin: Animation, end: {x: number, y: number}}[]}
+     */
     tumbling: [],
     thrownAt: 0,
     landsAt: 0,
     /** @type {?Animation} Runs from a result until its dice lie still. */
     landing: null,
-    elementCount: 0, // A new id makes `patch` create a new element, which has no animations.
+    /** @type {?Animation} Fades the latest result in. */
+    reveal: null,
   },
 
   rail: {

@@ -58,10 +58,12 @@ export function drawTable() {
   }
   if (!isBigScreen) drawRail();
   else if (!hidesResult(game)) drawBigScreen();
-  // A swipe that has to scroll the felt into view must not throw the dice.
-  if ($("table").classList.contains("may-throw")) {
-    /** @param {HTMLElement} element */
-    const scrolls = (element) => element.scrollHeight > element.clientHeight + 1;
-    $("felt").classList.toggle("scrolls", [$("felt"), document.documentElement].some(scrolls));
-  }
+  if ($("table").classList.contains("may-throw")) requestAnimationFrame(markScrolling);
+}
+
+/** A swipe that has to scroll the felt into view must not throw the dice. This forces a layout. */
+function markScrolling() {
+  /** @param {HTMLElement} element */
+  const scrolls = (element) => element.scrollHeight > element.clientHeight + 1;
+  $("felt").classList.toggle("scrolls", [$("felt"), document.documentElement].some(scrolls));
 }
