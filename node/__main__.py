@@ -13,7 +13,7 @@ that starts collections which find nothing (`bench.crowd`).
 """
 SWITCH_SECONDS = 0.000_5
 """While a thread computes, the event loop waits this long after each system call. With Python's
-default of 5 ms, a tap takes seconds while somebody asks for a bet's odds (`bench.flood`).
+default of 5 ms, a tap takes seconds while a thread is busy (`bench.flood`).
 """
 
 

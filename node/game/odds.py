@@ -9,7 +9,7 @@ Expected visit counts are solved for one strongly connected component at a time,
 order.
 """
 
-from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Generator, Hashable, Iterator, Mapping, Sequence
 from fractions import Fraction
 from math import isqrt
 from typing import NamedTuple, TypeAlias, TypeVar
@@ -45,6 +45,9 @@ of every odds bet is below this number.
 Wager: TypeAlias = tuple[BetKey, int]
 """A bet and its stake in chips."""
 _Vertex = TypeVar("_Vertex", bound=Hashable)
+_Result = TypeVar("_Result")
+Steps: TypeAlias = Generator[None, None, _Result]
+"""A computation that yields after each short piece of work, and then returns its result."""
 
 
 class BetStatistics(msgspec.Struct, frozen=True, kw_only=True):
@@ -120,12 +123,12 @@ def wager_statistics(
         rake_bp: The table's rake, in basis points.
     """
     chain = _ChainBuilder(rules, rake_bp)
-    transitions = chain.explore(_State(rules.opening_board(), (), tuple(wagers), 0, 0))
+    transitions = _finish(chain.explore(_State(rules.opening_board(), (), tuple(wagers), 0, 0)))
     if transitions is None:
         return f"these bets have over {STATES_MAX} states together: analyze fewer at once"
     if never_placed := [key for key, _ in wagers if key not in chain.placed]:
         return chain.never_placed_reason(never_placed[0])
-    return chain.amount_error or _chain_statistics(transitions, chain.total_weight)
+    return chain.amount_error or _finish(_chain_statistics(transitions, chain.total_weight))
 
 
 def analyze(rules: GameRules, rake_bp: int = 0) -> tuple[OddsRow, ...]:
@@ -214,11 +217,27 @@ def entry_statistics(rules: GameRules, entry: CatalogEntry, rake_bp: int = 0) ->
 
     The entry's bets are made on `entry.board`, and are evaluated together until all are decided.
     """
+    return _finish(entry_statistics_in_steps(rules, entry, rake_bp))
+
+
+def entry_statistics_in_steps(
+    rules: GameRules, entry: CatalogEntry, rake_bp: int = 0
+) -> Steps[BetStatistics]:
+    """Compute `entry_statistics`, which takes a second for a bet that lasts a whole hand."""
     paid = sum(bet.chips for _, bet in entry.bets)
     chain = _ChainBuilder(rules, rake_bp)
-    transitions = chain.explore(_State(entry.board, entry.bets, (), -paid, paid))
+    transitions = yield from chain.explore(_State(entry.board, entry.bets, (), -paid, paid))
     assert transitions is not None, f"{entry.name} alone has over {STATES_MAX} states"
-    return _chain_statistics(transitions, chain.total_weight)
+    return (yield from _chain_statistics(transitions, chain.total_weight))
+
+
+def _finish(steps: Steps[_Result]) -> _Result:
+    try:
+        while True:
+            next(steps)
+    except StopIteration as end:
+        result: _Result = end.value
+        return result
 
 
 def _odds_row(entry: CatalogEntry, chips: int, statistics: BetStatistics) -> OddsRow:
@@ -262,7 +281,7 @@ class _ChainBuilder:
         self._refusals: dict[BetKey, dict[int, Refusal]] = {}
         self._can_place_cache: dict[tuple[Board, tuple[Wager, ...]], bool] = {}
 
-    def explore(self, start: _State) -> _Transitions | None:
+    def explore(self, start: _State) -> Steps[_Transitions | None]:
         """Return the transitions reachable from `start`, or None if over `STATES_MAX` states."""
         transitions: dict[_State, dict[_State, int]] = {}
         frontier = [self._place_pending(start)]
@@ -280,6 +299,7 @@ class _ChainBuilder:
                 after = self._after_roll(state, outcome)
                 successors[after] = successors.get(after, 0) + weight
                 frontier.append(after)
+            yield
         return transitions
 
     def never_placed_reason(self, key: BetKey) -> str:
@@ -363,9 +383,9 @@ class _ChainBuilder:
         return is_possible
 
 
-def _chain_statistics(transitions: _Transitions, total_weight: int) -> BetStatistics:
+def _chain_statistics(transitions: _Transitions, total_weight: int) -> Steps[BetStatistics]:
     """Compute the bet statistics from the expected number of visits to each state."""
-    visits = _expected_visits(transitions, total_weight)
+    visits = yield from _expected_visits(transitions, total_weight)
     rolls = sum((visits[state] for state in transitions if state.layout), Fraction(0))
     final_states = [state for state in transitions if not transitions[state]]
     assert sum(visits[state] for state in final_states) == 1
@@ -385,7 +405,7 @@ def _chain_statistics(transitions: _Transitions, total_weight: int) -> BetStatis
     )
 
 
-def _expected_visits(transitions: _Transitions, total_weight: int) -> dict[_State, Fraction]:
+def _expected_visits(transitions: _Transitions, total_weight: int) -> Steps[dict[_State, Fraction]]:
     """Return the expected number of visits to each state, starting in the first state."""
     inflow = dict.fromkeys(transitions, Fraction(0))
     inflow[next(iter(transitions))] = Fraction(1)
@@ -406,6 +426,7 @@ def _expected_visits(transitions: _Transitions, total_weight: int) -> dict[_Stat
             for after, weight in transitions[state].items():
                 if after not in visits:
                     inflow[after] += visits[state] * Fraction(weight, total_weight)
+        yield
     return visits
 
 

@@ -75,7 +75,7 @@ THREAD_PAUSE_FACTOR = 9
 the interpreter's lock after every system call, and gets only a fraction of its work done.
 """
 THREAD_PAUSE_SECONDS_MAX = 2
-"""Only the odds of a few bets take long enough for a longer pause, and each is computed once."""
+"""A thread that took long enough for a longer pause has waited for the disk."""
 CLIENTS_REMEMBERED = 8_192
 """The most clients of a part whose recent use is kept. It is more than a table has seats."""
 KNOWN_SECONDS = 600
@@ -127,7 +127,7 @@ class Part(enum.IntEnum):
     STRANGERS = enum.auto()
 
 
-WEIGHTS = {Part.SEATS: 8, Part.STREAMS: 4, Part.ENTRANCE: 12, Part.KNOWN: 9, Part.STRANGERS: 1}
+WEIGHTS = {Part.SEATS: 8, Part.STREAMS: 4, Part.ENTRANCE: 17, Part.KNOWN: 9, Part.STRANGERS: 1}
 """The shares of the time. A seat that reconnects waits behind a whole listen queue in `ENTRANCE`,
 and then twice in `KNOWN` (`bench.flood`).
 """
@@ -460,7 +460,7 @@ class Budget(trio.abc.Instrument):
         """Wait for a turn of the calling task's client. Without a ticket, return at once.
 
         With `goes_ahead`, the turn passes the other clients of its part, but is charged as usual.
-        That is only for a short reply to a request that has already waited for a turn.
+        That is only for the reply to a request that has already waited for a turn in that part.
         """
         if (ticket := self._tickets.get(trio.lowlevel.current_task())) is not None:
             self._bill(ticket)
@@ -479,9 +479,9 @@ class Budget(trio.abc.Instrument):
                 self._is_batch_open = False
                 self._batch.unpark_all()
 
-    def submit(self, client: Client, job: Job) -> None:
-        """Run `job` in a turn of `client`, and charge it that time."""
-        self._turns.add(client, job)
+    def submit(self, client: Client, job: Job, *, goes_ahead: bool = False) -> None:
+        """Run `job` in a turn of `client`, and charge it that time. See `next_turn`."""
+        self._turns.add(client, job, goes_ahead=goes_ahead)
 
     def withdraw(self, client: Client, job: Job) -> None:
         """Forget a job that was submitted, unless it has run."""

@@ -358,7 +358,8 @@ class LiveSession:
         self._viewer = Viewer(self._visitor.viewer(hello.key))
         self._sessions.admitted[self] = None
         self._count_viewers()
-        self.wake()
+        # The first state is the reply to the `hello`, and a page sends no tap before it.
+        self._push_soon(self._channel.ticket.payer, goes_ahead=True)
 
     def _decode(self, kind: str, text: bytes) -> Any:  # noqa: ANN401  # any `LiveRequest`
         if (route := self._sessions.routes.get(kind)) is None:
@@ -431,11 +432,14 @@ class LiveSession:
 
     def wake(self) -> None:
         """Send what has changed, once the client has read the earlier messages and has a turn."""
+        part, name = self.client
+        self._push_soon(Client(Part.STREAMS if part is Part.SEATS else part, name))
+
+    def _push_soon(self, payer: Client, *, goes_ahead: bool = False) -> None:
         self._owes_push = True
         if self._push_payer is None and not self._channel.is_behind:
-            part, name = self.client
-            self._push_payer = Client(Part.STREAMS if part is Part.SEATS else part, name)
-            self._budget.submit(self._push_payer, self._push)
+            self._push_payer = payer
+            self._budget.submit(payer, self._push, goes_ahead=goes_ahead)
 
     def _on_drained(self) -> None:
         if self._owes_push:

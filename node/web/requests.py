@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from node.control.api import Caller, Callers, Request, Routes
 from node.control.requests import Submit
 from node.errors import ErrorCode, OperatorError
-from node.game.odds import entry_statistics
+from node.game.odds import Steps, entry_statistics_in_steps
 from node.game.receipts import Receipt, receipt_text
 from node.game.rules import CatalogEntry, GameRules
 from node.group.desk import Held, verified_applicant
@@ -98,15 +98,31 @@ class GetOdds(Request, frozen=True):
         offer = next((entry for entry in rules.bet_catalog() if entry.name == self.bet), None)
         if offer is None:
             raise OperatorError(f"unknown bet {self.bet[:40]!r}", ErrorCode.NOT_FOUND)
-        async with caller.thread_turn():
-            return await trio.to_thread.run_sync(_odds_of, rules, offer)
+        odds = _odds_of(rules, offer)
+        for _ in odds.steps:
+            await trio.lowlevel.checkpoint()  # The owner waits for no turn.
+            await caller.next_turn()
+        return odds.reply
 
 
-@lru_cache(maxsize=ODDS_KEPT)
-def _odds_of(rules: GameRules, offer: CatalogEntry) -> OddsReply:
-    """Return a bet's odds. This can take a second if the bet lasts for a shooter's whole hand."""
-    figures = entry_statistics(rules, offer)
-    return OddsReply(offer.name, _percent(figures.edge), _percent(figures.win))
+class _Odds:
+    """The computation of one bet's odds. All who ask advance the same `steps`.
+
+    A thread would slow every tap down while it runs, whoever had asked (`bench.flood`).
+
+    Attributes:
+        reply: The result, once `steps` is exhausted.
+    """
+
+    def __init__(self, rules: GameRules, offer: CatalogEntry) -> None:
+        self.steps = self._compute(rules, offer)
+
+    def _compute(self, rules: GameRules, offer: CatalogEntry) -> Steps[None]:
+        figures = yield from entry_statistics_in_steps(rules, offer)
+        self.reply = OddsReply(offer.name, _percent(figures.edge), _percent(figures.win))
+
+
+_odds_of = lru_cache(maxsize=ODDS_KEPT)(_Odds)
 
 
 def _percent(fraction: Fraction) -> str:

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 import trio
-from trio.testing import MockClock
+from trio.testing import MockClock, wait_all_tasks_blocked
 
 from netsim.tiers.live_protocol import RefusedError
 from node.game.craps.bets import CrapsBet
@@ -14,12 +14,14 @@ from node.game.operations import PlaceBet, SetPaused, Sit
 from node.group.reception import PHONE_REQUEST_MS
 from node.replica.mempool import AnyOperation, sign_action
 from node.storage.keystore import Keys
-from node.web.budget import Part
+from node.web.budget import Client, Part
 from node.web.channel import SOCKET_BYTES
 from node.web.feed import BET_BYTES
 from node.web.guests import pass_digest
 from node.web.live import HELLO_SECONDS
+from node.web.messages import Hello
 from node.web.patches import Json
+from node.web.requests import GetOdds, OddsReply, _odds_of
 from node.web.websocket import PING_SECONDS
 from tests.harness import raw_socket as raw
 from tests.node.nodes import until
@@ -149,6 +151,47 @@ async def test_later_hello_restarts_the_document_for_its_key(host: GuestHost) ->
             pass
         assert (message["key"], socket.document["seat"]["view"]["me"]) == (key, 1)
         assert [*host.feed._watchers] == [GUS.identity.public_key]
+
+
+async def test_first_state_waits_for_no_second_turn(host: GuestHost) -> None:
+    await host.join(GUS, "Gus")
+    async with host.socket(GUS) as socket:
+        await socket.next("table")
+        (session,) = host.server.live.admitted
+        await until(lambda: session._push_payer is None)
+        payer, waiting_pushes = session._channel.ticket.payer, list[Client | None]()
+        host.server.budget.submit(payer, lambda: waiting_pushes.append(session._push_payer))
+        await session._greet(Hello(key=GUS.identity.public_key.hex(), invite=host.invite))
+        assert session._push_payer == payer
+        await until(lambda: bool(waiting_pushes))
+        assert waiting_pushes == [None]
+
+
+async def test_odds_are_computed_only_in_turns_and_resume_for_the_next_caller(
+    tmp_path: Path, mock_clock: MockClock
+) -> None:
+    mock_clock.rate = 1
+    _odds_of.cache_clear()
+    async with hosting_table(tmp_path) as host, host.socket() as socket:
+        await socket.next("table")
+        (session,) = host.server.live.admitted
+        budget, replies = host.server.budget, []
+
+        async def ask() -> None:
+            with budget.ticket(session.client):
+                replies.append(await GetOdds("pass").handle(session._visitor))
+
+        budget._spent_until = trio.current_time() + 20
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(ask)
+            await wait_all_tasks_blocked(0.1)
+            nursery.cancel_scope.cancel()
+        assert not replies
+        mock_clock.jump(20)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(ask)
+            nursery.start_soon(ask)
+        assert replies == [OddsReply("pass", "1.41", "49.29")] * 2
 
 
 @pytest.mark.slow
