@@ -358,8 +358,12 @@ class LiveSession:
         self._viewer = Viewer(self._visitor.viewer(hello.key))
         self._sessions.admitted[self] = None
         self._count_viewers()
-        # The first state is the reply to the `hello`, and a page sends no tap before it.
-        self._push_soon(self._channel.ticket.payer, goes_ahead=True)
+        payer = self._channel.ticket.payer
+        if payer.part is Part.KNOWN and self.client.part is Part.SEATS:
+            # A seat has reconnected, and cannot tap before it has the state. That passes no taps.
+            self._push_soon(payer, goes_ahead=True)
+        else:
+            self.wake()
 
     def _decode(self, kind: str, text: bytes) -> Any:  # noqa: ANN401  # any `LiveRequest`
         if (route := self._sessions.routes.get(kind)) is None:

@@ -97,6 +97,7 @@ def test_press_undo_take_down_and_explain_tools_work_on_bets(page: Page) -> None
     expect(chip).to_have_text("6")
     expect(chip).to_have_class("my-chip p0")
     page.locator("#tool-explain").click()
+    page.route("**/odds?*", lambda route: route.abort(), times=1)  # The sheet asks again.
     eight.click()
     sheet = page.locator("#sheet")
     expect(sheet).to_contain_text("pays 7:6")

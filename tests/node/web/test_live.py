@@ -153,18 +153,24 @@ async def test_later_hello_restarts_the_document_for_its_key(host: GuestHost) ->
         assert [*host.feed._watchers] == [GUS.identity.public_key]
 
 
-async def test_first_state_waits_for_no_second_turn(host: GuestHost) -> None:
+@pytest.mark.parametrize("part", [Part.KNOWN, Part.SEATS, Part.STRANGERS])
+async def test_first_state_goes_ahead_only_for_a_seat_that_reconnects_from_its_address(
+    host: GuestHost, part: Part
+) -> None:
     await host.join(GUS, "Gus")
+    proof = GUS.identity.public_key + GUS.sign_link(pass_digest(host.address))
     async with host.socket(GUS) as socket:
         await socket.next("table")
         (session,) = host.server.live.admitted
         await until(lambda: session._push_payer is None)
-        payer, waiting_pushes = session._channel.ticket.payer, list[Client | None]()
-        host.server.budget.submit(payer, lambda: waiting_pushes.append(session._push_payer))
-        await session._greet(Hello(key=GUS.identity.public_key.hex(), invite=host.invite))
+        session._channel.ticket.payer = Client(part, session.client.name)
+        payer = Client(part if part is Part.KNOWN else Part.STREAMS, session.client.name)
+        was_passed = []
+        host.server.budget.submit(payer, lambda: was_passed.append(session._push_payer is None))
+        await session._greet(Hello(seat_pass=proof.hex()))
         assert session._push_payer == payer
-        await until(lambda: bool(waiting_pushes))
-        assert waiting_pushes == [None]
+        await until(lambda: bool(was_passed))
+        assert was_passed == [part is Part.KNOWN]
 
 
 async def test_odds_are_computed_only_in_turns_and_resume_for_the_next_caller(

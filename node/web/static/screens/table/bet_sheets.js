@@ -14,6 +14,7 @@ import { blockedReason, closedReason, describeBet } from "../../game/bets.js";
 import { betting, callBets, placeBet, takeDown } from "../../game/betting.js";
 import { op, submit } from "../../game/operations.js";
 import { chips as formatChips } from "../../lib/format.js";
+import { sleep } from "../../lib/sleep.js";
 import { game } from "../../lib/store.js";
 import { request } from "../../net/api.js";
 import { hasText, inEnglish, perLanguage, t } from "../../texts/catalog.js";
@@ -23,6 +24,8 @@ import { h } from "../../ui/dom.js";
 import { bettors, chipTray } from "./chips.js";
 import { combinationProperties, moreBetGroups } from "./felt.js";
 import { state } from "./state.js";
+
+const EDGE_RETRY_MS = 2000;
 
 const edgeFormat = perLanguage((tag) => new Intl.NumberFormat(tag, { minimumFractionDigits: 2 }));
 
@@ -69,8 +72,12 @@ function houseEdgeText(name) {
   const bet = lineOdds ? `${lineOdds} ${game.point || 4}` : name.replace("putodds", "odds");
   if (!houseEdges.has(bet)) {
     houseEdges.set(bet, null);
-    request("GET", `odds?bet=${encodeURIComponent(bet)}`).then((reply) => {
-      houseEdges.set(bet, reply.edge_percent ?? null);
+    request("GET", `odds?bet=${encodeURIComponent(bet)}`).then(async (reply) => {
+      if (reply.edge_percent) houseEdges.set(bet, reply.edge_percent);
+      else {
+        await sleep(EDGE_RETRY_MS);
+        houseEdges.delete(bet); // An open sheet then asks again.
+      }
       refreshSheet();
     });
   }
