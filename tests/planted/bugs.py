@@ -802,6 +802,7 @@ def _with_byzantine(strategy: str, duration: str = "15s") -> str:
 _SCENARIO_TEXTS = {
     **LIFECYCLE_SCENARIOS,
     night_bugs.RESULT: night_bugs.RESULT_SCENARIO,
+    night_bugs.PLAY_AGAIN: night_bugs.PLAY_AGAIN_SCENARIO,
     **LIVENESS_SCENARIOS,
     "double-proposer": _with_byzantine("double-proposer"),
     "double-voter": _with_byzantine("double-voter"),

@@ -35,6 +35,16 @@ fault = [
     {kind = "end-game", on = "epochs"},
 ]
 """
+PLAY_AGAIN = "play-again"
+PLAY_AGAIN_SCENARIO = """
+tier = "node"
+duration = "12s"
+nodes.count = 4
+table.rules = ["betting_min_ms=1000"]
+workload = {think = "1s", buttons = ["play-again"]}
+fault = [{kind = "end-game", on = "rolls"}]
+"""
+"""No computer fails here. In `NIGHT`, an outage also moves the players on from an ended table."""
 
 
 @bug("ready-unasked", rule="consent", scenario=NIGHT, seeds=3)
@@ -63,7 +73,7 @@ def _next_game_unasked(patcher: Patcher) -> None:
     patcher.patch(TablePlace, "_update", agree)
 
 
-@bug("ended-table-runs", rule="L", scenario=NIGHT, seeds=3)
+@bug("ended-table-runs", rule="L", scenario=PLAY_AGAIN, seeds=3)
 def _ended_table_runs(patcher: Patcher) -> None:
     """Only a table without a quorum counts as stopped."""
     patcher.patch(TablePlace, "_is_stopped", property(lambda self: self._stall.lacks_quorum))
