@@ -43,8 +43,11 @@ KILL_ROUNDS = 5
 FUZZ_SECONDS = 480
 CHUNK_SECONDS = 120
 """The intended duration of one job of seeds, which is what an interruption can cost."""
-PIECE_SECONDS = 600
-"""How long a command that saves its own progress runs at a time."""
+PIECE_SECONDS = 1_800
+"""How long a command that saves its own progress runs at a time.
+
+Mutation testing turns to its slow tests after half of this, so all quick ones should fit in a half.
+"""
 
 
 @dataclass(frozen=True)

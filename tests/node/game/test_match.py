@@ -13,6 +13,7 @@ from node.game.craps.refusals import CrapsRefusal
 from node.game.params import GUESTS_MAX, HANDS_MAX
 from node.game.receipts import ReceiptCode
 from node.game.registry import CRAPS, GAMES, SICBO, encode_choice, validate_params
+from node.game.session import CROWD_MS_MAX
 from node.game.state import GameState
 from tests.node.game.real_games import MATCH
 from tests.node.game.tables import GameHarness, seed_for, sitting_out
@@ -262,8 +263,11 @@ def test_bank_covers_a_full_table_with_every_bet_at_the_last_maximum() -> None:
         assert not any(state.apply(p, o, 0).code for p in range(GUESTS_MAX) for o in operations)
 
     state.begin_block(1, 1, can_close=True)
-    everyone(op.Sit(0), op.PlaceBet(0, PASS, 0, 300), op.Ready(0))
-    state.apply(0, op.Roll(0), 0)
+    everyone(op.Sit(0), op.PlaceBet(0, PASS, 0, 300))
+    for second in range(1, CROWD_MS_MAX // 1_000 + 1):  # Nobody can hasten a match's first roll.
+        state.end_block()
+        state.begin_block(1 + second, 1 + 1_000 * second, can_close=True)
+    assert state.apply(0, op.Roll(0), 0).code == 0
     state.end_block()
     state.settle(0, seed_for(state, 0, FOUR))
     everyone(op.PlaceBet(0, CrapsBet.PASS_ODDS, 0, 300), op.PlaceBet(0, FIELD, 0, 300))
