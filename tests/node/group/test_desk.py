@@ -624,6 +624,20 @@ def test_faster_phone_does_not_take_a_name_from_the_lobby_at_the_start(ann: Cler
     assert [admit.join for admit in ann.desk.due_approvals(ann.venue)] == [signed("Gus", 1)]
 
 
+def test_computers_request_holds_no_name_at_the_next_table(ann: Clerk) -> None:
+    ann.changes = {"params": CODE}
+    assert ann.ask("Gus#2") == ""
+    ann.desk.clear(ann.roster)
+    assert ann.ask("Gus", 1) == ""
+    assert [admit.join for admit in ann.desk.due_approvals(ann.venue)] == [signed("Gus", 1)]
+
+
+def test_only_phones_count_toward_the_seats_of_an_address(ann: Clerk) -> None:
+    ann.desk.approves = Approves.EVERYONE
+    assert ann.ask("Bob") == ann.ask("Gus", 1) == ""
+    assert [entry(name).identity in ann.desk.addresses for name in ("Bob", "Gus")] == [False, True]
+
+
 def test_request_for_a_guests_seat_holds_no_name_at_the_next_table(ann: Clerk) -> None:
     ann.table.seat_phone("Gus")
     assert ann.ask("Gus#2", 1) == ""

@@ -189,8 +189,9 @@ def with_summary(result: Result, **changes: object) -> Result:
     ],
     ids=lambda result: result.summary.name,
 )
-def test_invalid_result_is_refused(store: ResultStore, result: Result) -> None:
-    assert not store.add(result, VERIFIED, EVE)
+@pytest.mark.parametrize("source", [OWN, VERIFIED])
+def test_invalid_result_is_refused(store: ResultStore, result: Result, source: Source) -> None:
+    assert not store.add(result, source, EVE)
     assert store.get(result.summary.chain_id) is None
 
 

@@ -1,6 +1,7 @@
 """The live socket of a real node's guest server, in the test process."""
 
 import math
+import sys
 from collections.abc import AsyncIterator
 from pathlib import Path
 
@@ -9,10 +10,12 @@ import trio
 from trio.testing import MockClock, wait_all_tasks_blocked
 
 from netsim.tiers.live_protocol import RefusedError
+from node.errors import OperatorError
 from node.game.craps.bets import CrapsBet
 from node.game.operations import PlaceBet, SetPaused, Sit
 from node.group.reception import PHONE_REQUEST_MS
 from node.replica.mempool import AnyOperation, sign_action
+from node.results.inspection import open_store
 from node.storage.keystore import Keys
 from node.web.budget import Client, Part
 from node.web.channel import SOCKET_BYTES
@@ -21,7 +24,8 @@ from node.web.guests import pass_digest
 from node.web.live import HELLO_SECONDS
 from node.web.messages import Hello
 from node.web.patches import Json
-from node.web.requests import GetOdds, OddsReply, _odds_of
+from node.web.requests import GetOdds, GetRoll, OddsReply, _odds_of
+from node.web.visitor import Visitor
 from node.web.websocket import PING_SECONDS
 from tests.harness import raw_socket as raw
 from tests.node.nodes import until
@@ -171,6 +175,26 @@ async def test_first_state_goes_ahead_only_for_a_seat_that_reconnects_from_its_a
         assert session._push_payer == payer
         await until(lambda: bool(was_passed))
         assert was_passed == [part is Part.KNOWN]
+
+
+@pytest.mark.skipif(sys.platform == "win32", reason="an open file cannot be renamed")
+async def test_only_the_owner_learns_the_path_of_a_store_that_is_missing(
+    host: GuestHost,
+) -> None:
+    table_dir = host.table.player.data_dir.table_dir(host.table.runtime.table.chain_id)
+    with open_store(table_dir) as opened:
+        store = opened.path
+    async with host.socket() as socket:
+        await socket.next("table")
+        (session,) = host.server.live.admitted
+        guest = session._visitor
+        owner = Visitor(**{name: getattr(guest, name) for name in Visitor.__struct_fields__})
+        moved = store.rename(store.with_suffix(".moved"))
+        for caller in owner, guest:
+            with pytest.raises(OperatorError) as refusal:
+                await GetRoll(1).handle(caller)
+            assert (str(store.parent) in str(refusal.value)) == (caller is owner)
+        moved.replace(store)
 
 
 async def test_odds_are_computed_only_in_turns_and_resume_for_the_next_caller(
