@@ -20,6 +20,7 @@ import sys
 import time
 from collections import deque
 from collections.abc import Callable, Iterator
+from pathlib import Path
 
 LOCAL_HOST, REMOTE_HOST = "10.9.0.1", "10.9.0.2"
 MTU_BYTES = 1280
@@ -46,7 +47,8 @@ def enter_namespace(module: str) -> None:
         )
     python = [sys.executable, "-P", "-m", module]
     argv = ["unshare", "-rn", *python, IN_NAMESPACE_OPTION, *sys.argv[1:]]
-    os.execv(unshare, argv)
+    # crapssim installs a package named `tests`, which would otherwise hide ours.
+    os.execve(unshare, argv, os.environ | {"PYTHONPATH": str(Path(__file__).parents[2])})
 
 
 def _ioctl(file: int | socket.socket, request: int, argument: bytes) -> None:

@@ -66,10 +66,10 @@ def forge_result(
 class ResultTable(SignedTable):
     """A signed table whose last node may follow a Byzantine `strategy`."""
 
-    def __init__(self, players: int, strategy: str = "") -> None:
+    def __init__(self, players: int, strategy: str = "", params: GameParams = PARAMS) -> None:
         last = players - 1
         factory = adversary_factory(strategy, random.Random(1), ()) if strategy else None
-        super().__init__(players, params=PARAMS, adversaries={last: factory} if factory else {})
+        super().__init__(players, params=params, adversaries={last: factory} if factory else {})
 
     def stall(self, is_lost: Callable[[int, int], bool] = lambda _sender, _receiver: True) -> None:
         """Play until a roll is closed, and lose the reveals on the links that `is_lost` selects."""

@@ -18,8 +18,9 @@ from node.results.result_exchange import ResultExchange
 from node.results.result_store import ResultStore, Source
 from node.results.standings_text import standings_csv
 from node.results.summary import EVIDENCE_BYTES_MAX
+from node.settings.defaults import BANK_MIN
 from node.views.history import SAMPLES_MAX, GameHistory, Hand
-from tests.node.results.stalled_tables import ResultTable
+from tests.node.results.stalled_tables import PARAMS, ResultTable
 from tests.node.results.summaries import key_of, report_of, result_of
 
 
@@ -54,7 +55,7 @@ def test_phone_gets_the_leaders_and_its_own_row_and_chart(tmp_path: Path) -> Non
 
 @pytest.mark.long
 async def test_peer_verifies_and_stores_a_full_table_that_stalled_in_a_roll(tmp_path: Path) -> None:
-    table = ResultTable(2)
+    table = ResultTable(2, params=replace(PARAMS, bank=BANK_MIN))
     table.stall()
     state = table.proved(0).state
     game = GameState.from_leaves(table.context.params, state.game.leaves())
