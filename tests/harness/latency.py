@@ -40,7 +40,7 @@ class LatencyRun(NodeTierRun):
     def __init__(self, nodes: int, links: str, rolls: int, root: Path) -> None:
         """Prepare `nodes` nodes with a kind of `LINKS`, and their data directories in `root`."""
         scenario = parse_scenario(
-            f'name = "latency"\ntier = "node"\n[nodes]\ncount = {nodes}\n'
+            f'name = "latency"\ntier = "node"\n[nodes]\ncount = {nodes}\nspeeds = []\n'
             '[workload]\nkind = "idle"\n'
             f'[link]\ntransport = "udp"\nlatency = "{DELAY_MS}ms"\n{LINKS[links]}'
         )
