@@ -18,6 +18,7 @@ import gc
 import json
 import time
 from collections.abc import Callable, Sequence
+from statistics import fmean
 from typing import Any
 
 from bench import print_interpreter
@@ -33,6 +34,7 @@ from consensus.vss.keys import BoxKey
 from netsim.model.distributions import DurationDistribution
 from netsim.model.host import Disk
 from netsim.model.network_model import Links
+from node.__main__ import GC_THRESHOLDS
 from node.game.operations import CreateSession, Operation, Ready, Sit
 from node.game.registry import CRAPS
 from node.replica.effects import PeerId, StateSyncCompleted, Submission, SubmissionResult
@@ -54,6 +56,7 @@ RATIO_MAX = 2.0
 TARGET_SIZES = (16, 31)
 """Validator counts at which replica time must be at most `RATIO_MAX` x the signature time."""
 PROBES = 2_000
+"""The signatures that are timed, spread over the blocks, because a machine's speed varies."""
 PROBE_MESSAGE = bytes(150)
 """Approximately the size of a vote's signed payload."""
 
@@ -180,7 +183,7 @@ class SimulatedTable:
         while not done():
             self.network.run(self.network.now_ms + 1)
 
-    def finalize_blocks(self, blocks: int) -> None:
+    def finalize_blocks(self, blocks: int, after_block: Callable[[], None] = lambda: None) -> None:
         """Finalize `blocks` more blocks, with one operation in flight per player."""
         node = self.nodes[0].replica
         height = node.final.height + blocks
@@ -188,7 +191,10 @@ class SimulatedTable:
         while node.final.height < height:
             for player in idle:
                 self.submit(player, Ready(0))
+            before = node.final.height
             self.network.run(self.network.now_ms + 1)
+            if node.final.height > before:
+                after_block()
             idle = [player for player in range(PLAYERS) if self.nodes[player].answers]
             for player in idle:
                 self.nodes[player].answers.clear()
@@ -198,16 +204,16 @@ class SimulatedTable:
         return sum(node.cpu_ns for node in self.nodes.values())
 
 
-def probe_ed25519_ns() -> tuple[float, float]:
-    """Return the CPU time of one Ed25519 signature and one verification, in nanoseconds."""
+def probe_ed25519_ns(count: int) -> tuple[float, float]:
+    """Return the mean CPU nanoseconds of `count` Ed25519 signatures, and of verifications."""
     key = SigningKey(digest("bench", b"probe"))
     signature = key.sign(PROBE_MESSAGE)
 
     def cost_ns(call: Callable[[], object]) -> float:
         start_ns = time.process_time_ns()
-        for _ in range(PROBES):
+        for _ in range(count):
             call()
-        return (time.process_time_ns() - start_ns) / PROBES
+        return (time.process_time_ns() - start_ns) / count
 
     sign_ns = cost_ns(lambda: key.sign(PROBE_MESSAGE))
     return sign_ns, cost_ns(lambda: verify(key.public_key, PROBE_MESSAGE, signature))
@@ -222,17 +228,16 @@ def measure_size(n: int, blocks: int) -> dict[str, float]:
     """Measure the cost per block at a table of `n` validators."""
     table = SimulatedTable(n, up=n)
     table.finalize_blocks(WARMUP_BLOCKS)
-    probe_before = probe_ed25519_ns()
+    probes: list[tuple[float, float]] = []
     node, counts = table.nodes[0].replica, table.network.counts
     height, actions = node.final.height, sum(node.final.game.seqs())
     cpu_ns, sent, frames = table.cpu_ns(), counts.bytes, counts.frames
-    table.finalize_blocks(blocks)
+    table.finalize_blocks(blocks, lambda: probes.append(probe_ed25519_ns(PROBES // blocks)))
     blocks = node.final.height - height
     actions_per_block = (sum(node.final.game.seqs()) - actions) / blocks
     block_ns = (table.cpu_ns() - cpu_ns) / blocks
     signed, verified = minimum_signature_work(n, actions_per_block)
-    probe_after = probe_ed25519_ns()
-    sign_ns, verify_ns = ((a + b) / 2 for a, b in zip(probe_before, probe_after, strict=True))
+    sign_ns, verify_ns = map(fmean, zip(*probes, strict=True))
     signature_ns = signed * sign_ns + verified * verify_ns
     return {
         "validators": n,
@@ -274,6 +279,7 @@ def measure(sizes: Sequence[int]) -> dict[str, Any]:
     """Run the benchmark for each validator count in `sizes` and return the results."""
     gc.collect()
     gc.freeze()
+    gc.set_threshold(*GC_THRESHOLDS)  # As in a node.
     rows = [rounded(measure_size(n, BLOCKS.get(n, BLOCKS[100]))) for n in sizes]
     return {
         "benchmark": "agreement",
