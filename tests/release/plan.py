@@ -396,12 +396,13 @@ _SPEED_JOBS = [
 ]
 _TARGET_JOBS = [
     Job("runtime", (*MODULE, "bench.runtime")),
-    Job("agreement", (*MODULE, "bench.agreement", "--validators", "16", "31")),
     Job("proofs", (*MODULE, "bench.proofs")),
     Job("bluetooth", (*MODULE, "bench.bluetooth")),
     Job("flood", (*MODULE, "bench.flood")),
-    Job("web", (*MODULE, "bench.web")),
+    Job("pages", (*MODULE, "bench.web", "--only", "node")),
 ]
+_AGREEMENT_JOBS = [Job("all", (*MODULE, "bench.agreement", "--validators", "16", "31"))]
+_DRAWING_JOBS = [Job("all", (*MODULE, "bench.web", "--only", "browser"))]
 _CROWD_JOBS = [
     Job(f"phones-{size}", (*MODULE, "bench.crowd", "--guests", str(size))) for size in CROWD_SIZES
 ]
@@ -444,9 +445,12 @@ STEPS = (
          BENCH_CODE),
     Step("planted-bugs", "Planted bugs", list(planted_bug_jobs()), summarize_planted_bugs,
          inputs=(*STRESS_CODE, "tests/planted")),
-    Step("targets", "The benchmarks that have targets", _TARGET_JOBS,
+    Step("targets", "Targets for bets, proofs, Bluetooth, floods and pages", _TARGET_JOBS,
          lambda results: f"{len(results)} benchmarks met their targets", ("chromium", "unshare"),
          BENCH_CODE),
+    Step("agreement", "The target for the CPU time of consensus", _AGREEMENT_JOBS,
+         lambda _: "met", inputs=BENCH_CODE),
+    Step("drawing", "The target for drawing a roll", _DRAWING_JOBS, lambda _: "met", ("chromium",)),
     stress_step("groups", "Group invariants", on_one_core(*STRESS, "groups")),
     stress_step("stopping", "Stopping a game", on_one_core(*STRESS, "stopping"),
                 lambda _: "no strategy gains chips"),
