@@ -127,7 +127,7 @@ class Part(enum.IntEnum):
     STRANGERS = enum.auto()
 
 
-WEIGHTS = {Part.SEATS: 8, Part.STREAMS: 4, Part.ENTRANCE: 17, Part.KNOWN: 9, Part.STRANGERS: 1}
+WEIGHTS = {Part.SEATS: 8, Part.STREAMS: 4, Part.ENTRANCE: 17, Part.KNOWN: 11, Part.STRANGERS: 1}
 """The shares of the time. A seat that reconnects waits behind a whole listen queue in `ENTRANCE`,
 and then twice in `KNOWN` (`bench.flood`).
 """
