@@ -204,7 +204,11 @@ class Phone:
                 nursery.start_soon(self._keep_joining, socket, invite)
                 idle_seconds = IDLE_SECONDS
                 with suppress(RefusedError):
-                    while self._accept(message := await socket.receive()):
+                    while True:
+                        message = await socket.receive()
+                        # The message may have been read just before the phone left this socket.
+                        if self._socket.value is not socket or not self._accept(message):
+                            break
                         if message["type"] == "heartbeat":
                             idle_seconds = max(IDLE_SECONDS, message["timeout_ms"] / 1_000)
                         # A server without a table sends heartbeats, and must not hold the phone.

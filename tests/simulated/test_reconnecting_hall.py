@@ -86,3 +86,34 @@ async def test_phone_that_reconnects_last_keeps_its_place_until_it_is_served(
             await shown.park()
         assert phone.browser.sockets_ended == 1 + len(fallbacks)
         nursery.cancel_scope.cancel()
+
+
+async def test_phone_drops_a_patch_that_it_had_read_before_it_reconnected(
+    autojump_clock: MockClock,
+) -> None:
+    async def greet(channel: Channel, _identify: Identify) -> None:
+        with suppress(trio.EndOfChannel):
+            while await channel.receive():
+                channel.send((hall_state([]),))
+                channel.send((Piece(b'{"type": "table", "patch": {}}'),))
+
+    async def upgrade(_request: HttpRequest) -> Upgrade:
+        return Upgrade(greet)
+
+    def reconnect_once() -> None:
+        if not phone.browser.sockets_ended:
+            phone.reconnect()
+
+    network, budget = VirtualNetwork(NetworkModel(2, Random(0))), Budget(HALL_BYTES)
+    trio.socket.set_custom_socket_factory(network)
+    phone = Phone(Keys(b"a" * 32), "Ann", f"{address_of(NODE)}:{PORT}", "", reconnect_once)
+    async with trio.open_nursery() as nursery:
+        HOST.set(NODE)
+        nursery.start_soon(network.run)
+        nursery.start_soon(budget.run)
+        nursery.start_soon(HttpServer(upgrade, budget).serve, await trio.open_tcp_listeners(PORT))
+        HOST.set(PHONE)
+        nursery.start_soon(phone.run)
+        await trio.sleep(1)
+        assert (phone.browser.sockets_ended, phone.document["chain"]) == (1, "00")
+        nursery.cancel_scope.cancel()
