@@ -127,13 +127,13 @@ class Part(enum.IntEnum):
     STRANGERS = enum.auto()
 
 
-WEIGHTS = {Part.SEATS: 8, Part.STREAMS: 4, Part.ENTRANCE: 17, Part.KNOWN: 11, Part.STRANGERS: 1}
+WEIGHTS = {Part.SEATS: 10, Part.STREAMS: 4, Part.ENTRANCE: 17, Part.KNOWN: 11, Part.STRANGERS: 1}
 """The shares of the time. A seat that reconnects waits behind a whole listen queue in `ENTRANCE`,
 and then twice in `KNOWN` (`bench.flood`).
 """
 CROWD_WEIGHTS = WEIGHTS | {Part.SEATS: 16, Part.STREAMS: 6, Part.ENTRANCE: 5, Part.KNOWN: 6}
 """The shares in a large crowd, where a tap waits behind thousands of seats (`bench.flood`)."""
-MEMORY_WEIGHTS = WEIGHTS | {Part.ENTRANCE: 6, Part.KNOWN: 3}
+MEMORY_WEIGHTS = WEIGHTS | {Part.SEATS: 8, Part.ENTRANCE: 6, Part.KNOWN: 3}
 """The shares of the memory, most of which a hall needs for the sockets that have proven a seat."""
 
 
