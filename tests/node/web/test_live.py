@@ -157,9 +157,12 @@ async def test_later_hello_restarts_the_document_for_its_key(host: GuestHost) ->
         assert [*host.feed._watchers] == [GUS.identity.public_key]
 
 
-@pytest.mark.parametrize("part", [Part.KNOWN, Part.SEATS, Part.STRANGERS])
+@pytest.mark.parametrize(
+    ("part", "proves_seat"),
+    [(Part.KNOWN, True), (Part.KNOWN, False), (Part.SEATS, True), (Part.STRANGERS, True)],
+)
 async def test_first_state_goes_ahead_only_for_a_seat_that_reconnects_from_its_address(
-    host: GuestHost, part: Part
+    host: GuestHost, part: Part, proves_seat: bool
 ) -> None:
     await host.join(GUS, "Gus")
     proof = GUS.identity.public_key + GUS.sign_link(pass_digest(host.address))
@@ -171,10 +174,10 @@ async def test_first_state_goes_ahead_only_for_a_seat_that_reconnects_from_its_a
         payer = Client(part if part is Part.KNOWN else Part.STREAMS, session.client.name)
         was_passed = []
         host.server.budget.submit(payer, lambda: was_passed.append(session._push_payer is None))
-        await session._greet(Hello(seat_pass=proof.hex()))
+        await session._greet(Hello(seat_pass=proof.hex() if proves_seat else ""))
         assert session._push_payer == payer
         await until(lambda: bool(was_passed))
-        assert was_passed == [part is Part.KNOWN]
+        assert was_passed == [part is Part.KNOWN and proves_seat]
 
 
 @pytest.mark.skipif(sys.platform == "win32", reason="an open file cannot be renamed")
