@@ -223,7 +223,7 @@ def entry_statistics(rules: GameRules, entry: CatalogEntry, rake_bp: int = 0) ->
 def entry_statistics_in_steps(
     rules: GameRules, entry: CatalogEntry, rake_bp: int = 0
 ) -> Steps[BetStatistics]:
-    """Compute `entry_statistics`, which takes a second for a bet that lasts a whole hand."""
+    """Compute `entry_statistics` in steps. A bet that lasts a whole hand can take seconds."""
     paid = sum(bet.chips for _, bet in entry.bets)
     chain = _ChainBuilder(rules, rake_bp)
     transitions = yield from chain.explore(_State(entry.board, entry.bets, (), -paid, paid))

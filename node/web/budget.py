@@ -75,7 +75,7 @@ THREAD_PAUSE_FACTOR = 9
 the interpreter's lock after every system call, and gets only a fraction of its work done.
 """
 THREAD_PAUSE_SECONDS_MAX = 2
-"""A thread that took long enough for a longer pause has waited for the disk."""
+"""Limits that pause, so that one slow read from the disk does not block the next for long."""
 CLIENTS_REMEMBERED = 8_192
 """The most clients of a part whose recent use is kept. It is more than a table has seats."""
 KNOWN_SECONDS = 600

@@ -360,7 +360,8 @@ class LiveSession:
         self._count_viewers()
         payer = self._channel.ticket.payer
         if payer.part is Part.KNOWN and self.client.part is Part.SEATS:
-            # A seat has reconnected, and cannot tap before it has the state. That passes no taps.
+            # A seat has reconnected, and cannot tap before it has the state. The state goes to the
+            # front of the queue in which the `hello` waited. Taps wait in another queue.
             self._push_soon(payer, goes_ahead=True)
         else:
             self.wake()

@@ -100,7 +100,7 @@ class GetOdds(Request, frozen=True):
             raise OperatorError(f"unknown bet {self.bet[:40]!r}", ErrorCode.NOT_FOUND)
         odds = _odds_of(rules, offer)
         for _ in odds.steps:
-            await trio.lowlevel.checkpoint()  # The owner waits for no turn.
+            await trio.lowlevel.checkpoint()  # For the owner, `next_turn` lets no other task run.
             await caller.next_turn()
         return odds.reply
 
