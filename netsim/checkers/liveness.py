@@ -125,14 +125,21 @@ class InclusionChecker:
         self._final_seqs: dict[int, int] = {}
         self._first_seqs: dict[int, int] = {}  # host -> number of its first action since its start
         self._connected_ms: dict[int, int] = {}
+        self._removed_guests: Collection[int] = ()
 
     def on_submitted(
         self, player: int, host: int, operations: Sequence[AnyOperation], now_ms: int
     ) -> None:
         """Record the operations that `host` has accepted from its player or from a guest."""
-        self._bets += [
-            _Bet(player, each, host, now_ms) for each in operations if type(each) is PlaceBet
-        ]
+        if player not in self._removed_guests:
+            self._bets += [
+                _Bet(player, each, host, now_ms) for each in operations if type(each) is PlaceBet
+            ]
+
+    def on_removed_guests(self, players: Collection[int]) -> None:
+        """Stop expecting the bets of `players`, who are all guests that the table has removed."""
+        self._removed_guests = players
+        self._bets = [bet for bet in self._bets if bet.player not in players]
 
     def on_links(self, replicas: Mapping[int, Replica], links: Links, now_ms: int) -> None:
         """Note which hosts are connected. Pass no links while a fault slows down the network."""

@@ -222,6 +222,8 @@ class CoreTierRun(TableRun):
         self.network.at(TICK_MS, self._tick)
 
     def _on_posted(self, result: BlockResult, header: Header, body: Body, called_ms: int) -> None:
+        removed = filter(self._ledger.lifecycle.is_removed, self._ledger.guests)
+        self._players.inclusion.on_removed_guests(frozenset(removed))
         self._liveness.on_posted(result, header, body, called_ms)
         if self.flood is not None:
             self.flood.on_posted(result, body)

@@ -47,6 +47,9 @@ class Guest:
             return ()
         operations: list[AnyOperation] = []
         seq = self.final.game.accounts[self.player].seq
+        if self.final.membership.is_removed(self.player):
+            self.pending = ()  # A real host refuses it, because no block may contain it.
+            return ()
         if self.final.membership.has_ended or (self.pending and self.pending[0].seq <= seq):
             self.pending = ()
         if behavior is not None and not self.pending and seq >= self._seq:
@@ -72,7 +75,9 @@ class Guest:
         free_ms = replica.final.game.accounts[self.player].free_ms
         return max(free_ms - replica.engine.timing.table_clock(now), 0)
 
-    def is_last_action_final(self) -> bool:
-        """Return True if the guest's host has finalized all that the guest has signed."""
-        accounts = self._cluster.replicas[self.host].final.game.accounts
-        return self.player is None or accounts[self.player].seq >= self._seq
+    def has_all_results(self) -> bool:
+        """Return True if the host has finalized all of the guest's actions, or their removal."""
+        final = self._cluster.replicas[self.host].final
+        if self.player is None or final.membership.is_removed(self.player):
+            return True
+        return final.game.accounts[self.player].seq >= self._seq

@@ -93,10 +93,10 @@ class PlayerDriver:
         if guest := self._guests.get(slot):
             if guest.host not in self._run.faulty and self._is_responsive(guest.host):
                 if operations := guest.take_turn(player if self.is_playing else None):
-                    if not guest.is_last_action_final():  # A sole validator takes no second step.
+                    if not guest.has_all_results():  # A sole validator takes no second step.
                         due_ms = tapped_ms + guest.rate_limit_wait_ms()  # PROTOCOL 12.5
                         self.inclusion.on_submitted(slot, guest.host, operations, due_ms)
-                    self.on_tap(slot, guest.host, tapped_ms, guest.is_last_action_final)
+                    self.on_tap(slot, guest.host, tapped_ms, guest.has_all_results)
             else:
                 network.trace.count("guest_outages")
             return

@@ -110,6 +110,14 @@ def test_betting_may_close_without_a_bet_only_for_two_seconds(player: int) -> No
     checker.on_close(0, 3_000, [0, 1])
 
 
+@pytest.mark.parametrize(("removed", "hosts"), [(2, []), (3, [0])])
+def test_only_the_bets_of_a_removed_guest_need_not_count(removed: int, hosts: list[int]) -> None:
+    checker = bet_at_one_second(2, linked(0, 1))
+    checker.on_removed_guests([removed])
+    checker.on_submitted(removed, 0, [BET], 2_000)  # The host has not heard of the removal yet.
+    assert checker.stalled_hosts(10**6) == hosts
+
+
 def test_bet_at_a_host_that_is_cut_off_need_not_count() -> None:
     assert not bet_at_one_second(0, linked(0) | linked(1)).stalled_hosts(10**6)
 

@@ -18,6 +18,7 @@ from node.game.craps.params import CrapsParams
 from node.game.options import StakeLimits
 from node.game.registry import valid_rules
 from node.game.rules import Bet, BetKey
+from node.replica.membership import Remove
 
 HOUSE_RULES = [
     'rules = ["crapless=1", "odds=1-2-3-4-5x", "buy_numbers=2,4,11", "lay_numbers=3,12", '
@@ -143,6 +144,26 @@ def test_guests_bet_and_shoot_at_sic_bo_but_not_while_their_host_is_down() -> No
     assert sorted(membership.validator_slots) == [0, 1, 2, 3]
     assert {len(roll.dice) for roll in run.cluster.rolls} == {3}
     assert all(run.result().counters[name] for name in scenario.expect.counters)
+
+
+@pytest.mark.simulation
+@pytest.mark.parametrize("seed", [2, 3])
+def test_guest_who_is_removed_while_a_bet_waits_causes_no_violation(seed: int) -> None:
+    text = """
+        name = "x"
+        duration = "20s"
+        table = {guests = [0]}
+        byzantine = [{strategy = "scripted", nodes = [3]}]  # Turns on the inclusion check.
+        workload = {think = "1s"}
+        fault = [{kind = "partition", at = "5s", for = "3s", groups = [[0], [1, 2, 3]]}]
+    """
+    run, guest = CoreTierRun(resolve(parse_scenario(text), seed), seed), 4
+    run.advance(6_500)
+    for host in (1, 2, 3):
+        run.cluster.submit(host, Remove(guest))
+    run.advance(10**6)
+    assert run.cluster.replicas[0].final.membership.is_removed(guest)
+    assert run.violation is None
 
 
 @pytest.mark.simulation
