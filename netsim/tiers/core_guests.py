@@ -76,7 +76,7 @@ class Guest:
         return max(free_ms - replica.engine.timing.table_clock(now), 0)
 
     def has_all_results(self) -> bool:
-        """Return True if the host has finalized all of the guest's actions, or their removal."""
+        """Return True if the host knows that all actions are final or the guest was removed."""
         final = self._cluster.replicas[self.host].final
         if self.player is None or final.membership.is_removed(self.player):
             return True
