@@ -14,8 +14,8 @@ import ipaddress
 import logging
 import os
 import re
-from collections.abc import Awaitable, Callable
-from contextlib import suppress
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager, suppress
 from functools import partial
 from typing import TypeVar
 from urllib.parse import urljoin, urlsplit
@@ -40,8 +40,8 @@ DISCOVERY_SECONDS = 1.2
 """How long to wait for a router to respond to a search. It may delay its response by one second."""
 TIMEOUT_SECONDS = 10
 """Time limit for the exchange with a router, which normally consists of four requests."""
-DELETE_SECONDS = 1
-"""Time limit for deleting the mappings, which delays the closing of a table."""
+CLOSE_SECONDS = 2
+"""How long a closing table waits for a requested mapping, and then again for the deletions."""
 RESPONSE_BYTES_MAX = 128 * 1024
 """Limit on one response. The largest is the router's description, which has a few kilobytes."""
 LEASE_SECONDS = 3_600
@@ -118,7 +118,7 @@ async def maintain_port_mapping(
                     renew_at = trio.current_time() + LEASE_SECONDS / 2
                 await wait_for_tick(LAN_POLL_SECONDS)
         finally:
-            with trio.move_on_after(DELETE_SECONDS, shield=True):
+            with trio.move_on_after(CLOSE_SECONDS, shield=True):
                 for (protocol, external_port), service in created.items():
                     with suppress(*_FAILURES):
                         await service.call(
@@ -212,18 +212,42 @@ async def _map_port(service: _Service, port: int, created: _Mappings) -> Address
     # A renewal starts with the port that the other players know.
     for external_port in sorted(candidates, key=lambda each: ("UDP", each) not in created):
         for protocol in ("TCP", "UDP"):
-            try:
-                await _add_mapping(service, protocol, external_port, port)
-            except _RefusedError as error:
-                if error.code not in _CONFLICT_ERRORS:
-                    raise
-                created.pop((protocol, external_port), None)
-                created.pop(("UDP", external_port), None)  # Another node takes both protocols.
-                break
-            created[protocol, external_port] = service
+            # Only the response tells whether there is a mapping that this node must delete.
+            async with _delayed_cancellation(CLOSE_SECONDS):
+                try:
+                    await _add_mapping(service, protocol, external_port, port)
+                except _RefusedError as error:
+                    if error.code not in _CONFLICT_ERRORS:
+                        raise
+                    created.pop((protocol, external_port), None)
+                    created.pop(("UDP", external_port), None)  # Another node takes both protocols.
+                    break
+                created[protocol, external_port] = service
         else:
             return Address(host, external_port)
     raise ValueError(f"the external ports {port} to {candidates[-1]} are taken")
+
+
+@asynccontextmanager
+async def _delayed_cancellation(seconds: float) -> AsyncIterator[None]:
+    """Let the block run for up to `seconds` after a cancellation, which is raised when it ends."""
+    block = trio.CancelScope(shield=True)
+
+    async def set_deadline_when_cancelled() -> None:
+        try:
+            await trio.sleep_forever()
+        finally:
+            block.deadline = trio.current_time() + seconds
+
+    try:
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(set_deadline_when_cancelled)
+            with block:
+                yield
+            nursery.cancel_scope.cancel()
+    except BaseExceptionGroup as group:
+        await trio.lowlevel.checkpoint_if_cancelled()
+        raise group.exceptions[0] from None  # Only the block can have failed.
 
 
 async def _add_mapping(service: _Service, protocol: str, external_port: int, port: int) -> None:

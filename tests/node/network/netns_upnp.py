@@ -102,7 +102,8 @@ def check_hang_up(root: Path, router: FakeUpnpRouter) -> None:
         node.send_signal(signal.Signals["SIGHUP"])
         with suppress(subprocess.TimeoutExpired):
             node.wait(0.001)
-    assert router.deleted == [mapping[:2] for mapping in router.mappings]
+    expected = [mapping[:2] for mapping in router.mappings]
+    assert router.deleted == expected, (router.deleted, expected, node.returncode)
 
 
 async def main(check: str, root: Path) -> None:

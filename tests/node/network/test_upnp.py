@@ -1,5 +1,6 @@
 """UPnP discovery and port mapping, tested against a fake router over real sockets."""
 
+import math
 import os
 import subprocess
 import sys
@@ -108,6 +109,33 @@ async def test_only_the_mappings_that_the_node_has_created_are_deleted_when_it_s
         with trio.CancelScope() as scope:
             await upnp.maintain_port_mapping(Address("10.0.0.2", 23456), lambda _: scope.cancel())
     assert router.deleted == [(protocol, "23456") for protocol in deleted]
+
+
+@pytest.mark.parametrize(
+    ("protocol", "is_taken", "reply_seconds", "deleted"),
+    [
+        ("TCP", False, 0.01, ["TCP"]),
+        ("UDP", False, 0.01, ["TCP", "UDP"]),
+        ("UDP", True, 0.01, ["TCP"]),
+        ("UDP", False, math.inf, ["TCP"]),
+    ],
+)
+async def test_node_that_stops_during_a_request_deletes_the_mapping_if_the_router_confirms_it(
+    protocol: str, is_taken: bool, reply_seconds: float, deleted: list[str]
+) -> None:
+    router, scope = FakeUpnpRouter("8.8.4.4"), trio.CancelScope()
+
+    async def stop_node(request: bytes) -> None:
+        if b"AddPortMapping" in request and protocol.encode() in request:
+            scope.cancel()
+            await trio.sleep(reply_seconds)
+
+    router.before_reply = stop_node
+    router.errors = {(protocol, 23456, 3600): 718} if is_taken else {}
+    async with running_router(router):
+        with scope:
+            await upnp.maintain_port_mapping(Address("10.0.0.2", 23456), lambda _: None)
+    assert router.deleted == [(each, "23456") for each in deleted]
 
 
 @pytest.mark.parametrize(

@@ -2,11 +2,12 @@
 
 import re
 import socket
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
 
 import pytest
 import trio
+import trio.lowlevel
 
 from node.network import upnp
 from transport.base import Address
@@ -33,12 +34,20 @@ def device_description() -> str:
     return f'<?xml version="1.0"?><{root} xmlns="urn:schemas-upnp-org:device-1-0">{inner}</{root}>'
 
 
+async def receive_more(stream: trio.SocketStream) -> bytes:
+    """Return the next part of a request. Raises `trio.BrokenResourceError` if there is none."""
+    if not (data := await stream.receive_some()):
+        raise trio.BrokenResourceError
+    return bytes(data)
+
+
 class FakeUpnpRouter:
     """A fake UPnP router that records the port mappings requested from it.
 
     It reports `external_ip` as its address, and fails the SOAP action named `refused_action`.
     If `description` is given, it replaces the valid one. `errors` has the UPnP error code for each
-    mapping that it refuses, by protocol, external port and lease time.
+    mapping that it refuses, by protocol, external port and lease time. It awaits `before_reply`
+    with the body of each request that it has carried out.
     """
 
     def __init__(self, external_ip: str, refused_action: str = "", description: str = "") -> None:
@@ -47,22 +56,25 @@ class FakeUpnpRouter:
         self.mappings: list[tuple[str, ...]] = []
         self.errors: dict[tuple[str, int, int], int] = {}
         self.deleted: list[tuple[str, str]] = []
+        self.before_reply: Callable[[bytes], Awaitable[None]] | None = None
 
     async def serve_http(self, stream: trio.SocketStream) -> None:
         request = b""
-        async with stream:
+        # The node hangs up if it stops, or if the response is too long.
+        with stream.socket, suppress(trio.BrokenResourceError):
             while b"\r\n\r\n" not in request:
-                request += await stream.receive_some()
+                request += await receive_more(stream)
             head, _, body = request.partition(b"\r\n\r\n")
             if length := re.search(rb"content-length: *(\d+)", head, re.IGNORECASE):
                 while len(body) < int(length[1]):
-                    body += await stream.receive_some()
+                    body += await receive_more(stream)
             text = self.handle_action(body.decode()) if body else self.description
+            if self.before_reply:
+                await self.before_reply(body)
             status = "500 Error" if not text or "UPnPError" in text else "200 OK"
-            with suppress(trio.BrokenResourceError):  # The node stops reading a long response.
-                await stream.send_all(
-                    f"HTTP/1.1 {status}\r\nContent-Length: {len(text)}\r\n\r\n{text}".encode()
-                )
+            await stream.send_all(
+                f"HTTP/1.1 {status}\r\nContent-Length: {len(text)}\r\n\r\n{text}".encode()
+            )
 
     def handle_action(self, body: str) -> str:
         """Return the SOAP response to an action, or "" if the action is refused."""
