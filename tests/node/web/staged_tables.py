@@ -7,7 +7,7 @@ from urllib.parse import urlsplit
 import msgspec
 import pytest
 from msgspec.structs import replace
-from playwright.sync_api import BrowserContext, Page, Route
+from playwright.sync_api import BrowserContext, Page, Route, expect
 
 from node.game.craps.params import CrapsParams
 from node.game.craps.rules import CrapsRules
@@ -142,6 +142,11 @@ def send(
     """Send a state to the page, and wait until it shows that state's dice."""
     send_event(page, "table", replace(game_page_state(rules, view), host="Anna", warnings=warnings))
     page.locator(f"#die-{view.rolls + bool(view.early_roll)}-0").wait_for()
+
+
+def wait_for_roll_checks(page: Page) -> None:
+    """Wait until the page has marked every roll as unchecked. A staged node sends no proofs."""
+    expect(page.locator("#history li:not(.unchecked)")).to_have_count(0)
 
 
 @pytest.fixture

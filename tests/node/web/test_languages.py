@@ -14,7 +14,7 @@ from tests.node.web.catalogs import ENGLISH, PLACEHOLDER, TRANSLATIONS
 from tests.node.web.languages import PSEUDO_CATALOG, prefer, text_problems, use_catalog
 from tests.node.web.layout import CLIPPED_JS
 from tests.node.web.staged_matches import ENDING, FINALE, OPENING, RULES, TARGET, match, show_ending
-from tests.node.web.staged_tables import LOBBY, Open, send, send_event, show
+from tests.node.web.staged_tables import LOBBY, Open, send, send_event, show, wait_for_roll_checks
 
 __all__ = ["show"]
 
@@ -66,6 +66,7 @@ def test_switch_needs_no_reload_and_is_remembered(show: Open, context: BrowserCo
 
 def table_snapshot(page: Page) -> str:
     """Return the table's texts and labels. A new control is disabled for a moment."""
+    wait_for_roll_checks(page)
     return page.locator("#table").aria_snapshot().replace(" [disabled]", "")
 
 
@@ -73,6 +74,7 @@ def table_snapshot(page: Page) -> str:
 def test_switch_in_a_game_leaves_no_text_in_the_old_language(show: Open, is_simple: bool) -> None:
     view = TARGET if is_simple else replace(TARGET, match=None)
     page = show(view, RULES)
+    wait_for_roll_checks(page)
     page.locator("#open-players").click()
     page.get_by_role("button", name="Language").click()
     page.get_by_role("button", name="日本語").click()
@@ -184,6 +186,7 @@ def tour(page: Page) -> Iterator[str]:
     for name, view in {"opening": OPENING, "finale": FINALE, "target": TARGET}.items():
         send(page, replace(view, chain=ENDING.chain, shooter=1, players=view.players[:4]), RULES)
         expect(page.locator(".offer-card[aria-disabled]")).to_have_count(0)
+        wait_for_roll_checks(page)
         yield name
     for opener in page.locator(":is(#help, #take-back, #open-players, #trust):visible").all():
         opener.click()

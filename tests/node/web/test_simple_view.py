@@ -37,6 +37,7 @@ from tests.node.web.staged_tables import (
     show,
     show_table,
     table_of,
+    wait_for_roll_checks,
 )
 
 __all__ = ["show"]
@@ -112,6 +113,7 @@ def test_no_status_refusal_or_receipt_uses_jargon(show: Open) -> None:
     paused = replace(TARGET, paused=True, paused_by="Ben")
     for view in (OPENING, match({"pass": 40}, 6, "24", {}), paused, FINALE, TARGET):
         send(page, view, RULES)
+        wait_for_roll_checks(page)
         assert not JARGON.search(page.locator("body").aria_snapshot())
     assert [code for code in ReceiptCode if JARGON.search(describe(Receipt(code, (2, 3))))] == []
 
