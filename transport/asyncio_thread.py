@@ -46,7 +46,8 @@ async def asyncio_thread() -> AsyncIterator[AsyncioThread]:
 
     body_error: Exception | None = None
     async with trio.open_nursery() as nursery:
-        thread, stop = await nursery.start(run)
+        with trio.CancelScope(shield=True):  # A cancelled `start` would never stop the thread.
+            thread, stop = await nursery.start(run)
         try:
             yield thread
         except Exception as error:  # noqa: BLE001  (avoids an ExceptionGroup)

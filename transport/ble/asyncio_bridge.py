@@ -75,13 +75,19 @@ class ConnectedDevice:
     async def _run(self, devices: "dict[str, ConnectedDevice]") -> None:
         try:
             await self._unused.wait()
-        finally:  # Also at exit, because BlueZ keeps a connection after its program has ended.
-            calls = (disconnect() for disconnect in self.disconnects.values())
-            with suppress(TimeoutError):
-                async with asyncio.timeout(DISCONNECT_TIMEOUT_SECONDS):
-                    # A call fails if the device is already disconnected.
-                    await asyncio.gather(*calls, return_exceptions=True)
+            await self._disconnect()
+        except asyncio.CancelledError:
+            await self._disconnect()  # BlueZ keeps a connection after its program has ended.
+            raise
+        finally:
             del devices[self.address]
+
+    async def _disconnect(self) -> None:
+        calls = (disconnect() for disconnect in self.disconnects.values())
+        with suppress(TimeoutError):
+            async with asyncio.timeout(DISCONNECT_TIMEOUT_SECONDS):
+                # A call fails if the device is already disconnected.
+                await asyncio.gather(*calls, return_exceptions=True)
 
 
 class BleConnection:
