@@ -212,17 +212,12 @@ async def _map_port(service: _Service, port: int, created: _Mappings) -> Address
     # A renewal starts with the port that the other players know.
     for external_port in sorted(candidates, key=lambda each: ("UDP", each) not in created):
         for protocol in ("TCP", "UDP"):
-            # Only the response tells whether there is a mapping that this node must delete.
-            async with _delayed_cancellation(CLOSE_SECONDS):
-                try:
-                    await _add_mapping(service, protocol, external_port, port)
-                except _RefusedError as error:
-                    if error.code not in _CONFLICT_ERRORS:
-                        raise
-                    created.pop((protocol, external_port), None)
-                    created.pop(("UDP", external_port), None)  # Another node takes both protocols.
-                    break
-                created[protocol, external_port] = service
+            try:
+                await _add_mapping(service, protocol, external_port, port, created)
+            except _RefusedError as error:
+                if error.code not in _CONFLICT_ERRORS:
+                    raise
+                break
         else:
             return Address(host, external_port)
     raise ValueError(f"the external ports {port} to {candidates[-1]} are taken")
@@ -230,7 +225,8 @@ async def _map_port(service: _Service, port: int, created: _Mappings) -> Address
 
 @asynccontextmanager
 async def _delayed_cancellation(seconds: float) -> AsyncIterator[None]:
-    """Let the block run for up to `seconds` after a cancellation, which is raised when it ends."""
+    """Let the block run for up to `seconds` after a cancellation that arrives while it runs."""
+    await trio.lowlevel.checkpoint_if_cancelled()
     block = trio.CancelScope(shield=True)
 
     async def set_deadline_when_cancelled() -> None:
@@ -246,23 +242,37 @@ async def _delayed_cancellation(seconds: float) -> AsyncIterator[None]:
                 yield
             nursery.cancel_scope.cancel()
     except BaseExceptionGroup as group:
-        await trio.lowlevel.checkpoint_if_cancelled()
-        raise group.exceptions[0] from None  # Only the block can have failed.
+        _, from_block = group.split(trio.Cancelled)
+        raise (from_block or group).exceptions[0] from None
 
 
-async def _add_mapping(service: _Service, protocol: str, external_port: int, port: int) -> None:
+async def _add_mapping(
+    service: _Service, protocol: str, external_port: int, port: int, created: _Mappings
+) -> None:
     """Add one mapping, which is permanent if the router refuses a lease. Raises like `_fetch`."""
-    add = partial(
-        service.call, "AddPortMapping", RemoteHost="", ExternalPort=external_port,
-        Protocol=protocol, InternalPort=port, InternalClient=service.router.local_host, Enabled=1,
-        PortMappingDescription="BitCraps",
-    )  # fmt: skip
+
+    async def add(lease_seconds: int) -> None:
+        # Only the response tells whether there is a mapping that this node must delete.
+        async with _delayed_cancellation(CLOSE_SECONDS):
+            try:
+                await service.call(
+                    "AddPortMapping", RemoteHost="", ExternalPort=external_port, Protocol=protocol,
+                    InternalPort=port, InternalClient=service.router.local_host, Enabled=1,
+                    PortMappingDescription="BitCraps", LeaseDuration=lease_seconds,
+                )  # fmt: skip
+            except _RefusedError as error:
+                if error.code in _CONFLICT_ERRORS:
+                    created.pop((protocol, external_port), None)
+                    created.pop(("UDP", external_port), None)  # Another node takes both protocols.
+                raise
+            created[protocol, external_port] = service
+
     try:
-        await add(LeaseDuration=LEASE_SECONDS)
+        await add(LEASE_SECONDS)
     except _RefusedError as error:
         if error.code not in _LEASE_ERRORS:
             raise
-        await add(LeaseDuration=0)
+        await add(0)
 
 
 async def _fetch(router: _Router, url: str, action: str = "", body: bytes = b"") -> ET.Element:

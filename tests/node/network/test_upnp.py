@@ -112,16 +112,17 @@ async def test_only_the_mappings_that_the_node_has_created_are_deleted_when_it_s
 
 
 @pytest.mark.parametrize(
-    ("protocol", "is_taken", "reply_seconds", "deleted"),
+    ("protocol", "error", "reply_seconds", "deleted"),
     [
-        ("TCP", False, 0.01, ["TCP"]),
-        ("UDP", False, 0.01, ["TCP", "UDP"]),
-        ("UDP", True, 0.01, ["TCP"]),
-        ("UDP", False, math.inf, ["TCP"]),
+        ("TCP", 0, 0.01, ["TCP"]),
+        ("UDP", 0, 0.01, ["TCP", "UDP"]),
+        ("UDP", 718, 0.01, ["TCP"]),
+        ("UDP", 725, 0.01, ["TCP"]),  # It does not ask again for a permanent mapping.
+        ("UDP", 0, math.inf, ["TCP"]),
     ],
 )
 async def test_node_that_stops_during_a_request_deletes_the_mapping_if_the_router_confirms_it(
-    protocol: str, is_taken: bool, reply_seconds: float, deleted: list[str]
+    protocol: str, error: int, reply_seconds: float, deleted: list[str]
 ) -> None:
     router, scope = FakeUpnpRouter("8.8.4.4"), trio.CancelScope()
 
@@ -131,7 +132,7 @@ async def test_node_that_stops_during_a_request_deletes_the_mapping_if_the_route
             await trio.sleep(reply_seconds)
 
     router.before_reply = stop_node
-    router.errors = {(protocol, 23456, 3600): 718} if is_taken else {}
+    router.errors = {(protocol, 23456, 3600): error}
     async with running_router(router):
         with scope:
             await upnp.maintain_port_mapping(Address("10.0.0.2", 23456), lambda _: None)
