@@ -340,6 +340,12 @@ def on_sighup(stop: Callable[[], None]) -> Iterator[None]:
         yield
 
 
+def raise_sighup() -> None:
+    """Send this process the signal of a closed terminal, except on Windows, which has none."""
+    if sys.platform != "win32":
+        signal.raise_signal(signal.SIGHUP)
+
+
 def suspend_job() -> None:
     """Suspend the process group as Ctrl-Z does, except on Windows, which has no job control.
 

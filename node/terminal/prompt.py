@@ -7,6 +7,7 @@ Importing prompt_toolkit is slow, so import this module only to open a prompt.
 """
 
 import asyncio
+import errno
 import signal
 import sys
 from collections.abc import Callable, Iterator
@@ -24,7 +25,7 @@ from prompt_toolkit.key_binding import KeyBindings
 from prompt_toolkit.renderer import CPR_Support
 from typing_extensions import override
 
-from node.system import is_terminal, suspend_job
+from node.system import is_terminal, raise_sighup, suspend_job
 from node.terminal.completion import Complete
 from transport.asyncio_thread import asyncio_thread
 
@@ -47,7 +48,12 @@ async def run_prompt(on_line: Callable[[str], None], complete: Complete) -> None
             stack.enter_context(redirect_stdout(_AbovePrompt(sys.stdout, app, thread.loop)))
             if is_terminal(sys.stderr):
                 stack.enter_context(redirect_stderr(_AbovePrompt(sys.stderr, app, thread.loop)))
-            await thread.call(app.run_async(handle_sigint=False))
+            try:
+                await thread.call(app.run_async(handle_sigint=False))
+            except OSError as error:
+                if error.errno != errno.EIO:
+                    raise
+                raise_sighup()  # The terminal has closed, and its own signal can come much later.
 
 
 def _create_prompt(

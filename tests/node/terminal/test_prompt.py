@@ -53,8 +53,8 @@ def render(output: str) -> list[str]:
 class Screen:
     """The program's terminal."""
 
-    def __init__(self, term: str) -> None:
-        self.process, self.fd = spawn_on_terminal(PROGRAM, term)
+    def __init__(self, term: str, argv: list[str] = PROGRAM) -> None:
+        self.process, self.fd = spawn_on_terminal(argv, term)
         self.output = b""
 
     def press(self, keys: str) -> None:
@@ -143,6 +143,16 @@ def test_every_exit_restores_the_terminal(screen: Screen, keys: str, last_line: 
         screen.process.terminate()
     screen.expect(last_line)
     assert not screen.is_raw()
+    assert screen.process.wait(TIMEOUT_SECONDS) == 0
+
+
+def test_terminal_that_closes_before_its_hang_up_signal_arrives_is_no_error() -> None:
+    """The kernel signals only the shell, which passes the signal on later or, as here, never."""
+    screen = Screen("xterm", ["/bin/sh", "-c", 'trap : HUP; "$@"; exit $?', "sh", *PROGRAM])
+    try:
+        screen.expect("bitcraps>")
+    finally:
+        os.close(screen.fd)
     assert screen.process.wait(TIMEOUT_SECONDS) == 0
 
 
