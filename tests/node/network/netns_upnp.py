@@ -62,7 +62,8 @@ def check_wifi(root: Path, router: FakeUpnpRouter) -> None:
         anna.wait_for_view(lambda view: not view["offline"])
         carl.kill()
         assert "forward" not in carl.logs().split("node.log")[0]
-        anna.wait_for_view(lambda view: view["next_game"]["is_possible"])
+        # Just after the restart, `is_possible` can still date from before Carl reconnected.
+        anna.wait_for_view(lambda view: view["offline"] and view["next_game"]["is_possible"])
         assert "error" not in (reply := anna.call("next-game", {})), reply
         anna.wait_for_view(lambda view: view["chain"] != first)
     carl.start("host", "--name", "saturday", "--seats", "2")
