@@ -241,7 +241,7 @@ async def _delayed_cancellation(seconds: float) -> AsyncIterator[None]:
             with block:
                 yield
             nursery.cancel_scope.cancel()
-    except BaseExceptionGroup as group:
+    except BaseExceptionGroup as group:  # Callers catch the block's own exception, not a group.
         _, from_block = group.split(trio.Cancelled)
         raise (from_block or group).exceptions[0] from None
 

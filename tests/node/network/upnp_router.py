@@ -60,7 +60,7 @@ class FakeUpnpRouter:
 
     async def serve_http(self, stream: trio.SocketStream) -> None:
         request = b""
-        # The node hangs up if it stops, or if the response is too long.
+        # The connection breaks early when the node stops or rejects a long response.
         with stream.socket, suppress(trio.BrokenResourceError):
             while b"\r\n\r\n" not in request:
                 request += await receive_more(stream)

@@ -146,7 +146,7 @@ def test_every_exit_restores_the_terminal(screen: Screen, keys: str, last_line: 
     assert screen.process.wait(TIMEOUT_SECONDS) == 0
 
 
-def test_terminal_that_closes_before_its_hang_up_signal_arrives_is_no_error() -> None:
+def test_program_exits_cleanly_if_the_terminal_closes_before_sighup_arrives() -> None:
     """The kernel signals only the shell, which passes the signal on later or, as here, never."""
     screen = Screen("xterm", ["/bin/sh", "-c", 'trap : HUP; "$@"; exit $?', "sh", *PROGRAM])
     try:
