@@ -43,7 +43,7 @@ from node.storage.config import DataDir, write_config
 from node.storage.keystore import create_keys
 from node.views.diagnosis import Cause
 from node.views.table import TableView
-from node.web.feed import HEARTBEAT_SECONDS, LARGE_CROWD, LARGE_STALE_SECONDS
+from node.web.state.feed import HEARTBEAT_SECONDS, LARGE_CROWD, LARGE_STALE_SECONDS
 from tests.harness.crowd_phones import Code, Guest, ask_without_end, never_read, take_counts
 from tests.harness.data_dirs import create_data_dirs
 from tests.harness.homes import ip

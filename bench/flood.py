@@ -42,7 +42,7 @@ from node.game.params import GUESTS_MAX
 from node.replica.guest_budget import PARTY_GUESTS_MAX
 from node.replica.mempool import sign_action
 from node.settings.table_rules import parse_params
-from node.web.guests import PORTS
+from node.web.guests.server import PORTS
 from tests.harness.crowd_phones import STAKE, Guest
 from tests.harness.data_dirs import create_data_dirs
 from tests.harness.proxies import nginx_without_tls

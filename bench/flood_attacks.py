@@ -27,10 +27,10 @@ from node.replica.guest_budget import GUEST_ACTION_OPERATIONS_MAX, GUEST_ACTIONS
 from node.replica.mempool import sign_action
 from node.storage.keystore import Keys
 from node.storage.table_file import member_of, sign_join
-from node.web.channel import MESSAGE_BYTES_MAX
-from node.web.guests import pass_digest
-from node.web.http import BODY_BYTES_MAX, HEAD_BYTES_MAX
-from node.web.routes import API, QUERY_CHARS_MAX
+from node.web.api.routes import API, QUERY_CHARS_MAX
+from node.web.guests.server import pass_digest
+from node.web.http.channel import MESSAGE_BYTES_MAX
+from node.web.http.server import BODY_BYTES_MAX, HEAD_BYTES_MAX
 from node.web.static_files import read_static_files
 from tests.harness import raw_socket as raw
 from transport.base import parse_address

@@ -19,7 +19,7 @@ from node.lifecycle import open_table
 from node.network import upnp
 from node.replica.genesis import RULES_VERSION
 from node.storage import internet, keystore
-from node.web import feed
+from node.web.state import feed
 
 WORKER_SECONDS = 0.001
 """The time that work in a worker thread takes. Other tasks run meanwhile, as they really do."""

@@ -13,7 +13,7 @@ import trio
 
 from netsim.tiers.live_protocol import LiveProtocol, RefusedError
 from node.watched import Watched
-from node.web.routes import API
+from node.web.api.routes import API
 from transport.base import parse_address
 
 _NETWORK_ERRORS = (

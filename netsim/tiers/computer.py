@@ -22,7 +22,7 @@ from node.lifecycle.open_table import MakeRuntime
 from node.runtime.runtime import ProtocolRuntime
 from node.storage.config import DataDir
 from node.system import create_private
-from node.web.app_state import AppState
+from node.web.state.app_state import AppState
 
 _LOCKED_FILES = ("*.lock", "*-shm")
 """Files that mean nothing once their process has ended, and that Windows does not let us read."""

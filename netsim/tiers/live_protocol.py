@@ -8,8 +8,8 @@ from wsproto import ConnectionType, WSConnection, events
 from wsproto.connection import ConnectionState
 from wsproto.extensions import PerMessageDeflate
 
-from node.web.patches import Json, apply_patch
-from node.web.routes import LIVE_PATH
+from node.web.api.routes import LIVE_PATH
+from node.web.state.patches import Json, apply_patch
 
 
 class RefusedError(Exception):

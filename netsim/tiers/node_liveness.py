@@ -16,7 +16,7 @@ from node.control.requests import GetStandings
 from node.errors import OperatorError
 from node.results.report import GameTable, StandingsReport
 from node.runtime.runtime import ProtocolRuntime
-from node.web.requests import GetReport
+from node.web.api.requests import GetReport
 
 
 class Recovery:

@@ -45,8 +45,8 @@ from node.views.lobby import JoinRequestView
 from node.views.next_game import NextGameView
 from node.views.table import TableView
 from node.watched import Watched
-from node.web.app_state import AppState
-from node.web.lobby import LobbyState
+from node.web.state.app_state import AppState
+from node.web.state.lobby import LobbyState
 from transport.base import parse_address
 
 LOOK_SECONDS = 1.0

@@ -20,8 +20,8 @@ from node.replica.mempool import AnyOperation, sign_action
 from node.storage.keystore import Keys
 from node.storage.table_file import member_of, sign_join
 from node.watched import Watched
-from node.web.guests import pass_digest
-from node.web.patches import assemble
+from node.web.guests.server import pass_digest
+from node.web.state.patches import assemble
 
 RETRY_SECONDS = 1.0
 BACKOFF_MAX = 4

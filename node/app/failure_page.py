@@ -16,8 +16,8 @@ from node.errors import FolderError, OperatorError, describe_error, printable_li
 from node.storage.folder import choose_spare, find_spare
 from node.system import LOCAL_DISK_DIR
 from node.views.wording import as_sentence
-from node.web.http import HttpRequest, Response, serve_on_loopback
-from node.web.server import listen_on_loopback, new_token
+from node.web.http.server import HttpRequest, Response, serve_on_loopback
+from node.web.owner import listen_on_loopback, new_token
 from node.web.static_files import CONTENT_TYPES, static_response
 
 BROWSER_TIMEOUT_SECONDS = 30

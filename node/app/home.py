@@ -47,7 +47,7 @@ from node.storage.player import parse_nickname, player_config
 from node.storage.table_file import OtherVersionError
 from node.texts import Text, Wording
 from node.views.wording import as_sentence
-from node.web.app_state import EarlierGame, HomeGroup
+from node.web.state.app_state import EarlierGame, HomeGroup
 
 AwayTask: TypeAlias = Callable[[], Awaitable[None]]
 """A task that runs while the page shows a lobby or a table instead of Home.

@@ -12,7 +12,7 @@ from node.network.invite import Invite
 from node.network.mdns import DiscoveredTable, distinct_games
 from node.texts import Text
 from node.watched import Watched
-from node.web.lobby import NearbyTable
+from node.web.state.lobby import NearbyTable
 from transport.base import parse_address
 
 BROWSE_PAUSE_SECONDS = 1

@@ -19,12 +19,12 @@ from node.storage.config import APP_LOG_FILE
 from node.texts import Text
 from node.views.lobby import LobbyView
 from node.watched import Watched
-from node.web.app_state import AppState
-from node.web.feed import TableFeed
-from node.web.guests import GuestServer
-from node.web.lobby import owners_lobby
-from node.web.server import OwnerServer, listen_again, page_link
-from node.web.visitor import Visitor
+from node.web.api.visitor import Visitor
+from node.web.guests.server import GuestServer
+from node.web.owner import OwnerServer, listen_again, page_link
+from node.web.state.app_state import AppState
+from node.web.state.feed import TableFeed
+from node.web.state.lobby import owners_lobby
 
 QUIT_DELAY_SECONDS = 0.5
 """The delay between Quit and stopping, so that open tabs get the reply and the last state."""

@@ -22,12 +22,13 @@ from node.storage.internet import InternetOptions
 from node.system import OWN_COMMAND
 from node.texts import Text, Wording
 from node.views.wording import as_sentence
-from node.web import requests as web
-from node.web.app_state import AppState
-from node.web.http import Response
+from node.web.api import requests as web
+from node.web.guests import requests as guests
+from node.web.http.server import Response
+from node.web.state.app_state import AppState
 from transport.base import parse_address
 
-ROUTES = Routes([*control.ROUTES, *web.ROUTES])
+ROUTES = Routes([*control.ROUTES, *web.ROUTES, *guests.ROUTES])
 """All routes of the web servers."""
 
 

@@ -5,7 +5,7 @@ from pathlib import Path
 import click
 
 from node.cli.options import input_validation
-from node.web.site import write_site
+from node.web.site.export import write_site
 
 
 @click.command()

@@ -1,6 +1,6 @@
 """The API requests that work without the web page, such as submitting operations or leaving.
 
-The requests that serve the page are in `node.web.requests`.
+The requests that serve the page are in `node.web.api.requests`.
 """
 
 import logging

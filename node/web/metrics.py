@@ -18,7 +18,7 @@ from node.control.requests import GetDiagnosis, GetStatus
 from node.errors import OperatorError, trying_to
 from node.runtime.events import BlockFinalized
 from node.views.diagnosis import Cause
-from node.web.http import WRONG_HOST, HttpRequest, Response, has_own_host, serve_on_loopback
+from node.web.http.server import WRONG_HOST, HttpRequest, Response, has_own_host, serve_on_loopback
 
 COUNTERS = {
     "blocks": "Finalized blocks",

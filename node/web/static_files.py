@@ -20,7 +20,7 @@ from consensus.encoding import encode
 from node.errors import OperatorError
 from node.replica.genesis import RULES_VERSION
 from node.web.catalogs import with_fallback
-from node.web.http import HttpRequest, Response
+from node.web.http.server import HttpRequest, Response
 
 CONTENT_TYPES = {
     ".html": "text/html; charset=utf-8",

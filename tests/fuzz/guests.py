@@ -33,10 +33,10 @@ from node.replica.mempool import AnyOperation, sign_action
 from node.storage.config import Config, DataDir
 from node.storage.keystore import credentials_of
 from node.storage.table_file import member_of, sign_join
-from node.web.guest_gateway import GUEST_HEADER, HANDSHAKE, FrameKind, Gateway
-from node.web.guests import GuestServer
-from node.web.http import HttpServer
-from node.web.routes import API
+from node.web.api.routes import API
+from node.web.guests.server import GuestServer
+from node.web.http.server import HttpServer
+from node.web.site.gateway import GUEST_HEADER, HANDSHAKE, FrameKind, Gateway
 from tests.fuzz.links import STRANGER, table_of
 from tests.fuzz.structure import Attacker
 from tests.fuzz.target import Sandbox, Target

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 import msgspec
 
-from node.web.routes import LIVE_PATH
+from node.web.api.routes import LIVE_PATH
 
 FINAL, DEFLATED, CONTINUATION, TEXT, BINARY, CLOSE, PING = 0x80, 0x40, 0, 1, 2, 8, 9
 """The parts of a frame's first byte (RFC 6455 5.2)."""

@@ -289,7 +289,7 @@ AREAS = {
     ),
     "guests": Area(
         {
-            "node/web/guest_gateway.py": (
+            "node/web/site/gateway.py": (
                 "send_reply",
                 "decrypt",
                 "_handle_datagram",
@@ -298,10 +298,11 @@ AREAS = {
                 "_identify",
                 "_handle_frame",
             ),
-            "node/web/guests.py": ("viewer", "visitor", "_require_game"),
-            "node/web/live.py": ("_handle", "_decode"),
-            "node/web/requests.py": (),
-            "node/web/routes.py": ("handle_request", "_route", "check_caller"),
+            "node/web/guests/server.py": ("viewer", "visitor", "_require_game"),
+            "node/web/api/live.py": ("_handle", "_decode"),
+            "node/web/api/requests.py": (),
+            "node/web/guests/requests.py": (),
+            "node/web/api/routes.py": ("handle_request", "_route", "check_caller"),
             "node/web/static_files.py": (),
             "node/runtime/guest_actions.py": ("forward", "on_block_executed"),
         },
@@ -420,10 +421,10 @@ REASONS: Mapping[str, str] = {
     "transport/broker/rendezvous.py Rendezvous._handle_payload: broker.accept_echo(payload)": (
         "an optimization: a node's own publish has no segment for that node"
     ),
-    "node/web/routes.py BaseServer.check_caller: self._role is Callers.GUESTS": (
+    "node/web/api/routes.py BaseServer.check_caller: self._role is Callers.GUESTS": (
         "it only selects the words of a refusal"
     ),
-    "node/web/guest_gateway.py Gateway._proven_key: signature": (
+    "node/web/site/gateway.py Gateway._proven_key: signature": (
         "an optimization: an empty signature also fails verification"
     ),
     "node/replica/execution.py Execution.has_work: bool(items)": (

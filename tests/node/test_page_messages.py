@@ -37,7 +37,7 @@ TERMINAL_ONLY = (
     "node/app/demo_table.py", "node/app/servers.py:handle", "node/errors.py:install_hint",
     "node/storage/config.py:write_config",
     # The page has its own texts for these states, and leaves out notices.
-    "node/views/diagnosis.py", "node/views/next_game.py", "node/web/guests.py:open_unasked",
+    "node/views/diagnosis.py", "node/views/next_game.py", "node/web/guests/server.py:open_unasked",
 )  # fmt: skip
 
 

@@ -15,11 +15,11 @@ from node.group.table_place import TablePlace
 from node.results import game_report, report, standings
 from node.results.result_exchange import ResultExchange
 from node.results.standings import PlayerStanding, Standings
-from node.web.app_state import AppState
-from node.web.channel import Message
-from node.web.feed import TableFeed, Viewer
-from node.web.guests import Guest, GuestServer
-from node.web.requests import ForwardAction
+from node.web.guests.requests import ForwardAction
+from node.web.guests.server import Guest, GuestServer
+from node.web.http.channel import Message
+from node.web.state.app_state import AppState
+from node.web.state.feed import TableFeed, Viewer
 from tests.planted.declaration import bug
 
 NIGHT = "game-night"

@@ -14,10 +14,10 @@ from netsim.model.virtual_sockets import HOST, PORT, VirtualNetwork, address_of
 from netsim.tiers.phone import FIRST_EVENT_SECONDS, Phone
 from node.game.params import GUESTS_MAX
 from node.storage.keystore import Keys
-from node.web.budget import Budget, Client, Part
-from node.web.channel import Channel, Piece
-from node.web.guests import HALL_BYTES
-from node.web.http import HttpRequest, HttpServer, Identify, Upgrade
+from node.web.guests.server import HALL_BYTES
+from node.web.http.budget import Budget, Client, Part
+from node.web.http.channel import Channel, Piece
+from node.web.http.server import HttpRequest, HttpServer, Identify, Upgrade
 
 pytestmark = pytest.mark.slow
 

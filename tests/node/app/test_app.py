@@ -23,7 +23,7 @@ from node.storage.app_settings import load_app_settings, update_app_settings
 from node.storage.config import DataDir
 from node.storage.keystore import Keys, create_keys
 from node.storage.table_file import member_of, sign_join
-from node.web.server import TOKEN_IDLE_MS_MAX
+from node.web.owner import TOKEN_IDLE_MS_MAX
 from tests.english import english
 from tests.harness.servers import LOOPBACK, Authority, Server, running_nats
 from tests.node.processes import is_node_running, wait_until

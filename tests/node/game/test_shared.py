@@ -17,7 +17,7 @@ GAME_SPECIFIC = (
     "node/game/sicbo",
     "node/bots/strategies/craps.py",
     "node/bots/strategies/sicbo.py",
-    "node/web/feed.py",  # The web UI shows the puck.
+    "node/web/state/feed.py",  # The web UI shows the puck.
 )
 GAME_TERMS = re.compile(
     r"\b(?:craps|crapless|puck|come-?outs?|seven-?outs?|hardways?|line bets?|pass lines?"

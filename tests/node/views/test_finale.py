@@ -14,7 +14,7 @@ from node.game.registry import CRAPS, GAMES
 from node.views.crowd import RAIL_PLAYERS, Ranking, Rival, totals_of
 from node.views.finale import BETS_CACHED, Ending, finale_of
 from node.views.table import BetView, PlayerView, TableView, build_view
-from node.web.feed import TablePart, game_page_state
+from node.web.state.feed import TablePart, game_page_state
 from tests.node.game.real_games import MATCH
 from tests.node.game.tables import GameHarness
 from tests.work import count_lines

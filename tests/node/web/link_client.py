@@ -8,7 +8,7 @@ from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey, X
 from consensus.encoding import digest
 from node.network.site_link import guest_secret
 from node.storage.keystore import Keys
-from node.web.guest_gateway import (
+from node.web.site.gateway import (
     GUEST_FRAME,
     GUEST_HEADER,
     HANDSHAKE,

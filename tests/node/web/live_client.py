@@ -8,7 +8,7 @@ from typing import Any, Self
 from urllib.parse import urlsplit
 
 from netsim.tiers.live_protocol import LiveProtocol, next_document
-from node.web.patches import Json, assemble
+from node.web.state.patches import Json, assemble
 
 TIMEOUT_SECONDS = 40
 

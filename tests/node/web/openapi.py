@@ -9,9 +9,9 @@ from typing import Any
 import msgspec
 
 from node.control.api import ALL_FIELDS, Callers, Route, reply_type
-from node.web.http import JSON, STATUSES, ErrorReply
-from node.web.messages import Hello, LiveRequest, NodeMessage
-from node.web.routes import API, body_type, url_fields
+from node.web.api.routes import API, body_type, url_fields
+from node.web.http.server import JSON, STATUSES, ErrorReply
+from node.web.state.messages import Hello, LiveRequest, NodeMessage
 
 _SECURITY: dict[Callers, list[dict[str, list[str]]]] = {
     Callers.OWNER: [{"token": []}],

@@ -9,9 +9,9 @@ from msgspec.structs import replace
 from node.game.rules import GameRules
 from node.replica.mempool import AnyOperation
 from node.views.table import TableView
-from node.web.feed import game_page_state
-from node.web.operations import to_protocol
-from node.web.requests import ROUTES, SubmitOperations
+from node.web.api.operations import to_protocol
+from node.web.api.requests import ROUTES, SubmitOperations
+from node.web.state.feed import game_page_state
 from tests.node.view_fixtures import RULES
 
 SESSION = 3

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from typing_extensions import override
 
-from node.web.site import write_site
+from node.web.site.export import write_site
 from tests.harness.servers import LOOPBACK, Authority
 
 

@@ -15,7 +15,7 @@ from node.results.report import NewDevice, build_report
 from node.results.summary import Status
 from node.views.history import GameHistory, Hand
 from node.views.table import MatchView, PayoutView, TableView
-from node.web.feed import game_page_state
+from node.web.state.feed import game_page_state
 from tests.node import view_fixtures
 from tests.node.results.summaries import key_of, result_of
 from tests.node.web.staged_tables import (

@@ -15,9 +15,9 @@ from node.game.rules import GameRules
 from node.texts import Text
 from node.views.lobby import LobbyPlayer
 from node.views.table import BetView, PayoutView, PlayerView, RollView, TableView
-from node.web.app_state import AppState
-from node.web.feed import PageState, TablePart, game_page_state
-from node.web.lobby import LobbyState
+from node.web.state.app_state import AppState
+from node.web.state.feed import PageState, TablePart, game_page_state
+from node.web.state.lobby import LobbyState
 from node.web.static_files import read_static_files
 from tests.node.view_fixtures import RULES, TABLE
 from tests.node.web.layout import WIDE

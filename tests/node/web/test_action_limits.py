@@ -9,8 +9,8 @@ from node.game.operations import PlaceBets
 from node.game.registry import GAMES, encode_choice, valid_rules
 from node.replica import guest_budget
 from node.replica.mempool import ACTIONS_AHEAD_MAX, sign_action
-from node.web.feed import game_page_state
-from node.web.operations import OPERATIONS_MAX
+from node.web.api.operations import OPERATIONS_MAX
+from node.web.state.feed import game_page_state
 from tests.node.view_fixtures import TABLE
 
 LIMITS = Path(__file__).parents[3] / "node/web/static/game/action_limits.js"

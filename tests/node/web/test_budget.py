@@ -11,12 +11,12 @@ import trio
 from trio.testing import MockClock
 
 from node.game.params import GUESTS_MAX
-from node.web import budget as limits
-from node.web.budget import ENTRANCE, Budget, Client, Part, Ticket
-from node.web.channel import SOCKET_BYTES
-from node.web.guests import HALL_BYTES
-from node.web.http import CONNECTION_BYTES
-from node.web.live import REQUEST_BYTES
+from node.web.api.live import REQUEST_BYTES
+from node.web.guests.server import HALL_BYTES
+from node.web.http import budget as limits
+from node.web.http.budget import ENTRANCE, Budget, Client, Part, Ticket
+from node.web.http.channel import SOCKET_BYTES
+from node.web.http.server import CONNECTION_BYTES
 
 MS = 0.001
 KB = 1 << 10

@@ -13,7 +13,7 @@ from node.replica.membership import Admit
 from node.storage.keystore import Keys
 from node.storage.table_file import member_of, sign_join
 from node.views.lobby import Agreement, LobbyPlayer
-from node.web.app_state import AppState
+from node.web.state.app_state import AppState
 from tests.node.web.accessibility import assert_accessible
 from tests.node.web.conftest import Party, Visit
 from tests.node.web.layout import CLIPPED_JS, PHONE, SIZES, SMALL, WIDE

@@ -23,9 +23,9 @@ from node.game.operations import PlaceBet, PlaceBets, Ready
 from node.network.site_link import site_link
 from node.replica.mempool import ActionBody
 from node.storage.internet import InternetOptions
-from node.web.channel import Channel, Message, Piece, text_of
-from node.web.guests import GuestServer
-from node.web.http import HttpRequest, Identify, Response, Upgrade
+from node.web.guests.server import GuestServer
+from node.web.http.channel import Channel, Message, Piece, text_of
+from node.web.http.server import HttpRequest, Identify, Response, Upgrade
 from tests.harness.servers import Server
 from tests.node.web.apps import TIMEOUT_SECONDS
 from tests.node.web.guest_host import GuestHost, hosting_lobby

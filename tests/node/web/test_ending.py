@@ -7,7 +7,7 @@ import pytest
 from playwright.sync_api import expect
 
 from node.results.report import NewDevice
-from node.web.app_state import AppState
+from node.web.state.app_state import AppState
 from tests.node.web.accessibility import assert_accessible
 from tests.node.web.apps import UNTIMED_RULES, App
 from tests.node.web.conftest import Visit, play_one_roll

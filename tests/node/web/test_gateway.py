@@ -11,10 +11,12 @@ from trio.testing import MockClock
 
 from netsim.model.broker import SimulatedBrokers
 from node.storage.keystore import credentials_of
-from node.web import guest_gateway as limits
-from node.web.budget import Budget
-from node.web.channel import Channel, Piece
-from node.web.guest_gateway import (
+from node.web.api.routes import LIVE_PATH
+from node.web.http.budget import Budget
+from node.web.http.channel import Channel, Piece
+from node.web.http.server import HttpRequest, Identify, Response, Upgrade
+from node.web.site import gateway as limits
+from node.web.site.gateway import (
     GUEST_FRAME,
     GUEST_HEADER,
     HANDSHAKE,
@@ -22,8 +24,6 @@ from node.web.guest_gateway import (
     FrameKind,
     Gateway,
 )
-from node.web.http import HttpRequest, Identify, Response, Upgrade
-from node.web.routes import LIVE_PATH
 from tests.node.web.link_client import GROUP_SECRET, NODE, SEATED, TOPIC, UNSEATED, LinkClient
 from transport.broker.session import BrokerSession
 

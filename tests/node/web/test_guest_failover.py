@@ -14,7 +14,7 @@ from node.game.operations import Leave
 from node.replica.mempool import sign_action
 from node.storage.app_settings import load_app_settings, update_app_settings
 from node.storage.config import DataDir
-from node.web.guests import PORTS
+from node.web.guests.server import PORTS
 from tests.english import english
 from tests.node.processes import binary_output, run_checked, wait_until
 from tests.node.web.accessibility import assert_accessible

@@ -24,12 +24,12 @@ from node.storage.config import DataDir
 from node.storage.internet import InternetSettings, write_internet
 from node.storage.keystore import Keys, credentials_of
 from node.storage.table_file import member_of, sign_join
-from node.web.budget import Budget
-from node.web.channel import Channel, Piece
-from node.web.guest_gateway import Gateway
-from node.web.guests import PARTY_BYTES
-from node.web.http import JSON, HttpRequest, Identify, Response, Upgrade
-from node.web.routes import LIVE_PATH
+from node.web.api.routes import LIVE_PATH
+from node.web.guests.server import PARTY_BYTES
+from node.web.http.budget import Budget
+from node.web.http.channel import Channel, Piece
+from node.web.http.server import JSON, HttpRequest, Identify, Response, Upgrade
+from node.web.site.gateway import Gateway
 from tests.fork_server import QuickPopen
 from tests.harness.servers import Authority, running_mosquitto, running_nats
 from tests.node.web.conftest import BITCRAPS, ROOT, TIMEOUT_SECONDS, store_table

@@ -15,12 +15,12 @@ from wsproto.connection import Connection
 from wsproto.events import TextMessage
 
 from node.system import raise_open_files_limit
-from node.web import http, websocket
-from node.web.budget import Budget
-from node.web.channel import MESSAGE_BYTES_MAX, SOCKET_BYTES, Channel, Piece
-from node.web.guests import HALL_BYTES
-from node.web.http import HttpRequest, HttpServer, Identify, Response, Upgrade
-from node.web.routes import LIVE_PATH
+from node.web.api.routes import LIVE_PATH
+from node.web.guests.server import HALL_BYTES
+from node.web.http import server as http, websocket
+from node.web.http.budget import Budget
+from node.web.http.channel import MESSAGE_BYTES_MAX, SOCKET_BYTES, Channel, Piece
+from node.web.http.server import HttpRequest, HttpServer, Identify, Response, Upgrade
 from tests.harness import raw_socket as raw
 
 GET = b"GET /x?y=1 HTTP/1.1\r\nHost: a\r\n\r\n"

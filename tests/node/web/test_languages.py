@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from playwright.sync_api import BrowserContext, Page, ViewportSize, expect
 
 from node.texts import Text
-from node.web.app_state import AppState
+from node.web.state.app_state import AppState
 from tests.node.web.accessibility import accessibility_problems
 from tests.node.web.catalogs import ENGLISH, PLACEHOLDER, TRANSLATIONS
 from tests.node.web.languages import PSEUDO_CATALOG, prefer, text_problems, use_catalog

@@ -21,7 +21,7 @@ from node.replica.guest_budget import (
 from node.replica.membership import EndGame
 from node.replica.mempool import ActionBody, AnyOperation
 from node.runtime import guest_actions
-from node.web.operations import OPERATIONS_MAX
+from node.web.api.operations import OPERATIONS_MAX
 from tests.node.web.conftest import PHONE, TIMEOUT_SECONDS, UNTIMED, Party, Visit, play_one_roll
 from tests.node.web.guest_host import GuestHost, hosting_lobby
 from tests.node.web.interception import Interceptor, Sent

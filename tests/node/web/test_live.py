@@ -17,16 +17,16 @@ from node.group.reception import PHONE_REQUEST_MS
 from node.replica.mempool import AnyOperation, sign_action
 from node.results.inspection import open_store
 from node.storage.keystore import Keys
-from node.web.budget import Client, Part
-from node.web.channel import SOCKET_BYTES
-from node.web.feed import BET_BYTES
-from node.web.guests import pass_digest
-from node.web.live import HELLO_SECONDS
-from node.web.messages import Hello
-from node.web.patches import Json
-from node.web.requests import GetOdds, GetRoll, OddsReply, _odds_of
-from node.web.visitor import Visitor
-from node.web.websocket import PING_SECONDS
+from node.web.api.live import HELLO_SECONDS
+from node.web.api.requests import GetOdds, GetRoll, OddsReply, _odds_of
+from node.web.api.visitor import Visitor
+from node.web.guests.server import pass_digest
+from node.web.http.budget import Client, Part
+from node.web.http.channel import SOCKET_BYTES
+from node.web.http.websocket import PING_SECONDS
+from node.web.state.feed import BET_BYTES
+from node.web.state.messages import Hello
+from node.web.state.patches import Json
 from tests.harness import raw_socket as raw
 from tests.node.nodes import until
 from tests.node.web.guest_host import GuestHost, hosting_lobby, hosting_table
@@ -109,7 +109,7 @@ async def test_socket_that_names_no_key_loses_the_share_of_its_lost_seat(host: G
 async def test_seats_requests_keep_its_address_known(
     host: GuestHost, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("node.web.live.ADMISSION_SECONDS", 0)
+    monkeypatch.setattr("node.web.api.live.ADMISSION_SECONDS", 0)
     await host.join(GUS, "Gus")
     async with host.socket(GUS) as socket:
         await socket.next("table")
@@ -269,7 +269,7 @@ async def test_abandoned_socket_does_not_undo_its_phones_later_join_request(
 async def test_failed_request_leaves_the_socket_open(
     host: GuestHost, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("node.web.live.REQUESTS_MAX", 1)
+    monkeypatch.setattr("node.web.api.live.REQUESTS_MAX", 1)
     monkeypatch.setattr("node.runtime.guest_actions.GAP_TIMEOUT_SECONDS", 60)
     await host.join(GUS, "Gus")
     async with host.socket() as socket:
@@ -327,7 +327,7 @@ async def test_socket_whose_push_gets_no_turn_still_gets_heartbeats(
 async def test_heartbeat_has_the_longer_timeout_only_while_a_hall_has_many_sockets(
     host: GuestHost, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("node.web.live.LARGE_CROWD", 1)
+    monkeypatch.setattr("node.web.api.live.LARGE_CROWD", 1)
 
     async def wait_for_timeout(ms: int) -> None:
         while (await socket.next("heartbeat"))["timeout_ms"] != ms:
@@ -349,8 +349,8 @@ async def test_large_crowd_gets_a_pause_with_the_next_heartbeat_but_bets_only_wh
     host: GuestHost, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     for name in "LARGE_CROWD", "RAIL_PLAYERS", "LARGE_BATCH_SECONDS":
-        monkeypatch.setattr(f"node.web.feed.{name}", 0)
-    monkeypatch.setattr("node.web.feed.LARGE_STALE_SECONDS", 1_000)
+        monkeypatch.setattr(f"node.web.state.feed.{name}", 0)
+    monkeypatch.setattr("node.web.state.feed.LARGE_STALE_SECONDS", 1_000)
     feed, wakes, bet = host.feed, list[None](), PlaceBet(0, CrapsBet.FIELD, 0, 5)
     feed.watch(GUS.identity.public_key, lambda: wakes.append(None))
 
@@ -365,5 +365,5 @@ async def test_large_crowd_gets_a_pause_with_the_next_heartbeat_but_bets_only_wh
     assert await is_woken_after(Sit(0), bet)
     assert not await is_woken_after(bet)
     assert await is_woken_after(SetPaused(1))
-    monkeypatch.setattr("node.web.feed.LARGE_STALE_SECONDS", 0)
+    monkeypatch.setattr("node.web.state.feed.LARGE_STALE_SECONDS", 0)
     assert await is_woken_after()

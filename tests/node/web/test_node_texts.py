@@ -6,7 +6,7 @@ from playwright.sync_api import Page, expect
 
 from node.texts import Text
 from node.views.table import MotionView
-from node.web.app_state import AppState
+from node.web.state.app_state import AppState
 from tests.node.web.staged_tables import FULL_TABLE, LOBBY, Open, show
 
 __all__ = ["show"]

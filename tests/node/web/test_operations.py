@@ -12,7 +12,7 @@ from node.game.craps.bets import CrapsBet
 from node.game.registry import CRAPS, NUMBERS, encode_choice, rules_of_table
 from node.replica.membership import EndGame, RemoveGuests, SetLocked
 from node.replica.mempool import AnyOperation
-from node.web.operations import NamedOperation
+from node.web.api.operations import NamedOperation
 from tests.node.web.page_json import SESSION, translate
 
 PLACE = CrapsBet.PLACE

@@ -23,11 +23,11 @@ from node.network.public_url import parse_proxy, parse_public_url
 from node.storage.keystore import Keys
 from node.storage.store import STORE_FILE
 from node.views.lobby import PROXY
-from node.web.budget import Budget, Client, Part
-from node.web.guests import pass_digest
-from node.web.http import HttpRequest, HttpServer, Response
-from node.web.proxy import ReverseProxy
-from node.web.routes import API
+from node.web.api.routes import API
+from node.web.guests.server import pass_digest
+from node.web.http.budget import Budget, Client, Part
+from node.web.http.proxy import ReverseProxy
+from node.web.http.server import HttpRequest, HttpServer, Response
 from tests.harness import raw_socket as raw
 from tests.node.nodes import until
 from tests.node.web.guest_host import GuestHost, Socket, hosting_lobby, request_for

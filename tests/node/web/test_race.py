@@ -7,7 +7,7 @@ from playwright.sync_api import Page, ViewportSize, expect
 from node.views.lobby import LobbyPlayer
 from node.views.needs import needs_of
 from node.views.table import MatchView, PlayerView, TableView
-from node.web.app_state import AppState
+from node.web.state.app_state import AppState
 from tests.node.view_fixtures import RULES
 from tests.node.web.accessibility import assert_accessible
 from tests.node.web.staged_tables import (

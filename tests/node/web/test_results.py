@@ -23,11 +23,11 @@ from node.storage.config import DataDir
 from node.storage.keystore import Keys
 from node.views.history import GameHistory, Hand
 from node.watched import Watched
-from node.web.app_state import AppState
-from node.web.feed import TableFeed
-from node.web.http import HttpRequest, Response
-from node.web.server import OwnerServer
-from node.web.visitor import Visitor
+from node.web.api.visitor import Visitor
+from node.web.http.server import HttpRequest, Response
+from node.web.owner import OwnerServer
+from node.web.state.app_state import AppState
+from node.web.state.feed import TableFeed
 from tests.node.processes import run_checked
 from tests.node.results.summaries import key_of, result_of
 from tests.node.web.accessibility import assert_accessible

@@ -9,7 +9,7 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from node.web.routes import API
+from node.web.api.routes import API
 from tests.node.web.apps import App, running_app
 from tests.node.web.conftest import ROOT
 

@@ -15,7 +15,7 @@ from node.replica.genesis import Join
 from node.replica.guest_budget import PARTY_GUESTS_MAX
 from node.storage.keystore import Keys
 from node.storage.table_file import member_of, sign_join
-from node.web.guests import pass_digest
+from node.web.guests.server import pass_digest
 from tests.node.processes import wait_until
 from tests.node.web.accessibility import assert_accessible
 from tests.node.web.apps import App

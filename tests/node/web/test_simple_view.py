@@ -11,7 +11,7 @@ from node.game.craps.refusals import CrapsRefusal
 from node.game.receipts import Receipt, ReceiptCode, describe
 from node.game.registry import CRAPS, encode_choice
 from node.views.table import MatchView
-from node.web.app_state import AppState
+from node.web.state.app_state import AppState
 from tests.node.web.accessibility import assert_accessible
 from tests.node.web.conftest import (
     UNTIMED,

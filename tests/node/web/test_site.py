@@ -18,7 +18,7 @@ from node.network.invite import format_invite, parse_invite
 from node.network.site_link import site_link
 from node.replica.genesis import RULES_VERSION
 from node.storage.internet import InternetSettings
-from node.web.site import write_site
+from node.web.site.export import write_site
 from node.web.static_files import build_id
 from tests.english import english
 from tests.harness.servers import LOOPBACK, Authority, Server

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from node.web.catalogs import with_fallback
-from node.web.http import HttpRequest, Response
+from node.web.http.server import HttpRequest, Response
 from node.web.static_files import build_id, is_static_path, static_response
 
 STATIC = Path(__file__).parents[3] / "node/web/static"

@@ -1,5 +1,5 @@
 /**
- * @file The table's link when the page runs on a static site (node/web/site.py).
+ * @file The table's link when the page runs on a static site (node/web/site/export.py).
  *
  * All tables share the site's origin, and anyone can make up a link. The link is therefore only
  * data: it names relays, a secret and the host's identity key, which the handshake verifies.

@@ -2,7 +2,7 @@
  * @file A remote guest's encrypted link to a node, through a relay (PROTOCOL 14.7).
  *
  * The link carries the GET requests and the live socket of docs/api.md. The other end is
- * node/web/guest_gateway.py.
+ * node/web/site/gateway.py.
  */
 
 import { sleep } from "../lib/sleep.js";

@@ -36,7 +36,7 @@ let guestServers = [];
 /** @type {{group?: string, fallbacks?: string[][]}} */
 let { group = "", fallbacks = [] } = JSON.parse(localStorage.getItem("fallbacks") ?? "null") ?? {};
 /**
- * Its CSP allows requests to them: see node/web/guests.py.
+ * Its CSP allows requests to them: see node/web/guests/server.py.
  *
  * @type {HTMLIFrameElement | undefined}
  */

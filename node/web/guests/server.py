@@ -19,6 +19,7 @@ import re
 from collections.abc import Callable, Sequence
 from contextlib import AbstractAsyncContextManager, suppress
 from functools import lru_cache
+from typing import ClassVar
 
 import trio
 from typing_extensions import override
@@ -46,12 +47,13 @@ from node.storage.keystore import credentials_of, verify_link_signature
 from node.system import raise_open_files_limit
 from node.texts import Text
 from node.watched import Watched
-from node.web.app_state import AppState
-from node.web.budget import Budget
-from node.web.channel import SOCKET_BYTES
-from node.web.feed import ANONYMOUS, KEY_BYTES, TableFeed
-from node.web.guest_gateway import Gateway
-from node.web.http import (
+from node.web.api.live import REQUEST_BYTES
+from node.web.api.routes import API, LIVE_PATH, BaseServer
+from node.web.api.visitor import Visitor
+from node.web.http.budget import Budget
+from node.web.http.channel import SOCKET_BYTES
+from node.web.http.proxy import ReverseProxy
+from node.web.http.server import (
     CONNECTION_BYTES,
     LOOPBACK_BYTES_MAX,
     WRONG_HOST,
@@ -60,12 +62,11 @@ from node.web.http import (
     Response,
     Upgrade,
 )
-from node.web.live import REQUEST_BYTES
-from node.web.lobby import public_lobby
-from node.web.proxy import ReverseProxy
-from node.web.routes import API, LIVE_PATH, BaseServer
-from node.web.shared_report import SharedReport
-from node.web.visitor import Visitor
+from node.web.site.gateway import Gateway
+from node.web.state.app_state import AppState
+from node.web.state.feed import ANONYMOUS, KEY_BYTES, TableFeed
+from node.web.state.lobby import public_lobby
+from node.web.state.shared_report import SharedReport
 from transport.base import parse_address
 from transport.wakeup import wait_for_tick
 
@@ -89,6 +90,8 @@ _PASS = re.compile(f"(?:^|&)pass=([0-9a-fA-F]{{{2 * (KEY_BYTES + SIGNATURE_BYTES
 
 class Guest(Visitor, frozen=True, kw_only=True):
     """A guest's browser that makes a request, directly from `address` or through a broker."""
+
+    is_owner: ClassVar[bool] = False
 
     server: "GuestServer"
     address: str
@@ -261,7 +264,7 @@ class GuestServer(BaseServer):
         """Try the public address, which can take seconds. Return None if none is served."""
         if not (self._group.public_url and self._port):
             return None
-        from node.web.public_check import check_public_url  # Slow to import.
+        from node.web.guests.public_check import check_public_url  # Slow to import.
 
         return await check_public_url(self.proxy, self._port)
 

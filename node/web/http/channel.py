@@ -6,7 +6,7 @@ from collections.abc import Callable
 from functools import cached_property
 from typing import TypeAlias
 
-from node.web.budget import Client, Ticket
+from node.web.http.budget import Client, Ticket
 
 MESSAGE_BYTES_MAX = 64 << 10
 """The limit on a client's message, both before and after it is inflated."""

@@ -1,12 +1,13 @@
 """The caller of a request that comes from a browser."""
 
 from contextlib import AbstractAsyncContextManager, nullcontext
+from typing import ClassVar
 
 from node.control.api import Caller
 from node.results.game_report import Excerpts
 from node.watched import Watched
-from node.web.app_state import AppState
-from node.web.feed import TableFeed
+from node.web.state.app_state import AppState
+from node.web.state.feed import TableFeed
 
 
 class Visitor(Caller, frozen=True, kw_only=True):
@@ -14,6 +15,8 @@ class Visitor(Caller, frozen=True, kw_only=True):
 
     The methods here serve this node's own player. `Guest` overrides them for other players' phones.
     """
+
+    is_owner: ClassVar[bool] = True
 
     feed: TableFeed
     app: Watched[AppState]

@@ -22,9 +22,10 @@ from node.control.api import ALL_FIELDS, Callers, Route, decoding
 from node.errors import UNEXPECTED_ERROR, ErrorCode, OperatorError
 from node.network.site_link import API_VERSION, guest_link
 from node.qr import qr_svg
-from node.web.budget import Budget
-from node.web.feed import TableFeed
-from node.web.http import (
+from node.web.api.live import LiveSessions
+from node.web.api.visitor import Visitor
+from node.web.http.budget import Budget
+from node.web.http.server import (
     JSON,
     POLICY,
     WRONG_HOST,
@@ -34,9 +35,8 @@ from node.web.http import (
     error_response,
     has_own_host,
 )
-from node.web.live import LiveSessions
+from node.web.state.feed import TableFeed
 from node.web.static_files import CONTENT_TYPES, build_id, static_response
-from node.web.visitor import Visitor
 
 log = logging.getLogger(__name__)
 

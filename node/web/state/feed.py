@@ -50,11 +50,11 @@ from node.views.finale import Ending, finale_of
 from node.views.lobby import JoinRequestView
 from node.views.needs import needs_of
 from node.views.table import PlayerView, RollView, TableView, TopWin, session_of
-from node.web.budget import NextTurn
-from node.web.channel import Message, Piece
-from node.web.messages import TableMessage
-from node.web.patches import BY_SLOT, Json, apply_patch, assemble, make_patch
-from node.web.proofs import AccountProof, BlockReply, TableProofs
+from node.web.http.budget import NextTurn
+from node.web.http.channel import Message, Piece
+from node.web.state.messages import TableMessage
+from node.web.state.patches import BY_SLOT, Json, apply_patch, assemble, make_patch
+from node.web.state.proofs import AccountProof, BlockReply, TableProofs
 from transport.rate_limit import TokenBucket
 from transport.wakeup import next_tick
 

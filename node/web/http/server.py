@@ -27,9 +27,9 @@ import trio
 from node.errors import ErrorCode
 from node.network.interfaces import address_group
 from node.texts import Text, Wording, as_clause, text_of
-from node.web.budget import Budget, Client, Part, Ticket
-from node.web.channel import Channel
-from node.web.websocket import READ_BYTES, WRITE_TIMEOUT_SECONDS, HandshakeError, WebSocket
+from node.web.http.budget import Budget, Client, Part, Ticket
+from node.web.http.channel import Channel
+from node.web.http.websocket import READ_BYTES, WRITE_TIMEOUT_SECONDS, HandshakeError, WebSocket
 from transport.accepting import BatchListener
 from transport.base import Address
 

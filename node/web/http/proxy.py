@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from node.network.public_url import IpNetwork
 from node.views.lobby import PROXY
-from node.web.http import HttpRequest, is_forwarded, is_local_host
+from node.web.http.server import HttpRequest, is_forwarded, is_local_host
 
 CREDENTIALS_SCHEME = "Guest "
 """Starts an Authorization header that holds query parameters. Proxies log queries, but not this."""

@@ -1,7 +1,6 @@
 """The API requests, with their handlers, that the owner's and guests' pages use at a table."""
 
 from collections.abc import Iterable
-from contextlib import suppress
 from fractions import Fraction
 from functools import lru_cache
 from typing import Annotated, cast
@@ -9,7 +8,6 @@ from typing import Annotated, cast
 import msgspec
 import trio
 from msgspec import Meta
-from msgspec.structs import replace
 
 from node.control.api import Caller, Callers, Request, Routes
 from node.control.requests import Submit
@@ -17,25 +15,18 @@ from node.errors import ErrorCode, OperatorError
 from node.game.odds import Steps, entry_statistics_in_steps
 from node.game.receipts import Receipt, receipt_text
 from node.game.rules import CatalogEntry, GameRules
-from node.group.desk import Held, verified_applicant
-from node.group.open_group import Place
-from node.group.reception import NameTaken
-from node.group.request_queue import Standing
-from node.replica.guest_budget import GUEST_ACTION_BYTES_MAX
-from node.replica.membership import JOIN_BYTES_MAX
 from node.replica.names import NAME_CHARS_MAX
 from node.results.game_report import GameReport
 from node.results.inspection import find_roll
 from node.results.standings_text import standings_csv
-from node.texts import Text, Wording, as_clause, text_of
-from node.web.app_state import AppState
-from node.web.feed import PageState, PlayersPage
-from node.web.guests import Guest
-from node.web.http import Response
-from node.web.messages import JoinReply, LiveRequest, ShortText
-from node.web.operations import OperationsRequest, needs_default_session, to_protocol
-from node.web.proofs import PayoutProof, RollReply, SeatProof
-from node.web.visitor import Visitor
+from node.texts import Text, as_clause, text_of
+from node.web.api.operations import OperationsRequest, needs_default_session, to_protocol
+from node.web.api.visitor import Visitor
+from node.web.http.server import Response
+from node.web.state.app_state import AppState
+from node.web.state.feed import PageState, PlayersPage
+from node.web.state.messages import LiveRequest
+from node.web.state.proofs import PayoutProof, RollReply, SeatProof
 
 ROUTES = Routes()
 ODDS_KEPT = 1_024
@@ -152,7 +143,7 @@ class GetRoll(Request, frozen=True):
             async with caller.thread_turn():
                 roll = await trio.to_thread.run_sync(find_roll, table_dir, self.number, serial)
         except OperatorError as error:
-            if error.code is ErrorCode.NOT_FOUND or not isinstance(caller, Guest):
+            if error.code is ErrorCode.NOT_FOUND or caller.is_owner:
                 raise
             # A storage error names a local path.
             raise OperatorError(
@@ -259,9 +250,10 @@ class OperationResult(msgspec.Struct, frozen=True, omit_defaults=True):
     text: Text | msgspec.UnsetType = msgspec.UNSET
 
 
-def _results(
+def operation_results(
     answers: Iterable[tuple[int, Receipt]], rules: GameRules
 ) -> tuple[OperationResult, ...]:
+    """Return the results of operations, each given as its block's height and its receipt."""
     return tuple(_result(height, receipt, rules) for height, receipt in answers)
 
 
@@ -285,7 +277,7 @@ class SubmitOperations(Request, frozen=True):
         if any(map(needs_default_session, named)):
             session = max(0, table.view().session)  # Sitting at 0 opens a session.
         operations = tuple(to_protocol(operation, table.rules, session) for operation in named)
-        return _results(await Submit(operations).handle(caller), table.rules)
+        return operation_results(await Submit(operations).handle(caller), table.rules)
 
 
 @ROUTES.add()
@@ -296,111 +288,3 @@ class SendOperations(LiveRequest, frozen=True, tag="operations"):
 
     async def handle(self, caller: Caller) -> tuple[OperationResult, ...]:
         return await SubmitOperations(self.operations).handle(caller)
-
-
-@ROUTES.add(callers=Callers.GUESTS)
-class JoinAsGuest(LiveRequest, frozen=True, tag="join"):
-    """Submit a guest's signed join request to this node (PROTOCOL 15.3).
-
-    The node repeats the request until it is decided. A request that uses the name of a guest
-    who is already at the table asks to take over that guest's seat.
-
-    Attributes:
-        envelope: The request.
-        chain: The id for which it is signed: the `chain` of the lobby or of the table.
-        invite: The secret from the QR code, in hexadecimal, or "".
-        withdraw: Withdraw the request instead.
-        new_seat: Never ask for another guest's seat.
-    """
-
-    envelope: bytes
-    chain: str
-    invite: ShortText = ""
-    withdraw: bool = False
-    new_seat: bool = False
-
-    async def handle(self, caller: Guest) -> JoinReply:
-        return self._ask(await caller.node.place(), caller)
-
-    def renew(self, caller: Guest) -> JoinReply | None:
-        """Repeat the request, and return its result, or None while the node changes tables."""
-        place = caller.node.current_place
-        return None if place is None else self._ask(place, caller)
-
-    def signer(self) -> bytes:
-        """Return the key of a valid request, or else `b""`. `chain` must have been checked."""
-        if len(self.envelope) > JOIN_BYTES_MAX:
-            return b""
-        applicant = verified_applicant(self.envelope, bytes.fromhex(self.chain))
-        return b"" if isinstance(applicant, str) else applicant.identity
-
-    def _ask(self, place: Place, caller: Guest) -> JoinReply:
-        venue = place.venue() if place.next_table is None else None
-        if venue is None or venue.chain_id.hex() != self.chain:
-            return JoinReply("moved")
-        if caller.has_seat:  # It could otherwise ask for new keys under its seat's address.
-            return JoinReply("done")
-        secret = b""
-        with suppress(ValueError):
-            secret = bytes.fromhex(self.invite)
-        outcome = place.reception.receive_phone(
-            self.envelope, caller.address, secret, withdraws=self.withdraw, new_seat=self.new_seat
-        )
-        if isinstance(outcome, NameTaken):
-            text = Text("join_name_taken", {"name": outcome.name})
-            return JoinReply("refused", str(text), outcome, text=text)
-        if isinstance(outcome, Held):
-            return JoinReply("waiting", held=outcome.reason)
-        if not outcome:
-            return JoinReply("done")
-        if isinstance(outcome, Wording):
-            return JoinReply("refused", as_clause(outcome), text=text_of(outcome))
-        is_seated = venue.seats and outcome.standing(venue.roster) != Standing.UNINVITED
-        return JoinReply("seated" if is_seated else "waiting")
-
-
-@ROUTES.add(callers=Callers.GUESTS)
-class ForwardAction(LiveRequest, frozen=True, tag="action"):
-    """Forward an action that a guest has signed (PROTOCOL 11.8), and wait until it is final.
-
-    A resent action executes at most once. It gets the same reply if the node still has its result,
-    and otherwise the error `refused`, which means that it may or may not have executed.
-    """
-
-    envelope: bytes
-
-    async def handle(self, caller: Guest) -> tuple[OperationResult, ...]:
-        if (size := len(self.envelope)) > GUEST_ACTION_BYTES_MAX:
-            raise OperatorError(
-                f"the action has {size} bytes, but the limit is {GUEST_ACTION_BYTES_MAX}",
-                ErrorCode.INVALID,
-            )
-        table = await caller.node.at_table()
-        height, receipts = await table.runtime.forward(self.envelope)
-        await caller.server.budget.next_turn(goes_ahead=True)
-        results = _results(((height, receipt) for receipt in receipts), table.rules)
-        proof = table.runtime.recent_blocks.action_proof(height, self.envelope)
-        return (replace(results[0], proof=proof.hex()), *results[1:]) if results else ()
-
-
-@ROUTES.add("GET /failover-frame", callers=Callers.GUESTS, media_type="text/html")
-class GetFailoverFrame(Request, frozen=True):
-    """Get an empty page through which a phone can reach the other guest servers of the table.
-
-    Its Content Security Policy allows requests to all of them, for when this server fails.
-    """
-
-    async def handle(self, caller: Guest) -> Response:
-        servers = await caller.feed.guest_servers()
-        sources = " ".join(
-            f"{scheme}://{_csp_host(address)}"
-            for _, address in servers
-            for scheme in ("http", "ws")
-        )
-        policy = f"default-src 'none'; connect-src {sources}; frame-ancestors 'self'"
-        return Response(200, headers=(("Content-Security-Policy", policy),))
-
-
-def _csp_host(address: str) -> str:
-    """Return the CSP host and port for `address`. For IPv6, CSP can only restrict the port."""
-    return f"*:{address.rpartition(':')[2]}" if "[" in address else address

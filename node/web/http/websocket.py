@@ -18,8 +18,8 @@ from wsproto.frame_protocol import CloseReason, Opcode, RsvBits
 from wsproto.handshake import server_extensions_handshake
 from wsproto.utilities import generate_accept_token
 
-from node.web.budget import Budget, Ticket
-from node.web.channel import MESSAGE_BYTES_MAX, Channel, Message, text_of
+from node.web.http.budget import Budget, Ticket
+from node.web.http.channel import MESSAGE_BYTES_MAX, Channel, Message, text_of
 from transport.stream_carrier import system_socket
 
 READ_BYTES = 2 << 10

@@ -19,8 +19,10 @@ from node.recording.log_setup import log_failure
 from node.storage.app_settings import load_app_settings, update_app_settings
 from node.storage.config import DataDir
 from node.texts import Text, Wording
-from node.web.budget import Budget
-from node.web.http import (
+from node.web.api.routes import LIVE_PATH, BaseServer
+from node.web.api.visitor import Visitor
+from node.web.http.budget import Budget
+from node.web.http.server import (
     LOOPBACK_BYTES_MAX,
     HttpRequest,
     HttpServer,
@@ -28,8 +30,6 @@ from node.web.http import (
     Upgrade,
     error_response,
 )
-from node.web.routes import LIVE_PATH, BaseServer
-from node.web.visitor import Visitor
 
 TOKEN_IDLE_MS_MAX = 24 * 3_600_000
 """The longest time since the last start of the app or a game for which the token is reused.

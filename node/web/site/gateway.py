@@ -23,16 +23,16 @@ from typing_extensions import override
 from consensus.encoding import digest
 from node.network.site_link import guest_secret
 from node.views.lobby import RELAY
-from node.web.budget import SLICE_SECONDS, Budget, Client, Part, Ticket
-from node.web.channel import Channel, Message, text_of
-from node.web.http import (
+from node.web.api.routes import LIVE_PATH
+from node.web.http.budget import SLICE_SECONDS, Budget, Client, Part, Ticket
+from node.web.http.channel import Channel, Message, text_of
+from node.web.http.server import (
     CONNECTION_BYTES,
     COPIES,
     Handler,
     HttpRequest,
     Upgrade,
 )
-from node.web.routes import LIVE_PATH
 from transport.broker.session import BrokerError, BrokerSession, BrokerUrl, ConnectBroker
 from transport.link import Credentials
 from transport.noise import KEY_BYTES, NoiseError

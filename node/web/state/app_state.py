@@ -6,7 +6,7 @@ import msgspec
 
 from node.results.standings import PlayerStanding
 from node.texts import Wording
-from node.web.lobby import LobbyState, NearbyTable
+from node.web.state.lobby import LobbyState, NearbyTable
 from node.web.static_files import build_id
 
 

@@ -9,7 +9,7 @@ from node.control.api import Request
 from node.errors import ErrorCode
 from node.group.reception import NameTaken
 from node.texts import Text, Wording
-from node.web.app_state import AppState
+from node.web.state.app_state import AppState
 
 RequestId: TypeAlias = Annotated[int, Meta(ge=1, le=2**53 - 1)]
 ShortText: TypeAlias = Annotated[str, Meta(max_length=256)]

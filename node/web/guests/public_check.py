@@ -10,9 +10,9 @@ import trio
 
 from node.network.diagnostics import DiagnosticResult
 from node.views.lobby import PROXY
-from node.web.http import HttpRequest, has_own_host
-from node.web.proxy import ReverseProxy
-from node.web.routes import LIVE_PATH
+from node.web.api.routes import LIVE_PATH
+from node.web.http.proxy import ReverseProxy
+from node.web.http.server import HttpRequest, has_own_host
 from transport.broker.dialing import (
     NO_RESPONSE,
     RESPONSE_TIMEOUT_SECONDS,

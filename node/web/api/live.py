@@ -22,10 +22,12 @@ from node.errors import ErrorCode, OperatorError
 from node.texts import text_of
 from node.views.crowd import RAIL_PLAYERS
 from node.watched import Watched
-from node.web.app_state import AppState
-from node.web.budget import Budget, Client, Part
-from node.web.channel import Channel, Message, Piece
-from node.web.feed import (
+from node.web.api.visitor import Visitor
+from node.web.http.budget import Budget, Client, Part
+from node.web.http.channel import Channel, Message, Piece
+from node.web.http.server import HttpRequest, Identify
+from node.web.state.app_state import AppState
+from node.web.state.feed import (
     BATCH_SECONDS,
     HEARTBEAT_SECONDS,
     LARGE_CROWD,
@@ -33,8 +35,7 @@ from node.web.feed import (
     TableFeed,
     Viewer,
 )
-from node.web.http import HttpRequest, Identify
-from node.web.messages import (
+from node.web.state.messages import (
     AppMessage,
     ErrorMessage,
     Heartbeat,
@@ -46,7 +47,6 @@ from node.web.messages import (
     ReplyMessage,
     RequestId,
 )
-from node.web.visitor import Visitor
 from transport.wakeup import wait_for_tick
 
 HELLO_SECONDS = 30

@@ -1,0 +1,1 @@
+"""The server for guests, who play in a phone's browser."""

@@ -1,0 +1,1 @@
+"""HTTP and WebSocket serving within one budget of time and memory. It knows no game."""
