@@ -30,10 +30,11 @@ from node.storage.table_file import member_of, sign_join
 from node.web.api.routes import API, QUERY_CHARS_MAX
 from node.web.guests.server import pass_digest
 from node.web.http.channel import MESSAGE_BYTES_MAX
-from node.web.http.server import BODY_BYTES_MAX, HEAD_BYTES_MAX
+from node.web.http.server import BODY_BYTES_MAX
 from node.web.static_files import read_static_files
 from tests.harness import raw_socket as raw
 from transport.base import parse_address
+from transport.http import HEAD_BYTES_MAX
 
 STRANGERS = 1_000
 """The addresses without a seat that take part in a flood of requests."""

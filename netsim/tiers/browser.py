@@ -15,6 +15,7 @@ from netsim.tiers.live_protocol import LiveProtocol, RefusedError
 from node.watched import Watched
 from node.web.api.routes import API
 from transport.base import parse_address
+from transport.http import http_connection
 
 _NETWORK_ERRORS = (
     OSError,
@@ -145,7 +146,7 @@ class Browser:
 
     async def download(self, address: str, method: str, path: str, body: bytes = b"") -> bytes:
         """Make a request, and return the body of its response."""
-        client, response = h11.Connection(h11.CLIENT), bytearray()
+        client, response = http_connection(h11.CLIENT), bytearray()
         headers = [("Host", address), ("Content-Length", str(len(body)))]
         request = h11.Request(
             method=method, target=f"{API}/{path}", headers=headers + self._headers

@@ -287,6 +287,8 @@ async def _fetch(router: _Router, url: str, action: str = "", body: bytes = b"")
     """
     import h11
 
+    from transport.http import http_connection
+
     parts = urlsplit(url)
     address = Address(router.host, parts.port or 80)
     target = (parts.path or "/") + (f"?{parts.query}" if parts.query else "")
@@ -294,7 +296,7 @@ async def _fetch(router: _Router, url: str, action: str = "", body: bytes = b"")
     if action:
         headers["Content-Type"] = 'text/xml; charset="utf-8"'
         headers |= {"Content-Length": str(len(body)), "SOAPAction": f'"{action}"'}
-    http = h11.Connection(h11.CLIENT)
+    http = http_connection(h11.CLIENT)
     status, content, received = 0, b"", 0
     try:
         method = "POST" if action else "GET"

@@ -20,6 +20,7 @@ from transport.base import Address, LinkFault, LinkRefused
 from transport.broker.session import BrokerError, BrokerUrl, Obstacle
 from transport.dns import LOOKUP_TIMEOUT_SECONDS, NameLookupError, look_up
 from transport.endpoint import dial_first
+from transport.http import http_connection
 
 RESPONSE_TIMEOUT_SECONDS = 5
 """Time limit for connecting, for the TLS handshake, and for each response of the broker."""
@@ -182,7 +183,7 @@ async def _request_http_tunnel(
     The request is CONNECT (RFC 9110, section 9.3.6). h11 limits the size of the reply's headers. No
     tunnel data can follow them yet, because in TLS the client sends first.
     """
-    http, headers = h11.Connection(h11.CLIENT), [("Host", str(address))]
+    http, headers = http_connection(h11.CLIENT), [("Host", str(address))]
     if user or password:
         token = b64encode(user + b":" + password).decode()
         headers.append(("Proxy-Authorization", f"Basic {token}"))

@@ -20,6 +20,7 @@ from transport.broker.dialing import (
     dial_broker,
 )
 from transport.broker.session import BrokerError, BrokerUrl
+from transport.http import http_connection
 
 CHECK_NAME = "Public URL"
 FORGED_ADDRESS = "203.0.113.113"
@@ -67,7 +68,7 @@ def _problem_of(proxy: ReverseProxy, arrival: HttpRequest, status: int) -> str:
 
 async def _request(url: str, query: str) -> int:
     """Return the status of the reply to a WebSocket handshake. Raises `BrokerError`."""
-    parts, http = urlsplit(url), h11.Connection(h11.CLIENT)
+    parts, http = urlsplit(url), http_connection(h11.CLIENT)
     headers = [
         ("Host", parts.netloc),
         ("Origin", url),

@@ -32,11 +32,10 @@ from node.web.http.channel import Channel
 from node.web.http.websocket import READ_BYTES, WRITE_TIMEOUT_SECONDS, HandshakeError, WebSocket
 from transport.accepting import BatchListener
 from transport.base import Address
+from transport.http import http_connection
 
 log = logging.getLogger(__name__)
 
-HEAD_BYTES_MAX = 16 << 10
-"""Maximum size of the request line and headers."""
 HEADERS_MAX = 64
 """A browser sends about 15. Each takes time and memory, however short it is."""
 BODY_BYTES_MAX = 64 << 10
@@ -295,7 +294,7 @@ class _Connection:
         self._client = self._budget.client("", address_group(self.address))
         self._request_bytes = 0
         self._omits_body = False
-        self._http = h11.Connection(h11.SERVER, max_incomplete_event_size=HEAD_BYTES_MAX)
+        self._http = http_connection(h11.SERVER)
 
     async def run(self) -> None:
         while True:

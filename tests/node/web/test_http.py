@@ -22,6 +22,7 @@ from node.web.http.budget import Budget
 from node.web.http.channel import MESSAGE_BYTES_MAX, SOCKET_BYTES, Channel, Piece
 from node.web.http.server import HttpRequest, HttpServer, Identify, Response, Upgrade
 from tests.harness import raw_socket as raw
+from transport.http import HEAD_BYTES_MAX
 
 GET = b"GET /x?y=1 HTTP/1.1\r\nHost: a\r\n\r\n"
 LIVE = raw.handshake("a")
@@ -127,7 +128,7 @@ async def test_status_304_describes_no_body_and_other_responses_stay_uncacheable
     [
         (b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\r\n\r\n", b"400"),  # TLS handshake
         (b"GET / HTTP/1.1\r\n\r\n", b"400"),  # no Host header
-        (b"GET / HTTP/1.1\r\nHost: a\r\nX: " + b"x" * http.HEAD_BYTES_MAX, b"431"),
+        (b"GET / HTTP/1.1\r\nHost: a\r\nX: " + b"x" * HEAD_BYTES_MAX, b"431"),
         (b"POST / HTTP/1.1\r\nHost: a\r\nContent-Length: x\r\n\r\n", b"400"),
         (b"POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 99999\r\n\r\n" + b"x" * 99999, b"413"),
         (b"GET / HTTP/1.1\r\nHost: a\r\n" + b"a:\r\n" * http.HEADERS_MAX + b"\r\n", b"431"),

@@ -17,11 +17,12 @@ from node.views.diagnosis import Cause
 from node.web.metrics import check_health, serve_metrics
 from tests.node.nodes import run_node, running_node, solo_node
 from tests.node.tables import make_table
+from transport.http import http_connection
 
 
 async def get(port: int, path: str, host: str = "localhost") -> tuple[int, str]:
     """Send an HTTP GET request to the local port and return the status code and body."""
-    http = h11.Connection(h11.CLIENT)
+    http = http_connection(h11.CLIENT)
     request = h11.Request(method="GET", target=path, headers=[("Host", host)])
     stream = await trio.open_tcp_stream("127.0.0.1", port)
     async with stream:
