@@ -31,6 +31,7 @@ class AppSettings(Record, frozen=True):
         table_port: The port that the node picked for its last table, or 0.
         bluetooth: True if the player has turned on the app's Bluetooth switch.
         guest_network: The interface whose address the player has chosen for the QR code, or "".
+        forgeable_url: The public address whose proxy lets clients choose their address, or "".
     """
 
     port: Port = 0
@@ -43,6 +44,7 @@ class AppSettings(Record, frozen=True):
     table_port: Port = 0
     bluetooth: bool = False
     guest_network: str = ""
+    forgeable_url: str = ""
 
 
 def load_app_settings(data_dir: DataDir) -> AppSettings:

@@ -11,7 +11,7 @@ import trio
 from node.network.diagnostics import DiagnosticResult
 from node.views.lobby import PROXY
 from node.web.api.routes import LIVE_PATH
-from node.web.http.proxy import ReverseProxy
+from node.web.http.proxy import FORGED_ADDRESS, ReverseProxy
 from node.web.http.server import HttpRequest, has_own_host
 from transport.broker.dialing import (
     NO_RESPONSE,
@@ -23,8 +23,6 @@ from transport.broker.session import BrokerError, BrokerUrl
 from transport.http import http_connection
 
 CHECK_NAME = "Public URL"
-FORGED_ADDRESS = "203.0.113.113"
-"""The client address that the check claims. Nobody has it (RFC 5737)."""
 _Reply = h11.Response | h11.InformationalResponse
 
 
@@ -38,6 +36,8 @@ async def check_public_url(proxy: ReverseProxy, port: int) -> DiagnosticResult:
             problem = f"cannot be reached from this computer, because {error}"
         else:
             if arrivals:
+                if proxy.url() == url:  # The owner may have changed it meanwhile.
+                    proxy.record_check(arrivals[0])
                 problem = _problem_of(proxy, arrivals[0], status)
             else:
                 problem = (
@@ -55,7 +55,7 @@ def _problem_of(proxy: ReverseProxy, arrival: HttpRequest, status: int) -> str:
         )
     if not has_own_host(proxy.resolve(arrival)):
         return "has a proxy that changes the name: make it pass the Host header on"
-    if proxy.client_address(arrival) in {PROXY, FORGED_ADDRESS}:
+    if proxy.client_address(arrival) == PROXY:
         return "has a proxy that passes no client address: make it set X-Forwarded-For"
     if "authorization" not in arrival.headers:
         return "has a proxy that drops the table's code: make it pass the Authorization header on"

@@ -157,10 +157,13 @@ class GuestServer(BaseServer):
         self._rate, self._viewers = operation_rate(), Watched(0)
         self._verify = lru_cache(2 * GUESTS_MAX)(verify_link_signature)
         self._port = 0
-        self._network = load_app_settings(self._node.data_dir).guest_network
+        saved = load_app_settings(self._node.data_dir)
+        self._network = saved.guest_network
         self._opening = trio.Lock()
         self._listeners: list[trio.SocketListener] = []
-        self.proxy = ReverseProxy(lambda: group.public_url, self._node.options.public.proxies)
+        self.proxy = ReverseProxy(
+            lambda: group.public_url, self._node.options.public.proxies, saved.forgeable_url
+        )
         self.report = SharedReport()
         self._hall_bytes = HALL_BYTES  # Less if this process may open only a few files.
         self._has_warned_of_files = False
@@ -266,7 +269,12 @@ class GuestServer(BaseServer):
             return None
         from node.web.guests.public_check import check_public_url  # Slow to import.
 
-        return await check_public_url(self.proxy, self._port)
+        finding = await check_public_url(self.proxy, self._port)
+        try:
+            update_app_settings(self._node.data_dir, forgeable_url=self.proxy.forgeable_url)
+        except OperatorError as error:
+            log.warning("the result of the address check lasts only until a restart: %s", error)
+        return finding
 
     def _lan_host(self) -> str:
         """Return this computer's address for phones, as the host part of a URL.

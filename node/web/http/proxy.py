@@ -17,16 +17,25 @@ from node.web.http.server import HttpRequest, is_forwarded, is_local_host
 
 CREDENTIALS_SCHEME = "Guest "
 """Starts an Authorization header that holds query parameters. Proxies log queries, but not this."""
+FORGED_ADDRESS = "203.0.113.113"
+"""The client address that the address check claims. Nobody has it (RFC 5737)."""
 _FORWARDED_FOR = re.compile(rb"\nx-forwarded-for:([^\r\n]*)\r", re.IGNORECASE)
 _LOOPBACK_HOSTS = ("localhost", "127.", "[::1]")
 
 
 class ReverseProxy:
-    """What the guest server knows about the proxy in front of it."""
+    """What the guest server knows about the proxy in front of it.
 
-    def __init__(self, url: Callable[[], str], networks: Sequence[IpNetwork]) -> None:
+    Attributes:
+        forgeable_url: The public address whose proxy has passed on a forged client address, as a
+            plain TCP tunnel does, or "". All clients of that proxy count as `PROXY`.
+    """
+
+    def __init__(
+        self, url: Callable[[], str], networks: Sequence[IpNetwork], forgeable_url: str = ""
+    ) -> None:
         """`url` returns the public address or "". The proxy is on loopback or in `networks`."""
-        self.url, self._networks = url, networks
+        self.url, self._networks, self.forgeable_url = url, networks, forgeable_url
         self._probes: dict[str, list[HttpRequest]] = {}
 
     def has_address(self, address: str) -> bool:
@@ -38,6 +47,8 @@ class ReverseProxy:
 
     def resolve(self, request: HttpRequest) -> HttpRequest:
         """Return a request from outside as its client has made it, and any other as it is."""
+        if request.is_outside:  # A live socket can be older than the last address check.
+            return replace(request, address=PROXY) if self._is_forgeable() else request
         if (arrivals := self._probes.get(request.query)) is not None:
             arrivals[:] = [request]
         if not self.is_outside(request):
@@ -65,7 +76,7 @@ class ReverseProxy:
 
     def client_address(self, request: HttpRequest) -> str:
         """Return the IP address that the proxy gives for a request's client, or else `PROXY`."""
-        if not self.has_address(request.address):
+        if self._is_forgeable() or not self.has_address(request.address):
             return PROXY
         return _last_address(request.headers.get("x-forwarded-for", ""))
 
@@ -76,8 +87,19 @@ class ReverseProxy:
         flood would delay a seat's new connection by many seconds (`bench.flood --nginx`).
         """
         head, end, _ = start.partition(b"\r\n\r\n")
+        if not end or self._is_forgeable():  # The proxy's own header may be the last of the head.
+            return PROXY
         values = _FORWARDED_FOR.findall(head + end)
         return _last_address(values[-1].decode("latin-1")) if values else PROXY
+
+    def record_check(self, arrival: HttpRequest) -> None:
+        """Update `forgeable_url` from the address check's request, as it has arrived."""
+        if self.has_address(arrival.address):
+            claimed = _last_address(arrival.headers.get("x-forwarded-for", ""))
+            self.forgeable_url = self.url() if claimed == FORGED_ADDRESS else ""
+
+    def _is_forgeable(self) -> bool:
+        return self.forgeable_url == self.url()
 
     @contextmanager
     def expecting(self, query: str) -> Iterator[list[HttpRequest]]:

@@ -58,6 +58,8 @@ FORWARDING_HEADERS = frozenset(
 )
 _BEHIND_PROXY = Client(Part.ENTRANCE, "proxy")
 """Pays for a proxy's connection between requests, because the next one may be anybody's."""
+_CLOSE = (("Connection", "close"),)
+"""Keeps a proxy from sending another client's request on a connection that is about to end."""
 
 JSON = "application/json"
 POLICY = (
@@ -197,7 +199,7 @@ class Proxy(Protocol):
         """Return the client's address from the first bytes of a request, without parsing them."""
 
     def resolve(self, request: HttpRequest) -> HttpRequest:
-        """Return a request as its client has made it."""
+        """Return a request as its client has made it. It may have been resolved before."""
 
 
 class HttpServer:
@@ -275,7 +277,7 @@ class _RefusedError(Exception):
 
     def __init__(self, status: int, text: str) -> None:
         super().__init__(text)
-        self.response = Response(status, f"{text}\n".encode())
+        self.response = Response(status, f"{text}\n".encode(), headers=_CLOSE)
 
 
 class _Connection:
@@ -326,7 +328,7 @@ class _Connection:
                 await self._budget.next_turn()
 
     def _identify(self, request: HttpRequest) -> tuple[Client, HttpRequest]:
-        if self._server.proxy is not None and not request.is_outside:
+        if self._server.proxy is not None:
             request = self._server.proxy.resolve(request)
         seat = self._server.seat_of(request)
         return self._budget.client(seat, address_group(request.address)), request
@@ -404,7 +406,7 @@ class _Connection:
             channel = WebSocket(self._stream, request.headers, self._budget, self._ticket)
         except HandshakeError as error:
             text = f"this route is a WebSocket: {error}"
-            await self._send_response(error_response(ErrorCode.INVALID, text))
+            await self._send_response(error_response(ErrorCode.INVALID, text, _CLOSE))
             return
         channel.own_bytes += COPIES * max(0, self._request_bytes - READ_BYTES)
         async with channel.opened(self._http.trailing_data[0]):

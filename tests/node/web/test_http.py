@@ -134,6 +134,7 @@ async def test_status_304_describes_no_body_and_other_responses_stay_uncacheable
         (b"GET / HTTP/1.1\r\nHost: a\r\n" + b"a:\r\n" * http.HEADERS_MAX + b"\r\n", b"431"),
         (b"GET / HTTP/1.1\r\nHost: a\r\n" + b"a:\r\n" * http.HEADERS_MAX, b"431"),
         (b"POST / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n", b"411"),
+        (GET.replace(b"/x", LIVE_PATH.encode()), b"400"),  # no WebSocket handshake
     ],
 )  # fmt: skip
 async def test_malformed_request_is_rejected_and_server_keeps_serving(
@@ -142,6 +143,7 @@ async def test_malformed_request_is_rejected_and_server_keeps_serving(
     async with running_server() as connect:
         response = await exchange(connect, raw_request)
         assert response.startswith(b"HTTP/1.1 " + status)
+        assert b"\r\nConnection: close\r\n" in response
         assert b"200" in await exchange(connect, LAST_GET)
 
 

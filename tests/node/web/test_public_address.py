@@ -26,7 +26,7 @@ from node.views.lobby import PROXY
 from node.web.api.routes import API
 from node.web.guests.server import pass_digest
 from node.web.http.budget import Budget, Client, Part
-from node.web.http.proxy import ReverseProxy
+from node.web.http.proxy import FORGED_ADDRESS, ReverseProxy
 from node.web.http.server import HttpRequest, HttpServer, Response
 from tests.harness import raw_socket as raw
 from tests.node.nodes import until
@@ -155,12 +155,40 @@ async def test_each_request_on_a_proxys_connection_is_charged_to_its_own_client(
             head = f"GET / HTTP/1.1\r\nHost: {NAME}\r\n{FORWARDED}: {client}\r\n\r\n"
             await stream.send_all(head[:-2].encode())
             await trio.testing.wait_all_tasks_blocked(0.05)
-            assert [ticket.client.name for ticket in budget._tickets.values()] == [client]
+            assert [ticket.client.name for ticket in budget._tickets.values()] == [PROXY]
             await stream.send_all(b"\r\n")
             await stream.receive_some()
         await trio.testing.wait_all_tasks_blocked()
         assert [ticket.client.part for ticket in budget._tickets.values()] == [Part.ENTRANCE]
     assert payers == [Client(Part.STRANGERS, client) for client in clients]
+
+
+@pytest.mark.parametrize(
+    ("rest", "sender"),
+    [("\r\n", CLIENT), ("", PROXY), ("Padding: a", PROXY), (f"{FORWARDED}: ::2\r\n\r\n", "::2")],
+)
+def test_sender_is_known_only_from_a_complete_head(rest: str, sender: str) -> None:
+    start = f"GET / HTTP/1.1\r\n{FORWARDED}: {CLIENT}\r\n{rest}"
+    assert ReverseProxy(lambda: URL, ()).sender_of(start.encode()) == sender
+
+
+def test_clients_are_one_address_from_a_forgery_until_a_check_passes() -> None:
+    proxy = ReverseProxy(lambda: URL, ())
+
+    def request(client: str, peer: str = "127.0.0.1") -> HttpRequest:
+        return replace(request_for("/", b"", **{FORWARDED: client}), address=peer)
+
+    open_socket = proxy.resolve(request(CLIENT))
+    head = f"GET / HTTP/1.1\r\n{FORWARDED}: {CLIENT}\r\n\r\n".encode()
+    for check, address in (
+        (request(FORGED_ADDRESS), PROXY),
+        (request("10.0.0.9", peer="10.0.0.5"), PROXY),
+        (request(f"{FORGED_ADDRESS}, 10.0.0.9"), CLIENT),
+    ):
+        proxy.record_check(check)
+        assert proxy.resolve(request(CLIENT)).address == address
+        assert proxy.resolve(open_socket).address == address
+        assert proxy.sender_of(head) == address
 
 
 async def test_flood_through_the_proxy_is_shed_but_a_seats_connection_is_not(

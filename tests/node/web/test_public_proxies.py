@@ -3,7 +3,7 @@
 import re
 import ssl
 from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, closing
+from contextlib import AbstractContextManager, ExitStack, closing
 from functools import partial
 from http.client import HTTPSConnection
 from pathlib import Path
@@ -14,6 +14,7 @@ from playwright.sync_api import Browser, Page, expect
 
 from node.storage.app_settings import load_app_settings
 from node.storage.config import DataDir
+from node.views.lobby import PROXY
 from tests.fork_server import run_module
 from tests.harness.proxies import caddy_proxy, nginx_proxy
 from tests.harness.servers import Authority, Server
@@ -210,6 +211,30 @@ def test_check_names_each_mistake_and_none_opens_the_table(
         with nginx_proxy(authority, address, guest_port(anna.data_dir), edit) as proxy:
             assert words in finding(anna)
             assert status_of(proxy, "/api/v1/app") in {401, 403, 404, 421}
+
+
+def test_proxy_that_passed_a_forged_address_is_not_believed_after_a_restart(
+    authority: Authority, start_app: Callable[..., App], browser: Browser
+) -> None:
+    address = free_address()
+    anna = start_app("Anna", "--public-url", f"https://{address}", "--seats-per-address", "1")
+    anna.open_lobby()
+    # Each connection gets another address, as if its client had forged one.
+    forging = partial(re.sub, r"\$remote_addr", "2001:$connection::1")
+    passing = partial(re.sub, r"\$remote_addr", "$http_x_forwarded_for")
+    with nginx_proxy(authority, address, guest_port(anna.data_dir), passing):
+        assert "passes no client address" in finding(anna)
+    anna.kill()
+    anna.start()
+    link = anna.open_lobby()["lobby"]["link"]
+    with nginx_proxy(authority, address, guest_port(anna.data_dir), forging), ExitStack() as stack:
+        for name in "Gus", "Mal":
+            phone = stack.enter_context(browser.new_context(ignore_https_errors=True)).new_page()
+            phone.goto(link)
+            ask_for_seat(phone, name)
+        lobby = anna.wait_for(lambda state: state["lobby"]["addresses"])["lobby"]
+        assert [each["address"] for each in lobby["addresses"]] == [PROXY]
+        assert lobby["count"] == 2
 
 
 def test_proxy_on_another_address_must_be_named(
