@@ -39,7 +39,7 @@ programs: $(VENV)/.dev
 	@$(BIN)/python -m tests.programs
 
 .PHONY: test-quick mypy-product
-test-quick: check-ruff
+test-quick: check-python
 	$(PYTEST) -n logical $(BY_MODULE) -m "not long and not extended"
 
 mypy-product: $(VENV)/.test
@@ -59,12 +59,13 @@ generated: $(VENV)/.dev
 
 # The checks are independent, and mypy uses one core, so they run in parallel.
 check: $(VENV)/.dev
-	@$(MAKE) --no-print-directory -j5 check-ruff check-js mypy-linux mypy-win32 mypy-darwin
+	@$(MAKE) --no-print-directory -j5 check-python check-js mypy-linux mypy-win32 mypy-darwin
 
-.PHONY: check-ruff check-js mypy-linux mypy-win32 mypy-darwin
-check-ruff: $(VENV)/.test
+.PHONY: check-python check-js mypy-linux mypy-win32 mypy-darwin
+check-python: $(VENV)/.test
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
+	$(BIN)/lint-imports --no-cache --no-logo
 
 mypy-linux mypy-win32 mypy-darwin: mypy-%: $(VENV)/.dev
 	$(BIN)/mypy --platform $* --cache-dir .mypy_cache/$*

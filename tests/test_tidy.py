@@ -1,4 +1,4 @@
-"""Source tree rules that linters do not cover: layering, determinism, size limits and naming.
+"""Source tree rules that linters do not cover: determinism, size limits and naming.
 
 Each check is a function from source code to a list of violations. Each is also tested on a small
 violating example, so a check that stops detecting anything fails its own test.
@@ -6,7 +6,6 @@ violating example, so a check that stops detecting anything fails its own test.
 
 import ast
 import functools
-import graphlib
 import re
 import shutil
 import subprocess
@@ -28,91 +27,6 @@ PACKAGES = ("bench", "consensus", "netsim", "node", "tests", "transport")
 FUNCTION_LINES_MAX = 70
 MODULE_LINES_MAX = 800
 
-REPLICA = ("node.replica", "node.game", "node.texts", "consensus")
-BASICS = ("node.system", "node.clock", "node.errors", "node.text_input")
-STORAGE = ("node.storage", *BASICS, "transport", *REPLICA)
-NETWORK = ("node.network", "node.proofs", "node.settings", "node.views", *STORAGE)
-RUNTIME = ("node.runtime", "node.recording", "node.watched", *NETWORK)
-RESULTS = ("node.results", "node.time_format", *RUNTIME)
-GROUP = ("node.group", *RESULTS)
-LIFECYCLE = ("node.lifecycle", *GROUP)
-CLIENT = (
-    "node.control",
-    "node.errors",
-    "node.results.report",
-    "node.results.standings",
-    "node.results.standings_text",
-    "node.results.summary",
-    "node.runtime",
-    "node.system",
-    "node.time_format",
-    "node.views",
-    *REPLICA,
-)
-PROOFS = ("node.proofs", "node.time_format", "node.storage", "node.system", "node.errors", *REPLICA)
-PROTOCOL = ("consensus.protocol", "consensus.crypto", "consensus.encoding")
-MODEL = ("netsim.model", "node", "consensus", "transport")
-CLUSTER = ("netsim.cluster", "netsim.checkers", "netsim.scenario", *MODEL)
-HARNESS = ("tests.harness", "netsim", "node", "consensus", "transport")
-# Maps each layer to the project modules that it may import. A module belongs to the first layer
-# whose path contains it.
-LAYERS: dict[str, tuple[str, ...]] = {
-    "consensus/crypto": ("consensus.crypto", "consensus.encoding"),
-    "consensus/protocol": PROTOCOL,
-    "consensus/vss": ("consensus.vss", *PROTOCOL),
-    "consensus/beacon": ("consensus.beacon", "consensus.evidence", "consensus.vss", *PROTOCOL),
-    "consensus/simplex": ("consensus.simplex", "consensus.evidence", *PROTOCOL),
-    "transport/udp": (
-        "transport.udp",
-        "transport.base",
-        "transport.dns",
-        "transport.features",
-        "transport.rate_limit",
-        "transport.wakeup",
-    ),
-    "transport/ble": (
-        "transport.ble",
-        "transport.asyncio_thread",
-        "transport.base",
-        "transport.features",
-    ),
-    "netsim/model": MODEL,
-    "netsim/scenario": ("netsim.scenario", *MODEL),
-    "netsim/checkers": ("netsim.checkers", *MODEL),
-    "netsim/cluster": CLUSTER,
-    "netsim/byzantine": ("netsim.byzantine", *CLUSTER),
-    "netsim/tiers": ("netsim.tiers", "netsim.byzantine", *CLUSTER),
-    "consensus": ("consensus",),
-    "transport": ("transport",),
-    "node/game": ("node.game", "node.texts", "consensus.encoding", "consensus.crypto.merkle"),
-    "node/replica": REPLICA,
-    "node/storage": STORAGE,
-    "node/views": ("node.views", *REPLICA),
-    "node/recording/log_setup.py": STORAGE,
-    "node/recording": ("node.recording", "node.views", "node.system", *REPLICA),
-    "node/settings": ("node.settings", *STORAGE),
-    "node/network": NETWORK,
-    "node/proofs": PROOFS,
-    "node/analysis": ("node.analysis", "node.recording", "node.views", "transport.link", *PROOFS),
-    "node/runtime": RUNTIME,
-    "node/results": RESULTS,
-    "node/group": GROUP,
-    "node/lifecycle": LIFECYCLE,
-    "node/control": ("node.control", *LIFECYCLE),
-    "node/terminal": ("node.terminal", "node.qr", "transport.asyncio_thread", *CLIENT),
-    "node/bots": ("node.bots", "node.text_input", *CLIENT),
-    "node/web": ("node.web", "node.control", "node.qr", *LIFECYCLE),
-    "node/app": ("node.app", "node.web", "node.bots", "node.terminal", *CLIENT, *LIFECYCLE),
-    "node": ("node", "consensus", "transport"),
-    "netsim": ("netsim", "node", "consensus", "transport"),
-    "tests/harness": HARNESS,
-    "bench": ("bench", *HARNESS),
-    "tests/bench": PACKAGES,
-    "tests/release": PACKAGES,
-    "tests": ("tests", "netsim", "node", "consensus", "transport"),
-}
-SOLE_IMPORTERS = {"cbor2": "consensus/encoding.py", "nacl": "consensus/crypto/signing.py"}
-"""Third-party packages that only one module may import. Tests are exempt."""
 SYSTEM_MODULES = ("node/system.py", "transport/features.py")
 """The modules that know the operating system. `transport` has its own, as it cannot import ours."""
 SYSTEM_NAMES = {
@@ -210,20 +124,6 @@ def imported_names(module: Module) -> Iterator[str]:
             package = parts[: len(parts) - node.level] if node.level else ()
             base = ".".join((*package, *(node.module or "").split("."))).rstrip(".")
             yield from (f"{base}.{alias.name}" for alias in node.names)
-
-
-def check_layers(module: Module) -> Iterator[str]:
-    """Report imports that `LAYERS` or `SOLE_IMPORTERS` does not allow."""
-    path = module.path
-    allowed = next(layers for prefix, layers in LAYERS.items() if path.is_relative_to(prefix))
-    for name in imported_names(module):
-        top = name.partition(".")[0]
-        is_layered = top in PACKAGES and (name, path.parts[0]) != ("node.__version__", "node")
-        if is_layered and not any(f"{name}.".startswith(f"{layer}.") for layer in allowed):
-            yield f"imports {name}, but its layer may only import {', '.join(allowed)}"
-        importer = SOLE_IMPORTERS.get(top)
-        if importer is not None and str(path) != importer and not path.is_relative_to("tests"):
-            yield f"imports {name}, which only {importer} may import"
 
 
 def check_test_imports(module: Module) -> Iterator[str]:
@@ -432,7 +332,6 @@ def check_text(text: str) -> Iterator[str]:
 CHECKS: tuple[Check, ...] = (
     check_subprocesses,
     check_platform,
-    check_layers,
     check_test_imports,
     check_pure,
     check_deterministic,
@@ -502,60 +401,6 @@ def test_public_class_name_is_a_duplicate_only_within_one_directory() -> None:
     assert duplicate_class_names(modules) == {"a.Seat": ["x.py", "y.py"]}
 
 
-def find_import_cycle(modules: Iterable[Module]) -> list[str]:
-    """Return the modules or packages that form an import cycle, or [] if there is none.
-
-    Each import counts as an edge between two entries of the deepest directory that contains both
-    files. For example, an import of `a.c.y` by `a.b.x` is an edge from `a.b` to `a.c`. This finds
-    every cycle between modules, and also packages that depend on each other through different
-    modules. Imports inside functions count too.
-
-    Test directories share fixtures in both directions, so tests are only checked module by module.
-    """
-    imports = {module.path.with_suffix("").parts: set(imported_names(module)) for module in modules}
-    graph: dict[str, set[str]] = defaultdict(set)
-    for importer, names in imports.items():
-        for name in names:
-            parts = tuple(name.split("."))
-            candidates = (parts, (*parts, "__init__"), parts[:-1], (*parts[:-1], "__init__"))
-            target = next((path for path in candidates if path in imports), importer)
-            if target == importer:
-                continue
-            if importer[0] == "tests":
-                graph[".".join(importer)].add(".".join(target))
-            else:
-                depth = next(n for n in range(1, len(target) + 1) if importer[:n] != target[:n])
-                graph[".".join(importer[:depth])].add(".".join(target[:depth]))
-    try:
-        graphlib.TopologicalSorter(graph).prepare()
-    except graphlib.CycleError as error:
-        return sorted(set(error.args[1]))
-    return []
-
-
-@pytest.mark.slow
-def test_there_is_no_import_cycle_between_modules_or_packages(modules: list[Module]) -> None:
-    assert find_import_cycle(modules) == []
-
-
-@pytest.mark.parametrize(
-    ("sources", "cycle"),
-    [
-        ({"a/x.py": "import a.y", "a/y.py": "from a.x import Seat"}, ["a.x", "a.y"]),
-        ({"a/x.py": "from a import y", "a/y.py": "def f():\n    from . import x"}, ["a.x", "a.y"]),
-        ({"a/__init__.py": "import a.x", "a/x.py": "from a import Seat"}, ["a.__init__", "a.x"]),
-        ({"a/x.py": "import b.x", "b/x.py": "", "b/y.py": "import a.y", "a/y.py": ""}, ["a", "b"]),
-        ({"tests/a.py": "import tests.b", "tests/b.py": "import tests.a"}, ["tests.a", "tests.b"]),
-        ({"a/x.py": "import a.b.x", "a/b/x.py": "import a.y, time", "a/y.py": ""}, []),
-    ],
-)
-def test_import_cycle_check_reports_the_members_of_a_cycle(
-    sources: dict[str, str], cycle: list[str]
-) -> None:
-    modules = [Module(PurePosixPath(path), source) for path, source in sources.items()]
-    assert find_import_cycle(modules) == cycle
-
-
 @pytest.mark.needs("git")
 def test_committed_files_contain_no_local_path_or_package_index_url() -> None:
     violations = []
@@ -577,27 +422,6 @@ NOT_CODE = '    """A docstring\n    of two lines."""\n\n    # A comment.\n'
 @pytest.mark.parametrize(
     ("check", "path", "source"),
     [
-        (check_layers, "consensus/simplex/engine.py", "import node"),
-        (check_layers, "consensus/simplex/engine.py", "from transport.base import Link"),
-        (
-            check_layers,
-            "consensus/simplex/engine.py",
-            "def f():\n    import netsim.cluster.event_loop",
-        ),
-        (check_layers, "consensus/simplex/engine.py", "from ...node import files"),
-        (check_layers, "transport/endpoint.py", "from consensus.encoding import digest"),
-        (check_layers, "node/game/rules.py", "from consensus.crypto import signing"),
-        (check_layers, "node/game/rules.py", "from node.storage.keystore import Identity"),
-        (check_layers, "node/game/rules.py", "import consensus"),
-        (check_layers, "node/storage/keystore.py", "import netsim"),
-        (check_layers, "netsim/cluster/event_loop.py", "from tests import data"),
-        (check_layers, "bench/commit.py", "import tests.consensus"),
-        (check_layers, "node/storage/keystore.py", "import cbor2"),
-        (check_layers, "consensus/simplex/votes.py", "import cbor2"),
-        (check_layers, "bench/commit.py", "import nacl.bindings"),
-        (check_layers, "consensus/encoding.py", "from nacl import bindings"),
-        (check_layers, "tests/node/test_node.py", "from bench.table import PARAMS"),
-        (check_layers, "tests/harness/homes.py", "from tests.servers import coturn"),
         (check_test_imports, "tests/node/test_node.py", "from tests.test_docs import ROOT"),
         (check_test_imports, "tests/node/nodes.py", "from . import test_node"),
         (check_platform, "node/cli/web.py", "is_mac = sys.platform == 'darwin'"),

@@ -45,7 +45,7 @@ PRODUCT_CODE = (
     "consensus", "transport", "node", "netsim", "pyproject.toml", "requirements*.lock",
     ":(exclude)node/web/static",
 )  # fmt: skip
-"""The files that a `netsim` command can use. `test_tidy.py` ensures that it imports no others."""
+"""The files that a `netsim` command can use. import-linter ensures that it imports no others."""
 
 
 class CriterionError(Exception):
