@@ -4,10 +4,12 @@ The attacker has all seats but one, and any number of addresses. Meanwhile an ho
 in turn on its open socket and on a new one, and the owner's page asks for the table. Each flood
 prints one JSON object. The exit status is 1 if a bound is missed. All floods hit the same node, in
 a network namespace of its own.
+
+The phone must reconnect three times, and keep its chips. At a party, a tap may take 2 s on the open
+socket and 5 s with reconnecting. In a hall, a phone that reconnects is promised no time.
 """
 
 import argparse
-import itertools
 import subprocess
 import sys
 import tempfile
@@ -42,6 +44,7 @@ from node.game.params import GUESTS_MAX
 from node.replica.guest_budget import PARTY_GUESTS_MAX
 from node.replica.mempool import sign_action
 from node.settings.table_rules import parse_params
+from node.views.table import PlayerView
 from node.web.guests.server import PORTS
 from tests.harness.crowd_phones import STAKE, Guest
 from tests.harness.data_dirs import create_data_dirs
@@ -54,11 +57,30 @@ class Kind(NamedTuple):
 
     guests: int
     tap_seconds_max: float
+    reconnecting_seconds_max: float | None
     memory_mb_max: int
     pause_seconds: float
 
 
-PARTY, HALL = Kind(PARTY_GUESTS_MAX, 2, 200, 0.5), Kind(GUESTS_MAX, 30, 500, 3)
+class Timing(NamedTuple):
+    """How long a tap or a request took, and the node's CPU seconds in that time."""
+
+    seconds: float
+    cpu_seconds: float
+
+
+class Timings(msgspec.Struct):
+    """The taps on an open socket, the taps with reconnecting, and the owner's requests."""
+
+    on_open: list[Timing] = msgspec.field(default_factory=list)
+    on_new: list[Timing] = msgspec.field(default_factory=list)
+    owner: list[Timing] = msgspec.field(default_factory=list)
+
+
+PARTY, HALL = Kind(PARTY_GUESTS_MAX, 2, 5, 200, 0.5), Kind(GUESTS_MAX, 30, None, 500, 3)
+RECONNECTS_MIN = 3
+OVERTIME_SECONDS = 120
+"""A flood lasts up to this much longer, until the phone is done. The phone then finishes alone."""
 ACTION_BYTES_PER_HOUR_MAX = 250e6
 ACTIONS_SAVED_SECONDS = 60
 """Guests may save up their rate for this long (PROTOCOL 11.9)."""
@@ -107,6 +129,7 @@ class Table:
 
         with trio.fail_after(TIMEOUT_SECONDS):
             await self._guest.sit()
+            self._slot: int = (await self._guest.see())["me"]
             await self._guest.bet(0)
             await self._guest.watch_roll(1)
             async with trio.open_nursery() as joining:
@@ -119,7 +142,9 @@ class Table:
         seqs, node, kind = await self._seqs(), self.host.usage, self._kind
         plan = Plan(name, *self._code, self._chain.hex(), seqs, self._options.strangers)
         command = [sys.executable, "-P", "-m", "bench.flood_attacks", msgspec.json.encode(plan)]
-        async with trio.open_nursery() as nursery:
+        before, timings = await self._honest_player(), Timings()
+        tapped = trio.Event()
+        async with trio.open_nursery() as tapping, trio.open_nursery() as nursery:
             start_attacker = partial(trio.run_process, stdout=subprocess.PIPE, deliver_cancel=_kill)
             attacker = await nursery.start(start_attacker, command)
             await attacker.stdout.receive_some()
@@ -128,7 +153,9 @@ class Table:
             prepared_cpu_s = cpu_seconds(attacker.pid)
             browser = self._guest.phone.browser
             browser.sockets_ended = 0
-            taps, answers = await self._watch()
+            tapping.start_soon(self._keep_tapping, timings, tapped)
+            await self._keep_asking(timings, tapped)
+            reconnects_in_flood = len(timings.on_new)
             seconds, cpu_s = trio.current_time() - start, cpu_seconds(node.pid) - cpu_s
             attacker_cpu_s = cpu_seconds(attacker.pid) - prepared_cpu_s
             memory_mb = _peak_bytes(node.pid) / 1e6
@@ -138,21 +165,23 @@ class Table:
         action = sign_action(invented_keys(0).identity, self._chain, 0, max(seqs) + 1, operations)
         self._action_bytes += actions * len(action.envelope)
         hours = (trio.current_time() - self._opened_at + ACTIONS_SAVED_SECONDS) / 3_600
-        on_open, on_new = (taps, []) if self._options.stay_connected else (taps[::2], taps[1::2])
-        bounds = {
-            "tap": max(seconds for seconds, _ in taps) <= kind.tap_seconds_max,
-            "owner": max(seconds for seconds, _ in answers) <= kind.tap_seconds_max,
+        taps = timings.on_open + timings.on_new
+        bounds = self._tap_bounds(timings) | {
+            "chips": await self._has_kept_chips(before, len(taps)),
+            "owner": _worst(timings.owner) <= kind.tap_seconds_max,
             "memory": memory_mb < kind.memory_mb_max,
             "actions": self._action_bytes / hours <= ACTION_BYTES_PER_HOUR_MAX,
         }
         report(
             name,
             taps=len(taps),
-            worst_tap_s=max(on_open)[0],
-            worst_tap_on_new_connection_s=max(on_new)[0] if on_new else None,
-            worst_tap_node_cpu_s=max(cpu_s for _, cpu_s in taps),
-            worst_owner_s=max(answers)[0],
-            sockets_cut=browser.sockets_ended - len(on_new),
+            reconnects=len(timings.on_new),
+            reconnects_in_flood=reconnects_in_flood,
+            worst_tap_s=_worst(timings.on_open),
+            worst_tap_on_new_connection_s=_worst(timings.on_new) or None,
+            worst_tap_node_cpu_s=max(tap.cpu_seconds for tap in taps),
+            worst_owner_s=_worst(timings.owner),
+            sockets_cut=browser.sockets_ended - len(timings.on_new),
             peak_memory_mb=memory_mb,
             actions_per_s=actions / seconds,
             actions_gb_per_hour=actions * len(action.envelope) / seconds * 3_600 / 1e9,
@@ -163,40 +192,74 @@ class Table:
         )
         return all(bounds.values())
 
-    async def _watch(self) -> tuple[list[tuple[float, float]], list[tuple[float, float]]]:
-        """Return the seconds, and the node's CPU seconds, of each tap and each owner's request."""
-        end, pid = trio.current_time() + self._options.seconds, self.host.usage.pid
-        link, phone = urlsplit((await self.host.call(GetLinks())).owner), self._guest.phone
+    def _tap_bounds(self, timings: Timings) -> dict[str, bool]:
+        on_open = {"tap": _worst(timings.on_open) <= self._kind.tap_seconds_max}
+        if self._options.stay_connected:
+            return on_open
+        reconnects = min(len(timings.on_new), self._guest.phone.browser.sockets_ended)
+        bounds = {"reconnects": reconnects >= RECONNECTS_MIN}
+        if seconds_max := self._kind.reconnecting_seconds_max:
+            bounds |= on_open | {"reconnecting_tap": _worst(timings.on_new) <= seconds_max}
+        return bounds
+
+    async def _keep_tapping(self, timings: Timings, tapped: trio.Event) -> None:
+        """Raises `trio.TooSlowError` if the phone cannot play even after the flood."""
+        end, pause = trio.current_time() + self._options.seconds, self._kind.pause_seconds
+        with trio.fail_at(end + OVERTIME_SECONDS + TIMEOUT_SECONDS):
+            while trio.current_time() < end or len(timings.on_open) < RECONNECTS_MIN:
+                timings.on_open.append(await self._time(self._tap, pause))
+                if not self._options.stay_connected:
+                    timings.on_new.append(await self._time(self._reconnect_and_tap, pause))
+        tapped.set()
+
+    async def _keep_asking(self, timings: Timings, tapped: trio.Event) -> None:
+        end = trio.current_time() + self._options.seconds + OVERTIME_SECONDS
+        link = urlsplit((await self.host.call(GetLinks())).owner)
         owner = Browser(token=link.fragment, keeps_alive=True)
-        reconnects = itertools.cycle((False, not self._options.stay_connected))
 
-        async def tap() -> None:
-            if next(reconnects):
-                phone.reconnect()
-            height = 0
-            while not height:
-                await self._guest.see()
-                line = CrapsBet.COME if phone.state["point"] else CrapsBet.PASS
-                with suppress(RefusedError):
-                    _, (result,) = await phone.submit([PlaceBet(0, line, 0, STAKE)])
-                    height = result["height"]
+        async def ask() -> None:
+            with trio.move_on_after(2 * HALL.tap_seconds_max):
+                await owner.download(link.netloc, "GET", "table")
 
-        async def repeat(
-            act: Callable[[], Awaitable[object]], pause: float, times: list[tuple[float, float]]
-        ) -> None:
-            while trio.current_time() < end or len(times) < 2:
-                await trio.sleep(pause)
-                start, cpu_s = trio.current_time(), cpu_seconds(pid)
-                with trio.move_on_after(2 * HALL.tap_seconds_max):
-                    await act()
-                times.append((trio.current_time() - start, cpu_seconds(pid) - cpu_s))
+        while not timings.owner or (not tapped.is_set() and trio.current_time() < end):
+            timings.owner.append(await self._time(ask, OWNER_PAUSE_SECONDS))
 
-        taps, answers = list[tuple[float, float]](), list[tuple[float, float]]()
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(repeat, tap, self._kind.pause_seconds, taps)
-            ask = partial(owner.download, link.netloc, "GET", "table")
-            nursery.start_soon(repeat, ask, OWNER_PAUSE_SECONDS, answers)
-        return taps, answers
+    async def _time(self, act: Callable[[], Awaitable[None]], pause: float) -> Timing:
+        await trio.sleep(pause)
+        pid = self.host.usage.pid
+        start, cpu_s = trio.current_time(), cpu_seconds(pid)
+        await act()
+        return Timing(trio.current_time() - start, cpu_seconds(pid) - cpu_s)
+
+    async def _tap(self) -> None:
+        phone, height = self._guest.phone, 0
+        while not height:
+            await self._guest.see()
+            line = CrapsBet.COME if phone.state["point"] else CrapsBet.PASS
+            with suppress(RefusedError):
+                _, (result,) = await phone.submit([PlaceBet(0, line, 0, STAKE)])
+                height = result["height"]
+
+    async def _reconnect_and_tap(self) -> None:
+        self._guest.phone.reconnect()
+        await self._tap()
+
+    async def _honest_player(self) -> PlayerView:
+        return (await self.host.see()).players[self._slot]
+
+    async def _has_kept_chips(self, before: PlayerView, taps: int) -> bool:
+        """Return True if the phone has its seat, each tap counted once, and it sees its chips."""
+        with trio.move_on_after(TIMEOUT_SECONDS):
+            while True:  # The dice keep rolling, so the two views may be of different moments.
+                player, view = await self._honest_player(), await self._guest.see()
+                if player.removed or view["me"] != self._slot or player.seq != before.seq + taps:
+                    return False
+                shown = view["players"][str(self._slot)]
+                chips = player.stack, sum(bet.stake for bet in player.bets)
+                if chips == (shown["stack"], sum(bet["stake"] for bet in shown["bets"])):
+                    return True
+                await trio.sleep(OWNER_PAUSE_SECONDS)
+        return False
 
     async def _seqs(self) -> tuple[int, ...]:
         view = await self.host.see()
@@ -209,6 +272,10 @@ class Table:
             with suppress(FileNotFoundError):  # The node has just deleted it.
                 total += path.stat().st_size
         return total
+
+
+def _worst(timings: list[Timing]) -> float:
+    return max((timing.seconds for timing in timings), default=0)
 
 
 async def _kill(process: trio.Process) -> None:
@@ -244,7 +311,7 @@ def main() -> None:
     add("--hall", action="store_true", help=f"{HALL.guests} phones instead of {PARTY.guests}")
     add("--nginx", action="store_true", help="all phones come through nginx, without TLS")
     add("--flood", action="append", choices=FLOODS, help="run only this flood; can be repeated")
-    add("--seconds", type=float, default=20, help="length of each flood")
+    add("--seconds", type=float, default=20, help="least length of each flood")
     add("--stay-connected", action="store_true", help="the honest phone never reconnects")
     add("--seats", type=int, help="fewer seats for the attacker")
     add("--strangers", type=int, default=STRANGERS, help="the attacker's addresses without a seat")

@@ -25,5 +25,6 @@ def test_flood_benchmark_floods_a_node_and_fails_exactly_if_a_bound_is_missed(
     )  # fmt: skip
     phases = [*map(json.loads, result.stdout.splitlines())]
     assert tuple(phase["phase"] for phase in phases) == floods
-    assert all(phase["actions_per_s"] > 0 and phase["taps"] >= 2 for phase in phases)
+    assert all(phase["actions_per_s"] > 0 and phase["reconnects"] >= 3 for phase in phases)
+    assert not any({"chips", "reconnects"} & {*phase["missed"]} for phase in phases)
     assert result.returncode == any(phase["missed"] for phase in phases)
