@@ -70,7 +70,7 @@ def deterministic_environment(seed: int) -> Iterator[None]:
 def _without_node_logs() -> Iterator[None]:
     """Silence the nodes, which would all share the root logger, and leave that to the plug-ins."""
     with ExitStack() as stack:
-        for logger in map(logging.getLogger, ("consensus", "node", "transport")):
+        for logger in map(logging.getLogger, ("consensus", "node", "transport", "websockets")):
             stack.callback(logger.setLevel, logger.level)
             logger.setLevel(logging.CRITICAL + 1)
         with patch.object(open_table, "logging_to", lambda *_args, **_options: nullcontext()):

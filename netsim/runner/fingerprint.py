@@ -13,7 +13,7 @@ from pathlib import Path
 
 from netsim.model.determinism import PROJECT_PACKAGES
 
-LIBRARIES = ("cbor2", "cryptography", "h11", "msgspec", "PyNaCl", "trio", "wsproto")
+LIBRARIES = ("cbor2", "cryptography", "h11", "msgspec", "PyNaCl", "trio", "websockets")
 """The libraries that encode, encrypt or schedule something in a simulated run."""
 
 

@@ -1,12 +1,16 @@
 """A client's end of the live socket (docs/api.md), without I/O."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from typing import Any
 
 import msgspec
-from wsproto import ConnectionType, WSConnection, events
-from wsproto.connection import ConnectionState
-from wsproto.extensions import PerMessageDeflate
+from websockets.client import ClientProtocol
+from websockets.extensions.permessage_deflate import ClientPerMessageDeflateFactory
+from websockets.frames import Frame, Opcode
+from websockets.http11 import Response
+from websockets.protocol import State
+from websockets.typing import Origin
+from websockets.uri import parse_uri
 
 from node.web.api.routes import LIVE_PATH
 from node.web.state.patches import Json, apply_patch
@@ -29,41 +33,43 @@ class LiveProtocol:
         is_open: True once the node has accepted them.
     """
 
-    def __init__(self, address: str, headers: Sequence[tuple[bytes, bytes]] = ()) -> None:
+    def __init__(self, address: str, origin: str = "") -> None:
         """Prepare a socket to the server at `host:port`."""
-        self._connection, self._text = WSConnection(ConnectionType.CLIENT), ""
-        request = events.Request(address, LIVE_PATH, [PerMessageDeflate()], [*headers])
-        self.handshake, self.is_open = self._connection.send(request), False
-        self._pongs = b""
+        self._protocol = ClientProtocol(
+            parse_uri(f"ws://{address}{LIVE_PATH}"),
+            origin=Origin(origin) if origin else None,
+            extensions=[ClientPerMessageDeflateFactory()],
+            max_size=None,
+        )
+        self.handshake, self.is_open = self._protocol.connect().serialize(), False
+        self._text = bytearray()
 
     def encode(self, message: Json) -> bytes:
-        """Return the frame of a message. Its `bytes` values become base64."""
-        if self._connection.state is not ConnectionState.OPEN:
+        """Return the bytes to send for a message. Its `bytes` values become base64."""
+        if self._protocol.state is not State.OPEN:
             raise RefusedError
-        return self._connection.send(events.TextMessage(msgspec.json.encode(message).decode()))
+        self._protocol.send_text(msgspec.json.encode(message))
+        return b"".join(self._protocol.data_to_send())
 
     def decode(self, data: bytes | bytearray) -> Iterator[Any]:
         """Yield the messages that `data` completes. Raises `RefusedError` at the socket's end."""
         if not data:
             raise RefusedError
-        self._connection.receive_data(bytes(data))
-        for event in self._connection.events():
-            if isinstance(event, events.AcceptConnection):
-                self.is_open = True
-            elif isinstance(event, events.TextMessage):
+        self._protocol.receive_data(data)
+        for event in self._protocol.events_received():
+            if isinstance(event, Response):
+                self.is_open = self._protocol.handshake_exc is None
+            elif isinstance(event, Frame) and event.opcode in {Opcode.TEXT, Opcode.CONT}:
                 self._text += event.data
-                if event.message_finished:
-                    text, self._text = self._text, ""
+                if event.fin:
+                    text, self._text = self._text, bytearray()
                     yield msgspec.json.decode(text)
-            elif isinstance(event, events.Ping):
-                self._pongs += self._connection.send(event.response())
-            else:
-                raise RefusedError
+        if self._protocol.close_expected():
+            raise RefusedError
 
     def take_pongs(self) -> bytes:
-        """Return the answers to the pings that `decode` has met since the last call."""
-        pongs, self._pongs = self._pongs, b""
-        return pongs
+        """Return the unsent answers to the pings that `decode` has met."""
+        return b"".join(self._protocol.data_to_send())
 
 
 def next_document(document: Json, message: Json) -> Json:

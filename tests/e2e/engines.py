@@ -8,7 +8,6 @@ The ports and the display are fixed, and Firefox contacts Mozilla, so use a new 
 
 import json
 import os
-import socket
 import subprocess
 import tempfile
 from abc import ABC, abstractmethod
@@ -19,9 +18,8 @@ from typing import Any
 from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 
-import wsproto
 from typing_extensions import override
-from wsproto import events
+from websockets.sync.client import ClientConnection, connect
 
 from tests.harness.servers import LOOPBACK, accepts_tcp
 from tests.node.processes import TIMEOUT_SECONDS, Process, wait_until
@@ -135,31 +133,16 @@ class Tab(ABC):
 class FirefoxTab(Tab):
     """A tab that is driven by https://www.w3.org/TR/webdriver-bidi/."""
 
-    def __init__(self, connection: socket.socket) -> None:
+    def __init__(self, connection: ClientConnection) -> None:
         self._connection = connection
-        self._websocket = wsproto.WSConnection(wsproto.ConnectionType.CLIENT)
-        self._events = self._receive_events()
-        connection.sendall(self._websocket.send(events.Request(str(FIREFOX), "/session")))
-        assert isinstance(next(self._events), events.AcceptConnection)
         self._call("session.new", capabilities={"alwaysMatch": {"acceptInsecureCerts": True}})
         self._context = self._call("browsingContext.create", type="tab")["context"]
         self._call("script.addPreloadScript", functionDeclaration=f"() => {{ {RECORD_ERRORS_JS} }}")
 
-    def _receive_events(self) -> Iterator[events.Event]:
-        while data := self._connection.recv(1 << 16):
-            self._websocket.receive_data(data)
-            yield from self._websocket.events()
-
     def _call(self, method: str, **params: object) -> Any:
         command = json.dumps({"id": 1, "method": method, "params": params})
-        self._connection.sendall(self._websocket.send(events.TextMessage(command)))
-        text = ""
-        for event in self._events:
-            assert isinstance(event, events.TextMessage), event
-            text += event.data
-            if event.message_finished:
-                break
-        reply = json.loads(text)
+        self._connection.send(command)
+        reply = json.loads(self._connection.recv(TIMEOUT_SECONDS))
         assert reply["type"] == "success", reply
         return reply["result"]
 
@@ -246,7 +229,13 @@ def firefox() -> Iterator[Tab]:
         options = "--headless", "--profile", profile, f"--remote-debugging-port={FIREFOX.port}"
         with _running("firefox-esr", *options):
             wait_until(Path(profile, "WebDriverBiDiServer.json").exists)
-            with socket.create_connection(FIREFOX, TIMEOUT_SECONDS) as connection:
+            with connect(
+                f"ws://{FIREFOX}/session",
+                proxy=None,
+                open_timeout=TIMEOUT_SECONDS,
+                ping_interval=None,
+                max_size=None,
+            ) as connection:
                 yield FirefoxTab(connection)
 
 

@@ -7,9 +7,8 @@ from typing import Annotated, NamedTuple, TypeAlias
 
 import msgspec
 import trio
-from wsproto import ConnectionType, WSConnection, events
-from wsproto.connection import Connection
-from wsproto.utilities import generate_accept_token
+from websockets import Frame, Opcode, ServerProtocol, State
+from websockets.utils import accept_key
 
 from netsim.model.broker import SimulatedBrokers
 from tests.fuzz.target import Sandbox, Target
@@ -71,23 +70,21 @@ def _feed_mqtt(writes: list[BrokerWrite], sandbox: Sandbox) -> bool:
     messages = []
 
     async def serve(stream: trio.SocketStream) -> None:
-        request, websocket = bytes(await stream.receive_some()), WSConnection(ConnectionType.SERVER)
-        websocket.receive_data(request)
-        websocket.send(events.AcceptConnection())
-        token = generate_accept_token(request.partition(b"-Key: ")[2].partition(b"\r")[0])
-        topic, client = TEST_TOPIC, Connection(ConnectionType.SERVER)
+        request = (await stream.receive_some()).decode()
+        token = accept_key(request.partition("-Key: ")[2].partition("\r")[0]).encode()
+        topic, client = TEST_TOPIC, ServerProtocol(state=State.OPEN)
         with suppress(trio.BrokenResourceError):
             for is_mqtt, data in writes[:40]:
                 await stream.send_all(
-                    websocket.send(events.BytesMessage(data.replace(TEST_TOPIC, topic)))
+                    Frame(Opcode.BINARY, data.replace(TEST_TOPIC, topic)).serialize(mask=False)
                     if is_mqtt
                     else data.replace(ACCEPT_TOKEN, token)
                 )
                 with trio.move_on_after(0.01):
                     async for received in stream:
                         client.receive_data(bytes(received))
-                for event in client.events():
-                    if isinstance(event, events.BytesMessage) and event.data[:2] == b"\x82\x25":
+                for event in client.events_received():
+                    if isinstance(event, Frame) and event.data[:2] == b"\x82\x25":
                         topic = bytes(event.data[6:38])  # The first SUBSCRIBE.
 
     async def main() -> None:

@@ -14,7 +14,7 @@ from urllib.parse import unquote_to_bytes, urlsplit
 import h11
 import trio
 import truststore
-from wsproto.utilities import ProtocolError
+from websockets.exceptions import InvalidStatus, WebSocketException
 
 from transport.base import Address, LinkFault, LinkRefused
 from transport.broker.session import BrokerError, BrokerUrl, Obstacle
@@ -27,7 +27,7 @@ RESPONSE_TIMEOUT_SECONDS = 5
 NO_RESPONSE = f"it did not respond within {RESPONSE_TIMEOUT_SECONDS} s"
 PROXY_TIMEOUT_SECONDS = LOOKUP_TIMEOUT_SECONDS + RESPONSE_TIMEOUT_SECONDS
 """Time limit for a proxy, which has to look up the broker's name and then connect."""
-STREAM_ERRORS = (OSError, trio.BrokenResourceError, trio.ClosedResourceError, ProtocolError)
+STREAM_ERRORS = (OSError, trio.BrokenResourceError, trio.ClosedResourceError, WebSocketException)
 NO_PASSWORD, WRONG_PASSWORD = "asks for a password", "refused the user name or password"
 SOCKS_SCHEMES = ("socks", "socks5", "socks5h")
 SOCKS_FIELD_BYTES_MAX = 255
@@ -36,7 +36,7 @@ SOCKS_FIELD_BYTES_MAX = 255
 
 def describe(error: BaseException) -> str:
     """Return the reason for a failure of the network, TLS or WebSocket layer."""
-    while error.__cause__ is not None:
+    while error.__cause__ is not None and not isinstance(error, WebSocketException):
         error = error.__cause__
     match error:
         case BaseExceptionGroup():
@@ -49,7 +49,9 @@ def describe(error: BaseException) -> str:
             return f"the TLS connection failed ({reason.lower().replace('_', ' ')})"
         case ConnectionRefusedError():
             return "it refused the connection"
-        case ProtocolError():
+        case InvalidStatus():
+            return f"it answered with HTTP status {error.response.status_code}"
+        case WebSocketException():
             return "it does not follow the WebSocket protocol"
         case OSError(strerror=str(reason)):
             return f"the connection failed ({reason})"

@@ -1,7 +1,7 @@
 """MQTT 3.1.1 client over WebSocket, limited to QoS 0 and clean sessions (PROTOCOL 14.6).
 
 The broker is not trusted. The client never buffers more than one packet of `PACKET_BYTES_MAX`, and
-it pauses reading when the broker sends too much. `wsproto` handles the WebSocket protocol.
+it pauses reading when the broker sends too much.
 """
 
 import os
@@ -9,8 +9,7 @@ from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, suppress
 
 import trio
-from wsproto import ConnectionType, WSConnection, events
-from wsproto.utilities import ProtocolError
+from websockets.frames import Frame, Opcode
 
 from transport.broker.dialing import (
     NO_RESPONSE,
@@ -25,6 +24,7 @@ from transport.broker.session import (
     BrokerSession,
     BrokerUrl,
 )
+from transport.broker.websocket import WebSocketClient
 from transport.rate_limit import TokenBucket
 from transport.udp.sockets import local_address_for
 from transport.wakeup import wait_for_tick
@@ -128,7 +128,7 @@ class _MqttSession:
     ) -> None:
         self._url, self._socket, self._stream = url, tcp, stream
         self._test_topic = os.urandom(16).hex()
-        self._websocket = WSConnection(ConnectionType.CLIENT)
+        self._websocket = WebSocketClient(url, "mqtt")
         self._packets = PacketReader()
         self._read_limit = TokenBucket(READ_BYTES_PER_SECOND, READ_BYTES_PER_SECOND // 16)
         self._unsent = bytearray()
@@ -145,7 +145,6 @@ class _MqttSession:
 
     async def open(self, nursery: trio.Nursery) -> None:
         """Start the tasks, complete the handshakes, and test the delivery. Raises `BrokerError`."""
-        self._send(events.Request(self._url.authority, self._url.path, subprotocols=["mqtt"]))
         nursery.start_soon(self._write)
         nursery.start_soon(self._read)
         code = (await self._response(_CONNACK))[1:]
@@ -161,7 +160,7 @@ class _MqttSession:
     async def close(self) -> None:
         """Send the queued messages and a DISCONNECT, within `CLOSE_TIMEOUT_SECONDS`."""
         if _CONNACK in self._responses and not self._error:
-            self._send(events.BytesMessage(encode_packet(_DISCONNECT)))
+            self._send(encode_packet(_DISCONNECT))
             self._is_closing = True
             with trio.move_on_after(CLOSE_TIMEOUT_SECONDS, shield=True):
                 await self._write_ended.wait()
@@ -170,13 +169,13 @@ class _MqttSession:
         async with self._subscribing:
             self._responses.pop(_SUBACK, None)
             body = b"\0\1" + _encode_string(topic) + b"\0"  # Packet id 1, QoS 0.
-            self._send(events.BytesMessage(encode_packet(_SUBSCRIBE, body)))
+            self._send(encode_packet(_SUBSCRIBE, body))
             if (await self._response(_SUBACK))[2:] != b"\0":
                 raise BrokerError("it refused the subscription")
 
     def publish(self, topic: str, payload: bytes) -> None:
         assert len(payload) <= PAYLOAD_BYTES_MAX, f"payload has {len(payload)} bytes"
-        self._send(events.BytesMessage(encode_packet(_PUBLISH, _encode_string(topic) + payload)))
+        self._send(encode_packet(_PUBLISH, _encode_string(topic) + payload))
 
     async def receive(self) -> tuple[str, bytes]:
         try:
@@ -184,10 +183,9 @@ class _MqttSession:
         except trio.EndOfChannel:
             raise BrokerError(self._error) from None
 
-    def _send(self, event: events.Event) -> None:
+    def _send(self, payload: bytes, opcode: Opcode = Opcode.BINARY) -> None:
         if not self._error and len(self._unsent) < SEND_QUEUE_BYTES_MAX:
-            with suppress(ProtocolError):  # The broker has closed, which `_read` reports.
-                self._unsent += self._websocket.send(event)
+            self._unsent += Frame(opcode, payload).serialize(mask=True)
             self._has_unsent.set()
 
     def _fail(self, reason: str) -> None:
@@ -216,32 +214,33 @@ class _MqttSession:
 
     async def _read(self) -> None:
         try:
+            self._websocket.check(await self._websocket.request(self._stream, {}))
+            self._send(_connect_packet(self._url))
+            await self._handle_data(b"")  # Frames may have arrived with the reply.
             while data := await self._stream.receive_some():
-                await self._read_limit.pace(len(data) + ITEM_COST_BYTES)
-                self._websocket.receive_data(bytes(data))
-                for event in self._websocket.events():
-                    await self._read_limit.pace(ITEM_COST_BYTES)
-                    await self._handle_event(event)
+                await self._handle_data(data)
             self._fail("it closed the connection")
         except BrokerError as error:
             self._fail(str(error))
-        except (*STREAM_ERRORS, ValueError) as error:  # ValueError: a header is not ASCII.
+        except STREAM_ERRORS as error:
             self._fail(describe(error))
 
-    async def _handle_event(self, event: events.Event) -> None:
-        match event:
-            case events.AcceptConnection():
-                self._send(events.BytesMessage(_connect_packet(self._url)))
-            case events.BytesMessage():
-                for first_byte, body in self._packets.feed(bytes(event.data)):
+    async def _handle_data(self, data: bytes | bytearray) -> None:
+        await self._read_limit.pace(len(data) + ITEM_COST_BYTES)
+        for frame in self._websocket.feed(data):
+            await self._read_limit.pace(ITEM_COST_BYTES)
+            await self._handle_frame(frame)
+
+    async def _handle_frame(self, frame: Frame) -> None:
+        match frame.opcode:
+            case Opcode.BINARY | Opcode.CONT:
+                for first_byte, body in self._packets.feed(bytes(frame.data)):
                     await self._read_limit.pace(ITEM_COST_BYTES)
                     await self._handle_packet(first_byte, body)
-            case events.Ping():
-                self._send(event.response())
-            case events.Pong():
+            case Opcode.PING:
+                self._send(bytes(frame.data), Opcode.PONG)
+            case Opcode.PONG:
                 pass
-            case events.RejectConnection():
-                raise BrokerError(f"it answered with HTTP status {event.status_code}")
             case _:
                 raise BrokerError("it closed the connection")
 

@@ -81,7 +81,7 @@ def parse_broker_url(text: str) -> BrokerUrl:
         is_secure, host = parts.scheme == "wss", parts.hostname or ""
         port = (443 if is_secure else 80) if parts.port is None else parts.port
         address = parse_address(str(Address(host, port)))
-        str(address).encode("idna")  # As wsproto does for the Host header. It limits each label.
+        str(address).encode("idna")  # As TLS does for the name. It limits each label.
     except ValueError:
         raise malformed from None
     is_plain = all("!" <= char <= "~" and char not in "?#" for char in text)

@@ -1,11 +1,9 @@
 """Checks a public address: the node requests it as a phone would, and looks at what arrives."""
 
 import secrets
-from base64 import b64encode
 from http import HTTPStatus
 from urllib.parse import urlsplit
 
-import h11
 import trio
 
 from node.network.diagnostics import DiagnosticResult
@@ -20,10 +18,9 @@ from transport.broker.dialing import (
     dial_broker,
 )
 from transport.broker.session import BrokerError, BrokerUrl
-from transport.http import http_connection
+from transport.broker.websocket import WebSocketClient
 
 CHECK_NAME = "Public URL"
-_Reply = h11.Response | h11.InformationalResponse
 
 
 async def check_public_url(proxy: ReverseProxy, port: int) -> DiagnosticResult:
@@ -68,26 +65,13 @@ def _problem_of(proxy: ReverseProxy, arrival: HttpRequest, status: int) -> str:
 
 async def _request(url: str, query: str) -> int:
     """Return the status of the reply to a WebSocket handshake. Raises `BrokerError`."""
-    parts, http = urlsplit(url), http_connection(h11.CLIENT)
-    headers = [
-        ("Host", parts.netloc),
-        ("Origin", url),
-        ("X-Forwarded-For", FORGED_ADDRESS),
-        ("Authorization", "Guest invite="),
-        ("Connection", "Upgrade"),
-        ("Upgrade", "websocket"),
-        ("Sec-WebSocket-Version", "13"),
-        ("Sec-WebSocket-Key", b64encode(secrets.token_bytes(16)).decode()),
-    ]
-    request = h11.Request(method="GET", target=f"{LIVE_PATH}?{query}", headers=headers)
-    socket, stream = await dial_broker(BrokerUrl(parts.hostname or "", parts.port or 443))
+    parts = urlsplit(url)
+    target = BrokerUrl(parts.hostname or "", parts.port or 443, f"{LIVE_PATH}?{query}")
+    headers = {"Origin": url, "X-Forwarded-For": FORGED_ADDRESS, "Authorization": "Guest invite="}
+    socket, stream = await dial_broker(target)
     with socket, trio.move_on_after(RESPONSE_TIMEOUT_SECONDS):
         try:
-            await stream.send_all(http.send(request))
-            while not isinstance(event := http.next_event(), _Reply):
-                if event is h11.NEED_DATA:
-                    http.receive_data(bytes(await stream.receive_some()))
-        except (h11.RemoteProtocolError, *STREAM_ERRORS):
+            return (await WebSocketClient(target).request(stream, headers)).status_code
+        except STREAM_ERRORS:
             raise BrokerError("it sent no valid HTTP reply") from None
-        return event.status_code
     raise BrokerError(NO_RESPONSE)

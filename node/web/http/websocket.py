@@ -1,22 +1,30 @@
-"""The server's end of a WebSocket (RFC 6455), with compression (RFC 7692), on wsproto.
+"""The server's end of a WebSocket (RFC 6455), with compression (RFC 7692), on `websockets`.
+
+It asks the library's parser for one frame in each turn. The library's `receive_data` would inflate
+all frames of a read at once, and keep the last one in memory while the socket is idle.
 
 No compression state outlasts a message. It would take 300 kB for each socket, and what a crowd
 shares could not be deflated once for all.
 """
 
-import struct
 import zlib
 from collections.abc import AsyncIterator, Mapping
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager, closing, suppress
+from http import HTTPStatus
 
 import trio
 from typing_extensions import override
-from wsproto import ConnectionType, events
-from wsproto.connection import Connection, ConnectionState
-from wsproto.extensions import Extension
-from wsproto.frame_protocol import CloseReason, Opcode, RsvBits
-from wsproto.handshake import server_extensions_handshake
-from wsproto.utilities import generate_accept_token
+from websockets.datastructures import Headers
+from websockets.exceptions import InvalidHandshake, PayloadTooBig, ProtocolError
+from websockets.extensions import Extension
+from websockets.extensions.permessage_deflate import (
+    PerMessageDeflate,
+    ServerPerMessageDeflateFactory,
+)
+from websockets.frames import Close, CloseCode, Frame, Opcode
+from websockets.http11 import Request, Response
+from websockets.server import ServerProtocol
+from websockets.streams import StreamReader
 
 from node.web.http.budget import Budget, Ticket
 from node.web.http.channel import MESSAGE_BYTES_MAX, Channel, Message, text_of
@@ -31,108 +39,55 @@ CLOSE_SECONDS = 1
 PING_SECONDS = 15
 """The silence after which `probe` sends a ping, and the time for the client to answer it."""
 FRAMES_MAX = 1_024
-"""The most frames and reads that one message may take."""
-_REQUIRED_HEADERS = {"connection": "upgrade", "upgrade": "websocket", "sec-websocket-version": "13"}
+"""The most frames that one message may take."""
+INFLATER_BYTES = 40 << 10
+"""The memory that zlib keeps between the frames of a message."""
+_FRAME_HEAD_BYTES_MAX = 14
+_HANDSHAKE_HEADERS = "connection", "upgrade", "sec-websocket-"
+"""How the names of the headers start that the library needs."""
 _HEADER_CHARS_MAX = 512
 """A longer header of a handshake is ignored. Those of a browser have fewer than 100 characters."""
 _FLUSH_MARK = b"\x00\x00\xff\xff"
 """The end of flushed DEFLATE data, which a message leaves out (RFC 7692 7.2.1)."""
-_FINAL, _COMPRESSED = 0x80, 0x40
+_DEFLATE = ServerPerMessageDeflateFactory(
+    server_no_context_takeover=True, client_no_context_takeover=True
+)
 
 
 class HandshakeError(Exception):
     """A request does not open a WebSocket."""
 
 
-class _Inflater(Extension):
-    """The receiving half of `permessage-deflate`. That of wsproto inflates without a limit."""
-
-    name = "permessage-deflate"
-
-    def __init__(self) -> None:
-        self.deflated = bytearray()
-        self._is_enabled = self._is_message_deflated = self._is_frame_deflated = False
+class _AlreadyDeflated(Extension):
+    """Marks a frame of `Piece`s as deflated. The library would deflate it again for each phone."""
 
     @override
-    def enabled(self) -> bool:
-        return self._is_enabled
-
-    @override
-    def offer(self) -> bool:
-        return False
-
-    @override
-    def accept(self, offer: str) -> str | None:
-        terms = "server_no_context_takeover; client_no_context_takeover"
-        if "server_max_window_bits=15" in offer:
-            terms += "; server_max_window_bits=15"
-        elif "server_max_window_bits" in offer:
-            return None
-        self._is_enabled = True
-        return terms
-
-    @override
-    def frame_inbound_header(
-        self, proto: object, opcode: Opcode, rsv: RsvBits, payload_length: int
-    ) -> RsvBits:
-        if starts_message := opcode in {Opcode.TEXT, Opcode.BINARY}:
-            self._is_message_deflated = rsv.rsv1
-        self._is_frame_deflated = self._is_message_deflated and not opcode.iscontrol()
-        return RsvBits(rsv1=starts_message, rsv2=False, rsv3=False)
-
-    @override
-    def frame_inbound_payload_data(self, proto: object, data: bytes) -> bytes:
-        if not self._is_frame_deflated:
-            return data
-        self.deflated += data
-        return b""
-
-    @override
-    def frame_inbound_complete(self, proto: object, fin: bool) -> bytes | CloseReason | None:
-        if not (fin and self._is_frame_deflated):
-            return None
-        deflated, self.deflated = self.deflated + _FLUSH_MARK, bytearray()
-        try:
-            return zlib.decompressobj(-zlib.MAX_WBITS).decompress(deflated, MESSAGE_BYTES_MAX + 1)
-        except zlib.error:
-            return CloseReason.INVALID_FRAME_PAYLOAD_DATA
+    def encode(self, frame: Frame) -> Frame:
+        frame.rsv1 = True
+        return frame
 
 
-def _tokens(header: str) -> list[str]:
-    return [each.strip() for each in header.split(",")] if len(header) <= _HEADER_CHARS_MAX else []
+def _negotiate(headers: Mapping[str, str]) -> tuple[bytes, list[Extension]]:
+    """Return the response to a handshake and the agreed extensions, or raise `HandshakeError`.
 
-
-def _acceptance(headers: Mapping[str, str], inflater: _Inflater) -> bytes:
-    """Return the response to a handshake (RFC 6455 4.2), or raise `HandshakeError`.
-
-    wsproto's handshake would write the request and parse it again. That is most of the cost of a
-    new socket, for which each phone of a crowd that reconnects has to wait (`bench.flood`).
+    The library's `accept` would keep a refused request in memory until the next garbage collection.
     """
-    for name, token in _REQUIRED_HEADERS.items():
-        if token not in _tokens(headers.get(name, "").lower()):
-            raise HandshakeError(f"send the header `{name}: {token}`")
-    if not (key := headers.get("sec-websocket-key")):
-        raise HandshakeError("send the header `sec-websocket-key`")
-    lines = [
-        b"HTTP/1.1 101 Switching Protocols",
-        b"Upgrade: websocket",
-        b"Connection: Upgrade",
-        b"Sec-WebSocket-Accept: " + generate_accept_token(key.encode("latin-1")),
-    ]
-    offers = _tokens(headers.get("sec-websocket-extensions", ""))
-    if terms := server_extensions_handshake(offers, [inflater]):
-        lines.append(b"Sec-WebSocket-Extensions: " + terms)
-    return b"\r\n".join(lines) + b"\r\n\r\n"
-
-
-def _text_frame(payload: bytes, flags: int) -> bytes:
-    """Return a frame (RFC 6455 5.2). wsproto cannot frame text that is deflated already."""
-    first, size = _FINAL | flags | Opcode.TEXT, len(payload)
-    if size < 126:
-        return struct.pack(">BB", first, size) + payload
-    if size < 1 << 16:
-        return struct.pack(">BBH", first, 126, size) + payload
-    return struct.pack(">BBQ", first, 127, size) + payload
+    offered = {
+        name: value
+        for name, value in headers.items()
+        if name.startswith(_HANDSHAKE_HEADERS) and len(value) <= _HEADER_CHARS_MAX
+    }
+    protocol = ServerProtocol(extensions=[_DEFLATE])
+    try:
+        with closing(protocol.parser):  # It is not used, and forms a reference cycle.
+            token, terms, _ = protocol.process_request(Request("/", Headers(offered)))
+    except InvalidHandshake as error:
+        raise HandshakeError(str(error)) from None
+    reply = {"Upgrade": "websocket", "Connection": "Upgrade", "Sec-WebSocket-Accept": token}
+    if terms:
+        reply["Sec-WebSocket-Extensions"] = terms
+    status = HTTPStatus.SWITCHING_PROTOCOLS
+    return Response(status, status.phrase, Headers(reply)).serialize(), protocol.extensions
 
 
 class WebSocket(Channel):
@@ -146,33 +101,39 @@ class WebSocket(Channel):
         """Check the `headers` of a GET request. Raises `HandshakeError`."""
         super().__init__(ticket)
         self._stream, self._socket, self._budget = stream, system_socket(stream), budget
-        self._inflater = _Inflater()
-        self._acceptance = _acceptance(headers, self._inflater)
-        self._protocol = Connection(ConnectionType.SERVER, [self._inflater])
+        self._acceptance, self._extensions = _negotiate(headers)
+        self._deflates = any(
+            isinstance(each, PerMessageDeflate) and each.local_max_window_bits == zlib.MAX_WBITS
+            for each in self._extensions
+        )
+        self._input = StreamReader()
+        self._input_bytes = self._fragments = 0  # Since the start of the unfinished message.
         self._text, self._unsent = bytearray(), bytearray()
         self._drained = trio.Event()
-        self._has_turn = False
         self._received_at = trio.current_time()
         self._pinged_at: float | None = None  # Set while the client has sent nothing since.
-        self._close_code: int = CloseReason.POLICY_VIOLATION
+        self._close_code = CloseCode.POLICY_VIOLATION
 
     @asynccontextmanager
     async def opened(self, received: bytes) -> AsyncIterator[None]:
         """Answer the handshake, and close at the end. `received` was read with the request."""
-        self._protocol.receive_data(received)
+        self._input.feed_data(received)
+        self._input_bytes = len(received)
         async with trio.open_nursery() as self._nursery:
             self._write(self._acceptance)
             yield
             self._nursery.cancel_scope.relative_deadline = CLOSE_SECONDS
-            self._write(self._protocol.send(events.CloseConnection(self._close_code)))
-            while self._protocol.state is not ConnectionState.CLOSED:
+            self._write_frame(Opcode.CLOSE, Close(self._close_code, "").serialize())
+            while self._close_code is not CloseCode.NORMAL_CLOSURE:  # Else the client has closed.
                 if not await self._stream.receive_some(READ_BYTES):
                     break
                 await self._budget.next_turn()
 
     @override
     def _buffered_bytes(self) -> int:
-        return 2 * (len(self._text) + len(self._inflater.deflated) + len(self._unsent))
+        input_bytes = max(0, self._input_bytes - READ_BYTES)  # `own_bytes` covers one read.
+        inflater_bytes = INFLATER_BYTES if self._fragments else 0
+        return 2 * (input_bytes + len(self._text) + len(self._unsent)) + inflater_bytes
 
     @property
     @override
@@ -183,11 +144,11 @@ class WebSocket(Channel):
     @override
     def send(self, message: Message) -> None:
         """Send a text message, deflated if the client has offered that."""
-        if self._inflater.enabled():
+        if self._deflates:
             deflated = b"".join(piece.deflated for piece in message)
-            self._write(_text_frame(deflated.removesuffix(_FLUSH_MARK), _COMPRESSED))
+            self._write_frame(Opcode.TEXT, deflated.removesuffix(_FLUSH_MARK), _AlreadyDeflated())
         else:
-            self._write(_text_frame(text_of(message), 0))
+            self._write_frame(Opcode.TEXT, text_of(message))
 
     @override
     def probe(self) -> bool:
@@ -195,10 +156,13 @@ class WebSocket(Channel):
         now = trio.current_time()
         if self._pinged_at is not None:
             return now < self._pinged_at + PING_SECONDS
-        if now >= self._received_at + PING_SECONDS and self._protocol.state is ConnectionState.OPEN:
+        if now >= self._received_at + PING_SECONDS:
             self._pinged_at = now
-            self._write(self._protocol.send(events.Ping()))
+            self._write_frame(Opcode.PING, b"")
         return True
+
+    def _write_frame(self, opcode: Opcode, payload: bytes, *extensions: Extension) -> None:
+        self._write(Frame(opcode, payload).serialize(mask=False, extensions=extensions))
 
     def _write(self, data: bytes) -> None:
         if not self._unsent:
@@ -224,53 +188,95 @@ class WebSocket(Channel):
     @override
     async def receive(self) -> bytes:
         """Return the next text message. A client that does not read is not read either."""
-        frames = 0
-        while True:
-            event = next(self._protocol.events(), None) or await self._read()
-            match event:
-                case events.TextMessage():
-                    self._text += event.data.encode()
-                    frames += 1
-                case events.Ping():
-                    self._write(self._protocol.send(event.response()))
-                case events.BytesMessage():
-                    raise self._end(CloseReason.UNSUPPORTED_DATA)
-                case events.CloseConnection():
-                    raise self._end(event.code)
-                case _:
-                    pass
-            size = len(self._text) + len(self._inflater.deflated)
-            if size > MESSAGE_BYTES_MAX or frames > FRAMES_MAX:
-                raise self._end(CloseReason.MESSAGE_TOO_BIG)
-            if size > READ_BYTES:
+        text = None
+        while text is None:
+            text = self._handle(await self._next_frame())
+            if self._fragments:
                 self._hold_buffers()
-            await self._take_turn()
-            if isinstance(event, events.TextMessage) and event.message_finished:
-                text, self._text = bytes(self._text), bytearray()
-                return text
+            else:
+                self._input_bytes = len(self._input.buffer)
+        return text
 
-    async def _read(self) -> events.Event | None:
-        """Wait for input and a turn, and return the event that the input completes, if any."""
+    def _handle(self, frame: Frame) -> bytes | None:
+        """Return the message that a frame completes, if any."""
+        match frame.opcode:
+            case Opcode.TEXT | Opcode.CONT:
+                self._add_fragment(frame)
+                if frame.fin:
+                    return self._take_text()
+            case Opcode.PING:
+                self._write_frame(Opcode.PONG, bytes(frame.data))
+            case Opcode.PONG:
+                pass
+            case Opcode.BINARY:
+                raise self._end(CloseCode.UNSUPPORTED_DATA)
+            case Opcode.CLOSE:
+                raise self._end(CloseCode.NORMAL_CLOSURE)
+        return None
+
+    def _add_fragment(self, frame: Frame) -> None:
+        if frame.opcode is not (Opcode.CONT if self._fragments else Opcode.TEXT):
+            raise self._end(CloseCode.PROTOCOL_ERROR)
+        self._text += frame.data
+        self._fragments += 1
+        # What follows a final DEFLATE block yields no text, but zlib keeps it.
+        parsed_bytes = self._input_bytes - len(self._input.buffer)
+        payload_bytes = parsed_bytes - self._fragments * _FRAME_HEAD_BYTES_MAX
+        if max(payload_bytes, len(self._text)) > MESSAGE_BYTES_MAX or self._fragments > FRAMES_MAX:
+            raise self._end(CloseCode.MESSAGE_TOO_BIG)
+
+    def _take_text(self) -> bytes:
+        text, self._text, self._fragments = bytes(self._text), bytearray(), 0
+        try:
+            text.decode()
+        except UnicodeDecodeError:
+            raise self._end(CloseCode.INVALID_DATA) from None
+        return text
+
+    async def _next_frame(self) -> Frame:
+        """Return the next frame, inflated. It uses the turn of the read that completes it."""
+        if self._input.buffer:
+            await self._take_turn()
+        else:
+            await self._read()
+        parser = Frame.parse(
+            self._input.read_exact,
+            mask=True,
+            max_size=MESSAGE_BYTES_MAX,
+            extensions=self._extensions,
+        )
+        while True:
+            try:
+                next(parser)
+            except StopIteration as parsed:
+                frame: Frame = parsed.value
+                return frame
+            except PayloadTooBig:
+                raise self._end(CloseCode.MESSAGE_TOO_BIG) from None
+            except ProtocolError:
+                raise self._end(CloseCode.PROTOCOL_ERROR) from None
+            await self._read()
+
+    async def _read(self) -> None:
+        """Wait for input and a turn."""
         if not (data := await self._stream.receive_some(READ_BYTES)):
-            raise self._end(CloseReason.GOING_AWAY)
+            raise self._end(CloseCode.GOING_AWAY)
         self._received_at = trio.current_time()
         self._pinged_at = None
         if len(data) < READ_BYTES:  # A long message waits only once.
             await self._budget.wait_for_batch()
         await self._take_turn()
-        self._has_turn = True
-        self._protocol.receive_data(data)
-        return next(self._protocol.events(), None)
+        self._input.feed_data(data)
+        self._input_bytes += len(data)
+        if self._input_bytes > READ_BYTES:
+            self._hold_buffers()
 
     async def _take_turn(self) -> None:
-        """Wait for a turn. The first frame of a read uses that of the read."""
-        if self._has_turn:
-            self._has_turn = False
-            return
         if self._unsent:
             await self._drained.wait()
         await self._budget.next_turn()
 
-    def _end(self, code: int) -> trio.EndOfChannel:
+    def _end(self, code: CloseCode) -> trio.EndOfChannel:
         self._close_code = code
+        self._text, self._extensions = bytearray(), []  # The last frame has not been charged.
         return trio.EndOfChannel()

@@ -38,7 +38,7 @@ CLOCK_CALLS = (
 )  # fmt: skip
 RANDOM_CALLS = (
     "random.random()", "random.randrange(6)", "random.shuffle([1])", "random.seed(1)",
-    "random.Random()", "random.SystemRandom().random()", "uuid.uuid4()", "uuid.uuid1()",
+    "random.Random()", "random.SystemRandom().random()", "uuid.uuid1()",
     "secrets.choice([1])",
 )  # fmt: skip
 PROCESS_CALLS = (
@@ -50,7 +50,7 @@ PROCESS_CALLS = (
 CORE_TIER_ONLY_CALLS = (
     "time.time_ns()", "time.perf_counter()", "time.perf_counter_ns()", "time.thread_time()",
     "os.urandom(1)", "secrets.randbelow(6)", "os.listdir()", "os.scandir()", "open('/dev/null')",
-    "io.open('/dev/null')", "socket.socket()", "secrets.token_bytes()",
+    "io.open('/dev/null')", "socket.socket()", "secrets.token_bytes()", "uuid.uuid4()",
 )  # fmt: skip
 
 
@@ -80,7 +80,7 @@ def test_full_node_simulation_derives_system_randomness_and_time_from_seed() -> 
             return [
                 os.urandom(8), secrets.randbelow(10**9), time.time_ns(),
                 time.perf_counter_ns(), time.thread_time(), time.perf_counter(),
-                secrets.token_bytes(),
+                secrets.token_bytes(), uuid.uuid4(),  # noqa: TID251  # `websockets` calls it.
             ]  # fmt: skip
 
         with deterministic_environment(seed):

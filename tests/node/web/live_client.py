@@ -21,7 +21,7 @@ class LiveClient:
 
     def __init__(self, link: str, *, source: str = "", origin: str = "", **hello: str) -> None:
         url = urlsplit(link)
-        self._protocol = LiveProtocol(url.netloc, [(b"Origin", origin.encode())] if origin else [])
+        self._protocol = LiveProtocol(url.netloc, origin)
         self._socket = socket.create_connection(
             (url.hostname, url.port or 80), TIMEOUT_SECONDS, (source, 0) if source else None
         )

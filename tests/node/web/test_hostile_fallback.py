@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 import trio
 from playwright.sync_api import Page, expect
-from wsproto import ConnectionType, WSConnection, events
+from websockets import Frame, Headers, Opcode, Request, ServerProtocol, State
 
 from node.app.servers import Servers
 from node.group.desk import Approves
@@ -94,27 +94,26 @@ class HostileHandler(BaseHTTPRequestHandler):
 
     def serve_socket(self) -> None:
         def send(message: Message) -> None:
-            self.wfile.write(socket.send(events.TextMessage(json.dumps(message))))
+            self.wfile.write(Frame(Opcode.TEXT, json.dumps(message).encode()).serialize(mask=False))
 
-        socket, text = WSConnection(ConnectionType.SERVER), ""
-        headers = [(name.encode(), value.encode()) for name, value in self.headers.items()]
-        socket.initiate_upgrade_connection(headers, self.path)
-        self.wfile.write(socket.send(events.AcceptConnection()))
+        socket, text = ServerProtocol(state=State.OPEN), b""
+        request = Request(self.path, Headers(self.headers.items()))
+        self.wfile.write(socket.accept(request).serialize())
         self.connection.settimeout(HEARTBEAT_SECONDS)
-        while not self.server.stopped.is_set():
+        while socket.state is State.OPEN and not self.server.stopped.is_set():
             try:
-                socket.receive_data(self.connection.recv(4096) or None)
+                if not (data := self.connection.recv(4096)):
+                    return
+                socket.receive_data(data)
             except TimeoutError:
                 send({"type": "heartbeat"})
-            for event in socket.events():
-                if isinstance(event, events.CloseConnection):
-                    return
-                if isinstance(event, events.TextMessage):
+            for event in socket.events_received():
+                if isinstance(event, Frame) and event.opcode in {Opcode.TEXT, Opcode.CONT}:
                     text += event.data
-                    if event.message_finished:
+                    if event.fin:
                         for answer in self.server.answer(json.loads(text)):
                             send(answer)
-                        text = ""
+                        text = b""
 
 
 @pytest.fixture(scope="module")

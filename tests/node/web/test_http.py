@@ -10,9 +10,6 @@ from functools import partial
 import pytest
 import trio
 import trio.testing
-from wsproto import ConnectionType
-from wsproto.connection import Connection
-from wsproto.events import TextMessage
 
 from node.system import raise_open_files_limit
 from node.web.api.routes import LIVE_PATH
@@ -391,7 +388,7 @@ async def test_handshake_error_names_the_missing_header(header: bytes) -> None:
     async with running_server() as connect:
         data = await exchange(connect, LIVE.replace(header + b":", b"Other:"))
     assert data.startswith(b"HTTP/1.1 400")
-    assert b"send the header `" + header.lower() in data
+    assert b"missing " + header in data
 
 
 async def test_handshake_of_firefox_with_two_connection_options_is_accepted() -> None:
@@ -425,13 +422,37 @@ async def test_fragments_and_pings_are_read_and_pieces_form_one_deflated_message
     assert zlib.decompressobj(-zlib.MAX_WBITS).decompress(frames[5:-4]) == b"echo hello"
 
 
-@pytest.mark.parametrize("size", [125, 126, 65_535, 65_536])
-async def test_message_of_each_length_encoding_arrives(size: int) -> None:
-    text, client = "x" * (size - len("echo ")), Connection(ConnectionType.CLIENT)
+@pytest.mark.parametrize("is_deflated", [False, True])
+async def test_largest_messages_arrive_and_a_small_window_gets_plain_text(
+    is_deflated: bool,
+) -> None:
+    text = b"x" * MESSAGE_BYTES_MAX
+    deflated = raw.frame(raw.deflate(text), raw.FINAL | raw.DEFLATED | raw.TEXT)
+    frame = deflated if is_deflated else raw.frame(text)
+    request = DEFLATING.replace(b"deflate", b"deflate; server_max_window_bits=9")
     async with running_server() as connect:
-        data = await exchange(connect, LIVE + raw.frame(text.encode()) + CLOSE)
-    client.receive_data(data.partition(b"\r\n\r\n")[2])
-    assert next(client.events()) == TextMessage(f"echo {text}")
+        data = await exchange(connect, request + 2 * frame + CLOSE)
+    assert data.count(b"echo " + text) == 2
+
+
+async def test_control_character_in_a_handshake_is_refused() -> None:
+    """It passes h11, but not the library's `Headers`."""
+    async with running_server() as connect:
+        data = await exchange(connect, LIVE.replace(b"websocket", b"web\x01socket"))
+    assert data.startswith(b"HTTP/1.1 400")
+
+
+@pytest.mark.parametrize(
+    "start",
+    [raw.frame(raw.deflate(b"x"), raw.DEFLATED | raw.TEXT), raw.frame(bytes(30_000))[:-1]],
+    ids=["inflater", "frame"],
+)
+async def test_unfinished_message_is_charged_for_its_memory(start: bytes) -> None:
+    async with running_server(bytes_max=2 * SOCKET_BYTES) as connect:
+        stream = await connect()
+        await stream.send_all(DEFLATING + start)
+        await stream.send_eof()
+        assert b"\x88" not in await read_all(stream), "an evicted socket gets no closing frame"
 
 
 @pytest.mark.slow
@@ -440,16 +461,23 @@ async def test_message_of_each_length_encoding_arrives(size: int) -> None:
     [
         (raw.frame(b"x", raw.FINAL | raw.BINARY), 1003),
         (raw.frame(b"\xff"), 1007),
-        (raw.frame(b"\xff", raw.FINAL | raw.DEFLATED | raw.TEXT), 1007),
+        (raw.frame(b"\xff", raw.FINAL | raw.DEFLATED | raw.TEXT), 1002),
         (raw.frame(b"", raw.FINAL | raw.DEFLATED | raw.PING), 1002),
         (b"\x81\x01x", 1002),
         (raw.frame(bytes(MESSAGE_BYTES_MAX + 1)), 1009),
         (raw.frame(bytes(MESSAGE_BYTES_MAX + 1), raw.DEFLATED | raw.TEXT), 1009),
         (raw.frame(raw.deflate(bytes(8 << 20)), raw.FINAL | raw.DEFLATED | raw.TEXT), 1009),
         (raw.frame(b"", raw.TEXT) + raw.frame(b"", raw.CONTINUATION) * websocket.FRAMES_MAX, 1009),
+        (raw.frame(b"\3\0", raw.DEFLATED | raw.TEXT)
+         + raw.frame(bytes(40_000), raw.CONTINUATION) * 2, 1009),
+        (raw.frame(raw.deflate(bytes(40_000)) + b"\0\0\xff\xff", raw.DEFLATED | raw.TEXT)
+         + raw.frame(raw.deflate(bytes(40_000)), raw.CONTINUATION), 1009),
+        (raw.frame(b"x", raw.FINAL | raw.CONTINUATION), 1002),
+        (raw.frame(b"x", raw.TEXT) * 2, 1002),
     ],
     ids=["binary", "not UTF-8", "not deflated", "deflated ping", "unmasked", "large",
-         "large and deflated", "bomb", "endless"],
+         "large and deflated", "bomb", "endless", "after the final block", "bomb in fragments",
+         "no start", "two starts"],
 )  # fmt: skip
 async def test_bad_message_closes_the_socket_and_takes_little_memory(
     frames: bytes, code: int

@@ -16,7 +16,7 @@ import pytest
 import trio
 from hypothesis import given, strategies as st
 from trio.testing import MockClock, wait_all_tasks_blocked
-from wsproto import ConnectionType, WSConnection, events
+from websockets import Frame, Opcode, Request, ServerProtocol, Subprotocol
 
 from tests.harness.servers import BROKERS, Authority, Server
 from tests.transport.links import TABLE, A, B, accept_any, credentials
@@ -25,6 +25,7 @@ from transport.broker import mqtt
 from transport.broker.mqtt import PacketReader, connect_broker, encode_packet
 from transport.broker.rendezvous import Rendezvous
 from transport.broker.session import PAYLOAD_BYTES_MAX, BrokerError, BrokerUrl, parse_broker_url
+from transport.broker.websocket import WebSocketClient
 from transport.endpoint import LinkListener
 from transport.link import Link, open_link
 
@@ -150,18 +151,20 @@ async def serve(nursery: trio.Nursery, chunks: Iterable[bytes], echoes: int = 0)
     async def handle(stream: trio.SocketStream) -> None:
         async def receive() -> bytes:
             websocket.receive_data(bytes(await stream.receive_some()))
-            (event,) = websocket.events()
-            assert isinstance(event, events.BytesMessage)
+            (event,) = websocket.events_received()
+            assert isinstance(event, Frame)
             return bytes(event.data)
 
         async def send(data: bytes) -> None:
-            await stream.send_all(websocket.send(events.BytesMessage(data)))
+            await stream.send_all(Frame(Opcode.BINARY, data).serialize(mask=False))
 
-        websocket = WSConnection(ConnectionType.SERVER)
+        websocket = ServerProtocol(subprotocols=[Subprotocol("mqtt")])
         with suppress(trio.BrokenResourceError):
             websocket.receive_data(bytes(await stream.receive_some()))
-            list(websocket.events())
-            await stream.send_all(websocket.send(events.AcceptConnection("mqtt")))
+            (request,) = websocket.events_received()
+            assert isinstance(request, Request)
+            websocket.send_response(websocket.accept(request))
+            await stream.send_all(b"".join(websocket.data_to_send()))
             await receive()
             for chunk in chunks:
                 await send(chunk)
@@ -213,6 +216,25 @@ async def test_protocol_violation_ends_the_session(
         await receive()
 
 
+@given(st.lists(st.sampled_from([0, 1, 125, 126, 300]), max_size=5), st.integers(1, 700))
+def test_payloads_and_pings_arrive_however_they_are_cut(sizes: list[int], step: int) -> None:
+    payloads = [bytes([number]) * size for number, size in enumerate(sizes)]
+    ping, client = Frame(Opcode.PING, bytes(125)), WebSocketClient(BrokerUrl("a", 1))
+    sent = [frame for each in payloads for frame in (Frame(Opcode.BINARY, each), ping)]
+    data = b"".join(frame.serialize(mask=False) for frame in sent)
+    frames = [
+        each for at in range(0, len(data), step) for each in client.feed(data[at : at + step])
+    ]
+    assert b"".join(frame.data for frame in frames if frame != ping) == b"".join(payloads)
+    assert frames.count(ping) == len(payloads)
+
+
+def test_huge_frame_is_passed_on_as_it_arrives() -> None:
+    """A broker puts a stranger's huge publish into one frame, which must not end the session."""
+    start = b"\x82\x7f" + (1 << 28).to_bytes(8) + b"start"
+    assert [*WebSocketClient(BrokerUrl("a", 1)).feed(start)] == [Frame(Opcode.BINARY, b"start")]
+
+
 async def test_refused_subscription_is_reported(nursery: trio.Nursery) -> None:
     async with connect_broker(await serve(nursery, [CONNACK])) as session:
         assert isinstance(session, mqtt._MqttSession)
@@ -248,11 +270,23 @@ async def test_broker_that_stops_delivering_to_an_idle_client_is_given_up(
 
 
 @pytest.mark.parametrize(
-    "response",
-    [b"HTTP/1.1 404 No\r\n\r\n", b"\xff\r\n\r\n", b"HTTP/1.1 101 OK\r\nUpgrade: \xff\r\n\r\n", b""],
+    ("response", "reason"),
+    [
+        (b"HTTP/1.0 404 No\r\n\r\n", "HTTP status 404"),
+        (b"HTTP/1.1 502 No\r\nTransfer-Encoding: chunked\r\n\r\n1\r\nx\r\n", "HTTP status 502"),
+        (b"\xff\r\n\r\n", "WebSocket protocol"),
+        (b"HTTP/1.1 101 OK\n\n", "WebSocket protocol"),
+        (b"HTTP/1.1 101 OK\r\nUpgrade: \xff\r\n\r\n", "WebSocket protocol"),
+        (
+            b"HTTP/1.1 404 No\r\n" + b"X: %b\r\n" % (b"a" * 6_000) * 3 + b"\r\n",
+            "WebSocket protocol",
+        ),
+        (b"", "connection was lost"),
+    ],
+    ids=["refusal", "endless body", "no HTTP", "no CR", "not ASCII", "long head", "nothing"],
 )
 async def test_server_that_is_no_websocket_server_is_reported(
-    nursery: trio.Nursery, response: bytes
+    nursery: trio.Nursery, response: bytes, reason: str
 ) -> None:
     async def handle(stream: trio.SocketStream) -> None:
         await stream.receive_some()
@@ -260,7 +294,7 @@ async def test_server_that_is_no_websocket_server_is_reported(
 
     (listener,) = await nursery.start(partial(trio.serve_tcp, handle, 0, host="127.0.0.1"))
     url = BrokerUrl("127.0.0.1", listener.socket.getsockname()[1], is_secure=False)
-    with pytest.raises(BrokerError, match=r"HTTP status 404|WebSocket protocol|connection"):
+    with pytest.raises(BrokerError, match=reason):
         await connect_broker(url).__aenter__()
 
 
