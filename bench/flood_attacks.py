@@ -22,13 +22,13 @@ import trio
 from consensus.encoding import digest
 from node.game.craps.bets import ALL_KEYS, CrapsBet
 from node.game.operations import Leave, Operation, PlaceBet, Ready, Rebuy, Sit, TakeDown
+from node.group.credentials import pass_digest
 from node.replica.genesis import Join
 from node.replica.guest_budget import GUEST_ACTION_OPERATIONS_MAX, GUEST_ACTIONS_AHEAD_MAX
 from node.replica.mempool import sign_action
 from node.storage.keystore import Keys
 from node.storage.table_file import member_of, sign_join
 from node.web.api.routes import API, QUERY_CHARS_MAX
-from node.web.guests.server import pass_digest
 from node.web.http.channel import MESSAGE_BYTES_MAX
 from node.web.http.server import BODY_BYTES_MAX
 from node.web.static_files import read_static_files

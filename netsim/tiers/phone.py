@@ -15,12 +15,12 @@ import trio
 
 from netsim.tiers.browser import Browser, Json, LiveSocket
 from netsim.tiers.live_protocol import RefusedError, next_document
+from node.group.credentials import pass_digest
 from node.replica.genesis import Join
 from node.replica.mempool import AnyOperation, sign_action
 from node.storage.keystore import Keys
 from node.storage.table_file import member_of, sign_join
 from node.watched import Watched
-from node.web.guests.server import pass_digest
 from node.web.state.patches import assemble
 
 RETRY_SECONDS = 1.0

@@ -1,4 +1,4 @@
-"""A node's one queue of join requests, and the approvals that it gives (PROTOCOL 15.3).
+"""Who may enter at a node: its queue of join requests, and its approvals (PROTOCOL 15.3).
 
 Computers and phones ask in the same way, in a lobby and at a table. Each repetition of a request is
 decided again from the replicated state, so only `Addresses` has to survive a restart. This module
@@ -6,10 +6,11 @@ does no I/O and reads no clock. Times are monotonic, in milliseconds.
 """
 
 import enum
+import hmac
 import itertools
 import re
 from collections import Counter
-from collections.abc import Callable, Collection, Container, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from functools import lru_cache
 
 import msgspec
@@ -20,6 +21,7 @@ from consensus.encoding import DecodeError, decode_as, digest
 from node.game.params import GUESTS_MAX, OPENING_STACK_MAX, GameParams, JoinRule
 from node.game.receipts import Receipt, ReceiptCode, describe, receipt_text
 from node.group.addresses import Addresses
+from node.group.credentials import Codes, PhoneRequest, SeatPass, pass_digest
 from node.group.presence import DECLINED_MAX, FORWARDED_MAX, Answer, Presence, SignedRequest
 from node.group.request_queue import DeskRequest, Pool, RequestQueue, Standing, Waiting
 from node.group.roster import Entry, Roster
@@ -27,6 +29,7 @@ from node.replica.execution import MEMBER_OPERATIONS_MAX
 from node.replica.genesis import MEMBERS_MAX, Join
 from node.replica.guest_budget import PARTY_GUESTS_MAX
 from node.replica.membership import (
+    JOIN_BYTES_MAX,
     Admit,
     Member,
     Membership,
@@ -36,6 +39,7 @@ from node.replica.membership import (
     verify_join_request,
 )
 from node.replica.names import TABLE_MARK, name_key, table_nickname, with_suffix
+from node.storage.keystore import verify_link_signature
 from node.texts import Text, Wording
 from node.views.lobby import AddressView, JoinRequestView
 
@@ -60,6 +64,11 @@ WAITING_MAX = {
     Pool.UNINVITED_PHONES: 8,
 }
 """The most join requests in each pool. The lobby of a hall has a place for each phone."""
+PHONE_REQUEST_MS = 30_000
+"""How long a phone's join request stays listed after it was last repeated.
+
+The guest server repeats it while the phone is connected. This outlasts a short loss of the Wi-Fi.
+"""
 RETURN_MS = 30_000
 """How long a new table keeps seats for the phones of the lobby or table before it."""
 NAME_NUMBERS = 10_000
@@ -93,7 +102,6 @@ class Venue(msgspec.Struct, frozen=True, kw_only=True):
         members: The latest status messages of the table's other computers, by identity key.
         seats: In a lobby, the most computers including the host; 0 at a table.
         counts_as: `People.name_of` for this table's game.
-        last_phones: The identity keys of the phones at the player's previous table of the group.
     """
 
     chain_id: bytes
@@ -106,7 +114,6 @@ class Venue(msgspec.Struct, frozen=True, kw_only=True):
     members: Mapping[bytes, Presence] = msgspec.field(default_factory=dict)
     seats: int = 0
     counts_as: Callable[[bytes, str], str] = lambda _identity, name: name
-    last_phones: Container[bytes] = frozenset()
 
     def expected_stack(self, applicant: Member) -> int:
         """Return the chips with which `applicant` should start at this table.
@@ -146,9 +153,30 @@ class Held(msgspec.Struct, frozen=True):
     reason: Wording = ""
 
 
-class Desk:
-    """The requests that wait at one node, and its player's decisions on them.
+class NameTaken(msgspec.Struct, frozen=True):
+    """Somebody else has the name `name`, and nobody has `free_name`.
 
+    `may_restore` is True if that is a guest at the table or in the lobby, for whose seat a phone
+    can ask.
+    """
+
+    name: str
+    free_name: str
+    may_restore: bool
+
+
+PhoneVerdict = DeskRequest | NameTaken | Held | Wording | None
+"""The answer to a phone's join request.
+
+It is the request if that awaits approval, `Held` if it awaits a seat, `NameTaken` or the reason if
+it is refused, and None if the phone is a member or has withdrawn.
+"""
+
+
+class Desk:
+    """Decides who may see a node's lobby or table from outside, and who gets a seat.
+
+    It holds the waiting requests and the player's decisions on them. Callers supply the facts.
     Answering a request takes the same time however many seats and requests there are.
 
     Attributes:
@@ -179,6 +207,21 @@ class Desk:
         # When the latest request expires that was held at a full party, or for each address.
         self._hall_wanted_until_ms = 0
         self._held_until_ms: dict[str, int] = {}
+        self._last_phones = self._revoked = frozenset[bytes]()
+        # The key and `Member.guest` of each device that is invited, whichever secret it has.
+        self._invited: set[tuple[bytes, int]] = set()
+        self._verify = lru_cache(2 * GUESTS_MAX)(verify_link_signature)
+
+    def set_history(self, last_phones: Iterable[bytes], revoked: Iterable[bytes] = ()) -> None:
+        """Note what the group's results say about keys, at the start of a lobby or table.
+
+        Args:
+            last_phones: The phones at the player's previous table. From now on, only they count as
+                invited without a code.
+            revoked: The devices that have lost their seat at any table.
+        """
+        self._last_phones, self._revoked = frozenset(last_phones), frozenset(revoked)
+        self._invited = {(identity, 1) for identity in self._last_phones}
 
     def clear(self, roster: Roster, guests: Iterable[bytes] = (), now_ms: int = 0) -> None:
         """Drop all requests, because they were signed for the previous lobby or table.
@@ -196,12 +239,6 @@ class Desk:
         self._queue, self.declines_hall, self._hall_wanted_until_ms = RequestQueue(), False, 0
         for collection in (self._clicked, self._declined, self._held_until_ms):
             collection.clear()
-
-    def end_invites(self) -> None:
-        """Treat the waiting phones as uninvited, until they ask with the node's new invite."""
-        for waiting in self._queue:
-            if waiting.request.applicant.guest:
-                self._update(waiting, replace(waiting.request, is_invited=False))
 
     def _update(self, waiting: Waiting, request: DeskRequest) -> None:
         if (request, pool := self._pool_of(request)) != (waiting.request, waiting.pool):
@@ -224,7 +261,127 @@ class Desk:
             for waiting in self._queue:
                 self._update(waiting, waiting.request)
 
+    # Codes and passes.
+
+    def admits_outsider(
+        self,
+        venue: Venue | None,
+        roster: Roster,
+        codes: Codes,
+        secret: bytes,
+        seat_pass: SeatPass | None,
+    ) -> bool:
+        """Return True if a request at the public address has the code or an expected phone's pass.
+
+        `venue` is None while this node is itself joining.
+        """
+        if _is_phone_code(codes, secret):
+            return True
+        if seat_pass is None:
+            return False
+        return self._expects_phone(venue, roster, seat_pass.key) and self._is_genuine(seat_pass)
+
+    def proves_seat(self, membership: Membership, seat_pass: SeatPass) -> bool:
+        """Return True if a pass was signed by a phone that has a seat at the table."""
+        return self.is_seated(membership, seat_pass.key) and self._is_genuine(seat_pass)
+
+    def _is_genuine(self, seat_pass: SeatPass) -> bool:
+        signed = pass_digest(seat_pass.server_address)
+        return self._verify(seat_pass.key, signed, seat_pass.signature)
+
+    @staticmethod
+    def is_seated(membership: Membership, identity: bytes) -> bool:
+        """Return True if this is the key of a phone that has a seat at the table."""
+        if (slot := membership.slot_of(key_id(identity))) is None:
+            return False
+        member = membership.members[slot]
+        return member.identity == identity and bool(member.guest) and not member.removed
+
+    def keeps_out(self, roster: Roster, identity: bytes) -> bool:
+        """Return True if the player has removed this phone, or has blocked its address."""
+        return roster.is_removed(identity) or self.addresses.is_blocked(identity)
+
+    def _expects_phone(self, venue: Venue | None, roster: Roster, identity: bytes) -> bool:
+        """Return True if a phone has a seat here, or may take one without a code."""
+        if venue is not None and venue.membership.slot_of(key_id(identity)) is not None:
+            return self.is_seated(venue.membership, identity) and not roster.is_removed(identity)
+        is_welcome = (identity, 1) in self._invited or roster.has_phone(identity)
+        return is_welcome and not self.keeps_out(roster, identity)
+
+    def _invites_phone(self, codes: Codes, identity: bytes, secret: bytes) -> bool:
+        """Return True if a phone has a current code, or needs none.
+
+        No code covers a key that has lost its seat. It may be stolen, and it would get its
+        person's row and stack.
+        """
+        has_code = _is_phone_code(codes, secret) and identity not in self._revoked
+        return has_code or (identity, 1) in self._invited
+
+    def invites_computer(
+        self, roster: Roster, codes: Codes, identity: bytes, secret: bytes
+    ) -> bool:
+        """Return True if a computer has the current invite, or needs none."""
+        has_invite = hmac.compare_digest(secret, codes.invite) and not roster.is_removed(identity)
+        return has_invite or (identity, 0) in self._invited
+
+    def retire_code(self, venue: Venue) -> None:
+        """Note that a code is being replaced. Only those with a place in a lobby stay invited."""
+        if venue.seats:
+            staying = (request.applicant for request in self.requests(venue) if request.is_invited)
+            self._invited.update((member.identity, member.guest) for member in staying)
+        else:
+            self.end_invites()
+
+    def end_invites(self) -> None:
+        """Treat the waiting phones as uninvited, until they ask with the node's new invite."""
+        for waiting in self._queue:
+            if waiting.request.applicant.guest:
+                self._update(waiting, replace(waiting.request, is_invited=False))
+
     # Applicants.
+
+    def receive_phone(
+        self, venue: Venue, codes: Codes, request: PhoneRequest, now_ms: int
+    ) -> tuple[PhoneVerdict, bool]:
+        """Return the answer to a phone's join request, and whether its queued request changed."""
+        if (size := len(request.envelope)) > JOIN_BYTES_MAX:
+            return f"the join request has {size} bytes; the limit is {JOIN_BYTES_MAX}", False
+        phone = verified_applicant(request.envelope, venue.chain_id)
+        if isinstance(phone, str):
+            return phone, False
+        if not phone.guest:
+            return "only a phone can ask here: a computer joins with the table's link", False
+        before = self._request_by(phone.identity)
+        verdict = self._answer_phone(venue, codes, request, phone, now_ms)
+        return verdict, self._request_by(phone.identity) != before
+
+    def _answer_phone(
+        self, venue: Venue, codes: Codes, request: PhoneRequest, phone: Member, now_ms: int
+    ) -> PhoneVerdict:
+        if request.withdraws:
+            self.withdraw(phone.identity)
+            return None
+        is_invited = self._invites_phone(codes, phone.identity, request.secret)
+        signed = SignedRequest(request.envelope, int(is_invited))
+        answer = self.receive(venue, signed, request.source, now_ms, PHONE_REQUEST_MS)
+        if answer is None:
+            return None
+        if request.new_seat and (holder := self._name_holder(venue, phone)) is not None:
+            self.withdraw(phone.identity)
+            return NameTaken(holder.nickname, self.free_name(venue, phone), bool(holder.guest))
+        if isinstance(answer, Held):
+            return answer
+        if isinstance(answer, Answer):
+            return self._read(venue, signed)
+        if request.new_seat and (free_name := self.free_name(venue, phone)) != phone.nickname:
+            return NameTaken(phone.nickname, free_name, may_restore=False)
+        return answer
+
+    def _name_holder(self, venue: Venue, phone: Member) -> Member | None:
+        """Return who has this phone's name at the table or in the lobby, or None."""
+        if (slot := venue.membership.slot_named(phone.nickname)) is not None:
+            return venue.membership.members[slot]
+        return self._lobby_namesake(venue, phone)
 
     def receive(
         self, venue: Venue, signed: SignedRequest, source: str, now_ms: int, lifetime_ms: int
@@ -236,7 +393,7 @@ class Desk:
         expired request is dropped only to make room in a full hall. A phone for which the queue
         has no room is answered as if it waited, and gets its place by asking again.
         """
-        request = self.read(venue, signed)
+        request = self._read(venue, signed)
         if isinstance(request, str):
             return request
         identity, membership = request.applicant.identity, venue.membership
@@ -260,20 +417,20 @@ class Desk:
         )
         return Answer(max(approvals, default=0), venue.approvals_needed(request.applicant))
 
-    def read(self, venue: Venue, signed: SignedRequest) -> DeskRequest | str:
+    def _read(self, venue: Venue, signed: SignedRequest) -> DeskRequest | str:
         """Return the result of `request_of`, marked if it claims the place of another phone."""
         request = request_of(signed, venue)
         if isinstance(request, str) or not request.applicant.guest or request.applicant.replaces:
             return request
         phone = request.applicant
         if venue.seats:
-            claims = self.lobby_namesake(venue, phone) is not None
+            claims = self._lobby_namesake(venue, phone) is not None
         else:
             expected = self._expected.get(name_key(phone.nickname), phone.identity)
             claims = expected != phone.identity and not venue.roster.knows(Entry.of(phone))
         return replace(request, is_invited=False, claims_place=True) if claims else request
 
-    def lobby_namesake(self, venue: Venue, phone: Member) -> Member | None:
+    def _lobby_namesake(self, venue: Venue, phone: Member) -> Member | None:
         """Return the other phone that has a place in the lobby under this phone's name, or None."""
         named = (waiting.request for waiting in self._queue.named(phone.nickname))
         placed = [other.applicant for other in named if _is_arrival(venue.roster, other)]
@@ -309,7 +466,7 @@ class Desk:
         phone = new.request.applicant
         if not phone.guest or phone.replaces or new.request.claims_place:
             return False
-        has_played = phone.identity in venue.last_phones or venue.roster.knows(Entry.of(phone))
+        has_played = phone.identity in self._last_phones or venue.roster.knows(Entry.of(phone))
         is_new = not has_played and phone.identity not in self.addresses
         return is_new and self.addresses.is_full(new.source)
 
@@ -331,7 +488,7 @@ class Desk:
         advice = ", or ask for the link" if new.pool == Pool.UNINVITED_COMPUTERS else ""
         return f"{WAITING_MAX[new.pool]} others are already waiting to join: try again soon{advice}"
 
-    def request_by(self, identity: bytes) -> DeskRequest | None:
+    def _request_by(self, identity: bytes) -> DeskRequest | None:
         """Return the queued request of the applicant with this identity key, or None."""
         waiting = self._queue.get(identity)
         return None if waiting is None else waiting.request
@@ -420,7 +577,7 @@ class Desk:
             return Text("join_declined_needs_link", {"host": host})
         if self._exceeds_address(venue, new) and self.addresses.state_of(new.source) == "declined":
             return Text("join_address_full", {"host": host})
-        if new.pool == Pool.ARRIVALS and self.request_by(new.identity) == new.request:
+        if new.pool == Pool.ARRIVALS and self._request_by(new.identity) == new.request:
             return ""  # It keeps the name that it has.
         return self._conflict(venue, new.request)
 
@@ -597,6 +754,7 @@ class Desk:
                 self._hand_over(request.applicant)
             return
         self._declined.add(request_id(request.applicant))
+        self._invited.discard((request.applicant.identity, request.applicant.guest))
         if waiting is not None:
             self._update(waiting, waiting.request)
             self._declines_by_source[waiting.source] += 1
@@ -728,6 +886,10 @@ def stranger_note(entry: Entry, roster: Roster, names: Collection[str]) -> Wordi
         return Text("applicant_removed")
     is_taken = name_key(entry.name) in names or name_key(entry.name) in roster.names
     return Text("applicant_new_device") if is_taken else ""
+
+
+def _is_phone_code(codes: Codes, secret: bytes) -> bool:
+    return hmac.compare_digest(secret, codes.phone) or hmac.compare_digest(secret, codes.invite)
 
 
 def _is_arrival(roster: Roster, request: DeskRequest) -> bool:

@@ -9,7 +9,6 @@ peers' status messages (presences), answers join requests, advances the agreemen
 and sends each peer this node's new status.
 """
 
-import hmac
 import logging
 import math
 import os
@@ -28,6 +27,7 @@ from node.errors import ErrorCode, OperatorError
 from node.game.registry import validate_params
 from node.group.addresses import SEATS_PER_ADDRESS, load_addresses
 from node.group.copy_warnings import CopyWarnings
+from node.group.credentials import Codes
 from node.group.desk import Approves, Desk, Venue
 from node.group.lobby import Lobby, Screen, Situation
 from node.group.notices import Notices
@@ -210,10 +210,6 @@ class OpenGroup:
         """The secret in this node's invite (PROTOCOL 15.2)."""
         return self.player.keys.invite_secret(self.id, self.roster.invite_salt)
 
-    def is_secret(self, secret: bytes) -> bool:
-        """Return True if `secret` is that of this node's current invite."""
-        return hmac.compare_digest(secret, self.secret)
-
     @property
     def phone_secret(self) -> bytes:
         """The secret in the QR code.
@@ -224,9 +220,9 @@ class OpenGroup:
             return self.secret
         return self.player.keys.invite_secret(self.id, b"public" + self.roster.public_salt)
 
-    def is_phone_secret(self, secret: bytes) -> bool:
-        """Return True if `secret` invites a phone."""
-        return hmac.compare_digest(secret, self.phone_secret) or self.is_secret(secret)
+    def codes(self) -> Codes:
+        """Return the secrets that the desk accepts now."""
+        return Codes(self.secret, self.phone_secret)
 
     def set_public_url(self, url: str) -> None:
         """Store and use a public address, or none if `url` is "". Raises `OperatorError`."""
@@ -323,7 +319,7 @@ class Place(ABC):
         self.agreement = Agreement()
         self.reception = Reception(
             group.desk, own.member.nickname, venue=self.venue, is_invited=self._may_watch,
-            invites_phone=self._invites_phone, introduce=self._introduce, wake=group.wake,
+            codes=group.codes, introduce=self._introduce, wake=group.wake,
         )  # fmt: skip
         self.stepped = Watched(0)
         self._chain_id, self._inherited = chain_id, inherited
@@ -338,15 +334,11 @@ class Place(ABC):
         self._rules_check = RulesCheck(checked_params, self.step)
         self._counters = Counters()  # Those of the place's link handshakes.
         self._earlier_members = _last_members(group.results, group.id, before=chain_id)
-        self._last_phones = frozenset(e.identity for e in self._earlier_members if e.guest)
-        # The devices that count as invited, whichever secret they have.
-        self._invited = {(identity, 1) for identity in self._last_phones}
-        self._revoked = {
-            player.identity
-            for result in group.results.results(group.id)
-            for player in result.summary.players
-            if player.removed
-        }
+        players = (p for result in group.results.results(group.id) for p in result.summary.players)
+        group.desk.set_history(
+            last_phones=(entry.identity for entry in self._earlier_members if entry.guest),
+            revoked=(player.identity for player in players if player.removed),
+        )
         group.enter(self)
 
     # What differs between places.
@@ -483,8 +475,6 @@ class Place(ABC):
             self._recognize([Entry.of(request.applicant)], self._chain_id)
         if venue.seats and not approves and request.applicant.guest and request.is_invited:
             self._end_invite(venue)  # This removes a phone from the lobby.
-        if not approves:
-            self._invited.discard((request.applicant.identity, request.applicant.guest))
         group.desk.decide(request, approves=approves)
         self.step()
 
@@ -499,11 +489,7 @@ class Place(ABC):
 
     def _end_invite(self, venue: Venue) -> None:
         """Replace the invite. Those who are in a lobby stay invited."""
-        if venue.seats:
-            staying = (r.applicant for r in self.group.desk.requests(venue) if r.is_invited)
-            self._invited.update((member.identity, member.guest) for member in staying)
-        else:
-            self.group.desk.end_invites()
+        self.group.desk.retire_code(venue)
         self.group.reset_invite()
 
     async def decide_hall(self, *, approves: bool) -> None:
@@ -527,36 +513,16 @@ class Place(ABC):
         pairs = [(device.identity, device.name) for device in devices]
         self.group.results.recognize(self.group.id, pairs, wall_clock_ms(), table)
 
-    def _invites_phone(self, identity: bytes, secret: bytes) -> bool:
-        """Return True if a phone has the current invite, or needs none.
-
-        No invite covers a key that has lost its seat. It may be stolen, and it would get its
-        person's row and stack.
-        """
-        has_invite = self.group.is_phone_secret(secret) and identity not in self._revoked
-        return has_invite or (identity, 1) in self._invited
-
-    def expects_phone(self, identity: bytes) -> bool:
-        """Return True if a phone has a seat here, or may take one without an invite."""
-        roster, venue = self.group.roster, self.venue()
-        if roster.is_removed(identity):
-            return False
-        if venue is not None and (slot := venue.membership.slot_of(key_id(identity))) is not None:
-            member = venue.membership.members[slot]
-            return member.identity == identity and bool(member.guest) and not member.removed
-        if self.group.desk.addresses.is_blocked(identity):
-            return False
-        return (identity, 1) in self._invited or roster.has_phone(identity)
-
     def _may_watch(self, peer: Peer) -> bool:
         """Return True if a peer may receive this node's status.
 
         The peer must be a member of the table, be known to the player, or hold a valid invite.
         """
-        if peer.is_member or self.knows(peer.link.peer) or (peer.link.peer, 0) in self._invited:
+        group, identity = self.group, peer.link.peer
+        if peer.is_member or self.knows(identity):
             return True
-        has_invite = peer.presence is not None and self.group.is_secret(peer.presence.secret)
-        return has_invite and not self.group.roster.is_removed(peer.link.peer)
+        secret = b"" if peer.presence is None else peer.presence.secret
+        return group.desk.invites_computer(group.roster, group.codes(), identity, secret)
 
     # Asking for a seat at a peer's table.
 

@@ -4,18 +4,16 @@ import logging
 from collections.abc import Callable
 from weakref import WeakKeyDictionary
 
-import msgspec
-
 from node.clock import monotonic_ms
-from node.group.desk import Desk, Held, Venue, verified_applicant
+from node.group.credentials import Codes, PhoneRequest
+from node.group.desk import Desk, Held, PhoneVerdict, Venue, verified_applicant
 from node.group.peers import Peer
 from node.group.presence import Answer, Computer, Presence, SignedRequest
-from node.group.request_queue import DeskRequest, Standing
+from node.group.request_queue import Standing
 from node.group.seat_request import refusal_answer
 from node.network.address_book import AddressEntry
 from node.network.interfaces import address_group
 from node.replica.genesis import RULES_VERSION, MemberKeys
-from node.replica.membership import JOIN_BYTES_MAX
 from node.storage import keystore
 from node.texts import Text, Wording
 from node.views.lobby import AddressView, JoinRequestView
@@ -30,11 +28,6 @@ LINGER_MS = 5_000
 
 Otherwise a flood of short connections would change the list faster than anyone can read it.
 """
-PHONE_REQUEST_MS = 30_000
-"""How long a phone's join request stays listed after it was last repeated.
-
-The guest server repeats it while the phone is connected. This outlasts a short loss of the Wi-Fi.
-"""
 WAKES_PER_SECOND = 2
 WAKES_BURST = 20
 """Rate limit on the steps that phones' requests cause, because a step passes over all seats.
@@ -43,20 +36,8 @@ Beyond it, a request is noticed by the step of the next second, or after the nex
 """
 
 
-class NameTaken(msgspec.Struct, frozen=True):
-    """Somebody else has the name `name`, and nobody has `free_name`.
-
-    `may_restore` is True if that is a guest at the table or in the lobby, for whose seat a phone
-    can ask.
-    """
-
-    name: str
-    free_name: str
-    may_restore: bool
-
-
 class Reception:
-    """Checks the join requests that reach one lobby or table, and passes them to the `Desk`.
+    """Passes the join requests of one lobby or table to the `Desk`, and checks computers' links.
 
     Attributes:
         version_text: A notice that an invited player was refused for their version, or "".
@@ -69,14 +50,14 @@ class Reception:
         *,
         venue: Callable[[], Venue | None],
         is_invited: Callable[[Peer], bool],
-        invites_phone: Callable[[bytes, bytes], bool],
+        codes: Callable[[], Codes],
         introduce: Callable[[Computer], tuple[AddressEntry, ...]],
         wake: Callable[[], None],
     ) -> None:
         """`introduce` is called for an admitted computer, and returns the members' addresses."""
         self.version_text: Wording = ""
         self._desk, self._own_name, self._venue = desk, own_name, venue
-        self._is_invited, self._invites_phone = is_invited, invites_phone
+        self._is_invited, self._codes = is_invited, codes
         self._introduce, self._wake = introduce, wake
         self._wakes = TokenBucket(WAKES_PER_SECOND, WAKES_BURST)
         self._is_open_to_nearby = False
@@ -113,51 +94,18 @@ class Reception:
         *,
         withdraws: bool,
         new_seat: bool = False,
-    ) -> DeskRequest | NameTaken | Held | Wording | None:
-        """Handle a phone's new or repeated join request, from the IP address `source` or `RELAY`.
-
-        `secret` is that of the phone's invite. With `withdraws`, the phone cancels its request.
-        With `new_seat`, it does not want a namesake's seat, and is offered a free name instead.
-
-        Returns:
-            The request if it awaits approval, `Held` if it awaits a seat, the reason if it is
-            refused, and otherwise None.
-        """
-        venue = self._venue()
+    ) -> PhoneVerdict:
+        """Pass a `PhoneRequest` from the IP address `source` or `RELAY` to the desk."""
+        venue, now_ms = self._venue(), monotonic_ms()
         assert venue is not None, "the caller has checked for which table the request is signed"
-        if len(envelope) > JOIN_BYTES_MAX:
-            return f"the join request has {len(envelope)} bytes; the limit is {JOIN_BYTES_MAX}"
-        applicant = verified_applicant(envelope, venue.chain_id)
-        if isinstance(applicant, str):
-            return applicant
-        if not applicant.guest:
-            return "only a phone can ask here: a computer joins with the table's link"
-        desk, identity, name = self._desk, applicant.identity, applicant.nickname
-        before, now_ms = desk.request_by(identity), monotonic_ms()
-        signed = SignedRequest(envelope, int(self._invites_phone(identity, secret)))
-        answer = (
-            None
-            if withdraws
-            else desk.receive(venue, signed, address_group(source), now_ms, PHONE_REQUEST_MS)
-        )
-        slot = venue.membership.slot_named(name)
-        members = venue.membership.members
-        holder = desk.lobby_namesake(venue, applicant) if slot is None else members[slot]
-        if answer is None or (new_seat and holder is not None):
-            desk.withdraw(identity)
-        if desk.request_by(identity) != before and not self._wakes.take(1, now_ms):
+        request = PhoneRequest(
+            envelope=envelope, source=address_group(source), secret=secret, withdraws=withdraws,
+            new_seat=new_seat,
+        )  # fmt: skip
+        verdict, has_changed = self._desk.receive_phone(venue, self._codes(), request, now_ms)
+        if has_changed and not self._wakes.take(1, now_ms):
             self._wake()
-        if answer is None:
-            return None
-        if new_seat and holder is not None:
-            return NameTaken(holder.nickname, desk.free_name(venue, applicant), bool(holder.guest))
-        if isinstance(answer, Held):
-            return answer
-        if isinstance(answer, Answer):
-            return desk.read(venue, signed)
-        if new_seat and (free_name := desk.free_name(venue, applicant)) != name:
-            return NameTaken(name, free_name, may_restore=False)
-        return answer
+        return verdict
 
     def answer(self, peer: Peer, venue: Venue | None) -> Answer | None:
         """Handle a peer's join request, and return the answer, or None if none is needed.

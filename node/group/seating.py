@@ -189,7 +189,6 @@ class HostedLobby(Place):
             params=decode_params(self._plan.params), roster=group.roster,
             closing_stacks=group.results.closing_stacks(group.id),
             keeps_stacks=self._plan.keeps_stacks, seats=self._plan.seats,
-            last_phones=self._last_phones,
         )  # fmt: skip
 
     @override

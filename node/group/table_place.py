@@ -211,7 +211,6 @@ class TablePlace(Place):
             chain_id=self._chain_id, membership=self._membership, me=runtime.replica.player,
             params=runtime.replica.setup.params, roster=group.roster, members=self._present(),
             closing_stacks=self._opening_stacks(), keeps_stacks=True, counts_as=self._counts_as,
-            last_phones=self._last_phones,
         )  # fmt: skip
 
     def _opening_stacks(self) -> dict[str, int]:
@@ -224,11 +223,10 @@ class TablePlace(Place):
     @override
     def phones(self) -> tuple[Entry, ...]:
         """Return the phones at this table that the player has neither removed nor blocked."""
-        roster, addresses = self.group.roster, self.group.desk.addresses
         return tuple(
             Entry.of(guest)
             for guest in self._membership.guests()
-            if not (roster.is_removed(guest.identity) or addresses.is_blocked(guest.identity))
+            if not self.group.desk.keeps_out(self.group.roster, guest.identity)
         )
 
     @override

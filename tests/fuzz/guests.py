@@ -210,7 +210,7 @@ def _feed_gateway(requests: list[GuestRequest], sandbox: Sandbox) -> bool:
         async with _guest_server(sandbox) as (server, nursery), brokers[0].connect() as session:
             gateway = Gateway(
                 brokers.urls, GROUP_SECRET, credentials_of(NODE), server.handle_api, server.budget,
-                is_seated=server._is_seated, connect=brokers.connect,
+                is_seated=server.is_seated, connect=brokers.connect,
             )  # fmt: skip
             nursery.start_soon(gateway.run)
             await trio.sleep(1)

@@ -16,8 +16,8 @@ from netsim.tiers.live_protocol import RefusedError
 from netsim.tiers.phone import Phone
 from node.game.craps.bets import CrapsBet
 from node.game.operations import Operation, PlaceBet, Ready, Roll, Sit
+from node.group.credentials import pass_digest
 from node.storage.keystore import Keys
-from node.web.guests.server import pass_digest
 from tests.harness.raw_socket import opening
 from transport.base import parse_address
 

@@ -205,6 +205,7 @@ AREAS = {
             "tests/node/group/test_next_game.py",
             "tests/node/group/test_rejoining.py",
             "tests/node/web/test_public_address.py",
+            "tests/node/web/test_guest_server.py",
         ),
     ),
     "lobby": Area(
@@ -436,9 +437,6 @@ REASONS: Mapping[str, str] = {
         "self._declined or any((peer.declined for peer in venue.members.values()))"
     ): ("an optimization: if nobody has declined, enough validators are left to approve"),
     "node/group/desk.py Desk._make_room: victim": "a full pool has a first request",
-    "node/group/open_group.py Place.expects_phone: member.identity == identity": (
-        "a test would need two keys with the same key id"
-    ),
     "node/group/reception.py Reception.asks_for_hall: venue is not None": (
         "only a hosted lobby and a table ask, and both have a venue"
     ),

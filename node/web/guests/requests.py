@@ -6,9 +6,8 @@ from msgspec.structs import replace
 
 from node.control.api import Callers, Request, Routes
 from node.errors import ErrorCode, OperatorError
-from node.group.desk import Held, verified_applicant
+from node.group.desk import Held, NameTaken, verified_applicant
 from node.group.open_group import Place
-from node.group.reception import NameTaken
 from node.group.request_queue import Standing
 from node.replica.guest_budget import GUEST_ACTION_BYTES_MAX
 from node.replica.membership import JOIN_BYTES_MAX

@@ -16,19 +16,18 @@ lists IP addresses. CSP 3 specifies only host names there, but Chromium, Firefox
 
 import logging
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import AbstractAsyncContextManager, suppress
-from functools import lru_cache
 from typing import ClassVar
 
 import trio
 from typing_extensions import override
 
-from consensus.crypto.signing import SIGNATURE_BYTES, key_id
-from consensus.encoding import digest
+from consensus.crypto.signing import SIGNATURE_BYTES
 from node.control.api import Callers, Route, operation_rate
 from node.errors import ErrorCode, OperatorError
 from node.game.params import GUESTS_MAX
+from node.group.credentials import SeatPass
 from node.group.open_group import OpenGroup
 from node.lifecycle.node import AtTable, Hosting, Joining
 from node.lifecycle.open_table import OpenTable
@@ -43,7 +42,7 @@ from node.replica.guest_budget import PARTY_GUESTS_MAX
 from node.results.game_report import Excerpts
 from node.runtime.events import BlockFinalized, GroupChanged
 from node.storage.app_settings import load_app_settings, update_app_settings
-from node.storage.keystore import credentials_of, verify_link_signature
+from node.storage.keystore import credentials_of
 from node.system import raise_open_files_limit
 from node.texts import Text
 from node.watched import Watched
@@ -135,7 +134,7 @@ class Guest(Visitor, frozen=True, kw_only=True):
 
 
 class GuestServer(BaseServer):
-    """Admits guests (players in a browser), shows them the table and forwards their actions.
+    """Shows the table to the guests whom the `Desk` admits, and forwards their actions.
 
     It serves them until the node returns to the app's Home screen.
 
@@ -155,7 +154,6 @@ class GuestServer(BaseServer):
         has_lobby = isinstance(self._node.stage.value, Joining | Hosting)
         self._app = Watched(AppState(stage="lobby" if has_lobby else "table"))
         self._rate, self._viewers = operation_rate(), Watched(0)
-        self._verify = lru_cache(2 * GUESTS_MAX)(verify_link_signature)
         self._port = 0
         saved = load_app_settings(self._node.data_dir)
         self._network = saved.guest_network
@@ -401,44 +399,31 @@ class GuestServer(BaseServer):
                 await events.receive()
         await Gateway(
             internet.brokers, internet.secret, credentials_of(node.keys), self.handle_api,
-            self.budget, is_seated=self._is_seated,
+            self.budget, is_seated=self.is_seated,
         ).run()  # fmt: skip
 
     def _seat_of(self, request: HttpRequest) -> str:
         """Return the key, in hexadecimal, of the seated guest whose pass a request has, or ""."""
-        return self._proven_key(request, self._is_seated)
-
-    def _proven_key(self, request: HttpRequest, is_wanted: Callable[[bytes], bool]) -> str:
-        """Return the key of a request's pass in hexadecimal if it is wanted and valid, or ""."""
-        if (match := _PASS.search(request.query)) is None:
+        table, seat_pass = self._node.table, _pass_of(request)
+        if table is None or seat_pass is None:
             return ""
-        proof = bytes.fromhex(match[1])
-        key, signature = proof[:KEY_BYTES], proof[KEY_BYTES:]
-        is_proven = is_wanted(key) and self._verify(
-            key, pass_digest(request.server_address), signature
-        )
-        return key.hex() if is_proven else ""
+        membership = table.runtime.replica.final.membership
+        return seat_pass.key.hex() if self._group.desk.proves_seat(membership, seat_pass) else ""
 
-    def _is_seated(self, key: bytes) -> bool:
+    def is_seated(self, key: bytes) -> bool:
+        """Return True if a table is running, and the phone with this key has a seat at it."""
         if (table := self._node.table) is None:
             return False
-        membership = table.runtime.replica.final.membership
-        if (slot := membership.slot_of(key_id(key))) is None:
-            return False
-        member = membership.members[slot]
-        return member.identity == key and bool(member.guest) and not member.removed
+        return self._group.desk.is_seated(table.runtime.replica.final.membership, key)
 
-    def _admits(self, request: HttpRequest) -> bool:
-        """Return True if a request is local, or has the code or a seat at the public address."""
+    def _ask_desk(self, request: HttpRequest) -> bool:
+        """Return the desk's verdict on a request from outside, or False if its address is gone."""
         group = self._group
-        if not request.is_outside:
-            return True
         if group.place is None or f"https://{request.server_address}" != group.public_url:
             return False
-        invite = _INVITE.search(request.query)
-        if invite and group.is_phone_secret(bytes.fromhex(invite[1])):
-            return True
-        return bool(self._proven_key(request, group.place.expects_phone))
+        return group.desk.admits_outsider(
+            group.place.venue(), group.roster, group.codes(), _secret_of(request), _pass_of(request)
+        )
 
     @override
     async def handle_api(self, request: HttpRequest) -> Response | Upgrade:
@@ -462,7 +447,7 @@ class GuestServer(BaseServer):
         Before the game starts, this raises `OperatorError` for any request except those that show
         or join the lobby. It also does for one from outside that has neither the code nor a seat.
         """
-        if not self._admits(request):
+        if request.is_outside and not self._ask_desk(request):
             raise OperatorError(NEEDS_LINK, ErrorCode.UNAUTHORIZED)
         if request.path not in {f"{API}/app", LIVE_PATH}:
             _require_game(self._app.value)
@@ -489,6 +474,13 @@ def _require_game(app: AppState) -> None:
         raise OperatorError(Text("game_not_started"), ErrorCode.UNAVAILABLE)
 
 
-def pass_digest(server_address: str) -> bytes:
-    """Return what a guest signs to prove its seat at `host:port`, and at no other server."""
-    return digest("seat-pass", server_address.encode())
+def _secret_of(request: HttpRequest) -> bytes:
+    match = _INVITE.search(request.query)
+    return b"" if match is None else bytes.fromhex(match[1])
+
+
+def _pass_of(request: HttpRequest) -> SeatPass | None:
+    if (match := _PASS.search(request.query)) is None:
+        return None
+    proof = bytes.fromhex(match[1])
+    return SeatPass(proof[:KEY_BYTES], proof[KEY_BYTES:], request.server_address)

@@ -197,7 +197,7 @@ def test_limit_of_an_address_holds_back_no_key_that_has_played_and_no_restored_s
     arrive(ann, SEATS_PER_ADDRESS, source=OFFICE)
     ann.table.settle()
     ann.know(entry("Gina", 1))
-    ann.changes = {"last_phones": {entry("Hal").identity}}
+    ann.desk.set_history(last_phones=[entry("Hal").identity])
     assert {ann.ask(device, 1, source=OFFICE) for device in ("Gina", "Hal", "p0#2")} == {""}
     assert ann.ask("Bob", source=OFFICE) == ""
 

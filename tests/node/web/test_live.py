@@ -13,14 +13,14 @@ from netsim.tiers.live_protocol import RefusedError
 from node.errors import OperatorError
 from node.game.craps.bets import CrapsBet
 from node.game.operations import PlaceBet, SetPaused, Sit
-from node.group.reception import PHONE_REQUEST_MS
+from node.group.credentials import pass_digest
+from node.group.desk import PHONE_REQUEST_MS
 from node.replica.mempool import AnyOperation, sign_action
 from node.results.inspection import open_store
 from node.storage.keystore import Keys
 from node.web.api.live import HELLO_SECONDS
 from node.web.api.requests import GetOdds, GetRoll, OddsReply, _odds_of
 from node.web.api.visitor import Visitor
-from node.web.guests.server import pass_digest
 from node.web.http.budget import Client, Part
 from node.web.http.channel import SOCKET_BYTES
 from node.web.http.websocket import PING_SECONDS

@@ -18,13 +18,13 @@ from node.app.requests import ROUTES
 from node.control.control import Control
 from node.control.requests import ResetInvite
 from node.errors import OperatorError
+from node.group.credentials import pass_digest
 from node.group.roster import Entry, load_roster
 from node.network.public_url import parse_proxy, parse_public_url
 from node.storage.keystore import Keys
 from node.storage.store import STORE_FILE
 from node.views.lobby import PROXY
 from node.web.api.routes import API
-from node.web.guests.server import pass_digest
 from node.web.http.budget import Budget, Client, Part
 from node.web.http.proxy import FORGED_ADDRESS, ReverseProxy
 from node.web.http.server import HttpRequest, HttpServer, Response
@@ -250,7 +250,10 @@ async def test_unreadable_store_shows_no_local_path(host: GuestHost, tmp_path: P
 
 
 async def test_public_code_invites_no_computer(host: GuestHost) -> None:
-    assert not host.table.place.group.is_secret(bytes.fromhex(host.feed.guest_invite))
+    group, key = host.table.place.group, MAL.identity.public_key
+    for code, invites in (host.invite, True), (host.feed.guest_invite, False):
+        secret = bytes.fromhex(code)
+        assert group.desk.invites_computer(group.roster, group.codes(), key, secret) == invites
 
 
 async def test_removal_keeps_the_link_and_reset_keeps_only_the_seats(host: GuestHost) -> None:
@@ -274,11 +277,12 @@ async def test_only_a_phone_that_nobody_has_removed_needs_no_code(host: GuestHos
         await ask(host, keys, name)
         await host.wait_for_guest(name)
     members = host.table.runtime.replica.final.membership.members
-    assert [place.expects_phone(each.identity) for each in members] == [False, True, True]
+    passes = [pass_of(keys) for keys in (host.node.keys, GUS, MAL)]
+    assert [await is_admitted(host, each) for each in passes] == [False, True, True]
     await place.remove("Mal")
     await until(lambda: place.group.roster.is_removed(MAL.identity.public_key))
     place.group.set_roster(place.group.roster.let_back("Mal").remove([Entry.of(members[1])]))
-    assert not any(place.expects_phone(each.identity) for each in members)
+    assert [await is_admitted(host, each) for each in passes] == [False, False, False]
 
 
 async def test_pass_counts_only_at_a_table_that_still_has_its_address(

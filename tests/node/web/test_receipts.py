@@ -7,8 +7,8 @@ from urllib.parse import parse_qs, urlsplit
 import pytest
 from playwright.sync_api import Route, expect
 
+from node.group.credentials import pass_digest
 from node.storage.keystore import verify_link_signature
-from node.web.guests.server import pass_digest
 from tests.node.processes import binary_output, run_checked
 from tests.node.web.apps import App, start_together
 from tests.node.web.conftest import ROLLED_BY_ANNA, Party, Visit, play_one_roll

@@ -11,11 +11,11 @@ from playwright.sync_api import expect
 
 from consensus.encoding import digest
 from node.group.addresses import SEATS_PER_ADDRESS
+from node.group.credentials import pass_digest
 from node.replica.genesis import Join
 from node.replica.guest_budget import PARTY_GUESTS_MAX
 from node.storage.keystore import Keys
 from node.storage.table_file import member_of, sign_join
-from node.web.guests.server import pass_digest
 from tests.node.processes import wait_until
 from tests.node.web.accessibility import assert_accessible
 from tests.node.web.apps import App
