@@ -301,7 +301,7 @@ class ResetInvite(Request, frozen=True):
 
     async def handle(self, caller: Caller) -> InviteReply:
         place = await caller.node.place()
-        place.reset_links()
+        place.group.reset_links()
         return InviteReply(place.link)
 
 

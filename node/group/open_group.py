@@ -129,7 +129,6 @@ class OpenGroup:
         roster: The devices that the player has approved or removed. Change it with `set_roster`.
         desk: The queue of join requests.
         serves_phones: Whether phones can join through this node. See `serve_phones`.
-        public_url: The https address at which a proxy serves this node's phones, or "".
         peers: The links to the other computers.
         place: The lobby or table that the node is at or is joining, or None at first.
         copy_warnings: The warnings that two computers have the same keys.
@@ -145,7 +144,8 @@ class OpenGroup:
     ) -> None:
         """Load the group's roster, which lists the devices that the player approved or removed.
 
-        Raises `OperatorError` if the file of the roster or of the addresses is damaged.
+        Raises `OperatorError` if the file of the roster or of the addresses is damaged, or if a
+        change of the public address cannot be stored.
         """
         self.player, self.id = player, group_id
         self.results, self.events, self.notices = results, events, notices
@@ -154,11 +154,12 @@ class OpenGroup:
         addresses = load_addresses(player.data_dir.addresses(group_id), player.seats_per_address)
         self.desk = Desk(player.approves, addresses)
         self.serves_phones = False
-        self.public_url = player.public_url or self.roster.public_url
         self.peers = Peers(self._may_stay_linked, self._open_session, self.wake)
         self.place: Place | None = None
         self._woken = trio.Event()
         self.copy_warnings = CopyWarnings(self.peers, self.desk, notices)
+        url = player.public_url or self.roster.public_url
+        self.set_roster(self.roster.serve_at(url, os.urandom(NONCE_BYTES)))
 
     def enter(self, place: "Place") -> None:
         """Make `place` the node's current one, and drop the join requests for the previous one."""
@@ -224,10 +225,26 @@ class OpenGroup:
         """Return the secrets that the desk accepts now."""
         return Codes(self.secret, self.phone_secret)
 
+    @property
+    def public_url(self) -> str:
+        """The https address at which a proxy serves this node's phones, or ""."""
+        return self.roster.served_url
+
     def set_public_url(self, url: str) -> None:
         """Store and use a public address, or none if `url` is "". Raises `OperatorError`."""
-        self.set_roster(replace(self.roster, public_url=url))
-        self.public_url = url
+        entered = replace(self.roster, public_url=url)
+        self._set_links(entered.serve_at(url, os.urandom(NONCE_BYTES)))
+
+    def reset_links(self) -> None:
+        """Replace the invite and the public link. Raises `OperatorError`."""
+        self._set_links(self.roster.reset_links(os.urandom(NONCE_BYTES)))
+
+    def _set_links(self, roster: Roster) -> None:
+        """Store an address and its salts in one write, so that a crash cannot separate them."""
+        ends_public_code = self.public_url and roster.public_salt != self.roster.public_salt
+        self.set_roster(roster)
+        if ends_public_code and self.place and (venue := self.place.venue()):
+            self.desk.retire_code(venue)  # From outside, an uninvited phone cannot see its lobby.
         self.events.publish(GroupChanged())
 
     def reset_invite(self) -> None:
@@ -477,15 +494,6 @@ class Place(ABC):
             self._end_invite(venue)  # This removes a phone from the lobby.
         group.desk.decide(request, approves=approves)
         self.step()
-
-    def reset_links(self) -> None:
-        """Replace the invite and the public link. Raises `OperatorError`."""
-        group, venue = self.group, self.venue()
-        if group.public_url and venue is not None:
-            self._end_invite(venue)  # From outside, an uninvited phone could not see its lobby.
-        else:
-            group.reset_invite()
-        group.set_roster(replace(group.roster, public_salt=group.roster.invite_salt))
 
     def _end_invite(self, venue: Venue) -> None:
         """Replace the invite. Those who are in a lobby stay invited."""

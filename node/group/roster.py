@@ -71,7 +71,8 @@ class Roster(Record, frozen=True, dict=True, gc=True):
     earlier invites. `declines_phones` is 1 if the player has declined to let the group's phones
     connect to this computer. `noted_removals` identifies the removals, by any player, that the
     node has learned of, so that each replaces the salt only once. `public_url` is the public
-    address that the player has entered, and `public_salt` is the salt of the secret in its link.
+    address that the player has entered, and `served_url` is the one in use, which an option may
+    have set instead. `public_salt` is the salt of the secret in its link.
     """
 
     entries: Annotated[tuple[Entry, ...], msgspec.Meta(max_length=ENTRIES_MAX)] = ()
@@ -81,6 +82,7 @@ class Roster(Record, frozen=True, dict=True, gc=True):
     noted_removals: Annotated[tuple[BarredId, ...], msgspec.Meta(max_length=NOTED_MAX)] = ()
     public_url: str = ""
     public_salt: bytes = b""
+    served_url: str = ""
 
     @cached_property
     def _by_key(self) -> dict[bytes, Entry]:
@@ -148,6 +150,20 @@ class Roster(Record, frozen=True, dict=True, gc=True):
         removed = {e.identity: e for e in self.removed if e.identity not in new} | new
         marked = replace(self, removed=tuple(removed.values())[-REMOVED_MAX:])
         return marked.forget({*map(key_id, removed)})
+
+    def reset_links(self, salt: bytes) -> Self:
+        """Return a roster whose invite and public link both come from a new, random `salt`."""
+        return replace(self, invite_salt=salt, public_salt=salt)
+
+    def serve_at(self, url: str, salt: bytes) -> Self:
+        """Return the roster for the public address `url` or "", given a new, random `salt`.
+
+        A proxy sees the codes that phones present, so none outlasts its address (PROTOCOL 15.2).
+        """
+        if url == self.served_url:
+            return self
+        renewed = self.reset_links(salt) if self.served_url else replace(self, public_salt=salt)
+        return replace(renewed, served_url=url)
 
     def let_back(self, name: str) -> Self:
         """Take a person's keys off the removed list. To join, the person still needs approval."""

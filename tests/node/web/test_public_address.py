@@ -19,11 +19,12 @@ from node.control.control import Control
 from node.control.requests import ResetInvite
 from node.errors import OperatorError
 from node.group.credentials import pass_digest
+from node.group.open_group import OpenGroup
 from node.group.roster import Entry, load_roster
 from node.network.public_url import parse_proxy, parse_public_url
 from node.storage.keystore import Keys
 from node.storage.store import STORE_FILE
-from node.views.lobby import PROXY
+from node.views.lobby import PROXY, RELAY
 from node.web.api.routes import API
 from node.web.http.budget import Budget, Client, Part
 from node.web.http.proxy import FORGED_ADDRESS, ReverseProxy
@@ -35,6 +36,8 @@ from transport.base import parse_address
 
 NAME = "craps.example.org"
 URL = f"https://{NAME}"
+OTHER_NAME = "other.example"
+OTHER_URL = f"https://{OTHER_NAME}"
 CLIENT = "198.51.100.7"
 FORWARDED = "x-forwarded-for"
 GUS, MAL = Keys(bytes([7]) * 32), Keys(bytes([8]) * 32)
@@ -54,7 +57,8 @@ async def host(lobby: GuestHost) -> GuestHost:
 
 
 def from_outside(host: GuestHost, target: str, credentials: str, **headers: str) -> HttpRequest:
-    headers |= {"host": NAME, FORWARDED: CLIENT, "authorization": f"Guest {credentials}"}
+    name = host.feed.public_url.removeprefix("https://")
+    headers |= {"host": name, FORWARDED: CLIENT, "authorization": f"Guest {credentials}"}
     request = replace(request_for(target), headers=headers, address="127.0.0.1")
     return host.server.proxy.resolve(request)
 
@@ -299,6 +303,44 @@ async def test_pass_counts_only_at_a_table_that_still_has_its_address(
     await host.server.set_public_url("https://other.example")
     with pytest.raises(OperatorError, match="link"):
         host.server.visitor(request)
+
+
+async def test_no_code_outlasts_its_address_but_a_seat_does(host: GuestHost) -> None:
+    await ask(host, GUS, "Gus")
+    await host.wait_for_guest("Gus")
+    place, seen = host.table.place, set[str]()
+    envelope = (await host.join_fields(MAL, "Mal"))["envelope"]
+    for url in OTHER_URL, URL, "", OTHER_URL:
+        if place.group.public_url:
+            seen |= {host.feed.guest_invite, host.invite}
+        await host.server.set_public_url(url)
+        for code in seen:
+            place.reception.receive_phone(envelope, RELAY, bytes.fromhex(code), withdraws=False)
+            assert [request.uninvited for request in place.reception.join_requests()] == [True]
+            assert not url or not await is_admitted(host, f"invite={code}")
+    assert await is_admitted(host, code_of(host))
+    assert await is_admitted(host, pass_of(GUS, OTHER_NAME))
+
+
+async def test_new_address_keeps_the_places_in_a_lobby(lobby: GuestHost) -> None:
+    await ask(lobby, GUS, "Gus")
+    await lobby.server.set_public_url(OTHER_URL)
+    assert await is_admitted(lobby, pass_of(GUS, OTHER_NAME))
+
+
+async def test_restart_keeps_the_code_only_under_the_same_address(lobby: GuestHost) -> None:
+    group = (await lobby.node.place()).group
+
+    def code_after_start(option: str) -> bytes:
+        player = replace(group.player, public_url=option)
+        return OpenGroup(player, group.id, group.results, group.events, group.notices).phone_secret
+
+    first = group.phone_secret
+    group.set_public_url(URL)
+    assert code_after_start("") == code_after_start(URL) == first
+    second = code_after_start(OTHER_URL)
+    assert code_after_start(OTHER_URL) == second
+    assert len({first, second, code_after_start(""), code_after_start(OTHER_URL)}) == 4
 
 
 async def test_phone_in_the_lobby_keeps_its_place_after_a_reset(lobby: GuestHost) -> None:
