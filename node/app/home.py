@@ -34,7 +34,6 @@ from node.lifecycle.node import AtHome, AtTable, Node
 from node.network.interfaces import local_addresses
 from node.network.invite import Invite, OtherRulesError, parse_invite
 from node.network.mdns import DiscoveredTable
-from node.network.site_link import internet_notice
 from node.recording.log_setup import log_failure
 from node.replica.names import TABLE_MARK, name_key, table_nickname
 from node.results.standings import PlayerStanding, group_standings, standings, winners
@@ -42,7 +41,7 @@ from node.results.stored_games import StoredGame, find_group, hides_address, pre
 from node.settings.new_table import TableForm, TableRequest, request_for, table_form, table_settings
 from node.storage.app_settings import load_app_settings, update_app_settings
 from node.storage.config import Config, DataDir
-from node.storage.internet import InternetOptions, choose_internet
+from node.storage.internet import InternetOptions, choose_internet, internet_notice
 from node.storage.player import parse_nickname, player_config
 from node.storage.table_file import OtherVersionError
 from node.texts import Text, Wording

@@ -11,7 +11,7 @@ from node.errors import NoTableError, printable_line
 from node.group.seating import Joiner
 from node.lifecycle.node import AtTable, Hosting, Joining, Node
 from node.network.adapter import bluetooth_notice
-from node.network.site_link import guest_link
+from node.network.invite import guest_link
 from node.recording.log_setup import LOG_FILE
 from node.replica.names import TABLE_MARK
 from node.runtime.events import GroupChanged, StageChanged, WarningsChanged
@@ -22,6 +22,7 @@ from node.watched import Watched
 from node.web.api.visitor import Visitor
 from node.web.guests.server import GuestServer
 from node.web.owner import OwnerServer, listen_again, page_link
+from node.web.site.add_on import serve_remote_guests
 from node.web.state.app_state import AppState
 from node.web.state.feed import TableFeed
 from node.web.state.lobby import owners_lobby
@@ -60,7 +61,9 @@ class NodePages:
         server = GuestServer(self.feed, self._routes, group)
         self.guests.set(server)
         try:
-            await server.run()
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(serve_remote_guests, server, group)
+                await server.run()
         finally:
             self.guests.set(None)
 

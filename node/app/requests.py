@@ -13,12 +13,11 @@ from node.control.api import ALL_FIELDS, Request, Routes
 from node.errors import ErrorCode, OperatorError, invalid_input, trying_to
 from node.group.seating import HostedLobby
 from node.network.diagnostics import DiagnosticResult, check_local_network
-from node.network.invite import format_invite
+from node.network.invite import format_invite, guest_link
 from node.network.public_url import parse_public_url
-from node.network.site_link import guest_link, internet_notice
 from node.recording.log_setup import log_failure
 from node.settings.new_table import TableForm, TableRequest, parse_form
-from node.storage.internet import InternetOptions
+from node.storage.internet import InternetOptions, internet_notice
 from node.system import OWN_COMMAND
 from node.texts import Text, Wording
 from node.views.wording import as_sentence

@@ -78,15 +78,14 @@ class Servers:
         """Start this node's web server for phones when it is needed, until cancelled.
 
         It is needed if another member runs such a server on the same local network. It is also
-        needed if the player offers seats to phones, and the group has no website through which they
-        can join.
+        needed if the player offers seats to phones, and they cannot join through a relay.
         """
         group, notices = table.place.group, self._node.notices
-        has_site = group.internet is not None and bool(group.internet.site)
+        has_remote_link = bool(group.remote_link)
         while True:
             if group.may_open_guest_port and not table.runtime.book.guest_address:
                 host = _neighboring_host(table)
-                if host or (group.serves_phones and (group.public_url or not has_site)):
+                if host or (group.serves_phones and (group.public_url or not has_remote_link)):
                     try:
                         await (await self.page.shown.wait_for_guests()).open_unasked(host)
                     except OperatorError as error:

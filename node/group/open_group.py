@@ -221,6 +221,11 @@ class OpenGroup:
             return self.secret
         return self.player.keys.invite_secret(self.id, b"public" + self.roster.public_salt)
 
+    @property
+    def remote_link(self) -> str:
+        """The link with which phones reach this node through a relay, or "" without a site."""
+        return site_link(self.internet, self.identity, self.secret)
+
     def codes(self) -> Codes:
         """Return the secrets that the desk accepts now."""
         return Codes(self.secret, self.phone_secret)

@@ -184,3 +184,19 @@ def _decode_body(text: str) -> bytes:
         if _encode_body(body := data[header_bytes:]) == text[:chars]:
             return body
     raise OperatorError(Text("invite_damaged"))
+
+
+def guest_link(address: str, invite: str, table_invite: str = "") -> str:
+    """Return the URL with which players join through the guest server at `address`.
+
+    `address` is `host:port`, or a public address with its `https://`.
+    `invite` is the secret that a phone presents to the server after it opens the URL.
+    `table_invite` is the invite that another computer's node uses when its player pastes the URL.
+
+    Both are parameters in the URL's fragment, which a browser never sends. An empty one is omitted.
+    Code that parses the URL ignores unknown parameters.
+    """
+    parameters = {"invite": invite, "table": table_invite}
+    fragment = "&".join(f"{name}={value}" for name, value in parameters.items() if value)
+    origin = address if address.startswith("https://") else f"http://{address}"
+    return f"{origin}/#{fragment}".removesuffix("#")

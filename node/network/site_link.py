@@ -1,4 +1,4 @@
-"""Build the URLs with which phones and computers join a group (PROTOCOL 15.2).
+"""Build the URL that leads to a node through its group's site (PROTOCOL 15.2).
 
 A group's *site* is a static https website that serves the page for guests.
 """
@@ -7,7 +7,6 @@ from urllib.parse import urlencode
 
 from consensus.encoding import digest
 from node.storage.internet import InternetSettings
-from node.texts import Text, Wording
 
 API_VERSION = "v1"
 """The version of the web API. The static website for guests has one folder for each version."""
@@ -41,32 +40,3 @@ def site_link(
     }
     fragment = urlencode(fields, doseq=True, safe=":/")
     return f"{internet.site.rstrip('/')}/{API_VERSION}/#{fragment}"
-
-
-def guest_link(address: str, invite: str, table_invite: str = "") -> str:
-    """Return the URL with which players join through the guest server at `address`.
-
-    `address` is `host:port`, or a public address with its `https://`.
-    `invite` is the secret that a phone presents to the server after it opens the URL.
-    `table_invite` is the invite that another computer's node uses when its player pastes the URL.
-
-    Both are parameters in the URL's fragment, which a browser never sends. An empty one is omitted.
-    Code that parses the URL ignores unknown parameters.
-    """
-    parameters = {"invite": invite, "table": table_invite}
-    fragment = "&".join(f"{name}={value}" for name, value in parameters.items() if value)
-    origin = address if address.startswith("https://") else f"http://{address}"
-    return f"{origin}/#{fragment}".removesuffix("#")
-
-
-def internet_notice(internet: InternetSettings | None, *, is_host: bool) -> Wording:
-    """Return a notice that names the servers used for internet play, or "" without any.
-
-    If the group has no website for guests, the notice for a host also says that remote phones
-    cannot join.
-    """
-    if internet is None:
-        return ""
-    if is_host and not internet.site:
-        return Text("internet_without_site", {"notice": internet.notice})
-    return internet.notice

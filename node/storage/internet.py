@@ -19,7 +19,7 @@ from node.errors import OperatorError
 from node.replica.genesis import SECRET_BYTES, Bytes16
 from node.storage import release_site
 from node.storage.files import read_if_present, read_record, write_atomic
-from node.texts import Text
+from node.texts import Text, Wording
 from transport.base import Address, parse_address
 from transport.broker.session import BROKERS_MAX, BrokerUrl, parse_broker_url
 
@@ -264,3 +264,16 @@ def read_internet(path: Path) -> InternetSettings | None:
 def write_internet(path: Path, settings: InternetSettings) -> None:
     """Store a table's settings atomically. Raises `OperatorError`."""
     write_atomic(path, _TAG, encode(settings), replace=True)
+
+
+def internet_notice(internet: InternetSettings | None, *, is_host: bool) -> Wording:
+    """Return a notice that names the servers used for internet play, or "" without any.
+
+    If the group has no website for guests, the notice for a host also says that remote phones
+    cannot join.
+    """
+    if internet is None:
+        return ""
+    if is_host and not internet.site:
+        return Text("internet_without_site", {"notice": internet.notice})
+    return internet.notice

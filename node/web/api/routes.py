@@ -20,7 +20,8 @@ from msgspec.structs import replace
 
 from node.control.api import ALL_FIELDS, Callers, Route, decoding
 from node.errors import UNEXPECTED_ERROR, ErrorCode, OperatorError
-from node.network.site_link import API_VERSION, guest_link
+from node.network.invite import guest_link
+from node.network.site_link import API_VERSION
 from node.qr import qr_svg
 from node.web.api.live import LiveSessions
 from node.web.api.visitor import Visitor

@@ -29,7 +29,7 @@ from node.errors import ErrorCode, OperatorError
 from node.game.params import GUESTS_MAX
 from node.group.credentials import SeatPass
 from node.group.open_group import OpenGroup
-from node.lifecycle.node import AtTable, Hosting, Joining
+from node.lifecycle.node import Hosting, Joining
 from node.lifecycle.open_table import OpenTable
 from node.network.diagnostics import DiagnosticResult
 from node.network.interfaces import (
@@ -40,9 +40,8 @@ from node.network.interfaces import (
 )
 from node.replica.guest_budget import PARTY_GUESTS_MAX
 from node.results.game_report import Excerpts
-from node.runtime.events import BlockFinalized, GroupChanged
+from node.runtime.events import GroupChanged
 from node.storage.app_settings import load_app_settings, update_app_settings
-from node.storage.keystore import credentials_of
 from node.system import raise_open_files_limit
 from node.texts import Text
 from node.watched import Watched
@@ -61,7 +60,6 @@ from node.web.http.server import (
     Response,
     Upgrade,
 )
-from node.web.site.gateway import Gateway
 from node.web.state.app_state import AppState
 from node.web.state.feed import ANONYMOUS, KEY_BYTES, TableFeed
 from node.web.state.lobby import public_lobby
@@ -167,14 +165,13 @@ class GuestServer(BaseServer):
         self._has_warned_of_files = False
 
     async def run(self) -> None:
-        """Serve remote guests if the group has internet play, and local ones after `open`."""
+        """Keep the guests' pages up to date, and accept connections after `open`."""
         try:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self.budget.run)
                 nursery.start_soon(self.live.run, self._app)
                 nursery.start_soon(self._show_lobby)
                 nursery.start_soon(self._node.for_each_table, self._follow_table)
-                nursery.start_soon(self._serve_remote_guests)
                 while True:
                     await self.address.wait_for(bool)
                     async with trio.open_nursery() as local:
@@ -210,7 +207,7 @@ class GuestServer(BaseServer):
                 if not self._port:
                     await self._bind()
             self._announce(f"{host}:{self._port}")
-        elif not group.internet.site:
+        elif not group.remote_link:
             raise OperatorError(
                 Text("phones_need_site"), hint="name one with --site, or leave out --relay-only"
             )
@@ -369,38 +366,12 @@ class GuestServer(BaseServer):
         while self._group.may_open_guest_port:
             with suppress(OperatorError):  # The network is down.
                 address = f"{self._lan_host()}:{self._port}"
-                is_in_code = not (self.feed.site_link or self._group.public_url)
+                is_in_code = not (self._group.remote_link or self._group.public_url)
                 if address != self.address.value and is_in_code:
                     self._node.notices.warn(Text("warning_address_changed"))
                 if (address, local_networks()) != (self.address.value, self.feed.guest_networks):
                     self._announce(address)
             await wait_for_tick(ADDRESS_POLL_SECONDS)
-
-    async def _serve_remote_guests(self) -> None:
-        """Serve browser players (guests) through the group's internet relays, if it has any.
-
-        If the guest page is published on a website, guests can arrive at any time, so serving
-        starts at once. Otherwise it starts when the table has its first guest, because a guest who
-        plays through another node may switch to this one.
-        """
-        node, group = self._node, self._group
-        await node.stage.wait_for(
-            lambda stage: isinstance(stage, Hosting | AtTable) and group.internet
-        )
-        with node.events.subscribe(BlockFinalized, GroupChanged) as events:
-            while True:
-                internet = group.internet
-                assert internet is not None, "it was awaited"
-                if internet.site and not group.roster.declines_phones:
-                    group.serve_phones(serves=True)  # Phones can open the invite.
-                    break
-                if node.table and node.table.runtime.replica.final.membership.guest_count:
-                    break
-                await events.receive()
-        await Gateway(
-            internet.brokers, internet.secret, credentials_of(node.keys), self.handle_api,
-            self.budget, is_seated=self.is_seated,
-        ).run()  # fmt: skip
 
     def _seat_of(self, request: HttpRequest) -> str:
         """Return the key, in hexadecimal, of the seated guest whose pass a request has, or ""."""

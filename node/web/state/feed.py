@@ -37,13 +37,13 @@ from node.game.params import GUESTS_MAX, decode_params
 from node.game.rules import Bet, BetKey, Bets, Board, GameRules
 from node.lifecycle.node import AtTable, Node, Starting
 from node.lifecycle.open_table import OpenTable
-from node.network.site_link import internet_notice, site_link
 from node.replica.effects import BlockExecuted, DiceRevealed
 from node.replica.guest_budget import PARTY_GUESTS_MAX
 from node.replica.names import name_key
 from node.runtime.events import VIEW_EVENTS, EventSource, StageChanged, WarningsChanged
 from node.runtime.reporting import welcome_text
 from node.settings.table_rules import rule_settings
+from node.storage.internet import internet_notice
 from node.texts import Text, Wording
 from node.views.crowd import RAIL_PLAYERS, Ranking, Rival, Totals, totals_of
 from node.views.finale import Ending, finale_of
@@ -504,7 +504,7 @@ class TableFeed:
         group = table.place.group
         if group.public_url and self.guest_address:
             return ""
-        return site_link(table.place.internet, group.identity, group.secret)
+        return group.remote_link
 
     def proofs(self, table: OpenTable) -> TableProofs:
         """Return the source of block and roll proofs for `table`, creating it on first use."""

@@ -12,11 +12,12 @@ from node.game.rules import GameRules
 from node.group.open_group import OpenGroup
 from node.network.adapter import hosting_warning
 from node.network.interfaces import local_networks
-from node.network.site_link import guest_link, internet_notice, site_link
+from node.network.invite import guest_link
 from node.qr import qr_rows
 from node.replica.genesis import lobby_id_of
 from node.replica.names import TABLE_MARK
 from node.settings.new_table import table_summary
+from node.storage.internet import internet_notice
 from node.texts import Text, Wording
 from node.views.crowd import RAIL_PLAYERS
 from node.views.lobby import AddressView, Agreement, JoinRequestView, LobbyPlayer, LobbyView
@@ -151,7 +152,7 @@ def owners_lobby(lobby: LobbyView, group: OpenGroup, guest_address: str) -> Lobb
     if not (guest_address or local_networks()):
         return replace(state, has_network=False)
     # Phones do not need the invite, and a smaller code scans from farther away.
-    phone_link = site_link(internet, group.identity, group.secret)
+    phone_link = group.remote_link
     if is_closed or not (phone_link or guest_address):
         return replace(state, notice=state.notice or (NO_PHONES if is_closed else NO_GUEST_SERVER))
     if group.public_url and guest_address:

@@ -6,8 +6,8 @@ import textwrap
 from collections.abc import Callable
 from urllib.parse import quote
 
-from node.network.invite import Invite, format_invite
-from node.network.site_link import guest_link, site_link
+from node.network.invite import Invite, format_invite, guest_link
+from node.network.site_link import site_link
 from node.storage.internet import InternetSettings
 from tests.transport.links import A
 

@@ -5,9 +5,8 @@ from msgspec.structs import replace
 
 from node.app.nearby import NearbyTables
 from node.errors import OperatorError
-from node.network.invite import format_invite, parse_invite
+from node.network.invite import format_invite, guest_link, parse_invite
 from node.network.mdns import DiscoveredTable, parse_advertisement
-from node.network.site_link import guest_link
 from node.replica.genesis import RULES_VERSION
 from tests.english import english
 from tests.node.tables import INVITE
