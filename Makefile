@@ -5,7 +5,7 @@ BIN := $(VENV)/bin
 PIP := $(BIN)/python -m pip --disable-pip-version-check --quiet
 PYTEST := $(BIN)/python -m pytest -q
 
-.PHONY: demo test test-all test-extended test-fast test-long test-windows test-dist test-bluetooth programs generated check coverage release-check sweep planted-bugs soak torture crash-points bench twins catch-up mutants fuzz screenshots docs dist clean
+.PHONY: demo test test-all test-extended test-fast test-long test-windows test-dist test-bluetooth programs generated page watch check coverage release-check sweep planted-bugs soak torture crash-points bench twins catch-up mutants fuzz screenshots docs dist clean
 
 demo: $(VENV)/.runtime
 	$(BIN)/bitcraps demo
@@ -56,6 +56,15 @@ test-bluetooth: $(VENV)/.test
 # Rewrites every generated and golden file. It uses one process, because some tests share a file.
 generated: $(VENV)/.dev
 	$(PYTEST) -m generated --rewrite
+	@$(PYTEST) tests/node/web/test_bundle.py >/dev/null || $(MAKE) --no-print-directory page
+
+# Builds node/web/static from node/web/page. Needs Node.js.
+page: node_modules/.package-lock.json
+	npm run --silent build
+
+# Runs the app with a page that has source maps, and that is rebuilt after each change.
+watch: $(VENV)/.runtime node_modules/.package-lock.json
+	npm run --silent build -- --watch runs/page -- $(BIN)/bitcraps $(or $(ARGS),app --data runs/watch)
 
 # The checks are independent, and mypy uses one core, so they run in parallel.
 check: $(VENV)/.dev

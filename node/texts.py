@@ -15,7 +15,7 @@ from typing_extensions import override
 
 NAMES_LISTED_MAX = 16
 NAMES_OF_A_CROWD = 3
-_CATALOG = resources.files("node") / "web/static/texts/en.json"
+_CATALOG = resources.files("node") / "web/texts/en.json"
 _ENGLISH: Mapping[str, str] = json.loads(_CATALOG.read_bytes())["node"]
 """Read at import, because pure code formats messages too, and must do no I/O."""
 _FIRST_WORD = re.compile(r"^(?!Bluetooth)[A-Z][a-z]*\b")

@@ -17,6 +17,7 @@ from node.network import upnp
 from node.storage.internet import NO_PUBLIC_SERVERS_VARIABLE
 from tests.fork_server import fork_server
 from tests.harness.chromium import CHROMIUM, CHROMIUM_ARGS
+from tests.page_builds import choose_page_build, modules_build  # noqa: F401
 from tests.programs import REQUIREMENTS, is_available
 from tests.servers import SERVER_FIXTURES, authority, coturn, each_broker, mosquitto  # noqa: F401
 
@@ -109,6 +110,8 @@ def _requirements(item: pytest.Item) -> list[str]:
     fixtures = getattr(item, "fixturenames", ())
     if "browser" in fixtures:
         names.append("chromium")
+    if "modules_build" in fixtures or item.get_closest_marker("page_modules"):
+        names.append("esbuild")
     if not SERVER_FIXTURES.isdisjoint(fixtures):
         names.append("servers")
     return names

@@ -114,6 +114,11 @@ REQUIREMENTS = {
         {"npm": "npm"},
         lambda: BIOME.exists() and shutil.which("node") is not None,
     ),
+    "esbuild": Requirement(
+        "Node.js and esbuild, which `make page` installs with npm",
+        {"npm": "npm"},
+        lambda: BIOME.with_name("esbuild").exists() and shutil.which("node") is not None,
+    ),
     "unicode-data": Requirement(
         "the Unicode Character Database", {str(UNICODE_DATA / "UnicodeData.txt"): "unicode-data"}
     ),

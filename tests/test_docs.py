@@ -49,7 +49,12 @@ NODE_SOURCES = sorted(
     for path in (ROOT / package).rglob("*.py")
 )
 SOURCES = sorted(path for package in PACKAGES for path in (ROOT / package).rglob("*.py"))
-SCRIPTS = sorted(path for package in ("node", "tests") for path in (ROOT / package).rglob("*.js"))
+SCRIPTS = sorted(
+    path
+    for package in ("node", "tests")
+    for path in (ROOT / package).rglob("*.js")
+    if path.parent.name != "static"
+)
 SPECIFICATION = sorted((ROOT / "docs/protocol").glob("*.md"))
 
 
@@ -108,7 +113,7 @@ def test_documented_messages_appear_in_the_source_code(document: str, pattern: s
     assert len(messages) > 10
     # Join adjacent string literals, because a long message spans several source lines.
     source = "".join(re.sub(r'"\s+f?"', "", read_text(path)) for path in NODE_SOURCES)
-    for text in json.loads(read_text("node/web/static/texts/en.json"))["node"].values():
+    for text in json.loads(read_text("node/web/texts/en.json"))["node"].values():
         source += f"\n{text}\n{text[0].lower()}{text[1:]}"  # A sentence, and an error's clause.
     missing = [
         (fragment.strip(), message)

@@ -11,12 +11,24 @@ from typing import TypeAlias
 
 import pytest
 
-from node.web.static_files import read_static_files
+from tests.page_builds import read_page_modules
 
 Check: TypeAlias = Callable[[PurePosixPath, str], Iterator[str]]
 
-LAYERS = ("verify", "texts", "lib", "net", "game", "ui", "panels", "screens", "main.js")
-"""The entries of `node/web/static` that hold code, from the lowest."""
+LAYERS = (
+    "loader",
+    "verify",
+    "texts",
+    "lib",
+    "net",
+    "game",
+    "ui",
+    "panels",
+    "screens",
+    "main.js",
+    "site",
+)
+"""The entries of `node/web/page` that hold code, from the lowest."""
 RELATIVE_MODULE = re.compile(r'"(\.\.?/[^"]+\.js)"')
 """Matches the path in any import, also that of a type or a worker."""
 COMMENT = re.compile(r"/\*[\s\S]*?\*/|(?<!\S)//.*")
@@ -29,12 +41,16 @@ MODULE_OBJECT = re.compile(
 """Matches a container that can hold state. The names of constant tables are in upper case."""
 STATELESS_OBJECTS = {"op"}
 """Objects that only group functions."""
+ADD_ON_READERS = {
+    "lib/storage.js", "lib/viewer.js", "net/guest.js", "net/servers.js", "panels/invite.js",
+    "screens/lobby/parts.js", "screens/table/top_bar.js", "main.js",
+}  # fmt: skip
+"""The modules whose behavior an add-on changes. As the last layer, `site` is imported by none."""
 
 
 def page_modules() -> dict[PurePosixPath, str]:
-    """Return the source of each JavaScript file by its path in `node/web/static`."""
-    files = read_static_files()
-    return {PurePosixPath(name): files[name].decode() for name in files if name.endswith(".js")}
+    """Return the source of each JavaScript file by its path in `node/web/page`."""
+    return {PurePosixPath(name): source for name, source in read_page_modules().items()}
 
 
 def check_layers(path: PurePosixPath, source: str) -> Iterator[str]:
@@ -50,6 +66,15 @@ def check_layers(path: PurePosixPath, source: str) -> Iterator[str]:
             yield f"imports {target}, but its layer may only import {', '.join(allowed)}"
         elif layer == target.parts[0] == "screens" and target.parts[1] != path.parts[1]:
             yield f"imports {target} from another screen"
+
+
+def check_add_on(path: PurePosixPath, source: str) -> Iterator[str]:
+    """Report further modules that depend on the add-on, and imports of the separate loader."""
+    imported = " ".join(RELATIVE_MODULE.findall(source))
+    if "/add_on.js" in imported and str(path) not in {*ADD_ON_READERS, "site/install.js"}:
+        yield "reads the add-on"
+    if "/loader/" in imported:
+        yield "imports the loader instead of using `window.loader`"
 
 
 def check_game_draws_nothing(path: PurePosixPath, source: str) -> Iterator[str]:
@@ -71,7 +96,9 @@ def check_state(path: PurePosixPath, source: str) -> Iterator[str]:
         yield f"keeps {name} outside its state object"
 
 
-@pytest.mark.parametrize("check", [check_layers, check_game_draws_nothing, check_state])
+@pytest.mark.parametrize(
+    "check", [check_layers, check_add_on, check_game_draws_nothing, check_state]
+)
 def test_page_follows_the_rule(check: Check) -> None:
     modules = page_modules()
     assert {path.parts[0] for path in modules} >= set(LAYERS)
@@ -91,6 +118,9 @@ def test_architecture_lists_the_layers_in_their_order() -> None:
         (check_layers, "game/betting.js", 'import {\n  toast,\n} from "../ui/dialog.js";'),
         (check_layers, "panels/help.js", 'await import("../screens/table/felt.js");'),
         (check_layers, "screens/table/rail.js", 'import "../lobby/lobby.js";'),
+        (check_layers, "main.js", 'import "./site/link.js";'),
+        (check_add_on, "game/bets.js", 'import { addOn } from "../lib/add_on.js";'),
+        (check_add_on, "main.js", 'import "./loader/loader.js";'),
         (check_layers, "widgets/dial.js", ""),
         (check_game_draws_nothing, "game/betting.js", 'document.title = ""; // Of the window.'),
         (check_state, "screens/table/rail.js", "let timer;"),

@@ -1,7 +1,7 @@
 """Responder of Noise_NNpsk0_25519_AESGCM_SHA256, without I/O or randomness (PROTOCOL 14.7).
 
 The handshake is `-> psk, e`, `<- e, ee`. Browsers use it for guest links, because WebCrypto has no
-ChaCha20-Poly1305. The initiator is `node/web/static/net/noise.js`. As in `transport.noise`,
+ChaCha20-Poly1305. The initiator is `node/web/page/site/noise.js`. As in `transport.noise`,
 a payload may be computed from the handshake hash, so that it can contain a signature of that hash.
 """
 

@@ -69,7 +69,8 @@ def source_files() -> list[Path]:
 def data_files() -> list[tuple[str, str]]:
     """Return each file of the web UI and the reports, with its directory in the standalone file."""
     paths = (path for path in (ROOT / "node").rglob("*") if path.suffix in DATA_SUFFIXES)
-    return [(str(path), str(path.parent.relative_to(ROOT))) for path in paths]
+    shipped = (path for path in paths if not path.is_relative_to(ROOT / "node/web/page"))
+    return [(str(path), str(path.parent.relative_to(ROOT))) for path in shipped]
 
 
 def hash_sources() -> str:
@@ -105,7 +106,7 @@ def write_icon(path: Path) -> Path:
     from PIL import Image
     from resvg_py import svg_to_bytes
 
-    svg = (ROOT / "node/web/static/icon.svg").read_text("utf-8")
+    svg = (ROOT / "node/web/page/icon.svg").read_text("utf-8")
     Image.open(BytesIO(bytes(svg_to_bytes(svg_string=svg, width=256, height=256)))).save(path)
     return path
 

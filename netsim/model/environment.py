@@ -20,13 +20,18 @@ from node.network import upnp
 from node.replica.genesis import RULES_VERSION
 from node.storage import internet, keystore
 from node.web.state import feed
+from node.web.static_files import PAGE_VARIABLE
 
 WORKER_SECONDS = 0.001
 """The time that work in a worker thread takes. Other tasks run meanwhile, as they really do."""
 VERSION = (RULES_VERSION, 0, 1, 0)
 """The version of simulated nodes. It keeps a run's digest independent of the installed release."""
-VARIABLES = (upnp.DISABLE_VARIABLE, internet.NO_PUBLIC_SERVERS_VARIABLE)
-"""The environment variables that are set. Reading any other is nondeterministic."""
+VARIABLES = {
+    upnp.DISABLE_VARIABLE: "1",
+    internet.NO_PUBLIC_SERVERS_VARIABLE: "1",
+    PAGE_VARIABLE: "",
+}
+"""The simulated environment. Reading any other variable is nondeterministic."""
 
 Result = TypeVar("Result")
 
@@ -43,7 +48,7 @@ def deterministic_environment(seed: int) -> Iterator[None]:
     rng = random.Random(f"system {seed}")
 
     def read_variable(name: str, _default: object = None) -> str:
-        return "1" if name in VARIABLES else os.environ[name]
+        return VARIABLES[name] if name in VARIABLES else os.environ[name]
 
     with (
         _without_node_logs(),

@@ -1,6 +1,6 @@
 """A phone: a client of the guest server's API that behaves like the page (PROTOCOL 11.8).
 
-It follows `node/web/static/net/api.js` and `guest.js`, with the same timeouts. It loads no files,
+It follows `node/web/page/net/api.js` and `guest.js`, with the same timeouts. It loads no files,
 and checks no proofs.
 """
 

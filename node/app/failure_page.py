@@ -18,7 +18,7 @@ from node.system import LOCAL_DISK_DIR
 from node.views.wording import as_sentence
 from node.web.http.server import HttpRequest, Response, serve_on_loopback
 from node.web.owner import listen_on_loopback, new_token
-from node.web.static_files import CONTENT_TYPES, static_response
+from node.web.static_files import CONTENT_TYPES, served_page, static_response
 
 BROWSER_TIMEOUT_SECONDS = 30
 """How long a browser may take to start and request the error page."""
@@ -26,8 +26,8 @@ STYLE_TIMEOUT_SECONDS = 1
 """How long the error page's server keeps running for the style sheet after sending the page."""
 CHOICE_TIMEOUT_SECONDS = 3600
 """How long the offer of another folder stands. The program must end even if the tab is closed."""
-_PAGE = """<!doctype html><html lang="en"><title>BitCraps</title><link rel="icon" href="icon.svg">
-<link rel="stylesheet" href="base.css">
+_PAGE = """<!doctype html><html lang="en"><title>BitCraps</title><link rel="icon" href="{}">
+<link rel="stylesheet" href="{}">
 <main class="ended"><h1>{}</h1>{}{}</main>"""
 _CHOICE = """<form method="post"><button name="use">Use that folder</button>
 <button name="quit">Quit</button></form>"""
@@ -37,7 +37,8 @@ _POLICY = "Content-Security-Policy", "default-src 'self'; frame-ancestors 'none'
 
 def _page(heading: str, texts: Sequence[str] = (), form: str = "") -> Response:
     paragraphs = "".join(f"<p>{escape(printable_line(text))}</p>" for text in texts)
-    body = _PAGE.format(heading, paragraphs, form).encode()
+    urls = served_page().urls
+    body = _PAGE.format(urls["icon.svg"], urls["style.css"], heading, paragraphs, form).encode()
     return Response(200, body, CONTENT_TYPES[".html"], (_POLICY,))
 
 

@@ -21,12 +21,13 @@ from tests.servers import private_relay
 LAPTOP, PHONE = (1280, 720), (390, 664)
 WIFI_ADDRESS = "192.168.77.10"
 """A page from here is an insecure context, as on a real phone. One from loopback is not."""
-REACH_FALLBACK_JS = """void import("/net/servers.js").then(({ openChannel, serverUrls }) =>
-  openChannel(serverUrls()[1], {
-    signal: new AbortController().signal,
-    onOpen: (send) => send('{"type": "hello"}'),
-    onMessage: (text) => (window.isReached ||= text.includes('"host":"Carl"')),
-  }))"""
+REACH_FALLBACK_JS = """(address) => {
+  const { WebSocket } = document.querySelector("iframe").contentWindow;
+  const socket = new WebSocket(`ws://${address}/api/v1/live`);
+  socket.onopen = () => socket.send('{"type": "hello"}');
+  socket.onmessage = ({ data }) => (window.isReached ||= data.includes('"host":"Carl"'));
+  return true;
+}"""
 """Opens a socket to Carl's computer, which only the policy of the failover frame allows."""
 
 
@@ -65,7 +66,8 @@ def play_on_wifi(root: Path, owner: Tab, guest: Tab) -> None:
         for tab in owner, guest:
             tab.wait_for("#history li.verified")
         wait_until(lambda: guest.evaluate(f"({FRAME_IS_LOADED_JS})()"))
-        guest.evaluate(REACH_FALLBACK_JS)
+        fallback = dict(anna.call("table")["view"]["guest_servers"])["Carl"]
+        guest.evaluate(f"({REACH_FALLBACK_JS})('{fallback}')")
         wait_until(lambda: guest.evaluate("window.isReached"))
         owner.click("#open-players")
         owner.click("#sheet button", "End game")

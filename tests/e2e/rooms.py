@@ -21,9 +21,11 @@ PHONE = ViewportSize(width=390, height=844)
 CLICKS = "Number(sessionStorage.clicks ?? 0)"  # The count outlasts a reload.
 COUNT_CLICKS = f"addEventListener('pointerdown', () => sessionStorage.clicks = {CLICKS} + 1, true)"
 REBUY_JS = """async () => {
-  const { op, submit } = await import("/game/operations.js");
-  const { game } = await import("/lib/store.js");
-  return game.rebuy > 0 && Boolean(await submit([op.rebuy()]));
+  const headers = { Authorization: `Bearer ${sessionStorage.secret}` };
+  const body = JSON.stringify({ op: "rebuy" });
+  const response = await fetch("/api/v1/operations", { method: "POST", headers, body });
+  const [result] = await response.json();
+  return !result.refused;
 }"""
 
 
@@ -104,7 +106,7 @@ def join_from_phone(player: Player) -> None:
 
 
 def rebuy(player: Player) -> bool:
-    """Rebuy from the player's page, and return False if the player has lost nothing.
+    """Rebuy from a computer's page, and return False if the player has lost nothing.
 
     The page has a button for this only once half of the buy-in is lost.
     """

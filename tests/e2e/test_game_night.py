@@ -103,11 +103,11 @@ def test_three_computers_and_three_phones_play_a_game_night(room: Room) -> None:
     # No roll wins both the Field and Any 7, so one of these two players can rebuy afterwards.
     for player in (*computers, *phones):
         bet(player, "pass")
-    for player, name in ((anna, "any7"), (dev, "field")):
+    for player, name in ((anna, "any7"), (ben, "field")):
         bet(player, name)
         bet(player, name)
     play_one_roll([*computers, *phones])
-    assert rebuy(anna) or rebuy(dev)
+    assert rebuy(anna) or rebuy(ben)
 
     anna.press("Players", ".*Finn", "Remove$", "Remove", "Close")
     ben.press("Agree", "Remove")

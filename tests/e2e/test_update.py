@@ -21,6 +21,7 @@ from node.results.result_store import ResultStore
 from node.storage.app_settings import update_app_settings
 from node.storage.config import DataDir
 from node.storage.files import write_file
+from node.web.static_files import served_page
 from tests.e2e.freeze import (
     EXPECTED_FILE,
     FROZEN,
@@ -165,7 +166,7 @@ def test_open_pages_reload_and_a_phone_keeps_its_key(
 
 def return_to_lobby(room: Room, link: str, storage: dict[str, str]) -> Player:
     """Open a lobby's link in a browser with this local storage. Cleo gets in without a tap."""
-    cleo = room.phone("Cleo", urljoin(link, "/icon.svg"))  # It has the origin, but no script.
+    cleo = room.phone("Cleo", urljoin(link, served_page().urls["icon.svg"]))  # It runs no script.
     cleo.page.evaluate("(items) => { Object.assign(localStorage, items); }", storage)
     cleo.page.goto(on_loopback(link))
     cleo.sees("You’re in, Cleo.")

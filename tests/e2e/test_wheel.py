@@ -59,6 +59,7 @@ def test_installed_wheel_plays_and_has_the_page_and_the_scenarios(tmp_path: Path
     assert json.loads(run(scripts / "bitcraps", "demo", "--nodes", 1, "--rolls", 1, "--json"))
     assets = run(scripts / "python", "-c", "import zeroconf; " + LIST_ASSETS)
     assert assets == run(sys.executable, "-c", LIST_ASSETS, cwd=ROOT)
+    assert not (site_packages / "node/web/page").exists()
     scenarios = run(scripts / "netsim", "list")
     for file in (ROOT / "netsim/scenario/builtin").glob("*.toml"):
         assert file.stem in scenarios

@@ -43,7 +43,9 @@ ALL_CODE = (".", ":(exclude)*.md")
 """A Git pathspec for the files that count as code."""
 PRODUCT_CODE = (
     "consensus", "transport", "node", "netsim", "pyproject.toml", "requirements*.lock",
+    ":(exclude)node/web/page",
     ":(exclude)node/web/static",
+    ":(exclude)node/web/texts",
 )  # fmt: skip
 """The files that a `netsim` command can use. import-linter ensures that it imports no others."""
 

@@ -5,7 +5,6 @@ same-origin or come from an allowed origin, which keeps out other sites' scripts
 """
 
 import logging
-import re
 import secrets
 from abc import ABC, abstractmethod
 from collections import defaultdict
@@ -28,7 +27,6 @@ from node.web.api.visitor import Visitor
 from node.web.http.budget import Budget
 from node.web.http.server import (
     JSON,
-    POLICY,
     WRONG_HOST,
     HttpRequest,
     Response,
@@ -169,11 +167,7 @@ class BaseServer(ABC):
             with suppress(OperatorError):
                 link = self._qr_link(query_parameters(request))
             return Response(200, qr_svg(link) if link else _BLANK_SVG, CONTENT_TYPES[".svg"])
-        response = static_response(request) or Response(404, b"not found\n")
-        if request.path in {"/", "/index.html"}:
-            policy = "Content-Security-Policy", _page_policy(request)
-            return replace(response, headers=(*response.headers, policy))
-        return response
+        return static_response(request) or Response(404, b"not found\n")
 
     def _qr_link(self, query: dict[str, str]) -> str:
         """Return the join link to encode in the QR code that phones scan, or "" if there is none.
@@ -199,14 +193,6 @@ def _own_origin(request: HttpRequest) -> str:
     if request.is_outside:
         return f"https://{request.server_address}"
     return f"http://{request.headers['host']}"
-
-
-def _page_policy(request: HttpRequest) -> str:
-    """Return the page's policy. Before Safari 15.4, `'self'` does not cover a WebSocket."""
-    # A proxy may have replaced the Host header with a local address.
-    host = request.server_address if request.is_outside else request.headers["host"]
-    sockets = f" ws://{host} wss://{host}" if re.fullmatch(r"[a-zA-Z0-9.:-]{1,260}", host) else ""
-    return POLICY.replace("connect-src 'self'", f"connect-src 'self'{sockets}")
 
 
 def _first_segment(path: str) -> str:

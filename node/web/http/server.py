@@ -62,11 +62,7 @@ _CLOSE = (("Connection", "close"),)
 """Keeps a proxy from sending another client's request on a connection that is about to end."""
 
 JSON = "application/json"
-POLICY = (
-    "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; "
-    "connect-src 'self'; frame-src 'self'; "
-    "base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
-)
+POLICY = "default-src 'none'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
 DEFAULT_HEADERS = (
     ("Cache-Control", "no-store"),
     ("X-Content-Type-Options", "nosniff"),
@@ -74,9 +70,7 @@ DEFAULT_HEADERS = (
     ("Cross-Origin-Resource-Policy", "same-origin"),
     ("Content-Security-Policy", POLICY),
 )
-"""Headers of every response that does not override them. They allow only same-origin scripts and
-styles, and forbid framing and caching.
-"""
+"""Headers of every response, unless overridden. They forbid scripts, framing and caching."""
 
 
 Headers: TypeAlias = tuple[tuple[str, str], ...]

@@ -1,7 +1,8 @@
 """The guest page as a static site, through which phones join over the internet.
 
-The site has the same files that a node serves, in one folder for each API version. Its page reaches
-a node only through a relay, and loads no code from it. `docs/threat-model.md` says who is trusted.
+The site has a node's page with the add-on `page/site/`, in one folder for each API version. It
+reaches a node only through a relay, and loads no code from it. `docs/threat-model.md` says who is
+trusted.
 """
 
 import json
@@ -10,28 +11,23 @@ from tempfile import TemporaryDirectory
 
 from node.errors import OperatorError
 from node.network.site_link import API_VERSION
-from node.web.static_files import read_static_files
+from node.web.static_files import assemble_page, read_build
 
-_POLICY = (
-    "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; "
-    "manifest-src 'self'; connect-src 'self' wss:; base-uri 'none'; form-action 'none'"
-)
-"""The Content Security Policy of the static site.
-
-A static server sends no such header, so the policy goes into a `meta` tag. A `meta` tag cannot stop
-other sites from showing the page in a frame, so `lib/site.js` refuses to open a table in a frame.
-"""
-_HEAD = f"""<html lang="en" data-site>
-  <meta http-equiv="Content-Security-Policy" content="{_POLICY}" />
+_HEAD = """<html lang="en" data-site>
+  <meta http-equiv="Content-Security-Policy" content="{policy}" />
   <meta name="referrer" content="no-referrer" />
   <link rel="manifest" href="manifest.json" />"""
+"""Has the Content Security Policy of the static site.
+
+A static server sends no such header, so the policy goes into a `meta` tag. A `meta` tag cannot stop
+other sites from showing the page in a frame, so the page refuses to open a table in a frame.
+"""
 _MANIFEST = {
     "name": "BitCraps",
     # Without `start_url`, the icon opens the table's link. With "standalone", iOS would give the
     # icon its own storage, which lacks the guest's key.
     "display": "minimal-ui",
     "background_color": "#0a3021",
-    "icons": [{"src": "icon.svg", "sizes": "any", "type": "image/svg+xml"}],
 }
 
 
@@ -44,9 +40,7 @@ def write_site(directory: Path) -> Path:
         OperatorError: The folder exists with other contents.
         OSError: The files cannot be written.
     """
-    files = dict(read_static_files())
-    files["index.html"] = files["index.html"].replace(b'<html lang="en">', _HEAD.encode())
-    files["manifest.json"] = json.dumps(_MANIFEST).encode()
+    files = _site_files()
     folder = directory / API_VERSION
     if folder.exists() or folder.is_symlink():
         if all(_has_content(folder / name, content) for name, content in files.items()):
@@ -62,6 +56,18 @@ def write_site(directory: Path) -> Path:
             (staged / name).write_bytes(content)
         staged.rename(folder)
     return folder
+
+
+def _site_files() -> dict[str, bytes]:
+    build = read_build()
+    page = assemble_page({**build, "main.js": build["site.js"]})
+    head = _HEAD.format(policy=f"{page.policy}; manifest-src 'self'; connect-src 'self' wss:")
+    icon = {"src": page.urls["icon.svg"], "sizes": "any", "type": "image/svg+xml"}
+    return {
+        **page.files,
+        "index.html": page.files["index.html"].replace(b'<html lang="en">', head.encode()),
+        "manifest.json": json.dumps(_MANIFEST | {"icons": [icon]}).encode(),
+    }
 
 
 def _has_content(path: Path, content: bytes) -> bool:

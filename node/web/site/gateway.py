@@ -1,6 +1,6 @@
 """Gateway for remote guests: serves the guest API over encrypted links through MQTT brokers.
 
-PROTOCOL 14.7 specifies the link, and the page's `net/link.js` is its other end. The gateway has its
+PROTOCOL 14.7 specifies the link, and `page/site/link.js` is its other end. The gateway has its
 own connection to each broker, so guests cannot use up the publishes that consensus needs.
 
 Links and their requests count toward the guest server's `Budget`. A broker hides IP addresses, so

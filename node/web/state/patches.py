@@ -1,6 +1,6 @@
 """The format of the table's live state: JSON merge patches (RFC 7386) to one document.
 
-docs/api.md specifies the document. `static/net/patches.js` is the page's side.
+docs/api.md specifies the document. `page/net/patches.js` is the page's side.
 """
 
 from typing import Any, TypeAlias

@@ -1,13 +1,34 @@
 /** @file The types that several of the web UI's modules share. They are global, and never served. */
 
-import type { buildGame } from "../static/game/model.js";
-import type { Outcome } from "../static/game/rolls.js";
-import type { linkedTable } from "../static/lib/site.js";
-import type { VNode as VirtualNode } from "../static/ui/dom.js";
+import type { buildGame } from "../page/game/model.js";
+import type { Outcome } from "../page/game/rolls.js";
+import type { VNode as VirtualNode } from "../page/ui/dom.js";
 
 type Handler<E> = ((event: E) => unknown) | false;
 
 declare global {
+  /** What node/web/static_files.py tells the loader. */
+  interface PageContents {
+    files: Record<string, { url: string; bytes: number }>;
+    /** The text "document.busy" in each language. */
+    busy: Record<string, string>;
+  }
+
+  /** What the loader, which is built separately, offers to the page. */
+  interface PageLoader {
+    languages: string[];
+    firstLanguage: string;
+    storeLanguage(tag: string): void;
+    /** Try once to download a file, unless it has arrived. */
+    download(name: string): Promise<void>;
+    /** Return the text of a file that has arrived. */
+    read(name: string): string;
+  }
+
+  interface Window {
+    loader: PageLoader;
+  }
+
   /* ---- Drawing ---- */
 
   type VNode = VirtualNode;
@@ -49,8 +70,7 @@ declare global {
     isAwaitingReply: () => boolean;
   }
   type TableState = PageState & { server: Server };
-  /** The table in the link, which every page on a static site has once it has started. */
-  type LinkedTable = NonNullable<typeof linkedTable>;
+  type PageStorage = Pick<Storage, "getItem" | "setItem" | "removeItem">;
   /** What a screen is drawn from. */
   type State = { app: App; game: Game };
 

@@ -11,7 +11,6 @@ import subprocess
 import sys
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
-from importlib import resources
 from mimetypes import guess_type
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
@@ -26,6 +25,7 @@ from node.game.params import TIMER_MS_MAX, GameParams, encode_params
 from node.group.stored_tables import store_new_table
 from node.storage.config import DataDir
 from node.storage.keystore import Keys
+from node.web.static_files import PAGE_VARIABLE, assemble_page, read_build
 from tests.fork_server import QuickPopen
 from tests.node.web.apps import App, create_player, running_app
 from tests.node.web.live_client import LiveClient
@@ -302,21 +302,27 @@ def page(visit: Visit, address: str) -> Page:
     return visit(address)
 
 
-@pytest.fixture(scope="module")
-def static_page(browser: Browser) -> Iterator[Page]:
-    """A phone-sized page that loads the static files without a node."""
-    files = resources.files("node.web") / "static"
+def serve_modules(page: Page, modules_build: Path, entry_point: str) -> None:
+    """Answer all requests of a page with the files of that build, but with another `main.js`."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv(PAGE_VARIABLE, str(modules_build))
+        served = assemble_page({**read_build(), "main.js": entry_point.encode()})
+    headers = {"Content-Security-Policy": f"{served.policy}; connect-src *"}
 
     def serve(route: Route) -> None:
         name = urlsplit(route.request.url).path.strip("/") or "index.html"
-        # Replace the entry point, so that only the code that a test calls runs.
-        entry_point = 'document.getElementById("advice").remove()'
-        body = entry_point if name == "main.js" else (files / name).read_text("utf-8")
-        route.fulfill(body=body, content_type=guess_type(name)[0])
+        route.fulfill(body=served.files[name], content_type=guess_type(name)[0], headers=headers)
 
+    page.route("**", serve)
+
+
+@pytest.fixture(scope="module")
+def static_page(browser: Browser, modules_build: Path) -> Iterator[Page]:
+    """A phone-sized page without a node, in which only the modules that a test imports run."""
     with browser.new_page(viewport=PHONE, reduced_motion="reduce") as page:
-        page.route("**", serve)
+        serve_modules(page, modules_build, 'document.getElementById("advice").remove()')
         page.goto("http://table.example/#secret")  # The token makes this the owner's page.
+        page.locator("#advice").wait_for(state="detached")
         page.evaluate('import("/texts/catalog.js").then((catalog) => catalog.useLanguage("en"))')
         yield page
 

@@ -45,10 +45,16 @@ def prefer(context: BrowserContext, *tags: str) -> None:
 
 def use_catalog(context: BrowserContext, catalog: Mapping[str, str]) -> None:
     """Offer and prefer the language `PSEUDO`, with these messages by their dotted keys."""
-    # The first change of the state comes after parsing, and before any module runs.
-    offer = f"() => (document.body.dataset.languages += ' {PSEUDO}')"
-    context.add_init_script(f"document.addEventListener('readystatechange', {offer}, {{once: 1}})")
     body = with_fallback(json.dumps(catalog).encode(), json.dumps(ENGLISH).encode())
+    # The first change of the state comes after parsing, and before the loader runs.
+    offer = f"""() => {{
+      const {{ files, busy }} = JSON.parse(document.body.dataset.contents ?? "{{}}");
+      if (!files) return;
+      files["texts/{PSEUDO}.json"] = {{ url: "texts/{PSEUDO}.json", bytes: {len(body)} }};
+      busy["{PSEUDO}"] = busy.en;
+      document.body.dataset.contents = JSON.stringify({{ files, busy }});
+    }}"""
+    context.add_init_script(f"document.addEventListener('readystatechange', {offer}, {{once: 1}})")
     context.route(f"**/texts/{PSEUDO}.json", lambda route: route.fulfill(body=body))
     prefer(context, PSEUDO)
 

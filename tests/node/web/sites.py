@@ -11,8 +11,11 @@ from pathlib import Path
 import pytest
 from typing_extensions import override
 
+from node.network.site_link import site_link
+from node.storage.internet import InternetSettings
 from node.web.site.export import write_site
 from tests.harness.servers import LOOPBACK, Authority
+from tests.node.tables import INVITE
 
 
 class FileHandler(SimpleHTTPRequestHandler):
@@ -46,3 +49,8 @@ def serving_site(authority: Authority, directory: Path) -> Iterator[str]:
 def site(authority: Authority, tmp_path: Path) -> Iterator[str]:
     with serving_site(authority, tmp_path / "www") as address:
         yield address
+
+
+def dead_link(site: str) -> str:
+    internet = InternetSettings(("wss://127.0.0.1:1",), (), site, bytes(16))
+    return site_link(internet, INVITE.host, INVITE.secret)

@@ -18,7 +18,7 @@ from node.views.table import BetView, PayoutView, PlayerView, RollView, TableVie
 from node.web.state.app_state import AppState
 from node.web.state.feed import PageState, TablePart, game_page_state
 from node.web.state.lobby import LobbyState
-from node.web.static_files import read_static_files
+from node.web.static_files import build_id, read_static_files
 from tests.node.view_fixtures import RULES, TABLE
 from tests.node.web.layout import WIDE
 
@@ -66,7 +66,7 @@ STAGED_NODE_JS = """(() => {
   };
   const fetchFile = fetch;
   window.fetch = async (url, { method, body } = {}) => {
-    if (String(url).includes("/texts/")) return fetchFile(url);
+    if (!String(url).includes("/api/")) return fetchFile(url);
     if (method === "POST") posted.push([url.replace("/api/v1/", ""), JSON.parse(body ?? "{}")]);
     return Response.json({ error: "" });
   };
@@ -133,6 +133,8 @@ FULL_TABLE = replace(
 
 
 def send_event(page: Page, kind: str, state: AppState | PageState) -> None:
+    if isinstance(state, AppState):  # A constant is older than the choice of the page's build.
+        state = replace(state, build=build_id())
     page.evaluate("(event) => sendEvent(...event)", [kind, msgspec.json.encode(state).decode()])
 
 

@@ -183,7 +183,7 @@ def test_requests_without_the_token_do_not_use_up_the_owners_budget(address: str
     url = urlsplit(address)
     token = f"Authorization: Bearer {url.fragment}\r\n"
     requests = [("/api/v1/table", "")] * 400
-    requests += [("/icon.svg", ""), ("/api/v1/table", token)] * 5
+    requests += [("/", ""), ("/api/v1/table", token)] * 5
     statuses = []
     with (
         socket.create_connection(("127.0.0.1", url.port), TIMEOUT_SECONDS) as connection,

@@ -11,6 +11,7 @@ from urllib.request import urlopen
 import pytest
 from playwright.sync_api import Browser, Page, WebSocket, expect
 
+from node.web.static_files import is_static_path, served_page
 from tests.harness.chromium import CHROMIUM_ARGS, FULL_CHROMIUM
 from tests.node.processes import wait_until
 from tests.node.web.apps import App
@@ -130,7 +131,7 @@ def test_hidden_guest_tab_and_replaced_owner_tab_close_their_sockets(
 
 @pytest.mark.process
 @pytest.mark.parametrize("is_owner", [True, False])
-def test_reload_revalidates_the_files_and_no_state_is_stored(
+def test_reload_revalidates_only_the_html_and_no_state_is_stored(
     visit: Visit, party: Party, *, is_owner: bool
 ) -> None:
     page = visit(party.host if is_owner else party.guest_url)
@@ -146,10 +147,11 @@ def test_reload_revalidates_the_files_and_no_state_is_stored(
         "Network.responseReceivedExtraInfo",
         lambda event: responses.update({event["requestId"]: event}),
     )
+    headers = {"Authorization": f"Bearer {party.host.partition('#')[2]}"} if is_owner else {}
     network.send("Network.enable")
     page.reload()
     page.locator("#primary:visible, #screen > *").wait_for()
-    page.evaluate("import('/net/api.js').then((api) => api.request('GET', 'app'))")
+    page.evaluate("(headers) => fetch('/api/v1/app', { headers })", headers)
 
     def responses_by_path() -> dict[str, dict[str, Any]]:
         page.evaluate("0")  # Playwright delivers events only during a call.
@@ -157,15 +159,14 @@ def test_reload_revalidates_the_files_and_no_state_is_stored(
 
     wait_until(lambda: "/api/v1/app" in responses_by_path())  # Its event can follow the response.
     by_path = responses_by_path()
-    files = {path: by_path[path]["statusCode"] for path in by_path if path.endswith(("js", "css"))}
-    assert {"/main.js", "/base.css", "/ui/dom.js"} <= files.keys()
-    assert {by_path["/"]["statusCode"], *files.values()} == {304}
+    files = {path: by_path[path]["statusCode"] for path in by_path if is_static_path(path)}
+    assert files == {"/": 304}
     state = by_path["/api/v1/app"]
     assert (state["statusCode"], state["headers"]["Cache-Control"]) == (200, "no-store")
 
 
 @pytest.mark.process
 def test_static_files_do_not_use_up_a_guests_request_limit(party: Party) -> None:
-    for path in ["ui/dom.js"] * 400 + ["api/v1/table"]:
+    for path in [served_page().urls["icon.svg"]] * 400 + ["api/v1/table"]:
         with urlopen(party.guest_url + path) as response:
             assert response.status == 200

@@ -15,12 +15,13 @@ import pytest
 
 import node
 from node.web.catalogs import PLURAL_SUFFIX, with_fallback
-from node.web.static_files import read_static_files
+from node.web.static_files import read_build
 from tests.node.web.catalogs import ENGLISH, PLACEHOLDER, TRANSLATIONS
+from tests.page_builds import read_page_modules
 
 Catalog: TypeAlias = Mapping[str, str]
 
-SCRIPTS = "".join(body.decode() for name, body in read_static_files().items() if name[-3:] == ".js")
+SCRIPTS = "".join(read_page_modules().values())
 
 
 def values_by_key(catalog: Catalog) -> dict[str, set[str]]:
@@ -103,15 +104,16 @@ def test_translation_has_the_keys_and_values_of_english(language: str) -> None:
     assert list(translation_problems(ENGLISH, TRANSLATIONS[language])) == []
 
 
-def test_standalone_file_has_the_catalogs_and_all_other_static_files() -> None:
+def test_standalone_file_has_the_catalogs_and_the_bundle_but_not_its_source() -> None:
     root = Path(__file__).resolve().parents[3]
     packed = runpy.run_path(str(root / ".ci/standalone/contents.py"))["data_files"]()
-    served = {root / "node/web/static" / name for name in read_static_files()}
-    assert served - {Path(path) for path, _ in packed} == set()
+    web = root / "node/web"
+    served = {web / name if "/" in name else web / "static" / name for name in read_build()}
+    assert {Path(path) for path, _ in packed if Path(path).is_relative_to(web)} == served
 
 
 def test_page_uses_exactly_the_english_keys() -> None:
-    assert list(page_problems(ENGLISH, SCRIPTS + read_static_files()["index.html"].decode())) == []
+    assert list(page_problems(ENGLISH, SCRIPTS + read_build()["index.html"].decode())) == []
 
 
 def test_node_sends_exactly_the_english_codes_with_their_values() -> None:

@@ -30,7 +30,7 @@ from tests.node.web.interception import Interceptor
 from tests.node.web.phones import seated
 from tests.node.web.playing import bet_on_field
 
-pytestmark = pytest.mark.extended
+pytestmark = [pytest.mark.extended, pytest.mark.page_modules]
 
 Act = Callable[[Guest], Awaitable[object]]
 ALTER_EVENTS = """([pattern, replacement]) => {

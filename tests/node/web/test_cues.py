@@ -1,17 +1,15 @@
 """Sound, vibration and the wake lock, in a real browser without a node."""
 
 from collections.abc import Callable, Iterator
-from importlib import resources
-from urllib.parse import urlsplit
+from pathlib import Path
 
 import pytest
-from playwright.sync_api import Browser, Page, Route, expect
+from playwright.sync_api import Browser, Page, expect
+
+from tests.node.web.conftest import serve_modules
 
 pytestmark = pytest.mark.extended
 
-STATIC = resources.files("node.web") / "static"
-PAGE_HTML = '<!doctype html><script type="module" src="page.js"></script><body></body>'
-POLICY = {"Content-Security-Policy": "default-src 'none'; script-src 'self'; connect-src 'self'"}
 PAGE_JS = """
 import * as cues from "./ui/cues.js";
 import { h, patch } from "./ui/dom.js";
@@ -51,22 +49,14 @@ Open = Callable[..., Page]
 
 
 @pytest.fixture
-def open_page(browser: Browser) -> Iterator[Open]:
+def open_page(browser: Browser, modules_build: Path) -> Iterator[Open]:
     """Return a function that opens a page with only the mute button and a Bet button."""
     pages: list[Page] = []
-
-    def serve(route: Route) -> None:
-        name = urlsplit(route.request.url).path.strip("/")
-        if not name:
-            route.fulfill(body=PAGE_HTML, content_type="text/html", headers=POLICY)
-        else:
-            body = PAGE_JS if name == "page.js" else (STATIC / name).read_text("utf-8")
-            route.fulfill(body=body, content_type="text/javascript")
 
     def open_new(host: str = "localhost", *, is_phone: bool = False) -> Page:
         page = browser.new_page(has_touch=is_phone, is_mobile=is_phone)
         pages.append(page)
-        page.route("**", serve)
+        serve_modules(page, modules_build, PAGE_JS)
         page.goto(f"http://{host}/")
         page.get_by_role("button", name="Bet").wait_for()  # The first drawing empties the body.
         return page

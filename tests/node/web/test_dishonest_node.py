@@ -36,7 +36,7 @@ from tests.node.web.sites import site
 
 __all__ = ["phone", "site"]
 
-pytestmark = pytest.mark.extended
+pytestmark = [pytest.mark.extended, pytest.mark.page_modules]
 
 HONEST_API = GuestServer.handle_api
 Forge = Callable[[Any], object]

@@ -32,7 +32,7 @@ from tests.node.web.live_client import LiveClient, call_once
 from tests.node.web.phones import ask_to_restore, sit_down, wait_for_fallbacks
 from tests.node.web.playing import bet_on_field
 
-pytestmark = pytest.mark.extended
+pytestmark = [pytest.mark.extended, pytest.mark.page_modules]
 
 
 async def get_index(port: int) -> bytes:

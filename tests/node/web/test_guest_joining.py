@@ -29,7 +29,7 @@ from tests.node.web.pages import shows
 from tests.node.web.phones import ask_for_seat, sit_down
 from tests.ports import free_ports
 
-pytestmark = pytest.mark.extended
+pytestmark = [pytest.mark.extended, pytest.mark.page_modules]
 
 
 @pytest.mark.process

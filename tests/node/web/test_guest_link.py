@@ -41,7 +41,7 @@ pytestmark = pytest.mark.extended
 
 SECRET = bytes(range(16))
 SET_UP_JS = """async () => {
-  for (const name of ["net/noise", "net/link", "net/patches", "verify/proof"])
+  for (const name of ["site/noise", "site/link", "net/seat_pass", "net/patches", "verify/proof"])
     Object.assign(window, await import(`/${name}.js`));
   window.linkTo = (relays, group, node) => {
     const secret = digest("guest-link", fromHex(group)).slice(0, 16);
@@ -91,10 +91,10 @@ HAS_RECEIVED_JS = "(part) => received.some((text) => text.includes(part))"
 
 
 @pytest.fixture
-def phone(browser: Browser) -> Iterator[Page]:
+def phone(browser: Browser, modules_build: Path) -> Iterator[Page]:
     """A page on loopback that has loaded the link's modules."""
     errors: list[object] = []
-    handler = partial(SimpleHTTPRequestHandler, directory=ROOT / "node/web/static")
+    handler = partial(SimpleHTTPRequestHandler, directory=modules_build)
     with (
         ThreadingHTTPServer(("127.0.0.1", 0), handler) as server,
         browser.new_context(ignore_https_errors=True) as context,

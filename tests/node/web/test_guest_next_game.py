@@ -19,7 +19,7 @@ from tests.node.web.conftest import (
 from tests.node.web.phones import ask_for_seat, ask_to_restore, sit_down, wait_for_fallbacks
 from tests.node.web.playing import bet_on_field
 
-pytestmark = pytest.mark.extended
+pytestmark = [pytest.mark.extended, pytest.mark.page_modules]
 
 
 def shows(page: Page, selector: str, text: str) -> None:

@@ -26,7 +26,7 @@ from tests.node.web.interception import Interceptor
 from tests.node.web.phones import sit_down, wait_for_fallbacks
 from tests.node.web.playing import TAP_JS, TOO_MUCH, place_first_bet, tap
 
-pytestmark = pytest.mark.extended
+pytestmark = [pytest.mark.extended, pytest.mark.page_modules]
 
 
 @contextmanager

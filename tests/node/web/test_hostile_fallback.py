@@ -33,7 +33,7 @@ from tests.node.web.interception import Interceptor, Message
 from tests.node.web.phones import FRAME_IS_LOADED_JS, sit_down
 from tests.node.web.playing import TAP_ALL_JS, bet_on_field
 
-pytestmark = pytest.mark.extended
+pytestmark = [pytest.mark.extended, pytest.mark.page_modules]
 
 HEARTBEAT_SECONDS = 0.5
 EXPECT_ERROR_JS = """addEventListener("error", (event) => {

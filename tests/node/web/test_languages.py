@@ -18,7 +18,7 @@ from tests.node.web.staged_tables import LOBBY, Open, send, send_event, show, wa
 
 __all__ = ["show"]
 
-pytestmark = [pytest.mark.extended, pytest.mark.slow]
+pytestmark = [pytest.mark.extended, pytest.mark.slow, pytest.mark.page_modules]
 
 CATALOGS = {"en": ENGLISH, **TRANSLATIONS}
 HOME = AppState(stage="home", has_home=True)
@@ -48,7 +48,7 @@ def test_browser_downloads_only_its_preferred_language(
     context.on("request", lambda request: urls.append(request.url))
     prefer(context, *preferred)
     expect_home_in(show(HOME), tag)
-    assert re.findall(r"/texts/(\S+)\.json", " ".join(urls)) == [tag]
+    assert re.findall(r"/texts/(\S+)\.\w+\.json", " ".join(urls)) == [tag]
 
 
 def test_switch_needs_no_reload_and_is_remembered(show: Open, context: BrowserContext) -> None:
@@ -91,15 +91,12 @@ def test_missing_or_empty_text_is_marked_english(show: Open, context: BrowserCon
     assert page.get_by_role("button", name="Üben").inner_html() == "Üben"
 
 
-def test_page_is_english_until_a_download_succeeds(show: Open, context: BrowserContext) -> None:
-    prefer(context, "de")
-    context.route("**/de.json", lambda route: route.abort(), times=2)
+def test_switch_tries_again_if_its_download_fails(show: Open, context: BrowserContext) -> None:
+    context.route("**/de.*.json", lambda route: route.abort(), times=2)
     page = show(HOME)
     page.get_by_role("button", name="Language").click()
     page.get_by_role("button", name="Deutsch").click()
-    expect(page.locator("#sheet .toast")).to_have_text(ENGLISH["language.unavailable"])
-    expect_home_in(page, "en")
-    page.get_by_role("button", name="Deutsch").click()
+    expect(page.locator("#sheet .toast")).to_have_text(ENGLISH["document.busy"])
     expect_home_in(page, "de")
 
 

@@ -29,7 +29,7 @@ from tests.node.web.pages import shows
 from tests.node.web.phones import VERIFIED, ask_for_seat, seated
 from tests.node.web.playing import TOO_MUCH, place_first_bet, tap
 
-pytestmark = pytest.mark.extended
+pytestmark = [pytest.mark.extended, pytest.mark.page_modules]
 
 HOPS = [f"hop {low} {high}" for low in range(1, 7) for high in range(low, 7)]
 SUBMIT_JS = """async (calls) => {

@@ -11,7 +11,7 @@ from tests.node.web.interception import Interceptor
 pytestmark = pytest.mark.extended
 
 READ_LINKS = """async (texts) => {
-  const { INVITE_CHARS, linkFields } = await import("/lib/site.js");
+  const { INVITE_CHARS, linkFields } = await import("/lib/link_fields.js");
   return texts.map((text) => {
     const url = new URL(text.slice(text.indexOf("http")).replace("/%23", "/#"));
     const fields = linkFields(url.hash.slice(1));

@@ -11,7 +11,7 @@ from tests.node.web.staged_tables import FULL_TABLE, LOBBY, Open, show
 
 __all__ = ["show"]
 
-pytestmark = [pytest.mark.extended, pytest.mark.slow]
+pytestmark = [pytest.mark.extended, pytest.mark.slow, pytest.mark.page_modules]
 
 
 def test_nested_texts_cannot_multiply_their_length(static_page: Page) -> None:

@@ -411,7 +411,7 @@ async def test_socket_that_looked_local_ends_when_the_table_becomes_public(host:
 async def test_pages_policy_does_not_repeat_the_host_that_a_proxy_has_set(host: GuestHost) -> None:
     request = replace(from_outside(host, "/", ""), headers={"host": "10.0.0.9:7777"})
     response = await host.server.handle_request(request)
-    assert f"wss://{NAME}" in repr(response)
+    assert "connect-src 'self';" in repr(response)
     assert "10.0.0.9" not in repr(response)
 
 

@@ -26,7 +26,7 @@ from tests.node.web.phones import TIMEOUT_MS, ask_for_seat
 from tests.ports import free_address
 from transport.base import Address
 
-pytestmark = [pytest.mark.extended, pytest.mark.process]
+pytestmark = [pytest.mark.extended, pytest.mark.process, pytest.mark.page_modules]
 
 RunProxy = Callable[[Authority, Address, int], AbstractContextManager[Server]]
 SHORT_MATCH = {"hands": "1", "betting_min_ms": "0"}

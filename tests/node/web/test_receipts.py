@@ -16,7 +16,7 @@ from tests.node.web.interception import Interceptor, Sent
 from tests.node.web.phones import VERIFIED, ask_for_seat, seated
 from tests.node.web.playing import bet_on_field
 
-pytestmark = pytest.mark.extended
+pytestmark = [pytest.mark.extended, pytest.mark.page_modules]
 
 
 def test_refused_tap_is_signed_once_and_is_no_receipt_for_the_next(
@@ -85,11 +85,11 @@ def test_page_says_that_it_could_not_check_a_bet(visit: Visit, party: Party) -> 
     expect(phone.locator("#sheet")).not_to_contain_text(VERIFIED)
 
 
-def test_page_whose_worker_did_not_load_says_that_it_could_not_check(
+def test_page_whose_worker_cannot_run_says_that_it_could_not_check(
     visit: Visit, party: Party
 ) -> None:
     phone = seated(visit, party, "Hana")
-    phone.context.route("**/verify_worker.js", lambda route: route.abort())
+    phone.add_init_script("URL.createObjectURL = () => `blob:${location.origin}/missing`")
     phone.reload()
     bet_on_field(phone, 10)
     phone.locator(".trust").click()

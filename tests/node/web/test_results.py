@@ -42,7 +42,7 @@ from tests.node.web.conftest import (
 )
 from tests.node.web.phones import sit_down
 
-pytestmark = pytest.mark.extended
+pytestmark = [pytest.mark.extended, pytest.mark.page_modules]
 
 NAMES = ("Anna", "Ben", "<b>Carla<b>", "Dev", "Elena", "Gus", "Maximilian Featherstone", "Priya")
 RESULTS = "import('/panels/report/report.js')"

@@ -29,7 +29,7 @@ from tests.node.web.conftest import Visit, play_one_roll
 from tests.node.web.pages import shows
 from tests.node.web.phones import ask_for_seat, phone
 from tests.node.web.playing import bet_on_field
-from tests.node.web.sites import serving_site, site
+from tests.node.web.sites import dead_link, serving_site, site
 
 __all__ = ["phone", "site"]
 
@@ -41,11 +41,11 @@ def test_site_is_written_beside_other_files_and_never_over_them(tmp_path: Path) 
     folder = write_site(tmp_path)
     assert write_site(tmp_path) == folder
     assert sorted(path.name for path in tmp_path.iterdir()) == ["index.html", "v1"]
-    (folder / "main.js").write_text("edited")
+    (folder / "index.html").write_text("edited")
     with pytest.raises(OperatorError, match="v1 already exists with other contents"):
         write_site(tmp_path)
     assert (tmp_path / "index.html").read_text() == "mine"
-    assert (folder / "main.js").read_text() == "edited"
+    assert (folder / "index.html").read_text() == "edited"
 
 
 def test_link_keeps_secrets_in_the_fragment_and_is_an_invite_for_a_computer() -> None:
@@ -57,11 +57,6 @@ def test_link_keeps_secrets_in_the_fragment_and_is_an_invite_for_a_computer() ->
     assert tuple(parse_qs(fragment)["relay"]) == relays
     assert internet.secret.hex() not in link
     assert parse_invite(link) == INVITE
-
-
-def dead_link(site: str) -> str:
-    internet = InternetSettings(("wss://127.0.0.1:1",), (), site, bytes(16))
-    return site_link(internet, INVITE.host, INVITE.secret)
 
 
 def test_page_runs_no_foreign_script_and_does_not_connect_in_a_frame(
@@ -78,38 +73,6 @@ def test_page_runs_no_foreign_script_and_does_not_connect_in_a_frame(
     phone.set_content(f'<iframe src="{link}"></iframe>')
     heading = phone.frame_locator("iframe").get_by_role("heading", name="Open your host’s link.")
     expect(heading).to_be_visible()
-
-
-def test_other_links_cannot_hide_a_stored_key_by_filling_the_storage(
-    phone: Page, site: str
-) -> None:
-    link = dead_link(site)
-    storage = "(await import('./lib/storage.js')).localStorage"
-    phone.goto(link)
-    phone.evaluate(f"async () => {storage}.setItem('seat', 'key')")
-    phone.evaluate(
-        """() => { for (let size = 1 << 23; size; size >>= 1)
-          try { localStorage.setItem(size, "x".repeat(size)); } catch {} }"""
-    )
-    phone.reload()
-    read = f"async () => [{storage}.isTemporary, {storage}.getItem('seat')]"
-    assert phone.evaluate(read) == [True, "key"]
-    phone.goto(f"{link}&padding={'x' * 16_000}")
-    shows(phone, "Open your host’s link.")
-
-
-def test_each_host_has_its_own_storage_of_limited_size(phone: Page, site: str) -> None:
-    link = dead_link(site)
-    storage = "(await import('./lib/storage.js')).localStorage"
-    read = f"async () => [{storage}.getItem('seat'), {storage}.getItem('large')]"
-    phone.goto(link)
-    phone.evaluate(f"async () => {storage}.setItem('seat', 'key')")
-    phone.evaluate(f"async () => {storage}.setItem('large', 'x'.repeat(32_000))")
-    assert phone.evaluate(read) == ["key", None]
-    other_host = phone.context.new_page()
-    other_host.goto(link.replace(INVITE.host.hex(), "ab" * 32))
-    shows(other_host, "Looking for the table…")
-    assert other_host.evaluate(read) == [None, None]
 
 
 def test_site_with_other_rules_says_who_has_to_update(

@@ -21,7 +21,7 @@ from tests.node.web.conftest import (
 from tests.node.web.interception import Interceptor, Sent
 from tests.node.web.playing import TAP_ALL_JS, sit, stack
 
-pytestmark = pytest.mark.extended
+pytestmark = [pytest.mark.extended, pytest.mark.page_modules]
 
 
 SUBMIT_JS = """async (operations) =>

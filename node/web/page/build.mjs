@@ -1,0 +1,134 @@
+/**
+ * @file Builds the page with esbuild. See docs/how-to/change-the-web-ui.md.
+ *
+ *   (no option)    Write the bundle that is shipped to node/web/static.
+ *   --check        Fail if that would change anything.
+ *   --watch DIR    Write a bundle with source maps to DIR after each change. The arguments after
+ *                  `--` are a command to run meanwhile, whose nodes serve that bundle.
+ *   --modules DIR  Write a page to DIR whose modules a test can import by their paths.
+ */
+
+import { spawn } from "node:child_process";
+import { createHash } from "node:crypto";
+import { mkdirSync, readdirSync, readFileSync, rmSync, watch, writeFileSync } from "node:fs";
+import { dirname, join, resolve } from "node:path";
+import { fileURLToPath } from "node:url";
+import { parseArgs } from "node:util";
+import { build } from "esbuild";
+
+const SOURCE = dirname(fileURLToPath(import.meta.url));
+const STATIC = join(SOURCE, "../static");
+const LOCK_FILE = join(SOURCE, "../../../package-lock.json");
+/** The entry point of each file that is built. */
+const ENTRY_POINTS = {
+  "loader.js": "loader/loader.js",
+  "loader.css": "loader/loader.css",
+  "main.js": "main.js",
+  "site.js": "site/main.js",
+  "style.css": "style.css",
+  "worker.js": "verify/verify_worker.js",
+};
+const COPIED = ["index.html", "icon.svg"];
+/** The oldest browsers that `isBrowserSupported` in main.js accepts. */
+const BROWSERS = ["chrome108", "firefox121", "safari15.5"];
+
+const readText = (path) => readFileSync(path, "utf8").replaceAll("\r\n", "\n");
+
+const sourceNames = () =>
+  readdirSync(SOURCE, { recursive: true })
+    .map((name) => name.replaceAll("\\", "/"))
+    .filter((name) => /(^|\/)\w[^/]*\.(m?js|css|html|svg)$/.test(name));
+
+async function bundle(entryPoint, options) {
+  const { outputFiles } = await build({
+    absWorkingDir: SOURCE,
+    entryPoints: [`./${entryPoint}`],
+    bundle: true,
+    format: "esm",
+    target: BROWSERS,
+    write: false,
+    ...options,
+  });
+  return outputFiles[0].text;
+}
+
+/** Resolve to the text of each file of the page by its name. */
+async function buildPage(options) {
+  const files = new Map(COPIED.map((name) => [name, readText(join(SOURCE, name))]));
+  for (const [name, entryPoint] of Object.entries(ENTRY_POINTS))
+    files.set(name, await bundle(entryPoint, options));
+  return files;
+}
+
+/** Add a hash of all that went in and came out, which tests/node/web/test_bundle.py computes too. */
+async function buildShipped() {
+  const files = await buildPage({ minify: true });
+  const sources = sourceNames().map((name) => [`page/${name}`, readText(join(SOURCE, name))]);
+  const outputs = [...files].map(([name, text]) => [`static/${name}`, text]);
+  const sha256 = (text) => createHash("sha256").update(text).digest("hex");
+  const lines = [["package-lock.json", readText(LOCK_FILE)], ...sources, ...outputs].map(
+    ([name, text]) => `${name} ${sha256(text)}\n`,
+  );
+  return files.set("build.sha256", `${sha256(lines.sort().join(""))}\n`);
+}
+
+/** Each module includes its libraries, and imports the page's other modules as its source does. */
+async function buildModules() {
+  const files = await buildPage({});
+  const setup = (plugin) =>
+    plugin.onResolve({ filter: /^\./ }, ({ path, importer }) =>
+      importer.startsWith(SOURCE) ? { path, external: true } : undefined,
+    );
+  for (const name of sourceNames().filter((each) => each.endsWith(".js")))
+    files.set(name, await bundle(name, { plugins: [{ name: "keep-modules", setup }] }));
+  // An entry point runs as a part of the HTML, so its imports are relative to that.
+  return files.set("site.js", `import "./site/install.js";\n${files.get("main.js")}`);
+}
+
+function write(directory, files) {
+  for (const [name, text] of files) {
+    mkdirSync(dirname(join(directory, name)), { recursive: true });
+    writeFileSync(join(directory, name), text);
+  }
+}
+
+function check(files) {
+  const stored = new Map(
+    readdirSync(STATIC)
+      .filter((name) => !name.startsWith("."))
+      .map((name) => [name, readText(join(STATIC, name))]),
+  );
+  for (const name of new Set([...files.keys(), ...stored.keys()])) {
+    if (files.get(name) === stored.get(name)) continue;
+    console.error(`node/web/static/${name} differs from a new build. Run \`make page\`.`);
+    process.exitCode = 1;
+  }
+}
+
+async function keepBuilding(directory, [program, ...args]) {
+  const rebuild = () =>
+    buildPage({ sourcemap: "inline" }).then(
+      (files) => write(directory, files),
+      (error) => console.error(`The page was not rebuilt: ${error.message}`),
+    );
+  let latest = rebuild();
+  // On Linux, a recursive watch loses a file that an editor replaces.
+  for (const folder of new Set(sourceNames().map(dirname)))
+    watch(join(SOURCE, folder), () => (latest = latest.then(rebuild)));
+  await latest;
+  const env = { ...process.env, BITCRAPS_PAGE: resolve(directory) };
+  if (program) spawn(program, args, { env, stdio: "inherit" }).on("exit", process.exit);
+}
+
+const { values: options, positionals } = parseArgs({
+  allowPositionals: true,
+  options: { check: { type: "boolean" }, watch: { type: "string" }, modules: { type: "string" } },
+});
+if (options.check) check(await buildShipped());
+else if (options.watch) await keepBuilding(options.watch, positionals);
+else if (options.modules) write(options.modules, await buildModules());
+else {
+  const files = await buildShipped();
+  rmSync(STATIC, { recursive: true, force: true });
+  write(STATIC, files);
+}

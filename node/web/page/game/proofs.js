@@ -1,0 +1,107 @@
+/** @file Verifies rolls and receipts from the node against quorum signatures (verify/finality.js). */
+
+import { total } from "../lib/total.js";
+import { identity } from "../net/guest.js";
+import { askOnce } from "../net/requests.js";
+import { diceFromProof, digest, fromHex, toHex } from "../verify/proof.js";
+
+const workerScript = new Blob([self.loader.read("worker.js")], { type: "text/javascript" });
+const worker = new Worker(URL.createObjectURL(workerScript), { type: "module" });
+/** Resolves if the browser cannot run the worker. */
+const workerFailure = new Promise((resolve) => (worker.onerror = resolve));
+const requests = {
+  /** @type {Map<number, (result: Verdict) => void>} By request id. */
+  resolvers: new Map(),
+  lastRequestId: 0,
+};
+
+/** @param {MessageEvent<[number, Verdict]>} event */
+worker.onmessage = ({ data: [id, result] }) => {
+  requests.resolvers.get(id)?.(result);
+  requests.resolvers.delete(id);
+};
+
+/**
+ * Verify a claim for the viewer of a state. The proof of the seat and the validators is requested
+ * only if the worker needs it. If the verdict still has `needsSeatProof`, nothing was checked.
+ *
+ * @param {ProvedState} state
+ * @param {Claim} claim
+ */
+export async function verifyClaim({ chain, descriptor, view: { me: slot } }, claim) {
+  const viewer = { chain, descriptor, slot, identity };
+  /** @type {(seatProof: object) => Promise<Verdict>} */
+  const ask = (seatProof) =>
+    new Promise((resolve) => {
+      requests.resolvers.set(++requests.lastRequestId, resolve);
+      workerFailure.then(() => resolve({ needsSeatProof: true }));
+      worker.postMessage([requests.lastRequestId, viewer, claim, seatProof]);
+    });
+  const verdict = await ask({});
+  if (!verdict.needsSeatProof) return verdict;
+  return ask(await askOnce("seat_proof", { chain, slot }));
+}
+
+/**
+ * Resolve to true if a block has exactly this signed action and accepted the operations at these
+ * positions in it, or to null if a proof is unavailable.
+ *
+ * @param {ProvedState} state
+ * @param {Partial<Api<"OperationResult">>} result The action's first result.
+ * @param {Bytes} envelope
+ * @param {number[]} positions
+ */
+export async function verifyAccepted(state, { height = 0, proof }, envelope, positions) {
+  if (!proof) return null;
+  const { needsSeatProof, codes } = await verifyClaim(state, { proof, height, envelope });
+  return needsSeatProof ? null : positions.every((position) => codes?.[position] === 0);
+}
+
+/**
+ * Return the parts of a `PayoutProof` that prove this roll for this slot, or null if one is missing.
+ *
+ * @param {Partial<Api<"PayoutProof">>} offered
+ * @param {Roll} roll
+ * @param {number} slot
+ */
+function partsFor({ proof, account_proof: account }, { serial, number }, slot) {
+  const secrets = proof?.rolls?.find((roll) => roll.session === serial && roll.number === number);
+  const hasAccount = slot < 0 || (account?.slot === slot && account.height === proof?.height);
+  if (!proof || !secrets || !hasAccount) return null;
+  return { proof: proof.block, account: account?.leaf ?? "", secrets: fromHex(secrets.proof) };
+}
+
+/**
+ * Verify that a displayed roll and the viewer's net win on it match a final block.
+ *
+ * @param {ProvedState} state It has the proofs of the latest roll. Others are requested.
+ * @param {Roll} roll The roll as the node reported it.
+ * @returns {Promise<{isValid: ?boolean, house?: ?string, secrets?: Bytes}>} `isValid` is null if a
+ *   proof is unavailable or unreadable. `house` is a name if one validator made the roll alone.
+ */
+export const verifyRoll = (state, roll) =>
+  compareWithProof(state, roll).catch(() => ({ isValid: null }));
+
+/** @type {typeof verifyRoll} Rejects if the node's reply is malformed. */
+async function compareWithProof(state, roll) {
+  const { serial, number, dice, payouts } = roll;
+  const slot = state.view.me;
+  const query = { chain: state.chain, session: serial, roll: number, slot };
+  const parts =
+    partsFor(state, roll, slot) ?? partsFor(await askOnce("payout_proof", query), roll, slot);
+  if (!parts) return { isValid: null };
+  const { needsSeatProof, rolls, house } = await verifyClaim(state, parts);
+  const signed = rolls?.find((settled) => settled.serial === serial && settled.number === number);
+  if (needsSeatProof || signed?.chips === null) return { isValid: null };
+  const own = payouts.filter((payout) => payout.player === slot).map(({ chips }) => chips);
+  // The comparisons below would take "1" for 1, but the page would show the dice 1 and "1" as 11.
+  const numbers = [...dice, ...payouts.flatMap((payout) => [payout.player, payout.chips])];
+  const isValid =
+    numbers.every(Number.isSafeInteger) &&
+    Number.isSafeInteger(total(own.map(Math.abs))) && // Or else a sum would depend on its order.
+    signed?.seed === toHex(digest("roll", parts.secrets)) &&
+    String(signed.dice) === String(dice) &&
+    String(diceFromProof(parts.secrets, roll)) === String(dice) &&
+    signed.chips === total(own);
+  return { isValid, house, secrets: parts.secrets };
+}

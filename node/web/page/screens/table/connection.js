@@ -1,0 +1,133 @@
+/** @file Follows the table's state, and updates the game model and the viewer's seat from it. */
+
+import {
+  betting,
+  dropConfirmedChanges,
+  forgetBets,
+  forgetPendingHeights,
+  noteRebuy,
+  startBettingRound,
+} from "../../game/betting.js";
+import {
+  checkedGame,
+  checks,
+  resetRollValidity,
+  trackEarlyRoll,
+  verifyRecentRolls,
+} from "../../game/checks.js";
+import { detectShooterChange } from "../../game/model.js";
+import { dropOutbox, op, submit } from "../../game/operations.js";
+import { ownerName } from "../../lib/format.js";
+import { app, game, redraw, setGame } from "../../lib/store.js";
+import { hasControls, isOwner, isTableScreen } from "../../lib/viewer.js";
+import * as guest from "../../net/guest.js";
+import { followTable } from "../../net/live.js";
+import { hasFailedOver, isDirect } from "../../net/servers.js";
+import { hasLeft } from "../../panels/actions.js";
+import { t } from "../../texts/catalog.js";
+import { closeSheet, toast } from "../../ui/dialog.js";
+import { $, patch } from "../../ui/dom.js";
+import { smallScreen, wideScreen } from "./felt.js";
+import { state } from "./state.js";
+
+const { connection } = state;
+
+// A guest who returns to the tab or reconnects is seated again, in case the seat has timed out.
+document.addEventListener("visibilitychange", () => {
+  connection.shouldSit ||= !isOwner && !document.hidden;
+});
+
+// After a failover the original server is down, so a reload would fail. Ask for confirmation.
+addEventListener("beforeunload", (event) => hasFailedOver() && isDirect && event.preventDefault());
+
+/** False for the owner, and on a big screen that only watches. */
+const hasGuestKey = !isOwner && hasControls;
+
+/** Return the notice that the page uses another member's guest server, or "". */
+export function failoverNotice() {
+  if (connection.failedHost === null) return "";
+  const names = { previous: ownerName(connection.failedHost), name: ownerName(game.host) };
+  const notice = t("table.failedOver", names);
+  return isDirect ? `${notice} ${t("table.doNotReload")}` : notice;
+}
+
+/** Drop everything that belongs to the previous table. A page on a fallback cannot reload. */
+function forgetTable() {
+  dropOutbox();
+  forgetBets();
+  resetRollValidity();
+  state.houseEdges.clear();
+  connection.shouldSit = true;
+  closeSheet();
+}
+
+/**
+ * Follow the table's state until the page closes.
+ *
+ * @param {object} options
+ * @param {boolean} options.comesFromLobby The owner has waited in a lobby, and so wants a seat.
+ * @param {() => void} options.onGuestUpdate Called before a guest's new game model is drawn.
+ */
+export function connect({ comesFromLobby, onGuestUpdate }) {
+  connection.shouldSit ||= !isTableScreen && (comesFromLobby || app.practice);
+  for (const size of [smallScreen, wideScreen])
+    size.addEventListener("change", () => game && redraw());
+  patch($("headline"), t("table.status.loading.title"));
+  patch($("hint"));
+  /** @param {string} message */
+  const onDisconnect = (message) => {
+    connection.shouldSit = !isOwner;
+    if (game) {
+      game.connectionError = message || t("table.blocked.disconnected");
+      game.disconnectedAt = Math.min(game.disconnectedAt, performance.now());
+      redraw();
+    } else if (message) patch($("hint"), message);
+  };
+  const onReplaced = () => {
+    connection.isInOtherTab = true;
+    if (game) game.isInOtherTab = true;
+    guest.stopAsking();
+    redraw();
+  };
+  followTable({ onState: (next) => onState(next, onGuestUpdate), onDisconnect, onReplaced });
+}
+
+/** @param {TableState} next @param {() => void} onGuestUpdate */
+function onState(next, onGuestUpdate) {
+  // A guest's key depends on the group, so the first state may be that of a viewer without one.
+  if (hasGuestKey && !game && guest.usePlace(next)) return;
+  const hasMoved = game && next.chain !== game.chain;
+  // Another group at this address needs another key.
+  if (hasControls && (isOwner ? hasMoved : next.group !== guest.group)) return location.reload();
+  if (hasMoved) forgetTable();
+  const before = game;
+  const view = hasControls ? next.view : { ...next.view, me: -1, join_requests: [] };
+  setGame({ ...checkedGame({ ...next, view }), isInOtherTab: connection.isInOtherTab });
+  if (hasGuestKey) guest.useTable(game);
+  connection.pageHost ||= game.host;
+  game.shooterChange = hasMoved ? null : detectShooterChange(game, before);
+  if (before?.server.url && before.server !== game.server) {
+    // The heights that a fallback reported may be forged.
+    forgetPendingHeights();
+  }
+  dropConfirmedChanges();
+  if (hasControls && before && before.host !== game.host) {
+    connection.failedHost = hasFailedOver() ? before.host : null;
+    if (hasFailedOver()) toast(failoverNotice());
+  }
+  // Proofs that were unavailable may be available after reconnecting, so retry those rolls.
+  if (before?.connectionError) resetRollValidity((isValid) => isValid !== null);
+  game.rollValidity = checks.rollValidity;
+  if (before && before.view.rolls !== view.rolls) startBettingRound();
+  if (before?.isMember && game.boughtIn > before.boughtIn) noteRebuy();
+  if (betting.hasBetSinceRoll) game.winnings = {};
+  if (connection.shouldSit && game.isMember && !game.connectionError && !game.isInOtherTab) {
+    connection.shouldSit = false;
+    if (!(game.isSeated || view.ended || game.isRemoved || hasLeft() || view.dice_text))
+      submit([op.sit()]);
+  }
+  if (hasGuestKey) onGuestUpdate();
+  trackEarlyRoll();
+  redraw();
+  verifyRecentRolls();
+}

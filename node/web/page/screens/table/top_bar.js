@@ -1,0 +1,111 @@
+/** @file The top bar, and the sheets that it opens. */
+
+import { betTitle } from "../../game/bets.js";
+import { betting } from "../../game/betting.js";
+import { checks } from "../../game/checks.js";
+import { clockText } from "../../game/stickman.js";
+import { addOn } from "../../lib/add_on.js";
+import { formatNames, memberName, ownerName } from "../../lib/format.js";
+import { game } from "../../lib/store.js";
+import { bigScreenUrl, isOutside, isOwner } from "../../lib/viewer.js";
+import { openInvite } from "../../panels/invite.js";
+import { urgentNotices } from "../../panels/notices.js";
+import { openPlayers } from "../../panels/players.js";
+import { t } from "../../texts/catalog.js";
+import { muteButton } from "../../ui/cues.js";
+import { openSheet } from "../../ui/dialog.js";
+import { h } from "../../ui/dom.js";
+import { icon } from "../../ui/icons.js";
+import { clockLine } from "./big_screen.js";
+import { failoverNotice } from "./connection.js";
+import { wideScreen } from "./felt.js";
+import { fairnessSection } from "./history.js";
+import { state } from "./state.js";
+
+/**
+ * Return the content of the top bar.
+ *
+ * @param {State} latest
+ */
+export function render({ app, game }) {
+  const [level, values] = trustLevel(game);
+  const invite = game.view.locked ? t("bar.locked") : t("bar.invite");
+  const waiting = urgentNotices().length;
+  const tableLabel = `${`${game.view.table} ${clockText(game)}`.trim()}: ${invite}`;
+  const playersLabel = waiting ? t("bar.waiting", { count: waiting }) : t("bar.players");
+  return [
+    h(
+      "button.table hbox",
+      { onclick: openInvite, "aria-label": tableLabel },
+      h("strong.title", game.view.table, clockLine(game)),
+      h("span", invite),
+    ),
+    // The online count is stale while the page is disconnected, and means nothing among bots.
+    (!(game.connectionError || game.isInOtherTab || app.practice) || game.verificationFailed) &&
+      h(
+        "button",
+        { id: "trust", class: `trust hbox ${level}`, onclick: () => openSheet(trustSheet) },
+        h("i.dot"),
+        h("span.on-wide", t(`bar.trust.${level}.long`, values)),
+        h("span.on-narrow", t(`bar.trust.${level}.short`, values)),
+      ),
+    wideScreen.matches && bigScreenButton(),
+    muteButton(),
+    h(
+      "button.icon-button",
+      { id: "open-players", onclick: openPlayers, "aria-label": playersLabel },
+      icon("people"),
+      waiting > 0 && h("b.badge", waiting),
+    ),
+  ];
+}
+
+function trustSheet() {
+  const pageHost = ownerName(state.connection.pageHost);
+  const { receipt } = betting;
+  const { operationValidity } = checks;
+  const [level, values] = trustLevel(game);
+  const origin = { name: ownerName(game.host), pageHost, site: location.host };
+  const pageRisk = t(isOutside ? "table.trust.publicPage" : "table.trust.localPage", origin);
+  const guestSection = !isOwner && [
+    h("p", addOn?.trustText(origin) ?? `${t("table.trust.guest", origin)} ${pageRisk}`),
+    failoverNotice() && h("p.warning", failoverNotice()),
+  ];
+  return [
+    t(`table.trust.${level}.title`, values),
+    h("p", t(`table.trust.${level}.text`, values)),
+    guestSection,
+    game.view.rolls ? fairnessSection(game, game.view.rolls) : h("p", t("table.fairness.noRolls")),
+    receipt && [
+      h("h3", t("table.trust.receiptTitle")),
+      h("p", t("table.trust.receipt", { ...receipt, bet: betTitle(game, receipt.name) })),
+      operationValidity.get(receipt.operation) && h("p", t("table.trust.receiptVerified")),
+      operationValidity.get(receipt.operation) === null &&
+        h("p.warning", t("table.trust.receiptUnchecked", origin)),
+    ],
+  ];
+}
+
+/**
+ * Return [key, values] for the trust badge: the table's fault tolerance, or a current problem.
+ *
+ * @param {Game} game
+ * @returns {["failed" | "paused" | "house" | "unanimous" | "quorum", object]}
+ */
+function trustLevel(game) {
+  const { names } = game.validatorSet;
+  const count = names.length;
+  const online = Math.max(0, count - game.view.offline.length);
+  if (game.verificationFailed) return ["failed", {}];
+  if (game.waitingFor.length)
+    return ["paused", { name: formatNames(game.waitingFor), online, count }];
+  if (count === 1) return ["house", { name: memberName(names[0]), owner: ownerName(names[0]) }];
+  return [count < 4 ? "unanimous" : "quorum", { online, count }];
+}
+
+/** Return the button that opens the big screen. The new tab inherits the token or the invite. */
+function bigScreenButton() {
+  const url = bigScreenUrl();
+  const label = { "aria-label": t("table.bigScreen.open"), title: t("table.bigScreen.open") };
+  return h("button.icon-button", { ...label, onclick: () => window.open(url) }, icon("tv"));
+}

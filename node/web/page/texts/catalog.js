@@ -1,0 +1,127 @@
+/**
+ * @file The page's language, and the texts of its catalog (docs/how-to/translate.md).
+ *
+ * A catalog is in node/web/texts, in the format "i18next JSON v4". No text is available before
+ * `useLanguage` has resolved, and the language can change, so look a text up when it is shown.
+ */
+
+/** @typedef {Map<string, string>} Catalog The messages by their dotted keys. */
+
+export const ENGLISH = "en";
+/** Unicode's directional isolates. They are invisible, and no name can contain them. */
+const [ENGLISH_START, ENGLISH_END] = ["\u2066", "\u2069"];
+const ENGLISH_MARK = /[\u2066\u2069]/g;
+
+/** The BCP 47 tag of the language in use. */
+export let language = ENGLISH;
+let requested = ENGLISH;
+/** @type {Map<string, Catalog>} */
+const catalogs = new Map();
+
+/**
+ * @param {object} tree
+ * @param {string} prefix
+ * @returns {[string, string][]}
+ */
+const flatten = (tree, prefix = "") =>
+  Object.entries(tree).flatMap(([key, value]) =>
+    typeof value === "string" ? [[prefix + key, value]] : flatten(value, `${prefix}${key}.`),
+  );
+
+/** @param {string} tag */
+async function download(tag) {
+  if (catalogs.has(tag)) return;
+  const name = `texts/${tag}.json`;
+  await window.loader.download(name);
+  catalogs.set(tag, new Map(flatten(JSON.parse(window.loader.read(name)))));
+}
+
+/**
+ * Switch to a language. If its catalog cannot be loaded, reject and keep the current one.
+ *
+ * @param {string} tag
+ */
+export async function useLanguage(tag) {
+  requested = tag;
+  await download(tag);
+  if (requested === tag) language = tag; // A slow download must not undo a later choice.
+}
+
+/**
+ * Return a function that returns `create(tag)`, by default for the language in use. It keeps the
+ * results, because an `Intl` object is slow to create.
+ *
+ * @template T
+ * @param {(tag: string) => T} create
+ * @returns {(tag?: string) => T}
+ */
+export function perLanguage(create) {
+  const created = new Map();
+  return (tag = language) => {
+    if (!created.has(tag)) created.set(tag, create(tag));
+    return created.get(tag);
+  };
+}
+
+const pluralRules = perLanguage((tag) => new Intl.PluralRules(tag));
+export const numberFormat = perLanguage((tag) => new Intl.NumberFormat(tag));
+
+/**
+ * Return a message of the catalog. Translation tools leave one that is not translated yet empty.
+ *
+ * @param {string} tag The language of the message.
+ * @param {string} key
+ * @param {unknown} [count] Selects the plural form.
+ */
+function findMessage(tag, key, count) {
+  const catalog = catalogs.get(language);
+  const form = typeof count === "number" ? pluralRules(tag).select(count) : "other";
+  return catalog?.get(key) || catalog?.get(`${key}_${form}`) || catalog?.get(`${key}_other`);
+}
+
+/**
+ * Return the English for a message that the translation lacks (node/web/catalogs.py).
+ *
+ * @param {string} key
+ * @param {unknown} [count]
+ */
+const findFallback = (key, count) => findMessage(ENGLISH, `fallback.${key}`, count);
+
+/** @param {string} key */
+export const hasText = (key) => Boolean(findMessage(language, key) || findFallback(key));
+
+/**
+ * Return the text for `key` in the page's language, or else in English. Throws for an unknown key.
+ *
+ * @param {string} key
+ * @param {object} [values] Strings and numbers for the {{placeholders}}. The number `count` also
+ *   selects the plural form.
+ */
+export function t(key, values = {}) {
+  const count = Reflect.get(values, "count");
+  const translated = findMessage(language, key, count);
+  const message = translated || findFallback(key, count);
+  if (!message) throw new Error(`no text has the key ${key}`);
+  const text = message.replace(/\{\{(\w+)\}\}/g, (_, name) => {
+    const value = Reflect.get(values, name) ?? "";
+    return typeof value === "number" ? numberFormat().format(value) : String(value);
+  });
+  return translated ? text : inEnglish(text);
+}
+
+/**
+ * Mark a text that stays English. The result is a string, so it can be a value in another text.
+ *
+ * @param {string} text
+ */
+export const inEnglish = (text) =>
+  text && language !== ENGLISH
+    ? ENGLISH_START + text.replace(ENGLISH_MARK, "") + ENGLISH_END
+    : text;
+
+/**
+ * Split a text into parts, of which every second one was marked by `inEnglish`.
+ *
+ * @param {string} text
+ */
+export const splitByLanguage = (text) => text.split(ENGLISH_MARK);

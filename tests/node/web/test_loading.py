@@ -1,0 +1,148 @@
+"""What a first visit downloads, and how the page starts although files fail to arrive."""
+
+import gzip
+from collections.abc import Iterator
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from mimetypes import guess_type
+from threading import Event, Thread
+from urllib.parse import urlsplit
+
+import pytest
+from playwright.sync_api import BrowserContext, Page, expect
+
+from node.web.static_files import (
+    assemble_page,
+    build_id,
+    first_visit_paths,
+    read_build,
+    read_static_files,
+    served_page,
+)
+from tests.node.processes import wait_until
+from tests.node.web.catalogs import TRANSLATIONS
+from tests.node.web.conftest import Party
+from tests.node.web.languages import prefer
+
+pytestmark = pytest.mark.extended
+
+REQUESTS_MAX = 8
+VISIT_BYTES_MAX = 180_000
+"""The compressed files that one visit downloads, together."""
+FILES = ("main.js", "style.css", "worker.js", "texts/de.json")
+BUSY = TRANSLATIONS["de"]["document.busy"]
+
+
+@pytest.mark.process
+@pytest.mark.parametrize("language", ["en", "ja"])
+def test_first_visit_requests_the_listed_files_and_one_socket(
+    context: BrowserContext, party: Party, language: str
+) -> None:
+    urls: list[str] = []
+    prefer(context, language)
+    page = context.new_page()
+    context.on("request", lambda request: urls.append(request.url))
+    page.on("websocket", lambda socket: urls.append(socket.url))
+    page.goto(party.guest_url)
+    page.locator("#name").wait_for()
+    # A headless browser shows no icon.
+    icon = page.locator("link[rel=icon]").evaluate("(link) => link.href")
+    urls = [icon, *(url for url in urls if url != icon and not url.startswith("blob:"))]
+    paths = sorted(urlsplit(url).path for url in urls)
+    assert paths == sorted((*first_visit_paths(language), "/api/v1/live"))
+    assert len(paths) < REQUESTS_MAX  # A table of several computers adds the failover frame.
+
+
+@pytest.mark.parametrize("language", ["en", *TRANSLATIONS])
+def test_first_visit_fits_in_the_size_limit(language: str) -> None:
+    files = (read_static_files()[path[1:] or "index.html"] for path in first_visit_paths(language))
+    assert sum(len(gzip.compress(file)) for file in files) <= VISIT_BYTES_MAX
+
+
+class FaultyServer(ThreadingHTTPServer):
+    """Serves the page under its policy, with a fault for each relative URL in `faults`."""
+
+    def __init__(self) -> None:
+        super().__init__(("127.0.0.1", 0), FaultyHandler)
+        self.page = served_page()
+        self.build = build_id()
+        self.faults: dict[str, str] = {}
+        self.requests: list[str] = []
+        self.has_ended = Event()
+
+
+class FaultyHandler(BaseHTTPRequestHandler):
+    server: FaultyServer
+
+    def do_GET(self) -> None:
+        name, page = self.path[1:] or "index.html", self.server.page
+        fault = self.server.faults.get(name, "") if name in page.files else "404"
+        self.server.requests.append(name)
+        if fault.isdigit():
+            self.send_error(int(fault))
+        elif fault not in {"closed", "silent"}:
+            body = page.files[name].replace(build_id().encode(), self.server.build.encode())
+            self.send_response(200)
+            self.send_header("Content-Type", str(guess_type(name)[0]))
+            self.send_header("Content-Security-Policy", f"{page.policy}; connect-src 'self'")
+            if name != "index.html":
+                self.send_header("Cache-Control", "max-age=3600, immutable")
+            if fault != "cut without a length":
+                self.send_header("Content-Length", str(len(body)))
+            self.end_headers()
+            self.wfile.write(body[:2000] if fault else body)
+        if fault in {"silent", "stalled"}:
+            self.server.has_ended.wait()
+
+
+@pytest.fixture
+def server() -> Iterator[FaultyServer]:
+    with FaultyServer() as server:
+        Thread(target=server.serve_forever, args=(0.05,)).start()
+        yield server
+        server.has_ended.set()
+        server.shutdown()
+
+
+def open_with_fault(context: BrowserContext, server: FaultyServer, fault: str, *names: str) -> Page:
+    """Return a German page whose clock the test can advance, once it says the table is busy."""
+    server.faults = {server.page.urls[name]: fault for name in names}
+    prefer(context, "de")
+    context.clock.install()
+    page = context.new_page()
+    page.goto(f"http://127.0.0.1:{server.server_port}/")
+    wait_until(lambda: server.faults.keys() <= set(server.requests))
+    page.clock.fast_forward(5_000)
+    expect(page.locator("#busy[lang=de]")).to_be_visible()
+    assert page.locator("body").inner_text().strip() == BUSY
+    return page
+
+
+@pytest.mark.parametrize(
+    ("fault", "names"),
+    [
+        *(("503", (name,)) for name in FILES),
+        *(
+            (fault, FILES)
+            for fault in ("404", "closed", "cut", "cut without a length", "silent", "stalled")
+        ),
+    ],
+)
+def test_page_says_that_the_table_is_busy_and_starts_without_a_reload(
+    context: BrowserContext, server: FaultyServer, fault: str, names: tuple[str, ...]
+) -> None:
+    page = open_with_fault(context, server, fault, *names)
+    page.evaluate("window.isSameDocument = true")
+    server.faults = {}
+    page.clock.fast_forward(15_000)
+    expect(page.locator("html")).to_have_attribute("lang", "de")  # The page's own script sets it.
+    expect(page.locator("#advice")).to_have_text(BUSY)  # This server has no live socket.
+    assert page.evaluate("window.isSameDocument")
+
+
+def test_page_whose_files_an_update_has_removed_loads_the_new_ones(
+    context: BrowserContext, server: FaultyServer
+) -> None:
+    page = open_with_fault(context, server, "503", "main.js")
+    server.build = "newer"
+    server.page = assemble_page({**read_build(), "main.js": b'document.title = "Newer"'})
+    expect(page).to_have_title("Newer")
