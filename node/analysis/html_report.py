@@ -82,8 +82,8 @@ class TableReport(msgspec.Struct, frozen=True, kw_only=True):
     clock_ms: int | None = None
 
 
-class Report(msgspec.Struct, frozen=True, kw_only=True):
-    """The contents of a report. Any text may come from an attacker; the page escapes it.
+class ReportFindings(msgspec.Struct, frozen=True, kw_only=True):
+    """A report without its tables. Any text may come from an attacker; the page escapes it.
 
     Attributes:
         title: The heading.
@@ -91,7 +91,6 @@ class Report(msgspec.Struct, frozen=True, kw_only=True):
         verdict: Selects the color of `verdict_text`.
         verdict_text: The verdict in one or two words.
         facts: Pairs of a value and its label, shown beside the heading.
-        tables: The tables to show, by number. There must be at least one.
         violations: The violated rules, earliest first.
         missing: The reasons why the verdict is inconclusive.
         notes: Remarks about the whole run.
@@ -103,25 +102,75 @@ class Report(msgspec.Struct, frozen=True, kw_only=True):
     verdict: Literal["ok", "violated", "unknown"]
     verdict_text: str
     facts: Sequence[tuple[str, str]]
-    tables: Mapping[int, TableReport]
     violations: Sequence[ShownViolation] = ()
     missing: Sequence[str] = ()
     notes: Sequence[str] = ()
     command: str = ""
 
 
+class Report(ReportFindings, frozen=True, kw_only=True):
+    """The contents of a report. `tables` has at least one table, by its number."""
+
+    tables: Mapping[int, TableReport]
+
+
+class BlockIntervals(msgspec.Struct, frozen=True):
+    """Percentiles of the time between two finalized blocks."""
+
+    p50: int
+    p90: int
+    p99: int
+    bars: Sequence[tuple[int, int]]
+    """The length and start of the longest intervals, longest first. Percentiles hide one stall."""
+
+
+class KindTotals(msgspec.Struct, frozen=True):
+    """The sum of all senders' `MessageTotals` for one message type."""
+
+    count: int
+    size: int
+    lost: int
+
+
+class TableData(msgspec.Struct, frozen=True, kw_only=True):
+    """A sample of a `TableReport`. A message type is an index into `ReportData.kinds`."""
+
+    names: Sequence[str]
+    byzantine: Mapping[int, str]
+    clock_ms: int | None
+    end: int
+    complete_from: int
+    """`messages` has every message from this time on."""
+    messages: Sequence[tuple[int, int, int, int, int, int, str, int, int]]
+    """The fields of each message's `TraceEvent`."""
+    events: Sequence[tuple[int, int, str, str, int]]
+    """The time, node, kind, text and block of each other event."""
+    counts: Mapping[str, int]
+    """The number of events of each kind before sampling."""
+    periods: Sequence[Period]
+    intervals: BlockIntervals | None
+    step: int
+    buckets: Mapping[int, Sequence[int]]
+    """The bytes sent in each `step` milliseconds, by message type."""
+    totals: Mapping[int, KindTotals]
+
+
+class ReportData(ReportFindings, frozen=True, kw_only=True):
+    """The JSON that report.js draws. The script's types are generated from this class."""
+
+    tables: Mapping[int, TableData]
+    kinds: Sequence[str]
+
+
 def render_report(report: Report) -> bytes:
     """Return the report as an HTML page in UTF-8 that loads nothing from the network."""
     kinds: dict[str, int] = {}
-    data = {
-        **msgspec.structs.asdict(report),
-        "violations": [msgspec.to_builtins(violation) for violation in report.violations],
-        "tables": {
-            number: _table_data(table, len(report.tables), kinds)
-            for number, table in report.tables.items()
-        },
-        "kinds": list(kinds),
+    tables = {
+        number: _table_data(table, len(report.tables), kinds)
+        for number, table in report.tables.items()
     }
+    findings = {name: getattr(report, name) for name in ReportFindings.__struct_fields__}
+    data = msgspec.to_builtins(ReportData(**findings, tables=tables, kinds=list(kinds)))
     parts = {
         "TITLE": escape(f"{report.title}: {report.verdict_text}"),
         "STYLE": read_page_file("css"),
@@ -137,7 +186,7 @@ def read_page_file(suffix: Literal["html", "css", "js"]) -> str:
     return resources.files("node.analysis").joinpath(f"report.{suffix}").read_text(encoding="utf-8")
 
 
-def _table_data(table: TableReport, shares: int, kinds: dict[str, int]) -> dict[str, object]:
+def _table_data(table: TableReport, shares: int, kinds: dict[str, int]) -> TableData:
     """Return the data that the page draws for one table.
 
     `shares` is the number of tables in the report, among which the limits on messages and events
@@ -163,38 +212,39 @@ def _table_data(table: TableReport, shares: int, kinds: dict[str, int]) -> dict[
     )
     last_ms = max((max(event.ms, event.at_ms) for event in events), default=0)
     end_ms = last_ms + MARGIN_MS
-    return {
-        "names": table.names,
-        "byzantine": table.byzantine,
-        "clock_ms": table.clock_ms,
-        "end": end_ms,
-        "completeFrom": max(traffic.complete_from_ms, shown.traffic.complete_from_ms),
-        "messages": [
-            [item.ms, item.host, number_of(item.kind), *item[3:]]
+    return TableData(
+        names=table.names,
+        byzantine=table.byzantine,
+        clock_ms=table.clock_ms,
+        end=end_ms,
+        complete_from=max(traffic.complete_from_ms, shown.traffic.complete_from_ms),
+        messages=[
+            (item.ms, item.host, number_of(item.kind), *item[3:])
             for item in events
             if item.peer >= 0
         ],
-        "events": [
-            [item.ms, item.host, item.kind, item.text, item.block]
+        events=[
+            (item.ms, item.host, item.kind, item.text, item.block)
             for item in (events[index] for index in kept)
         ],
-        "counts": {kind: len(indexes) for kind, indexes in by_kind.items()},
-        "periods": [
-            {**msgspec.structs.asdict(period), "end_ms": min(period.end_ms, end_ms)}
+        counts={kind: len(indexes) for kind, indexes in by_kind.items()},
+        periods=[
+            msgspec.structs.replace(period, end_ms=min(period.end_ms, end_ms))
             for period in table.periods
             if period.start_ms <= end_ms
         ],
-        "intervals": _block_intervals([events[i].ms for i in by_kind["final"]], events_max),
-        "step": traffic.step_ms,
-        "buckets": {number_of(kind): row for kind, row in traffic.buckets.items()},
-        "totals": {
-            number_of(kind): {
-                name: sum(getattr(totals, name) for totals in senders.values())
-                for name in ("count", "size", "lost")
-            }
+        intervals=_block_intervals([events[i].ms for i in by_kind["final"]], events_max),
+        step=traffic.step_ms,
+        buckets={number_of(kind): row for kind, row in traffic.buckets.items()},
+        totals={
+            number_of(kind): KindTotals(
+                count=sum(totals.count for totals in senders.values()),
+                size=sum(totals.size for totals in senders.values()),
+                lost=sum(totals.lost for totals in senders.values()),
+            )
             for kind, senders in traffic.totals.items()
         },
-    }
+    )
 
 
 def _sample(items: list[int], limit: int) -> list[int]:
@@ -205,16 +255,10 @@ def _sample(items: list[int], limit: int) -> list[int]:
     return [items[index * (len(items) - half) // half] for index in range(half)] + items[-half:]
 
 
-def _block_intervals(finalized_ms: Sequence[int], limit: int) -> dict[str, object] | None:
-    """Return percentiles of the time between blocks, or None if there are fewer than two blocks.
-
-    The result's key `bars` has the length and start time of the `limit` longest intervals, longest
-    first. They are listed because a single stall among many blocks would not show in a percentile.
-    """
+def _block_intervals(finalized_ms: Sequence[int], limit: int) -> BlockIntervals | None:
+    """Return the intervals with at most `limit` bars, or None for fewer than two blocks."""
     intervals = sorted((later - earlier, earlier) for earlier, later in pairwise(finalized_ms))
     if not intervals:
         return None
-    return {
-        **{f"p{rank}": intervals[len(intervals) * rank // 100][0] for rank in (50, 90, 99)},
-        "bars": intervals[::-1][:limit],
-    }
+    p50, p90, p99 = (intervals[len(intervals) * rank // 100][0] for rank in (50, 90, 99))
+    return BlockIntervals(p50, p90, p99, bars=intervals[::-1][:limit])

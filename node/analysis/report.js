@@ -1,7 +1,24 @@
 // Draws the HTML report from the data that html_report.py embeds. Times are milliseconds since the
 // start of the run. Every text may come from an attacker, so it is inserted only as a text node.
 
-const $ = (id) => document.getElementById(id);
+/** @import { components } from "./report_schema.js" */
+/** @typedef {components["schemas"]} Schemas The structs of html_report.py. */
+/** @typedef {Schemas["Period"]} Period */
+/** @typedef {ReturnType<typeof prepareTable>} Table */
+/** @typedef {Table["messages"][number]} Message */
+/** @typedef {{ms: number, node: number, kind: string, text: string, block?: number}} TableEvent */
+/** @typedef {{node: number, start: number, end: number}} Downtime */
+/** @typedef {ReturnType<typeof startPlot>} Plot */
+/** @typedef {Plot & {top: number, lane: number, y: (node: number) => number}} Lanes */
+/** @typedef {{tip: string, message?: never} | {tip?: never, message: Message}} Tooltip */
+/** @typedef {Tooltip & {line: [number, number, number, number]}} Target */
+/** @typedef {Node | string} Content */
+
+/** @param {string} id */
+const $ = (id) => /** @type {HTMLElement} */ (document.getElementById(id));
+const tableChoice = /** @type {HTMLSelectElement} */ ($("table"));
+const filterField = /** @type {HTMLInputElement} */ ($("filter"));
+/** @type {Schemas["ReportData"]} */
 const report = JSON.parse($("data").textContent);
 const isRecording = Object.values(report.tables)[0].clock_ms !== null;
 const periodsLabel = isRecording ? "incidents" : "faults";
@@ -17,6 +34,7 @@ const LISTED_PER_KIND_MAX = 100;
 const PLAY_KINDS = new Set(["bet", "betting-closed", "roll"]);
 const BLUE = "#2f7fd1";
 const AMBER = "#d98b1c";
+/** @type {Record<string, string>} */
 const MESSAGE_COLORS = {
   vote: BLUE,
   proposal: "#e0812b",
@@ -33,6 +51,7 @@ const MESSAGE_COLORS = {
   encrypted: BLUE,
 };
 const FALLBACK_COLORS = ["#5f8dd3", "#7cb342", "#ec407a", "#8d6e63", "#00acc1", "#9575cd"];
+/** @type {[RegExp, string][]} */
 const PERIOD_COLORS = [
   [/partition|reset|one-way|byzantine/, "#d9534f"],
   [/crash|wipe|stop/, "#555f6b"],
@@ -44,51 +63,83 @@ const PERIOD_COLORS = [
   [/full|disk|bit-rot|restore/, "#a0522d"],
 ];
 
-/** The table that is shown, and the range of time in its timeline. */
+/** @type {Table} The table that is shown, and the range of time in its timeline. */
 let table;
 let from = 0;
 let until = 1;
+/** @type {string[]} */
 let filterTerms = [];
+/** @type {Set<number>} */
 const hiddenKinds = new Set();
-/** Line segments of the timeline that have a tooltip. */
+/** @type {Target[]} Line segments of the timeline that have a tooltip. */
 let targets = [];
-let hoveredMessage = null;
+/** @type {Message | undefined} */
+let hoveredMessage;
 
 // Formatting.
 
+/** @param {string} name */
 const css = (name) => getComputedStyle(document.documentElement).getPropertyValue(name).trim();
+/** @param {number} value */
 const number = (value) => value.toLocaleString("en");
+/** @param {number} count @param {string} noun */
 const plural = (count, noun) => `${number(count)} ${noun}${count === 1 ? "" : "s"}`;
+/** @param {number} ms */
 const duration = (ms) => (ms < 1000 ? `${ms} ms` : `${(ms / 1000).toFixed(1)} s`);
+/** @param {number[]} values */
 const sum = (values) => values.reduce((total, value) => total + value, 0);
+/** @param {number[]} values */
 const largest = (values) => values.reduce((most, value) => Math.max(most, value), 1);
+/** @param {number} node */
 const nameOf = (node) => table.names[node] ?? `node ${node}`;
+/** @param {number[]} nodes */
 const namesOf = (nodes) => nodes.map(nameOf).join(", ");
+/** @param {number} kind */
 const messageColor = (kind) =>
   MESSAGE_COLORS[report.kinds[kind]] ?? FALLBACK_COLORS[kind % FALLBACK_COLORS.length];
+/** @param {string} kind */
 const periodColor = (kind) => PERIOD_COLORS.find(([names]) => names.test(kind))?.[1] ?? "#7a8490";
 
-/** Formats a time as seconds since the start, or as the time of day for a recording. */
+/**
+ * Formats a time as seconds since the start, or as the time of day for a recording.
+ *
+ * @param {number} ms
+ */
 function time(ms, decimals = 3) {
-  if (!isRecording) return `${(ms / 1000).toFixed(decimals)} s`;
+  if (table.clock_ms === null) return `${(ms / 1000).toFixed(decimals)} s`;
   return new Date(table.clock_ms + ms).toISOString().slice(11, decimals ? 20 + decimals : 19);
 }
 
+/** @param {Period} period */
 function describePeriod({ kind, nodes, text }) {
   if (isRecording) return `${kind}: ${text}`;
   return [kind, namesOf(nodes), text].filter(Boolean).join(" ");
 }
 
+/**
+ * @param {keyof HTMLElementTagNameMap} tag
+ * @param {Partial<HTMLElement>} properties
+ * @param {...Content} children
+ */
 function element(tag, properties, ...children) {
   const created = Object.assign(document.createElement(tag), properties);
   created.append(...children);
   return created;
 }
 
+/** @param {string[]} lines */
 const bulletList = (lines) => element("ul", {}, ...lines.map((line) => element("li", {}, line)));
 
-/** Returns a table row. The cells at the indices in `numeric` are aligned to the right. */
+/**
+ * Returns a table row. The cells at the indices in `numeric` are aligned to the right.
+ *
+ * @param {"td" | "th"} tag
+ * @param {Content[]} cells
+ * @param {number[]} numeric
+ * @param {Partial<HTMLElement>} properties
+ */
 function row(tag, cells, numeric, properties = {}) {
+  /** @param {Content} content @param {number} index */
   const cell = (content, index) =>
     element(tag, { className: numeric.includes(index) ? "r" : "" }, content);
   return element("tr", properties, ...cells.map(cell));
@@ -96,6 +147,7 @@ function row(tag, cells, numeric, properties = {}) {
 
 // The data of a table.
 
+/** @param {Schemas["TableData"]} data @param {number} tableNumber */
 function prepareTable(data, tableNumber) {
   const messages = data.messages.map(
     ([ms, sender, kind, receiver, arrival, size, text, view, block]) => {
@@ -105,15 +157,19 @@ function prepareTable(data, tableNumber) {
   const events = data.events.map(([ms, node, kind, text, block]) => {
     return { ms, node, kind, text, block };
   });
+  /** @param {string} kind */
   const ofKind = (kind) => events.filter((event) => event.kind === kind);
   const downtimes = [];
+  /** @type {Map<number, Downtime>} */
   const down = new Map();
   for (const { ms, node, kind } of events) {
-    if ((kind === "crash" || kind === "stop") && !down.has(node)) {
-      down.set(node, { node, start: ms, end: data.end });
-      downtimes.push(down.get(node));
-    } else if (kind === "boot" && down.has(node)) {
-      down.get(node).end = ms;
+    const current = down.get(node);
+    if ((kind === "crash" || kind === "stop") && !current) {
+      const downtime = { node, start: ms, end: data.end };
+      down.set(node, downtime);
+      downtimes.push(downtime);
+    } else if (kind === "boot" && current) {
+      current.end = ms;
       down.delete(node);
     }
   }
@@ -129,7 +185,7 @@ function prepareTable(data, tableNumber) {
     blocks: ofKind("final"),
     viewChanges: ofKind("view-change"),
     convictions: ofKind("conviction"),
-    healed: ofKind("heal")[0],
+    healed: ofKind("heal").at(0),
     violation: report.violations.find((violation) => violation.table === tableNumber),
   };
 }
@@ -138,19 +194,27 @@ const tables = new Map(
   Object.entries(report.tables).map(([key, data]) => [+key, prepareTable(data, +key)]),
 );
 
-/** A term such as `view:7` must match exactly. Any other one must occur in the description. */
+/**
+ * A term such as `view:7` must match exactly. Any other one must occur in the description.
+ *
+ * @param {{view?: number, block?: number}} item
+ * @param {() => string} describe
+ */
 function matchesFilter(item, describe) {
   return filterTerms.every((term) => {
     const [, field, value] = /^(view|block):(\d+)$/.exec(term) ?? [];
-    return field ? item[field] === +value : describe().toLowerCase().includes(term);
+    if (field === "view" || field === "block") return item[field] === +value;
+    return describe().toLowerCase().includes(term);
   });
 }
 
+/** @param {TableEvent} event */
 function matchesEvent(event) {
   const { kind, node, text } = event;
   return matchesFilter(event, () => `${kind} ${node < 0 ? "" : nameOf(node)} ${text}`);
 }
 
+/** @param {Message} message */
 function matchesMessage(message) {
   const { kind, sender, receiver, arrival, text } = message;
   const link = () => `${sender}>${receiver} ${nameOf(sender)}>${nameOf(receiver)}`;
@@ -176,6 +240,7 @@ function showHeader() {
 }
 
 function showFindings() {
+  /** @param {string} style @param {...Content} children */
   const card = (style, ...children) =>
     element("section", { className: `card why ${style}` }, ...children);
   const cards = [];
@@ -196,7 +261,9 @@ function showFindings() {
 
 /** Returns a sentence about the messages and events that the report lacks, if there are any. */
 function describeOmissions() {
+  /** @type {string[]} */
   const parts = [];
+  /** @param {number} shown @param {number} all @param {string} noun */
   const add = (shown, all, noun) => {
     if (shown < all) parts.push(`${number(all - shown)} of ${number(all)} ${noun}`);
   };
@@ -221,11 +288,12 @@ function incidentTable() {
   return element("div", { className: "list" }, element("table", {}, ...rows));
 }
 
+/** @param {Schemas["ShownViolation"]} violation */
 function describeViolation(violation) {
   const ms = violation.at_ms;
   const block = table.blocks.findLast((event) => event.ms <= ms);
   const down = table.downtimes.filter(({ start, end }) => start <= ms && ms < end);
-  const byzantine = Object.entries(table.byzantine).map(([n, name]) => `${nameOf(n)} (${name})`);
+  const byzantine = Object.entries(table.byzantine).map(([n, name]) => `${nameOf(+n)} (${name})`);
   const others = report.violations.filter((other) => other !== violation);
   const context = [
     [`at ${time(ms)}`, `table ${violation.table}`, ...violation.nodes.map(nameOf)].join(", "),
@@ -237,22 +305,25 @@ function describeViolation(violation) {
     byzantine.length && `Byzantine nodes: ${byzantine.join(", ")}`,
     others.length && `${plural(others.length, "more violation")}; select a table below`,
   ];
+  /** @param {string} text @param {string} className @param {number} target */
   const button = (text, className, target) =>
     element("button", { className, onclick: () => jumpTo(target) }, text);
   return [
     element("h3", {}, violation.explanation || violation.rule),
     element("div", { className: "exact" }, violation.text),
-    bulletList(context.filter(Boolean)),
+    bulletList(context.filter((line) => line !== 0)),
     button("show the violation", "main", ms),
     " ",
     block ? button("show the last finalized block", "", block.ms) : "",
   ];
 }
 
+/** @param {number} ms */
 function describeFaultsAt(ms) {
   const started = table.periods.filter((period) => period.start_ms <= ms);
   const active = started.filter((period) => period.end_ms >= ms);
   if (active.length) {
+    /** @param {Period} period */
     const describe = (period) => `${describePeriod(period)} since ${time(period.start_ms)}`;
     return `active faults: ${active.slice(0, 4).map(describe).join("; ")}`;
   }
@@ -264,16 +335,24 @@ function describeFaultsAt(ms) {
 
 // Canvas helpers. Coordinates are CSS pixels.
 
-/** Clears a canvas and draws the axis of a range of time. `x` converts a time to a coordinate. */
+/**
+ * Clears a canvas and draws the axis of a range of time. `x` converts a time to a coordinate.
+ *
+ * @param {string} id
+ * @param {number} height
+ * @param {number} start
+ * @param {number} end
+ */
 function startPlot(id, height, start, end, left = LEFT) {
-  const canvas = $(id);
+  const canvas = /** @type {HTMLCanvasElement} */ ($(id));
   const width = canvas.clientWidth;
   canvas.style.height = `${height}px`;
   canvas.width = Math.round(width * devicePixelRatio);
   canvas.height = Math.round(height * devicePixelRatio);
-  const g = canvas.getContext("2d");
+  const g = /** @type {CanvasRenderingContext2D} */ (canvas.getContext("2d"));
   g.scale(devicePixelRatio, devicePixelRatio);
   g.font = "11px system-ui, sans-serif";
+  /** @param {number} ms */
   const x = (ms) => left + ((ms - start) / (end - start)) * (width - left - RIGHT);
 
   const step = tickStep((end - start) / Math.max((width - left) / 95, 1));
@@ -289,14 +368,23 @@ function startPlot(id, height, start, end, left = LEFT) {
   return { g, x, width, height };
 }
 
-/** Returns a round number of milliseconds that is at least `minimum`. */
+/** Returns a round number of milliseconds that is at least `minimum`. @param {number} minimum */
 function tickStep(minimum) {
   const unit = isRecording && minimum > 30_000 ? 60_000 : 1;
   const power = unit * 10 ** Math.max(Math.floor(Math.log10(minimum / unit)), 0);
-  return [1, 2, 5, 10].map((factor) => factor * power).find((step) => step >= minimum);
+  return power * ([1, 2, 5].find((factor) => factor * power >= minimum) ?? 10);
 }
 
-/** Draws a colored box with as much of a text as fits. */
+/**
+ * Draws a colored box with as much of a text as fits.
+ *
+ * @param {CanvasRenderingContext2D} g
+ * @param {string} text
+ * @param {string} color
+ * @param {number} left
+ * @param {number} top
+ * @param {number} width
+ */
 function drawLabel(g, text, color, left, top, width) {
   g.save();
   g.fillStyle = color;
@@ -309,7 +397,15 @@ function drawLabel(g, text, color, left, top, width) {
   g.restore();
 }
 
-/** Draws a vertical line from `top` downward, with a label. */
+/**
+ * Draws a vertical line from `top` downward, with a label.
+ *
+ * @param {Plot} plot
+ * @param {number} ms
+ * @param {number} top
+ * @param {string} color
+ * @param {string} text
+ */
 function drawFlag({ g, x, width, height }, ms, top, color, text) {
   const labelWidth = Math.max(g.measureText(text).width + 8, 31);
   g.fillStyle = color;
@@ -324,12 +420,17 @@ function drawFlag({ g, x, width, height }, ms, top, color, text) {
   );
 }
 
+/** @param {Plot} plot @param {TableEvent[]} events @param {number} top @param {string} color */
 function drawTicks({ g, x }, events, top, color) {
   g.fillStyle = color;
   for (const { ms } of events) g.fillRect(x(ms) - 0.75, top, 1.5, 10);
 }
 
-/** Marks the range of the timeline and the violation in a plot of the whole run. */
+/**
+ * Marks the range of the timeline and the violation in a plot of the whole run.
+ *
+ * @param {Plot} plot
+ */
 function drawSelection({ g, x, height }) {
   g.fillStyle = css("--view");
   if (until - from < table.end) g.fillRect(x(from), 0, Math.max(x(until) - x(from), 2), height);
@@ -337,12 +438,23 @@ function drawSelection({ g, x, height }) {
   if (table.violation) g.fillRect(x(table.violation.at_ms) - 1, 0, 2, height);
 }
 
-/** Returns the bytes of the given message types in each time bucket of the run. */
+/**
+ * Returns the bytes of the given message types in each time bucket of the run.
+ *
+ * @param {number[]} kinds
+ */
 function bytesOf(kinds) {
   const length = largest(Object.values(table.buckets).map((bytes) => bytes.length));
   return Array.from({ length }, (_, i) => sum(kinds.map((kind) => table.buckets[kind][i] ?? 0)));
 }
 
+/**
+ * @param {Plot} plot
+ * @param {number[]} bytes
+ * @param {string} color
+ * @param {number} bottom
+ * @param {number} pixelsPerByte
+ */
 function drawArea({ g, x }, bytes, color, bottom, pixelsPerByte) {
   g.fillStyle = color;
   g.beginPath();
@@ -356,8 +468,15 @@ function drawArea({ g, x }, bytes, color, bottom, pixelsPerByte) {
 
 // Plots of the whole run.
 
-/** Returns a row for each period, so that periods overlap only if all `rowsMax` rows are taken. */
+/**
+ * Returns a row for each period, so that periods overlap only if all `rowsMax` rows are taken.
+ *
+ * @param {Period[]} periods
+ * @param {number} rowsMax
+ * @param {number} widthMinMs
+ */
 function assignRows(periods, rowsMax, widthMinMs) {
+  /** @type {number[]} */
   const ends = [];
   return periods.map((period) => {
     let index = ends.findIndex((end) => end <= period.start_ms);
@@ -378,7 +497,7 @@ function drawOverview() {
   g.fillText("view changes", 8, ticksTop + 9);
   g.fillText("blocks", 8, ticksTop + 25);
   g.fillText("rolls", 8, ticksTop + 41);
-  const bytes = bytesOf(Object.keys(table.buckets));
+  const bytes = bytesOf(Object.keys(table.buckets).map(Number));
   drawArea(plot, bytes, `${BLUE}aa`, 60, 44 / largest(bytes));
   for (const [i, period] of table.periods.entries()) {
     const left = x(period.start_ms);
@@ -441,6 +560,7 @@ function drawLanes() {
   const lane = Math.max(15, Math.min(44, 620 / table.names.length));
   const top = 56 + (table.periods.length && PERIOD_ROWS * 16);
   const base = startPlot("lanes", top + table.names.length * lane + 8, from, until);
+  /** @type {Lanes} */
   const plot = { ...base, top, lane, y: (node) => top + (node + 0.5) * lane };
   const { g, y, width, height } = plot;
   const involved = table.violation?.nodes ?? [];
@@ -463,13 +583,15 @@ function drawLanes() {
   if (table.violation && from <= table.violation.at_ms && table.violation.at_ms <= until) {
     drawFlag(plot, table.violation.at_ms, 0, css("--bad"), table.violation.rule);
   }
-  const isSample = from < table.completeFrom;
-  const sampleNote = `; those before ${time(table.completeFrom, 1)} are only a sample`;
+  const isSample = from < table.complete_from;
+  const sampleNote = `; those before ${time(table.complete_from, 1)} are only a sample`;
   $("shown").textContent =
     `${plural(messages.length, "message")} shown${isSample ? sampleNote : ""}`;
 }
 
+/** @param {Lanes} lanes */
 function drawPeriods({ g, x, y, top, lane, height }) {
+  /** @param {string} color @param {number} start @param {number} end @param {number[]} nodes */
   const shade = (color, start, end, nodes) => {
     const width = Math.max(x(end) - x(start), 3);
     g.fillStyle = `${color}${nodes.length ? "38" : "1c"}`;
@@ -499,7 +621,11 @@ function drawPeriods({ g, x, y, top, lane, height }) {
   }
 }
 
-/** Draws an arrow for each message that passes the filter, and returns those messages. */
+/**
+ * Draws an arrow for each message that passes the filter, and returns those messages.
+ *
+ * @param {Lanes} lanes
+ */
 function drawMessages({ g, x, y }) {
   const messages = table.messages.filter(
     (message) =>
@@ -509,6 +635,7 @@ function drawMessages({ g, x, y }) {
   );
   const isSparse = messages.length < 1500;
   // One path per message type is much faster than one per message.
+  /** @type {Map<number, Path2D>[]} */
   const [dotted, solid] = [new Map(), new Map()];
   for (const message of messages) {
     const isLost = message.arrival === LOST;
@@ -516,8 +643,9 @@ function drawMessages({ g, x, y }) {
     const x2 = isLost ? x1 + (isSparse ? 12 : 0) : x(Math.max(message.ms, message.arrival));
     const y2 = y1 + (y(message.receiver) - y1) * (isLost ? 0.38 : 1);
     const paths = message.arrival === UNKNOWN ? dotted : solid;
-    if (!paths.has(message.kind)) paths.set(message.kind, new Path2D());
-    const path = paths.get(message.kind);
+    const path = paths.get(message.kind) ?? new Path2D();
+    paths.set(message.kind, path);
+    /** @param {number} a @param {number} b @param {number} c @param {number} d */
     const segment = (a, b, c, d) => {
       path.moveTo(a, b);
       path.lineTo(c, d);
@@ -553,7 +681,9 @@ function drawMessages({ g, x, y }) {
   return messages;
 }
 
+/** @param {Lanes} lanes */
 function drawEvents({ g, x, y, top }) {
+  /** @type {Record<string, string>} */
   const colors = { final: css("--ok"), boot: css("--ok"), crash: css("--bad") };
   colors.conviction = colors.crash;
   const ticks = [];
@@ -583,7 +713,11 @@ function drawEvents({ g, x, y, top }) {
   }
 }
 
-/** Draws the bets on the players' lanes and the rolls above them, and returns those events. */
+/**
+ * Draws the bets on the players' lanes and the rolls above them, and returns those events.
+ *
+ * @param {Lanes} lanes
+ */
 function drawPlay({ g, x, y, top }) {
   const events = table.events.filter(
     (event) =>
@@ -600,7 +734,7 @@ function drawPlay({ g, x, y, top }) {
     else if (left > diceEnd) g.stroke(new Path2D(`M${left} ${middle + 4}l-4 -8h8z`));
     if (kind === "roll" && left > diceEnd) {
       const faces = / is ([1-6 ]+)/.exec(text)?.[1].split(" ") ?? [];
-      const dice = faces.map((face) => "⚀⚁⚂⚃⚄⚅"[face - 1]).join("");
+      const dice = faces.map((face) => "⚀⚁⚂⚃⚄⚅"[+face - 1]).join("");
       g.fillText(dice, left + 2, middle + 7);
       diceEnd = left + g.measureText(dice).width + 4;
     }
@@ -611,6 +745,7 @@ function drawPlay({ g, x, y, top }) {
   return events;
 }
 
+/** @param {Message} message */
 function describeMessage({ ms, kind, sender, receiver, arrival, size, text, view, block }) {
   const route = `${nameOf(sender)} to ${nameOf(receiver)}`;
   const details = [view && `view ${view}`, block && `block ${block}`, text].filter(Boolean);
@@ -621,7 +756,12 @@ function describeMessage({ ms, kind, sender, receiver, arrival, size, text, view
   return `${first}\nsent ${time(ms)}, ${end}`;
 }
 
-/** Returns the target nearest to a point, within a few pixels. Events take precedence. */
+/**
+ * Returns the target nearest to a point, within a few pixels. Events take precedence.
+ *
+ * @param {number} x
+ * @param {number} y
+ */
 function targetAt(x, y) {
   let nearest;
   let least = 90;
@@ -636,13 +776,14 @@ function targetAt(x, y) {
   return nearest;
 }
 
-function showTooltip(target, x, y) {
+/** @param {Target} [target] */
+function showTooltip(target, x = 0, y = 0) {
   if (hoveredMessage !== target?.message) scheduleDraw();
   hoveredMessage = target?.message;
   const tip = $("tip");
   tip.style.display = target ? "block" : "none";
   if (!target) return;
-  tip.textContent = target.tip ?? describeMessage(target.message);
+  tip.textContent = target.message ? describeMessage(target.message) : target.tip;
   tip.style.left = `${Math.min(x + 14, $("lanes").clientWidth - tip.offsetWidth - 4)}px`;
   tip.style.top = `${Math.max(y - tip.offsetHeight - 8, 0)}px`;
 }
@@ -669,7 +810,7 @@ function showHeadings() {
     const [[longest, longestFrom]] = intervals.bars;
     text = `median ${duration(intervals.p50)}, 99th percentile ${duration(intervals.p99)}, `;
     text += `longest ${duration(longest)} from ${time(longestFrom, 1)}`;
-    const silence = (violation?.at_ms ?? table.end) - blocks.at(-1).ms;
+    const silence = (violation?.at_ms ?? table.end) - blocks[blocks.length - 1].ms;
     if (silence > longest) text += `; no block in the last ${duration(silence)}`;
   }
   $("intervals-heading").textContent = `Time between finalized blocks: ${text}`;
@@ -688,18 +829,31 @@ function showMessageTypes() {
       scheduleDraw();
     };
     const properties = { className: hiddenKinds.has(kind) ? "off" : "", title: "show or hide" };
-    const swatch = element("i", { style: `background: ${messageColor(kind)}` });
+    const swatch = element("i", {});
+    swatch.style.background = messageColor(kind);
     buttons.push(element("button", { ...properties, onclick }, swatch, report.kinds[kind]));
   }
   $("totals").replaceChildren(...rows);
   $("legend").replaceChildren(...buttons);
 }
 
-/** Lists the messages, bets and rolls that the timeline shows. */
+/**
+ * Lists the messages, bets and rolls that the timeline shows.
+ *
+ * @param {Message[]} messages
+ * @param {TableEvent[]} play
+ */
 function listTimeline(messages, play) {
+  /**
+   * @template {Message | TableEvent} Item
+   * @param {string} id
+   * @param {string[]} heading
+   * @param {Item[]} items
+   * @param {(item: Item) => string[]} cellsOf
+   */
   const list = (id, heading, items, cellsOf) => {
     const rows = items.slice(0, LISTED_PER_KIND_MAX).map((item) => {
-      const cells = [time(item.ms), item.block || "", ...cellsOf(item), item.text];
+      const cells = [time(item.ms), String(item.block || ""), ...cellsOf(item), item.text];
       return row("td", cells, [0, 1], { className: "go", onclick: () => jumpTo(item.ms) });
     });
     const more = `${number(items.length - rows.length)} more; zoom in, or use the filter`;
@@ -707,7 +861,7 @@ function listTimeline(messages, play) {
     $(id).replaceChildren(row("th", ["time", "block", ...heading, ""], [0, 1]), ...rows);
   };
   list("messages", ["view", "link", "type"], messages, (message) => [
-    message.view || "",
+    String(message.view || ""),
     `${nameOf(message.sender)} to ${nameOf(message.receiver)}`,
     `${report.kinds[message.kind]}${message.arrival === LOST ? ", lost" : ""}`,
   ]);
@@ -725,10 +879,12 @@ function showEvents() {
     .filter(matchesEvent)
     .sort((a, b) => a.ms - b.ms);
   const rows = [row("th", ["time", "node", "event", ""], [0])];
+  /** @type {Map<string, number>} */
   const counts = new Map();
   for (const { ms, node, kind, text } of events) {
-    counts.set(kind, (counts.get(kind) ?? 0) + 1);
-    if (counts.get(kind) > LISTED_PER_KIND_MAX) continue;
+    const count = (counts.get(kind) ?? 0) + 1;
+    counts.set(kind, count);
+    if (count > LISTED_PER_KIND_MAX) continue;
     const className = kind === "violation" || kind === "conviction" ? "go hot" : "go";
     const cells = [time(ms), node < 0 ? "" : nameOf(node), kind, text];
     rows.push(row("td", cells, [0], { className, onclick: () => jumpTo(ms) }));
@@ -755,6 +911,7 @@ function scheduleDraw() {
   frameRequest = requestAnimationFrame(draw);
 }
 
+/** @param {number} start @param {number} end */
 function showRange(start, end) {
   const span = Math.max(Math.min(end - start, table.end), 8);
   from = Math.max(0, Math.min(start, table.end - span));
@@ -762,30 +919,38 @@ function showRange(start, end) {
   scheduleDraw();
 }
 
-/** Shows the hundred or so messages that lead up to a time. */
+/** Shows the hundred or so messages that lead up to a time. @param {number} ms */
 function focusOn(ms) {
   const [first] = table.messages.filter((message) => message.ms <= ms).slice(-90);
   const span = first ? Math.max((ms - first.ms) * 1.5, 60) : 1000;
   showRange(ms - span * 0.62, ms + span * 0.38);
 }
 
+/** @param {number} ms */
 function jumpTo(ms) {
   focusOn(ms);
   $("lanes").scrollIntoView({ block: "center" });
 }
 
+/** @param {number} ms */
 const pan = (ms) => showRange(from + ms, until + ms);
+/** @param {number} factor */
 const zoom = (factor, center = (from + until) / 2) =>
   showRange(center - (center - from) * factor, center + (until - center) * factor);
 const showStart = () =>
   table.violation ? focusOn(table.violation.at_ms) : showRange(0, table.end);
 
-/** Returns the position of a pointer as a fraction of the time axis. */
-const fractionAt = (event) => (event.offsetX - LEFT) / (event.target.clientWidth - LEFT - RIGHT);
+/** Returns the position of a pointer as a fraction of the time axis. @param {MouseEvent} event */
+function fractionAt(event) {
+  const canvas = /** @type {Element} */ (event.target);
+  return (event.offsetX - LEFT) / (canvas.clientWidth - LEFT - RIGHT);
+}
 
 function listenToTimeline() {
   const lanes = $("lanes");
+  /** @type {?number} */
   let grabbedMs = null;
+  /** @param {MouseEvent} event */
   const timeAt = (event) => from + fractionAt(event) * (until - from);
   lanes.onwheel = (event) => {
     event.preventDefault();
@@ -811,6 +976,7 @@ function listenToTimeline() {
 /** A drag in the overview selects a range, and a click centers the current range there. */
 function listenToOverview() {
   const overview = $("overview");
+  /** @type {?number} */
   let anchor = null;
   overview.onpointerdown = (event) => {
     anchor = fractionAt(event);
@@ -826,9 +992,9 @@ function listenToOverview() {
 }
 
 function listenToControls() {
-  $("table").onchange = showTable;
-  $("filter").oninput = () => {
-    filterTerms = $("filter").value.toLowerCase().split(/\s+/).filter(Boolean);
+  tableChoice.onchange = showTable;
+  filterField.oninput = () => {
+    filterTerms = filterField.value.toLowerCase().split(/\s+/).filter(Boolean);
     showEvents();
     scheduleDraw();
   };
@@ -836,6 +1002,7 @@ function listenToControls() {
   $("zoom-out").onclick = () => zoom(2);
   $("whole").onclick = () => showRange(0, table.end);
   $("jump").onclick = showStart;
+  /** @type {Record<string, () => void>} */
   const keys = {
     ArrowLeft: () => pan((from - until) / 4),
     ArrowRight: () => pan((until - from) / 4),
@@ -843,13 +1010,15 @@ function listenToControls() {
     "-": () => zoom(2),
     v: showStart,
   };
-  window.onkeydown = (event) => event.target.matches("input, select") || void keys[event.key]?.();
+  window.onkeydown = (event) => {
+    if (event.target !== filterField && event.target !== tableChoice) keys[event.key]?.();
+  };
   window.onresize = scheduleDraw;
   matchMedia("(prefers-color-scheme: dark)").onchange = scheduleDraw;
 }
 
 function showTable() {
-  table = tables.get(+$("table").value);
+  table = /** @type {Table} */ (tables.get(+tableChoice.value));
   $("jump").hidden = !table.violation;
   showFindings();
   showHeadings();
@@ -858,9 +1027,9 @@ function showTable() {
   showStart();
 }
 
-for (const key of tables.keys()) $("table").append(new Option(`table ${key}`, key));
-$("table").value = report.violations[0]?.table ?? $("table").value;
-$("table").hidden = tables.size === 1;
+for (const key of tables.keys()) tableChoice.append(new Option(`table ${key}`, String(key)));
+if (report.violations.length) tableChoice.value = String(report.violations[0].table);
+tableChoice.hidden = tables.size === 1;
 showHeader();
 listenToTimeline();
 listenToOverview();
