@@ -4,7 +4,6 @@ A saved sweep may come from an untrusted source, so the type of every value is c
 inject terminal control codes, markup, or extra text into the shell commands of the report.
 """
 
-import textwrap
 from collections.abc import Iterator, Mapping
 from html import escape
 from pathlib import Path
@@ -20,13 +19,14 @@ from netsim.scenario.plugin_file import NAME_PATTERN
 from netsim.scenario.replay_token import TOKEN_PATTERN
 from netsim.scenario.schema import Verdict
 from node.analysis.html_report import read_page_file
+from node.views.columns import wrap
 from node.views.wording import plural
 
 PRINTED_SEEDS_MAX = 3
 """For each violated rule, the most failing seeds that the report lists with a replay command."""
 PAGE_SEEDS_MAX = 10_000
 """Limit on the seeds that the page lists, so that a browser can show it without delay."""
-WRAP_CHARS = 100
+WRAP_COLUMNS = 100
 VERDICT_TEXTS = {"ok": "PASSED", "violated": "VIOLATED", "unknown": "INCONCLUSIVE"}
 _SEEDS_QUERY = (
     "SELECT seed, verdict, text FROM seed"
@@ -113,7 +113,7 @@ def format_sweep(sweep: Summary, directory: Path | None) -> str:
             lines += (f"  {text}", f"    {command}") if command else (f"  {text}",)
     lines.append("")
     for text in _coverage(sweep):
-        lines += textwrap.wrap(text, WRAP_CHARS, subsequent_indent="  ", break_on_hyphens=False)
+        lines += wrap(text, WRAP_COLUMNS, indent=2)
     return "\n".join("".join(c if c.isprintable() else " " for c in line) for line in lines)
 
 

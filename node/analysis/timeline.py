@@ -40,6 +40,7 @@ from node.replica.effects import BlockExecuted, ReplicaEffect, StateSyncComplete
 from node.replica.membership import offence_text
 from node.replica.replica import Replica
 from node.time_format import format_exact_time
+from node.views.columns import max_width, pad
 from node.views.wording import name_at, plural
 
 FRAME_HASH_BYTES = 8
@@ -251,14 +252,14 @@ def encode_run_events(run: RecordedRun) -> bytes:
 def format_event(event: TimelineEvent, names: Sequence[str]) -> str:
     """Format an event as one line of `bitcraps log show`."""
     peer_name = name_at(names, event.peer) if event.peer >= 0 else "all" if event.direction else ""
-    width = max(map(len, names), default=1)
+    width = max(max_width(names), len("all"))
     text = event.text.replace("\n", " ")  # A forged text must not look like another event.
     position = " ".join(
         [f"view {event.view}"] * bool(event.view) + [f"block {event.block}"] * bool(event.block)
     )
     return (
-        f"{format_exact_time(event.ms)} {event.node:{width}} "
-        f"{event.direction or ' '} {peer_name:{width}} "
+        f"{format_exact_time(event.ms)} {pad(event.node, width)} "
+        f"{event.direction or ' '} {pad(peer_name, width)} "
         f"{event.kind:12} {position:18} {text}"
     ).rstrip()
 

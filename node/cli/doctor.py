@@ -1,7 +1,6 @@
 """`bitcraps doctor`: test this computer's connectivity and suggest fixes."""
 
 import json
-import textwrap
 from collections.abc import Mapping
 from contextlib import aclosing
 from typing import Any
@@ -22,6 +21,7 @@ from node.storage.app_settings import load_app_settings
 from node.storage.config import Config, DataDir, load_internet, parse_config, read_config
 from node.storage.internet import InternetOptions, InternetSettings, choose_internet
 from node.storage.table_file import load_table
+from node.views.columns import wrap
 from node.views.wording import as_sentence
 from transport.base import parse_address
 
@@ -100,6 +100,4 @@ def _result_text(result: DiagnosticResult) -> str:
     answer = {True: "yes", False: "no", None: "?"}[result.works]
     message = " ".join(as_sentence(text) for text in (result.message, result.advice) if text)
     prefix = f"{result.name:11}{answer:5}"
-    return textwrap.fill(
-        message, COLUMNS, initial_indent=prefix, subsequent_indent=" " * len(prefix)
-    )
+    return "\n".join(wrap(message, COLUMNS, label=prefix, indent=len(prefix)))

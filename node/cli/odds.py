@@ -11,7 +11,7 @@ from node.cli.table_options import params_options
 from node.game.odds import OddsRow, analyze, analyze_wagers
 from node.game.params import GameParams
 from node.game.rules import GameRules
-from node.views.wording import align_columns
+from node.views.columns import align_columns
 
 FRACTION_CHARS_MAX = 15
 """Longest fraction shown in the text table; `--json` prints all fractions in full.

@@ -14,6 +14,7 @@ from typing import Self
 import click
 
 from node.system import is_terminal
+from node.views.columns import clip, pad, text_width
 
 REDRAW_SECONDS = 0.5
 """The shortest time between two updates, which keeps the line readable."""
@@ -53,8 +54,8 @@ class ProgressLine:
         if self.is_shown:
             # A line that wraps cannot be overwritten.
             columns = os.get_terminal_size(sys.stderr.fileno()).columns or DEFAULT_COLUMNS
-            line = text.ljust(self._width)[: columns - 1]
-            self._width = len(line)
+            line = clip(pad(text, self._width), columns - 1)
+            self._width = text_width(line)
             click.echo(f"\r{line}", nl=False, err=True)
 
     def count(self, done: int, total: int, units: str) -> None:

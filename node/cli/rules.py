@@ -10,7 +10,7 @@ from node.game.options import OptionFormat, rule_help
 from node.game.params import GameParams
 from node.game.registry import NUMBERS, OPTION_FORMATS
 from node.settings.table_rules import format_rule_value, parse_params
-from node.views.wording import align_columns
+from node.views.columns import align_columns
 
 
 class RuleRow(NamedTuple):

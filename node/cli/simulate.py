@@ -18,6 +18,7 @@ from node.errors import OperatorError
 from node.game.params import GameParams
 from node.game.registry import NUMBERS
 from node.game.rules import GameRules
+from node.views.columns import max_width, pad
 from node.views.wording import plural
 
 HANDS_MAX = 1_000_000
@@ -126,7 +127,7 @@ def _result_to_dict(plan: SimulationPlan, result: Result) -> dict[str, Any]:
 
 def _result_text(plan: SimulationPlan, result: Result) -> str:
     sessions = len(result.outcomes[0].bankrolls)
-    width = max(12, *map(len, plan.names))
+    width = max(12, max_width(plan.names))
     lines = [
         f"{plural(sessions, 'session')} of {plural(plan.session_hands, 'hand')} "
         f"at {plan.rules.name}, {plural(result.rolls, 'roll')}, "
@@ -137,7 +138,8 @@ def _result_text(plan: SimulationPlan, result: Result) -> str:
     for outcome in result.outcomes:
         row = _outcome_to_dict(outcome)
         lines.append(
-            f"{outcome.name:<{width}}{row['p5']:>8}{row['p25']:>8}{row['median']:>8}{row['p75']:>8}"
+            f"{pad(outcome.name, width)}"
+            f"{row['p5']:>8}{row['p25']:>8}{row['median']:>8}{row['p75']:>8}"
             f"{row['p95']:>8}{row['mean']:>10.1f}{row['ruin'] * 100:>8.1f}%"
         )
     return "\n".join(lines)

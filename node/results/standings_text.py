@@ -12,6 +12,7 @@ from node.results.people import KEY_CHARS
 from node.results.report import ID_CHARS, ResultView, StandingsReport
 from node.results.standings import Standings
 from node.time_format import local_time
+from node.views.columns import max_width, pad
 from node.views.wording import plural, signed
 
 _STATUS_TEXTS = {
@@ -121,9 +122,9 @@ def _standings_rows(totals: Standings, *, has_games: bool) -> Iterator[str]:
 
 
 def _aligned(rows: Sequence[Sequence[str]]) -> Iterator[str]:
-    first, *widths = (max(map(len, column)) for column in zip(*rows, strict=True))
+    first, *widths = (max_width(column) for column in zip(*rows, strict=True))
     for name, *numbers in rows:
-        yield "  ".join(["", name.ljust(first), *map(str.rjust, numbers, widths)])
+        yield "  ".join(["", pad(name, first), *map(str.rjust, numbers, widths)])
 
 
 def _date(time_ms: int) -> str:

@@ -10,10 +10,11 @@ from node.replica.genesis import MEMBERS_MAX
 from node.replica.guest_budget import PARTY_GUESTS_MAX
 from node.replica.names import name_key, normalize_name
 from node.texts import join_names, some_names
+from node.views.columns import align_columns
 from node.views.lobby import AddressView, LobbyView, address_text
 from node.views.next_game import start_without_text
 from node.views.table import MotionView, SessionView, TableView
-from node.views.wording import align_columns, as_sentence, plural
+from node.views.wording import as_sentence, plural
 
 GAME_OVER = "Game over. Type `continue` to play on with the same stacks, or `new game`."
 

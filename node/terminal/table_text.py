@@ -4,7 +4,6 @@ This module does no I/O; `node/terminal/play.py` prints the results.
 """
 
 import re
-import textwrap
 from collections.abc import Sequence
 
 from node.control.commands import join_request_text
@@ -23,6 +22,7 @@ from node.terminal.status_text import (
     waiting_text,
 )
 from node.texts import join_names, some_names
+from node.views.columns import max_width, pad, text_width, wrap
 from node.views.crowd import RAIL_PLAYERS, Ranking
 from node.views.diagnosis import pause_text
 from node.views.table import BetView, PayoutView, PlayerView, RollView, TableView
@@ -84,7 +84,7 @@ MINUTES_ANNOUNCED = (30, 10, 5, 1)
 
 
 def render_table(view: TableView, pending: Sequence[str] = (), width: int = WIDTH) -> str:
-    """Render the table as lines of at most `width` characters.
+    """Render the table as lines of at most `width` columns.
 
     `pending` lists the player's commands that are not finalized yet; everything else shown is
     final.
@@ -222,9 +222,8 @@ def wrap_lines(text: str, columns: int) -> str:
     """Word-wrap each line to `columns`, indenting continuation lines by two more spaces."""
     lines = []
     for line in text.splitlines():
-        indent = " " * (len(line) - len(line.lstrip()) + 2)
-        wrapped = textwrap.wrap(line, columns, subsequent_indent=indent, break_on_hyphens=False)
-        lines += wrapped or [""]
+        indent = len(line) - len(line.lstrip()) + 2
+        lines += wrap(line, columns, indent=indent) or [""]
     return "\n".join(lines) + "\n"
 
 
@@ -243,16 +242,16 @@ def _board(view: TableView, width: int) -> list[str]:
 
 def _justify(left: str, right: str, width: int) -> list[str]:
     """Align one text left and one right, on one line if they fit and otherwise on two."""
-    if len(left.rstrip()) + len(right) < width:
-        return [f"{left:<{width - len(right)}}{right}".replace(_NBSP, " ")]
-    lines = textwrap.wrap(left, width, subsequent_indent="  ")
+    if text_width(left.rstrip()) + len(right) < width:
+        return [f"{pad(left, width - len(right))}{right}".replace(_NBSP, " ")]
+    lines = wrap(left, width, indent=2)
     return [*(line.replace(_NBSP, " ") for line in lines), f"{right:>{width}}"]
 
 
 def _players(view: TableView, columns: int) -> list[str]:
     ranking = Ranking(view)
     players = [view.players[slot] for slot in ranking.shown]
-    longest = max(len(player.name) for player in players)
+    longest = max_width(player.name for player in players)
     chips_title, *rows = _chip_columns(players)
     width = max(len("player"), min(longest, columns - PLAYER_ROW_WIDTH - len(chips_title)))
     titles = f"    {'player':<{width}}  {chips_title}            bets"
@@ -263,7 +262,7 @@ def _players(view: TableView, columns: int) -> list[str]:
         state = "" if player.seated else "removed" if player.removed else "watching"
         is_ready = player.ready or player.stays_ready
         state = "sits out" if player.sits_out else "ready" if is_ready else state
-        label = f" {dice}{you} {player.name:<{width}}  {chips}  {state:<8}  "
+        label = f" {dice}{you} {pad(player.name, width)}  {chips}  {state:<8}  "
         lines += _wrap_labeled(label, _bets_text(player.bets), columns)
     if ranking.is_crowd:
         text = f"{len(ranking.slots):,} players in all: type `standings` to list them."
@@ -452,15 +451,9 @@ def _payout_text(paid: PayoutView) -> str:
 def _wrap_labeled(label: str, text: str, width: int) -> list[str]:
     """Wrap `text` next to its label, or below the label if there is too little room."""
     above: list[str] = []
-    if width - len(label) < TEXT_WIDTH_MIN:
-        above, label = textwrap.wrap(label, width, subsequent_indent="    "), "      "
-    lines = textwrap.wrap(
-        text,
-        width,
-        initial_indent=label,
-        subsequent_indent=" " * len(label),
-        break_on_hyphens=False,
-    )
+    if width - text_width(label) < TEXT_WIDTH_MIN:
+        above, label = wrap(label, width, indent=4), "      "
+    lines = wrap(text, width, label=label, indent=text_width(label))
     return above + [line.replace(_NBSP, " ") for line in lines]
 
 

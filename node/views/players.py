@@ -12,6 +12,7 @@ import msgspec
 from node.game.players import RollHistoryEntry
 from node.game.state import GameState
 from node.replica.membership import Membership
+from node.views.columns import max_width, pad
 
 KEY_CHARS = 16
 """Number of hex digits of a public key that are displayed for comparison."""
@@ -97,7 +98,7 @@ def replicated_player(state: GameState, membership: Membership, slot: int) -> Re
 
 def players_text(players: Sequence[PlayerSession]) -> str:
     """Format the players as a text table with their chips and connection status."""
-    width = max(len(player.agreed.name) for player in players)
+    width = max_width(["player", *(player.agreed.name for player in players)])
     head = (
         f"{'player':<{width}}  {'key':<{KEY_CHARS}} {'stack':>9} {'bets':>7} "
         f"{'buy-ins':>8} {'net':>8}"
@@ -107,7 +108,8 @@ def players_text(players: Sequence[PlayerSession]) -> str:
         account = player.agreed
         link = "you" if player.local.is_local else "online" if player.local.connected else "offline"
         lines.append(
-            f"  {account.name:<{width}}  {account.key} {account.balance:>9,} {account.at_stake:>7,}"
+            f"  {pad(account.name, width)}  {account.key}"
+            f" {account.balance:>9,} {account.at_stake:>7,}"
             f" {account.bought_in:>8,} {account.net:>+8,}  {link}"
         )
     return "\n".join(lines) + "\n"

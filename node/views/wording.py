@@ -44,12 +44,6 @@ def fault_tolerance_text(members: int, tolerated: int, validators: int | None = 
     return f"The game continues with up to {count} offline."
 
 
-def align_columns(rows: Sequence[Sequence[str]], indent: str = "") -> str:
-    """Return a line for each row, with left-aligned columns. All rows must have the same length."""
-    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
-    return "\n".join(indent + "  ".join(map(str.ljust, row, widths)).rstrip() for row in rows)
-
-
 def as_sentence(clause: str) -> str:
     """Capitalize a clause and end it with a period."""
     return f"{clause[:1].upper()}{clause[1:]}."

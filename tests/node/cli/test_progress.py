@@ -23,7 +23,11 @@ def stderr_on_terminal() -> Iterator[int]:
 
     screen, device = os.openpty()
     termios.tcsetwinsize(device, (24, 40))
-    with os.fdopen(screen, "rb"), os.fdopen(device, "w") as stream, redirect_stderr(stream):
+    with (
+        os.fdopen(screen, "rb"),
+        os.fdopen(device, "w", encoding="utf-8") as stream,
+        redirect_stderr(stream),
+    ):
         yield screen
 
 
@@ -34,12 +38,13 @@ def read_until(screen: int, end: bytes) -> bytes:
     return output
 
 
-def test_line_never_wraps_and_is_erased() -> None:
+@pytest.mark.parametrize(("char", "shown"), [("x", "x" * 39), ("山", "山" * 19 + " ")])
+def test_line_never_wraps_and_is_erased(char: str, shown: str) -> None:
     with stderr_on_terminal() as screen:
         with ProgressLine() as line:
-            line.draw("x" * 100)
+            line.draw(char * 100)
         sys.stderr.write("$\n")
-        assert read_until(screen, b"$").split(b"\r") == [b"", b"x" * 39, b" " * 39, b"$"]
+        assert read_until(screen, b"$").split(b"\r") == [b"", shown.encode(), b" " * 39, b"$"]
 
 
 def test_work_continues_after_the_terminal_has_closed() -> None:
