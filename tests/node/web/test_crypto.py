@@ -51,6 +51,9 @@ def signature_cases(rng: random.Random) -> Iterator[tuple[bytes, bytes, bytes]]:
         yield key, message + b"\0", signature
         yield key, message, signature[:32] + unreduced.to_bytes(32, "little")
         yield key, message, signature[:-1]
+        yield key, message, signature + b"\0"
+        yield key, message, signature[:32] + bytes(32)
+        yield key[:-1], message, signature
         yield key, message, flip_random_bit(signature, rng)
         yield flip_random_bit(key, rng), message, signature
 
@@ -82,18 +85,43 @@ def test_javascript_ed25519_signs_and_verifies_like_the_node(static_page: Page) 
     assert expected.count(True) > len(SIZES), "no signature was accepted: nothing was compared"
 
 
-def test_javascript_sha256_and_sha512_match_hashlib(static_page: Page) -> None:
+def test_salted_signatures_differ_and_the_node_accepts_them(static_page: Page) -> None:
+    signatures = static_page.evaluate(
+        """async () => {
+          const { sign } = await import("/verify/ed25519.js");
+          return [1, 2, 3].map((salt) =>
+            [...sign(new Uint8Array(32), Uint8Array.of(7), Uint8Array.of(salt))]);
+        }"""
+    )
+    key = SigningKey(bytes(32)).public_key
+    assert len(set(map(bytes, signatures))) == 3
+    assert all(verify(key, b"\7", bytes(signature)) for signature in signatures)
+
+
+def test_stored_seed_is_the_guests_key(static_page: Page) -> None:
+    _, seed, key, *_ = load_vectors("rfc8032")[0]
+    identity = static_page.evaluate(
+        """async (seed) => {
+          localStorage.setItem("seat ab", seed);
+          const guest = await import("/net/guest.js");
+          guest.usePlace({ chain: "cd", group: "ab" });
+          return guest.identity;
+        }""",
+        seed,
+    )
+    assert identity == key
+
+
+def test_javascript_tagged_hash_matches_hashlib(static_page: Page) -> None:
     data = [random.Random(size).randbytes(size) for size in SIZES]
     hashes = static_page.evaluate(
         """async (data) => {
-          const { sha256, sha512 } = await import("/verify/sha2.js");
-          const { fromHex, toHex } = await import("/verify/proof.js");
-          return data.map(fromHex).map((bytes) => [sha256(bytes), sha512(bytes)].map(toHex));
+          const { digest, fromHex, toHex } = await import("/verify/proof.js");
+          return data.map((message) => toHex(digest("roll", fromHex(message))));
         }""",
         [message.hex() for message in data],
     )
-    assert hashes == [[hashlib.new(name, message).hexdigest() for name in ("sha256", "sha512")]
-                      for message in data]  # fmt: skip
+    assert hashes == [hashlib.sha256(b"\4roll" + message).hexdigest() for message in data]
 
 
 def random_value(rng: random.Random, depth: int = 0) -> Value:

@@ -3,10 +3,10 @@
  * (PROTOCOL 4, 5 and 9.4). Every failed check throws an Error with the reason.
  */
 
+import { sha256 } from "@noble/hashes/sha2.js";
 import { decode, encode } from "./cbor.js";
 import { verify } from "./ed25519.js";
 import { digest, toHex, uint64Bytes } from "./proof.js";
-import { sha256 } from "./sha2.js";
 
 const VOTE = 1;
 const FINALIZE = 3;

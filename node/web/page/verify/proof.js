@@ -1,7 +1,7 @@
 /** @file Recomputes a roll's dice from its proof (PROTOCOL 2 and 11.6) with SHA-256. */
 
+import { sha256 } from "@noble/hashes/sha2.js";
 import { decode } from "./cbor.js";
-import { sha256 } from "./sha2.js";
 
 /** @param {string} text */
 export const fromHex = (text) =>
