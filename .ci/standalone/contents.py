@@ -22,8 +22,10 @@ EXTRAS = ("ble", "metrics")
 CBOR_TAG_MODULES = ("datetime", "decimal", "email.parser", "fractions", "ipaddress", "re", "uuid")
 """The compiled code of cbor2 imports these when it decodes a tag."""
 UNUSED_MODULES = ("netsim", "tkinter", "readline", "curses", "pydoc", "pdb", "unittest", "test")
-DATA_SUFFIXES = (".html", ".css", ".js", ".json", ".svg")
+DATA_SUFFIXES = (".html", ".css", ".js", ".json", ".svg", ".txt")
 LICENSE_NAME = re.compile(r"LICEN[CS]E|COPYING|NOTICE", re.IGNORECASE)
+OWN_LICENSES = ROOT / "node/web/static/licenses.txt"
+"""Has the sections for BitCraps and for the libraries in its page."""
 INTRODUCTION = """\
 Licenses of BitCraps and of everything in its standalone file
 
@@ -123,7 +125,6 @@ def collect_licenses(dependencies: list[metadata.Distribution], binaries: Iterab
     """
     python = (Path(sysconfig.get_path("stdlib")), Path(sys.base_prefix))
     texts = {
-        "BitCraps": _read(ROOT / "LICENSE"),
         f"Python {sys.version.split()[0]}": "\n".join(
             _read(path) for directory in python for path in directory.glob("LICENSE*.txt")
         ),
@@ -143,7 +144,7 @@ def collect_licenses(dependencies: list[metadata.Distribution], binaries: Iterab
         if (path := Path("/usr/share/common-licenses", name)).exists():
             texts[f"common-licenses/{name}"] = _read(path)
     sections = (f"{'=' * 80}\n{name}\n{'=' * 80}\n{text}" for name, text in texts.items())
-    return "\n".join((INTRODUCTION, *sections))
+    return "\n".join((INTRODUCTION, _read(OWN_LICENSES), *sections))
 
 
 def _read(path: Path) -> str:

@@ -37,6 +37,7 @@ CONTENT_TYPES = {
     ".js": "text/javascript; charset=utf-8",
     ".json": "application/json",
     ".svg": "image/svg+xml",
+    ".txt": "text/plain; charset=utf-8",
 }
 """The content type for each file name suffix. Files with other suffixes are not served."""
 PAGE_VARIABLE = "BITCRAPS_PAGE"
@@ -144,6 +145,7 @@ def assemble_page(build: Mapping[str, bytes]) -> WebPage:
     # Only a build for tests has folders of modules.
     modules = {name: body for name, body in build.items() if "/" in name and name not in catalogs}
     files = {urls[name]: body for name, body in immutable.items()}
+    files["licenses.txt"] = build["licenses.txt"]
     return WebPage({"index.html": html.encode()} | files | modules, urls, policy)
 
 

@@ -52,6 +52,7 @@ def test_installed_wheel_plays_and_has_the_page_and_the_scenarios(tmp_path: Path
     pip = (scripts / "python", "-m", "pip", "--disable-pip-version-check")
     run(*pip, "install", "--no-index", "--no-deps", "--no-compile", wheel)
     (installed,) = metadata.distributions(name="bitcraps", path=[str(site_packages)])
+    assert "@noble/curves" in (installed.read_text("licenses/node/web/static/licenses.txt") or "")
     copy_dependencies(installed.requires or (), site_packages)
     for workarounds in Path(sysconfig.get_path("purelib")).glob("sitecustomize.py"):  # For Wine.
         shutil.copy(workarounds, site_packages)

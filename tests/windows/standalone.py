@@ -172,6 +172,7 @@ def test_file_shows_its_commands_and_its_licenses(
     text = systems[name].run("node", "--licenses")
     titles = {title.replace("_", "-") for title in re.findall(r"(?m)^={80}\n(\S+).*\n={80}", text)}
     assert titles >= {"BitCraps", "Python", "pyinstaller", "trio", "zeroconf", "bleak", *parts}
+    assert titles >= {"@noble/curves", "@noble/hashes", "wcwidth"}
     assert "GNU LESSER GENERAL PUBLIC LICENSE" in text
 
 

@@ -18,7 +18,8 @@ import { build } from "esbuild";
 
 const SOURCE = dirname(fileURLToPath(import.meta.url));
 const STATIC = join(SOURCE, "../static");
-const LOCK_FILE = join(SOURCE, "../../../package-lock.json");
+const ROOT = join(SOURCE, "../../..");
+const LOCK_FILE = join(ROOT, "package-lock.json");
 /** The entry point of each file that is built. */
 const ENTRY_POINTS = {
   "loader.js": "loader/loader.js",
@@ -39,25 +40,52 @@ const sourceNames = () =>
     .map((name) => name.replaceAll("\\", "/"))
     .filter((name) => /(^|\/)\w[^/]*\.(m?js|css|html|svg)$/.test(name));
 
+/** Resolve to the `text` of one file, and the paths of its `inputs` relative to `SOURCE`. */
 async function bundle(entryPoint, options) {
-  const { outputFiles } = await build({
+  const { outputFiles, metafile } = await build({
     absWorkingDir: SOURCE,
     entryPoints: [`./${entryPoint}`],
     bundle: true,
     format: "esm",
     target: BROWSERS,
     write: false,
+    metafile: true,
     ...options,
   });
-  return outputFiles[0].text;
+  return { text: outputFiles[0].text, inputs: Object.keys(metafile.inputs) };
+}
+
+/** Return the license files in a package's folder under a title. Throw if it has none. */
+function licenseSection(title, folder) {
+  const names = readdirSync(folder).filter((name) => /^(licen[cs]e|copying|notice)/i.test(name));
+  if (!names.length) throw new Error(`${title} has no license file, so it cannot be bundled`);
+  const rule = "=".repeat(80);
+  const texts = names.sort().map((name) => readText(join(folder, name)).trim());
+  return [rule, title, rule, ...texts, ""].join("\n");
+}
+
+/** Return our own license, and that of each package to which one of `inputs` belongs. */
+function collectLicenses(inputs) {
+  const folders = inputs.flatMap(
+    (path) => /^.*node_modules\/(@[^/]+\/)?[^/]+/.exec(path)?.[0] ?? [],
+  );
+  const libraries = [...new Set(folders)].sort().map((folder) => {
+    const { name, version } = JSON.parse(readText(join(SOURCE, folder, "package.json")));
+    return licenseSection(`${name} ${version}`, join(SOURCE, folder));
+  });
+  return [licenseSection("BitCraps", ROOT), ...libraries].join("\n");
 }
 
 /** Resolve to the text of each file of the page by its name. */
 async function buildPage(options) {
   const files = new Map(COPIED.map((name) => [name, readText(join(SOURCE, name))]));
-  for (const [name, entryPoint] of Object.entries(ENTRY_POINTS))
-    files.set(name, await bundle(entryPoint, options));
-  return files;
+  const bundled = [];
+  for (const [name, entryPoint] of Object.entries(ENTRY_POINTS)) {
+    const { text, inputs } = await bundle(entryPoint, options);
+    files.set(name, text);
+    bundled.push(...inputs);
+  }
+  return files.set("licenses.txt", collectLicenses(bundled));
 }
 
 /** Add a hash of all that went in and came out, which tests/node/web/test_bundle.py computes too. */
@@ -80,7 +108,7 @@ async function buildModules() {
       importer.startsWith(SOURCE) ? { path, external: true } : undefined,
     );
   for (const name of sourceNames().filter((each) => each.endsWith(".js")))
-    files.set(name, await bundle(name, { plugins: [{ name: "keep-modules", setup }] }));
+    files.set(name, (await bundle(name, { plugins: [{ name: "keep-modules", setup }] })).text);
   // An entry point runs as a part of the HTML, so its imports are relative to that.
   return files.set("site.js", `import "./site/install.js";\n${files.get("main.js")}`);
 }

@@ -36,8 +36,8 @@ def test_every_static_file_is_served_compressed() -> None:
     assert {name: gzip.decompress(fetch(f"/{name}", "GET", "gzip").body) for name in files} == files
 
 
-def test_all_but_the_html_is_immutable_and_named_by_its_content() -> None:
-    for name in read_static_files().keys() - {"index.html"}:
+def test_all_that_the_html_loads_is_immutable_and_named_by_its_content() -> None:
+    for name in read_static_files().keys() - {"index.html", "licenses.txt"}:
         response = fetch(f"/{name}")
         assert sha256(response.body).hexdigest()[:16] in name
         assert "max-age=31536000, immutable" in dict(response.headers)["Cache-Control"]

@@ -58,6 +58,7 @@ export const openLanguages = () =>
     h("div.languages", window.loader.languages.map(choice)),
     h("p", t("language.unreviewed")),
     h("p", t("language.correct", { guide: "docs/how-to/translate.md" })),
+    h("a.licenses", { href: "licenses.txt", target: "_blank" }, t("language.licenses")),
   ]);
 
 /** Return the switch. It is a globe, for a player who cannot read the current language. */
