@@ -126,7 +126,8 @@ bench: $(VENV)/.dev
 	$(BIN)/python -m bench.startup
 	$(BIN)/python -m bench.agreement --validators 4 16 31 --json
 	$(BIN)/python -m bench.game --json
-	$(BIN)/python -m bench.crowd --guests 64
+	$(BIN)/python -m bench.crowd --guests 64 --rolls 3
+	$(BIN)/python -m bench.crowd --guests 64 --bare
 	$(BIN)/python -m bench.flood --flood everything
 	$(BIN)/python -m bench.internet
 	$(BIN)/python -m bench.bluetooth

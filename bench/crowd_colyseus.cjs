@@ -1,4 +1,4 @@
-// The load of `bench.crowd` on a Colyseus room:
+// The load of `bench.crowd --bare` on a Colyseus room:
 //   node crowd_colyseus.cjs GUESTS ROLLS SECONDS PORT TOTALS_MS
 // The room runs in a child process. It sends each client its own player and the totals.
 // The totals change every TOTALS_MS or, if that is 0, with each bet.

@@ -23,7 +23,7 @@ from urllib.parse import urlsplit
 import msgspec
 import trio
 
-from bench.crowd import TIMEOUT_SECONDS, Computer, add_lan, report, run_in_namespace
+from bench.crowd_nodes import TIMEOUT_SECONDS, Computer, add_lan, report, run_in_namespace
 from bench.flood_attacks import (
     BUSIEST,
     FLOODS,

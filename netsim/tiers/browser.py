@@ -23,6 +23,13 @@ _NETWORK_ERRORS = (
     trio.ClosedResourceError,
     h11.RemoteProtocolError,
 )
+_FILE_HEADERS = (
+    ("Connection", "keep-alive"),
+    ("User-Agent", "Mozilla/5.0 (Linux; Android 10; K) Mobile"),
+    ("Accept", "*/*"),
+    ("Accept-Encoding", "gzip, deflate"),
+    ("Accept-Language", "en-US,en;q=0.9"),
+)
 
 Json: TypeAlias = dict[str, Any]
 
@@ -98,7 +105,7 @@ class LiveSocket:
 
 
 class Browser:
-    """Makes API requests. Each raises `RefusedError` unless its response has the status 200.
+    """Makes requests. Each raises `RefusedError` unless its response has the status 200.
 
     Attributes:
         received: The bytes of all responses and messages, with their headers.
@@ -110,7 +117,7 @@ class Browser:
     ) -> None:
         """Connect from the IP address `source`, as the node's owner if `token` is given.
 
-        `keeps_alive` reuses connections, and needs real sockets.
+        `keeps_alive` reuses connections.
         """
         self.received = 0
         self.sockets_ended = 0
@@ -136,38 +143,46 @@ class Browser:
         finally:
             self.sockets_ended += 1
 
-    async def _connect(self, address: str) -> trio.SocketStream:
-        while self._idle[address]:
-            stream = self._idle[address].pop()
-            if not stream.socket.is_readable():
-                return stream
-            await stream.aclose()  # The server has closed it.
-        return await trio.open_tcp_stream(*parse_address(address), local_address=self._source)
-
     async def download(self, address: str, method: str, path: str, body: bytes = b"") -> bytes:
-        """Make a request, and return the body of its response."""
-        client, response = http_connection(h11.CLIENT), bytearray()
-        headers = [("Host", address), ("Content-Length", str(len(body)))]
-        request = h11.Request(
-            method=method, target=f"{API}/{path}", headers=headers + self._headers
-        )
-        stream = None
-        try:
-            stream = await self._connect(address)
-            await stream.send_all(client.send(request) + client.send(h11.Data(body)))
-            while not isinstance(event := client.next_event(), h11.EndOfMessage):
-                if isinstance(event, h11.Data):
-                    response += event.data
-                elif not isinstance(event, h11.Response):
-                    client.receive_data(data := await stream.receive_some())
-                    self.received += len(data)
-                elif event.status_code != HTTPStatus.OK:
-                    raise RefusedError(f"status {event.status_code}")
-        except _NETWORK_ERRORS:
-            raise RefusedError from None
-        finally:
-            if stream is not None and self._keeps_alive and client.their_state is h11.DONE:
-                self._idle[address].append(stream)
-            elif stream is not None:
-                await stream.aclose()
-        return bytes(response)
+        """Make an API request, and return the body of its response."""
+        headers = [("Host", address), ("Content-Length", str(len(body))), *self._headers]
+        request = h11.Request(method=method, target=f"{API}/{path}", headers=headers)
+        return await self._request(address, request, body)
+
+    async def load_file(self, address: str, path: str) -> None:
+        """Download the page's file with this URL path."""
+        headers = [("Host", address), *_FILE_HEADERS]
+        await self._request(address, h11.Request(method="GET", target=path, headers=headers))
+
+    async def _request(self, address: str, request: h11.Request, body: bytes = b"") -> bytes:
+        """Like a browser, repeat a request only if a reused connection ends without a response."""
+        idle = self._idle[address]
+        while True:
+            client, stream = http_connection(h11.CLIENT), idle.pop() if idle else None
+            is_reused = stream is not None
+            try:
+                stream = stream or await trio.open_tcp_stream(
+                    *parse_address(address), local_address=self._source
+                )
+                await stream.send_all(client.send(request) + client.send(h11.Data(body)))
+                return await self._read_response(stream, client)
+            except _NETWORK_ERRORS:
+                if not is_reused or client.their_http_version:
+                    raise RefusedError from None
+            finally:
+                if stream is not None and self._keeps_alive and client.their_state is h11.DONE:
+                    idle.append(stream)
+                elif stream is not None:
+                    await stream.aclose()
+
+    async def _read_response(self, stream: trio.SocketStream, client: h11.Connection) -> bytes:  # noqa: TID251
+        body = bytearray()
+        while not isinstance(event := client.next_event(), h11.EndOfMessage):
+            if isinstance(event, h11.Data):
+                body += event.data
+            elif not isinstance(event, h11.Response):
+                client.receive_data(data := await stream.receive_some())
+                self.received += len(data)
+            elif event.status_code != HTTPStatus.OK:
+                raise RefusedError(f"status {event.status_code}")
+        return bytes(body)

@@ -56,6 +56,8 @@ class Phone:
 
     Attributes:
         document: The table's document of docs/api.md, or {} while the phone is shown none.
+        has_seen_lobby: Set once the page would show a lobby.
+        join_status: The status of the last answer to a join request, or "".
         fallbacks: The addresses of the other members' guest servers.
         browser: Makes the requests. It may be replaced before `run`.
         proofs_missing: The number of results and rolls for which it could not get a proof.
@@ -76,10 +78,12 @@ class Phone:
         self._keys, self._member, self._invite = keys, member_of(keys, name), invite
         self._origin, self._server, self._on_state = address, _Server(address), on_state
         self._chain = self._group = ""
-        self._is_stalled = self._is_hall = False
+        self._is_stalled = False
+        self._is_hall = True  # A newcomer assumes so, until the first state arrives.
         self.proofs_missing = self._failures = 0
         self._wanted = Watched("")  # The lobby or table at which the phone lacks a seat.
-        self._join_status = Watched("")
+        self.has_seen_lobby = trio.Event()
+        self.join_status = Watched("")
         self._moved = trio.Event()  # Set once the phone has changed servers.
         self._proof_basis: object = None
         self._unproven = trio.Event()  # Set by a state that may call for a request.
@@ -233,13 +237,15 @@ class Phone:
                 if is_foreign or (document["seat"].get("node_error") and self.fallbacks):
                     return False
                 self._show(document)
-            case {"type": "app", "state": {"lobby": {"chain": chain}}}:
+            case {"type": "app", "state": {"lobby": {"chain": chain, "hall": is_hall}}}:
                 if self.has_failed_over:
                     return False
                 self.fallbacks = []  # The page reloads.
+                self._is_hall = is_hall
                 self._wanted.set(chain)
+                self.has_seen_lobby.set()
             case {"result": {"status": status}}:
-                self._join_status.set(status)
+                self.join_status.set(status)
             case _:
                 pass
         return True
@@ -271,7 +277,7 @@ class Phone:
             envelope = sign_join(self._keys, bytes.fromhex(chain), Join(self._member, guest=1))
             with suppress(RefusedError):
                 await socket.request("join", envelope=envelope, chain=chain, invite=invite)
-                await self._join_status.wait_for(lambda status: status not in {"seated", "waiting"})
+                await self.join_status.wait_for(lambda status: status not in {"seated", "waiting"})
             with trio.move_on_after(RETRY_SECONDS):
                 await self._wanted.wait_for(chain.__ne__)
 

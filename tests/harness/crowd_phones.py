@@ -13,15 +13,25 @@ import trio
 from consensus.encoding import digest
 from netsim.tiers.browser import Browser, Json
 from netsim.tiers.live_protocol import RefusedError
-from netsim.tiers.phone import Phone
+from netsim.tiers.phone import ACTION_SECONDS, RETRY_SECONDS, Phone
+from node.clock import wall_clock_ms
 from node.game.craps.bets import CrapsBet
 from node.game.operations import Operation, PlaceBet, Ready, Roll, Sit
 from node.group.credentials import pass_digest
 from node.storage.keystore import Keys
+from node.web.static_files import first_visit_paths
 from tests.harness.raw_socket import opening
 from transport.base import parse_address
 
 STAKE = 5
+HTML_SECONDS = 60
+"""How long Safari waits for a response. Other browsers wait longer."""
+FILE_SECONDS, REPEATED_FILE_SECONDS, FILE_RETRY_SECONDS_MAX = 15, 60, 16
+"""How long the page's loader waits for a first and a later response, and at most between them."""
+THINKING_SECONDS = 1, 4
+"""The shortest and the longest time from seeing a roll of a match to the next tap."""
+FIELD_SHARE = 0.2
+"""The share of a match's players who bet while the point is on."""
 HOSTILE_PAUSE_SECONDS = 0.01
 """A hostile phone's round trip. Without one, it would starve the other phones of this process."""
 
@@ -33,7 +43,7 @@ class Guest:
     """A person with a phone.
 
     Attributes:
-        problems: Counts `taps_lost`, `proofs_missing` and `bets_lost_or_doubled`.
+        problems: Counts what went wrong, such as `taps_lost` and `user_has_to_reload`.
         query: Names and proves the seat in a request.
         taps: When each successful tap was made, and when it was answered.
     """
@@ -45,7 +55,7 @@ class Guest:
         self.query = f"as={key}&pass={key}{keys.sign_link(pass_digest(code[0])).hex()}"
         self._changed, self._rng = trio.lowlevel.ParkingLot(), random.Random(number)
         self.phone = Phone(keys, f"Guest {number}", *code, self._changed.unpark_all)
-        self.phone.browser = Browser(source)
+        self.phone.browser = Browser(source, keeps_alive=True)
         self.problems = Counter[str]()
         self.taps: list[tuple[float, float]] = []
         self._height = 0  # That of the block with the last tap.
@@ -55,6 +65,29 @@ class Guest:
         while not (self.phone.document and condition(self.phone.view)):
             await self._changed.park()
         return self.phone.view
+
+    async def load_page(self) -> None:
+        """Download the HTML, and then the other files at once, as `page/loader/` does."""
+        html, *others = first_visit_paths()
+        while not await self._load_file(html, HTML_SECONDS):
+            self.problems["user_has_to_reload"] = 1
+            await self._think()
+        async with trio.open_nursery() as nursery:
+            for path in others:
+                nursery.start_soon(self._keep_loading, path)
+
+    async def _keep_loading(self, path: str) -> None:
+        limit, seconds = RETRY_SECONDS, FILE_SECONDS
+        while not await self._load_file(path, seconds):
+            self.problems["file_retries"] += 1
+            await trio.sleep(limit * self._rng.uniform(0.5, 1))
+            limit, seconds = min(2 * limit, FILE_RETRY_SECONDS_MAX), REPEATED_FILE_SECONDS
+
+    async def _load_file(self, path: str, seconds: float) -> bool:
+        with suppress(RefusedError), trio.move_on_after(seconds):
+            await self.phone.browser.load_file(self.phone.server, path)
+            return True
+        return False
 
     async def sit(self) -> None:
         """Wait to be admitted to a running table, and sit down."""
@@ -83,12 +116,64 @@ class Guest:
         view = await self.see()
         if view["shooter"] == view["me"] and view["rolls"] < roll:
             await self._tap(Roll(0, roll))
+        await self._see_payout(roll)
+
+    async def play_match_roll(self) -> None:
+        """Bet, press Done betting unless the roll is quick, and wait for the payout."""
+        view = await self.see()
+        roll, match = view["rolls"] + 1, view["match"]
+        kind = self._rng.choice((CrapsBet.PASS, CrapsBet.DONT_PASS))
+        wants_bet = not _stakes(view)
+        if self.phone.document["point"]:
+            kind, wants_bet = CrapsBet.FIELD, self._rng.random() < FIELD_SHARE
+        await self._think()
+        if wants_bet and _own(view)["stack"] >= match["stake"]:
+            counts = await self._tap(PlaceBet(0, kind, 0, match["stake"], roll))
+            after = await self.see(lambda view: view["height"] >= self._height)
+            if after["rolls"] < roll:
+                expected = _stakes(view) + counts * match["stake"]
+                self.problems["bets_lost_or_doubled"] += _stakes(after) != expected
+        if not match.get("is_quick") and (await self.see())["rolls"] < roll:
+            await self._tap(Ready(0, 0, roll), may_be_late=True)
+        await self._shoot_when_allowed(roll)
+        await self._see_payout(roll)
+
+    async def _shoot_when_allowed(self, roll: int) -> None:
+        def is_own_turn(view: Json) -> bool:
+            return bool(view["shooter"] == view["me"] and view["roll_allowed_ms"])
+
+        while True:
+            view = await self.see(lambda view: view["rolls"] >= roll or is_own_turn(view))
+            if view["rolls"] >= roll:
+                return
+            if view["roll_allowed_ms"] <= wall_clock_ms():  # The table runs on this computer.
+                await self._tap(Roll(0, roll), may_be_late=True)
+            await trio.sleep(RETRY_SECONDS)
+
+    async def fetch_podium(self) -> None:
+        """Wait for the end of the game, and ask for its report until that is final."""
+        await self.see(lambda view: view["ended"])
+        while True:
+            with suppress(RefusedError), trio.move_on_after(ACTION_SECONDS):
+                reply = await self.phone.browser.fetch(
+                    self.phone.server, "GET", f"report?{self.query}"
+                )
+                if reply["standings"]["result"]["status"] == "ended":
+                    return
+            self.problems["podium_retries"] += 1
+            await trio.sleep(RETRY_SECONDS * self._rng.uniform(0.5, 1))
+
+    async def _think(self) -> None:
+        await trio.sleep(self._rng.uniform(*THINKING_SECONDS))
+
+    async def _see_payout(self, roll: int) -> None:
         await self.see(lambda view: view["rolls"] >= roll)
         state = self.phone.document
         is_proved = state.get("proof") and state["proof"]["height"] >= self._height
         self.problems["proofs_missing"] += not (is_proved and "account_proof" in state["seat"])
 
-    async def _tap(self, operation: Operation) -> bool:
+    async def _tap(self, operation: Operation, *, may_be_late: bool = False) -> bool:
+        """Return True if a tap counts. One that `may_be_late` only hastens what the clock does."""
         start = trio.current_time()
         await self.see()
         try:
@@ -96,15 +181,21 @@ class Guest:
         except RefusedError as error:
             result = {"refused": f"error {error.code}"}
         if result["refused"]:
-            self.problems.update(("taps_lost", f"tap: {result['refused']}"))
+            self.problems[f"tap: {result['refused']}"] += 1
+            self.problems["taps_lost"] += not may_be_late
             return False
         self._height = result["height"]
         self.taps.append((start, trio.current_time()))
         return True
 
 
+def _own(view: Json) -> Json:
+    player: Json = view["players"][str(view["me"])]
+    return player
+
+
 def _stakes(view: Json) -> int:
-    return sum(bet["stake"] for bet in view["players"][str(view["me"])]["bets"])
+    return sum(bet["stake"] for bet in _own(view)["bets"])
 
 
 async def never_read(address: str, source: str, query: str) -> None:

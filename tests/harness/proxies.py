@@ -1,6 +1,6 @@
 """Real reverse proxies, with the configurations that the how-to guide prints.
 
-Only the name, the ports and the certificate differ from the guide.
+Only the name, the ports, the certificate and the cache's directory differ from the guide.
 """
 
 import re
@@ -14,6 +14,7 @@ from transport.base import Address
 
 GUIDE = Path(__file__).parents[2] / "docs/how-to/host-on-the-internet.md"
 NAME, UPSTREAM = "craps.example.org", "127.0.0.1:7777"
+CACHE = "/var/cache/bitcraps"
 NGINX_CONFIG = """
     daemon off; master_process off; user root; pid nginx.pid;
     events {{ worker_connections 40000; }}
@@ -28,7 +29,7 @@ NGINX_CONFIG = """
 
 def _from_guide(language: str, port: int) -> str:
     (block,) = re.findall(f"```{language}\n(.*?)```", GUIDE.read_text("utf-8"), re.DOTALL)
-    return str(block).replace(UPSTREAM, f"127.0.0.1:{port}")
+    return str(block).replace(UPSTREAM, f"127.0.0.1:{port}").replace(CACHE, "cache")
 
 
 @contextmanager

@@ -403,8 +403,10 @@ _TARGET_JOBS = [
 ]
 _AGREEMENT_JOBS = [Job("all", (*MODULE, "bench.agreement", "--validators", "16", "31"))]
 _DRAWING_JOBS = [Job("all", (*MODULE, "bench.web", "--only", "browser"))]
+_CROWD = (*MODULE, "bench.crowd", "--guests")
 _CROWD_JOBS = [
-    Job(f"phones-{size}", (*MODULE, "bench.crowd", "--guests", str(size))) for size in CROWD_SIZES
+    *(Job(f"phones-{size}", (*_CROWD, str(size), "--bare")) for size in CROWD_SIZES),
+    Job("whole-path", (*_CROWD, "1000", "--rolls", "3")),
 ]
 _STANDALONE_JOBS = make_jobs(
     NEWEST_PYTHON,

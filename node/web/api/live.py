@@ -62,6 +62,11 @@ RENEWALS_PER_SECOND = 512
 
 A hall's budget has room for 11,000 sockets, so a request is renewed within `PHONE_REQUEST_MS`.
 """
+SEATED_RENEWAL_SECONDS = 8
+"""How long a request with a place in a hall's lobby skips its turns, unless the lobby changes.
+
+Together with the wait for the next turn, this is less than `PHONE_REQUEST_MS`.
+"""
 ADMISSION_SECONDS = 60
 """How often a seat that makes requests is admitted again, which keeps its address known."""
 HEARTBEATS_PER_TURN = 1_024
@@ -239,6 +244,7 @@ class LiveSession:
         self._admitted_until = -math.inf
         self._sent_app: AppState | None = None
         self._application: _Application | None = None
+        self._applied_at = -math.inf  # When that request was last made or renewed.
         self._waiting: list[int] = []  # The memory of each request that waits for its result.
         self._push_payer: Client | None = None  # Set while a push waits for its turn.
         self._owes_push = self._owes_renewal = False
@@ -405,18 +411,22 @@ class LiveSession:
             self._application = None
             self._sessions.applicants.pop(self, None)
         else:
-            self._application = application
+            self._application, self._applied_at = application, trio.current_time()
             self._sessions.applicants[self] = None
 
     def renew_soon(self) -> None:
-        """Repeat the join request with the next push."""
-        self._owes_renewal = True
-        self.wake()
+        """Repeat the join request with the next push, unless it has no need of that yet."""
+        is_seated = self._application is not None and self._application.result.status == "seated"
+        is_recent = trio.current_time() < self._applied_at + SEATED_RENEWAL_SECONDS
+        if not (self._sessions.is_hall and is_seated and is_recent):
+            self._owes_renewal = True
+            self.wake()
 
     def _renew(self) -> None:
         self._owes_renewal = False
         if self._application is not None and self._channel.probe():
             request, last, latest = self._application
+            self._applied_at = trio.current_time()
             is_latest = request.envelope == latest.envelope
             result = request.renew(self._visitor) if is_latest else JoinReply("done")
             if result is not None and result != last:

@@ -38,7 +38,6 @@ from node.network.interfaces import (
     is_port_free,
     local_networks,
 )
-from node.replica.guest_budget import PARTY_GUESTS_MAX
 from node.results.game_report import Excerpts
 from node.runtime.events import GroupChanged
 from node.storage.app_settings import load_app_settings, update_app_settings
@@ -61,7 +60,7 @@ from node.web.http.server import (
     Upgrade,
 )
 from node.web.state.app_state import AppState
-from node.web.state.feed import ANONYMOUS, KEY_BYTES, TableFeed
+from node.web.state.feed import ANONYMOUS, KEY_BYTES, LARGE_STALE_SECONDS, TableFeed
 from node.web.state.lobby import public_lobby
 from node.web.state.shared_report import SharedReport
 from transport.base import parse_address
@@ -78,8 +77,11 @@ PORTS = range(7777, 7877)
 """Ports to try in order; the first is easy to type. The chosen port is reused after a restart,
 because browser storage is tied to the origin and open pages reconnect to that port.
 """
-LOBBY_PAUSE_SECONDS = 0.002
-"""The pause between two updates of a lobby, for each player to whom they are sent."""
+LOBBY_PAUSE_SECONDS = 0.01
+"""The pause between two updates of a lobby, for each player, up to `LARGE_STALE_SECONDS`.
+
+An update goes to every phone, and shows a crowd only its new size (`bench.crowd`).
+"""
 NEEDS_LINK = Text("needs_current_link")
 _INVITE = re.compile("(?:^|&)invite=((?:[0-9a-fA-F]{2})+)(?:&|$)")
 _PASS = re.compile(f"(?:^|&)pass=([0-9a-fA-F]{{{2 * (KEY_BYTES + SIGNATURE_BYTES)}}})(?:&|$)")
@@ -338,10 +340,11 @@ class GuestServer(BaseServer):
         while self._app.value.stage == "lobby":
             changed = self._node.stage.changed
             if isinstance(stage := self._node.stage.value, Hosting):
-                self._app.set(AppState(stage="lobby", lobby=public_lobby(stage.lobby, self._group)))
-                if len(stage.lobby.players) > PARTY_GUESTS_MAX + 1:
+                lobby = public_lobby(stage.lobby, self._group)
+                self._app.set(AppState(stage="lobby", lobby=lobby))
+                if lobby.hall:
                     self._make_room_for_hall()
-                await trio.sleep(len(stage.lobby.players) * LOBBY_PAUSE_SECONDS)
+                await trio.sleep(min(lobby.count * LOBBY_PAUSE_SECONDS, LARGE_STALE_SECONDS))
             await changed.wait()
 
     async def _serve_local_guests(self) -> None:

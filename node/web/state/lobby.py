@@ -40,6 +40,7 @@ class LobbyState(msgspec.Struct, frozen=True, kw_only=True):
             `requests`.
         terms: The table's main rules, as short labels.
         hands: The length of the match, or 0 in other games.
+        hall: Whether more than 64 phones may join.
         game: The name of the game or of its variant, which selects the help that the page shows.
         players: The host and then the others, in order of arrival, which gives their colors. A
             phone gets only the first `RAIL_PLAYERS`.
@@ -70,6 +71,7 @@ class LobbyState(msgspec.Struct, frozen=True, kw_only=True):
     is_host: bool = False
     terms: tuple[Wording, ...]
     hands: int = 0
+    hall: bool = False
     game: str = ""
     players: tuple[LobbyPlayer, ...]
     count: int
@@ -123,6 +125,7 @@ def public_lobby(lobby: LobbyView, group: OpenGroup) -> LobbyState:
         is_table=is_table,
         terms=(*terms, Text("terms_stacks_kept")) if lobby.keeps_stacks else terms,
         hands=params.hands,
+        hall=bool(params.hall),
         players=tuple(
             LobbyPlayer(player.name, player.kind) for player in lobby.players[:RAIL_PLAYERS]
         ),

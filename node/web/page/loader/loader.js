@@ -12,6 +12,8 @@ import { preferredLanguage, storeLanguage } from "./language.js";
 const PATIENCE_MS = 5000;
 /** A download ends after this long without a byte. A slow one can take any time. */
 const SILENCE_MS = 15_000;
+/** The same for a repeated download, since each attempt joins the end of a busy node's queue. */
+const REPEATED_SILENCE_MS = 60_000;
 const [RETRY_MS_MIN, RETRY_MS_MAX] = [1000, 16_000];
 
 /** @type {PageContents} */
@@ -28,7 +30,8 @@ class WrongAnswer extends Error {}
 /** Resolve to the body of a successful response. @param {string} url @param {RequestCache} cache */
 async function fetchBody(url, cache) {
   const request = new AbortController();
-  const abortLater = () => setTimeout(() => request.abort(), SILENCE_MS);
+  const silenceMs = cache === "reload" ? REPEATED_SILENCE_MS : SILENCE_MS;
+  const abortLater = () => setTimeout(() => request.abort(), silenceMs);
   let timer = abortLater();
   const { ok, status, body } = await fetch(url, { cache, signal: request.signal });
   if (status === 429 || status >= 500) throw new Error(`${url}: status ${status}`);

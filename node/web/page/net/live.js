@@ -73,7 +73,7 @@ class Connection {
     return new Promise((resolve) => {
       const socket = new LiveSocket(server, {
         onOpen: () => {
-          if (isHall && !hasFailedOver()) socket.closeAfter(connectTimeoutMs(failures));
+          if (mayBeHall() && !hasFailedOver()) socket.closeAfter(connectTimeoutMs(failures));
           sendHello(socket);
         },
         onApp: (app) => this.#onApp(socket, app),
@@ -95,6 +95,7 @@ class Connection {
   /** @param {LiveSocket} socket @param {App} app */
   #onApp(socket, app) {
     if (hasFailedOver()) return; // A fallback could make the page reload, or show a lobby.
+    if (app.lobby) isHall = Boolean(app.lobby.hall);
     showApp(app);
     if (app.stage !== "table") this.#becomeReady(socket);
   }
@@ -130,6 +131,9 @@ let connection = new Connection();
 
 const mayFailOver = () => hasFallbacks() && (!lastApp || lastApp.stage === "table");
 
+/** A newcomer has just got the page from this server, so its silence most likely means a crowd. */
+const mayBeHall = () => isHall || (!lastApp && !isOwner && isDirect && !hasFallbacks());
+
 /**
  * Return how long a new socket may stay silent. At a busy node it waits behind those of the other
  * phones, and a retry would join the end of that queue.
@@ -137,7 +141,7 @@ const mayFailOver = () => hasFallbacks() && (!lastApp || lastApp.stage === "tabl
  * @param {number} failures How often all servers have failed since the last state.
  */
 function connectTimeoutMs(failures) {
-  if (isHall && (failures || !mayFailOver())) return HALL_CONNECT_TIMEOUT_MS;
+  if (mayBeHall() && (failures || !mayFailOver())) return HALL_CONNECT_TIMEOUT_MS;
   return FIRST_STATE_TIMEOUT_MS * (mayFailOver() ? 1 : backoff(failures));
 }
 
