@@ -564,7 +564,7 @@ class AccountingChecker:
                 session.seats.setdefault(player, {})
                 session.departed.pop(player, None)
                 if not session.is_called and self._needs_roll(session):
-                    session.crowd_ms = max(session.crowd_ms, session.time_for_crowd_ms())
+                    session.raise_crowd_time(self._params, self._time_ms)
             case Tag.LEAVE, _:
                 self._leave(player, session)
             case Tag.PLACE_BET, [kind, number, amount, *_]:

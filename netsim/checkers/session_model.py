@@ -72,6 +72,13 @@ class SessionModel:
         """Return a second for every `PLAYERS_PER_SECOND` seats, up to 30 s (PROTOCOL 12.4)."""
         return 1_000 * min((len(self.seats) - len(self.departed)) // PLAYERS_PER_SECOND, 30)
 
+    def raise_crowd_time(self, params: GameParams, time_ms: int) -> None:
+        """Follow a `sit` in an open window. A longer time restarts the first window of a match."""
+        if self.time_for_crowd_ms() > self.crowd_ms:
+            self.crowd_ms = self.time_for_crowd_ms()
+            if params.hands and not self.rolls:
+                self.since_ms = time_ms
+
     def not_ready(self, caller: int | None) -> list[int]:
         """Return the players at the table, other than `caller`, who are not ready for the roll."""
         present = (player for player in self.seats if player not in self.departed)

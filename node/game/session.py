@@ -414,8 +414,10 @@ class GameSession(msgspec.Struct, gc=False):
             self._occupy(index, Seat(player, time_ms))
         seat = self.writable_seat(index)
         seat.riding, seat.sitting_out, seat.last_ms = False, False, time_ms
-        if self.phase == Phase.BETTING:
-            self.crowd_ms = max(self.crowd_ms, self._time_for_crowd_ms())
+        if self.phase == Phase.BETTING and (crowd_ms := self._time_for_crowd_ms()) > self.crowd_ms:
+            self.crowd_ms = crowd_ms
+            if self.awaits_arrivals():  # A full lobby takes longer to sit down than to bet.
+                self.since_ms = time_ms
         return index
 
     def _occupy(self, index: int, seat: Seat) -> None:

@@ -16,7 +16,7 @@ from node.game.options import Bit
 from node.game.params import CHIPS_MAX, NAME_ID_BYTES, PEOPLE_MAX, Chips, GameParams, decode_params
 from node.replica.names import NAME_CHARS_MAX, name_key, validate_name
 
-RULES_VERSION = 15
+RULES_VERSION = 16
 """Version of all rules that determine a table's state. Descriptors and invites contain it, so nodes
 with different versions report the mismatch instead of diverging.
 """

@@ -44,6 +44,23 @@ def test_crowd_gets_a_second_for_100_players(players: int, roll_ms: int, tick_ms
     assert state.session_in(0).sits_out(0) == (roll_ms < tick_ms)
 
 
+def test_first_window_of_a_match_restarts_while_the_crowd_grows() -> None:
+    state = GameState.genesis(replace(MATCH, betting_min_ms=15_000), 200)
+    run(state, 0, Sit(0), 0)
+    run(state, 0, PlaceBet(0, CrapsBet.PASS, 0, 10), 0)
+    run(state, 4_000, Sit(0), *range(1, 100))
+    run(state, 8_000, Leave(0), 99)
+    run(state, 8_000, Sit(0), 99)  # Nobody can repeat a restart.
+    for time_ms in range(9_000, 19_000, 1_000):
+        assert run(state, time_ms, Roll(0), 0) == Receipt(
+            ReceiptCode.TOO_EARLY, (19_000 - time_ms,)
+        )
+    assert not run(state, 19_000, Roll(0), 0).code
+    state.settle(0, seed_for(state, 0, outcome_of(1, 3)))
+    run(state, 20_000, Sit(0), *range(100, 200))
+    assert state.session_in(0).since_ms == 19_000
+
+
 def test_players_who_leave_shorten_only_the_next_window() -> None:
     state = table_of(300)
     run(state, 0, Leave(0), *range(100, 300))
