@@ -127,10 +127,10 @@ def lan_address(listen: Address) -> Address | None:
 
 def _open_zeroconf() -> "Zeroconf":
     """Start mDNS on all interfaces: over IPv4, or over IPv6 if that is all the LAN has."""
-    from zeroconf import IPVersion, Zeroconf
+    from node.network.mdns_limits import limited_zeroconf
 
     is_ipv6 = any(address.ip.version == 6 for address in local_addresses()[:1])
-    return Zeroconf(ip_version=IPVersion.V6Only if is_ipv6 else IPVersion.V4Only)
+    return limited_zeroconf(is_ipv6=is_ipv6)
 
 
 async def register_service(address: Address, table: DiscoveredTable) -> None:

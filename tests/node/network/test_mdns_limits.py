@@ -1,0 +1,42 @@
+"""The limits on what zeroconf reads and caches."""
+
+import asyncio
+import struct
+
+from zeroconf.asyncio import AsyncZeroconf
+
+from node.network.mdns import PORT, SERVICE
+from node.network.mdns_limits import CACHED_RECORDS_MAX, ENTRIES_MAX
+
+
+def response(first: int, count: int, service: str = SERVICE) -> bytes:
+    """Return a response with `count` different address records of one name."""
+    name = b"".join(bytes([len(label)]) + label for label in service.encode().split(b"."))
+    records = (name + struct.pack("!HHIHI", 1, 1, 120, 4, first + each) for each in range(count))
+    return struct.pack("!6H", 0, 0x8400, 0, count, 0, 0) + b"".join(records)
+
+
+def records_cached_after(*datagrams: bytes) -> int:
+    async def main() -> int:
+        async with AsyncZeroconf(["127.0.0.1"], unicast=True) as client:
+            await client.zeroconf.async_wait_for_start()
+            for data in datagrams:
+                client.zeroconf.engine.protocols[0].datagram_received(data, ("127.0.0.1", PORT))
+            return sum(map(len, client.zeroconf.cache.cache.values()))
+
+    return asyncio.run(main())
+
+
+def test_datagram_without_a_header_or_with_too_many_records_is_ignored() -> None:
+    assert records_cached_after(response(0, ENTRIES_MAX)) == ENTRIES_MAX
+    assert records_cached_after(b"\0", response(0, ENTRIES_MAX + 1)) == 0
+
+
+def test_cache_stops_growing_at_its_limit() -> None:
+    flood = (response(number, 1) for number in range(2 * CACHED_RECORDS_MAX))
+    assert records_cached_after(*flood) == CACHED_RECORDS_MAX
+
+
+def test_other_services_take_no_room_from_tables() -> None:
+    printers = (response(number, 1, "_ipp._tcp.local.") for number in range(CACHED_RECORDS_MAX))
+    assert records_cached_after(*printers, response(0, 5)) == 5
