@@ -22,7 +22,9 @@ class ReassemblyBuffer:
         self.next_offset = 0
         """Offset of the first missing byte. All earlier bytes have been received."""
         self._ready = bytearray()
-        self._early: dict[int, bytearray] = {}  # Out-of-order data by offset. No two ranges touch.
+        self._early = bytearray()  # The stream from `next_offset` on, with zeros in its gaps.
+        self.ranges: Sequence[tuple[int, int]] = ()
+        """The start and end offsets of the out-of-order data, sorted. No two ranges touch."""
 
     @property
     def window(self) -> int:
@@ -39,11 +41,6 @@ class ReassemblyBuffer:
         """True if in-order data is available to `read`."""
         return bool(self._ready)
 
-    @property
-    def ranges(self) -> Sequence[tuple[int, int]]:
-        """The start and end offsets of each buffered out-of-order byte range."""
-        return tuple((start, start + len(data)) for start, data in sorted(self._early.items()))
-
     def read(self) -> bytes:
         """Remove and return all in-order data."""
         data, self._ready = bytes(self._ready), bytearray()
@@ -57,29 +54,31 @@ class ReassemblyBuffer:
         end = start + len(data)
         if end <= self.next_offset or end > self.limit:
             return False
-        if start > self.next_offset:
-            return self._store_out_of_order(start, end, data)
-        self._deliver(start, data)
-        while self._early and (start := min(self._early)) <= self.next_offset:
-            self._deliver(start, self._early.pop(start))
-        return True
-
-    def _deliver(self, start: int, data: bytes | bytearray) -> None:
-        self._ready += data[self.next_offset - start :]
-        self.next_offset = max(self.next_offset, start + len(data))
-
-    def _store_out_of_order(self, start: int, end: int, data: bytes) -> bool:
-        """Buffer out-of-order data, merging it with the ranges that it overlaps or touches.
-
-        Return False if the data is already buffered, or would need more than `RANGES_MAX` ranges.
-        """
-        touched = [(first, last) for first, last in self.ranges if first <= end and start <= last]
-        is_known = any(first <= start and end <= last for first, last in touched)
-        if is_known or len(self._early) - len(touched) >= RANGES_MAX:
+        if start < self.next_offset:
+            start, data = self.next_offset, data[self.next_offset - start :]
+        if any(first <= start and end <= last for first, last in self.ranges):
             return False
-        pieces = [(first, self._early.pop(first)) for first, _ in touched]
-        (base, merged), *others = sorted([*pieces, (start, bytearray(data))])
-        for first, piece in others:
-            merged += piece[base + len(merged) - first :]
-        self._early[base] = merged
+        ranges = _with_range(self.ranges, start, end)
+        ready_bytes = ranges.pop(0)[1] - start if start == self.next_offset else 0
+        if len(ranges) > RANGES_MAX:
+            return False
+        # Writing in place keeps a small segment from causing a copy of its large neighbor.
+        position = start - self.next_offset
+        self._early += bytes(max(position - len(self._early), 0))
+        self._early[position : position + len(data)] = data
+        self._ready += self._early[:ready_bytes]
+        del self._early[:ready_bytes]
+        self.next_offset += ready_bytes
+        self.ranges = tuple(ranges)
         return True
+
+
+def _with_range(ranges: Sequence[tuple[int, int]], start: int, end: int) -> list[tuple[int, int]]:
+    """Return sorted ranges with one more, which absorbs those that it overlaps or touches."""
+    apart = []
+    for first, last in ranges:
+        if first <= end and start <= last:
+            start, end = min(first, start), max(last, end)
+        else:
+            apart.append((first, last))
+    return sorted([*apart, (start, end)])

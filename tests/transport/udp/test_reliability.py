@@ -3,6 +3,7 @@
 import heapq
 import math
 import random
+import tracemalloc
 from collections.abc import Callable
 from itertools import count, pairwise
 
@@ -390,6 +391,17 @@ def test_reassembly_drops_segments_beyond_its_range_count_and_window_limits() ->
     assert len(reassembly.ranges) == RANGES_MAX
     assert not reassembly.put(reassembly.limit, b"x")
     assert WINDOW_BYTES_MAX <= RECEIVE_WINDOW_BYTES_MAX
+
+
+def test_byte_in_front_of_a_long_range_causes_no_copy_of_it() -> None:
+    reassembly = ReassemblyBuffer()
+    assert reassembly.put(10, bytes(100_000))
+    tracemalloc.start()
+    try:
+        assert reassembly.put(9, b"x")
+        assert tracemalloc.get_traced_memory()[1] < 50_000
+    finally:
+        tracemalloc.stop()
 
 
 def test_path_with_a_long_queue_carries_few_redundant_bytes_and_is_not_given_up() -> None:
