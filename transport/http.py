@@ -2,10 +2,11 @@
 
 The header pattern of h11 0.16 allows blanks both before and after an empty value. Before it refuses
 a line, it tries every way to divide them, which takes seconds for 16 kB. A possessive quantifier
-accepts the same lines without backtracking.
+accepts the same lines without backtracking. The pattern for a chunk's size has the same fault with
+blanks at the end of an extension.
 
-This module replaces that private pattern, so `pyproject.toml` limits the version of h11. A check in
-front of h11 would have to parse the messages again, to tell headers and trailers from bodies.
+This module replaces both private patterns, so `pyproject.toml` limits the version of h11. A check
+in front of h11 would have to parse the messages again, to tell headers and trailers from bodies.
 """
 
 import re
@@ -18,6 +19,11 @@ HEAD_BYTES_MAX = 16 << 10
 
 _readers.header_field_re = re.compile(
     _readers.header_field_re.pattern.replace(rb":[ \t]*(", rb":[ \t]*+(")
+)
+_readers.chunk_header_re = re.compile(
+    _readers.chunk_header_re.pattern.replace(
+        rb"(?P<chunk_ext>;.*)?[ \t]*", rb"(?:(?P<chunk_ext>;.*)|[ \t]*)"
+    )
 )
 
 

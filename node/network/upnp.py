@@ -14,9 +14,10 @@ import ipaddress
 import logging
 import os
 import re
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import asynccontextmanager, suppress
 from functools import partial
+from itertools import islice
 from typing import TypeVar
 from urllib.parse import urljoin, urlsplit
 from xml.etree import ElementTree as ET
@@ -48,6 +49,8 @@ LEASE_SECONDS = 3_600
 """Lease time of a port mapping. If this node crashes, the router deletes the mapping after this
 long. A router's restart can delete it earlier.
 """
+SERVICES_MAX = 8
+"""How many connection services are tried. Each takes a pass over the description's base URL."""
 EXTERNAL_PORTS_MAX = 8
 """How many external ports are tried. Other nodes behind the router may have taken the first."""
 _CONFLICT_ERRORS = {"718", "729"}
@@ -155,21 +158,25 @@ async def _ask_router(request: Callable[[_Service], Awaitable[T]], port: int) ->
         try:
             router, location = await _discover()
             description = await _fetch(router, location)
-            base = description.findtext("URLBase", "").strip() or location
             reason = "the router has no connection service"
             # A DSL router lists both kinds of service, and only one of them is connected.
-            for service in description.iterfind(".//service"):
-                kind = service.findtext("serviceType", "").strip()
-                if _SERVICE_TYPE.fullmatch(kind):
-                    url = urljoin(base, service.findtext("controlURL", "").strip())
-                    try:
-                        return await request(_Service(router, url, kind))
-                    except ValueError as error:
-                        reason = str(error)
+            for service in islice(_services_in(description, router, location), SERVICES_MAX):
+                try:
+                    return await request(service)
+                except ValueError as error:
+                    reason = str(error)
         except _FAILURES as error:
             reason = str(error)
     log.info("UPnP port mapping failed port=%d reason=%s", port, printable_line(reason[:200]))
     return None
+
+
+def _services_in(description: ET.Element, router: _Router, location: str) -> Iterator[_Service]:
+    base = description.findtext("URLBase", "").strip() or location
+    for service in description.iterfind(".//service"):
+        kind = service.findtext("serviceType", "").strip()
+        if _SERVICE_TYPE.fullmatch(kind):
+            yield _Service(router, urljoin(base, service.findtext("controlURL", "").strip()), kind)
 
 
 async def _discover() -> tuple[_Router, str]:
@@ -297,7 +304,7 @@ async def _fetch(router: _Router, url: str, action: str = "", body: bytes = b"")
         headers["Content-Type"] = 'text/xml; charset="utf-8"'
         headers |= {"Content-Length": str(len(body)), "SOAPAction": f'"{action}"'}
     http = http_connection(h11.CLIENT)
-    status, content, received = 0, b"", 0
+    status, content, received = 0, bytearray(), 0
     try:
         method = "POST" if action else "GET"
         head = http.send(h11.Request(method=method, target=target, headers=[*headers.items()]))
@@ -313,7 +320,7 @@ async def _fetch(router: _Router, url: str, action: str = "", body: bytes = b"")
                     if (received := received + len(data)) > RESPONSE_BYTES_MAX:
                         raise ValueError(f"the response exceeds {RESPONSE_BYTES_MAX} bytes")
         if status != 200:
-            raise _RefusedError(status, content)
+            raise _RefusedError(status, bytes(content))
         return _parse_xml(content.decode(errors="replace").strip())
     except (h11.ProtocolError, expat.ExpatError) as error:
         raise ValueError(f"the response is invalid: {error}") from None

@@ -1,4 +1,4 @@
-"""The replaced header pattern of h11."""
+"""The replaced patterns of h11."""
 
 import re
 from itertools import product
@@ -31,3 +31,12 @@ def test_long_line_of_blanks_is_refused(start: bytes) -> None:
     http.receive_data(start + b"X:" + b"\t" * (1 << 20) + b"\x0b\r\n\r\n")
     with pytest.raises(h11.RemoteProtocolError, match=r"^illegal header line"):
         list(iter(http.next_event, h11.NEED_DATA))
+
+
+def test_chunk_pattern_reads_every_short_line_as_the_original_does() -> None:
+    original, replaced = re.compile(_abnf.chunk_header.encode()), _readers.chunk_header_re
+    assert replaced != original
+    for size in range(6):
+        for line in product(b"1; \r\n", repeat=size):
+            old, new = (each.fullmatch(bytes(line) + b"\r\n") for each in (original, replaced))
+            assert (old and old.groupdict()) == (new and new.groupdict())

@@ -15,6 +15,7 @@ from node.network.upnp import add_port_mapping
 from tests.namespaces import UNSHARE_PREFIX
 from tests.node.network.upnp_router import (
     LOOPBACK,
+    SERVICE_XML,
     FakeUpnpRouter,
     device_description,
     running_router,
@@ -180,3 +181,11 @@ def test_only_internet_play_contacts_the_router_and_its_mapping_ends_with_the_ta
         timeout=110,
     )  # fmt: skip
     assert result.returncode == 0, result.stdout + result.stderr
+
+
+async def test_only_the_first_services_of_a_description_are_tried() -> None:
+    broken = SERVICE_XML.replace(">/control", ">http://router:port/")
+    for count, is_mapped in (upnp.SERVICES_MAX - 1, True), (upnp.SERVICES_MAX, False):
+        description = device_description().replace(SERVICE_XML, broken * count + SERVICE_XML)
+        async with running_router(FakeUpnpRouter("8.8.4.4", description=description)):
+            assert bool(await add_port_mapping(23456, {})) == is_mapped
