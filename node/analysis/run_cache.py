@@ -21,7 +21,7 @@ from node.analysis.periods import split_where
 from node.errors import OperatorError
 from node.recording.entries import RUN_REPORT, RUN_START, Entry, RunReportEntry
 from node.recording.ring_buffer import Gap, RingReader, RingSegment
-from node.recording.run_summary import RunReport, decode_reports, is_valid_report
+from node.recording.run_summary import RunReport, is_valid_report
 from node.storage.files import is_present, write_file
 from node.system import user_directory
 
@@ -91,7 +91,7 @@ def read_reports(segment: RingSegment) -> list[RunReport] | None:
         return None
     try:
         (entry,) = msgspec.msgpack.decode(segment.content(), type=tuple[RunReportEntry])
-        reports = decode_reports(entry.reports, list[RunReport])
+        reports = msgspec.msgpack.decode(entry.reports, type=list[RunReport])
     except msgspec.DecodeError:  # Written by another version.
         return None
     return reports if all(is_valid_report(each.report) for each in reports) else None

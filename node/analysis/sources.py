@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import TypeAlias
 
 import msgspec
-from msgspec.msgpack import encode
+from msgspec.msgpack import decode, encode
 from msgspec.structs import replace
 
 from consensus.protocol.messages import FrameType, Message, parse_frame
@@ -29,7 +29,6 @@ from node.recording.run_summary import (
     PLAY_SESSION_GAP_MS,
     RunObserver,
     RunReport,
-    decode_reports,
 )
 from node.replica.effects import ReplicaEffect
 from node.storage.config import DataDir
@@ -320,7 +319,7 @@ def replay_entries(
 def _decode_replayed(encoded: bytes) -> ReplayedReports:
     """Decode the reports of a replay, or return a gap if a forged run put a value out of range."""
     try:
-        return decode_reports(encoded, ReplayedReports)
+        return decode(encoded, type=ReplayedReports)
     except msgspec.DecodeError:
         return ReplayedReports([], ["a run has impossible times or counts"])
 

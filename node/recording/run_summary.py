@@ -8,7 +8,7 @@ for a while is stalled, and `node/views/diagnosis.py` gives the reason.
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
-from typing import Annotated, TypeAlias, TypeVar, get_args
+from typing import TYPE_CHECKING, Annotated, TypeAlias, TypeVar
 
 import msgspec
 
@@ -80,7 +80,13 @@ _OBSERVED_EFFECTS = frozenset({Committed, BlockExecuted, PeerFault, Halt, StateS
 _NEVER_MS = 1 << 63
 _Count: TypeAlias = Annotated[int, msgspec.Meta(ge=1, lt=1 << 32)]
 _Slot: TypeAlias = Annotated[int, msgspec.Meta(ge=0)]
-_Decoded = TypeVar("_Decoded")
+_Key = TypeVar("_Key")
+if TYPE_CHECKING:
+    _Counts: TypeAlias = Counter[_Key]
+else:
+    # msgspec would decode a `Counter` before it checks the keys, and arrays of integers with equal
+    # hashes take quadratic time. So it decodes a dictionary, which `__post_init__` converts.
+    _Counts = dict[_Key, _Count]
 _Arrival: TypeAlias = tuple[int, Sequence[tuple[int, bytes]]]
 """A monotonic arrival time in ms, and the (sender, frame) pairs received at that time."""
 
@@ -90,12 +96,16 @@ class Stall(msgspec.Struct, array_like=True):
 
     since_ms: WallMs
     until_ms: WallMs | None = None
-    reasons: Counter[tuple[str, bool]] = msgspec.field(default_factory=Counter)
+    reasons: _Counts[tuple[str, bool]] = msgspec.field(default_factory=Counter)
     """How often each explanation of the stall was sampled while the stall lasted.
 
     Each key is a pair: the explanation as players see it, and a flag that is True if the
     explanation names members that the table is waiting for.
     """
+
+    def __post_init__(self) -> None:
+        """Convert the decoded counts."""
+        self.reasons = Counter(self.reasons)
 
 
 class NodeRun(msgspec.Struct, array_like=True):
@@ -152,23 +162,29 @@ class NodeReport(msgspec.Struct, array_like=True):
     """
     rolls: int = 0
     height: int = 0
-    slow_rounds_by_slot: Counter[int] = msgspec.field(default_factory=Counter)
+    slow_rounds_by_slot: _Counts[int] = msgspec.field(default_factory=Counter)
     """The number of slow consensus rounds that each member delayed, by slot.
 
     A round is slow if it takes at least `SLOW_ROUND_MS`, but less than `STALL_MS`.
     """
     slow_rounds: int = 0
-    late_ms: dict[int, Counter[int]] = {}
+    late_ms: dict[int, _Counts[int]] = {}
     """A histogram of each slow validator's round-trip time, by slot.
 
     It maps a rounded round-trip time in ms to the number of blocks at which that was measured.
     """
-    faults: Counter[tuple[int, str]] = msgspec.field(default_factory=Counter)
+    faults: _Counts[tuple[int, str]] = msgspec.field(default_factory=Counter)
     halt_reason: str = ""
     gaps: list[str] = []
     """Descriptions of the parts of the recording that could not be read or replayed."""
     leaders: dict[int, tuple[int, ...]] = {}
     """For each epoch, the slots of the leaders of views 0, 1 and so on. The order then repeats."""
+
+    def __post_init__(self) -> None:
+        """Convert the decoded counts."""
+        self.slow_rounds_by_slot = Counter(self.slow_rounds_by_slot)
+        self.late_ms = {slot: Counter(counts) for slot, counts in self.late_ms.items()}
+        self.faults = Counter(self.faults)
 
     def extend(self, later: "NodeReport", *, same_process: bool) -> None:
         """Merge the report of the same node's next run into this report.
@@ -218,16 +234,6 @@ class RunReport(msgspec.Struct, array_like=True):
     last: tuple[int, WallMs]
     clock: list[ClockPeriod] = []
     """The clock measurements of the whole run, if this is its last report. Otherwise empty."""
-
-
-def decode_reports(data: bytes, kind: type[_Decoded]) -> _Decoded:
-    """Decode msgpack-encoded reports as type `kind`; raise `msgspec.DecodeError` if invalid."""
-    return msgspec.msgpack.decode(data, type=kind, dec_hook=_decode_counter)
-
-
-def _decode_counter(kind: type, value: object) -> Counter[object]:
-    (key,) = get_args(kind)
-    return Counter(msgspec.convert(value, dict[key, _Count]))  # type: ignore[valid-type]
 
 
 def is_valid_report(report: NodeReport) -> bool:
