@@ -29,7 +29,7 @@ from node.replica.names import NAME_CHARS_MAX, name_key, validate_name
 # CBOR prefixes of a 32-byte key, a short text and a long text.
 _KEY, _TEXT, _LONG_TEXT = b"\x58\x20", 0x60, 0x78
 _KEY_SIZE = len(_KEY) + 32
-_PATH_OR_ADDRESS = re.compile(r"\S*[/.:@\\]\w(?:.*[/.:@\\]\w)?\S*")
+_PATH_OR_ADDRESS = re.compile(r"(?<!\S)\S*[/.:@\\]\w(?:.*[/.:@\\]\w)?\S*")
 """Matches the file paths and network addresses in an error message, so that they can be removed.
 
 One match extends from the first to the last word that looks like a path or address, because a path
@@ -38,7 +38,7 @@ may contain spaces.
 ERROR_CHARS_MAX = 2_000
 """The length to which an error message is cut before paths and addresses are removed from it.
 
-The limit is needed because matching `_PATH_OR_ADDRESS` takes quadratic time.
+The limit is needed because each word is compared with every player's name.
 """
 PLAYER_RECORDS_MAX = 4 * PLAYERS_MAX
 """The most distinct member records and join requests whose names are replaced by pseudonyms.

@@ -34,7 +34,7 @@ No character of an invite needs escaping, so such a byte is not part of the invi
 """
 _FOREIGN = re.compile(r"&(?:amp|gt|nbsp|#[0-9]+);|[^A-Za-z0-9_:-]")
 """An HTML entity, or a character that no invite contains."""
-_PHONE_LINK = re.compile(r"#(invite|node)=(?!.*table=)")
+_PHONE_LINK = re.compile(r"#(invite|node)=")
 
 
 class Invite(Record, frozen=True):
@@ -122,7 +122,7 @@ def parse_invite(text: str) -> Invite:
         return invites.pop()
     if errors:
         raise next((error for error in errors if isinstance(error, OtherRulesError)), errors[-1])
-    if _PHONE_LINK.search(joined):
+    if _PHONE_LINK.search(joined.rpartition("table=")[2]):
         raise OperatorError(Text("invite_for_phones"))
     raise OperatorError(
         Text("not_an_invite", {"text": repr(joined[:24]), "prefix": repr(INVITE_PREFIX)})

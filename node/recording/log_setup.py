@@ -50,14 +50,16 @@ GROUPS_MAX = 256
 
 Beyond this limit, new messages are grouped only by their logger and format string.
 """
-_VARIABLE_PARTS = re.compile(r"\[[^]]*\]:\d+|\d+(\.\d+){3}:\d+|\b(?=[a-f]*\d)[0-9a-f]{3,}\b")
+_VARIABLE_PARTS = re.compile(
+    r"\[[^]\[]*\]:\d+|(?<!\d)\d+(\.\d+){3}:\d+|\b(?=[a-f]*\d)[0-9a-f]{3,}\b"
+)
 """Matches the parts ignored when grouping messages: addresses, long numbers and keys.
 
 Short numbers, such as a peer's slot, do not match.
 """
 
 
-_PLACEHOLDER = re.compile(r" ?(?:(\w+)=)?(%[-+.0-9]*[sdf])")
+_PLACEHOLDER = re.compile(r" ?(?:\b(\w+)=)?(%[-+.0-9]*[sdf])")
 """Matches a placeholder in a log format string, together with its `key=` prefix if it has one."""
 
 

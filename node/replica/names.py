@@ -18,6 +18,11 @@ STACKED_MARKS_MAX = 4
 
 This is enough for Burmese, Hebrew or Tibetan. A taller stack covers other text on the screen.
 """
+NORMALIZED_CHARS_MAX = 256
+"""A longer text is not normalized, because sorting its marks takes quadratic time.
+
+No form of such a text is short enough to be a name.
+"""
 TABLE_MARK = " (table)"
 """Ends the nickname of a computer that is used as the table (PROTOCOL 16.2)."""
 
@@ -120,6 +125,8 @@ def normalize_name(text: str) -> str:
 
 
 def _normalize(form: Literal["NFC", "NFKD"], text: str) -> str:
+    if len(text) > NORMALIZED_CHARS_MAX:
+        return text
     # `frozen.normalize` reorders and composes newer characters by Python's current tables, so it
     # gets only the characters of Unicode 3.2.
     runs = groupby(text, lambda char: frozen.category(char) == "Cn")

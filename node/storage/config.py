@@ -343,7 +343,7 @@ def parse_config(settings: dict[str, object]) -> Config:
         try:
             msgspec.convert(value, kind)
         except msgspec.ValidationError:
-            shown = re.sub("[^/]*@", "", repr(value)[:1_000])[:80]  # A URL may contain a password.
+            shown = re.sub("(?<![^/])[^/]*@", "", repr(value))[:80]  # A URL may contain a password.
             raise OperatorError(f"{key} = {shown} must be {_TYPE_NAMES[kind]}") from None
     if "nickname" not in settings:
         raise OperatorError('nickname is missing: add a line such as `nickname = "anna"`')

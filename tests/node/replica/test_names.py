@@ -4,7 +4,7 @@ import unicodedata
 
 import pytest
 
-from node.replica.names import name_key, normalize_name, validate_name
+from node.replica.names import NORMALIZED_CHARS_MAX, name_key, normalize_name, validate_name
 from tests.programs import UNICODE_DATA
 
 FAMILY = "\U0001f468\u200d\U0001f469\u200d\U0001f467\u200d\U0001f466"
@@ -173,3 +173,10 @@ def test_no_ignorable_character_makes_a_name_differ_from_another() -> None:
     for ends in ranges:
         for code in range(int(ends[0], 16), int(ends[-1], 16) + 1):
             assert name_key(f"\u845b{chr(code)}") == "\u845b"
+
+
+def test_marks_of_a_text_that_is_too_long_for_a_name_are_not_sorted() -> None:
+    marks = "\u0301\u0316" * (NORMALIZED_CHARS_MAX // 2)
+    for convert in normalize_name, name_key:
+        assert convert(marks) != marks
+        assert convert("x" + marks) == "x" + marks

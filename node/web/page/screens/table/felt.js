@@ -126,7 +126,7 @@ function payoutLabel({ name, pays: allPayouts }, payout) {
   if (!BETS_WITH_PAYS_LABEL.includes(name)) return payout;
   if (name !== "field") return t("english.felt.pays", { payout });
   const [two, twelve] = [2, 12].map(
-    (n) => allPayouts.match(new RegExp(`([\\d:]+) on ${n}(, |$)`))?.[1] ?? payout,
+    (n) => allPayouts.match(new RegExp(`([\\d:]{1,20}) on ${n}(, |$)`))?.[1] ?? payout,
   );
   return t(two === twelve ? "english.felt.paysField" : "english.felt.paysFieldEach", {
     payout,
