@@ -149,7 +149,10 @@ def _upnp_seeds() -> Iterator[RouterReplies]:
     description = device_description().replace("<device>", "<URLBase> </URLBase><device>", 1)
     address = FakeUpnpRouter("8.8.4.4").handle_action("<u:GetExternalIPAddress")
     head = b"HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n"
-    chunked = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n", b"4\r\n<a/>\r\n0\r\n\r\n"
+    chunked = (
+        b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n",
+        b"4;a=b\r\n<a/>\r\n0\r\nX: y\r\n z\r\n\r\n",
+    )
     sized = b"HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\n", b"<a/>"
     yield RouterReplies(
         ssdp, [(head, description.encode()), (head, address.encode()), chunked, sized]

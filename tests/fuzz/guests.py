@@ -51,6 +51,9 @@ BODY_LENGTH = b"<length>"
 ENVELOPE = b"<envelope>"
 """In a message, this stands for the body in base64."""
 INVITE = NODE.invite_secret(table_of([NODE]).descriptor.group, b"").hex()
+PUBLIC_HOST = "table.example"
+THROUGH_PROXY = 1
+"""The `kind` of an HTTP request whose connection comes from the table's reverse proxy."""
 REQUEST_SECONDS = 0.4
 REQUESTS_MAX = 20
 
@@ -138,11 +141,18 @@ def _http_seeds() -> Iterator[list[GuestRequest]]:
         as_http(f"/guests.svg?invite={INVITE}".encode()),
         as_http(f"{API}/operations".encode(), b'{"op":"sit"}'),
     ]
+    through_proxy = (
+        f"GET / HTTP/1.1\r\nHost: {PUBLIC_HOST}\r\nX-Forwarded-For: ::1, 192.0.2.1\r\n"
+        f'Authorization: Guest invite={INVITE}\r\nIf-None-Match: W/"a",\r\n "b"\r\n'
+        "Accept-Encoding: gzip;q=0.5\r\nExpect: 100-continue\r\nConnection: close\r\n\r\n"
+    )
+    yield [GuestRequest(THROUGH_PROXY, through_proxy.encode(), b"")]
 
 
 def _feed_http(requests: list[GuestRequest], sandbox: Sandbox) -> bool:
     writes = [head.replace(BODY_LENGTH, b"%d" % len(body)) + body for _, head, body in requests]
-    responses = _exchange(writes, sandbox)
+    is_public = any(request.kind == THROUGH_PROXY for request in requests)
+    responses = _exchange(writes, sandbox, is_public=is_public)
     # A well-formed request can still be for a roll that does not exist, or for the owner's route.
     return b"HTTP/1.1 200" in responses and b"HTTP/1.1 400" not in responses
 
@@ -170,7 +180,7 @@ def _feed_socket(requests: list[GuestRequest], sandbox: Sandbox) -> bool:
     return b"still open" in responses and b'"type":"error"' not in responses
 
 
-def _exchange(writes: list[bytes], sandbox: Sandbox) -> bytearray:
+def _exchange(writes: list[bytes], sandbox: Sandbox, *, is_public: bool = False) -> bytearray:
     """Make the writes on one connection, and return all that the node has sent."""
     responses = bytearray()
 
@@ -181,7 +191,9 @@ def _exchange(writes: list[bytes], sandbox: Sandbox) -> bytearray:
 
     async def main() -> None:
         async with _guest_server(sandbox) as (server, nursery):
-            http = HttpServer(server.handle_request, server.budget)
+            if is_public:
+                server._group.set_public_url(f"https://{PUBLIC_HOST}")
+            http = HttpServer(server.handle_request, server.budget, proxy=server.proxy)
             address = await sandbox.serve(http.handle, nursery)
             async with await trio.open_tcp_stream(*address) as stream:
                 nursery.start_soon(read, stream)

@@ -1,4 +1,4 @@
-"""Targets: pasted invites, and the advertisements of tables on the local network."""
+"""Targets: pasted invites and names, and the advertisements of tables on the local network."""
 
 import base64
 from collections.abc import Iterator
@@ -15,6 +15,7 @@ from node.network.invite import (
     format_invite,
     parse_invite,
 )
+from node.replica.names import name_key, normalize_name, validate_person_name
 from tests.fuzz.target import Sandbox, Target
 from tests.transport.links import A
 from transport.base import parse_address
@@ -81,5 +82,11 @@ def _feed_discovery(advertisement: Advertisement, _sandbox: Sandbox) -> bool:
     return bool(tables)
 
 
+def _feed_name(text: str, _sandbox: Sandbox) -> bool:
+    name_key.__wrapped__(text)  # The cache would hide its time.
+    return validate_person_name("name", normalize_name(text)) is None
+
+
+NAMES = Target(str, lambda: [" Zoe\u0308  \U0001f469\u200d\U0001f680"], _feed_name)
 INVITES = Target(PastedInvite, _invite_seeds, _feed_invite)
 DISCOVERY = Target(Advertisement, _discovery_seeds, _feed_discovery)

@@ -1,4 +1,4 @@
-"""Targets: the bytes that a relay sends, and the messages that a member publishes through it."""
+"""Targets: the bytes that a relay or a proxy sends, and the messages that a member publishes."""
 
 from collections.abc import Iterator
 from contextlib import suppress
@@ -13,7 +13,8 @@ from websockets.utils import accept_key
 from netsim.model.broker import SimulatedBrokers
 from tests.fuzz.target import Sandbox, Target
 from tests.transport.links import A, B, credentials
-from transport.base import LinkClosed
+from transport.base import Address, LinkClosed
+from transport.broker.dialing import _dial_through
 from transport.broker.envelope import (
     CLOSE,
     NONCE_BYTES,
@@ -167,5 +168,37 @@ def _feed_rendezvous(publishes: list[Publish], sandbox: Sandbox) -> bool:
     return bool(frames)
 
 
+class ProxyReply(NamedTuple):
+    is_socks: bool
+    data: bytes
+
+
+def _proxy_seeds() -> Iterator[ProxyReply]:
+    yield ProxyReply(
+        False, b"HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 200 OK\r\nVia: a,\r\n b\r\n\r\n"
+    )
+    yield ProxyReply(True, b"\5\2\1\0\5\0\0\3\1a\0\7")
+
+
+def _feed_proxy(reply: ProxyReply, sandbox: Sandbox) -> bool:
+    async def serve(stream: trio.SocketStream) -> None:
+        with suppress(trio.BrokenResourceError):
+            await stream.send_all(reply.data)
+        await trio.sleep(1)
+
+    async def main() -> bool:
+        is_open, scheme = False, "socks5" if reply.is_socks else "http"
+        async with trio.open_nursery() as nursery:
+            setting = f"{scheme}://user:password@{await sandbox.serve(serve, nursery)}"
+            with suppress(BrokerError):
+                async with await _dial_through(setting, Address("relay.example", 443)):
+                    is_open = True
+            nursery.cancel_scope.cancel()
+        return is_open
+
+    return sandbox.run_async(main)
+
+
+PROXY_REPLIES = Target(ProxyReply, _proxy_seeds, _feed_proxy)
 MQTT = Target(list[BrokerWrite], _mqtt_seeds, _feed_mqtt)
 RENDEZVOUS = Target(list[Publish], _rendezvous_seeds, _feed_rendezvous)

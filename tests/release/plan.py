@@ -476,6 +476,7 @@ STEPS = (
          [Job("all", (*_FUZZ, "--seconds", str(FUZZ_SECONDS), "--stop-after", str(PIECE_SECONDS)),
               saves_progress=True)],
          summarize_fuzzing, inputs=(*PRODUCT_CODE, "tests/fuzz")),
+    Step("growth", "Parsing time", on_one_core(*MODULE, "tests.fuzz.growth"), last_lines),
     netsim_step("soak", "The scenario `soak`", [run_scenario("soak", 1)], summarize_soak),
     stress_step("flood", "Flood tests", _FLOOD_JOBS),
 )  # fmt: skip
