@@ -184,10 +184,10 @@ async def browse_invites(group: bytes) -> list[Invite]:
 
 
 def _browse() -> tuple[DiscoveredTable, ...]:
-    from zeroconf import DNSQuestionType, Error, ServiceBrowser, ServiceStateChange
+    from zeroconf import DNSQuestionType, Error, ServiceBrowser, ServiceInfo, ServiceStateChange
 
     labels = dict[str, None]()
-    infos: list[ServiceInfo | None] = []
+    infos: list[ServiceInfo] = []
 
     def on_service_changed(name: str, state_change: ServiceStateChange, **_: object) -> None:
         if state_change is not ServiceStateChange.Removed and len(labels) < TABLES_MAX:
@@ -208,15 +208,15 @@ def _browse() -> tuple[DiscoveredTable, ...]:
             time.sleep(BROWSE_SECONDS)
         for label in labels:
             with suppress(Error):  # An advertised name may not be a valid service name.
-                infos.append(
-                    client.get_service_info(
-                        SERVICE, label, timeout=500, question_type=question_type
-                    )
-                )
+                info = ServiceInfo(SERVICE, label)
+                # This fails without an address record, which `mdns_limits` drops if it comes alone.
+                # The text record is enough, because its invite has the address.
+                info.request(client, timeout=500, question_type=question_type)
+                infos.append(info)
     finally:
         client.close()
     # Anyone can copy a group's id, so an advertisement must not replace one that leads elsewhere.
-    found = (table for info in infos if info for table in _parse_service(info))
+    found = (table for info in infos for table in _parse_service(info))
     tables = {table.invite or table: table for table in found}
     if not tables and not multicast_works():
         raise OperatorError(

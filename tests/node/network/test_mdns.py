@@ -34,3 +34,12 @@ def test_three_players_on_one_lan_join_a_table_without_an_invite(tmp_path: Path)
     ]
     result = subprocess.run(command, cwd=ROOT, check=False, capture_output=True, text=True)
     assert (result.returncode, result.stdout.split()) == (0, ["0", "0", "0"]), result.stderr
+
+
+@pytest.mark.namespace
+@pytest.mark.needs("namespaces")
+@pytest.mark.slow
+def test_table_is_found_although_its_records_arrive_one_by_one() -> None:
+    command = ["unshare", "-rn", sys.executable, "-m", "tests.node.network.netns_repeater"]
+    result = subprocess.run(command, cwd=ROOT, check=False, capture_output=True, text=True)
+    assert result.stdout == "friday\n", result.stderr
