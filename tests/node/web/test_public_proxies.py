@@ -15,6 +15,7 @@ from playwright.sync_api import Browser, Page, expect
 from node.storage.app_settings import load_app_settings
 from node.storage.config import DataDir
 from node.views.lobby import PROXY
+from node.web.static_files import first_visit_paths
 from tests.fork_server import run_module
 from tests.harness.proxies import caddy_proxy, nginx_proxy
 from tests.harness.servers import Authority, Server
@@ -235,6 +236,32 @@ def test_proxy_that_passed_a_forged_address_is_not_believed_after_a_restart(
         lobby = anna.wait_for(lambda state: state["lobby"]["addresses"])["lobby"]
         assert [each["address"] for each in lobby["addresses"]] == [PROXY]
         assert lobby["count"] == 2
+
+
+def test_nginx_keeps_one_compressed_copy_of_a_file_and_no_private_reply(
+    authority: Authority, start_app: Callable[..., App]
+) -> None:
+    address, script = free_address(), first_visit_paths()[1]
+
+    def encoding_for(*accepted: str) -> str | None:
+        with closing(HTTPSConnection(str(address), context=ssl.create_default_context())) as client:
+            client.putrequest("GET", script, skip_accept_encoding=True)
+            for each in accepted:
+                client.putheader("Accept-Encoding", each)
+            client.endheaders()
+            with client.getresponse() as response:
+                response.read()
+                return response.getheader("Content-Encoding")
+
+    anna = start_app("Anna", "--public-url", f"https://{address}")
+    code = anna.open_lobby()["lobby"]["link"].partition("#")[2]
+    with nginx_proxy(authority, address, guest_port(anna.data_dir)) as proxy:
+        assert status_of(proxy, f"/api/v1/app?{code}") == 200
+        assert status_of(proxy, "/api/v1/app") == 401
+        encoding_for("gzip", "br")  # nginx joins these headers, and the node reads only the last.
+        anna.kill()
+        assert encoding_for("gzip, br") == "gzip"
+        assert encoding_for("gzip, invented") == "gzip"
 
 
 def test_proxy_on_another_address_must_be_named(
