@@ -31,6 +31,21 @@ VISIT_BYTES_MAX = 180_000
 FILES = ("main.js", "style.css", "worker.js", "texts/de.json")
 BUSY = TRANSLATIONS["de"]["document.busy"]
 
+ATTEMPTS_JS = """{
+  const realFetch = fetch;
+  window.attempts = [];
+  window.fetch = (url, options) => {
+    if (url.startsWith("main.")) attempts.push(options.signal);
+    return realFetch(url, options);
+  };
+}"""
+"""Lists the signal of each download of the script in `attempts`."""
+SILENT_SOCKET_JS = """window.WebSocket = class extends EventTarget {
+  constructor() { super(); window.firstSocket ??= this; }
+  send() {}
+  close() { this.isClosed = true; }
+}"""
+
 
 @pytest.mark.process
 @pytest.mark.parametrize("language", ["en", "ja"])
@@ -146,3 +161,31 @@ def test_page_whose_files_an_update_has_removed_loads_the_new_ones(
     server.build = "newer"
     server.page = assemble_page({**read_build(), "main.js": b'document.title = "Newer"'})
     expect(page).to_have_title("Newer")
+
+
+def test_repeated_download_keeps_its_place_in_the_queue_for_a_minute(
+    context: BrowserContext, server: FaultyServer
+) -> None:
+    context.add_init_script(ATTEMPTS_JS)
+    page = open_with_fault(context, server, "silent", "main.js")
+    page.clock.fast_forward(15_000)
+    wait_until(lambda: page.evaluate("attempts.length") == 2)
+    for has_ended in False, True:
+        page.clock.fast_forward(30_000)
+        assert page.evaluate("attempts[1].aborted") == has_ended
+
+
+def test_newcomer_waits_for_its_first_socket_as_long_as_in_a_hall(
+    context: BrowserContext, server: FaultyServer
+) -> None:
+    context.add_init_script(SILENT_SOCKET_JS)
+    context.clock.install()
+    page = context.new_page()
+    page.goto(f"http://127.0.0.1:{server.server_port}/#invite=00")
+    wait_until(lambda: page.evaluate("'firstSocket' in window"))
+    page.clock.fast_forward(16_000)
+    assert not page.evaluate("firstSocket.isClosed")
+    page.evaluate("firstSocket.onopen()")  # The hello waits in another queue.
+    for is_closed in None, True:
+        page.clock.fast_forward(16_000)
+        assert page.evaluate("firstSocket.isClosed") == is_closed
