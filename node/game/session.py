@@ -52,7 +52,10 @@ PLAYERS_PER_SECOND = 100
 That is about as many as a slow host serves. A party has fewer players, so its timers never change.
 """
 CROWD_MS_MAX = 30_000
-"""The longest time to bet that a crowd gets, and so the longest that invented phones can cause."""
+"""The longest time to bet that a crowd gets, and so the longest that invented phones can cause.
+
+A match's first window can start again once for each of these seconds.
+"""
 
 
 class Phase(enum.IntEnum):
