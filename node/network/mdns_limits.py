@@ -1,20 +1,25 @@
-"""Bound the work that one mDNS datagram can cause in zeroconf.
+"""Bound the work that mDNS datagrams can cause in zeroconf.
 
 zeroconf compares each record of a response with all cached records of the same name. With its own
 limits, 40 datagrams make that take seconds. It has no hook for incoming datagrams, so this module
 replaces its private listener class, and `pyproject.toml` limits its version.
 """
 
+from functools import cached_property
 from struct import Struct
 
 from typing_extensions import override
-from zeroconf import IPVersion, Zeroconf, _engine
+from zeroconf import IPVersion, Zeroconf, _engine, current_time_millis
 from zeroconf._listener import AsyncListener
+
+from transport.rate_limit import TokenBucket
 
 ENTRIES_MAX = 64
 """Questions and records in one datagram. A query that is full of known tables has about 55."""
 CACHED_RECORDS_MAX = 192
 """Responses are ignored while this many records are cached. An advertisement has five."""
+BYTES_PER_SECOND, BURST_BYTES = 64 << 10, 256 << 10
+"""What one socket passes on. With crafted names, a kilobyte takes zeroconf over a millisecond."""
 _SERVICE_LABEL = b"\x09_bitcraps"
 _HEADER = Struct("!2x5H")
 """The flags, and the number of entries in each section (RFC 1035, 4.1.1)."""
@@ -29,8 +34,14 @@ class _LimitedListener(AsyncListener):
         if len(data) < _HEADER.size:
             return
         flags, *counts = _HEADER.unpack_from(data)
-        if sum(counts) <= ENTRIES_MAX and (not flags & _IS_RESPONSE or self._may_cache(data)):
+        if sum(counts) > ENTRIES_MAX or (flags & _IS_RESPONSE and not self._may_cache(data)):
+            return
+        if not self._rate_limit.take(len(data), round(current_time_millis())):
             super().datagram_received(data, addrs)
+
+    @cached_property
+    def _rate_limit(self) -> TokenBucket:
+        return TokenBucket(BYTES_PER_SECOND, BURST_BYTES)
 
     def _may_cache(self, response: bytes) -> bool:
         """Refuse other services, which would fill the cache on a busy network."""

@@ -3,10 +3,11 @@
 import asyncio
 import struct
 
+import pytest
 from zeroconf.asyncio import AsyncZeroconf
 
 from node.network.mdns import PORT, SERVICE
-from node.network.mdns_limits import CACHED_RECORDS_MAX, ENTRIES_MAX
+from node.network.mdns_limits import BURST_BYTES, CACHED_RECORDS_MAX, ENTRIES_MAX
 
 
 def response(first: int, count: int, service: str = SERVICE) -> bytes:
@@ -40,3 +41,10 @@ def test_cache_stops_growing_at_its_limit() -> None:
 def test_other_services_take_no_room_from_tables() -> None:
     printers = (response(number, 1, "_ipp._tcp.local.") for number in range(CACHED_RECORDS_MAX))
     assert records_cached_after(*printers, response(0, 5)) == 5
+
+
+def test_flood_is_dropped_unread_and_the_limit_recovers(monkeypatch: pytest.MonkeyPatch) -> None:
+    times_ms = iter([0] * 100 + [1_000])
+    monkeypatch.setattr("node.network.mdns_limits.current_time_millis", lambda: next(times_ms))
+    flood = (response(number, 1).ljust(BURST_BYTES // 64) for number in range(101))
+    assert records_cached_after(*flood) == 64 + 1
