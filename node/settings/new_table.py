@@ -266,7 +266,10 @@ def table_summary(params: GameParams, rules: GameRules) -> tuple[Wording, ...]:
     terms = [game_title(rules)]
     if params.hands:
         first, last = stake_in_hand(rules, 1), stake_in_hand(rules, params.hands)
-        terms.append(Text("terms_stakes", {"first": first, "last": last}))
+        if first == last:
+            terms.append(Text("terms_stake", {"stake": first}))
+        else:
+            terms.append(Text("terms_stakes", {"first": first, "last": last}))
     else:
         terms += odds_terms(rules)
         limits = next(iter(stake_limits(rules.options).values()))

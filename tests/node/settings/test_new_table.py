@@ -115,6 +115,11 @@ def test_default_table_is_a_match() -> None:
     assert summary == "Craps · Stakes 10-100 · Buy-in 1,000 · 5-hand match"
 
 
+def test_match_of_one_hand_names_one_stake() -> None:
+    table = table_of(TableRequest("Anna", rules={"hands": "1"}))
+    assert "Stakes 10" in english(table_summary(*table))
+
+
 def test_casino_offers_the_unusual_bets_only_on_request() -> None:
     def offered(**rules: str) -> set[str]:
         table = table_of(TableRequest("Anna", preset="casino", rules=rules))

@@ -174,6 +174,8 @@ def test_host_learns_that_distant_phones_need_a_site_and_enters_one(
         assert "must be an https" in anna.call("app/site", {"site": "http://a.example"})["error"]
         enter(site)
         host.get_by_text(f"leads phones to {site}").wait_for()
+        expect(host.get_by_label("https address")).to_be_hidden()
+        expect(host.get_by_text("Use your own proxy or tunnel")).to_be_visible()
         phone.goto(anna.call("app")["lobby"]["link"])
         shows(ask_for_seat(phone, "Ben"), "You’re in, Ben.")
 

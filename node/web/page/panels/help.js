@@ -25,7 +25,7 @@ const step = (key, examples, text = t(`help.steps.${key}.text`)) =>
 export function howToPlay(isCrapless, hands = 0) {
   const seven = example([3, 4], "wins");
   const steps = [
-    hands > 0 && h("li.match-goal", t("plain.help.goal", { hands })),
+    hands > 0 && h("li.match-goal", hands > 1 ? t("plain.help.goal", { hands }) : t("race.goal")),
     isCrapless
       ? step("first", [seven], t("help.crapless"))
       : step("first", [seven, example([1, 2], "loses")]),

@@ -97,8 +97,12 @@ function copyable(link, beside = undefined) {
 /** @param {SubmitEvent & {target: {elements: {site: HTMLInputElement}}}} event */
 async function saveSite(event) {
   event.preventDefault();
-  await post("app/site", { site: event.target.elements.site.value });
+  const input = event.target.elements.site;
+  await post("app/site", { site: input.value });
   state.reply = await request("GET", "invite");
+  // The open form pushes the QR code out of a small window.
+  if (state.reply?.invite?.startsWith(input.value))
+    input.closest("details")?.removeAttribute("open");
   refreshSheet();
 }
 
@@ -111,7 +115,7 @@ async function saveSite(event) {
  */
 export function linkReach(link, hasInternet, address) {
   if (isPublicAddress(address)) {
-    const field = publicAddressField(address, app.lobby && resetButton());
+    const field = publicAddressField(t("public.change"), address, app.lobby && resetButton());
     return h("div.reach", h("small", publicReach()), field);
   }
   const site = link.match(/^(https:[^#]*\/)v\d+\/#/)?.[1] ?? "";
@@ -128,7 +132,7 @@ export function linkReach(link, hasInternet, address) {
   const ontoggle = () => $("site").focus(); // This also scrolls to it.
   const details =
     hasInternet && h("details", { ontoggle }, summary, form, h("small", t("reach.help")));
-  const publicField = publicAddressField("", null);
+  const publicField = publicAddressField(site ? t("public.addOwn") : t("public.add"), "", null);
   return h("div.reach", h("small", `${reach} ${t("reach.paste")}`), publicField, details);
 }
 

@@ -61,16 +61,17 @@ const localLink = (link) => [
 /**
  * Return the field with the result of its check.
  *
+ * @param {string} title
  * @param {string} url The public address, or "".
  * @param {Child} reset A button that resets the link, if the screen has no other.
  */
-export function publicAddressField(url, reset) {
+export function publicAddressField(title, url, reset) {
   const input = h("input", { id: "public-url", name: "url", inputmode: "url", value: url });
   const field = h("label.input", t("public.label"), input);
   return h(
     "details",
     { ontoggle },
-    h("summary", url ? t("public.change") : t("public.add"), icon("down")),
+    h("summary", title, icon("down")),
     h("p", { "aria-live": "polite" }, statusLine()),
     h("form", { onsubmit: save }, field, h("button.secondary", t("reach.save"))),
     url && state.reply && h("div.pair", localLink(state.reply.local_link), reset),

@@ -277,7 +277,8 @@ function sign() {
       { class: figures[1][1].length > 5 && "long" },
       figures.map(([label, value]) => h("div", h("dt", label), h("dd", value))),
     ),
-    odds && h("p.game", isMatch() ? t("newTable.risingStakes") : t("newTable.odds", { odds })),
+    odds && !isMatch() && h("p.game", t("newTable.odds", { odds })),
+    odds && isMatch() && ruleValue("hands") !== "1" && h("p.game", t("newTable.risingStakes")),
     h("p", t("newTable.terms", { buyIn: amount("buy_in"), ...timeOf(pace) })),
     minutes > 0 && h("p", t("newTable.minutes", { count: minutes })),
   );
