@@ -337,7 +337,7 @@ def test_plan_runs_every_benchmark_that_has_a_target() -> None:
     with_targets = {
         f"bench.{path.stem}"
         for path in (ROOT / "bench").glob("*.py")
-        if "from bench.targets import" in path.read_text("utf-8")
+        if path.stem != "targets" and "exit_if_missed(" in path.read_text("utf-8")
     }
     arguments = {word for step in plan.STEPS for job in step.jobs for word in job.command}
     assert "bench.runtime" in with_targets

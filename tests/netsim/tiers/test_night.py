@@ -266,8 +266,8 @@ def test_spectator_does_not_win_a_game_that_ends_on_its_first_point(tmp_path: Pa
 def test_wrong_rank_on_a_phone_is_a_violation(monkeypatch: pytest.MonkeyPatch) -> None:
     rank = Ranking.rank
     monkeypatch.setattr(Ranking, "rank", lambda *args: rank(*args) and rank(*args) + 1)
-    text = (
-        'name = "a"\ntier = "node"\nduration = "6s"\nnodes.count = 1\ntable.guests = [0]\n'
+    text = (  # A phone has a rank only after one of its bets is decided, which can take many rolls.
+        'name = "a"\ntier = "node"\nduration = "30s"\nnodes.count = 1\ntable.guests = [0]\n'
         'workload.think = "500ms"'
     )
     [violation] = simulate(parse_scenario(text), 1)[0].violations
