@@ -16,7 +16,7 @@ import trio
 from bench.crowd_nodes import POLL_SECONDS, TIMEOUT_SECONDS, Computer, phone_address, report
 from bench.measures import cpu_seconds, quantile
 from bench.targets import Target
-from netsim.tiers.browser import Browser, Json
+from netsim.tiers.node.browser import Browser, Json
 from node.app.servers import GetLinks
 from node.control import requests as control
 from node.errors import OperatorError

@@ -15,7 +15,7 @@ import trio
 
 from bench.measures import rounded
 from bench.processes import ROOT
-from netsim.tiers.browser import Browser
+from netsim.tiers.node.browser import Browser
 from node.app.demo_table import NodeProcess
 from node.app.servers import GetLinks
 from node.control import requests as control

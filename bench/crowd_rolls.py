@@ -20,7 +20,7 @@ from bench.crowd_nodes import TIMEOUT_SECONDS, Computer, phone_address, report
 from bench.measures import cpu_seconds, quantile
 from bench.processes import free_ports
 from consensus.protocol.validators import quorum
-from netsim.tiers.browser import Json
+from netsim.tiers.node.browser import Json
 from node.control import requests as control
 from node.replica.membership import EndGame
 from node.settings.table_rules import parse_params

@@ -35,8 +35,8 @@ from bench.flood_attacks import (
     seat_address,
 )
 from bench.measures import cpu_seconds
-from netsim.tiers.browser import Browser
-from netsim.tiers.live_protocol import RefusedError
+from netsim.tiers.node.browser import Browser
+from netsim.tiers.node.live_protocol import RefusedError
 from node.app.servers import GetLinks
 from node.game.craps.bets import CrapsBet
 from node.game.operations import PlaceBet

@@ -21,7 +21,7 @@ from netsim.runner.plugins import activate_plugins, parse_with_sources
 from netsim.runner.workers import POLL_SECONDS, Responses, Worker, skip_breakpoints, write_response
 from netsim.scenario.resolve import resolve
 from netsim.scenario.schema import Scenario
-from netsim.tiers.core import CoreTierRun
+from netsim.tiers.core.run import CoreTierRun
 from netsim.tiers.outcome import TableResult, TablesInterrupt
 
 GC_THRESHOLD = 50_000

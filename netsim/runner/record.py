@@ -8,7 +8,7 @@ from netsim.model.interrupts import restoring_handler
 from netsim.runner.plugins import activate_plugins
 from netsim.scenario.resolve import resolve
 from netsim.scenario.schema import Scenario
-from netsim.tiers.core import CoreTierRun
+from netsim.tiers.core.run import CoreTierRun
 from netsim.tiers.outcome import TableResult
 from node.recording.entries import InputKind
 from node.recording.recorder import EntryValues, RecordedReplica, RecordingTape

@@ -109,14 +109,14 @@ def _run_tables(
             )
             yield from _run_core_tier(run, request, jobs, lost)
         case "node":
-            from netsim.tiers.node import run_node_table
+            from netsim.tiers.node.run import run_node_table
 
             for table in range(run.resolved.table_count):
                 with activate_plugins(run.resolved) as registry:
                     result = run_node_table(run, table, registry)
                 yield result
         case "process":
-            from netsim.tiers.process import run_process_tier
+            from netsim.tiers.process.run import run_process_tier
 
             yield run_process_tier(run)
 

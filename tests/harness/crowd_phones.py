@@ -11,9 +11,9 @@ from urllib.parse import parse_qsl
 import trio
 
 from consensus.encoding import digest
-from netsim.tiers.browser import Browser, Json
-from netsim.tiers.live_protocol import RefusedError
-from netsim.tiers.phone import ACTION_SECONDS, RETRY_SECONDS, Phone
+from netsim.tiers.node.browser import Browser, Json
+from netsim.tiers.node.live_protocol import RefusedError
+from netsim.tiers.node.phone import ACTION_SECONDS, RETRY_SECONDS, Phone
 from node.clock import wall_clock_ms
 from node.game.craps.bets import CrapsBet
 from node.game.operations import Operation, PlaceBet, Ready, Roll, Sit

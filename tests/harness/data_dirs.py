@@ -8,8 +8,8 @@ import trio
 
 from consensus.protocol.effects import BlockLogged, FinalLogged, LogRecord, SealLogged
 from netsim.cluster.genesis import build_signed_table
-from netsim.tiers.process import GAME_PARAMS
-from netsim.tiers.proxies import LOOPBACK
+from netsim.tiers.process.proxies import LOOPBACK
+from netsim.tiers.process.run import GAME_PARAMS
 from node.app.demo_table import NodeProcess
 from node.game.params import GameParams, encode_params
 from node.group.roster import Entry, Roster, save_roster

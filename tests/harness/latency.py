@@ -11,7 +11,7 @@ from typing_extensions import override
 
 from netsim.model.environment import deterministic_environment
 from netsim.scenario.schema import parse_scenario
-from netsim.tiers.node import NodeTierRun
+from netsim.tiers.node.run import NodeTierRun
 from node.game.craps.bets import CrapsBet
 from node.game.operations import CreateSession, PlaceBet, Roll, Sit
 from node.game.receipts import DONE

@@ -12,7 +12,7 @@ from netsim.model.environment import deterministic_environment
 from netsim.model.virtual_sockets import HOST, address_of, host_at
 from netsim.scenario.resolve import resolve
 from netsim.scenario.schema import parse_scenario
-from netsim.tiers.node import NodeTierRun
+from netsim.tiers.node.run import NodeTierRun
 from node.group import lobby
 from node.network.address_book import AddressBook
 from node.storage.table_file import Table

@@ -11,7 +11,7 @@ from trio.testing import MockClock
 
 from netsim.model.network_model import NetworkModel
 from netsim.model.virtual_sockets import HOST, PORT, VirtualNetwork, address_of
-from netsim.tiers.phone import FIRST_EVENT_SECONDS, Phone
+from netsim.tiers.node.phone import FIRST_EVENT_SECONDS, Phone
 from node.game.params import GUESTS_MAX
 from node.storage.keystore import Keys
 from node.web.guests.server import HALL_BYTES

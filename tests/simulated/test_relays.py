@@ -15,7 +15,7 @@ from netsim.model.environment import deterministic_environment
 from netsim.runner.simulate import simulate
 from netsim.scenario.resolve import resolve
 from netsim.scenario.schema import load_scenario, parse_scenario
-from netsim.tiers.node import NodeTierRun
+from netsim.tiers.node.run import NodeTierRun
 from node.game.operations import CreateSession
 from node.runtime.runtime import ProtocolRuntime
 from tests.cases import long_cases

@@ -9,7 +9,7 @@ import trio
 from consensus.protocol.messages import DealMessage, FrameType, frame
 from netsim.scenario.resolve import resolve
 from netsim.scenario.schema import parse_scenario
-from netsim.tiers.core import CoreTierRun
+from netsim.tiers.core.run import CoreTierRun
 from node.errors import OperatorError
 from node.game.operations import CreateSession
 from node.replica import peer_budget

@@ -9,7 +9,7 @@ from consensus.protocol.messages import FrameType, Status, VoteKind, frame, pars
 from netsim.model.distributions import DurationDistribution
 from netsim.model.host import Disk
 from netsim.model.network_model import Links
-from netsim.tiers.core_restores import RestoreLosses
+from netsim.tiers.core.restores import RestoreLosses
 from node.game.craps.bets import CrapsBet
 from node.game.operations import CreateSession, PlaceBet, Sit
 from node.replica.membership import RenewEpoch, SetVote

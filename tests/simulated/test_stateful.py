@@ -31,7 +31,7 @@ from netsim.scenario import schema as s
 from netsim.scenario.resolve import resolve
 from netsim.scenario.schema import parse_scenario
 from netsim.scenario.toml_format import format_scenario
-from netsim.tiers.core import CoreTierRun
+from netsim.tiers.core.run import CoreTierRun
 from netsim.tiers.faults import Injection
 from tests.planted.bugs import BUGS, planted
 

@@ -15,7 +15,7 @@ from netsim.cluster.version_skew import UNKNOWN_FRAME_TYPES, VersionSkew
 from netsim.runner.simulate import simulate
 from netsim.scenario.resolve import resolve
 from netsim.scenario.schema import ScenarioError, VersionChange, parse_scenario
-from netsim.tiers.core import CoreTierRun
+from netsim.tiers.core.run import CoreTierRun
 from netsim.tiers.registry import Registry
 
 SCENARIO_TEMPLATE = """

@@ -17,7 +17,7 @@ import trio
 from typing_extensions import override
 
 from netsim.checkers.invariants import InvariantViolationError
-from netsim.tiers.process import ManagedNode
+from netsim.tiers.process.run import ManagedNode
 from node.storage.files import LOCK_FILE
 from node.storage.store import STORE_FILE
 from node.storage.wal import WAL_FILE

@@ -34,7 +34,7 @@ from consensus.protocol.messages import Body
 from netsim.checkers.invariants import InvariantViolationError
 from netsim.model.distributions import US_PER_S
 from netsim.scenario.schema import Scenario, parse_scenario
-from netsim.tiers.process import ManagedNode, ProcessTierRun
+from netsim.tiers.process.run import ManagedNode, ProcessTierRun
 from node.control.control_socket import open_control
 from node.errors import OperatorError
 from node.game.craps.bets import CrapsBet

@@ -25,7 +25,7 @@ from netsim.byzantine.consensus_attacks import Adversary, HonestStrategy
 from netsim.byzantine.request_flood import FLOOD_TYPES, expensive_frame
 from netsim.cluster.adversary import AdversaryContext, ConsensusNode
 from netsim.cluster.event_loop import Network
-from netsim.tiers.process import GAME_PARAMS
+from netsim.tiers.process.run import GAME_PARAMS
 from node.app.demo_table import NodeProcess
 from node.control.control_socket import open_control
 from node.errors import OperatorError

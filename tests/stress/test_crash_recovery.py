@@ -8,7 +8,7 @@ import pytest
 
 from consensus.protocol.effects import VoteLogged
 from netsim.checkers.invariants import InvariantViolationError
-from netsim.tiers.process import ManagedNode
+from netsim.tiers.process.run import ManagedNode
 from node.app.demo_table import NodeProcess
 from node.game.operations import PlaceBet
 from node.storage.config import DataDir

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from consensus.crypto.signing import key_id
 from netsim.scenario.resolve import resolve
 from netsim.scenario.schema import PLAYER_PARAMS, parse_scenario
-from netsim.tiers.core import CoreTierRun
+from netsim.tiers.core.run import CoreTierRun
 from node.replica.genesis import name_id
 
 pytestmark = [pytest.mark.simulation, pytest.mark.slow]

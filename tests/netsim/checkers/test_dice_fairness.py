@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-import netsim.tiers.core_observer
+import netsim.tiers.core.observer
 from netsim.checkers.dice_fairness import (
     CHI_SQUARE_MAX,
     OUTCOMES,
@@ -77,7 +77,7 @@ def test_sweep_sums_roll_counts_and_reports_biased_dice_as_violation() -> None:
 def test_too_many_frames_in_flight_is_reported_as_violation(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(netsim.tiers.core_observer, "IN_FLIGHT_FRAMES_MAX", 5)
-    monkeypatch.setattr(netsim.tiers.core_observer, "BOUNDS_CHECK_MS", 7)
+    monkeypatch.setattr(netsim.tiers.core.observer, "IN_FLIGHT_FRAMES_MAX", 5)
+    monkeypatch.setattr(netsim.tiers.core.observer, "BOUNDS_CHECK_MS", 7)
     outcome, _ = simulate(parse_scenario(QUICK_SCENARIO), 1)
     assert outcome.violations[0].rule == "bounded"

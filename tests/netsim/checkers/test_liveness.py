@@ -18,7 +18,7 @@ from netsim.runner.patcher import Patcher
 from netsim.runner.simulate import simulate
 from netsim.scenario.resolve import resolve
 from netsim.scenario.schema import parse_scenario
-from netsim.tiers.core import CoreTierRun
+from netsim.tiers.core.run import CoreTierRun
 from node.game.operations import PlaceBet, Sit
 from node.replica.membership import Membership
 from node.replica.mempool import ActionBody

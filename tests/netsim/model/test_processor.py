@@ -8,7 +8,7 @@ from netsim.model.inbox import Inbox
 from netsim.runner.simulate import simulate
 from netsim.scenario.resolve import resolve
 from netsim.scenario.schema import ScenarioError, load_scenario, parse_scenario
-from netsim.tiers.core import CoreTierRun
+from netsim.tiers.core.run import CoreTierRun
 from node.game.operations import Sit
 from node.replica.effects import PeerId
 from node.replica.peer_budget import OPERATION_US

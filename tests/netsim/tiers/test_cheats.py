@@ -13,7 +13,7 @@ from netsim.runner.simulate import simulate
 from netsim.scenario import schema as s
 from netsim.scenario.resolve import resolve
 from netsim.scenario.toml_format import format_scenario
-from netsim.tiers.core import CoreTierRun
+from netsim.tiers.core.run import CoreTierRun
 from node.replica import replica
 from node.replica.effects import PeerId
 

@@ -15,7 +15,7 @@ from netsim.runner.simulate import simulate
 from netsim.scenario import schema as s
 from netsim.scenario.resolve import resolve
 from netsim.scenario.toml_format import format_scenario
-from netsim.tiers.core import CoreTierRun
+from netsim.tiers.core.run import CoreTierRun
 from netsim.tiers.outcome import Outcome
 from tests.netsim.scenarios import IDLE, NODE_1, fault, scenario_of
 from tests.planted.bugs import BUGS, planted

@@ -13,8 +13,8 @@ from consensus.protocol.effects import Now
 from netsim import api
 from netsim.runner.simulate import simulate
 from netsim.scenario.schema import ScenarioError, load_scenario, parse_scenario
-from netsim.tiers.node_players import Player
-from netsim.tiers.node_runtime import SimulatedRuntime
+from netsim.tiers.node.players import Player
+from netsim.tiers.node.runtime import SimulatedRuntime
 from netsim.tiers.outcome import Outcome
 from node.analysis.event_log import TraceEvent
 from node.game.registry import valid_rules

@@ -4,7 +4,7 @@ import pytest
 
 from netsim.checkers.invariants import InvariantViolationError
 from netsim.scenario.schema import load_scenario
-from netsim.tiers.node_pace import Wait, check_pace
+from netsim.tiers.node.pace import Wait, check_pace
 
 USUAL = [Wait(1, 5, 5.2)]
 

@@ -11,7 +11,7 @@ from consensus.protocol.messages import FrameType
 from netsim.checkers import flood
 from netsim.scenario import schema as s
 from netsim.scenario.resolve import resolve
-from netsim.tiers.core import CoreTierRun
+from netsim.tiers.core.run import CoreTierRun
 from node.game.operations import Roll, Tick
 from node.replica import inclusion
 from node.replica.effects import PeerId

@@ -22,7 +22,7 @@ from netsim.model.network_model import Links, NetworkModel, Rates
 from netsim.model.trace import Trace
 from netsim.runner.report import write_report
 from netsim.scenario.schema import ScenarioError, parse_scenario
-from netsim.tiers.proxies import LOOPBACK, Proxies
+from netsim.tiers.process.proxies import LOOPBACK, Proxies
 from node.results.inspection import read_node_summary
 from node.storage.config import TableDir
 from tests.netsim.command import run_netsim

@@ -11,7 +11,7 @@ from netsim.checkers.accounting import reference_for
 from netsim.checkers.craps_reference import BONUS_RULES, STANDARD_CRAPS
 from netsim.runner.sweep import Sweep
 from netsim.scenario.resolve import resolve
-from netsim.tiers.core import CoreTierRun
+from netsim.tiers.core.run import CoreTierRun
 from node.game.cash_out import bet_value
 from node.game.craps.board import POINT
 from node.game.craps.params import CrapsParams

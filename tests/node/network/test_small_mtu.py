@@ -12,7 +12,7 @@ from trio.testing import MockClock
 from netsim.model.environment import deterministic_environment
 from netsim.scenario.resolve import resolve
 from netsim.scenario.schema import parse_scenario
-from netsim.tiers.node import NodeTierRun
+from netsim.tiers.node.run import NodeTierRun
 from node.network.diagnostics import DiagnosticResult, check_paths
 from node.runtime.reporting import diagnose_table
 from node.views.diagnosis import Cause, Diagnosis

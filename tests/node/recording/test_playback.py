@@ -7,7 +7,7 @@ from consensus.protocol.effects import EpochKeysLogged, Persist, SharesLogged
 from consensus.vss.dealing import split_digests
 from netsim.scenario.resolve import resolve
 from netsim.scenario.schema import load_scenario
-from netsim.tiers.core import CoreTierRun
+from netsim.tiers.core.run import CoreTierRun
 from tests.harness.craps_cluster import CrapsCluster
 from tests.harness.scripted_network import ScriptedNetwork
 from tests.node.recording.harness import RecordedCluster

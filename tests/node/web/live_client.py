@@ -7,7 +7,7 @@ from itertools import count
 from typing import Any, Self
 from urllib.parse import urlsplit
 
-from netsim.tiers.live_protocol import LiveProtocol, next_document
+from netsim.tiers.node.live_protocol import LiveProtocol, next_document
 from node.web.state.patches import Json, assemble
 
 TIMEOUT_SECONDS = 40

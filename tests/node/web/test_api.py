@@ -15,7 +15,7 @@ from urllib.request import Request, urlopen
 import pytest
 from msgspec.structs import replace
 
-from netsim.tiers.live_protocol import RefusedError
+from netsim.tiers.node.live_protocol import RefusedError
 from node.app.requests import ROUTES
 from tests.node.processes import is_node_running, wait_until
 from tests.node.web.apps import App

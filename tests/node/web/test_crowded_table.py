@@ -14,7 +14,7 @@ import trio
 from msgspec.structs import replace
 from playwright.sync_api import expect
 
-from netsim.tiers.browser import Browser
+from netsim.tiers.node.browser import Browser
 from tests.harness.crowd_phones import Guest, take_counts
 from tests.node.web.apps import TIMEOUT_SECONDS
 from tests.node.web.conftest import (
@@ -78,7 +78,7 @@ def test_page_in_a_crowd_verifies_its_payout_or_says_why_not(
 ) -> None:
     # The node must cut no socket. How soon it writes to each is a matter for `bench.crowd`.
     for name in "FIRST_EVENT_SECONDS", "IDLE_SECONDS":
-        monkeypatch.setattr(f"netsim.tiers.phone.{name}", TIMEOUT_SECONDS)
+        monkeypatch.setattr(f"netsim.tiers.node.phone.{name}", TIMEOUT_SECONDS)
     url = hall.guest_url
     guests = [Guest(n, (urlsplit(url).netloc, GUEST_INVITES[url]), "127.0.0.1") for n in range(100)]
     for guest in guests:

@@ -9,7 +9,7 @@ import pytest
 import trio
 from trio.testing import MockClock, wait_all_tasks_blocked
 
-from netsim.tiers.live_protocol import RefusedError
+from netsim.tiers.node.live_protocol import RefusedError
 from node.errors import OperatorError
 from node.game.craps.bets import CrapsBet
 from node.game.operations import PlaceBet, SetPaused, Sit

@@ -13,7 +13,7 @@ import trio
 import trio.testing
 from msgspec.structs import replace
 
-from netsim.tiers.browser import Browser
+from netsim.tiers.node.browser import Browser
 from node.app.requests import ROUTES
 from node.control.control import Control
 from node.control.requests import ResetInvite

@@ -12,7 +12,7 @@ from netsim.byzantine.faulty_leader import LeaderAttack
 from netsim.cluster.version_skew import VersionSkew
 from netsim.model.process import PROCESS, Process
 from netsim.model.virtual_sockets import HOST, VirtualNetwork
-from netsim.tiers.node_pace import Wait
+from netsim.tiers.node.pace import Wait
 from node.app.home import Home
 from node.app.servers import Servers
 from node.control.api import Handled

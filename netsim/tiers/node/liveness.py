@@ -10,8 +10,8 @@ from netsim.checkers.invariants import InvariantViolationError
 from netsim.checkers.liveness import have_converged
 from netsim.checkers.standings import CountedGame, CountedTable, check_group, expect
 from netsim.model.lan import VirtualLan
-from netsim.tiers.node_players import Party, PhoneGuest, Player
-from netsim.tiers.node_tables import ObservedTable
+from netsim.tiers.node.players import Party, PhoneGuest, Player
+from netsim.tiers.node.tables import ObservedTable
 from node.control.requests import GetStandings
 from node.errors import OperatorError
 from node.results.report import GameTable, StandingsReport

@@ -42,7 +42,6 @@ from netsim.model.lan import VirtualLan
 from netsim.model.process import Suspender
 from netsim.model.virtual_sockets import PORT, VirtualNetwork, address_of
 from netsim.scenario import schema as s
-from netsim.tiers.computer import Computer
 from netsim.tiers.faults import (
     VERSION_RESTART_MS,
     VERSION_SEED_LABEL,
@@ -51,14 +50,15 @@ from netsim.tiers.faults import (
     node_of,
 )
 from netsim.tiers.network_faults import NetworkFaults, build_network_model
-from netsim.tiers.node_liveness import Recovery
-from netsim.tiers.node_pace import check_pace
-from netsim.tiers.node_players import Party, PhoneGuest, Player
-from netsim.tiers.node_runtime import SimulatedRuntime
-from netsim.tiers.node_tables import Hosts, ObservedTable, ObservedTables
+from netsim.tiers.node.computer import Computer
+from netsim.tiers.node.liveness import Recovery
+from netsim.tiers.node.pace import check_pace
+from netsim.tiers.node.players import Party, PhoneGuest, Player
+from netsim.tiers.node.relays import Relays
+from netsim.tiers.node.runtime import SimulatedRuntime
+from netsim.tiers.node.tables import Hosts, ObservedTable, ObservedTables
 from netsim.tiers.outcome import Run, TableResult
 from netsim.tiers.registry import Registry
-from netsim.tiers.relays import Relays
 from netsim.tiers.table_run import TableRun
 from node.game.params import encode_params
 from node.group.stored_tables import store_new_table

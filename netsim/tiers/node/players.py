@@ -22,11 +22,11 @@ from netsim.cluster.players import Behavior, PacedPlayer
 from netsim.model.distributions import US_PER_S
 from netsim.model.virtual_sockets import HOST, host_at
 from netsim.scenario import schema as s
-from netsim.tiers.browser import Json
-from netsim.tiers.computer import Computer
-from netsim.tiers.live_protocol import RefusedError
-from netsim.tiers.node_tables import ObservedTable, ObservedTables
-from netsim.tiers.phone import Phone
+from netsim.tiers.node.browser import Json
+from netsim.tiers.node.computer import Computer
+from netsim.tiers.node.live_protocol import RefusedError
+from netsim.tiers.node.phone import Phone
+from netsim.tiers.node.tables import ObservedTable, ObservedTables
 from node.app import requests as app
 from node.control import requests as control
 from node.control.api import Handled

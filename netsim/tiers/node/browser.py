@@ -11,7 +11,7 @@ import h11
 import msgspec
 import trio
 
-from netsim.tiers.live_protocol import LiveProtocol, RefusedError
+from netsim.tiers.node.live_protocol import LiveProtocol, RefusedError
 from node.watched import Watched
 from node.web.api.routes import API
 from transport.base import parse_address

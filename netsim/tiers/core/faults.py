@@ -14,8 +14,8 @@ from netsim.model.distributions import US_PER_MS
 from netsim.model.host import Disk
 from netsim.model.topology import DistantNodes
 from netsim.scenario import schema as s
-from netsim.tiers.core_lifecycle import LifecycleDriver
-from netsim.tiers.core_players import PlayerDriver
+from netsim.tiers.core.lifecycle import LifecycleDriver
+from netsim.tiers.core.players import PlayerDriver
 from netsim.tiers.faults import VERSION_RESTART_MS, VERSION_SEED_LABEL, Injection, Span
 from netsim.tiers.network_faults import NetworkFaults
 from netsim.tiers.table_run import TableRun

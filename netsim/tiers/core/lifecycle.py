@@ -7,7 +7,7 @@ from netsim.checkers.invariants import InvariantViolationError
 from netsim.cluster.replica_cluster import ReplicaCluster
 from netsim.model.distributions import US_PER_MS
 from netsim.scenario import schema as s
-from netsim.tiers.core_players import PlayerDriver
+from netsim.tiers.core.players import PlayerDriver
 from netsim.tiers.faults import Injection
 from netsim.tiers.table_run import TableRun
 from node.game.operations import Leave

@@ -24,8 +24,8 @@ from netsim.checkers.liveness import (
 )
 from netsim.model.distributions import US_PER_MS
 from netsim.scenario import schema as s
-from netsim.tiers.core_faults import FaultInjector
-from netsim.tiers.core_restores import RestoreLosses, abstains
+from netsim.tiers.core.faults import FaultInjector
+from netsim.tiers.core.restores import RestoreLosses, abstains
 from netsim.tiers.table_run import TableRun
 from node.game.receipts import BlockResult
 from node.replica.mempool import ActionBody

@@ -27,7 +27,7 @@ from netsim.checkers.accounting import AccountingChecker
 from netsim.checkers.consent import Consents
 from netsim.checkers.custom import InvariantMonitor, TableView
 from netsim.checkers.invariants import Invariants, InvariantViolationError
-from netsim.tiers.frame_capture import FrameCapture
+from netsim.tiers.node.frame_capture import FrameCapture
 from netsim.tiers.table_run import TableRun
 from node.game.params import GameParams
 from node.game.receipts import BlockResult

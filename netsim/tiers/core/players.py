@@ -9,7 +9,7 @@ from netsim.cluster.players import Behavior, BetsOnlyPlayer, operation_of
 from netsim.cluster.replica_cluster import ReplicaCluster
 from netsim.model.distributions import US_PER_MS
 from netsim.scenario import schema as s
-from netsim.tiers.core_guests import Guest
+from netsim.tiers.core.guests import Guest
 from netsim.tiers.table_run import TableRun
 from node.replica.mempool import AnyOperation
 

@@ -13,8 +13,8 @@ from typing import Any
 
 import trio
 
-from netsim.tiers.browser import Browser, Json, LiveSocket
-from netsim.tiers.live_protocol import RefusedError, next_document
+from netsim.tiers.node.browser import Browser, Json, LiveSocket
+from netsim.tiers.node.live_protocol import RefusedError, next_document
 from node.group.credentials import pass_digest
 from node.replica.genesis import Join
 from node.replica.mempool import AnyOperation, sign_action

@@ -12,9 +12,9 @@ from consensus.protocol.effects import LogRecord, Now, Send
 from netsim.cluster.version_skew import VersionSkew
 from netsim.model.process import Process
 from netsim.model.processor import Processor
-from netsim.tiers.computer import Computer
-from netsim.tiers.node_pace import Wait
-from netsim.tiers.node_tables import ObservedTables
+from netsim.tiers.node.computer import Computer
+from netsim.tiers.node.pace import Wait
+from netsim.tiers.node.tables import ObservedTables
 from node.network.mesh import LinkSetup
 from node.replica.effects import PeerId, ReplicaEffect
 from node.replica.replica import Replica

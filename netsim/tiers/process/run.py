@@ -31,7 +31,7 @@ from netsim.scenario.schema import scenario_hash
 from netsim.tiers.faults import Injection
 from netsim.tiers.network_faults import NetworkFaults, build_network_model
 from netsim.tiers.outcome import FaultRecord, Run, TableResult
-from netsim.tiers.proxies import LOOPBACK, Proxies
+from netsim.tiers.process.proxies import LOOPBACK, Proxies
 from netsim.tiers.registry import Registry
 from netsim.tiers.table_run import TableRun
 from node.app.demo_table import NodeProcess

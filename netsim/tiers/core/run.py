@@ -30,12 +30,12 @@ from netsim.model.host import Disk, SimulatedNode
 from netsim.model.processor import Processor
 from netsim.model.topology import Room
 from netsim.scenario import schema as s
-from netsim.tiers.core_faults import FaultInjector
-from netsim.tiers.core_flood import FloodMonitor
-from netsim.tiers.core_liveness import LivenessMonitor
-from netsim.tiers.core_observer import EffectObserver
-from netsim.tiers.core_players import PlayerDriver
-from netsim.tiers.evidence_monitor import EvidenceMonitor
+from netsim.tiers.core.evidence_monitor import EvidenceMonitor
+from netsim.tiers.core.faults import FaultInjector
+from netsim.tiers.core.flood import FloodMonitor
+from netsim.tiers.core.liveness import LivenessMonitor
+from netsim.tiers.core.observer import EffectObserver
+from netsim.tiers.core.players import PlayerDriver
 from netsim.tiers.faults import find_member, node_of
 from netsim.tiers.network_faults import build_network_model
 from netsim.tiers.outcome import TableResult, rule_of

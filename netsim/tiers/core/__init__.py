@@ -1,0 +1,1 @@
+"""The core tier: replicas without I/O."""

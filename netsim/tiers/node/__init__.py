@@ -1,0 +1,1 @@
+"""The node tier: whole programs and phones on a simulated operating system."""
