@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import partial
 from random import Random
+from statistics import median
 from typing import Any, NamedTuple
 
 import click
@@ -28,8 +29,8 @@ from tests.fuzz.targets import TARGETS
 SIZES = (7_600, 15_200, 60_800)
 """Bytes in a repetition. Each fits a common limit, beyond which an input is refused unread."""
 PATTERN_CHARS = 4_000
-GROWTH_MAX = 3
-"""Twice the input may take this many times as long. Linear time gives 2, and quadratic time 4."""
+STEP, GROWTH_MAX = 4, 8
+"""Four times the input may take eight times as long. Linear time gives 4, and quadratic time 16."""
 TARGET_NOISE_SECONDS, PATTERN_NOISE_SECONDS = 0.01, 0.000_5
 """A repetition that adds less than this is not examined, because noise would decide."""
 MEASUREMENTS = 7
@@ -61,27 +62,23 @@ class Trial(NamedTuple):
             gc.enable()
 
     def is_superlinear(self, size: int, noise_seconds: float, usual_seconds: float = 0) -> bool:
-        """Return True if the time grows too fast in both doublings that lead to `size`.
+        """Return True if the time grows too fast in both steps that lead to `size`.
 
-        A limit or a cache can explain one jump. Noise only adds time, so the least times count.
+        A limit or a cache can explain one jump. A virtual machine's clock errs in both directions,
+        so the medians count.
         """
         if (seconds := self.seconds(size)) < 2 * usual_seconds + noise_seconds:
             return False
-        if seconds < 4 * self.seconds(size // 4):
+        if seconds < STEP * self.seconds(size // STEP):
             return False
-        least = dict.fromkeys((size // 64, size // 4, size // 2, size), float("inf"))
-        for _round in range(MEASUREMENTS):
-            least = {each: min(old, self.seconds(each)) for each, old in least.items()}
-            fixed, quarter, _, whole = least.values()
-            if whole - fixed < max(noise_seconds, 2 * GROWTH_MAX * (quarter - fixed)):
-                return False
-        fixed, quarter, half, whole = least.values()
-        return _grows_too_fast(quarter, half, fixed) and _grows_too_fast(half, whole, fixed)
-
-
-def _grows_too_fast(single: float, double: float, fixed: float) -> bool:
-    """Compare two times with their fixed part, and without it, which alone would magnify noise."""
-    return double > 2 * single and double - fixed > GROWTH_MAX * (single - fixed)
+        sizes = [size // STEP**power for power in (4, 2, 1, 0)]
+        rounds = [[*map(self.seconds, sizes)] for _ in range(MEASUREMENTS)]
+        fixed, small, middle, whole = (median(row[i] for row in rounds) for i in range(4))
+        return (
+            whole > max(STEP * middle, fixed + noise_seconds)
+            and whole - fixed > GROWTH_MAX * (middle - fixed)
+            and middle - fixed > GROWTH_MAX * abs(small - fixed)
+        )
 
 
 def pattern_trials(use: PatternUse) -> Iterator[Trial]:
