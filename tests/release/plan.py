@@ -9,11 +9,10 @@ from itertools import zip_longest
 
 from netsim.checkers.house_edge import combine_sums
 from netsim.runner.sweep import find_dice_bias
-from netsim.scenario.schema import load_scenario
 from tests.bluetooth_lab.images import IMAGES, PROGRAMS as LAB_PROGRAMS
 from tests.mutation.targets import AREAS
-from tests.planted.bugs import BUGS, load_bug_scenario, seed_budgets
-from tests.release.runner import PRODUCT_CODE, CriterionError, Job, Result, Step
+from tests.planted.bugs import BUGS, seed_budgets
+from tests.release.runner import PRODUCT_CODE, CriterionError, Job, Result, Step, new_seed
 from tests.windows.wine import REQUIRED_PROGRAMS
 
 OLDEST_PYTHON, NEWEST_PYTHON = "python3.11", "python3.15"
@@ -314,30 +313,24 @@ def bluetooth_jobs() -> list[Job]:
 
 
 def planted_bug_jobs() -> Iterator[Job]:
-    """Yield a job for the planted bugs of each scenario, which share its runs without a bug.
-
-    Those runs are left out if a sweep has the same seeds.
-    """
-    sweeps = OMISSION_SWEEPS | MIXED_SWEEPS | OTHER_SWEEPS
-    for scenario, seeds in seed_budgets(BUGS).items():
+    """Yield a job for the planted bugs of each scenario, which share its runs without a bug."""
+    for scenario in seed_budgets(BUGS):
         options = [f"--bug={bug.name}" for bug in BUGS if bug.scenario == scenario]
-        is_swept = scenario in sweeps and seeds <= sweeps[scenario].count
-        if is_swept and load_bug_scenario(scenario) == load_scenario(scenario):
-            options.append("--search-only")
         yield Job(scenario, (*PLANTED, *options), is_exclusive=False)
 
 
-def run_scenario(scenario: str, seed: int) -> Job:
-    options = ("--seed", str(seed), "--json", "--runs", "{directory}")
-    return Job(f"{scenario}-{seed}", (*NETSIM, "run", scenario, *options))
+def run_scenario(scenario: str) -> Job:
+    options = ("--seed", new_seed(), "--json", "--runs", "{directory}")
+    return Job(scenario, (*NETSIM, "run", scenario, *options))
 
 
 def sweep_jobs(scenario: str, seeds: Seeds) -> Iterator[Job]:
-    """Yield jobs of equal size that together run the seeds from 0 to `seeds.count - 1`."""
+    """Yield jobs of equal size that together run `seeds.count` new seeds."""
     chunks = max(1, round(seeds.count * seeds.seconds_each / CHUNK_SECONDS))
     for chunk in range(chunks):
         first, last = seeds.count * chunk // chunks, seeds.count * (chunk + 1) // chunks - 1
-        options = ("--seeds", f"{first}..{last}", "--jobs", "1", "--json", "--runs", "{directory}")
+        numbers = f"{new_seed(first)}..{new_seed(last)}"
+        options = ("--seeds", numbers, "--jobs", "1", "--json", "--runs", "{directory}")
         command = (*NETSIM, "sweep", scenario, *options)
         yield Job(f"{scenario}-{first}-{last}", command, is_exclusive=False)
 
@@ -372,7 +365,7 @@ def on_one_core(*command: str) -> list[Job]:
 
 
 _KILL_JOBS = [
-    Job(f"round-{number}", (*STRESS, "crash-recovery", "--seed", str(number)))
+    Job(f"round-{number}", (*STRESS, "crash-recovery", "--seed", new_seed(number)))
     for number in range(1, KILL_ROUNDS + 1)
 ]
 _CRASH_POINT_JOBS = [
@@ -453,17 +446,18 @@ STEPS = (
     Step("agreement", "The target for the CPU time of consensus", _AGREEMENT_JOBS,
          lambda _: "met", inputs=BENCH_CODE),
     Step("drawing", "The target for drawing a roll", _DRAWING_JOBS, lambda _: "met", ("chromium",)),
-    stress_step("groups", "Group invariants", on_one_core(*STRESS, "groups")),
+    stress_step("groups", "Group invariants",
+                on_one_core(*STRESS, "groups", "--first", new_seed())),
     stress_step("stopping", "Stopping a game", on_one_core(*STRESS, "stopping"),
                 lambda _: "no strategy gains chips"),
-    stress_step("catch-up", "Catching up", on_one_core(*STRESS, "catch-up"),
+    stress_step("catch-up", "Catching up", on_one_core(*STRESS, "catch-up", "--seed", new_seed()),
                 lambda _: "both nodes caught up, with and without state sync"),
     netsim_step("omission", "Seeds of the scenario `omission`", seed_jobs(OMISSION_SWEEPS),
                 partial(summarize_seeds, OMISSION_SEEDS_MIN)),
     netsim_step("mixed-faults", "Seeds of `swarm` and `swarm-short`", seed_jobs(MIXED_SWEEPS),
                 partial(summarize_seeds, MIXED_SEEDS_MIN)),
     netsim_step("scenarios", "Seeds of the other scenarios",
-                [*seed_jobs(OTHER_SWEEPS), *(run_scenario(name, 1) for name in SINGLE_RUNS)],
+                [*seed_jobs(OTHER_SWEEPS), *map(run_scenario, SINGLE_RUNS)],
                 partial(summarize_seeds, OTHER_SEEDS_MIN)),
     stress_step("twins", "Twins", _TWINS_JOBS, summarize_twins),
     stress_step("kills", "Crash recovery", _KILL_JOBS, summarize_kills, ("strace",)),
@@ -476,8 +470,9 @@ STEPS = (
          [Job("all", (*_FUZZ, "--seconds", str(FUZZ_SECONDS), "--stop-after", str(PIECE_SECONDS)),
               saves_progress=True)],
          summarize_fuzzing, inputs=(*PRODUCT_CODE, "tests/fuzz")),
-    Step("growth", "Parsing time", on_one_core(*MODULE, "tests.fuzz.growth"), last_lines),
-    netsim_step("soak", "The scenario `soak`", [run_scenario("soak", 1)], summarize_soak),
+    Step("growth", "Parsing time",
+         on_one_core(*MODULE, "tests.fuzz.growth", "--first", new_seed()), last_lines),
+    netsim_step("soak", "The scenario `soak`", [run_scenario("soak")], summarize_soak),
     stress_step("flood", "Flood tests", _FLOOD_JOBS),
 )  # fmt: skip
 """In the order in which they run. Those that are most likely to fail come first."""

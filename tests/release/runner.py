@@ -72,6 +72,7 @@ class Job:
         name: Unique within the step, and usable as a file name.
         command: The arguments. `{directory}` stands for the step's directory of results, and
             `{python}` for this interpreter. The step's hash is thus the same in every clone.
+            `new_seed` returns a further placeholder.
         environment: Additional environment variables.
         is_exclusive: The command uses all cores or depends on real time, so it runs alone.
             Otherwise it gets one core.
@@ -106,6 +107,17 @@ class Step:
     summarize: Callable[[Sequence[Result]], str]
     programs: Sequence[str] = ()
     inputs: tuple[str, ...] = ALL_CODE
+
+
+def new_seed(offset: int = 0) -> str:
+    """Return the placeholder for a seed that follows from the step's hash, plus `offset`."""
+    return f"{{seed+{offset}}}"
+
+
+def fill_in_seeds(argument: str, step_hash: str) -> str:
+    """Replace each `new_seed` in an argument of a step whose `hash_step` is `step_hash`."""
+    first = int(step_hash[:8], 16)
+    return re.sub(r"\{seed\+(\d+)\}", lambda offset: str(first + int(offset[1])), argument)
 
 
 def git(root: Path, *arguments: str) -> str:
@@ -212,9 +224,10 @@ class _RunningJob:
         self.step, self.job = step, job
         log_path = store.log_path(step, job)
         log_path.parent.mkdir(parents=True, exist_ok=True)
+        parts = (fill_in_seeds(part, store.hashes[step.name]) for part in job.command)
         command = [
             part.replace("{directory}", str(log_path.parent)).replace("{python}", sys.executable)
-            for part in job.command
+            for part in parts
         ]
         inherited = {key: text for key, text in os.environ.items() if key not in REMOVED_VARIABLES}
         self._started = time.monotonic()

@@ -30,7 +30,9 @@ from tests.release.runner import (
     Result,
     ResultStore,
     Step,
+    fill_in_seeds,
     git,
+    new_seed,
     run_jobs,
 )
 from tests.stress.__main__ import stress
@@ -120,6 +122,24 @@ def test_another_clone_repeats_only_the_steps_that_have_not_passed(root: Path) -
     git(root.parent, "clone", root.name, "clone")
     assert check(root.parent / "clone", steps) == 1
     assert started(root) == ["a", "b", "b"]
+
+
+def test_other_code_gets_other_seeds_and_a_clone_gets_the_same(root: Path) -> None:
+    steps = [step_of(shell("a", f"echo {new_seed()}..{new_seed(99)} > ../seeds; exit 1"))]
+
+    def seeds_in(repository: Path) -> set[int]:
+        assert check(repository, steps) == 1
+        shutil.rmtree(root.parent / "results")
+        return set(parse_seeds((root.parent / "seeds").read_text().strip()))
+
+    first = seeds_in(root)
+    assert len(first) == 100
+    commit(root)  # This commits the table.
+    git(root.parent, "clone", root.name, "clone")
+    assert seeds_in(root.parent / "clone") == first
+    (root / "code.py").write_text("2")
+    commit(root)
+    assert not seeds_in(root) & first
 
 
 def test_time_of_a_step_counts_every_run_of_a_job_and_only_the_cores_that_it_used(
@@ -303,9 +323,10 @@ def test_plan_runs_every_builtin_scenario_and_enough_distinct_seeds() -> None:
     for job in (job for step in plan.STEPS for job in step.jobs):
         match job.command:
             case [_, _, "netsim", "run" | "sweep", scenario, _, text, *_]:
-                seeds.setdefault(scenario, []).extend(parse_seeds(text))
+                seeds.setdefault(scenario, []).extend(parse_seeds(fill_in_seeds(text, "ffff")))
             case _:
                 pass
+    assert {min(numbers) for numbers in seeds.values()} == {0xFFFF}
     assert seeds.keys() == set(list_builtin_scenarios())
     assert all(len(set(numbers)) == len(numbers) for numbers in seeds.values())
     assert len(seeds["omission"]) >= plan.OMISSION_SEEDS_MIN
@@ -323,7 +344,7 @@ def test_plan_has_valid_arguments_and_runs_every_stress_test_and_planted_bug() -
     for job in (job for step in plan.STEPS for job in step.jobs):
         if (command := programs.get(tuple(job.command[:3]))) is None:
             continue
-        arguments = list(job.command[3:])
+        arguments = [fill_in_seeds(part, "f" * 12) for part in job.command[3:]]
         if isinstance(command, click.Group):
             command = command.commands[arguments.pop(0)]
         context = command.make_context(command.name, arguments)

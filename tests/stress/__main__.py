@@ -182,8 +182,8 @@ def stopping(seeds: int) -> None:
 @stress.command("groups")
 @click.option("--seeds", type=click.IntRange(1), default=200, show_default=True,
               help="Number of runs.")  # fmt: skip
-@click.option("--seed", type=int, help="Repeat only the run with this seed.")
-def groups(seeds: int, seed: int | None) -> None:
+@click.option("--first", type=int, default=0, show_default=True, help="Seed of the first run.")
+def groups(seeds: int, first: int) -> None:
     """Found tables and admit players beside a Byzantine member.
 
     Four honest computers run the lobby, the roster and the queue of join requests under link
@@ -191,7 +191,7 @@ def groups(seeds: int, seed: int | None) -> None:
     """
 
     totals: Counter[str] = Counter()
-    for number in range(seeds) if seed is None else (seed,):
+    for number in range(first, first + seeds):
         with _exit_on_failure(f"seed {number}"):
             totals += GroupRun(number).run() + Counter(runs=1)
     click.echo(f"no violation: {_format_counts(totals)}")

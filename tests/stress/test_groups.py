@@ -43,6 +43,7 @@ def test_command_names_a_failing_seed_and_repeats_it() -> None:
     with planted(bug):
         found = CliRunner().invoke(stress, ["groups", "--seeds", str(bug.seeds)])
         seed = found.output.removeprefix("seed ").partition(":")[0]
-        again = CliRunner().invoke(stress, ["groups", "--seed", seed])
+        repeat = ["groups", "--first", seed, "--seeds", "1"]
+        again = CliRunner().invoke(stress, repeat)
     assert (found.exit_code, again.exit_code, again.output) == (1, 1, found.output)
-    assert CliRunner().invoke(stress, ["groups", "--seed", seed]).output.startswith("no violation")
+    assert CliRunner().invoke(stress, repeat).output.startswith("no violation")
