@@ -401,7 +401,7 @@ class TablePlace(Place):
         Raises:
             OperatorError: The game is running, the offer has changed, or `press` failed.
         """
-        self._require_stopped()
+        self._require_stopped(shown)
         if offer:
             terms = self._screen(shown).terms
             if terms is None or terms.id != offer:
@@ -431,7 +431,7 @@ class TablePlace(Place):
             OperatorError: The game is still running, a rule is invalid, the screen is outdated, or
                 a name in `without` is not on that screen.
         """
-        self._require_stopped()
+        self._require_stopped(shown)
         params = change_params(decode_params(self._same_terms.params), rules)
         terms = Terms(self._same_terms.name, encode_params(params), int(keeps_stacks))
         if problem := validate_terms(terms):
@@ -445,7 +445,7 @@ class TablePlace(Place):
         the id of the proposed table (`Screen`) that the player saw. Raises `OperatorError` if the
         current game is still running, or the player has not yet agreed to a next one.
         """
-        self._require_stopped()
+        self._require_stopped(shown)
         if (click := self._lobby.click) is None:
             raise OperatorError(Text("agree_first"))
         without = without or self.agreement.waiting_for
@@ -463,12 +463,13 @@ class TablePlace(Place):
         self._seat_request.withdraw()
         super().cancel()
 
-    def _require_stopped(self) -> None:
+    def _require_stopped(self, shown: str) -> None:
         if self._runtime.replica.player is None:
             raise OperatorError(Text("still_catching_up"))
         self.step()
         if not self._is_stopped:
-            raise OperatorError(GAME_IS_LIVE)
+            # Only a stopped table has a screen to click on, so the game has resumed since then.
+            raise OperatorError(Text("offer_changed") if shown else GAME_IS_LIVE)
 
     @property
     def _is_stopped(self) -> bool:
