@@ -130,6 +130,7 @@ class AddressBook:
         self._chain_id = chain_id
         self._path = path
         self._entries: dict[bytes, _Entry] = {}
+        self._delayed: dict[bytes, _Entry] = {}  # Each member's newest that exceeds the rate limit.
         self._reported = {
             entry.identity: entry.addresses for entry in entries if not entry.announcement
         }
@@ -228,6 +229,7 @@ class AddressBook:
         self._guests = frozenset(guests)
         for identity in self._guests:
             self._entries.pop(identity, None)
+            self._delayed.pop(identity, None)
         confirmed = dict(members)
         hints = (hint for hint in self.members[len(members) :] if hint[0] not in confirmed)
         updated = (*members, *hints)
@@ -300,8 +302,8 @@ class AddressBook:
 
         Returns:
             The signer's identity key if the announcement is new and should be forwarded. An error
-            message if it is invalid. None if it is stale, rate-limited, or signed by a guest or
-            an unknown member.
+            message if it is invalid. None if it is stale, is signed by a guest or an unknown
+            member, or must wait for `accept_delayed`.
         """
         decoded = _decode_announcement(body)
         if isinstance(decoded, str):
@@ -310,21 +312,33 @@ class AddressBook:
         identity = next((key for key, _ in self.members if key_id(key) == parsed.kid), None)
         if identity is None or identity in self._guests:
             return None
-        entry = self._entry(identity)
-        budget_used_until = max(entry.budget_used_until, now) + ANNOUNCEMENT_INTERVAL_SECONDS
-        if (
-            payload.issued_ms < entry.issued_ms
-            or (payload.issued_ms == entry.issued_ms and not entry.is_overridden)
-            or budget_used_until > now + ANNOUNCEMENT_BURST * ANNOUNCEMENT_INTERVAL_SECONDS
-        ):
+        newest = self._delayed.get(identity) or self._entry(identity)
+        is_repeated = payload.issued_ms == newest.issued_ms and not newest.is_overridden
+        if is_repeated or payload.issued_ms < newest.issued_ms:
             return None
         if problem := _validate_announcement(self._chain_id, identity, parsed, payload):
             return problem
-        self._entries[identity] = _Entry(
-            payload.addresses, payload.guest_address, body, payload.issued_ms, budget_used_until
+        self._delayed[identity] = _Entry(
+            payload.addresses, payload.guest_address, body, payload.issued_ms
         )
+        return identity if self._accept(identity, now) else None
+
+    def accept_delayed(self, now: float) -> dict[bytes, bytes]:
+        """Store the announcements that the rate limit has delayed until `now`, in seconds.
+
+        Returns the frames to forward, by the identity key of their signer.
+        """
+        accepted = [identity for identity in list(self._delayed) if self._accept(identity, now)]
+        return {key: frame(FrameType.PEER_ADDRS, self._entries[key].envelope) for key in accepted}
+
+    def _accept(self, identity: bytes, now: float) -> bool:
+        """Store a member's delayed announcement and return True, if the rate limit allows that."""
+        until = max(self._entry(identity).budget_used_until, now) + ANNOUNCEMENT_INTERVAL_SECONDS
+        if until > now + ANNOUNCEMENT_BURST * ANNOUNCEMENT_INTERVAL_SECONDS:
+            return False
+        self._entries[identity] = replace(self._delayed.pop(identity), budget_used_until=until)
         self.save()
-        return identity
+        return True
 
     def announcements(self) -> list[bytes]:
         """Return the signed announcements of all members as frames, to send over a new link."""

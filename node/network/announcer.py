@@ -7,7 +7,7 @@ import trio
 
 from consensus.crypto.signing import Signer
 from node.clock import wall_clock_ms
-from node.network.address_book import ANNOUNCEMENT_BURST, ANNOUNCEMENT_INTERVAL_SECONDS, AddressBook
+from node.network.address_book import AddressBook
 from node.network.interfaces import ADDRESS_POLL_SECONDS, current_addresses
 from node.network.mesh import Mesh
 from transport.base import Address
@@ -15,13 +15,6 @@ from transport.wakeup import wait_for_tick
 
 log = logging.getLogger(__name__)
 
-BURST_SECONDS = (ANNOUNCEMENT_BURST - 1) * ANNOUNCEMENT_INTERVAL_SECONDS - 1
-"""Rate limit for this node's address announcements, as the most seconds of debt allowed.
-
-Each announcement adds `ANNOUNCEMENT_INTERVAL_SECONDS` to a debt that shrinks in real time. The next
-one waits while the debt exceeds this value, which is 1 s below the limit that peers enforce. A peer
-drops an announcement that comes too early, and would then keep the outdated addresses.
-"""
 OUTAGE_MS_MIN = 3 * ADDRESS_POLL_SECONDS * 1000
 """If no poll has found a network for this much wall-clock time, the computer was offline or asleep.
 """
@@ -55,7 +48,7 @@ class AddressAnnouncer:
         """Broadcast an announcement whenever this node's addresses change, until cancelled.
 
         Peers are redialed when the local IP addresses change, when the network comes back, and when
-        the computer wakes up.
+        the computer wakes up. Each poll also accepts the peers' announcements that had to wait.
 
         Args:
             signer: This node's identity key.
@@ -63,7 +56,7 @@ class AddressAnnouncer:
             public: The configured public hosts.
         """
         previous = set(current_addresses(listen, ()))
-        budget_used_until, online_ms = trio.current_time(), wall_clock_ms()
+        online_ms = wall_clock_ms()
         while True:
             if local := current_addresses(listen, ()):
                 has_moved = set(local) != previous
@@ -73,11 +66,9 @@ class AddressAnnouncer:
             external = (self._external_address,) if self._external_address is not None else ()
             own = current_addresses(listen, public) if public else local
             addresses = tuple(map(str, (*own, *external)))
-            now = trio.current_time()
-            if budget_used_until <= now + BURST_SECONDS and (
-                frame := self._book.update_own_addresses(signer, addresses, wall_clock_ms())
-            ):
-                budget_used_until = max(budget_used_until, now) + ANNOUNCEMENT_INTERVAL_SECONDS
+            for member, delayed in self._book.accept_delayed(trio.current_time()).items():
+                self._mesh.spread_announcement(member, delayed)
+            if frame := self._book.update_own_addresses(signer, addresses, wall_clock_ms()):
                 log.info(
                     "addresses changed addresses=%s guest_address=%s",
                     ",".join(addresses),

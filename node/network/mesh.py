@@ -773,15 +773,21 @@ class Mesh:
             log.info("announcement refused peer=%d reason=%s", peer.index, result)
             return False
         if result is not None:
-            for other in self.other_peers:
-                if other.channel is not None and other is not peer and not other.discharged:
-                    self.send(other.index, frame)
-            self.flush()
-            self.dial_soon(result)
+            self.spread_announcement(result, frame, source=peer)
         is_false = self._book.is_false_address(peer.identity, link.remote)
         if is_false and peer.channel and not peer.channel.is_punched:
             peer.channel.close("the peer has not announced this address")
         return True
+
+    def spread_announcement(
+        self, signer: bytes, frame: bytes, source: PeerState | None = None
+    ) -> None:
+        """Forward a newly stored announcement to all peers but its `source`, and dial `signer`."""
+        for other in self.other_peers:
+            if other.channel is not None and other is not source and not other.discharged:
+                self.send(other.index, frame)
+        self.flush()
+        self.dial_soon(signer)
 
     def dial_soon(self, identity: bytes) -> None:
         """Wake the dial task of a member, because a new address for it has arrived."""

@@ -1,6 +1,5 @@
 """Address announcements: signatures, rate limits and persistence (PROTOCOL 14)."""
 
-from collections.abc import Sequence
 from pathlib import Path
 
 import pytest
@@ -20,20 +19,14 @@ from node.network.address_book import (
 )
 from node.replica.genesis import ADDRESSES_MAX
 from node.storage.keystore import Keys
-from tests.node.network.address_books import ANNOUNCER, KEYS, TABLE, make_book
-
-NEW_ADDRESSES = ("192.0.2.7:7100",)
-
-
-def make_announcement(
-    keys: Keys = KEYS[1],
-    issued_ms: int = 5,
-    chain_id: bytes = TABLE.chain_id,
-    guest_address: str = "",
-    addresses: Sequence[str] = NEW_ADDRESSES,
-) -> bytes:
-    payload = encode(PeerAddrs(issued_ms, tuple(addresses), guest_address))
-    return sign_envelope(keys.identity, Domain.PEER_ADDRS, chain_id, payload)
+from tests.node.network.address_books import (
+    ANNOUNCER,
+    KEYS,
+    NEW_ADDRESSES,
+    TABLE,
+    make_announcement,
+    make_book,
+)
 
 
 def test_address_announcement_replaces_addresses_from_table_file() -> None:
@@ -84,7 +77,7 @@ def test_duplicate_and_older_address_announcements_are_ignored() -> None:
     assert book.receive_announcement(make_announcement(issued_ms=6), now=100.0) == ANNOUNCER
 
 
-def test_address_announcements_over_the_rate_limit_are_not_forwarded() -> None:
+def test_address_announcements_over_the_rate_limit_are_delayed() -> None:
     book = make_book()
     for issued_ms in range(ANNOUNCEMENT_BURST):
         assert (
@@ -96,10 +89,9 @@ def test_address_announcements_over_the_rate_limit_are_not_forwarded() -> None:
         )
         is None
     )
-    assert (
-        book.receive_announcement(make_announcement(issued_ms=9), now=ANNOUNCEMENT_INTERVAL_SECONDS)
-        == ANNOUNCER
-    )
+    assert not book.accept_delayed(ANNOUNCEMENT_INTERVAL_SECONDS / 2)
+    forwarded = book.accept_delayed(ANNOUNCEMENT_INTERVAL_SECONDS)
+    assert forwarded[ANNOUNCER][1:] == make_announcement(issued_ms=9)
     assert (
         book.receive_announcement(
             make_announcement(issued_ms=10), now=ANNOUNCEMENT_INTERVAL_SECONDS

@@ -1,34 +1,30 @@
-"""A node paces its address announcements, so that its peers accept the last one."""
+"""What a node does at each poll of its addresses."""
 
 import pytest
 import trio
 from trio.testing import MockClock
 
 from node.network import announcer as announcer_module
-from node.network.address_book import ANNOUNCEMENT_BURST
+from node.network.address_book import ANNOUNCEMENT_BURST, ANNOUNCEMENT_INTERVAL_SECONDS
 from node.network.announcer import AddressAnnouncer
-from tests.node.network.address_books import ANNOUNCER, KEYS, TABLE, make_book
+from tests.node.network.address_books import ANNOUNCER, KEYS, TABLE, make_announcement, make_book
 from tests.node.tables import make_mesh
 from transport.base import Address
 
 
-async def test_peer_ends_with_the_last_of_many_quick_address_changes(
-    autojump_clock: MockClock,
-) -> None:
-    own_book, peer_book = make_book(), make_book()
-    announcer = AddressAnnouncer(own_book, make_mesh(TABLE, KEYS[1], lambda: None))
+@pytest.mark.usefixtures("autojump_clock")
+async def test_node_ends_with_the_last_of_many_announcements_that_arrive_at_once() -> None:
+    """A peer that joins and restarts sends four. Without the last, phones would lack a fallback."""
+    book = make_book()
+    announcer = AddressAnnouncer(book, make_mesh(TABLE, KEYS[0], lambda: None))
     addresses = [f"192.0.2.{number}:7777" for number in range(3 * ANNOUNCEMENT_BURST)]
-    delivered: list[bytes] = []
-    async with trio.open_nursery() as nursery:
-        nursery.start_soon(announcer.run, KEYS[1].identity, Address("127.0.0.1", 7002), ())
-        for address in addresses + addresses[-1:] * 20:
-            announcer.set_guest_address(address)
-            await trio.sleep(0.5)
-            if (frames := own_book.announcements()) != delivered:
-                delivered = frames
-                peer_book.receive_announcement(frames[0][1:], autojump_clock.current_time())
-        nursery.cancel_scope.cancel()
-    assert peer_book.guest_address_of(ANNOUNCER) == addresses[-1]
+    bodies = [make_announcement(issued_ms=i, guest_address=a) for i, a in enumerate(addresses)]
+    for body in *bodies, *reversed(bodies):
+        book.receive_announcement(body, trio.current_time())
+    assert book.guest_address_of(ANNOUNCER) == addresses[ANNOUNCEMENT_BURST - 1]
+    with trio.move_on_after(2 * ANNOUNCEMENT_INTERVAL_SECONDS):
+        await announcer.run(KEYS[0].identity, Address("127.0.0.1", 7001), ())
+    assert book.guest_address_of(ANNOUNCER) == addresses[-1]
 
 
 async def test_waking_from_sleep_ends_the_dial_backoff(
