@@ -1,14 +1,15 @@
 """Cheaters that change their behavior during a run, as a scenario's `Cheat` faults prescribe.
 
 Each cheater runs an honest replica, and all of them follow one script. They sign nothing that could
-convict them. They only drop, delay and replay frames, falsify unsigned numbers, close links,
-submit legal operations, and make claims that nobody can disprove.
+convict them. They only drop, delay, replay and falsify frames, close links, submit legal
+operations, and make claims that nobody can disprove.
 """
 
 import random
 from collections import Counter
 from collections.abc import Sequence
 from functools import partial
+from typing import Any
 
 from msgspec.structs import asdict, replace
 
@@ -50,6 +51,8 @@ RENEWAL_SHARE = 0.25
 
 It is small, because most other faults have an effect only if an epoch lasts a while.
 """
+RESIZE_SHARE = 0.2
+"""The probability that a forgery changes a length. Most of those do not get past the decoder."""
 MEDDLE_MS = 2_000
 """Interval at which the cheaters submit operations during a `meddle` fault."""
 REQUEST_SHARE = 0.5
@@ -205,12 +208,12 @@ class CheatDriver:
                 case s.DelayFrames(delay=delay) if is_outgoing:
                     self._use(cheat, cheater)
                     delay_ms = delay.mean_us // US_PER_MS
-                case s.Lie() if is_outgoing:
-                    lie = cheat
+                case s.Lie(share=share) as drawn if is_outgoing:
+                    lie = drawn if share == 1 or self._rng.random() < share else lie
                 case _:
                     pass
         changed = _first_item(data) if delay_ms else data
-        if lie is not None and (false := self._falsify(changed)) is not changed:
+        if lie is not None and (false := self._falsify(lie, changed)) is not changed:
             self._use(lie, cheater)
             changed = false
         if changed is data and not delay_ms:
@@ -276,7 +279,18 @@ class CheatDriver:
         slots = trial.next_validators() or trial.validator_slots
         return sum(slot not in self.hosts for slot in slots)
 
-    def _falsify(self, data: bytes) -> bytes:
+    def _falsify(self, lie: s.Lie, data: bytes) -> bytes:
+        return self._falsify_bytes(data) if lie.values == "bytes" else self._falsify_number(data)
+
+    def _falsify_bytes(self, data: bytes) -> bytes:
+        """Return the frame with a change in one of its byte strings or lists, if it has any."""
+        frame_type, message = parse_frame(data)
+        if not isinstance(message, Record):
+            return data[:1] + bytes(_forge(data[1:], self._rng))
+        forged = _forge(message, self._rng)
+        return data if forged == message else frame(frame_type, forged)
+
+    def _falsify_number(self, data: bytes) -> bytes:
         """Return the frame with one random integer field of its message changed to a false value.
 
         Only fields that no signature covers are changed. A frame without any is returned as it is.
@@ -369,6 +383,24 @@ def kind_of(data: bytes) -> str:
         return VoteKind(parse_vote(parse_envelope(data[1:]).payload).kind).name.lower()
     frame_type = FrameType.PROPOSAL if data[0] == FrameType.DRAFT else FrameType(data[0])
     return frame_type.name.lower().replace("_", "-")
+
+
+def _forge(value: Any, rng: random.Random) -> Any:  # noqa: ANN401  (any part of a message)
+    """Return `value` with one change at any depth."""
+    if isinstance(value, Record):
+        names = [name for name, each in asdict(value).items() if each and not isinstance(each, int)]
+        chosen = rng.sample(names, min(len(names), 1))
+        return replace(value, **{name: _forge(getattr(value, name), rng) for name in chosen})
+    if isinstance(value, int):
+        return value ^ (1 << rng.randrange(8))
+    if not value:
+        return value
+    items, at = list(value), rng.randrange(len(value))
+    if rng.random() < RESIZE_SHARE:
+        items[at : at + 1] *= rng.choice((0, 2))
+    else:
+        items[at] = _forge(items[at], rng)
+    return type(value)(items)
 
 
 def _actions_in(data: bytes) -> Sequence[bytes]:

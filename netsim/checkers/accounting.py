@@ -7,8 +7,7 @@ the game's reference model and SHA-256. It then compares them with the replicas'
 
 import hashlib
 from collections.abc import Iterator, Sequence
-from copy import copy, deepcopy
-from dataclasses import dataclass
+from copy import copy
 from itertools import product
 from math import floor
 from operator import sub
@@ -26,6 +25,8 @@ from netsim.checkers.invariants import InvariantViolationError
 from netsim.checkers.lifecycle import LifecycleChecker
 from netsim.checkers.operation_tags import Tag
 from netsim.checkers.pauses import PauseChecker
+from netsim.checkers.play_counts import PlayCounts
+from netsim.checkers.position import Position
 from netsim.checkers.rate_limit import RateLimitChecker
 from netsim.checkers.session_model import BetModel, Key, SessionModel
 from netsim.checkers.sicbo_reference import SicboReference
@@ -82,24 +83,6 @@ def reference_in_hand(params: GameParams, hand: int) -> GameReference:
     return reference_for(rules)
 
 
-@dataclass(slots=True)
-class PlayCounts:
-    """Counts of game activity, which show whether a run exercised the game. See `COUNTERS`."""
-
-    guest_bets: int = 0
-    guest_rolls: int = 0
-    bets_settled: int = 0
-    rolls: int = 0
-    points_made: int = 0
-    seven_outs: int = 0
-    refusals: int = 0
-    dealings: int = 0
-    rebuys: int = 0
-    table_pauses: int = 0
-    locks: int = 0
-    provisional_stacks: int = 0
-
-
 class AccountingChecker:
     """Maintains an independent ledger for one table, and checks each block against it.
 
@@ -154,6 +137,15 @@ class AccountingChecker:
         self._used_secret_ids: dict[tuple[int, int, int, int], None] = {}
         # closing height -> the dealers whose secrets the roll must use
         self._dealers_at: dict[int, tuple[int, ...]] = {}
+
+    def position(self) -> Position:
+        """Return a copy of the chips, the seats and the progress of the game."""
+        return Position(
+            game=self._game, hand=self._hand, played_ms=self._played_ms, bank=self.bank,
+            chips=tuple(self.chips), bought_in=tuple(self.bought_in), rebuys=tuple(self.rebuys),
+            seqs=tuple(self.seqs), is_paused=self._pauses.is_paused(),
+            sessions={slot: session.copy() for slot, session in self._sessions.items()},
+        )  # fmt: skip
 
     # Blocks.
 
@@ -486,7 +478,8 @@ class AccountingChecker:
         cases = []
         for rolls in product(self._distinct_rolls, repeat=len(pending)):
             settled = copy(self)
-            settled.chips, settled._sessions = list(self.chips), deepcopy(self._sessions)  # noqa: SLF001
+            sessions = {slot: session.copy() for slot, session in self._sessions.items()}
+            settled.chips, settled._sessions = list(self.chips), sessions  # noqa: SLF001
             for slot, dice in zip(pending, rolls, strict=True):
                 settled._apply_dice(slot, dice)  # noqa: SLF001
             cases.append(tuple(map(sub, settled._closing_stacks(), self.bought_in)))  # noqa: SLF001

@@ -7,6 +7,11 @@ import msgspec
 from node.replica.genesis import Descriptor
 
 
+def person_of(nickname: str) -> str:
+    """Return a nickname without the ending that a computer has while it is used as the table."""
+    return nickname.removesuffix(" (table)")
+
+
 class Founding(msgspec.Struct, frozen=True):
     """A click that agrees to found a table: Start, Ready, Play again or Continue.
 
@@ -14,11 +19,13 @@ class Founding(msgspec.Struct, frozen=True):
         computers: The names on the screen. The table must seat them, unless a click left them out.
         without: The names that the click left out.
         continues: True for the same game, and False for a new one.
+        phones: The names of the phones on the screen.
     """
 
     computers: Collection[str]
     without: Collection[str] = ()
     continues: bool = False
+    phones: Collection[str] = ()
 
 
 class Consents:
@@ -37,7 +44,7 @@ class Consents:
 
     def follow(self, names: Collection[str]) -> None:
         """Record that the player asks for a seat with these people, by a link or an offer."""
-        self._followed += names
+        self._followed += map(person_of, names)
 
     def use(self, descriptor: Descriptor, present: Collection[str]) -> bool:
         """Return True if the clicks since the node's last new table cover this new table.
@@ -49,17 +56,18 @@ class Consents:
         unused = self._foundings[self._first_unused :]
         is_invited = any(name in present for name in self._followed)
         self._first_unused, self._followed = len(self._foundings), []
-        if self._name not in founders:
+        if self._name not in map(person_of, founders):
             return is_invited
         clicks = self._foundings if is_invited else unused
         return _covers(clicks, founders, continues=bool(descriptor.continues))
 
 
 def _covers(clicks: Sequence[Founding], founders: Collection[str], *, continues: bool) -> bool:
-    left_out = [name for click in clicks for name in click.without]
+    founders = [*map(person_of, founders)]
+    left_out = [person_of(name) for click in clicks for name in click.without]
     return any(
         click.continues == continues
-        and all(name in founders or name in left_out for name in click.computers)
-        and not any(name in founders for name in click.without)
+        and all(name in founders or name in left_out for name in map(person_of, click.computers))
+        and not any(name in founders for name in map(person_of, click.without))
         for click in clicks
     )

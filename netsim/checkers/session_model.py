@@ -1,6 +1,7 @@
 """The accounting checker's own record of a session (PROTOCOL 12.2)."""
 
-from dataclasses import dataclass, field
+from copy import copy
+from dataclasses import dataclass, field, fields, replace
 
 from node.game.params import GameParams
 
@@ -63,6 +64,13 @@ class SessionModel:
     """The player who requested the last roll, or None if a timer started it."""
     removed: list[int] = field(default_factory=list)
     """Players removed from the table, who keep their seat until the requested roll is paid."""
+
+    def copy(self) -> "SessionModel":
+        """Return a copy that shares nothing mutable. `deepcopy` is too slow for every block."""
+        other = SessionModel(*(copy(getattr(self, each.name)) for each in fields(self)))
+        for player, bets in self.seats.items():
+            other.seats[player] = {key: replace(bet) for key, bet in bets.items()}
+        return other
 
     def bets(self) -> list[tuple[int, Key, BetModel]]:
         """Return each open bet, with its player and its key."""

@@ -189,6 +189,9 @@ class RandomPlayer(Behavior):
         if len(seat.bets) < BETS_MAX:
             kinds += rng.sample(list(game.numbers), 2)
         operations: list[AnyOperation] = []
+        if self._params.hands and point:  # A match closes most kinds, so it would see few bets.
+            odds = [kind for kind, flat in game.flat_kinds.items() if (flat, 0) in seat.bets]
+            kinds.append(rng.choice([*odds, _PLACE, _FIELD]))
         for kind in kinds:
             number, limits = rng.choice(game.numbers[kind]), game.limits(kind)
             flat = seat.bets.get(BetKey(game.flat_kinds.get(kind, 0), number))

@@ -20,6 +20,7 @@ import msgspec
 import trio
 
 from netsim.model.distributions import US_PER_S, DurationDistribution
+from netsim.model.process import true_time, uncounted_seconds
 from netsim.model.virtual_sockets import HOST
 from transport.broker import mqtt
 from transport.broker.session import BrokerError, BrokerUrl, parse_broker_url
@@ -81,7 +82,7 @@ class SimulatedSession:
 
     def publish(self, topic: str, payload: bytes) -> None:
         """Publish a message with QoS 0. It is lost if the connection is closed or `is_silent`."""
-        broker, now = self._broker, trio.current_time()
+        broker, now = self._broker, true_time()
         broker.published.append(Publication(now, self.host, topic, payload))
         if self.is_silent or self._closes_at < math.inf:
             return
@@ -98,7 +99,7 @@ class SimulatedSession:
         """Return the next (topic, payload). Raises `BrokerError` once the connection is closed."""
         await trio.lowlevel.checkpoint()
         self._raise_if_closed()
-        while not self._inbox or self._inbox[0][0] > trio.current_time():
+        while not self._inbox or self._inbox[0][0] > true_time():
             await self._wait(self._inbox[0][0] if self._inbox else math.inf)
         return self._inbox.popleft()[1:]
 
@@ -117,18 +118,18 @@ class SimulatedSession:
         if silent:
             self.is_silent = True
         else:
-            self._closes_at = trio.current_time() + self._broker.draw_delay()
+            self._closes_at = true_time() + self._broker.draw_delay()
         self._changed.set()
 
     async def _wait(self, until: float) -> None:
         if self._changed.is_set():
             self._changed = trio.Event()
-        with trio.move_on_at(min(until, self._closes_at)):
+        with trio.move_on_at(min(until, self._closes_at) - uncounted_seconds()):
             await self._changed.wait()
         self._raise_if_closed()
 
     def _raise_if_closed(self) -> None:
-        if self._closes_at <= trio.current_time():
+        if self._closes_at <= true_time():
             raise BrokerError("the simulated broker closed the connection")
 
 

@@ -14,11 +14,11 @@ import trio
 
 from netsim.model.determinism import FORBIDDEN_IN_NODE_TIER, determinism_guard, patch_in_thread
 from netsim.model.host import WALL_MS_START
-from netsim.model.process import PROCESS, process_time
+from netsim.model.process import PROCESS, process_time, true_time
 from node.lifecycle import open_table
 from node.network import upnp
 from node.replica.genesis import RULES_VERSION
-from node.storage import internet, keystore
+from node.storage import files, internet, keystore
 from node.web.state import feed
 from node.web.static_files import PAGE_VARIABLE
 
@@ -64,6 +64,7 @@ def deterministic_environment(seed: int) -> Iterator[None]:
         patch_in_thread(time, "time_ns", _wall_ns),
         patch_in_thread(time, "thread_time", lambda: 0.0),  # Computing takes no simulated time.
         patch_in_thread(time, "perf_counter", lambda: 0.0),
+        patch.object(files, "PROBE_RETRIES", 0),  # No other process can be probing a lock.
         patch.object(keystore, "VERSION", VERSION),
         patch.object(feed, "id", id, create=True),  # It is only the key of a cache there.
         determinism_guard(FORBIDDEN_IN_NODE_TIER),
@@ -93,7 +94,7 @@ async def _run_as_worker(
 
 
 def _now_ns() -> int:
-    return round(trio.current_time() * 1_000_000_000)
+    return round(true_time() * 1_000_000_000)
 
 
 def _wall_ns() -> int:

@@ -2,20 +2,34 @@
 
 All full nodes share one trio event loop. A process is suspended by keeping its tasks out of trio's
 run queue, so its timers and sockets wait as they do after SIGSTOP or during a blocking write.
+Trio's clock shows each process its own time, which leaves out long suspensions like `RunningClock`.
 """
 
+# Trio has no public API for its run queue and its timers.
+# ruff: noqa: SLF001
+
+import heapq
+import itertools
+import math
 from collections.abc import Callable
 from contextvars import ContextVar
+from typing import cast
 
 import trio
-from trio._core._run import GLOBAL_RUN_CONTEXT  # Trio has no public API for its run queue.
+from trio._core._run import GLOBAL_RUN_CONTEXT
+from trio.testing import MockClock
 from typing_extensions import override
 
 from netsim.model.distributions import US_PER_S
 from netsim.model.host import HostClock
 from node.clock import STEP_SECONDS_MAX
 
-_loop_time = trio.current_time
+_ROUNDING_SECONDS = 1e-9
+"""Delays a shifted timer, so that rounding never wakes a task before its own clock says so."""
+
+
+def _loop_time() -> float:
+    return cast("MockClock", GLOBAL_RUN_CONTEXT.runner.clock)._virtual_base
 
 
 class Process:
@@ -45,6 +59,7 @@ class Process:
         self.held_tasks: list[trio.lowlevel.Task] = []
         """The tasks that became runnable while the process was suspended."""
         self._schedule = schedule
+        self._set_back_ms = 0  # The part of `uncounted_ms` that is due to the current suspension.
 
     def suspend(self, duration_us: int) -> None:
         """Suspend the process, or extend its suspension.
@@ -57,8 +72,14 @@ class Process:
             return
         until_us = max(round(_loop_time() * US_PER_S), self.blocked_until_us) + duration_us
         self.blocked_until_us = until_us
-        self.uncounted_ms += max(0, round((duration_us / US_PER_S - STEP_SECONDS_MAX) * 1_000))
+        if (excess_us := duration_us - round(STEP_SECONDS_MAX * US_PER_S)) > 0:
+            self._set_back_ms += excess_us // 1_000
+            self._set_clock_back(excess_us // 1_000)
         self._schedule(until_us, lambda: self._resume_if_due(until_us))
+
+    def _set_clock_back(self, ms: int) -> None:
+        self.uncounted_ms += ms
+        cast("_Timers", GLOBAL_RUN_CONTEXT.runner.deadlines).reschedule()
 
     def _resume_if_due(self, now_us: int) -> None:
         if self.blocked_until_us == now_us:
@@ -66,7 +87,10 @@ class Process:
 
     def resume(self) -> None:
         """End any suspension now."""
-        self.blocked_until_us = 0
+        early_ms = math.ceil((self.blocked_until_us - round(_loop_time() * US_PER_S)) / 1_000)
+        if early_ms > 0 and self._set_back_ms:
+            self._set_clock_back(-min(early_ms, self._set_back_ms))
+        self.blocked_until_us = self._set_back_ms = 0
         GLOBAL_RUN_CONTEXT.runner.runq.extend(self.held_tasks)
         self.held_tasks.clear()
 
@@ -78,12 +102,74 @@ PROCESS: ContextVar[Process | None] = ContextVar("process", default=None)
 def process_time() -> float:
     """Return trio's time in seconds, as the process of the current task sees it."""
     process = PROCESS.get()
-    if process is None or not process.blocked_until_us:
-        return _loop_time()
-    return max(_loop_time(), process.blocked_until_us / US_PER_S)
+    if process is None:
+        return _loop_time() - uncounted_seconds()
+    return max(_loop_time(), process.blocked_until_us / US_PER_S) - process.uncounted_ms / 1_000
 
 
-class Suspender(trio.abc.Instrument):
+def uncounted_seconds() -> float:
+    """Return how far trio's clock is behind the true time for the current task."""
+    task = getattr(GLOBAL_RUN_CONTEXT, "task", None)  # Instruments run outside its context.
+    process = None if task is None else task.context.get(PROCESS)
+    return 0 if process is None else process.uncounted_ms / 1_000
+
+
+def true_time() -> float:
+    """Return the seconds since the start of the run, on which all processes agree."""
+    return trio.current_time() + uncounted_seconds()
+
+
+def simulate_processes() -> None:
+    """Give this trio run suspensions and clocks by process. It needs a `MockClock` at rate 0.
+
+    Call this before any timer is set.
+    """
+    runner = GLOBAL_RUN_CONTEXT.runner
+    runner.deadlines = _Timers()  # type: ignore[assignment]
+    runner.clock.current_time = lambda: _loop_time() - uncounted_seconds()  # type: ignore[method-assign]
+    trio.lowlevel.add_instrument(_Suspender())
+
+
+class _Timers:
+    """Replaces trio's `Deadlines`. A deadline is on the clock of the process that has set it."""
+
+    def __init__(self) -> None:
+        self._active: dict[trio.CancelScope, tuple[int, float, Process | None]] = {}
+        self._heap: list[tuple[float, int, trio.CancelScope]] = []
+        self._serials = itertools.count()
+
+    def add(self, deadline: float, scope: trio.CancelScope) -> None:
+        self._active[scope] = next(self._serials), deadline, PROCESS.get()
+        heapq.heappush(self._heap, self._entry(scope))
+
+    def _entry(self, scope: trio.CancelScope) -> tuple[float, int, trio.CancelScope]:
+        serial, deadline, process = self._active[scope]
+        if process is not None and process.uncounted_ms:
+            deadline += process.uncounted_ms / 1_000 + _ROUNDING_SECONDS
+        return deadline, serial, scope
+
+    def remove(self, _deadline: float, scope: trio.CancelScope) -> None:
+        del self._active[scope]
+
+    def reschedule(self) -> None:
+        self._heap = sorted(map(self._entry, self._active))
+
+    def next_deadline(self) -> float:
+        while self._heap:
+            due, serial, scope = self._heap[0]
+            if scope in self._active and self._active[scope][0] == serial:
+                return due
+            heapq.heappop(self._heap)
+        return math.inf
+
+    def expire(self, now: float) -> bool:
+        is_any_due = self.next_deadline() <= now
+        while self.next_deadline() <= now:
+            heapq.heappop(self._heap)[2].cancel()
+        return is_any_due
+
+
+class _Suspender(trio.abc.Instrument):
     """Keeps the tasks of suspended processes from running."""
 
     @override

@@ -33,6 +33,7 @@ from typing_extensions import override
 from netsim.model.distributions import US_PER_S
 from netsim.model.nat import NatKind, NatModel
 from netsim.model.network_model import Integrity, NetworkModel
+from netsim.model.process import true_time
 from transport import features
 from transport.udp import sockets as udp
 from transport.udp.sockets import BATCH_DATAGRAMS, SocketAddress
@@ -96,7 +97,7 @@ class VirtualNetwork(trio.abc.SocketFactory):
     @property
     def now_us(self) -> int:
         """The current virtual time in microseconds."""
-        return round(trio.current_time() * US_PER_S)
+        return round(true_time() * US_PER_S)
 
     @override
     def socket(self, family: int = 0, type: int = 0, proto: int = 0) -> "VirtualSocket":

@@ -6,12 +6,47 @@
 from collections.abc import Callable
 from contextlib import ExitStack
 from functools import wraps
+from importlib import import_module
 from types import FunctionType
 from typing import Any
 
+from netsim.checkers.screens.sizes import SMALL_SIZES
 from netsim.scenario.schema import LimitsSection
 from node.game.craps.rules import rules_for
 from node.replica import absence, membership, replica, state, state_sync
+
+_SMALL_BUFFERS = {
+    "consensus.simplex.block_sync": {"BODIES_PER_REQUEST": 4},
+    "consensus.simplex.chain": {"FINAL_BLOCKS_MAX": 4},
+    "node.recording.ring_buffer": {"FILE_BYTES_MAX": 64 << 10},
+    "node.replica.state_sync": {"CHUNK_BYTES": 256, "EPOCH_CHANGES_BYTES_MAX": 1},
+    "node.results.result_exchange": {"OFFERS_PER_FRAME": 1},
+    "node.runtime.recent_blocks": {"ROLL_BLOCKS_KEPT": 2},
+    "node.runtime.runtime": {"BATCH_FRAMES_MAX": 3},
+    "node.runtime.saved_statistics": {"SAVE_INTERVAL_SECONDS": 3},
+    "node.storage.journal": {"VIEWS_KEPT": 1},
+    "node.storage.store": {"FINALS_PER_PRUNING": 2, "VIEWS_KEPT": 1},
+    "node.storage.wal": {"WAL_BYTES": 16 << 10},
+    "node.web.state.feed": {"DOCUMENTS_KEPT": 2},
+}
+"""The constants that `small_buffers` sets, by module. Each concerns only a node's own work."""
+_RAIL = {"RAIL_PLAYERS": SMALL_SIZES.rail}
+_SMALL_SCREENS = {
+    "node.results.game_report": {"ROWS_MAX": SMALL_SIZES.rail, "LEADERS": SMALL_SIZES.leaders},
+    "node.terminal.table_text": _RAIL,
+    "node.views.crowd": _RAIL,
+    "node.views.finale": {"WINNERS_NAMED": SMALL_SIZES.names},
+    "node.views.needs": _RAIL,
+    "node.views.table": {"TOP_WINS": SMALL_SIZES.names},
+    "node.web.api.live": _RAIL,
+    "node.web.state.feed": {
+        **_RAIL,
+        "RECENT_ROLLS": SMALL_SIZES.rolls,
+        "PLAYERS_PER_PAGE": SMALL_SIZES.page,
+    },
+    "node.web.state.lobby": _RAIL,
+}
+"""The constants that `small_screens` sets, by module."""
 
 
 class Patcher:
@@ -43,6 +78,16 @@ class Patcher:
         if limits.epoch.ms:
             self.patch(membership, "EPOCH_MS_MIN", limits.epoch.ms)
             self.patch(state, "EPOCH_MS_MIN", limits.epoch.ms)
+        if limits.small_buffers:
+            self._set_constants(_SMALL_BUFFERS)
+        if limits.small_screens:
+            self._set_constants(_SMALL_SCREENS)
+
+    def _set_constants(self, constants: dict[str, dict[str, int]]) -> None:
+        # Import all first, or a module could keep a patched value that it has imported.
+        for module in [*map(import_module, _SMALL_BUFFERS | _SMALL_SCREENS)]:
+            for name, value in constants.get(module.__name__, {}).items():
+                self.patch(module, name, value)
 
     def undo(self) -> None:
         """Restore all replaced attributes."""

@@ -175,6 +175,14 @@ def _fewer_guests(scenario: Scenario) -> Iterator[Scenario]:
         yield _drop_spare_behaviors(replace(scenario, table=replace(scenario.table, guests=rest)))
 
 
+def _fewer_whims(scenario: Scenario) -> Iterator[Scenario]:
+    """Yield variants without either half of the whims, and then without each one."""
+    whims = scenario.workload.whims
+    halves = (whims[: len(whims) // 2], whims[len(whims) // 2 :]) if len(whims) > 2 else ()
+    for rest in (*halves, *(whims[:index] + whims[index + 1 :] for index in range(len(whims)))):
+        yield replace(scenario, workload=replace(scenario.workload, whims=rest))
+
+
 def _fewer_tables(scenario: Scenario) -> Iterator[Scenario]:
     if scenario.table_count > 1:
         nodes = replace(scenario.nodes, count=scenario.table_size, table_size=scenario.table_size)
@@ -195,7 +203,9 @@ def _fewer_tables(scenario: Scenario) -> Iterator[Scenario]:
 
 def _fewer_nodes(scenario: Scenario) -> Iterator[Scenario]:
     if scenario.table_count == 1 and scenario.table_size > 1:
-        yield _drop_spare_behaviors(with_table_size(scenario, scenario.table_size - 1))
+        size = scenario.table_size - 1
+        table = replace(scenario.table, guests=tuple(host % size for host in scenario.table.guests))
+        yield _drop_spare_behaviors(with_table_size(replace(scenario, table=table), size))
 
 
 def _drop_spare_behaviors(scenario: Scenario) -> Scenario:
@@ -249,6 +259,7 @@ _SIMPLIFICATIONS = (
     _fewer_byzantine_nodes,
     _fewer_guests,
     _fewer_nodes,
+    _fewer_whims,
     _narrower_cheats,
     _simpler_network,
     _shorter_durations,

@@ -224,6 +224,8 @@ def _find_missing_coverage(scenario: Scenario, counters: Mapping[str, int]) -> l
     missing = [f"counter {name}" for name in scenario.expect.counters if not counters.get(name)]
     if scenario.workload.kind == "play":
         guests = len(scenario.table.guests) if scenario.expect.bets or not scenario.byzantine else 0
+        if scenario.workload.whims:  # A guest may be removed or locked out.
+            guests = 0
         for name, minimum in (
             ("bets_settled", scenario.expect.bets),
             ("rolls", scenario.expect.rolls),

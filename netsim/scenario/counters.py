@@ -2,6 +2,8 @@
 
 from collections.abc import Callable, Mapping
 
+from netsim.scenario.buttons import BUTTONS, counter_of
+
 COUNTERS: Mapping[str, str] = {
     "bets_settled": "Bets that a roll decided.",
     "rolls": "Settled rolls.",
@@ -12,6 +14,10 @@ COUNTERS: Mapping[str, str] = {
     "view_changes": "Certificates that skip a view, counted at each node that stores one.",
     "crashes": "Times that a host lost power or its node was killed.",
     "restarts": "Times that a node started again.",
+    "interrupted_steps": "Crashes at a write in the middle of a step (node tier).",
+    "snapshots": "Snapshots that honest nodes stored. A restart skips the blocks before them.",
+    "state_syncs": "Snapshots that honest nodes downloaded completely.",
+    "prunings": "Final blocks after which a store deletes old votes (node tier).",
     "partitions": "Partitions that began.",
     "epochs": "Epochs that began after the first, as they do when the validators change.",
     "evidence": "Finalized blocks that contain evidence of an offence.",
@@ -23,6 +29,11 @@ COUNTERS: Mapping[str, str] = {
     "guest_bets": "Bets of guests that the table accepted.",
     "guest_rolls": "Rolls that a guest called as the shooter.",
     "guest_outages": "Turns that guests missed because their host was down, paused or faulty.",
+    "screens_checked": "States of a phone or of an owner's page that were checked.",
+    "forecasts_checked": "Those states that said what the next roll would win or lose.",
+    "finales_checked": "Those states that said who would win the match with the next roll.",
+    "homes_checked": "Standings of a group on the Home screen that were checked.",
+    "reports_checked": "Reports that a screen fetched at a finale or a podium, and were checked.",
     "departures": "Members who left.",
     "records_lost": "Stored records that disk faults destroyed.",
     "disk_errors": "Faults of kind `full` that began.",
@@ -58,12 +69,14 @@ COUNTERS: Mapping[str, str] = {
     "returns": "Members who came back after leaving.",
     "removals": "Members who were removed.",
     "endings": "Tables that ended.",
+    "finales": "Tables at which the next roll could have ended the match (node tier).",
+    "podiums": "Matches that were played to their end (node tier).",
+    "closed_lids": "Times that a computer went to sleep.",
+    "phone_outages": "Times that a phone lost its Wi-Fi.",
+    "phone_reloads": "Times that a guest closed the page to open it again.",
     "tables": "Tables that nodes opened, including the first (node tier).",
-    "start_clicks": "Times that the host of a lobby pressed Start now.",
-    "play_again_clicks": "Times that a player agreed to a next game after one had ended.",
-    "continue_clicks": "Times that a player agreed to continue a stalled game at a new table.",
-    "offer_clicks": "Times that a player accepted the offer to rejoin the others.",
-    "confirmed_results": "Waiting results that players confirmed.",
+    "gate_crashers": "Strangers who asked for a seat.",
+    "decisions": "Clicks whose effect must outlast a restart (node tier).",
     "failovers": "Finalized actions that a phone sent to another computer than its own host.",
     "provisional_stacks": "Times that stacks with a pending roll were compared with settled ones.",
     "relay_messages": "Messages that nodes published to relays.",
@@ -71,6 +84,7 @@ COUNTERS: Mapping[str, str] = {
     "relay_corruptions": "Copies of messages that a `degraded-relay` corrupted.",
     "relay_rate_drops": "Messages that relays dropped because of their rate limit.",
     "relay_disconnects": "Connections that relays closed or silenced.",
+    **{counter_of(button): f"Clicks on the button `{button}`." for button in BUTTONS},
 }
 """The description of each built-in counter. A scenario can require it in `expect.counters`."""
 

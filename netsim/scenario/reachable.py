@@ -1,6 +1,7 @@
 """Which built-in coverage counters a scenario can reach."""
 
 from netsim.scenario import schema as s
+from netsim.scenario.buttons import USUAL_BUTTONS, counter_of
 
 
 def reachable_counters(scenario: s.Scenario) -> set[str]:
@@ -17,15 +18,17 @@ def reachable_counters(scenario: s.Scenario) -> set[str]:
     has_ledger = scenario.tier != "process"
     plays = workload.kind == "play" or bool(scenario.operation)
     corrupts = any(getattr(each, "corruption", 0) for each in (scenario.link, *scenario.fault))
+    has_guests = scenario.table.guests or any(scenario.swarm.guest_counts)
     rows: tuple[tuple[object, str], ...] = (
         (plays, "bets_settled rolls"),
         (plays and is_core, "dealings refusals reveals_requested"),
         (plays and has_ledger and scenario.table.game == "craps", "points_made seven_outs"),
         (is_core and workload.manage_per_min, "rebuys locks provisional_stacks"),
         (is_core and workload.pause_per_min, "table_pauses"),
-        (scenario.table.guests, "guests guest_bets guest_rolls"),
-        (scenario.table.guests and has(s.Crash, s.Pause), "guest_outages"),
-        (scenario.table.guests and has(s.Crash) and not is_core, "failovers"),
+        (scenario.tier == "node" and scenario.uses_screens, "screens_checked"),
+        (has_guests, "guests guest_bets guest_rolls"),
+        (has_guests and has(s.Crash, s.Pause), "guest_outages"),
+        (has_guests and has(s.Crash) and not is_core, "failovers"),
         ("play-again" in workload.buttons and has(s.GameEnd), "play_again_clicks"),
         ("continue" in workload.buttons and has(s.Crash, s.Partition), "continue_clicks"),
         ("offer" in workload.buttons and has(s.Crash, s.Partition), "offer_clicks"),
@@ -42,6 +45,15 @@ def reachable_counters(scenario: s.Scenario) -> set[str]:
         (has(s.DegradedRelay), "relay_drops relay_corruptions"),
         (has(s.RelayDown, s.RelayDisconnect), "relay_disconnects"),
         (has(s.Crash), "crashes restarts"),
+        (scenario.limits.snapshot_blocks, "snapshots"),
+        (scenario.limits.snapshot_blocks and has(s.Crash, s.Partition), "state_syncs"),
+        (scenario.limits.small_buffers and not is_core, "prunings"),
+        (workload.whims, " ".join(map(counter_of, (*USUAL_BUTTONS, *workload.whims)))),
+        (scenario.liveness.podiums, "finales podiums"),
+        (has(s.ClosedLid), "closed_lids"),
+        (has(s.PhoneOffline), "phone_outages"),
+        (has(s.PhoneReload), "phone_reloads"),
+        (has(s.GateCrasher), "gate_crashers"),
         (has(s.Pause), "pauses"),
         (has(s.Partition), "partitions"),
         (has(s.Reset), "resets"),

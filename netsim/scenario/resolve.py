@@ -10,7 +10,7 @@ from itertools import pairwise
 from typing import TypeVar, get_args
 
 import msgspec
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from netsim.model.distributions import DURATION_US_MAX, Duration, DurationDistribution, Window
 from netsim.scenario import schema as s
@@ -30,7 +30,8 @@ _SWARM_DRAW_ORDER: tuple[type[s.Fault], ...] = (
     s.LatencySpike, s.Throttle, s.VersionChange, s.DegradedLinks, s.Wipe, s.FollowerFlood,
     s.Removal, s.GameEnd, s.DegradedRelay, s.RelayDown, s.RelayDisconnect, s.FaultyLeader,
     s.Distance, s.HonestRestore, s.OmitFrames, s.DelayFrames, s.ReplayFrames, s.Lie, s.RefuseLinks,
-    s.Meddle, s.Censor, s.FaultyForwarder, s.PhoneFlood,
+    s.Meddle, s.Censor, s.FaultyForwarder, s.PhoneFlood, s.ClosedLid, s.PhoneOffline,
+    s.PhoneReload, s.Distraction, s.GateCrasher,
 )  # fmt: skip
 """Order in which swarm testing draws, for each kind of fault, whether a seed omits it.
 
@@ -140,11 +141,18 @@ def _apply_swarm(scenario: s.Scenario, seed: int) -> s.Scenario:
         return scenario
     if swarm.table_sizes:
         scenario = s.with_table_size(scenario, rng.choice(swarm.table_sizes))
+    scenario = replace(scenario, table=_draw_table(scenario, random.Random(f"swarm {seed} table")))
+    whims_rng = random.Random(f"swarm {seed} whims")
+    whims = tuple(each for each in scenario.workload.whims if whims_rng.random() >= swarm.omit_whim)
+    scenario = replace(scenario, workload=replace(scenario.workload, whims=whims))
     if swarm.speeds:
         speeds_rng = random.Random(f"swarm {seed} speeds")
         hosts = range(scenario.table_size + scenario.nodes.newcomers)
         speeds = tuple(speeds_rng.choice(swarm.speeds) for _ in hosts)
         scenario = replace(scenario, nodes=replace(scenario.nodes, speeds=speeds))
+    limits_rng, limits = random.Random(f"swarm {seed} limits"), asdict(scenario.limits)
+    kept = {key: value for key, value in limits.items() if limits_rng.random() >= swarm.omit_limit}
+    scenario = replace(scenario, limits=s.LimitsSection(**kept))
     kinds = sorted({type(fault) for fault in scenario.fault}, key=_SWARM_DRAW_ORDER.index)
     rngs = {
         kind: random.Random(f"swarm {seed} {label}") for kind, label in _SWARM_SEED_LABELS.items()
@@ -172,6 +180,15 @@ def _apply_swarm(scenario: s.Scenario, seed: int) -> s.Scenario:
             fault=tuple(fault for fault in faults if not isinstance(fault, s.NewMember)),
         )
     return scenario
+
+
+def _draw_table(scenario: s.Scenario, rng: random.Random) -> s.TableSection:
+    swarm, table = scenario.swarm, scenario.table
+    if swarm.guest_counts:
+        guests = range(rng.choice(swarm.guest_counts))
+        hosts = (rng.choice((0, rng.randrange(scenario.table_size))) for _ in guests)
+        table = replace(table, guests=tuple(hosts))
+    return replace(table, rules=(*table.rules, *map(rng.choice, swarm.rules)))
 
 
 def _draw_link_settings(
@@ -203,9 +220,9 @@ def _choose_byzantine(
         # A flood is about what happens to the honest phones, and a cheater's would not play.
         spared = scenario.table.guests if scenario.phone_flood else ()
         free = [node for node in range(n) if node not in assigned and node not in spared]
-        nodes: Sequence[int] = entry.nodes or sorted(
-            rng.sample(free, min(scenario.resolve_count(entry.count), len(free)))
-        )
+        allowed = max(scenario.faulty_max - len(assigned), 0)  # A drawn table may allow none.
+        count = min(scenario.resolve_count(entry.count), len(free), allowed)
+        nodes: Sequence[int] = entry.nodes or sorted(rng.sample(free, count))
         assigned.update(dict.fromkeys(nodes))
         strategies = entry.strategies
         drawn = [rng.choice(strategies) for _ in nodes]
@@ -270,8 +287,14 @@ def _resolve_occurrence(
         if not candidates:
             return
         resolved = msgspec.structs.replace(resolved, nodes=(rng.choice(candidates),))
+    if isinstance(resolved, s.PhoneFault) and resolved.guests == "random":
+        if not scenario.table.guests:
+            return
+        resolved = replace(resolved, guests=(rng.randrange(len(scenario.table.guests)),))
     if isinstance(resolved, s.Crash) and resolved.effects < 0:
-        is_exact = fault.on or (fault.every is None and fault.at.first_us == fault.at.last_us)
+        is_exact = fault.every is None and fault.at.first_us == fault.at.last_us
+        if fault.on:
+            is_exact = resolved.after.mean_us == fault.after.mean_us
         resolved = replace(resolved, effects=0 if is_exact else rng.randrange(CRASH_EFFECTS_MAX))
     if isinstance(resolved, s.Clog) and resolved.swizzle:
         yield from _resolve_swizzle(resolved, n, rng)
@@ -325,7 +348,7 @@ def _draw_items(amount: object, items: Sequence[Item], rng: random.Random) -> tu
 def _resolve_partition(fault: s.Partition, n: int, rng: random.Random) -> Iterator[s.AnyFault]:
     """Yield a partition with concrete groups and times, or several in a row if `shifts` is set."""
     parts, length_us = fault.shifts + 1, fault.duration.mean_us
-    for part in range(parts):
+    for part in range(parts if n > 1 or fault.nodes else 0):
         groups = fault.groups
         if not (groups or fault.nodes) or part:
             groups = _split_hosts(fault.split, n, rng)

@@ -9,7 +9,8 @@ import json
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from hashlib import blake2b
 from importlib import resources
-from itertools import chain
+from itertools import chain, product
+from math import prod
 from pathlib import Path
 from typing import Annotated, Any, ClassVar, Literal, TypeAlias, get_args
 
@@ -27,6 +28,7 @@ from netsim.model.distributions import (
 )
 from netsim.model.nat import NatKind
 from netsim.model.topology import CITIES
+from netsim.scenario.buttons import CLICKS, WHIMS
 from netsim.scenario.plugin_file import PluginFile
 from netsim.scenario.toml_errors import explain_validation_error, format_error
 from node.errors import OperatorError
@@ -53,6 +55,8 @@ A scenario above this limit is invalid. All faults are generated before the list
 
 SCENARIO_CHARS_MAX = 4 << 20
 """Size limit of a scenario. It leaves room for tens of thousands of faults and operations."""
+RULE_SETS_MAX = 256
+"""Limit on the combinations of rules that a swarm can draw, because each one is validated."""
 SEED_MAX = 2**63 - 1
 PLAYER_PARAMS = GameParams(betting_min_ms=3_000, betting_max_ms=10_000)
 """Table parameters with short betting times, since simulated players decide faster than people.
@@ -66,7 +70,7 @@ Speed = Annotated[float, msgspec.Meta(ge=0.001, le=1_000)]
 Range: TypeAlias = tuple[Probability, Probability]
 Count = Annotated[int, msgspec.Meta(ge=0, le=1_000_000_000)]
 Node = Annotated[int, msgspec.Meta(ge=0, lt=TABLE_MAX)]
-Role: TypeAlias = Literal["leader", "next-leader", "shooter", "host"]
+Role: TypeAlias = Literal["leader", "next-leader", "shooter", "host", "decider"]
 Nodes: TypeAlias = tuple[Node, ...] | Literal["random", "all", Role]
 ROLES: tuple[Role, ...] = get_args(Role)
 EVENTS: Mapping[str, str] = {
@@ -75,17 +79,17 @@ EVENTS: Mapping[str, str] = {
     "view_changes": "A view times out: a certificate skips it.",
     "epochs": "The first block of a new epoch becomes final.",
     "endings": "The game at a table ends. Node tier only.",
+    "finales": "For the first time at a table, the next roll can end its match. Node tier only.",
+    "podiums": "A match ends with its last hand. Node tier only.",
     "tables": "A node opens a table that no node has opened before. Node tier only.",
-    "start_clicks": "The host of a lobby presses Start now. Node tier only.",
-    "play_again_clicks": "A player agrees to a next game after one has ended. Node tier only.",
-    "continue_clicks": "A player agrees to continue a stalled game. Node tier only.",
-    "offer_clicks": "A player accepts the offer to rejoin the others. Node tier only.",
+    "decisions": "A node has accepted a decision that must outlast a restart. Node tier only.",
 }
 """The events that can trigger a fault, each with its description.
 
 An event counts once, at the moment when the first node reports it.
 """
-_NODE_TIER_EVENTS = tuple(name for name, text in EVENTS.items() if text.endswith("Node tier only."))
+_NODE_TIER_EVENTS = (*CLICKS, *(name for name in EVENTS if "Node tier only" in EVENTS[name]))
+_NODE_TIER_ROLES = "host", "decider"
 Button: TypeAlias = Literal["play-again", "continue", "offer"]
 Tier: TypeAlias = Literal["core", "node", "process"]
 PROCESS_NODES_MAX = 16
@@ -274,6 +278,8 @@ class WorkloadSection(_Section, frozen=True):
         buttons: What the players press when their screen offers it: `play-again` once a game has
             ended, `continue` at a stalled table, and `offer` to rejoin others who play at another
             table. Node tier only.
+        whims: The [buttons](#buttons) that people also press now and then, until healing. They need
+            all three `buttons`.
         reaction: The time from a player's look at the screen to the click on a button.
     """
 
@@ -287,22 +293,29 @@ class WorkloadSection(_Section, frozen=True):
     manage_per_min: Annotated[float, msgspec.Meta(ge=0, le=60)] = 0.0
     roll_every: Duration = Duration(0)
     buttons: tuple[Button, ...] = ()
+    whims: tuple[str, ...] = ()
     reaction: DurationDistribution = DurationDistribution("uniform(200ms,2s)")
 
 
 class LimitsSection(_Section, frozen=True):
-    """The `[limits]` section: smaller protocol limits, so that a short core-tier run exceeds them.
+    """The `[limits]` section: smaller limits, so that a short simulated run exceeds them.
 
     Attributes:
         snapshot_blocks: Blocks between two snapshots. A node that is twice as far behind starts
             state sync. 0 keeps the real limit.
         absence: The time after which a validator counts as absent. Zero keeps the real limit.
         epoch: The minimum duration of an epoch with bets. Zero keeps the real limit.
+        small_buffers: Whether logs, caches, batches and chunks hold only a few items, and stores
+            are pruned every few blocks.
+        small_screens: Whether a page lists only a few players and rolls, so that three players are
+            a crowd.
     """
 
     snapshot_blocks: Count = 0
     absence: Duration = Duration(0)
     epoch: Duration = Duration(0)
+    small_buffers: bool = False
+    small_screens: bool = False
 
 
 class Fault(_Section, tag_field="kind", frozen=True):
@@ -506,10 +519,10 @@ class Crash(NodeFault, tag="crash", frozen=True):
     """A host loses power, and restarts when the fault ends.
 
     Attributes:
-        effects: In the core tier, how many more effects (such as writes and sends) the node
+        effects: How many more effects (writes, and in the core tier also sends) a simulated node
             performs before it loses power. The fault waits at most 500 ms for them. Its duration,
             `for`, counts from the power loss. With -1, the simulator chooses the number: 0 if the
-            fault starts at one exact time or at an event, and a random number otherwise.
+            fault starts at a fixed time, or a fixed time after an event, and else a random one.
     """
 
     effects: Annotated[int, msgspec.Meta(ge=-1, le=1_000)] = -1
@@ -517,6 +530,39 @@ class Crash(NodeFault, tag="crash", frozen=True):
 
 class Pause(NodeFault, tag="pause", frozen=True):
     """A node's process is suspended. Incoming messages are queued until it resumes."""
+
+
+class ClosedLid(NodeFault, tag="closed-lid", frozen=True):
+    """A computer sleeps: its process is suspended, and it is off the network.
+
+    Nobody is told. Its connections stay open until one end gives up, and new ones get no answer.
+    """
+
+
+class Distraction(NodeFault, tag="distraction", frozen=True):
+    """The player at a computer presses nothing, whatever the screen asks."""
+
+
+class GateCrasher(NodeFault, tag="gate-crasher", frozen=True):
+    """A stranger's phone asks a computer for a seat that needs a click, and nobody approves it."""
+
+
+class PhoneFault(Fault, frozen=True):
+    """Base class of the faults that affect phones.
+
+    Attributes:
+        guests: The affected guests, counted from 0. `"random"` draws one for each repetition.
+    """
+
+    guests: tuple[Node, ...] | Literal["random"] = "random"
+
+
+class PhoneOffline(PhoneFault, tag="phone-offline", frozen=True):
+    """A phone loses its Wi-Fi. Its page keeps running."""
+
+
+class PhoneReload(PhoneFault, tag="phone-reload", frozen=True):
+    """A guest closes the page, and opens it again when the fault ends. The phone keeps its key."""
 
 
 class SlowHost(NodeFault, tag="slow-host", frozen=True):
@@ -786,12 +832,20 @@ class ReplayFrames(FrameCheat, tag="replay", frozen=True):
 
 
 class Lie(FrameCheat, tag="lie", frozen=True):
-    """The `scripted` cheaters falsify one unsigned number per frame, such as a height or a clock.
+    """The `scripted` cheaters falsify one value per frame, without signing it.
 
     These cheaters also keep sending STATUS messages that nobody requested. If the fault's `frames`
     key includes `action`, they falsely report the nodes in its `peers` key as absent, and ask for
     new epochs that they do not need.
+
+    Attributes:
+        values: `numbers` changes an unsigned number, such as a height or a clock. `bytes` flips a
+            bit of any byte string, or drops or repeats a part of a string or a list.
+        share: The probability that a selected frame is falsified.
     """
+
+    values: Literal["numbers", "bytes"] = "numbers"
+    share: Annotated[float, msgspec.Meta(gt=0, le=1)] = 1.0
 
 
 class RefuseLinks(Cheat, tag="refuse-links", frozen=True):
@@ -825,6 +879,7 @@ AnyFault: TypeAlias = (
     | VersionChange | NewMember | Departure | Removal | GameEnd | FollowerFlood | DegradedRelay
     | RelayDown | RelayDisconnect | FaultyLeader | FaultyForwarder | Distance | HonestRestore
     | OmitFrames | DelayFrames | ReplayFrames | Lie | RefuseLinks | Meddle | Censor | PhoneFlood
+    | ClosedLid | PhoneOffline | PhoneReload | Distraction | GateCrasher
 )  # fmt: skip
 
 
@@ -880,6 +935,10 @@ class LivenessSection(_Section, frozen=True):
         at: When the network and hosts are healed. The default is the end of the scenario.
         within: Time allowed after healing to complete the rolls and become idle.
         rolls: Number of rolls required after healing.
+        podiums: Number of matches that must have been played to their end, before or after healing.
+            Node tier only.
+        restart: If true, all computers lose power once all is well, and all must become well again.
+            Node tier only.
         down: Number of hosts per table that crash at healing time and never restart.
         cheaters: What the `scripted` cheaters do after healing. They `continue` the cheats of that
             moment, or stay `silent` with their links open. With `random`, the seed picks one of the
@@ -895,6 +954,8 @@ class LivenessSection(_Section, frozen=True):
     at: Duration | None = None
     within: Duration = Duration(400_000_000)
     rolls: Count = 1
+    podiums: Count = 0
+    restart: bool = False
     down: Literal["f"] | Count = 0
     cheaters: Literal["continue", "silent", "random"] = "continue"
     hold: Duration = Duration(0)
@@ -907,8 +968,10 @@ class SwarmSection(_Section, frozen=True):
     Attributes:
         omit_fault: Probability, for each kind of fault, that a seed omits all faults of that kind.
             It must be below 1 if the scenario has faults.
+        omit_whim: Probability, for each of the `whims` under `[workload]`, that a seed omits it.
         omit_byzantine: Probability that a seed has no Byzantine hosts. In half of those seeds, f
             hosts (as many as a table tolerates) crash when the faults heal, and never restart.
+        omit_limit: Probability, for each key under `[limits]`, that a seed keeps the real limit.
         loss: The range from which `loss` under `[link]` is drawn.
         duplication: The range from which `duplication` under `[link]` is drawn.
         replay: The range from which `replay` under `[link]` is drawn.
@@ -922,10 +985,15 @@ class SwarmSection(_Section, frozen=True):
         byzantine_counts: The choices for `count` in the `[[byzantine]]` entries. A draw is limited
             to `faulty` under `[nodes]`.
         guests: Probability that a seed's newcomers are guests of node 0. It then has no `join`.
+        guest_counts: The choices for the number of `guests` under `[table]`. About half of them
+            have node 0 as their host, and the others draw theirs.
+        rules: Lists of choices. One of each list is added to `rules` under `[table]`.
     """
 
     omit_fault: Probability = 0.0
+    omit_whim: Probability = 0.0
     omit_byzantine: Probability = 0.0
+    omit_limit: Probability = 0.0
     loss: Range = (0.0, 0.0)
     duplication: Range = (0.0, 0.0)
     replay: Range = (0.0, 0.0)
@@ -937,6 +1005,8 @@ class SwarmSection(_Section, frozen=True):
     fault_mixes: tuple[tuple[str, ...], ...] = ()
     byzantine_counts: tuple[FaultyCount, ...] = ()
     guests: Probability = 0.0
+    guest_counts: tuple[Node, ...] = ()
+    rules: tuple[Annotated[tuple[str, ...], msgspec.Meta(min_length=1)], ...] = ()
 
     @property
     def omits_entries(self) -> bool:
@@ -1206,6 +1276,7 @@ def validate_scenario(scenario: Scenario) -> Iterator[tuple[str, str]]:
         yield from _validate_nodes(f"$.operation[{index}].node", [operation.node], table_size)
         yield from _validate_time(f"$.operation[{index}].at", operation.at, scenario.duration)
     yield from _validate_table(scenario)
+    yield from _validate_drawn_tables(scenario)
     yield from _validate_players(scenario)
     yield from _validate_relays(scenario)
     yield from _validate_tier(scenario)
@@ -1257,6 +1328,26 @@ def _validate_table(scenario: Scenario) -> Iterator[tuple[str, str]]:
             yield path, "a lobby and buttons need one session, and late arrivals"
 
 
+def _validate_drawn_tables(scenario: Scenario) -> Iterator[tuple[str, str]]:
+    """Check `[table]` with the most guests, and with all rules, that `[swarm]` can draw."""
+    swarm, table = scenario.swarm, scenario.table
+    if prod(map(len, swarm.rules)) > RULE_SETS_MAX:
+        yield "$.swarm.rules", f"these choices have more than {RULE_SETS_MAX} combinations"
+        return
+    drawn = []
+    if swarm.guest_counts:
+        table = msgspec.structs.replace(table, guests=(0,) * max(swarm.guest_counts))
+        drawn.append(("guest_counts", table))
+    drawn += (
+        ("rules", msgspec.structs.replace(table, rules=(*table.rules, *rules)))
+        for rules in product(*map(dict.fromkeys, swarm.rules))
+        if rules
+    )
+    for key, table in drawn:
+        for _, reason in _validate_table(msgspec.structs.replace(scenario, table=table)):
+            yield f"$.swarm.{key}", reason
+
+
 def _validate_players(scenario: Scenario) -> Iterator[tuple[str, str]]:
     workload, pace = scenario.workload, scenario.liveness.pace
     if pace is not None and (scenario.tier != "node" or pace.last_us >= scenario.heals_at.us):
@@ -1264,6 +1355,11 @@ def _validate_players(scenario: Scenario) -> Iterator[tuple[str, str]]:
     has_behaviors = workload.players != WorkloadSection().players
     if has_behaviors and (workload.kind != "play" or workload.roll_every.us):
         yield "$.workload.players", "player behaviors need kind play, without roll_every"
+    for whim in workload.whims:
+        if whim not in WHIMS:
+            yield "$.workload.whims", f"{whim!r} is not one of {', '.join(WHIMS)}"
+    if workload.whims and {*workload.buttons} != {*get_args(Button)}:
+        yield "$.workload.whims", f"whims need the buttons {', '.join(get_args(Button))}"
     count = scenario.player_count
     for name in workload.players[count:]:
         if name not in workload.players[:count]:
@@ -1304,10 +1400,11 @@ def with_table_size(scenario: Scenario, size: int) -> Scenario:
 
 
 NETWORK_FAULTS = (DegradedLinks, Partition, Clog, BlackHole, Reset, LatencySpike, Throttle)
+_PARTY_FAULTS = (ClosedLid, PhoneFault, Distraction, GateCrasher)
 _TIER_FAULTS: Mapping[Tier, tuple[type[Fault], ...]] = {
     "node": (
         *NETWORK_FAULTS, Crash, Pause, SlowHost, ClockStep, VersionChange, RelayFault,
-        FaultyLeader, FaultyForwarder, GameEnd, Removal,
+        FaultyLeader, FaultyForwarder, GameEnd, Removal, *_PARTY_FAULTS,
     ),
     "process": (*NETWORK_FAULTS, Crash, Pause, Wipe),
 }  # fmt: skip
@@ -1315,6 +1412,7 @@ _TIER_FAULTS: Mapping[Tier, tuple[type[Fault], ...]] = {
 
 All other kinds need the simulated disks and clocks of the core tier.
 """
+_NOT_IN_CORE_TIER = (Reset, FaultyLeader, FaultyForwarder, RelayFault, *_PARTY_FAULTS)
 _HIDDEN_BY_TCP = ("duplication", "replay", "reorder")
 
 
@@ -1360,7 +1458,6 @@ def _tier_needs(scenario: Scenario) -> Iterator[tuple[object, str, str, Sequence
     yield scenario.topology.kind == "room", "topology.kind", "topology room needs", tiers
     yield nodes.newcomers, "nodes.newcomers", "newcomers need", tiers
     yield clocks.drift_ppm, "clocks.drift_ppm", "clock drift needs", tiers
-    yield scenario.limits != LimitsSection(), "limits", "limits need", tiers
     yield scenario.liveness.hold.us, "liveness.hold", "hold needs", tiers
     yield workload.kind == "bets-only", "workload.kind", "workload bets-only needs", tiers
 
@@ -1368,6 +1465,8 @@ def _tier_needs(scenario: Scenario) -> Iterator[tuple[object, str, str, Sequence
     yield scenario.link.transport == "udp", "link.transport", "transport udp needs", tiers
     yield workload.roll_every.us, "workload.roll_every", "roll_every needs", tiers
     yield scenario.relays.count, "relays.count", "relays need", tiers
+    yield scenario.liveness.podiums, "liveness.podiums", "podiums need", tiers
+    yield scenario.liveness.restart, "liveness.restart", "restart needs", tiers
 
     tiers = ("core", "node")
     has_behaviors = workload.players != WorkloadSection().players
@@ -1375,6 +1474,7 @@ def _tier_needs(scenario: Scenario) -> Iterator[tuple[object, str, str, Sequence
     yield clocks.offset != ClocksSection().offset, "clocks", "clock offsets need", tiers
     yield nodes.cpu.us or nodes.write.us, "nodes", "slow processors and disks need", tiers
     yield nodes.speeds != NodesSection().speeds, "nodes.speeds", "speeds need", tiers
+    yield scenario.limits != LimitsSection(), "limits", "limits need", tiers
     yield scenario.swarm.speeds, "swarm.speeds", "speeds need", tiers
     yield workload.kind == "idle", "workload.kind", "workload idle needs", tiers
     yield has_behaviors, "workload.players", "player behaviors need", tiers
@@ -1384,7 +1484,7 @@ def _tier_needs(scenario: Scenario) -> Iterator[tuple[object, str, str, Sequence
     yield scenario.liveness.down, "liveness.down", "nodes that stay down need", ("core", "process")
     for index, fault in enumerate(scenario.fault):
         tiers = [tier for tier, kinds in _TIER_FAULTS.items() if isinstance(fault, kinds)]
-        if not isinstance(fault, Reset | FaultyLeader | FaultyForwarder | RelayFault):
+        if not isinstance(fault, _NOT_IN_CORE_TIER):
             tiers = ["core", *tiers]
         yield True, f"fault[{index}].kind", f"a fault of kind {fault.tag} needs", tiers
 
@@ -1402,6 +1502,10 @@ def _validate_faults(scenario: Scenario) -> Iterator[tuple[str, str]]:
         yield from _validate_nodes(f"{path}.nodes", listed_nodes(fault), table_size)
         if isinstance(fault, BlackHole):
             yield from _validate_nodes(f"{path}.peers", fault.peers, table_size)
+        if isinstance(fault, PhoneFault) and fault.guests != "random":
+            guests = min(scenario.swarm.guest_counts, default=len(scenario.table.guests))
+            if (last := max(fault.guests, default=-1)) >= guests:
+                yield f"{path}.guests", f"there is no guest {last} among {guests}"
         if _changes_nothing(scenario, fault):
             yield path, f"this {fault.tag} changes nothing; set a key to another value"
         yield from _validate_aim(scenario, fault, path)
@@ -1459,8 +1563,8 @@ def _validate_aim(scenario: Scenario, fault: Fault, path: str) -> Iterator[tuple
         yield path, "nth and after need an event in `on`"
     if scenario.tier == "process" and (fault.on or role):
         yield f"{path}.{'on' if fault.on else 'nodes'}", "events and roles need tier core or node"
-    if scenario.tier == "core" and (fault.on in _NODE_TIER_EVENTS or role == "host"):
-        key, value = ("nodes", role) if role == "host" else ("on", fault.on)
+    if scenario.tier == "core" and (fault.on in _NODE_TIER_EVENTS or role in _NODE_TIER_ROLES):
+        key, value = ("nodes", role) if role in _NODE_TIER_ROLES else ("on", fault.on)
         yield f"{path}.{key}", f"{value} needs tier node"
     if fault.on and isinstance(fault, HonestRestore):
         yield f"{path}.on", "the backup precedes the fault, so an honest-restore needs a time"

@@ -13,14 +13,20 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from consensus.protocol.effects import CertificateLogged, Committed, Persist
+from consensus.protocol.effects import CertificateLogged, Committed, Persist, SnapshotLogged
 from consensus.protocol.messages import VoteKind
 from netsim.model.trace import Trace
 from netsim.scenario import schema as s
 from netsim.tiers.outcome import FaultRecord
-from node.replica.effects import BlockExecuted
+from node.replica.effects import BlockExecuted, StateSyncCompleted
 from node.replica.replica import Replica
 
+CRASH_WAIT_MS = 500
+"""Longest time for which a `crash` fault waits for its node to perform a set number of effects.
+
+Effects are outputs such as disk writes and sent messages. An idle node performs none, so without
+this limit it would not crash.
+"""
 VERSION_RESTART_MS = 300
 """Time that a node needs to restart as another protocol version."""
 VERSION_SEED_LABEL = "dialect"
@@ -127,10 +133,14 @@ class FaultLog:
                 self.on_event("rolls", len(result.rolls))
             case Committed(header=header) if header.epoch and is_new("epoch", header.epoch):
                 self.on_event("epochs")
+            case StateSyncCompleted():
+                self.trace.count("state_syncs")
             case Persist(records):
                 for record in records:
                     if isinstance(record, CertificateLogged) and record.kind == VoteKind.NULLIFY:
                         self.on_event("view_changes", is_new("view", record.epoch, record.view))
+                    elif isinstance(record, SnapshotLogged):
+                        self.trace.count("snapshots")
             case _:
                 pass
 

@@ -10,6 +10,7 @@ import msgspec
 from netsim.byzantine.strategies import STRATEGIES
 from netsim.checkers.custom import Invariant
 from netsim.cluster.players import BEHAVIORS, Behavior
+from netsim.scenario.buttons import CLICKS
 from netsim.scenario.counters import COUNTERS, EventCounter
 from netsim.scenario.schema import EVENTS, Scenario, WorkloadSection
 
@@ -52,7 +53,7 @@ class Registry(msgspec.Struct):
             path = f"$.byzantine[{index}].strategy"
             yield from _find_unknown(path, entry.strategies, self.strategies)
         yield from _find_unknown("$.workload.players", scenario.workload.players, self.behaviors)
-        events = {**EVENTS, **self.counters}
+        events = {**EVENTS, **dict.fromkeys(CLICKS), **self.counters}
         for index, fault in enumerate(scenario.fault):
             yield from _find_unknown(
                 f"$.fault[{index}].on", (fault.on,) if fault.on else (), events

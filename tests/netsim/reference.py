@@ -23,6 +23,7 @@ from netsim.cluster.players import BEHAVIORS
 from netsim.model.distributions import ClockJump, Duration, DurationDistribution, Offset, Window
 from netsim.model.topology import CITIES
 from netsim.scenario import schema as s
+from netsim.scenario.buttons import USUAL_BUTTONS, WHIMS
 from netsim.scenario.counters import COUNTERS
 from netsim.scenario.plugin_file import PluginFile
 from node.game.craps.bets import CrapsBet
@@ -169,15 +170,23 @@ def _faults() -> Iterator[str]:
     yield "### Events"
     yield _wrap(
         "The key `on` accepts these events. Each happens once, when the first node that is not "
-        "faulty sees it. `on` also accepts the name of a plug-in's counter."
+        "faulty sees it. `on` also accepts the counter of a [button](#buttons) or of a plug-in."
     )
     yield _table(("Event", "Meaning"), ((f"`{name}`", text) for name, text in s.EVENTS.items()))
+    yield "### Buttons"
+    yield _wrap(
+        "The people of the node tier press these. Each has a counter, such as `play_again_clicks`. "
+        "`whims` under `[workload]` accepts those of the second table."
+    )
+    for title, buttons in ("Button", USUAL_BUTTONS), ("Whim", WHIMS):
+        yield _table((title, "Meaning"), ((f"`{name}`", text) for name, text in buttons.items()))
     yield "### Roles"
     yield _wrap(
         "The key `nodes` accepts the `leader` of the newest view, the `next-leader` after it, and "
         "the `shooter` of the first session. In the node tier, they are those of the newest table "
         "in use. That tier also has the `host`: the node that runs the lobby, or at a table the "
-        "one that will draft the next table. [Aim a fault](../how-to/aim-a-fault.md) has examples."
+        "one that will draft the next table. Its `decider` is the node of the latest of the "
+        "`decisions`. [Aim a fault](../how-to/aim-a-fault.md) has examples."
     )
     yield "### Kinds of frame"
     names = ", ".join(f"`{name}`" for name in s.FRAME_KINDS)

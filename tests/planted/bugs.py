@@ -76,7 +76,14 @@ from node.replica.membership import Membership
 from node.replica.peer_budget import PeerBudget
 from node.replica.replica import Replica
 from tests.fork_server import ROOT
-from tests.planted import flood_bugs, link_bugs, night_bugs  # noqa: F401  (they declare bugs)
+from tests.planted import (  # noqa: F401  (they declare bugs)
+    decision_bugs,
+    flood_bugs,
+    link_bugs,
+    night_bugs,
+    restart_bugs,
+    screen_bugs,
+)
 from tests.planted.declaration import DECLARED_BUGS, Bug, bug
 from tests.planted.group_bugs import GROUP_BUGS, GROUP_SCENARIO
 from tests.planted.lifecycle_bugs import LIFECYCLE_SCENARIOS
@@ -801,6 +808,7 @@ def _with_byzantine(strategy: str, duration: str = "15s") -> str:
 
 _SCENARIO_TEXTS = {
     **LIFECYCLE_SCENARIOS,
+    **decision_bugs.DECISION_SCENARIOS,
     night_bugs.RESULT: night_bugs.RESULT_SCENARIO,
     night_bugs.PLAY_AGAIN: night_bugs.PLAY_AGAIN_SCENARIO,
     **LIVENESS_SCENARIOS,

@@ -109,13 +109,13 @@ def _sole_validator(patcher: Patcher) -> None:
     patcher.patch(membership, "VALIDATORS_MIN", 1)
 
 
-@bug("flat-stakes", rule="validity", scenario="match", seeds=3)
+@bug("flat-stakes", rule="validity", scenario="party-swarm", seeds=30)
 def _flat_stakes(patcher: Patcher) -> None:
     """A match keeps the limits of its first hand."""
     patcher.patch(shared_state, "rules_in_hand", lambda rules, _hand: rules_in_hand(rules, 1))
 
 
-@bug("endless-match", rule="lifecycle", scenario="match", seeds=3)
+@bug("endless-match", rule="lifecycle", scenario="party-swarm", seeds=3)
 def _endless_match(patcher: Patcher) -> None:
     """A match goes on after its last hand."""
     patcher.patch(GameClock, "is_over", lambda _clock, _params: False)

@@ -171,7 +171,7 @@ def _award_unearned(patcher: Patcher) -> None:
     patcher.patch(game_report, "_sole_record", lambda amounts: (0, max(amounts)))
 
 
-@bug("guest-sees-owner", rule="phone", scenario=NIGHT, seeds=1)
+@bug("guest-sees-owner", rule="screen", scenario=NIGHT, seeds=1)
 def _guest_sees_owner(patcher: Patcher) -> None:
     """A guest gets the view of the node's owner."""
     patcher.patch(Guest, "viewer", lambda _self, _key: b"")
@@ -198,7 +198,7 @@ def _fallback_unannounced(patcher: Patcher) -> None:
     patcher.patch(GuestServer, "_follow_table", start_table)
 
 
-@bug("stream-stays-behind", rule="phone", scenario=NIGHT, seeds=5)
+@bug("stream-stays-behind", rule="screen", scenario=NIGHT, seeds=5)
 def _stream_stays_behind(patcher: Patcher) -> None:
     """An open live socket keeps showing the table that has ended."""
     next_message, ended = TableFeed.next_message, list[Viewer]()

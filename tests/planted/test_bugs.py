@@ -35,7 +35,8 @@ QUICK_BUGS = (
     "signature-unchecked", "impure-execution", "no-spam-delay", "early-close", "private-address",
     "absent-shooter", "final-not-stored", "certificate-not-stored", "action-not-stored",
     "draft-leaks-vote", "budget-per-member", "rebuy-miscounted", "sole-validator",
-    "old-snapshot-blamed", "wrong-sicbo-payout", "field-rule-ignored",
+    "old-snapshot-blamed", "wrong-sicbo-payout", "field-rule-ignored", "log-not-synced",
+    "runtime-sends-first",
 )  # fmt: skip
 """Bugs that are found in about a second or less."""
 

@@ -64,6 +64,8 @@ MIXED_SWEEPS = {"swarm-short": Seeds(500, 0.8), "swarm": Seeds(60, 2.2)}
 OTHER_SWEEPS = {
     "disk-and-version-faults": Seeds(250, 0.6),
     "wipes": Seeds(250, 0.6),
+    "blackout": Seeds(200, 0.3),
+    "forgery": Seeds(100, 0.6),
     "phone-flood": Seeds(200, 5.0),
     "departures": Seeds(100, 1.0),
     "twins": Seeds(50, 1.0),
@@ -85,10 +87,10 @@ OTHER_SWEEPS = {
     "nat": Seeds(3, 8.0),
     "flood": Seeds(3, 6.8),
     "lossy-udp": Seeds(3, 6.9),
-    "match": Seeds(4, 15.0),
     "timed": Seeds(4, 6.0),
     "guests": Seeds(3, 4.5),
     "game-night": Seeds(20, 25.0),
+    "party-swarm": Seeds(200, 5.0),
     "forwarder": Seeds(20, 13.0),
     "idle": Seeds(2, 5.5),
 }

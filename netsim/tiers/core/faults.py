@@ -16,19 +16,19 @@ from netsim.model.topology import DistantNodes
 from netsim.scenario import schema as s
 from netsim.tiers.core.lifecycle import LifecycleDriver
 from netsim.tiers.core.players import PlayerDriver
-from netsim.tiers.faults import VERSION_RESTART_MS, VERSION_SEED_LABEL, Injection, Span
+from netsim.tiers.faults import (
+    CRASH_WAIT_MS,
+    VERSION_RESTART_MS,
+    VERSION_SEED_LABEL,
+    Injection,
+    Span,
+)
 from netsim.tiers.network_faults import NetworkFaults
 from netsim.tiers.table_run import TableRun
 from node.replica.membership import SetVote
 
 ADMISSION_POLL_MS = 250
 """Interval at which the injector checks whether a joining member has been admitted."""
-CRASH_WAIT_MS = 500
-"""Longest time for which a `crash` fault waits for its node to perform a set number of effects.
-
-Effects are outputs such as disk writes and sent messages. An idle node performs none, so without
-this limit it would not crash.
-"""
 REBOOT_MS = 500
 """Delay before a host restarts after a disk fault has ended in a power cut."""
 _OUTAGES = (

@@ -1,6 +1,7 @@
 """A simulated computer of the node tier: it runs the real app on a data directory, and crashes."""
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -9,7 +10,9 @@ import trio
 
 from netsim.byzantine.faulty_forwarder import ForwarderAttack
 from netsim.byzantine.faulty_leader import LeaderAttack
+from netsim.checkers.invariants import InvariantViolationError
 from netsim.cluster.version_skew import VersionSkew
+from netsim.model.file_system import FILE_SYSTEM, FileSystem
 from netsim.model.process import PROCESS, Process
 from netsim.model.virtual_sockets import HOST, VirtualNetwork
 from netsim.tiers.node.pace import Wait
@@ -19,13 +22,11 @@ from node.control.api import Handled
 from node.errors import NodeEndedError, OperatorError, RemovedError
 from node.lifecycle.node import AtHome, Hosting, Joining, Node, NodeOptions
 from node.lifecycle.open_table import MakeRuntime
+from node.recording.ring_buffer import RING_DIR
 from node.runtime.runtime import ProtocolRuntime
 from node.storage.config import DataDir
-from node.system import create_private
 from node.web.state.app_state import AppState
-
-_LOCKED_FILES = ("*.lock", "*-shm")
-"""Files that mean nothing once their process has ended, and that Windows does not let us read."""
+from node.web.state.feed import TableFeed
 
 Reply = TypeVar("Reply")
 
@@ -41,10 +42,14 @@ class Computer:
         forwarder: Mistreats the links of others while it is a faulty forwarder.
         waits: When its player has waited for the result of an action or a roll.
         boots: How often the app has started.
+        is_running: True from the start of the app until its crash.
+        crash_points: Called wherever a crash can interrupt the app between its writes.
     """
 
-    def __init__(self, index: int, name: str, root: Path, network: VirtualNetwork) -> None:
-        """Create a computer that is switched off. Its data directory is `root`."""
+    def __init__(
+        self, index: int, name: str, root: Path, network: VirtualNetwork, label: str
+    ) -> None:
+        """Create a computer that is off. Its data is in `root`, and `label` seeds its disk."""
         self.index, self.name, self.data_dir = index, name, DataDir(root)
         self.process = Process(network.at)
         self.skew: VersionSkew | None = None
@@ -52,16 +57,14 @@ class Computer:
         self.forwarder: ForwarderAttack | None = None
         self.waits: list[Wait] = []
         self.boots = 0
+        self.is_running = False
+        self.crash_points: list[Callable[[], None]] = []
         self._network = network
         self._app: tuple[Node, Home] | None = None
         self._scope = trio.CancelScope()
-        self._files_at_crash: dict[Path, bytes] | None = None
+        self._disk = FileSystem(root, f"disk {label} {index}", self._reach_crash_point)
+        self._is_in_atomic_write = False
         self._power = trio.Event()
-
-    @property
-    def is_running(self) -> bool:
-        """True from the start of the app until its crash."""
-        return self.boots > 0 and self._files_at_crash is None
 
     @property
     def screen(self) -> AppState | None:
@@ -74,11 +77,23 @@ class Computer:
         table = None if self._app is None else self._app[0].table
         return None if table is None else table.runtime
 
+    @property
+    def feed(self) -> TableFeed | None:
+        """The source of the app's pages, or None if it is not running."""
+        return None if self._app is None else self._app[1].shown.feed
+
     async def call(self, request: Handled[Any, Reply]) -> Reply:
         """Make an API request as the player's page does. Raises `OperatorError` if refused."""
         if self._app is None:
             raise NodeEndedError
-        return await request.handle(self._app[1].caller())
+        app, token = self._app, FILE_SYSTEM.set(self._disk)
+        try:
+            reply = await request.handle(app[1].caller())
+        finally:
+            FILE_SYSTEM.reset(token)
+        if self._app is not app:  # It has crashed before it could answer.
+            raise NodeEndedError
+        return reply
 
     async def run(
         self,
@@ -89,35 +104,41 @@ class Computer:
     ) -> None:
         """Run the app until cancelled, and start it again after each `crash` and `restart`.
 
-        `play` runs beside the app, and shares its suspensions and crashes.
+        `play` runs beside the app, and shares its suspensions and crashes. If it returns, the app
+        ends in order and starts again.
 
         Raises:
             Exception: The node has a bug, or a table has failed.
         """
         HOST.set(self.index)
         PROCESS.set(self.process)
+        FILE_SYSTEM.set(self._disk)
         while True:
-            self.boots, self._files_at_crash = self.boots + 1, None
+            self.boots, self.is_running = self.boots + 1, True
             on_boot()
-            node = Node(self.data_dir, options, make_runtime=make_runtime)
-            with trio.CancelScope() as self._scope:
+            with self._disk.mounted(), trio.CancelScope() as self._scope:
+                node = Node(self.data_dir, options, make_runtime=make_runtime)
                 async with node.running() as nursery:
                     nursery.start_soon(_raise_failures, node)
-                    self._app = node, await Servers(node, nursery).start_home(resumes=True)
+                    home = await Servers(node, nursery).start_home(resumes=True)
+                    await trio.lowlevel.checkpoint_if_cancelled()
+                    self._app = node, home
                     await play()
-            assert self._files_at_crash is not None, "only a crash ends the app"
-            _restore_files(self.data_dir.root, self._files_at_crash)
+                    self._app = None
+            if self.is_running:
+                continue
             self._network.kill(self.index)
             await self._power.wait()
 
     def crash(self) -> None:
-        """Stop the app at once, until `restart`.
+        """Cut the power until `restart`.
 
-        Its tasks can only be cancelled, and then shut down in order, which a real crash does not
+        The tasks can only be cancelled, and then shut down in order, which a real crash does not
         allow. Whatever they write is therefore undone.
         """
         if self.is_running:
-            self._files_at_crash = _read_files(self.data_dir.root)
+            self.is_running = False
+            self._disk.cut_power()
             self._app, self._power = None, trio.Event()
             self._network.kill(self.index)
             self.process.resume()
@@ -126,6 +147,29 @@ class Computer:
     def restart(self) -> None:
         """Start the app again, if it has crashed."""
         self._power.set()
+
+    @contextmanager
+    def atomic_write(self) -> Iterator[None]:
+        """Let a crash come only after the `with` body, so that the checks know what was stored."""
+        self._is_in_atomic_write = True
+        try:
+            yield
+        finally:
+            self._is_in_atomic_write = False
+        self._reach_crash_point()
+
+    def _reach_crash_point(self) -> None:
+        if not self._is_in_atomic_write:
+            for callback in self.crash_points:
+                callback()
+
+    def check_synced(self) -> None:
+        """Raise `InvariantViolationError` if the app is between two steps with unsynced data.
+
+        It may have sent or shown anything that it has written, except its recordings.
+        """
+        if self.is_running and (name := next(self._disk.unsynced(ignored=RING_DIR), None)):
+            raise InvariantViolationError(f"durable: node {self.index} has not synced {name}")
 
 
 async def _raise_failures(node: Node) -> None:
@@ -139,23 +183,3 @@ async def _raise_failures(node: Node) -> None:
         error = stage.error if isinstance(stage := node.stage.value, AtHome) else None
         if error and not isinstance(error, OperatorError if had_no_table else RemovedError):
             raise error
-
-
-def _list_files(root: Path) -> list[Path]:
-    paths = (path for path in root.rglob("*") if path.is_file())
-    return [path for path in paths if not any(map(path.match, _LOCKED_FILES))]
-
-
-def _read_files(root: Path) -> dict[Path, bytes]:
-    return {path: path.read_bytes() for path in _list_files(root)}
-
-
-def _restore_files(root: Path, files: dict[Path, bytes]) -> None:
-    """Give `root` exactly these `files`. They keep their inodes, or a node would see a copy."""
-    for path in _list_files(root):
-        if path not in files:
-            path.unlink()
-    for path, content in files.items():
-        if not path.exists():
-            create_private(path).close()
-        path.write_bytes(content)

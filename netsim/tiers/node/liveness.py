@@ -4,17 +4,20 @@ Each function returns a violation's message if its condition does not hold yet, 
 """
 
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Any
 
+from consensus.crypto.signing import key_id
+from netsim.checkers.consent import person_of
 from netsim.checkers.invariants import InvariantViolationError
 from netsim.checkers.liveness import have_converged
-from netsim.checkers.standings import CountedGame, CountedTable, check_group, expect
+from netsim.checkers.standings import CountedGame, check_group, expect
 from netsim.model.lan import VirtualLan
-from netsim.tiers.node.players import Party, PhoneGuest, Player
+from netsim.tiers.node.guests import PhoneGuest
+from netsim.tiers.node.party import Party
+from netsim.tiers.node.players import Player
 from netsim.tiers.node.tables import ObservedTable
 from node.control.requests import GetStandings
 from node.errors import OperatorError
-from node.results.report import GameTable, StandingsReport
+from node.results.report import StandingsReport
 from node.runtime.runtime import ProtocolRuntime
 from node.web.api.requests import GetReport
 
@@ -22,16 +25,25 @@ from node.web.api.requests import GetReport
 class Recovery:
     """Follows the nodes from the moment of healing. Nodes that the players removed do not count."""
 
-    def __init__(self, party: Party, guests: Sequence[PhoneGuest], lan: VirtualLan) -> None:
+    def __init__(
+        self, party: Party, players: Sequence[Player], guests: Sequence[PhoneGuest], lan: VirtualLan
+    ) -> None:
         """Start now: only later rolls count."""
-        self._party, self._guests, self._lan = party, guests, lan
+        self._party, self._everybody, self._guests, self._lan = party, players, guests, lan
         self._scenario, self._tables = party.scenario, party.tables
         self._earlier_rolls = {table: len(table.roll_heights) for table in party.tables}
 
     @property
     def _players(self) -> list[Player]:
-        party = self._party
-        return [player for player in party.players if player.computer.name not in party.unwelcome]
+        return [each for each in self._everybody if each.computer.name not in self._party.outcasts]
+
+    def _is_owed_a_seat(self, guest: PhoneGuest) -> bool:
+        """Return False if the guest or the friend is removed, or was when their table began."""
+        if guest.friend not in self._players or guest.name in self._party.unwelcome:
+            return False
+        runtime = guest.friend.computer.runtime
+        is_outcast = guest.name in self._party.outcasts
+        return not (is_outcast and runtime and keeps_out(runtime, guest.identity))
 
     def _parts(self) -> dict[ObservedTable, dict[Player, ProtocolRuntime]]:
         """Return the tables that are in use, each with the players who are there."""
@@ -44,6 +56,8 @@ class Recovery:
     def find_problem_in_play(self) -> str:
         """Check that each node has rolled at a table where it can stay."""
         scenario = self._scenario
+        if (podiums := sum(t.has_podium for t in self._tables)) < scenario.liveness.podiums:
+            return f"L {podiums} of {scenario.liveness.podiums} matches were played to their end"
         for computer in (player.computer for player in self._players):
             if (runtime := computer.runtime) is None:
                 return f"L node {computer.index} is at no table"
@@ -55,7 +69,12 @@ class Recovery:
                 return f"L node {computer.index} has not rolled"
             if table.has_ended or table in self._party.ending:
                 return f"L node {computer.index} is still at a table that ends"
-        for guest in (guest for guest in self._guests if guest.friend in self._players):
+            for name in (
+                member.nickname for member in final.membership.members if not member.removed
+            ):
+                if person_of(name) in self._party.unwelcome:
+                    return f"decision: node {computer.index} still plays with {name}"
+        for guest in filter(self._is_owed_a_seat, self._guests):
             if (runtime := guest.runtime) is not None:
                 table = self._tables.of(runtime)
                 if guest.refused_at is table and not table.has_ended:
@@ -82,7 +101,9 @@ class Recovery:
         replicas = ([runtime.replica for runtime in part.values()] for part in parts.values())
         if not all(map(have_converged, replicas)):
             return "L the table is still not idle"
-        for guest in self._guests:
+        if self._scenario.uses_screens and not all(each.has_looked for each in self._players):
+            return "L a screen does not show its table"
+        for guest in filter(self._is_owed_a_seat, self._guests):
             if problem := self._find_phone_problem(guest, parts):
                 return f"phone: {self._tables.hosts.names[guest.host]} {problem}"
         for players in parts.values():
@@ -96,8 +117,6 @@ class Recovery:
     def _find_phone_problem(
         self, guest: PhoneGuest, parts: Mapping[ObservedTable, Mapping[Player, ProtocolRuntime]]
     ) -> str:
-        if guest.friend not in self._players:
-            return ""
         if guest.phone is None or (runtime := guest.runtime) is None:
             return "is not connected to a table"
         table, state = self._tables.of(runtime), guest.phone.state
@@ -106,14 +125,10 @@ class Recovery:
             return f"does not show the newest block of table {table.number}"
         if guest.is_waiting:
             return "has no answer to an action"
-        if not _has_right_rank(state):
-            return f"shows the rank {state['rank']}, which does not follow from the winnings"
-        if table.has_ended or view["locked"]:
+        if table.has_ended:
             return ""
         if view["me"] < 0:
             return f"has no seat at table {table.number}"
-        if view["players"][view["me"]]["stack"] != table.ledger_at(final.height).chips[view["me"]]:
-            return "shows another stack than the ledger has"
         if guest.phone.has_failed_over:
             return "has not returned to the computer whose code it scanned"
         origin = guest.friend.computer.index
@@ -161,7 +176,8 @@ class Recovery:
             is_same = report.results == shown.results == page.standings.results
             if not is_same or runtime is None or computer.runtime is not runtime:
                 raise OperatorError(f"the standings of node {computer.index} keep changing")
-            game = CountedGame([self._count(part, runtime) for part in shown.tables], shown.game)
+            parts = [self._tables.count(part, self._tables.of(runtime)) for part in shown.tables]
+            game = CountedGame(parts, shown.game)
             game.check_standings()
             if not page.standings.history.omitted:  # A page lists only a part of a crowd.
                 expect("on its page the result", page.standings.game, shown.game)
@@ -174,39 +190,13 @@ class Recovery:
         check_group(report.history, games)
         return heights
 
-    def _count(self, part: GameTable, runtime: ProtocolRuntime) -> CountedTable:
-        """Check the result of one table, as a node at the table of `runtime` shows it."""
-        table, height = self._tables.by_chain[bytes.fromhex(part.result.chain)], part.result.height
-        ledger, blocks = table.ledger_at(height), table.blocks[:height]
-        where = f"at block {height} of table {table.number}"
-        if part.nets not in (possible := ledger.possible_nets()):
-            expect(f"the winnings {where}", part.nets, possible[-1])
-        has_ended = part.result.status == "ended"
-        if has_ended or height == table.ledger.height:
-            expect(f"whether the game has ended {where}", has_ended, table.has_ended)
-        names = (self._tables.hosts.names[host] for host in table.hosts)
-        return CountedTable(
-            ledger=ledger,
-            nets=dict(zip(names, part.nets, strict=False)),
-            rolls=[roll for _, _, result, _ in blocks for roll in result.rolls],
-            time_ms=max((header.time_ms for header, *_ in blocks), default=0),
-            has_ended=has_ended,
-            is_current=table is self._tables.of(runtime),
-            is_pending=min(possible) != max(possible),
-        )
 
-
-def _has_right_rank(state: Mapping[str, Any]) -> bool:
-    """Return True if a phone's rank fits the winnings that it shows. A crowd lists only some."""
-    view = state["view"]
-    players = view["players"]
-    if view["me"] < 0 or not (own := players[view["me"]])["is_ranked"]:
-        return not state["rank"]
-    listed = players.values() if isinstance(players, dict) else players
-    nets = [player["net"] for player in (*listed, *view["absent_players"]) if player["is_ranked"]]
-    best = 1 + sum(net > own["net"] for net in nets)
-    unlisted = state["totals"]["ranked"] - len(nets)
-    return state["rank"] in range(best, best + unlisted + 1)
+def keeps_out(runtime: ProtocolRuntime, identity: bytes) -> bool:
+    """Return True if the table of `runtime` has removed this key, or bars it."""
+    membership = runtime.replica.final.membership
+    if (slot := membership.slot_of(key_id(identity))) is None:
+        return key_id(identity) in runtime.replica.setup.params.barred
+    return membership.is_removed(slot)
 
 
 def _nets(report: StandingsReport) -> dict[str, int]:

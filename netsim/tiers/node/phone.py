@@ -60,6 +60,9 @@ class Phone:
         join_status: The status of the last answer to a join request, or "".
         fallbacks: The addresses of the other members' guest servers.
         browser: Makes the requests. It may be replaced before `run`.
+        on_app: Is called with each `AppState`, as JSON.
+        wants_seat: Whether to ask at the lobby or table with this id. It may be replaced too.
+        codes_used: The secrets of its join requests so far, with "" for none.
         proofs_missing: The number of results and rolls for which it could not get a proof.
     """
 
@@ -75,6 +78,9 @@ class Phone:
         self._socket = Watched[LiveSocket | None](None)
         self.fallbacks: list[str] = []
         self.browser = Browser()
+        self.on_app: Callable[[Json], object] = lambda _state: None
+        self.codes_used: set[str] = set()
+        self.wants_seat: Callable[[str], bool] = lambda _chain: True
         self._keys, self._member, self._invite = keys, member_of(keys, name), invite
         self._origin, self._server, self._on_state = address, _Server(address), on_state
         self._chain = self._group = ""
@@ -113,6 +119,11 @@ class Phone:
     def server(self) -> str:
         """The address of the guest server in use."""
         return self._server.address
+
+    @property
+    def qr_code(self) -> tuple[str, str]:
+        """The address and the secret with which the page was opened."""
+        return self._origin, self._invite
 
     @property
     def has_failed_over(self) -> bool:
@@ -228,6 +239,8 @@ class Phone:
 
     def _accept(self, message: Json) -> bool:
         """Take in a message. Return False if the phone has to leave this server."""
+        if message["type"] == "app":
+            self.on_app(message["state"])
         match message:
             case {"type": "table"}:
                 document = message["patch"]  # A copy of a whole one takes long (`bench.crowd`).
@@ -273,7 +286,8 @@ class Phone:
     async def _keep_joining(self, socket: LiveSocket, invite: str) -> None:
         """Ask once at each lobby or table where the phone lacks a seat, and after a refusal."""
         while True:
-            chain = await self._wanted.wait_for(bool)
+            chain = await self._wanted.wait_for(lambda chain: chain and self.wants_seat(chain))
+            self.codes_used.add(invite)
             envelope = sign_join(self._keys, bytes.fromhex(chain), Join(self._member, guest=1))
             with suppress(RefusedError):
                 await socket.request("join", envelope=envelope, chain=chain, invite=invite)

@@ -1,140 +1,104 @@
-"""The people of the node tier. They act only through the API, and press only what is offered.
+"""The people at the computers of the node tier. They press only what their screens offer.
 
 Their bets come from a `Behavior`, which reads the replica of the node that they play through.
 """
 
 import itertools
 import math
-import random
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field
-from functools import partial
-from typing import Any, cast
-from urllib.parse import parse_qs
 
-import msgspec
 import trio
 
-from netsim.checkers.consent import Consents, Founding
-from netsim.checkers.invariants import InvariantViolationError
+from netsim.checkers.consent import Founding, person_of
+from netsim.checkers.decisions import Decision, Fact
 from netsim.cluster.players import Behavior, PacedPlayer
 from netsim.model.distributions import US_PER_S
-from netsim.model.virtual_sockets import HOST, host_at
-from netsim.scenario import schema as s
-from netsim.tiers.node.browser import Json
+from netsim.tiers.node import buttons
 from netsim.tiers.node.computer import Computer
-from netsim.tiers.node.live_protocol import RefusedError
-from netsim.tiers.node.phone import Phone
-from netsim.tiers.node.tables import ObservedTable, ObservedTables
+from netsim.tiers.node.decided import SETTLE_SECONDS, DecisionWatch
+from netsim.tiers.node.party import PATIENCE_SECONDS, Party, Press
 from node.app import requests as app
 from node.control import requests as control
-from node.control.api import Handled
-from node.errors import OperatorError
-from node.game.registry import valid_rules
-from node.replica.membership import MEMBER_OPERATIONS, EndGame
+from node.errors import NodeEndedError, OperatorError
 from node.replica.mempool import AnyOperation
 from node.replica.replica import Replica
-from node.replica.state import ChainState
 from node.results.report import StandingsReport
-from node.runtime.runtime import ProtocolRuntime
-from node.settings.new_table import TableRequest, request_for
-from node.settings.table_rules import inherited_rules
-from node.storage.keystore import Keys
 from node.views.lobby import JoinRequestView
-from node.views.next_game import NextGameView
 from node.views.table import TableView
 from node.watched import Watched
+from node.web.api.requests import OperationResult, SubmitOperations
 from node.web.state.app_state import AppState
 from node.web.state.lobby import LobbyState
-from transport.base import parse_address
 
 LOOK_SECONDS = 1.0
 """Interval at which a player looks at the screen."""
-PATIENCE_SECONDS = 20
-"""How long a player waits for others to arrive or agree, before going on without them."""
 PACED_ACTIONS = 2
 """Actions of each player per roll if the workload sets `roll_every`, besides the roll itself."""
-KEEP_STACKS_PROBABILITY = 1 / 3
-"""The probability that a player who proposes the next game chooses to keep the stacks."""
-
-
-@dataclass(slots=True, kw_only=True)
-class Party:
-    """What the people of a run know and want together, as friends in one room would.
-
-    Attributes:
-        is_playing: False once the players should stop betting, so that the table becomes idle.
-        ending: The tables whose game the players want to end.
-        unwelcome: The nicknames of those whom the others want to remove.
-    """
-
-    scenario: s.Scenario
-    tables: ObservedTables
-    players: list["Player"] = field(default_factory=list)
-    is_playing: bool = True
-    ending: list[ObservedTable] = field(default_factory=list)
-    unwelcome: list[str] = field(default_factory=list)
-
-    async def think(self, rng: random.Random) -> None:
-        """Wait until a player's next decision about bets, or forever if the workload is idle."""
-        workload = self.scenario.workload
-        seconds = workload.think.us / US_PER_S * (0.5 + rng.random())
-        await trio.sleep(math.inf if workload.kind == "idle" else seconds)
-
-
-class _Press(msgspec.Struct, frozen=True):
-    """A button, with its request. `counter` names the coverage counter and the event of a click."""
-
-    label: str
-    request: Handled[Any, object]
-    counter: str = ""
-    founds: Founding | None = None
-    follows: Sequence[str] = ()
 
 
 class Player:
     """The person at one computer.
 
     Attributes:
-        link: The latest invite on this player's screen, which friends can use, or "".
         qr_code: The address and the secret with which phones join, once the screen has shown them.
+        has_looked: True once the screen has been checked since the app started.
     """
 
-    def __init__(
-        self, party: Party, computer: Computer, consents: Consents, behavior: Behavior
-    ) -> None:
-        """Create the player, who bets as `behavior` decides and records clicks in `consents`."""
-        self.computer, self.link = computer, ""
+    def __init__(self, party: Party, computer: Computer, behavior: Behavior) -> None:
+        """Create the player, who bets as `behavior` decides."""
+        self.computer, self.has_looked = computer, False
         self.qr_code = Watched[tuple[str, str] | None](None)
-        self._party, self._consents, self._behavior = party, consents, behavior
+        self._party, self._behavior = party, behavior
         self._scenario, self._rng = party.scenario, behavior.rng
+        self._consents = party.tables.hosts.consents[computer.index]
+        self._watch = DecisionWatch(party, computer)
         self._waiting: tuple[object, float] = None, 0.0  # For what, and since when.
+        self._has_left = self._has_declined_offer = False
 
     async def run(self) -> None:
-        """Play while the computer's app runs, until cancelled."""
-        self._waiting = None, 0.0
+        """Play while the computer's app runs, until cancelled or until the player quits it."""
+        self._waiting, self.has_looked = (None, 0.0), False
         async with trio.open_nursery() as nursery:
             is_paced = isinstance(self._behavior, PacedPlayer)
             nursery.start_soon(self._bet_paced if is_paced else self._bet, nursery)
-            while self._scenario.uses_screens:
-                await trio.sleep(LOOK_SECONDS)
-                with suppress(OperatorError):
-                    if (press := await self._choose()) is not None:
-                        self._waiting = None, 0.0
-                        await self._press(press)
+            if self._scenario.uses_screens:
+                await self._use_screens()
+                nursery.cancel_scope.cancel()
+
+    async def _use_screens(self) -> None:
+        self._watch.see_first_screen(self._screen)
+        while True:
+            await trio.sleep(LOOK_SECONDS)
+            with suppress(OperatorError):
+                if self._screen.has_quit:
+                    return
+                press = await self._choose()
+                if press is not None and not self._party.is_distracted(self.computer.index):
+                    await self._press(press)
+
+    @property
+    def _screen(self) -> AppState:
+        if (screen := self.computer.screen) is None:
+            raise NodeEndedError
+        return screen
 
     async def standings(self) -> StandingsReport:
-        """Confirm the results that wait for that, and return the standings.
+        """Confirm the results that do not count yet, and return the standings.
 
         Raises `OperatorError` if a request is refused.
         """
-        report = await self.computer.call(control.GetStandings())
-        for result in (result for result in report.results if result.state == "waiting"):
-            decision = control.DecideResult(result.id, "confirm")
-            await self._press(_Press("Confirm a result", decision, "confirmed_results"))
+        report = await self._watch.read_standings()
+        for result in (each for each in report.results if each.state in {"waiting", "rejected"}):
+            await self._press(buttons.decide_result(result, counts=True))
             return await self.standings()
         return report
+
+    async def reject_a_result(self) -> None:
+        """Reject one of the results that peers have sent, if there is any."""
+        with suppress(OperatorError):
+            if press := await self._choose_result(counts=False):
+                await self._press(press)
 
     # Bets.
 
@@ -167,10 +131,21 @@ class Player:
         self, decide: Callable[[Replica], Sequence[AnyOperation]], nursery: trio.Nursery
     ) -> None:
         runtime = self.computer.runtime
-        if self._party.is_playing and runtime is not None and runtime.replica.player is not None:
+        if runtime is not None and runtime.replica.player is not None and self._wants_to_bet:
             self._behavior.slot = runtime.replica.player
             if operations := tuple(decide(runtime.replica)):
+                self._party.count_taps(operations)
                 nursery.start_soon(self._submit, operations)
+
+    @property
+    def _wants_to_bet(self) -> bool:
+        """The owner of a computer that is used as the table plays only if nobody else does."""
+        party, runtime = self._party, self.computer.runtime
+        if runtime is not None and self._screen.is_table:
+            members = runtime.replica.final.membership.members
+            if not party.is_healed or sum(not member.removed for member in members) > 1:
+                return False
+        return party.is_playing and not party.is_distracted(self.computer.index)
 
     async def _submit(self, operations: tuple[AnyOperation, ...]) -> None:
         with suppress(OperatorError):
@@ -178,22 +153,51 @@ class Player:
 
     # Buttons.
 
-    async def _press(self, press: _Press) -> None:
+    async def _press(self, press: Press) -> None:
         """Press a button after a person's reaction time, in which the screen may have changed."""
+        party, index = self._party, self.computer.index
+        if press.founds or press.button not in party.whims:
+            self._waiting = None, 0.0
         await trio.sleep(self._scenario.workload.reaction.draw(self._rng) / US_PER_S)
-        tables = self._party.tables
-        note = partial(tables.trace.note, host=self.computer.index)
-        note(tables.now_ms(), kind="press", text=press.label)
+        party.note_press(index, press.label, press.button, *press.variants)
         if press.founds is not None:
             self._consents.found(press.founds)
         self._consents.follow(press.follows)
-        if press.counter:
-            tables.log.count(press.counter)
-        try:
-            await self.computer.call(press.request)
-        except OperatorError as error:
-            note(tables.now_ms(), kind="refusal", text=f"{press.label}: {error}")
-            raise
+        # An operation at a stalled table gets no reply, and the screen has other buttons.
+        may_stall = isinstance(press.request, SubmitOperations | control.RemovePlayer)
+        with trio.move_on_after(SETTLE_SECONDS if may_stall else math.inf):
+            try:
+                with self._watch.pressing(press):
+                    reply = await self.computer.call(press.request)
+            except OperatorError as error:
+                text = f"{press.label}: {error}"
+                party.tables.trace.note(party.tables.now_ms(), index, "refusal", text)
+                raise
+            await self._follow_up(press, reply)
+
+    async def _follow_up(self, press: Press, reply: object) -> None:
+        party, index, height = self._party, self.computer.index, 0
+        match reply:
+            case control.LeaveReply(stalls_on=()):
+                await trio.sleep(SETTLE_SECONDS)
+                if self._screen.stage != "home":
+                    self._watch.decisions.fail("is still at a table after the click on Leave")
+                self._watch.see_app(self._screen)
+                self._has_left = True
+                party.take_break(index, self._rng)
+            case control.LeaveReply():
+                await self._press(buttons.LEAVE_ANYWAY)
+            case [OperationResult(refused="") as result]:
+                height = result.height
+            case _:
+                pass
+        if press.button == "sit-out":
+            party.take_break(index, self._rng)
+        if self.computer.runtime is not None:
+            self._watch.see_outcome(press, await self.computer.call(control.GetView()), height)
+        if press.decides and press.button not in {"new-table", "allow-phones"}:
+            party.decider = index
+            party.tables.log.count("decisions")
 
     def _has_lost_patience(self, *awaited: object) -> bool:
         """Return True if the player has waited `PATIENCE_SECONDS` for the same thing."""
@@ -201,105 +205,207 @@ class Player:
             self._waiting = awaited, trio.current_time()
         return trio.current_time() >= self._waiting[1] + PATIENCE_SECONDS
 
-    def _friends(self, *stages: str) -> list["Player"]:
-        """Return the other players who can send a link, and whose screen is in one of `stages`."""
+    def _draw_whim(self, whims: buttons.Whims, among: int = 1) -> Press | None:
+        """Draw one of `whims`, or none. `among` people share the probability of each."""
+        party = self._party
+        if not party.whims or party.is_distracted(self.computer.index):
+            return None
+        drawn = (each for p, each in whims if party.has_whim(each.button, p / among, self._rng))
+        return next(drawn, None)
+
+    def _friends(self, *stages: str) -> list[Computer]:
+        """Return the other computers that show a link, and whose screen is in one of `stages`."""
+        party = self._party
         return [
-            player
-            for player in self._party.players
-            if player is not self and player.link and player.computer.name not in self._unwelcome
-            if (screen := player.computer.screen) is not None and screen.stage in stages
+            computer
+            for computer in party.computers
+            if computer is not self.computer and computer.name not in party.outcasts
+            if party.links.get(computer.index) and computer.screen
+            if computer.screen.stage in stages
         ]
 
-    @property
-    def _unwelcome(self) -> Sequence[str]:
-        """The people whom this player wants to remove. Somebody who is unwelcome removes nobody."""
-        return () if self.computer.name in self._party.unwelcome else self._party.unwelcome
+    def _is_unwelcome(self, nickname: str) -> bool:
+        """Somebody who is unwelcome removes nobody."""
+        unwelcome = self._party.unwelcome
+        return person_of(nickname) in unwelcome and self.computer.name not in unwelcome
 
-    async def _choose(self) -> _Press | None:
+    async def _choose(self) -> Press | None:
         """Look at the screen, and return the button to press, if any."""
-        screen = self.computer.screen
-        assert screen is not None, "a player runs only beside the app"
+        self._watch.see_app(screen := self._screen)
         if screen.stage == "table":
             return await self._choose_at_table()
-        self.link = screen.lobby.link if screen.lobby else ""
+        self._party.links[self.computer.index] = screen.lobby.link if screen.lobby else ""
         if screen.lobby is not None:
             return self._choose_in_lobby(screen.lobby)
         if screen.stage == "home":
-            return self._choose_at_home(screen)
+            return self._draw_whim(self._home_whims(screen)) or self._choose_at_home(screen)
         has_lost_patience = self._has_lost_patience("joining", screen.progress)
-        return _Press("Cancel", app.GoHome()) if has_lost_patience else None
+        return buttons.LEAVE_LOBBY if has_lost_patience else None
 
-    def _choose_at_home(self, screen: AppState) -> _Press | None:
-        name, group = self.computer.name, next(iter(screen.groups), None)
-        if name in self._party.unwelcome:
+    def _join(self, button: str, friend: str, request: app.JoinTable) -> Press:
+        names = [computer.name for computer in self._party.computers]
+        return Press(button, f"Join {friend}", request, follows=names)  # It leads to any of them.
+
+    def _home_whims(self, screen: AppState) -> buttons.Whims:
+        friends = [friend.name for friend in self._friends("table", "lobby")]
+        for table in (table for table in screen.nearby if person_of(table.host) in friends):
+            request = app.JoinTable(self.computer.name, nearby=table.id)
+            yield 1 / 2, self._join("join-nearby", f"{table.host} nearby", request)
+        for game in (game for group in screen.groups for game in group.games):
+            if self._party.tables.is_left_for_good(bytes.fromhex(game.id), self.computer.index):
+                deletion, decides = app.DeleteGame(game.id), [Decision(Fact.DELETED, game.id)]
+                yield 1, Press("delete-game", "Delete a game", deletion, decides)
+
+    def _choose_at_home(self, screen: AppState) -> Press | None:
+        party, name, group = self._party, self.computer.name, next(iter(screen.groups), None)
+        if name in party.outcasts and not party.has_whim("remove", buttons.OFTEN, self._rng):
             return None
-        if group is not None and group.games and group.games[0].can_resume:
-            return _Press("Resume", app.ResumeGame(group.games[0].id))
-        names = [player.computer.name for player in self._party.players]
+        games = group.games[:1] if group else ()
+        if not (self._has_left and self._friends("table")):
+            for game in (game for game in games if game.can_resume):
+                return Press("resume", "Resume", app.ResumeGame(game.id))
         if friends := self._friends("table") or self._friends("lobby"):
             friend = self._rng.choice(friends)
-            label, request = f"Join {friend.computer.name}", app.JoinTable(name, friend.link)
-            return _Press(label, request, follows=names)  # A link leads to anyone in its group.
-        is_host = name == next(each for each in names if each not in self._party.unwelcome)
-        if is_host and (group is None or "play-again" in self._scenario.workload.buttons):
-            form = _fill_form(self._scenario, name, "" if group is None else group.id)
-            return _Press("New table", app.CreateTable(form))
+            return self._join("join", friend.name, app.JoinTable(name, party.links[friend.index]))
+        hosts = (each.name for each in party.computers if each.name not in party.outcasts)
+        wants_game = group is None or "play-again" in self._scenario.workload.buttons
+        if wants_game and name == next(hosts, None):
+            return buttons.new_table(self._scenario, name, "" if group is None else group.id)
         return None
 
-    def _choose_in_lobby(self, lobby: LobbyState) -> _Press | None:
-        agreement = lobby.agreement
-        click = Founding(agreement.computers, agreement.without)
+    def _choose_in_lobby(self, lobby: LobbyState) -> Press | None:
+        party, agreement = self._party, lobby.agreement
+        if lobby.address:
+            self.qr_code.set((lobby.address, buttons.secret_of(lobby.link)))
+        click = Founding(agreement.computers, agreement.without, phones=agreement.phones)
         must_agree = not agreement.has_agreed or agreement.must_confirm
         if self._friends("table") and self._has_lost_patience("lobby"):  # They play elsewhere.
-            return _Press("Leave the lobby", app.GoHome())
-        if not lobby.is_host:
-            ready = _Press("Ready", control.AgreeToLobby(agreement.shown), founds=click)
-            return ready if must_agree else None
-        if lobby.address:
-            self.qr_code.set((lobby.address, parse_qs(lobby.link.partition("#")[2])["invite"][0]))
-        if press := _approve(lobby.requests):
+            return buttons.LEAVE_LOBBY
+        if press := self._draw_whim(buttons.lobby_whims(lobby)) or self._approve(lobby.requests):
             return press
-        expected = len(self._party.players) + self._scenario.table.guests.count(self.computer.index)
-        is_complete = len(lobby.players) >= expected - len(self._party.unwelcome)
+        if not lobby.is_host:
+            ready = Press("ready", "Ready", control.AgreeToLobby(agreement.shown), founds=click)
+            return ready if must_agree else None
         if self._friends("table") or not must_agree:
             return None
-        if is_complete or (len(agreement.computers) > 1 and self._has_lost_patience("arrivals")):
+        expected = len(party.computers) + self._scenario.table.guests.count(self.computer.index)
+        is_complete = len(lobby.players) >= expected - len(party.outcasts)
+        may_start = len(agreement.computers) > 1 or self._scenario.workload.whims
+        if is_complete or (may_start and self._has_lost_patience("arrivals")):
             start = control.StartGame(agreement.shown, agreement.without)
-            return _Press("Start now", start, "start_clicks", click)
+            return Press("start", "Start now", start, founds=click)
         return None
 
-    async def _choose_at_table(self) -> _Press | None:
-        call = self.computer.call
-        self.link = (await call(control.GetInvite())).invite
-        if self.computer.index in self._scenario.table.guests and self.qr_code.value is None:
-            guests = await call(app.HostGuests())
-            self.qr_code.set((guests.guest_address, guests.guest_invite))
+    def _approve(self, requests: Sequence[JoinRequestView]) -> Press | None:
+        for request in requests:
+            is_friend = self._party.tables.hosts.is_friend(request.key)
+            if is_friend and not (request.approved or self._is_unwelcome(request.name)):
+                return buttons.approve(request)
+        return None
+
+    async def _choose_at_table(self) -> Press | None:
+        party, call = self._party, self.computer.call
+        link = party.links[self.computer.index] = (await call(control.GetInvite())).invite
         view = await call(control.GetView())
+        self._watch.see_table(view, link)
+        self.has_looked, self._has_left = True, False
         if view.me < 0 or view.own.removed:
             return None
-        members = (player.name for player in view.players if not player.removed)
-        for name in members:
-            if name in self._unwelcome and name not in view.removed_names:
-                click = Founding((), (name,), continues=True)  # A small table moves on by itself.
-                return _Press(f"Remove {name}", control.RemovePlayer(name), founds=click)
-        approvers = next((m.approvers for m in view.motions if m.kind == "end_game"), ())
-        is_ending = self._party.tables.by_chain[bytes.fromhex(view.chain)] in self._party.ending
-        if is_ending and view.own.votes and not (view.ended or view.me in approvers):
-            return _Press("End game", control.Submit((EndGame(),)))
-        welcome = [each for each in view.join_requests if each.name not in self._unwelcome]
-        return (view.own.votes and _approve(welcome)) or self._choose_next_game(view)
+        if party.has_whim("reject-result", buttons.SOMETIMES, self._rng):
+            return await self._choose_result(counts=self._rng.random() < 1 / 2)
+        return (
+            self._choose_removal(view, link)
+            or self._choose_whim(view, link)
+            or self._choose_for_phones(view, link)
+            or self._choose_as_validator(view)
+            or self._choose_next_game(view)
+        )
 
-    def _choose_next_game(self, view: TableView) -> _Press | None:
+    async def _choose_result(self, *, counts: bool) -> Press | None:
+        report = await self._watch.read_standings()
+        states = {"waiting", "rejected"} if counts else {"waiting", "verified", "confirmed"}
+        sent = [result for result in report.results if result.state in states]
+        return buttons.decide_result(self._rng.choice(sent), counts=counts) if sent else None
+
+    def _choose_whim(self, view: TableView, link: str) -> Press | None:
+        """Draw a whim, and tell the others if it needs their votes."""
+        party = self._party
+        menu = buttons.menu_whims(view, link, party.outcasts, self._rng)
+        press = (
+            self._draw_whim(buttons.prompt_whims(view, self._rng))
+            or self._draw_whim(menu, among=len(party.computers))
+            or self._draw_whim(buttons.seat_whims(view.own, is_shooter=view.shooter == view.me))
+        )
+        match press:
+            case Press(request=control.RemovePlayer(name=name)):
+                party.turn_against(person_of(name))
+            case Press(button="let-back"):
+                party.unwelcome.clear()
+            case Press(button="end-game"):
+                party.ending.append(party.tables.by_chain[bytes.fromhex(view.chain)])
+            case Press(button="decline-offer"):
+                self._has_declined_offer = True
+            case _:
+                pass
+        return press
+
+    def _choose_removal(self, view: TableView, link: str) -> Press | None:
+        """Remove whom the others remove, and let back whom they do."""
+        for name in (name for name in view.removed_names if not self._is_unwelcome(name)):
+            return buttons.let_back(name)
+        voted_out = [motion.removes for motion in view.motions if view.me in motion.approvers]
+        can_vote = view.own.votes and not (view.ended or view.next_game.is_possible)
+        for slot, player in enumerate(view.players):
+            if player.removed or not self._is_unwelcome(player.name):
+                continue
+            if player.name not in view.removed_names:
+                return buttons.remove(player, link)
+            # The page says "still here" if a crash or an outage has cost the vote.
+            if can_vote and slot not in voted_out and (view.tolerated or not player.votes):
+                return buttons.remove(player)
+        return None
+
+    def _undoes(self) -> bool:
+        """Draw whether the player now undoes a whim that keeps others from playing."""
+        return self._party.is_healed or self._rng.random() < buttons.SOMETIMES
+
+    def _choose_for_phones(self, view: TableView, link: str) -> Press | None:
+        if address := dict(view.guest_servers).get(view.own.name):
+            self.qr_code.set((address, buttons.secret_of(link)))
+        if self._watch.decisions.holds(Fact.NO_PHONES) is not False and not address:
+            return buttons.ALLOW_PHONES if self._undoes() else None
+        has_allowed = self._watch.decisions.holds(Fact.PHONES)
+        has_guests = self.computer.index in self._scenario.table.guests
+        return buttons.ALLOW_PHONES if has_guests and not (address or has_allowed) else None
+
+    def _choose_as_validator(self, view: TableView) -> Press | None:
+        if not view.own.votes:
+            return None
+        if not (view.ended or view.next_game.is_possible):
+            approvers = next((m.approvers for m in view.motions if m.kind == "end_game"), ())
+            table = self._party.tables.by_chain[bytes.fromhex(view.chain)]
+            if table in self._party.ending and view.me not in approvers:
+                return buttons.END_GAME
+            if view.locked and self._undoes():
+                return buttons.UNLOCK
+            if view.paused_by and self._undoes():
+                return buttons.UNPAUSE
+        return self._approve(view.join_requests)
+
+    def _choose_next_game(self, view: TableView) -> Press | None:
         """Return a button of the page's `next_game.js`: an offer, Play again or Continue."""
-        game, buttons = view.next_game, self._scenario.workload.buttons
+        game, allowed = view.next_game, self._scenario.workload.buttons
+        if self._has_declined_offer and self._party.is_healed:  # The offer stays away for minutes.
+            self._has_declined_offer = False
+            return buttons.LEAVE
         rejoin = None
-        if view.offer is not None and not view.offer.is_asking and "offer" in buttons:
+        if view.offer is not None and not view.offer.is_asking and "offer" in allowed:
             request = control.NextGame(shown=game.shown)
-            rejoin = _Press("Rejoin", request, "offer_clicks", follows=view.offer.names)
+            rejoin = Press("offer", "Rejoin", request, follows=view.offer.names)
         if view.offer is not None and not game.has_agreed:
             return rejoin
         is_suggested = game.has_agreed or (
-            "play-again" in buttons if view.ended else game.text and "continue" in buttons
+            "play-again" in allowed if view.ended else game.text and "continue" in allowed
         )
         if game.is_checking or not (game.is_possible and is_suggested):
             return None
@@ -307,149 +413,12 @@ class Player:
         if game.has_agreed and not game.must_confirm:
             if not self._has_lost_patience(view.chain, game.waiting_for, game.disputed):
                 return None
-            if rejoin or not (without := game.waiting_for or game.disputed[:1]):
-                return rejoin or _Press("Cancel", control.NextGame("cancel"))
+            if rejoin or not (without := game.waiting_for or self._take_sides(game.disputed)):
+                return rejoin or buttons.CANCEL_NEXT_GAME
         elif game.disputed and not (game.has_agreed or without):
-            without = game.disputed[:1]
-        return self._agree(view, game, without)
+            without = self._take_sides(game.disputed)
+        return buttons.agree(view, without, self._rng)
 
-    def _agree(self, view: TableView, game: NextGameView, without: tuple[str, ...]) -> _Press:
-        request = control.NextGame(shown=game.shown, without=without, offer=game.offer)
-        label, counter = ("Play again", "play_again_clicks")
-        if not view.ended:
-            label, counter = "Continue", "continue_clicks"
-        elif not game.offer:
-            keeps = self._rng.random() < KEEP_STACKS_PROBABILITY
-            label = "Keep stacks" if keeps else label
-            if not keeps or view.minutes_left == 0 or (view.match and view.match.is_over):
-                request = msgspec.structs.replace(request, action="new", keep_stacks=keeps)
-        continues = not game.terms if game.offer else request.action == "continue"
-        label += f" without {', '.join(without)}" if without else ""
-        return _Press(label, request, counter, Founding(game.computers, without, continues))
-
-
-def _approve(requests: Sequence[JoinRequestView]) -> _Press | None:
-    for request in (request for request in requests if not request.approved):
-        return _Press(f"Let {request.name} in", control.DecideRequest(request.id, "approve"))
-    return None
-
-
-def _fill_form(scenario: s.Scenario, nickname: str, group: str) -> TableRequest:
-    """Return the New table form with the scenario's rules."""
-    params = scenario.params
-    rules, form = valid_rules(params.rules), request_for(params)
-    changed = (text.partition("=") for text in inherited_rules(params, rules, rules.name, ()))
-    return msgspec.structs.replace(
-        form, nickname=nickname, group=group, internet=bool(scenario.relays.count),
-        rules=form.rules | {name: value for name, _, value in changed},
-    )  # fmt: skip
-
-
-class _Seat(msgspec.Struct, frozen=True):
-    """What a `Behavior` reads of a replica, for a guest who has no action in flight."""
-
-    final: ChainState
-    player: int
-    pending: tuple[()] = ()
-
-
-class PhoneGuest:
-    """The person at one phone, who also checks what the phone is told.
-
-    Attributes:
-        friend: The player whose QR code the guest scans.
-        phone: The guest's browser, once the guest has scanned the code.
-        is_waiting: True while an action has no answer.
-        refused_at: The table at which a guest server has refused to forward the last action.
-    """
-
-    def __init__(
-        self, party: Party, host: int, keys: Keys, friend: Player, behavior: Behavior
-    ) -> None:
-        """Create the guest whose phone is `host`, and who bets as `behavior` decides."""
-        self.host, self.friend, self.is_waiting = host, friend, False
-        self.phone: Phone | None = None
-        self.refused_at: ObservedTable | None = None
-        self._party, self._keys, self._behavior = party, keys, behavior
-        self._noted = ""
-
-    async def run(self) -> None:
-        """Scan the code once it is shown, and play until cancelled.
-
-        Raises:
-            InvariantViolationError: A guest server has sent something false or private.
-        """
-        HOST.set(self.host)
-        qr_code = await self.friend.qr_code.wait_for(bool)
-        assert qr_code is not None, "it was awaited"
-        name = self._party.tables.hosts.names[self.host]
-        phone = self.phone = Phone(self._keys, name, *qr_code, self._check_state)
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(phone.run)
-            while True:
-                await self._party.think(self._behavior.rng)
-                if self._party.is_playing:
-                    await self._take_turn(phone)
-
-    @property
-    def runtime(self) -> ProtocolRuntime | None:
-        """The event loop of the node from which the phone gets its state."""
-        if self.phone is None or not self.phone.state:
-            return None
-        return self._party.players[host_at(parse_address(self.phone.server).host)].computer.runtime
-
-    async def _take_turn(self, phone: Phone) -> None:
-        tables, runtime = self._party.tables, self.runtime
-        if runtime is None or runtime.table.chain_id.hex() != phone.state["chain"]:
-            tables.trace.count("guest_outages")
-            return
-        if (slot := phone.state["view"]["me"]) < 0:
-            return
-        self._behavior.slot = slot
-        chosen = self._behavior.next_operations(cast("Replica", _Seat(runtime.replica.final, slot)))
-        # A node refuses to forward operations that manage the table.
-        if operations := [each for each in chosen if type(each) not in MEMBER_OPERATIONS]:
-            self.is_waiting = True
-            try:
-                envelope, results = await phone.submit(operations)
-            except RefusedError as error:
-                self.refused_at = tables.of(runtime) if error.code else None
-            else:
-                self.refused_at = None
-                self._check_results(tables.of(runtime), envelope, results)
-                tables.trace.count("failovers", phone.has_failed_over and results[0]["height"] > 0)
-            self.is_waiting = False
-
-    def _check_state(self) -> None:
-        assert self.phone is not None, "only a phone reports states"
-        state = self.phone.state
-        view, key = state["view"], self._keys.identity.public_key.hex()
-        keys = view["member_keys"]
-        listed = keys.items() if isinstance(keys, dict) else enumerate(keys)
-        slot = next((slot for slot, each in listed if each == key), -1)
-        if view["me"] != slot:
-            self._fail(f"is shown the seat {view['me']}, but has the seat {slot}")
-        if state["guest_invite"] or state["warnings"] or view["removed_names"]:
-            self._fail("is shown what only the owner of the node may see")
-        tables, server = self._party.tables, host_at(parse_address(self.phone.server).host)
-        table = tables.by_chain[bytes.fromhex(state["chain"])].number
-        text = f"{'watches' if slot < 0 else 'plays at'} table {table} through node {server}"
-        if text != self._noted:
-            self._noted = text
-            tables.trace.note(tables.now_ms(), self.host, "phone", text)
-
-    def _check_results(self, table: ObservedTable, envelope: bytes, results: list[Json]) -> None:
-        refusals = [bool(result["refused"]) for result in results]
-        if not (height := results[0]["height"]):
-            if not all(refusals):
-                self._fail("is told that an operation succeeded in no block")
-            return
-        for _, body, result, _ in table.blocks[height - 1 : height]:
-            for action, (_, _, receipts) in zip(body.actions, result.actions, strict=True):
-                if action == envelope and refusals == [bool(each.code) for each in receipts]:
-                    return
-        self._fail(f"is told a result that block {height} of table {table.number} does not have")
-
-    def _fail(self, problem: str) -> None:
-        name = self._party.tables.hosts.names[self.host]
-        raise InvariantViolationError(f"phone: {name} {problem}")
+    def _take_sides(self, disputed: tuple[str, ...]) -> tuple[str, ...]:
+        """Return whom to leave out of those who will not play together."""
+        return tuple(filter(self._is_unwelcome, disputed)) or disputed[:1]

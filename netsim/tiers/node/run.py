@@ -16,6 +16,7 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from functools import partial
 from hashlib import blake2b
+from itertools import count
 from pathlib import Path
 from unittest.mock import patch
 
@@ -25,12 +26,12 @@ import trio.testing
 from msgspec.structs import replace
 from typing_extensions import override
 
-from consensus.crypto.signing import key_id
 from consensus.protocol.effects import Send
 from netsim.byzantine.faulty_forwarder import ForwarderAttack
 from netsim.byzantine.faulty_leader import LeaderAttack
 from netsim.checkers.consent import Consents, Founding
 from netsim.checkers.custom import TICK_MS
+from netsim.checkers.decisions import Decision, Decisions, Fact
 from netsim.checkers.invariants import InvariantViolationError
 from netsim.cluster.genesis import build_signed_table, member_keys
 from netsim.cluster.players import Behavior, PacedPlayer
@@ -38,11 +39,14 @@ from netsim.cluster.version_skew import VersionSkew
 from netsim.model.determinism import PLUGIN_PREFIX
 from netsim.model.distributions import US_PER_MS
 from netsim.model.environment import deterministic_environment
+from netsim.model.file_system import simulated_syncs
 from netsim.model.lan import VirtualLan
-from netsim.model.process import Suspender
+from netsim.model.network_model import pairs_of
+from netsim.model.process import simulate_processes
 from netsim.model.virtual_sockets import PORT, VirtualNetwork, address_of
 from netsim.scenario import schema as s
 from netsim.tiers.faults import (
+    CRASH_WAIT_MS,
     VERSION_RESTART_MS,
     VERSION_SEED_LABEL,
     Injection,
@@ -51,11 +55,14 @@ from netsim.tiers.faults import (
 )
 from netsim.tiers.network_faults import NetworkFaults, build_network_model
 from netsim.tiers.node.computer import Computer
-from netsim.tiers.node.liveness import Recovery
+from netsim.tiers.node.guests import PhoneGuest, crash_gate
+from netsim.tiers.node.liveness import Recovery, keeps_out
 from netsim.tiers.node.pace import check_pace
-from netsim.tiers.node.players import Party, PhoneGuest, Player
+from netsim.tiers.node.party import Party
+from netsim.tiers.node.players import Player
 from netsim.tiers.node.relays import Relays
 from netsim.tiers.node.runtime import SimulatedRuntime
+from netsim.tiers.node.screens import OwnerScreen
 from netsim.tiers.node.tables import Hosts, ObservedTable, ObservedTables
 from netsim.tiers.outcome import Run, TableResult
 from netsim.tiers.registry import Registry
@@ -64,7 +71,6 @@ from node.game.params import encode_params
 from node.group.stored_tables import store_new_table
 from node.lifecycle.node import NodeOptions
 from node.replica.effects import PeerId
-from node.replica.replica import Replica
 from node.runtime.runtime import ProtocolRuntime
 from node.storage.app_settings import update_app_settings
 from node.storage.config import write_config
@@ -101,12 +107,12 @@ class NodeTierRun(TableRun):
         self._model = build_network_model(self, self.make_rng("wires"))
         self.network = VirtualNetwork(
             self._model, datagrams=link.transport == "udp", routers=link.nat,
-            phones=range(n, len(names)),
+            phones=range(n, self._model.nodes),
         )  # fmt: skip
         self._lan = VirtualLan(self.network)
         self.relays = Relays(scenario.relays, self.make_rng("relays"))
         self.computers = [
-            Computer(i, names[i], root / f"{table}-{i}", self.network) for i in range(n)
+            Computer(i, names[i], root / f"{table}-{i}", self.network, label) for i in range(n)
         ]
         clocks_rng = self.make_rng("clocks")
         for node in self.computers:
@@ -119,13 +125,12 @@ class NodeTierRun(TableRun):
         self._skews: list[VersionSkew] = []
         self._scope = trio.CancelScope()
         self.tables = ObservedTables(self, self._describe_hosts(names), self._fail)
-        party = self.party = Party(scenario=scenario, tables=self.tables)
-        party.players += (
-            Player(party, node, consents, self._make_behavior(node.index))
-            for node, consents in zip(self.computers, self.tables.hosts.consents, strict=True)
-        )
+        party = self.party = Party(scenario=scenario, tables=self.tables, computers=self.computers)
+        self._players = [
+            Player(party, node, self._make_behavior(node.index)) for node in self.computers
+        ]
         self._guests = [
-            PhoneGuest(party, i, self._keys[i], party.players[node], self._make_behavior(i))
+            PhoneGuest(party, i, self._keys[i], self._players[node], self._make_behavior(i))
             for i, node in enumerate(scenario.table.guests, n)
         ]
 
@@ -140,6 +145,7 @@ class NodeTierRun(TableRun):
             names=names,
             numbers={keys.identity.public_key: host for host, keys in enumerate(self._keys)},
             consents=[Consents(node.name) for node in self.computers],
+            decisions=[Decisions(node.index) for node in self.computers],
             faulty=[index for index, _ in leader_faults],
             # The other faulty leaders sign no vote that can become part of a certificate.
             equivocators=[index for index, behavior in leader_faults if behavior == "equivocating"],
@@ -180,7 +186,7 @@ class NodeTierRun(TableRun):
                     for injection in self.log.injections:
                         nursery.start_soon(self._inject, injection)
                     await trio.testing.wait_all_tasks_blocked()  # Faults at 0 precede the boot.
-                    for player in self.party.players:
+                    for player in self._players:
                         nursery.start_soon(self._run_computer, player)
                     for guest in self._guests:
                         nursery.start_soon(guest.run)
@@ -209,12 +215,14 @@ class NodeTierRun(TableRun):
         )  # fmt: skip
         for node, consents in zip(self.computers, self.tables.hosts.consents, strict=True):
             consents.found(Founding(names))
+            decisions = self.tables.hosts.decisions[node.index]
+            decisions.record(Decision(Fact.PLAYING))
             store_new_table(node.data_dir, table, internet=self.relays.internet)
             update_app_settings(node.data_dir, is_playing=True, table_port=PORT)
 
     @contextmanager
     def _simulating(self) -> Iterator[None]:
-        """Replace the sockets, the local network and the relays within this context."""
+        """Replace the sockets, the disks, the local network and the relays within this context."""
 
         def fail(
             logger: logging.Logger, message: object, *args: object, **_options: object
@@ -226,9 +234,10 @@ class NodeTierRun(TableRun):
                 self._fail(sys.exception() or AssertionError("an exception was logged"))
 
         trio.socket.set_custom_socket_factory(self.network)
-        trio.lowlevel.add_instrument(Suspender())
+        simulate_processes()
         with (
             self.network.patch_udp(),
+            simulated_syncs(),
             self._lan.installed(),
             self.relays.brokers.installed(),
             # A node only logs a bug in the handler of a request or a link, and keeps running.
@@ -286,15 +295,17 @@ class NodeTierRun(TableRun):
             await trio.sleep(TICK_MS / 1_000)
             for table in self._tables_in_use():
                 table.monitor.tick()
+            for node in self.computers:
+                node.check_synced()
             progress(self.now_ms())
 
     async def _run_computer(self, player: Player) -> None:
-        node = player.computer
+        node, screen = player.computer, OwnerScreen(self.tables, player.computer)
         await node.run(
             NodeOptions(has_home=True, internet=self.relays.options),
             partial(SimulatedRuntime, node, self.tables),
             lambda: self.trace.note(self.now_ms(), node.index, "boot"),
-            player.run,
+            partial(screen.run_beside, player.run) if self.scenario.uses_screens else player.run,
         )
 
     # Faults.
@@ -312,26 +323,28 @@ class NodeTierRun(TableRun):
         nodes = s.listed_nodes(injection.fault)
         seconds = fault.duration.mean_us / 1_000_000
         match fault:
-            case s.Pause():
+            case s.Pause() | s.ClosedLid():
                 for index in (index for index in nodes if self.computers[index].is_running):
-                    process = self.computers[index].process
-                    process.suspend(fault.duration.mean_us)
-                    span = log.start(injection, index, ends_at=("heal", "crash"))
-                    self.network.at(process.blocked_until_us, partial(log.stop, span))
-                self.trace.count("pauses")
+                    self._suspend(self.computers[index], injection)
+            case s.PhoneFault(guests=tuple(guests)):
+                for guest in (self._guests[index] for index in guests):
+                    self._disturb_phone(guest, injection)
+            case s.Distraction():
+                for index in nodes:
+                    self.party.distract(index, seconds)
+                    end_us = self.network.now_us + fault.duration.mean_us
+                    self.network.at(end_us, partial(log.stop, log.start(injection, index)))
+            case s.GateCrasher():
+                await self._crash_gates(injection, seconds)
             case s.SlowHost() | s.ClockStep() | s.FaultyLeader() | s.FaultyForwarder():
                 ends = [self._start_host_fault(self.computers[index], injection) for index in nodes]
                 await trio.sleep(seconds)
                 for end in ends:
                     end()
-            case s.Crash():
-                running = [self.computers[i] for i in nodes if self.computers[i].is_running]
-                for node in running:
-                    self._crash(node)
-                    log.start(injection, node.index, ends_at=("boot",))
-                await trio.sleep(seconds)
-                for node in running:
-                    node.restart()
+            case s.Crash(effects=effects):
+                async with trio.open_nursery() as nursery:
+                    for node in (self.computers[i] for i in nodes if self.computers[i].is_running):
+                        nursery.start_soon(self._crash_after, node, injection, effects)
             case s.VersionChange():
                 await self._change_version(injection, fault)
             case s.Reset():
@@ -357,6 +370,40 @@ class NodeTierRun(TableRun):
                 )
                 await trio.sleep(seconds)
                 end()
+
+    def _suspend(self, node: Computer, injection: Injection) -> None:
+        node.process.suspend(injection.fault.duration.mean_us)
+        span = self.log.start(injection, node.index, ends_at=("heal", "crash"))
+        self.network.at(node.process.blocked_until_us, partial(self.log.stop, span))
+        if isinstance(injection.fault, s.ClosedLid):
+            self._take_offline(node.index, node.process.blocked_until_us)
+            self.trace.count("closed_lids")
+        else:
+            self.trace.count("pauses")
+
+    def _take_offline(self, host: int, until_us: int) -> None:
+        self._model.block(links := pairs_of([host], self._model.nodes))
+        self.network.at(until_us, partial(self.network.heal_links, links))
+
+    def _disturb_phone(self, guest: PhoneGuest, injection: Injection) -> None:
+        until_us = self.network.now_us + injection.fault.duration.mean_us
+        self.network.at(until_us, partial(self.log.stop, self.log.start(injection, guest.host)))
+        if isinstance(injection.fault, s.PhoneOffline):
+            self._take_offline(guest.host, until_us)
+            self.trace.count("phone_outages")
+        else:
+            guest.close_page()
+            self.network.at(min(until_us, self.scenario.heals_at.us), guest.open_page)
+            self.trace.count("phone_reloads")
+
+    async def _crash_gates(self, injection: Injection, seconds: float) -> None:
+        async with trio.open_nursery() as nursery:
+            for index in s.listed_nodes(injection.fault):
+                if self._players[index].qr_code.value is not None:
+                    rng = self.make_rng(f"stranger {index} {self.now_ms()}")
+                    nursery.start_soon(crash_gate, self.party, self._players[index], seconds, rng)
+                    self.log.record(injection, index)
+                    self.trace.count("gate_crashers")
 
     def _start_host_fault(self, node: Computer, injection: Injection) -> Callable[[], None]:
         """Start a fault on one node, and return the function that ends it."""
@@ -430,6 +477,31 @@ class NodeTierRun(TableRun):
         for index in skews:
             self.computers[index].restart()
 
+    async def _crash_after(self, node: Computer, injection: Injection, points: int) -> None:
+        """Crash a node once it has reached `points` crash points, and restart it later."""
+        has_crashed, reached = trio.Event(), count(1)
+
+        def crash() -> None:
+            if node.is_running and not has_crashed.is_set():
+                self._crash(node)
+                self.log.start(injection, node.index, ends_at=("boot",))
+                has_crashed.set()
+
+        def on_crash_point() -> None:
+            if next(reached) == points:
+                self.trace.count("interrupted_steps", node.is_running)
+                crash()
+
+        if points > 0 and self.now_ms() + CRASH_WAIT_MS < self.scenario.heals_at.ms:
+            node.crash_points.append(on_crash_point)
+            with trio.move_on_after(CRASH_WAIT_MS / 1_000):
+                await has_crashed.wait()
+            node.crash_points.remove(on_crash_point)
+        crash()
+        if has_crashed.is_set():
+            await trio.sleep(injection.fault.duration.mean_us / 1_000_000)
+            node.restart()
+
     def _crash(self, node: Computer) -> None:
         self.trace.count("crashes")
         self.trace.note(self.now_ms(), node.index, "crash", "power")
@@ -447,16 +519,9 @@ class NodeTierRun(TableRun):
 
     async def _remove(self, injection: Injection, node: Computer) -> None:
         """Let the other players remove a player, until a table has removed or barred them."""
-        start_ms, kid = self.now_ms(), key_id(self._keys[node.index].identity.public_key)
-        self.party.unwelcome.append(node.name)
-
-        def is_out(replica: Replica) -> bool:
-            slot = (membership := replica.final.membership).slot_of(kid)
-            return (
-                kid in replica.setup.params.barred if slot is None else membership.is_removed(slot)
-            )
-
-        while not any(is_out(runtime.replica) for runtime in self.runtimes().values()):  # noqa: ASYNC110
+        start_ms, key = self.now_ms(), self._keys[node.index].identity.public_key
+        self.party.turn_against(node.name)
+        while not any(keeps_out(runtime, key) for runtime in self.runtimes().values()):  # noqa: ASYNC110
             await trio.sleep(POLL_SECONDS)
         self.trace.count("removals")
         self.log.record(injection, node.index, start_ms)
@@ -467,6 +532,8 @@ class NodeTierRun(TableRun):
 
         The host is the node that runs the lobby, or that drafts the next table (PROTOCOL 15.4).
         """
+        if role == "decider":
+            return self.party.decider
         runtimes = self.runtimes()
         if not runtimes:
             lobbies = ((node.index, node.screen and node.screen.lobby) for node in self.computers)
@@ -487,6 +554,7 @@ class NodeTierRun(TableRun):
         self.network.heal_links(self._model.cuts())
         self._model.heal()
         self.relays.heal()
+        self.party.is_healed = True
         self.trace.note(self.now_ms(), -1, "heal")
         for node in self.computers:
             node.restart()
@@ -500,7 +568,28 @@ class NodeTierRun(TableRun):
         active_faults = self._model.describe_faults(self.network.now_us)
         faults_at_heal = f"; healed at {self.now_ms()} ms: {active_faults}" if active_faults else ""
         self._heal()
-        recovery = Recovery(self.party, self._guests, self._lan)
+        recovery = Recovery(self.party, self._players, self._guests, self._lan)
+        problem, since = await self._recover(recovery), "healing"
+        if self.scenario.liveness.restart and not problem:
+            await self._restart_all()
+            problem, since = await self._recover(recovery), "the last restart"
+        screens = "; ".join(map(self._describe_node, self.computers))
+        if problem:
+            within = self.scenario.liveness.within
+            raise InvariantViolationError(
+                f"{problem}, {within} after {since}: {screens}{faults_at_heal}"
+            )
+        phones = ", phones" if self._guests else ""
+        text = (
+            f"Checked: consent, decisions, recovery{phones} and standings. At the end: {screens}."
+        )
+        self.trace.note(self.now_ms(), -1, "checked", text)
+        self.trace.count("hole_punches", list(self.link_paths().values()).count("punched") // 2)
+        for table in self._tables_in_use():
+            table.monitor.end()
+
+    async def _recover(self, recovery: Recovery) -> str:
+        """Wait until all is well, and return "". Return the problem if that takes too long."""
         problem = "L the nodes have just been healed"
         with trio.move_on_after(self.scenario.liveness.within.us / 1_000_000):
             while problem:
@@ -511,18 +600,15 @@ class NodeTierRun(TableRun):
                     paths = (f"{a}>{b} {path}" for (a, b), path in self.link_paths().items())
                     problem = f"L the links do not take the best paths: {' '.join(paths)}"
                 problem = problem or await recovery.find_problem_at_rest()
-        screens = "; ".join(map(self._describe_node, self.computers))
-        if problem:
-            within = self.scenario.liveness.within
-            raise InvariantViolationError(
-                f"{problem}, {within} after healing: {screens}{faults_at_heal}"
-            )
-        phones = ", phones" if self._guests else ""
-        text = f"Checked: consent, recovery{phones} and standings. At the end: {screens}."
-        self.trace.note(self.now_ms(), -1, "checked", text)
-        self.trace.count("hole_punches", list(self.link_paths().values()).count("punched") // 2)
-        for table in self._tables_in_use():
-            table.monitor.end()
+        return problem
+
+    async def _restart_all(self) -> None:
+        if "reject-result" in self.scenario.workload.whims:  # Most results arrive after healing.
+            for player in self._players:
+                await player.reject_a_result()
+        for node in self.computers:
+            self._crash(node)
+            node.restart()
 
     def link_paths(self) -> dict[tuple[int, int], str]:
         """Return the network path type of the link from each node to each other at its table."""

@@ -1,25 +1,28 @@
-"""The event loop of a simulated node: its speed, its clocks, its cheating and its observers."""
+"""The event loop of a simulated node: its speed, its cheating and its observers."""
 
 import math
 from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from typing import Any
 
 import msgspec
-import trio
 from typing_extensions import override
 
 from consensus.protocol.effects import LogRecord, Now, Send
 from netsim.cluster.version_skew import VersionSkew
-from netsim.model.process import Process
+from netsim.model.process import true_time
 from netsim.model.processor import Processor
 from netsim.tiers.node.computer import Computer
 from netsim.tiers.node.pace import Wait
 from netsim.tiers.node.tables import ObservedTables
 from node.network.mesh import LinkSetup
-from node.replica.effects import PeerId, ReplicaEffect
+from node.replica.effects import PeerId, ReplicaEffect, SubmissionResult
+from node.replica.mempool import AnyOperation
 from node.replica.replica import Replica
 from node.runtime.runtime import Journal, ProtocolRuntime
+from node.storage.encryption import EncryptedJournal
 from node.storage.table_file import Table
+from node.views.table import Carried
 
 LONG_WAIT_SECONDS = 1.0
 """A wait of this length for the result of an action or a roll counts as noticeable to a player."""
@@ -32,26 +35,26 @@ class ObservedJournal(msgspec.Struct, frozen=True):
     """
 
     journal: Journal
-    process: Process
+    computer: Computer
     on_durable: Callable[[Sequence[LogRecord]], None]
 
     def append(self, records: Sequence[LogRecord]) -> None:
         """Write the records, simulate the disk's latency, and pass the records to `on_durable`."""
-        self.journal.append(records)
-        self.process.suspend(self.process.write_us)
-        self.on_durable(records)
+        with self.computer.atomic_write():
+            self.journal.append(records)
+            self.computer.process.suspend(self.computer.process.write_us)
+            self.on_durable(records)
 
     def checkpoint(self) -> None:
         """Checkpoint the journal, and suspend the node for the simulated time of one disk write."""
         self.journal.checkpoint()
-        self.process.suspend(self.process.write_us)
+        self.computer.process.suspend(self.computer.process.write_us)
 
 
 class SimulatedRuntime(ProtocolRuntime):
     """The runtime of one table on a simulated computer.
 
-    Its replica stays honest: faults change only the frames between the replica and the links. As
-    with `RunningClock`, its monotonic time leaves out long suspensions of the process.
+    Its replica stays honest: faults change only the frames between the replica and the links.
     """
 
     def __init__(  # noqa: PLR0917  (the arguments of `ProtocolRuntime`, plus two)
@@ -59,33 +62,46 @@ class SimulatedRuntime(ProtocolRuntime):
         computer: Computer,
         tables: ObservedTables,
         replica: Replica,
-        journal: Journal,
+        journal: EncryptedJournal,
         table: Table,
         links: LinkSetup,
         **options: Any,  # noqa: ANN401
     ) -> None:
         """Create a `ProtocolRuntime` that runs on `computer`, and reports to `tables`."""
         process = computer.process
-        observed = ObservedJournal(journal, process, self._on_durable)
+        observed = ObservedJournal(journal, computer, self._on_durable)
+        options["carried"] = partial(self._note_results, options["carried"])
         super().__init__(replica, observed, table, links, **options)
         self._computer, self._tables = computer, tables
         self._processor = Processor(process.speed or 1)
         self._processor.run(replica)
         self._wait_is_long_at: float | None = None
-        wait = self._wakeup.wait
-
-        async def wait_on_trio_clock(deadline_ms: int | None) -> None:
-            await wait(None if deadline_ms is None else deadline_ms + process.uncounted_ms)
-
-        self._wakeup.wait = wait_on_trio_clock  # type: ignore[method-assign]
         self.mesh.nat.forwarding._send_now = self._forward  # noqa: SLF001  (the cheater's own node)
         self._observer = tables.observe(computer.index, self)
+        self._observer.on_recovered(journal.load())
+        send = self.mesh.send
+
+        def check_and_send(to: PeerId | None, frame: bytes) -> None:
+            if computer.is_running and computer.skew is None:
+                self._observer.on_release(Send(to, frame))
+            send(to, frame)
+
+        self.mesh.send = check_and_send  # type: ignore[method-assign]
 
     @override
-    def now(self) -> Now:
-        """Return the times that the node's `RunningClock` and wall clock would show."""
-        now = super().now()
-        return Now(now.mono_ms - self._computer.process.uncounted_ms, now.wall_ms)
+    async def submit(self, operations: Sequence[AnyOperation]) -> list[SubmissionResult]:
+        """Submit operations once the observer has checked them."""
+        if self._computer.is_running:
+            self._observer.on_submit(operations)
+        return await super().submit(operations)
+
+    def _note_results(self, carried: Callable[[], Carried]) -> Carried:
+        """Tell the checks which results a view of a continued game may add to the winnings."""
+        feed = self._computer.feed
+        if self.table.descriptor.continues and feed and (group := feed.node.group):
+            counted = [held.summary for game in group.results.games(group.id) for held in game]
+            self._tables.note_results(self._computer.index, self, counted)
+        return carried()
 
     def _forward(self, recipient: bytes, frame: bytes) -> bool:
         if (attack := self._computer.forwarder) is None:
@@ -97,16 +113,16 @@ class SimulatedRuntime(ProtocolRuntime):
         self._computer.process.suspend(self._computer.process.cpu_us)
         super()._step()
         self._charge(())
-        if self._wait_is_long_at is not None and trio.current_time() >= self._wait_is_long_at:
+        if self._wait_is_long_at is not None and true_time() >= self._wait_is_long_at:
             self._wait_is_long_at = math.inf
             self._tables.trace.count("long_waits")
         if not (self.replica.pending or self.replica.final.closed):
             self._wait_is_long_at = None
             for wait in self._computer.waits[-1:]:
-                wait.end = min(wait.end, trio.current_time())
+                wait.end = min(wait.end, true_time())
         elif self._wait_is_long_at is None:
-            self._wait_is_long_at = trio.current_time() + LONG_WAIT_SECONDS
-            self._computer.waits.append(Wait(self._computer.index, trio.current_time()))
+            self._wait_is_long_at = true_time() + LONG_WAIT_SECONDS
+            self._computer.waits.append(Wait(self._computer.index, true_time()))
 
     def _charge(self, effects: Sequence[ReplicaEffect]) -> None:
         """Suspend the process for the replica's work so far, which has produced `effects`."""
@@ -140,7 +156,8 @@ class SimulatedRuntime(ProtocolRuntime):
     def _restart_replica(self, now: Now) -> list[ReplicaEffect]:
         effects = super()._restart_replica(now)
         self._processor.run(self.replica)
-        self._observer.on_start()
+        if self._computer.is_running:
+            self._observer.on_start()
         return effects
 
     def _on_durable(self, records: Sequence[LogRecord]) -> None:

@@ -4,6 +4,7 @@ The checkers of a table number its members by slot. Everything else numbers them
 """
 
 import re
+from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
@@ -11,13 +12,15 @@ from dataclasses import dataclass, field
 import msgspec
 from msgspec.structs import replace
 
-from consensus.crypto.signing import verify
+from consensus.crypto.signing import key_id, verify
 from consensus.protocol.effects import (
     CertificateLogged,
     Committed,
+    FinalLogged,
     Halt,
     LogRecord,
     Persist,
+    Recovered,
     RollLogged,
     Send,
     VoteLogged,
@@ -26,15 +29,29 @@ from consensus.protocol.messages import Body, Header, VoteKind
 from netsim.checkers.accounting import AccountingChecker
 from netsim.checkers.consent import Consents
 from netsim.checkers.custom import InvariantMonitor, TableView
+from netsim.checkers.decisions import Decisions
+from netsim.checkers.durability import check_recovered
 from netsim.checkers.invariants import Invariants, InvariantViolationError
+from netsim.checkers.screens.carried import check_result
+from netsim.checkers.screens.page import PageChecker
+from netsim.checkers.screens.record import TableRecord
+from netsim.checkers.screens.sizes import SMALL_SIZES, Sizes
+from netsim.checkers.standings import CountedTable, expect
+from netsim.model.host import Disk
 from netsim.tiers.node.frame_capture import FrameCapture
 from netsim.tiers.table_run import TableRun
-from node.game.params import GameParams
+from node.game.params import GameParams, JoinRule
 from node.game.receipts import BlockResult
 from node.game.registry import valid_rules
+from node.group.desk import verified_applicant
 from node.replica.effects import BlockExecuted, PeerId, ReplicaEffect
+from node.replica.membership import Admit, Remove, request_id
+from node.replica.mempool import AnyOperation
 from node.replica.replica import Replica
+from node.results.report import GameTable
+from node.results.summary import Summary
 from node.runtime.runtime import ProtocolRuntime
+from node.storage import store
 from node.storage.table_file import Table, params_of
 
 _DERIVED_PARAMS = ("bank", "barred", "rebuys_used", "length_played", "rules")
@@ -48,6 +65,7 @@ class Hosts(msgspec.Struct, frozen=True, kw_only=True):
         names: Each host's nickname.
         numbers: The host number for each identity key.
         consents: The clicks of each computer's player.
+        decisions: What each computer's player has decided.
         faulty: The computers that are faulty leaders at some time.
         equivocators: Those among them that sign conflicting votes.
         params: The rules that the players want.
@@ -57,10 +75,15 @@ class Hosts(msgspec.Struct, frozen=True, kw_only=True):
     names: Sequence[str]
     numbers: Mapping[bytes, int]
     consents: Sequence[Consents]
+    decisions: Sequence[Decisions]
     faulty: Sequence[int]
     equivocators: Sequence[int]
     params: GameParams
     runtimes: Callable[[], Mapping[int, ProtocolRuntime]]
+
+    def is_friend(self, key: str) -> bool:
+        """Return True unless this identity key, in hexadecimal, is a stranger's."""
+        return bytes.fromhex(key) in self.numbers
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
@@ -70,22 +93,32 @@ class ObservedTable:
     Attributes:
         number: Its position among the run's tables, counted from 1.
         hosts: The host of each member slot.
+        journals: What each computer has written to its journal, by host.
+        names: The nickname of each member slot.
         visitors: Each computer that has opened the table, and whether its player had agreed.
         blocks: The finalized blocks from height 1, each with its result and its validators' slots.
         roll_heights: For each roll, the height of the block that settled it.
+        has_finale: True once a roll could have ended its match.
+        has_podium: True once its match has been played to the end.
     """
 
     number: int
     table: Table
     invariants: Invariants
     ledger: AccountingChecker
+    record: TableRecord
+    pages: PageChecker
     monitor: InvariantMonitor
     equivocators: list[int]
     hosts: list[int] = field(default_factory=list)
+    journals: dict[int, Disk] = field(default_factory=lambda: defaultdict(Disk))
+    names: list[str] = field(default_factory=list)
     visitors: dict[int, bool] = field(default_factory=dict)
     blocks: list[tuple[Header, Body, BlockResult, Sequence[int]]] = field(default_factory=list)
     roll_heights: list[int] = field(default_factory=list)
     has_ended: bool = False
+    has_finale: bool = False
+    has_podium: bool = False
 
     def ledger_at(self, height: int) -> AccountingChecker:
         """Return the independent ledger after the finalized block at `height`."""
@@ -133,6 +166,8 @@ class ObservedTables:
         self.by_chain: dict[bytes, ObservedTable] = {}
         self.hosts, self.log, self.trace, self.now_ms = hosts, run.log, run.trace, run.now_ms
         self.capture = FrameCapture(run.trace, run.now_ms) if run.trace.keep else None
+        self.sizes = SMALL_SIZES if run.scenario.limits.small_screens else Sizes()
+        self._checked_results: set[Summary] = set()
         self._invariants, self._fail = run.registry.invariants, fail
 
     def __iter__(self) -> Iterator[ObservedTable]:
@@ -142,6 +177,13 @@ class ObservedTables:
     def of(self, runtime: ProtocolRuntime) -> ObservedTable:
         """Return the table that `runtime` runs."""
         return self.by_chain[runtime.table.chain_id]
+
+    def is_left_for_good(self, chain_id: bytes, host: int) -> bool:
+        """Return True if a game has ended at this table, and nobody can lead `host` back there."""
+        if (table := self.by_chain.get(chain_id)) is None or not table.has_ended:
+            return False
+        moved = [visitor for later in [*self][table.number :] for visitor in later.visitors]
+        return all(visitor == host or visitor in moved for visitor in table.visitors)
 
     def honest_replicas(self, chain_id: bytes) -> dict[int, Replica]:
         """Return the replicas that are now at a table and are never faulty leaders, by host."""
@@ -155,6 +197,7 @@ class ObservedTables:
         """Note that a node opens a table, and return the observer of its event loop."""
         chain_id, descriptor = runtime.table.chain_id, runtime.table.descriptor
         table = self.by_chain.get(chain_id) or self._add(runtime.table)
+        self.hosts.decisions[host].group = descriptor.group.hex()
         if host not in table.visitors:
             present = [self.hosts.names[visitor] for visitor in table.visitors]
             table.visitors[host] = self.hosts.consents[host].use(descriptor, present)
@@ -166,6 +209,7 @@ class ObservedTables:
     def _add(self, table: Table) -> ObservedTable:
         chain_id, descriptor, equivocators = table.chain_id, table.descriptor, list[int]()
         view = TableView(self.now_ms, lambda: self.honest_replicas(chain_id))
+        record = TableRecord(table, _open_ledger(table), self.sizes)
         observed = self.by_chain[chain_id] = ObservedTable(
             number=len(self.by_chain) + 1,
             table=table,
@@ -173,7 +217,9 @@ class ObservedTables:
                 table.validators(), chain_id, verify, hosts=descriptor.validators,
                 byzantine=equivocators,
             ),
-            ledger=_open_ledger(table),
+            ledger=record.ledger,
+            record=record,
+            pages=PageChecker(record),
             monitor=InvariantMonitor(self._invariants, view),
             equivocators=equivocators,
         )  # fmt: skip
@@ -208,6 +254,37 @@ class ObservedTables:
                     "the buy-in of a new game nor a closing stack"
                 )
 
+    def count(self, part: GameTable, current: ObservedTable | None) -> CountedTable:
+        """Check the result of one table, as a node at the table `current` shows it."""
+        table, height = self.by_chain[bytes.fromhex(part.result.chain)], part.result.height
+        ledger, blocks = table.ledger_at(height), table.blocks[:height]
+        where = f"at block {height} of table {table.number}"
+        if part.nets not in (possible := ledger.possible_nets()):
+            expect(f"the winnings {where}", part.nets, possible[-1])
+        has_ended = part.result.status == "ended"
+        if has_ended or height == table.ledger.height:
+            expect(f"whether the game has ended {where}", has_ended, table.has_ended)
+        return CountedTable(
+            ledger=ledger,
+            nets=dict(zip(table.names, part.nets, strict=False)),
+            rolls=[roll for _, _, result, _ in blocks for roll in result.rolls],
+            time_ms=max((header.time_ms for header, *_ in blocks), default=0),
+            has_ended=has_ended,
+            is_current=table is current,
+            is_pending=min(possible) != max(possible),
+        )
+
+    def note_results(self, host: int, runtime: ProtocolRuntime, counted: Sequence[Summary]) -> None:
+        """Note which results a node counts while it builds a view, and check those of its game."""
+        table, game = self.of(runtime), runtime.table.descriptor.continues
+        chain_id = table.table.chain_id
+        others = tuple(each for each in counted if each.game == game and each.chain_id != chain_id)
+        table.record.counted[host, runtime.replica.final.height][others] = None
+        for result in (each for each in others if each not in self._checked_results):
+            self._checked_results.add(result)
+            with self.checking(source := self.by_chain[result.chain_id]):
+                check_result(result, source.ledger_at(result.height))
+
     @contextmanager
     def checking(self, table: ObservedTable) -> Iterator[None]:
         """Fail the run if the `with` body raises. The slots in a checker's message become hosts."""
@@ -233,15 +310,18 @@ class NodeObserver:
         self._is_honest = host not in tables.hosts.faulty
         self._follow_members()
         self._slot = table.hosts.index(host)
+        identity, _ = runtime.book.members[self._slot]
+        table.invariants.players[key_id(identity)] = self._slot
 
     def _follow_members(self) -> None:
         """Learn the hosts of new members, and let the trace describe this table."""
         table, hosts, runtime = self._table, self._tables.hosts, self._runtime
         members = runtime.replica.final.membership.members[len(table.hosts) :]
-        identities = [member.identity for member in members]
+        named = [(member.identity, member.nickname) for member in members]
         # A newcomer learns its own slot from its inviter, before it has the block that admits it.
-        identities += (key for key, _ in runtime.book.members[len(table.hosts) + len(members) :])
-        for host in (hosts.numbers[identity] for identity in identities):
+        named += runtime.book.members[len(table.hosts) + len(members) :]
+        table.names += (name for _, name in named)
+        for host in (hosts.numbers[identity] for identity, _ in named):
             if host in hosts.equivocators:
                 table.equivocators.append(len(table.hosts))
             table.hosts.append(host)
@@ -253,9 +333,47 @@ class NodeObserver:
         with self._tables.checking(table):
             if table.has_ended and not (table.roll_heights or replica.final.height):
                 invariants.replace_disk(self._slot, ())  # Home deletes a game without a roll.
+                table.journals.pop(self._host, None)
+            table.record.on_start(
+                self._host, replica.final, has_snapshot=replica.snapshot_height > 0
+            )
             invariants.enter_epoch(replica)
             invariants.check_restart(self._slot, replica.engine.final.height, replica.final.root)
             invariants.set_reported_height(self._slot, replica.final.height)
+
+    def on_recovered(self, recovered: Recovered) -> None:
+        """Check the records with which the node has opened the table."""
+        table, slot = self._table, self._slot
+        with self._tables.checking(table):
+            final_seq = table.ledger.seqs[slot] if slot < len(table.ledger.seqs) else 0
+            check_recovered(slot, table.journals[self._host].load(), recovered, final_seq)
+
+    def on_release(self, send: Send[PeerId]) -> None:
+        """Check a frame against what is stored at the moment when the links get it."""
+        if self._is_honest:
+            with self._tables.checking(self._table):
+                self._table.invariants.observe(self._slot, send)
+
+    def on_submit(self, operations: Sequence[AnyOperation]) -> None:
+        """Check that the node's votes on who plays follow from its player's decisions."""
+        members = self._runtime.replica.final.membership.members
+        with self._tables.checking(self._table):
+            for operation in operations:
+                if isinstance(operation, Admit):
+                    self._check_admission(operation.join)
+                elif isinstance(operation, Remove):
+                    name = members[operation.slot].nickname
+                    self._tables.hosts.decisions[self._host].check_removal(name)
+
+    def _check_admission(self, join: bytes) -> None:
+        hosts, membership = self._tables.hosts, self._runtime.replica.final.membership
+        proposed = {request_id(each.member): each.member for each in membership.join_requests}
+        applicant = proposed.get(join) or verified_applicant(join, self._table.table.chain_id)
+        decisions = hosts.decisions[self._host]
+        if isinstance(applicant, str) or applicant.identity not in hosts.numbers:
+            decisions.fail("votes to admit a stranger")
+        walks_in = applicant.guest and (join in proposed or hosts.params.join_rule == JoinRule.CODE)
+        decisions.check_admission(applicant.nickname, needs_click=not walks_in)
 
     def on_receive(self, frames: Sequence[tuple[PeerId, bytes]]) -> None:
         """Trace the frames that have arrived, each with the slot of its sender."""
@@ -279,6 +397,7 @@ class NodeObserver:
         with self._tables.checking(table):
             self._follow_members()
             table.invariants.enter_epoch(replica)
+            table.record.states.setdefault(replica.final.height, replica.final)
             for effect in effects:
                 match effect:
                     case Persist(records):
@@ -288,8 +407,10 @@ class NodeObserver:
                             )
                     case Committed():
                         self._block = effect
-                    case BlockExecuted(height, result) if height > table.ledger.height:
-                        self._post_block(self._block.header, self._block.body, result)
+                    case BlockExecuted(height, result):
+                        table.record.executed[self._host].add(height)
+                        if height > table.ledger.height:
+                            self._post_block(self._block.header, self._block.body, result)
                     case Halt():
                         table.invariants.observe(self._slot, effect)
                     case _:
@@ -305,6 +426,7 @@ class NodeObserver:
         table.blocks.append((header, body, result, validators))
         table.roll_heights += [header.height] * len(result.rolls)
         table.ledger.post_block(header, body, result, validators)
+        table.record.on_block(result)
         if final.height == header.height:
             table.ledger.compare_state(self._slot, final)
             self._trace.note_convictions(now_ms, final.membership)
@@ -314,6 +436,13 @@ class NodeObserver:
         self._trace.note_play(now_ms, body, result)
         if header.epoch and not header.parent_view:
             self._trace.count("epochs")
+        game = final.game
+        if not table.has_finale and any(map(game.ending_totals, filter(None, game.sessions))):
+            table.has_finale = True
+            self._tables.log.count("finales")
+        if not table.has_podium and game.params.hands and game.clock.is_over(game.params):
+            table.has_podium = True
+            self._tables.log.count("podiums")
         if final.membership.has_ended and not table.has_ended:
             table.has_ended = True
             self._trace.note(now_ms, -1, "table", f"the game at table {table.number} ends")
@@ -325,10 +454,13 @@ class NodeObserver:
         with self._tables.checking(table):
             self._follow_members()
             table.invariants.observe(self._slot, Persist(tuple(records)))
+            table.journals[self._host].append(records)
             self._trace.note_records(self._now_ms(), self._host, records)
             for record in records:
                 if isinstance(record, CertificateLogged) and record.kind == VoteKind.NULLIFY:
                     self._trace.count("view_changes")
+                elif isinstance(record, FinalLogged):
+                    self._trace.count("prunings", record.height % store.FINALS_PER_PRUNING == 0)
                 elif isinstance(record, VoteLogged) and not table.visitors[self._host]:
                     raise InvariantViolationError(
                         f"consent: node {self._host} votes at a table that its player has not "

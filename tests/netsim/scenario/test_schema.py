@@ -235,6 +235,13 @@ def test_adding_fault_kinds_does_not_change_the_random_choices_for_other_faults(
     assert newer_count
 
 
+def test_swarm_draws_each_limit_and_small_tables_without_a_faulty_node() -> None:
+    scenario = load_scenario("swarm-short")
+    drawn = [resolve(scenario, seed) for seed in range(60)]
+    assert len({each.limits for each in drawn}) == 4
+    assert {each.table_size for each in drawn if not each.byzantine} == {2, 3}
+
+
 def test_durations_and_distributions_parse_and_sample_within_range() -> None:
     for text in ("250us", "20ms", "1s", "2m", "1h", "0s", "-200ms"):
         assert parse_duration(format_duration(parse_duration(text))) == parse_duration(text)

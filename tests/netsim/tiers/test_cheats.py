@@ -97,6 +97,17 @@ def test_liar_claims_heights_that_do_not_exist() -> None:
 
 
 @pytest.mark.slow
+def test_liar_falsifies_the_bytes_of_a_share_of_its_frames() -> None:
+    seen = Observed('kind = "lie"\nvalues = "bytes"\nshare = 0.5\npeers = [0]')
+    to_victim, to_other = (
+        {data for data in seen.between(first, last, CHEATER, host) if data[0] == FrameType.VOTE}
+        for host, first, last in ((0, 1_100, 2_900), (1, 0, 3_000))
+    )
+    assert to_victim - to_other
+    assert to_victim & to_other
+
+
+@pytest.mark.slow
 def test_liar_reports_a_connected_validator_and_renews_the_epoch_but_takes_no_vote() -> None:
     fault = 'kind = "lie"\nframes = ["action"]\npeers = [1]\nfor = "30s"'
     run = Observed(fault, '[limits]\nepoch = "1s"', duration="40s").run
@@ -163,7 +174,7 @@ def test_limits_apply_only_during_a_run() -> None:
         ('name = "x"\n[[fault]]\nkind = "lie"\nat = "1s"', "with strategy scripted"),
         (f'{TABLE}[[fault]]\nkind = "omit"\nat = "1s"\nframes = ["vote"]', "'vote' is not one of"),
         (f'{TABLE}[[fault]]\nkind = "omit"\nat = "1s"\npeers = [4]', "there is no node 4"),
-        ('name = "x"\ntier = "node"\n[limits]\nepoch = "1s"', "limits need tier core"),
+        ('name = "x"\ntier = "process"\n[limits]\nepoch = "1s"', "limits need tier core"),
         ('name = "x"\ntier = "node"\n[liveness]\nhold = "1s"', "hold needs tier core"),
     ],
 )

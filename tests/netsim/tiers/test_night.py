@@ -97,7 +97,7 @@ def test_player_who_has_pressed_continue_in_vain_takes_an_offer() -> None:
 
     async def hesitate(player: Player) -> object:
         """Player 1 presses nothing until player 2 is at the next table."""
-        runtime = player._party.players[2].computer.runtime
+        runtime = player._party.computers[2].runtime
         has_moved = runtime is not None and runtime.table.descriptor.continues
         return await choose(player) if has_moved or player.computer.index != 1 else None
 

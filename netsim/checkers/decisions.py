@@ -1,0 +1,111 @@
+"""The invariant `decision`: a node does what its player has decided, also after a restart.
+
+The checker knows only the clicks and their replies. A click that was refused, or that a crash left
+without a reply, may or may not have taken effect. The first screen that shows which one settles it.
+"""
+
+import enum
+from collections.abc import Collection, Iterator, Sequence
+from contextlib import contextmanager
+from typing import NoReturn
+
+import msgspec
+
+from netsim.checkers.invariants import InvariantViolationError
+
+
+class Fact(enum.Enum):
+    """What a player can decide about somebody or something. Each is false until then."""
+
+    REMOVED = "{} is removed"
+    APPROVED = "{} needs no further approval"
+    ENDED_LINK = "the link with the secret {} is invalid"
+    PHONES = "phones are served"
+    NO_PHONES = "phones are not served"
+    IS_TABLE = "the computer is used as the table"
+    CONFIRMED = "the result {} is confirmed"
+    REJECTED = "the result of table {} is rejected"
+    DELETED = "the game {} is deleted"
+    PLAYING = "the app returns to its game when it starts"
+
+
+_FOR_ALL_GROUPS = Fact.CONFIRMED, Fact.REJECTED, Fact.DELETED, Fact.PLAYING
+
+
+class Decision(msgspec.Struct, frozen=True):
+    """A fact about `subject` is to be true or false. With None, either is right from now on."""
+
+    fact: Fact
+    subject: str = ""
+    holds: bool | None = True
+
+
+class Decisions:
+    """What one player has decided. The checks raise `InvariantViolationError`.
+
+    Attributes:
+        group: The id of the group whose lobby or table the node has last shown, in hexadecimal.
+    """
+
+    def __init__(self, node: int) -> None:
+        """Start with no decision by the player at `node`."""
+        self.group = ""
+        self._node = node
+        self._facts: dict[tuple[Fact, str], dict[str, bool | None]] = {}
+
+    def _about(self, fact: Fact) -> dict[str, bool | None]:
+        return self._facts.setdefault((fact, "" if fact in _FOR_ALL_GROUPS else self.group), {})
+
+    def holds(self, fact: Fact, subject: str = "") -> bool | None:
+        """Return whether a fact must be true, or None if it may be either."""
+        return self._about(fact).get(subject, False)
+
+    def subjects(self, fact: Fact) -> list[str]:
+        """Return the subjects for which `fact` must be true, in the order of first mention."""
+        return [subject for subject, holds in self._about(fact).items() if holds]
+
+    def record(self, decision: Decision) -> None:
+        """Record a decision that has taken effect."""
+        self._about(decision.fact)[decision.subject] = decision.holds
+
+    def allow(self, decision: Decision) -> None:
+        """Record a decision that may take effect."""
+        if self.holds(decision.fact, decision.subject) != decision.holds:
+            self._about(decision.fact)[decision.subject] = None
+
+    @contextmanager
+    def deciding(self, decisions: Sequence[Decision]) -> Iterator[None]:
+        """Record a click whose request is the `with` body. It binds the node if that returns."""
+        for decision in decisions:
+            self.allow(decision)
+        yield
+        for decision in decisions:
+            self.record(decision)
+
+    def check(self, fact: Fact, subject: str = "", *, shown: bool) -> None:
+        """Check what a screen shows of one fact."""
+        if self.holds(fact, subject) is (not shown):
+            text = fact.value.format(subject)
+            self.fail(f"acts as if {text}, unasked" if shown else f"ignores that {text}")
+        self.record(Decision(fact, subject, shown))
+
+    def check_list(self, fact: Fact, shown: Collection[str]) -> None:
+        """Check a screen that lists all the subjects of `fact`."""
+        for subject in (*self._about(fact), *shown):
+            self.check(fact, subject, shown=subject in shown)
+
+    def check_admission(self, name: str, *, needs_click: bool) -> None:
+        """Check that the node may vote to seat `name` (PROTOCOL 15.3)."""
+        if self.holds(Fact.REMOVED, name):
+            self.fail(f"votes to admit {name}, whom its player has removed")
+        if needs_click and self.holds(Fact.APPROVED, name) is False:
+            self.fail(f"votes to admit {name}, whom its player has not approved")
+
+    def check_removal(self, name: str) -> None:
+        """Check that the node may vote to remove `name` (PROTOCOL 15.6)."""
+        if self.holds(Fact.REMOVED, name) is False:
+            self.fail(f"votes to remove {name}, unasked")
+
+    def fail(self, problem: str) -> NoReturn:
+        """Report that the node has gone against its player."""
+        raise InvariantViolationError(f"decision: node {self._node} {problem}")

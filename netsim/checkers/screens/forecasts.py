@@ -1,0 +1,75 @@
+"""What the next roll would do to bets, according to a game's reference model."""
+
+from collections.abc import Sequence
+from functools import lru_cache
+from math import floor
+from typing import NamedTuple
+
+from netsim.checkers.game_reference import GameReference, Resolution
+
+TOTALS = range(2, 13)
+_PAIRS = [(low, high) for high in range(1, 7) for low in range(1, high + 1)]
+_WAYS = {total: [n for n, dice in enumerate(_PAIRS) if sum(dice) == total] for total in TOTALS}
+"""For each total, the indexes of the `_PAIRS` that make it."""
+BETS_CACHED = 4_096
+
+
+class OpenBet(NamedTuple):
+    """A bet on the layout, with all that decides its result except the dice."""
+
+    kind: int
+    number: int
+    stake: int
+    vig: int
+    working: int
+    point: int
+    rake_bp: int
+    game: GameReference
+
+    def resolve(self, dice: Sequence[int]) -> Resolution:
+        """Return the effect of a roll."""
+        return self.game.resolve_bet(self.kind, self.number, self.working, self.point, dice)
+
+    def gain(self, dice: Sequence[int]) -> int:
+        """Return the chips that a roll wins after vig and rake. A loss is negative."""
+        resolution = self.resolve(dice)
+        if resolution.outcome != "wins":
+            return -self.stake - self.vig if resolution.outcome == "loses" else 0
+        profit = self.stake * resolution.win // resolution.per
+        won = profit - self.game.vig(self.kind, self.number, self.stake)
+        returned = won if resolution.stays else won + self.stake + self.vig
+        return won - min(profit, returned) * self.rake_bp // 10_000
+
+    def closing_gain(self, dice: Sequence[int]) -> int:
+        """Return the gain from a match's last roll and from the cash-out (PROTOCOL 16.1)."""
+        resolution = self.resolve(dice)
+        if resolution.outcome not in {"stays", "moves"}:
+            return self.gain(dice)
+        number = resolution.to or self.number
+        value = self.game.fair_value(self.kind, number, 0, self.stake, self.rake_bp)
+        return floor(value) - self.stake
+
+
+@lru_cache(BETS_CACHED)
+def _gains(bet: OpenBet) -> list[int]:
+    return [bet.gain(dice) for dice in _PAIRS]
+
+
+@lru_cache(BETS_CACHED)
+def outlook(bets: tuple[OpenBet, ...]) -> list[list[int]]:
+    """Return the least and the most that one seat's craps bets win on each of the `TOTALS`."""
+    nets = [*map(sum, zip([0] * len(_PAIRS), *map(_gains, bets), strict=True))]
+    by_total = ([nets[way] for way in ways] for ways in _WAYS.values())
+    return [[min(each), max(each)] for each in by_total]
+
+
+@lru_cache(BETS_CACHED)
+def finale_gains(bet: OpenBet) -> dict[int, int]:
+    """Return the least that a bet gains in a finale, for each total that affects it."""
+    gains = {}
+    for total, ways in _WAYS.items():
+        rolls = [_PAIRS[way] for way in ways]
+        gain = min(map(bet.closing_gain if total in {7, bet.point} else bet.gain, rolls))
+        if gain or any(bet.resolve(dice).outcome != "stays" for dice in rolls):
+            gains[total] = gain
+    return gains

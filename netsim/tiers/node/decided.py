@@ -1,0 +1,184 @@
+"""Shows a computer's screens and its player's clicks to the checker of decisions."""
+
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from typing import NamedTuple
+
+import trio
+
+from consensus.crypto.signing import key_id
+from netsim.checkers.consent import person_of
+from netsim.checkers.decisions import Decision, Fact
+from netsim.tiers.node.buttons import secret_of
+from netsim.tiers.node.computer import Computer
+from netsim.tiers.node.party import Party, Press
+from netsim.tiers.node.tables import ObservedTable
+from node.control.requests import DecideRequest, GetStandings
+from node.game.params import JoinRule
+from node.results.report import StandingsReport
+from node.storage.table_file import params_of
+from node.views.lobby import JoinRequestView
+from node.views.table import TableView
+from node.web.state.app_state import AppState
+
+SETTLE_SECONDS = 5
+"""The time that a node has for what it does in the background after a click."""
+
+
+class _Agreement(NamedTuple):
+    """The names that a click for a new table approves, and those that were removed by then."""
+
+    approved: set[str]
+    removed: set[str]
+
+
+_NO_AGREEMENT = _Agreement(set(), set())
+"""Stands for a way to a table that promises nothing, such as a link."""
+
+
+class DecisionWatch:
+    """Checks that one computer keeps to its player's decisions.
+
+    Each method that takes a screen raises `InvariantViolationError` if it does not.
+    """
+
+    def __init__(self, party: Party, computer: Computer) -> None:
+        """Watch `computer`."""
+        self.decisions = party.tables.hosts.decisions[computer.index]
+        self._party, self._computer = party, computer
+        self._table: ObservedTable | None = None
+        self._agreements: list[_Agreement] = []  # Any of them may lead to the next table.
+        self._since: dict[str, float] = {}
+
+    def _lasts(self, condition: str, *, holds: bool) -> bool:
+        """Return True if a condition has held at every look for `SETTLE_SECONDS`."""
+        if not holds:
+            self._since.pop(condition, None)
+            return False
+        now = trio.current_time()
+        return now >= self._since.setdefault(condition, now) + SETTLE_SECONDS
+
+    @contextmanager
+    def pressing(self, press: Press) -> Iterator[None]:
+        """Record a click, whose request is the `with` body."""
+        decisions = self.decisions
+        if (click := press.founds) is not None:
+            shown = {*click.computers, *click.phones} - {*click.without}
+            self._agreements.append(_Agreement(shown, {*decisions.subjects(Fact.REMOVED)}))
+            for name in sorted(shown):
+                decisions.allow(Decision(Fact.APPROVED, name))
+        if press.follows or press.button == "resume":
+            self._agreements.append(_NO_AGREEMENT)
+        if press.follows or press.button in {"resume", "new-table"}:
+            decisions.allow(Decision(Fact.PLAYING))
+        if press.decides:
+            self._since.clear()
+        with decisions.deciding(press.decides):
+            yield
+
+    def see_first_screen(self, screen: AppState) -> None:
+        """Check the screen with which the app has started."""
+        self._since.clear()
+        if self._agreements:
+            self._agreements.append(_NO_AGREEMENT)  # A click is not stored.
+        is_resuming, table = screen.stage != "home", self._table
+        is_over = table is None or table.has_ended or self._computer.name in self._party.outcasts
+        if is_resuming or not is_over:
+            self.decisions.check(Fact.PLAYING, shown=is_resuming)
+        if not is_resuming:
+            self.decisions.allow(Decision(Fact.PLAYING, holds=False))
+
+    def see_app(self, screen: AppState) -> None:
+        """Check Home or a lobby."""
+        decisions = self.decisions
+        if self._lasts("at a table", holds=screen.stage == "table"):
+            decisions.record(Decision(Fact.PLAYING))
+        if screen.stage == "home":
+            decisions.record(Decision(Fact.PLAYING, holds=False))
+        for game in (game for group in screen.groups for game in group.games):
+            decisions.check(Fact.DELETED, game.id, shown=False)
+        if (lobby := screen.lobby) is not None:
+            if lobby.group != decisions.group:
+                decisions.group = lobby.group
+                decisions.allow(Decision(Fact.IS_TABLE))
+            if not self._party.tables.by_chain:  # Only a click in a lobby leads to the first table.
+                self._agreements = [each for each in self._agreements if each != _NO_AGREEMENT]
+            decisions.check_list(Fact.REMOVED, lobby.removed_names)
+            if lobby.is_host:
+                decisions.check(Fact.IS_TABLE, shown=lobby.is_table)
+                decisions.check(Fact.ENDED_LINK, secret_of(lobby.link), shown=False)
+                self._see_requests(lobby.requests, lobby.link)
+
+    def see_table(self, view: TableView, link: str) -> None:
+        """Check a table's screen, and the invite on it."""
+        decisions, table = self.decisions, self._party.tables.by_chain[bytes.fromhex(view.chain)]
+        decisions.check_list(Fact.REMOVED, view.removed_names)
+        decisions.check(Fact.ENDED_LINK, secret_of(link), shown=False)
+        if table is not self._table:
+            self._see_new_table(table)
+        is_serving = view.own.name in dict(view.guest_servers)
+        if self._lasts("serving", holds=is_serving):
+            decisions.check(Fact.NO_PHONES, shown=False)
+        if self._lasts("not serving", holds=view.me >= 0 and not is_serving):
+            decisions.check(Fact.PHONES, shown=False)
+        self._see_requests(view.join_requests, link)
+
+    def _see_new_table(self, table: ObservedTable) -> None:
+        """Founding a table approves those on the screen, and bars the removed (PROTOCOL 15.4)."""
+        agreements, self._agreements, self._table = self._agreements, [], table
+        hosts, decisions = self._party.tables.hosts, self.decisions
+        founders = table.hosts[: len(table.table.descriptor.members)]
+        if not agreements or self._computer.index not in founders:
+            return
+        approved, removed = (set.intersection(*sets) for sets in zip(*agreements, strict=True))
+        for name in sorted(approved):
+            if decisions.holds(Fact.APPROVED, name) is None:
+                decisions.record(Decision(Fact.APPROVED, name))
+        ids = {hosts.names[host]: key_id(key) for key, host in hosts.numbers.items()}
+        for name in decisions.subjects(Fact.REMOVED):
+            if name in removed and ids[person_of(name)] not in params_of(table.table).barred:
+                decisions.fail(f"has founded table {table.number}, which does not bar {name}")
+
+    def _see_requests(self, requests: Sequence[JoinRequestView], link: str) -> None:
+        """Check that the player is asked nothing that a click or the link has answered."""
+        party, decisions, hosts = self._party, self.decisions, self._party.tables.hosts
+        for request in (request for request in requests if hosts.is_friend(request.key)):
+            name = request.name
+            if decisions.holds(Fact.REMOVED, name):
+                decisions.fail(f"asks whether to admit {name}, who is removed")
+            # What another validator has proposed may have another stack.
+            if request.approved or request.approvals or person_of(name) in party.outcasts:
+                continue
+            if decisions.holds(Fact.APPROVED, name):
+                decisions.fail(f"asks again whether to admit {name}")
+            has_code = party.codes_used.get(name) == {secret_of(link)}
+            if has_code and (request.uninvited or hosts.params.join_rule == JoinRule.CODE):
+                decisions.fail(f"asks whether to admit {name}, who has its code")
+
+    def see_outcome(self, press: Press, view: TableView, height: int) -> None:
+        """Check the table right after a click, whose operation succeeded at `height` if not 0."""
+        if isinstance(request := press.request, DecideRequest):
+            asked = [each for each in view.join_requests if each.id == request.id]
+            if any(request.decision == "decline" or not each.approved for each in asked):
+                self.decisions.fail(f"still asks after the click on {press.label}")
+        if not height or view.height != height:
+            return
+        _, body, *_ = self._party.tables.by_chain[bytes.fromhex(view.chain)].blocks[height - 1]
+        outcomes = {
+            "lock": view.locked,
+            "unlock": not view.locked,
+            "pause": view.paused,
+            "unpause": not view.paused_by,
+            "sit-out": not view.own.seated,
+        }
+        if len(body.actions) == 1 and not outcomes.get(press.button, True):
+            self.decisions.fail(f"shows no effect of the click on {press.label}")
+
+    async def read_standings(self) -> StandingsReport:
+        """Return the checked standings. Raises `OperatorError` if there are none."""
+        report, decisions = await self._computer.call(GetStandings()), self.decisions
+        for result in (result for result in report.results if result.state != "played"):
+            decisions.check(Fact.CONFIRMED, result.id, shown=result.state == "confirmed")
+            if result.state != "confirmed":  # It stays beside a later one that is rejected.
+                decisions.check(Fact.REJECTED, result.chain, shown=result.state == "rejected")
+        return report

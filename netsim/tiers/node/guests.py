@@ -1,0 +1,218 @@
+"""The people at the phones of the node tier: the guests, and strangers who try to get in."""
+
+import random
+from contextlib import suppress
+from typing import cast
+
+import msgspec
+import trio
+
+from netsim.checkers.decisions import Fact
+from netsim.checkers.invariants import InvariantViolationError
+from netsim.cluster.players import Behavior
+from netsim.model.distributions import US_PER_S
+from netsim.model.virtual_sockets import HOST, host_at
+from netsim.tiers.node import buttons
+from netsim.tiers.node.browser import Json
+from netsim.tiers.node.live_protocol import RefusedError
+from netsim.tiers.node.party import PATIENCE_SECONDS, Party
+from netsim.tiers.node.phone import Phone
+from netsim.tiers.node.players import LOOK_SECONDS, Player
+from netsim.tiers.node.screens import PhoneScreen
+from netsim.tiers.node.tables import ObservedTable
+from node.game.operations import Sit
+from node.game.params import JoinRule
+from node.game.registry import valid_rules
+from node.replica.membership import MEMBER_OPERATIONS
+from node.replica.mempool import AnyOperation
+from node.replica.replica import Replica
+from node.replica.state import ChainState
+from node.runtime.runtime import ProtocolRuntime
+from node.storage.keystore import Keys
+from node.views.table import PlayerView
+from node.watched import Watched
+from node.web.api.operations import NamedOperation, to_protocol
+from node.web.api.requests import SubmitOperations
+from transport.base import parse_address
+
+
+class _Seat(msgspec.Struct, frozen=True):
+    """What a `Behavior` reads of a replica, for a guest who has no action in flight."""
+
+    final: ChainState
+    player: int
+    pending: tuple[()] = ()
+
+
+class PhoneGuest:
+    """The person at one phone, who also checks what the phone is told.
+
+    Attributes:
+        friend: The player whose QR code the guest scans.
+        phone: The guest's browser, once the guest has scanned the code.
+        is_waiting: True while an action has no answer.
+        refused_at: The table at which a guest server has refused to forward the last action.
+    """
+
+    def __init__(
+        self, party: Party, host: int, keys: Keys, friend: Player, behavior: Behavior
+    ) -> None:
+        """Create the guest whose phone is `host`, and who bets as `behavior` decides."""
+        self.host, self.friend, self.is_waiting = host, friend, False
+        self.name, self.identity = party.tables.hosts.names[host], keys.identity.public_key
+        self.phone: Phone | None = None
+        self.refused_at: ObservedTable | None = None
+        self._party, self._keys, self._behavior = party, keys, behavior
+        self._screen = PhoneScreen(party.tables, host, party.computers)
+        self._is_open, self._page = Watched(True), trio.CancelScope()
+
+    async def run(self) -> None:
+        """Scan the code once it is shown, and play until cancelled.
+
+        Raises:
+            InvariantViolationError: A guest server has sent something false or private.
+        """
+        HOST.set(self.host)
+        qr_code = await self.friend.qr_code.wait_for(bool)
+        while True:
+            assert qr_code is not None, "it was awaited"
+            await self._is_open.wait_for(bool)
+            phone = self.phone = Phone(self._keys, self.name, *qr_code, self._check_state)
+            phone.codes_used = self._party.codes_used.setdefault(self.name, set())
+            async with trio.open_nursery() as nursery:
+                self._page = nursery.cancel_scope
+                nursery.start_soon(self._screen.run, phone)
+                await self._play(phone)
+                qr_code = self.friend.qr_code.value
+                nursery.cancel_scope.cancel()
+            self.phone, self.is_waiting = None, False
+
+    async def _play(self, phone: Phone) -> None:
+        """Take turns. Return to scan a newer code, if this one has long given no seat."""
+        party, qr_code, seated_at = self._party, phone.qr_code, trio.current_time()
+        while True:
+            await party.think(self._behavior.rng)
+            if phone.document and phone.view["me"] >= 0:
+                seated_at = trio.current_time()
+            is_stale = qr_code != self.friend.qr_code.value
+            if is_stale and trio.current_time() > seated_at + PATIENCE_SECONDS:
+                return
+            if party.is_playing and not party.is_distracted(self.host):
+                await self._take_turn(phone)
+
+    def close_page(self) -> None:
+        """Close the page, which forgets all but the guest's key."""
+        self._is_open.set(False)
+        self._page.cancel()
+
+    def open_page(self) -> None:
+        """Open the page again."""
+        self._is_open.set(True)
+
+    @property
+    def runtime(self) -> ProtocolRuntime | None:
+        """The event loop of the node from which the phone gets its state."""
+        if self.phone is None or not self.phone.state:
+            return None
+        return self._party.computers[host_at(parse_address(self.phone.server).host)].runtime
+
+    async def _take_turn(self, phone: Phone) -> None:
+        tables, runtime = self._party.tables, self.runtime
+        if runtime is None or runtime.table.chain_id.hex() != phone.state["chain"]:
+            tables.trace.count("guest_outages")
+            return
+        if (slot := phone.state["view"]["me"]) < 0:
+            return
+        if self._party.has_whim("browse", buttons.SOMETIMES, self._behavior.rng):
+            await self._browse(phone)
+        elif operations := self._choose_whim(phone, runtime) or self._choose_bets(runtime, slot):
+            self.is_waiting = True
+            try:
+                envelope, results = await phone.submit(operations)
+            except RefusedError as error:
+                self.refused_at = tables.of(runtime) if error.code else None
+            else:
+                self.refused_at = None
+                self._check_results(tables.of(runtime), envelope, results)
+                tables.trace.count("failovers", phone.has_failed_over and results[0]["height"] > 0)
+            self.is_waiting = False
+
+    def _choose_bets(self, runtime: ProtocolRuntime, slot: int) -> list[AnyOperation]:
+        if not runtime.replica.final.game.sessions:
+            return [Sit(0)]  # That opens one.
+        self._behavior.slot = slot
+        chosen = self._behavior.next_operations(cast("Replica", _Seat(runtime.replica.final, slot)))
+        self._party.count_taps(chosen)
+        # A node refuses to forward operations that manage the table.
+        return [each for each in chosen if type(each) not in MEMBER_OPERATIONS]
+
+    def _choose_whim(self, phone: Phone, runtime: ProtocolRuntime) -> list[AnyOperation]:
+        party, rng, view = self._party, self._behavior.rng, phone.state["view"]
+        own = msgspec.convert(view["players"][view["me"]], PlayerView)
+        looks = party.scenario.workload.think.us / US_PER_S / LOOK_SECONDS
+        for probability, press in buttons.seat_whims(own, is_shooter=view["shooter"] == view["me"]):
+            if party.has_whim(press.button, probability * looks, rng):
+                party.note_press(self.host, press.label, press.button)
+                if press.button == "sit-out":
+                    party.take_break(self.host, rng)
+                operation = cast(
+                    "NamedOperation", cast("SubmitOperations", press.request).operations
+                )
+                return [to_protocol(operation, valid_rules(runtime.replica.setup.params.rules), 0)]
+        return []
+
+    async def _browse(self, phone: Phone) -> None:
+        path = self._behavior.rng.choice(("players", "odds?bet=field", "rolls/1", "report"))
+        self._party.note_press(self.host, "Browse", "browse")
+        with suppress(RefusedError), trio.move_on_after(PATIENCE_SECONDS):
+            await phone.browser.download(phone.server, "GET", path)
+
+    def _check_state(self) -> None:
+        assert self.phone is not None, "only a phone reports states"
+        self._screen.check(self.phone)
+
+    def _check_results(self, table: ObservedTable, envelope: bytes, results: list[Json]) -> None:
+        refusals = [bool(result["refused"]) for result in results]
+        if not (height := results[0]["height"]):
+            if not all(refusals):
+                self._fail("is told that an operation succeeded in no block")
+            return
+        for _, body, result, _ in table.blocks[height - 1 : height]:
+            for action, (_, _, receipts) in zip(body.actions, result.actions, strict=True):
+                if action == envelope and refusals == [bool(each.code) for each in receipts]:
+                    return
+        self._fail(f"is told a result that block {height} of table {table.number} does not have")
+
+    def _fail(self, problem: str) -> None:
+        raise InvariantViolationError(f"phone: {self.name} {problem}")
+
+
+async def crash_gate(party: Party, player: Player, seconds: float, rng: random.Random) -> None:
+    """Let a stranger's phone ask for a seat at the computer of `player`, who never approves it.
+
+    It has a code that has been replaced, or none. Or it has the right code, and wants the seat of
+    a guest, or a new one although the rules demand approval.
+
+    Raises:
+        InvariantViolationError: A lobby has seated it. `NodeObserver` checks the tables.
+    """
+    hosts, computer = party.tables.hosts, player.computer
+    HOST.set(len(hosts.names))
+    assert player.qr_code.value is not None, "the stranger has seen the address"
+    (address, code), decisions = player.qr_code.value, hosts.decisions[computer.index]
+    attempts = [("stranger", secret) for secret in decisions.subjects(Fact.ENDED_LINK) or [""]]
+    if (runtime := computer.runtime) is not None:
+        attempts += [
+            (each.nickname, code) for each in runtime.replica.final.membership.guests()[:1]
+        ]
+        attempts += [("stranger", code)] if party.scenario.params.join_rule != JoinRule.CODE else []
+    name, secret = rng.choice(attempts)
+    # The right code is worth a seat in a lobby, and at a table where the name is free.
+    only_at = runtime.table.chain_id.hex() if runtime and secret == code else ""
+    phone = Phone(Keys(rng.randbytes(32)), name, address, secret, lambda: None)
+    phone.wants_seat = lambda chain: only_at in {"", chain}
+    with trio.move_on_after(seconds):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(phone.run)
+            await phone.join_status.wait_for(lambda status: status == "seated")
+            decisions.fail("gives a stranger a place in its lobby")

@@ -1,0 +1,130 @@
+"""What the people of the node tier share: their wishes, their habits, and the record of clicks."""
+
+import math
+import random
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any
+
+import msgspec
+import trio
+
+from netsim.checkers.consent import Founding
+from netsim.checkers.decisions import Decision
+from netsim.model.distributions import US_PER_S
+from netsim.model.process import true_time
+from netsim.scenario import schema as s
+from netsim.scenario.buttons import counter_of
+from netsim.tiers.node.computer import Computer
+from netsim.tiers.node.tables import ObservedTable, ObservedTables
+from node.control.api import Handled
+from node.game import operations as game
+from node.replica.mempool import AnyOperation
+
+PATIENCE_SECONDS = 20
+"""How long a person waits for others to arrive or agree, before going on without them."""
+BREAK_SECONDS = 12
+"""The mean time for which somebody stays away after leaving a seat or a table."""
+_BUTTON_OF: Mapping[type, str] = {
+    game.Sit: "sit",
+    game.PlaceBet: "bet",
+    game.TakeDown: "take-down",
+    game.Working: "call",
+    game.Ready: "done-betting",
+    game.Roll: "roll",
+    game.PassDice: "pass-dice",
+}
+
+
+class Press(msgspec.Struct, frozen=True):
+    """A click on a computer's screen.
+
+    Attributes:
+        button: Its name in `BUTTONS`.
+        label: Its description in the trace.
+        decides: What it decides for good.
+        founds: The table to which it agrees.
+        follows: The people with whom it asks for a seat.
+        variants: The other buttons that it counts as.
+    """
+
+    button: str
+    label: str
+    request: Handled[Any, object]
+    decides: Sequence[Decision] = ()
+    founds: Founding | None = None
+    follows: Sequence[str] = ()
+    variants: Sequence[str] = ()
+
+
+@dataclass(slots=True, kw_only=True)
+class Party:
+    """What the people of a run know and want together, as friends in one room would.
+
+    Attributes:
+        links: The latest invite on each computer's screen, by node number.
+        codes_used: The secrets with which each guest has asked for a seat, by nickname.
+        is_playing: False once the players should stop betting, so that the table becomes idle.
+        is_healed: True once the faults have ended. The people then only want to play together.
+        ending: The tables whose game the players want to end.
+        unwelcome: The nicknames of those whom the others want to remove.
+        outcasts: The nicknames of all who have ever been unwelcome.
+        decider: The node whose player has made the latest lasting decision.
+    """
+
+    scenario: s.Scenario
+    tables: ObservedTables
+    computers: Sequence[Computer]
+    links: dict[int, str] = field(default_factory=dict)
+    codes_used: dict[str, set[str]] = field(default_factory=dict)
+    is_playing: bool = True
+    is_healed: bool = False
+    ending: list[ObservedTable] = field(default_factory=list)
+    unwelcome: list[str] = field(default_factory=list)
+    outcasts: list[str] = field(default_factory=list)
+    decider: int | None = None
+    _breaks: dict[int, float] = field(default_factory=dict)
+
+    @property
+    def whims(self) -> Sequence[str]:
+        """The buttons that people may now press for no reason."""
+        return () if self.is_healed else self.scenario.workload.whims
+
+    def has_whim(self, button: str, probability: float, rng: random.Random) -> bool:
+        """Draw whether a person who sees `button` presses it for no reason."""
+        return button in self.whims and rng.random() < probability
+
+    def turn_against(self, name: str) -> None:
+        """Let the others want to remove a person."""
+        if name not in self.unwelcome:
+            self.unwelcome.append(name)
+            self.outcasts.append(name)
+
+    def distract(self, host: int, seconds: float) -> None:
+        """Let the person at `host` press nothing for a while, at most until healing."""
+        self._breaks[host] = max(self._breaks.get(host, 0), true_time() + seconds)
+
+    def take_break(self, host: int, rng: random.Random) -> None:
+        """Distract a person who has just left, for a random time."""
+        self.distract(host, rng.expovariate(1 / BREAK_SECONDS))
+
+    def is_distracted(self, host: int) -> bool:
+        """Return True if the person at `host` presses nothing now."""
+        return not self.is_healed and true_time() < self._breaks.get(host, 0)
+
+    async def think(self, rng: random.Random) -> None:
+        """Wait until a player's next decision about bets, or forever if the workload is idle."""
+        workload = self.scenario.workload
+        seconds = workload.think.us / US_PER_S * (0.5 + rng.random())
+        await trio.sleep(math.inf if workload.kind == "idle" else seconds)
+
+    def note_press(self, host: int, label: str, *buttons: str) -> None:
+        """Trace and count a click."""
+        self.tables.trace.note(self.tables.now_ms(), host, "press", label)
+        for button in buttons:
+            self.tables.log.count(counter_of(button))
+
+    def count_taps(self, operations: Iterable[AnyOperation]) -> None:
+        """Count the operations of a `Behavior` as clicks."""
+        for button in filter(None, (_BUTTON_OF.get(type(each)) for each in operations)):
+            self.tables.log.count(counter_of(button))
