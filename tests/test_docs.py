@@ -16,6 +16,7 @@ from node.cli.main import commands
 from node.game.operations import Operation
 from node.game.receipts import ReceiptCode
 from node.game.registry import NUMBERS, encode_choice, rules_of_table
+from node.game.rules import GameRules
 from node.replica.membership import MemberOperation
 from node.storage.config import DataDir, TableDir
 from node.terminal.table_text import help_text
@@ -187,6 +188,12 @@ def test_terminal_help_explains_every_bet_of_the_game(game: str) -> None:
     for form, payout in rules.bet_help:
         assert form in bets_help
         assert payout.split()[0] in bets_help
+
+
+def test_game_guide_mentions_every_member_of_game_rules() -> None:
+    guide = read_text("docs/writing-a-game.md")
+    members = (name for name in dir(GameRules) if not name.startswith("_"))
+    assert [name for name in members if f"`{name}`" not in guide] == []
 
 
 def test_craps_rules_document_lists_every_bet() -> None:

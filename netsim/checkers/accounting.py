@@ -19,7 +19,6 @@ from consensus import encoding
 from consensus.crypto.signing import Domain, PublicKey, Verify, parse_envelope, verify_envelope
 from consensus.protocol.messages import Body, Header, block_hash
 from netsim.checkers import house_edge
-from netsim.checkers.craps_reference import CrapsReference
 from netsim.checkers.game_reference import GameReference, Resolution
 from netsim.checkers.invariants import InvariantViolationError
 from netsim.checkers.lifecycle import LifecycleChecker
@@ -28,14 +27,12 @@ from netsim.checkers.pauses import PauseChecker
 from netsim.checkers.play_counts import PlayCounts
 from netsim.checkers.position import Position
 from netsim.checkers.rate_limit import RateLimitChecker
+from netsim.checkers.references import reference_for
 from netsim.checkers.session_model import BetModel, Key, SessionModel
-from netsim.checkers.sicbo_reference import SicboReference
-from node.game.craps.params import CrapsParams
 from node.game.options import StakeLimits
 from node.game.params import GameParams
 from node.game.receipts import BlockResult, Receipt, ReturnedBet, RollResult
 from node.game.registry import valid_rules
-from node.game.sicbo.params import SicboParams
 from node.replica.names import name_key
 from node.replica.state import ChainState
 
@@ -60,15 +57,6 @@ A tick, the operation that fires expired timers, restarts a timer that is more o
 """
 STAKE_FACTORS = (2, 4, 8, 12, 20, 30, 40, 50, 60, 80)
 """The stake of each hand of a match, in table minimums (R33)."""
-LINE_BETS = frozenset({(1, 0), (2, 0)})
-
-
-def reference_for(house_rules: object) -> GameReference:
-    """Return the reference model of the game that has these house rules."""
-    if isinstance(house_rules, SicboParams):
-        return SicboReference(house_rules)
-    assert isinstance(house_rules, CrapsParams), "every game needs a reference model"
-    return CrapsReference(house_rules)
 
 
 def reference_in_hand(params: GameParams, hand: int) -> GameReference:
@@ -296,14 +284,13 @@ class AccountingChecker:
             session.idle, session.could_roll, session.active_ms = {}, {}, self._time_ms
             return
         session.idle = {p: None for p in waiting if session.last_ms[p] < session.since_ms}
-        needs_line_bet = isinstance(self._game, CrapsReference)
         session.could_roll = {
             player: None
             for player, bets in session.seats.items()
             if caller is None
             and not self._params.hands
             and (not session.crowd_ms or session.crowd_ms < self._params.betting_max_ms)
-            and (session.point or (bets.keys() & LINE_BETS if needs_line_bet else bets))
+            and self._game.may_shoot(session.point, bets)
         }
 
     def _restart_timers(self, *, was_manual: bool) -> None:
@@ -839,7 +826,8 @@ class AccountingChecker:
             )
         self._check_dice(session, roll)
         dice, point = roll.dice, session.point
-        self.outcome_counts[6 * dice[0] + dice[1] - 7] += 1
+        if len(dice) > 1:  # The test of fairness counts pairs.
+            self.outcome_counts[6 * dice[0] + dice[1] - 7] += 1
         if not self._params.rules:  # The expected gains are those of standard craps.
             self._update_edge_sums(session, dice)
         rows = {(row.player, row.kind, row.number): row for row in roll.bets}

@@ -4,7 +4,7 @@ See `netsim.checkers.game_reference`. The model omits the bonus bets, such as th
 three bets named Next, Yes and No. It covers all other bets.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from itertools import product
 from typing import ClassVar
 
@@ -188,6 +188,11 @@ class CrapsReference(GameReference):
             LAY: rules.lay_numbers, PUT: rules.put_numbers,
         }  # fmt: skip
         return number in offered.get(kind, self.numbers.get(kind, ()))
+
+    @override
+    def may_shoot(self, point: int, bets: Collection[tuple[int, int]]) -> bool:
+        """Return True if the point is on, or the player has a line bet (R2)."""
+        return bool(point) or (PASS, 0) in bets or (DONT_PASS, 0) in bets
 
     @override
     def is_contract(self, kind: int, number: int, point: int) -> bool:

@@ -6,7 +6,7 @@ payout in the game must also be made in its model.
 """
 
 from abc import ABC, abstractmethod
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from fractions import Fraction
 from typing import ClassVar, NamedTuple
 
@@ -45,6 +45,7 @@ class GameReference(ABC):
             (PROTOCOL 11.6).
         rolls: Every ordered roll of the dice. All are equally likely.
         numbers: The kinds that the model covers, each with the numbers that any table may offer.
+            Simulated players bet on one of the first two kinds in order to roll.
         flat_kinds: For each kind of odds bet, the kind of bet that it backs, such as the pass line.
         vig_on_win: True if the vig is paid from a win, and not when the bet is placed.
     """
@@ -82,6 +83,10 @@ class GameReference(ABC):
     def next_point(self, point: int, total: int) -> tuple[int, bool]:
         """Return the point after a roll, and True if the roll ends the shooter's hand."""
         return 0, True
+
+    def may_shoot(self, point: int, bets: Collection[tuple[int, int]]) -> bool:
+        """Return True if a player who has these bets, each a kind and a number, may roll."""
+        return bool(bets)
 
     def is_contract(self, kind: int, number: int, point: int) -> bool:
         """Return True if the bet is a contract bet, which stays even if its player leaves."""

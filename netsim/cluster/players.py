@@ -184,10 +184,11 @@ class RandomPlayer(Behavior):
         The bets can be of any kind that the game's reference model covers.
         """
         rng, point, game = self.rng, _point_of(session), reference_in_hand(self._params, self._hand)
-        # In craps, the shooter needs a line bet. In sic bo, the same kinds are small and big.
-        kinds = [] if point or seat.bets.keys() & _LINE_BETS else [rng.choice((_PASS, _DONT_PASS))]
+        main_kinds = list(game.numbers)[:2]
+        has_main_bet = any(key.kind in main_kinds for key in seat.bets)
+        kinds = [] if point or has_main_bet else [rng.choice(main_kinds)]
         if len(seat.bets) < BETS_MAX:
-            kinds += rng.sample(list(game.numbers), 2)
+            kinds += rng.sample(list(game.numbers), min(2, len(game.numbers)))
         operations: list[AnyOperation] = []
         if self._params.hands and point:  # A match closes most kinds, so it would see few bets.
             odds = [kind for kind, flat in game.flat_kinds.items() if (flat, 0) in seat.bets]
@@ -272,7 +273,7 @@ class PacedPlayer(BetsOnlyPlayer):
         result of `next_operations`.
         """
         session = replica.final.game.sessions[0] if self.is_seated(replica) else None
-        if session is not None and not session.board[POINT]:
+        if session is not None and not _point_of(session):
             seat = self._seat_in(session)
             if seat is not None and (_PASS, 0) not in seat.bets:
                 return (PlaceBet(0, _PASS, 0, 10),)

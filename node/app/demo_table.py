@@ -213,7 +213,8 @@ def _seat_arguments(plan: DemoPlan, index: int) -> tuple[str, ...]:
     data = ("--data", str(plan.directory_of(name)))
     if name == plan.you:
         return data
-    strategies = tuple(STRATEGIES[NUMBERS[plan.game]])[:DEMO_STRATEGIES]
+    legal = [each for each in STRATEGIES[NUMBERS[plan.game]] if each != "illegal"]
+    strategies = legal[:DEMO_STRATEGIES]
     limit = () if plan.rolls is None else ("--rolls", str(plan.rolls))
     pace = ("--pace", str(plan.pace_seconds)) if plan.pace_seconds else ()
     return (*data, "--bot", strategies[index % len(strategies)], *limit, *pace)

@@ -7,12 +7,11 @@ from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace
 
-from node.bots.strategies import SHOOTER_BETS
+from node.bots.strategies import shooter_command
 from node.bots.strategies.moves import Move, Strategy
 from node.control.commands import Play, parse_line
 from node.game.felt import nearest_amount
 from node.game.operations import Operation, bets_of
-from node.game.registry import NUMBERS
 from node.game.rules import Bet, BetKey, GameRules
 from node.replica.membership import MemberOperation
 from node.views.table import TableView
@@ -68,7 +67,7 @@ def _with_shooter_bet(
             bets.setdefault(BetKey(bet.kind, bet.number), Bet(bet.amount, 0))
     if view.shooter != view.me or (view.match and view.layout) or rules.may_shoot(view.board, bets):
         return moves
-    return (*fit_to_limits([SHOOTER_BETS[NUMBERS[rules.name]]], view, rules), *moves)
+    return (*fit_to_limits([shooter_command(rules)], view, rules), *moves)
 
 
 def fit_to_limits(moves: Sequence[Move], view: TableView, rules: GameRules) -> Iterator[Operation]:

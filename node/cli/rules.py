@@ -8,7 +8,7 @@ import click
 from consensus.encoding import Record
 from node.game.options import OptionFormat, rule_help
 from node.game.params import GameParams
-from node.game.registry import NUMBERS, OPTION_FORMATS
+from node.game.registry import NUMBERS, game_named
 from node.settings.table_rules import format_rule_value, parse_params
 from node.views.columns import align_columns
 
@@ -36,7 +36,7 @@ def rules(game: str | None) -> None:
     sections = {"Rules of every table": rule_rows(GameParams(), {})}
     for name in [game] if game else NUMBERS:
         options = parse_params(name, ())[1].options
-        sections[f"House rules of {name}"] = rule_rows(options, OPTION_FORMATS[NUMBERS[name]])
+        sections[f"House rules of {name}"] = rule_rows(options, game_named(name).formats)
     for title, rows in sections.items():
         click.echo(f"{title}:\n{align_columns([_HEADER, *rows], indent='  ')}\n")
     click.echo("Change a rule with `bitcraps host --rule NAME=VALUE`. 100 basis points are 1%.")

@@ -41,7 +41,8 @@ class BetFamily(NamedTuple):
     """The command syntax, such as `total NUMBER CHIPS`."""
     rule: str
     """A one-line description of when the bet wins."""
-    limits: StakeLimits
+    limit_option: str
+    """The name of the house option that has the `StakeLimits` of these bets."""
     lines: Mapping[int, PayLine]
 
 
@@ -109,6 +110,10 @@ class OneRollRules:
             assert len(line.pays) == len(outcomes.names), (
                 f"{line.name} needs one payout per outcome"
             )
+        self._limits: Mapping[int, StakeLimits] = {
+            kind: getattr(options, family.limit_option) for kind, family in families.items()
+        }
+        self.shooter_bet = next(iter(self._lines.values())).name
         self._keys = {line.name: key for key, line in self._lines.items()}
         self._exposures = {key: _exposure_of(line) for key, line in self._lines.items()}
         self._prizes = {key: max(0, *row.per_unit) for key, row in self._exposures.items()}
@@ -151,13 +156,17 @@ class OneRollRules:
         return self._check_total(key, amount if bet is None else bet.stake + amount)
 
     def _check_total(self, key: BetKey, total: int) -> Refusal | None:
-        limits = self._families[key.kind].limits
+        limits = self._limits[key.kind]
         if total < limits.minimum:
             return Refusal(OneRollRefusal.UNDER_LIMIT, (*key, total, limits.minimum))
         if total > limits.maximum:
             return Refusal(OneRollRefusal.OVER_LIMIT, (*key, total, limits.maximum))
         unit = self._exposures[key].unit
         return Refusal(OneRollRefusal.NOT_EXACT, (*key, total, unit)) if total % unit else None
+
+    def limit_option(self, kind: int) -> str:
+        """Return the name of the option that limits a kind of bet."""
+        return self._families[kind].limit_option
 
     def check_reduce(self, board: Board, bets: Bets, key: BetKey, amount: int) -> Refusal | None:
         """Return a `Refusal` if `amount` chips cannot be taken off bet `key`, or None (R23)."""

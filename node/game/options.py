@@ -65,10 +65,6 @@ def rule_help(kind: type[Record]) -> dict[str, RuleHelp]:
     }
 
 
-class NoOptions(Record, frozen=True):
-    """The options record of a game that has no house options."""
-
-
 class StakeLimits(Record, frozen=True):
     """The minimum and maximum total stake of one bet, in chips."""
 

@@ -20,15 +20,13 @@ from node.game.craps.outlook import outlook as outlook
 from node.game.craps.params import CrapsParams
 from node.game.craps.rules import GAME_NAME as CRAPS_NAME, load_rules as load_craps
 from node.game.odds import validate_house_edge
-from node.game.options import OptionFormat, StakeLimits, parse_options
+from node.game.options import OptionFormat, StakeLimits, parse_options, rule_help
 from node.game.params import CHIPS_MAX, PLAYERS_MAX, GameParams, decode_params
 from node.game.rules import Board, GameRules
 from node.game.sicbo.params import SicboParams
 from node.game.sicbo.rules import GAME_NAME as SICBO_NAME, load_rules as load_sicbo
 from node.texts import Text, Wording
 
-GameFactory: TypeAlias = Callable[[bytes], GameRules | str]
-"""Builds rules from encoded options (empty for the defaults), or returns an error message."""
 OnProgress: TypeAlias = Callable[[Wording], None]
 """A callback that shows the player what they are waiting for. An empty string clears the text."""
 
@@ -37,16 +35,76 @@ CHECKING_EDGES = Text("progress_edges")
 CRAPS = 1
 SICBO = 2
 
-GAMES: Mapping[int, GameFactory] = {CRAPS: load_craps, SICBO: load_sicbo}
-OPTIONS: Mapping[int, type[Record]] = {CRAPS: CrapsParams, SICBO: SicboParams}
-OPTION_FORMATS: Mapping[int, Mapping[str, OptionFormat]] = {CRAPS: CRAPS_FORMATS, SICBO: {}}
-"""Text formats of the options that are not simple numbers, by game number and option name."""
-NUMBERS: Mapping[str, int] = {CRAPS_NAME: CRAPS, SICBO_NAME: SICBO}
-"""The numeric id of each kind of game, by the game's name."""
-_OTHER_LIMITS: Mapping[type[Record], tuple[str, ...]] = {
-    CrapsParams: ("odds", "odds_round_up", "prize_max", "closed")
-}
-"""For each game, the names of the options that limit stakes but are not of type `StakeLimits`."""
+
+class Game(msgspec.Struct, frozen=True):
+    """What BitCraps must know about a game before a table has chosen its house options.
+
+    Attributes:
+        number: Identifies the game on the wire, from 1 to 255. Never reuse one.
+        name: The `GameRules.name` of its rules.
+        options: The record of its house options.
+        load: Builds rules from encoded options (empty for the defaults), or returns an error.
+        title: The name in the player's language. The default is `name`.
+        presets: The `Preset.rules` of each choice in the New table form, by id. The default is one
+            choice with the standard rules, whose id is `name`.
+        formats: The text formats of the options that are not simple numbers, by option name.
+        other_limits: The options that only limit stakes, but are not of type `StakeLimits`.
+    """
+
+    number: int
+    name: str
+    options: type[Record]
+    load: Callable[[bytes], GameRules | str]
+    title: Wording = ""
+    presets: Mapping[str, Mapping[str, str]] = {}
+    formats: Mapping[str, OptionFormat] = {}
+    other_limits: tuple[str, ...] = ()
+
+
+def index_games(*games: Game) -> Mapping[int, Game]:
+    """Return `games` by number, after asserting what shared code expects of each."""
+    by_number: dict[int, Game] = {}
+    for game in games:
+        for other in by_number.values():
+            assert game.number != other.number, f"{game.name} needs a number of its own"
+            assert game.name != other.name, f"game {game.number} needs a name of its own"
+        defaults, explained = msgspec.structs.asdict(game.options()), rule_help(game.options)
+        has_limits = any(isinstance(value, StakeLimits) for value in defaults.values())
+        assert has_limits, f"{game.name} needs an option of the type StakeLimits"
+        assert "allow_unsound" in defaults, f"{game.name} needs the option allow_unsound"
+        for name in defaults:
+            option = f"the option {name} of {game.name}"
+            assert name in explained, f"{option} needs a RuleHelp annotation"
+            assert name not in GameParams.__struct_fields__, f"{option} has a table rule's name"
+        by_number[game.number] = game
+    return by_number
+
+
+GAMES = index_games(
+    Game(
+        CRAPS,
+        CRAPS_NAME,
+        CrapsParams,
+        load_craps,
+        title=Text("terms_craps"),
+        presets={
+            "match": {"hands": "5", "odds": "1x", "closed": "advanced"},
+            "casino": {"closed": "unusual"},
+            "friendly": {"odds": "10x", "field_12": "3", "closed": "unusual"},
+            "crapless": {"crapless": "1", "closed": "unusual"},
+        },
+        formats=CRAPS_FORMATS,
+        other_limits=("odds", "odds_round_up", "prize_max", "closed"),
+    ),
+    Game(SICBO, SICBO_NAME, SicboParams, load_sicbo, title=Text("terms_sicbo")),
+)
+NUMBERS: Mapping[str, int] = {game.name: game.number for game in GAMES.values()}
+"""The number of each game, by the game's name."""
+
+
+def game_named(name: str) -> Game:
+    """Return the game with this name, which must be in `NUMBERS`."""
+    return GAMES[NUMBERS[name]]
 
 
 class Preset(msgspec.Struct, frozen=True):
@@ -57,12 +115,10 @@ class Preset(msgspec.Struct, frozen=True):
     rules: Mapping[str, str]
 
 
-PRESETS = (
-    Preset("match", CRAPS_NAME, {"hands": "5", "odds": "1x", "closed": "advanced"}),
-    Preset("casino", CRAPS_NAME, {"closed": "unusual"}),
-    Preset("friendly", CRAPS_NAME, {"odds": "10x", "field_12": "3", "closed": "unusual"}),
-    Preset("crapless", CRAPS_NAME, {"crapless": "1", "closed": "unusual"}),
-    Preset("sicbo", SICBO_NAME, {}),
+PRESETS = tuple(
+    Preset(preset_id, game.name, rules)
+    for game in GAMES.values()
+    for preset_id, rules in (game.presets or {game.name: {}}).items()
 )
 """The choices in the app's New table form. The page's catalog has their labels, by id."""
 
@@ -75,12 +131,9 @@ def variant_of(rules: GameRules) -> str:
 
 def game_title(rules: GameRules) -> Wording:
     """Return the name of a game or of its variant, in English if the catalog has none."""
-    titles = {
-        CRAPS_NAME: Text("terms_craps"),
-        "crapless": Text("terms_crapless"),
-        SICBO_NAME: Text("terms_sicbo"),
-    }
-    return titles.get(variant_of(rules), rules.name)
+    if variant_of(rules) == "crapless":
+        return Text("terms_crapless")
+    return game_named(rules.name).title or rules.name
 
 
 def is_point_made(board: Board, dice: Sequence[int]) -> bool:
@@ -124,7 +177,7 @@ def encode_choice(game: int, options: Record | None = None) -> bytes:
     return b"" if choice == GameChoice(CRAPS) else encode(choice)
 
 
-def decode_choice(rules: bytes, games: Mapping[int, GameFactory] = GAMES) -> GameChoice | str:
+def decode_choice(rules: bytes, games: Mapping[int, Game] = GAMES) -> GameChoice | str:
     """Decode `GameParams.rules` into a `GameChoice`, or return an error message."""
     default_game = next(iter(games))
     if not rules:
@@ -140,14 +193,12 @@ def decode_choice(rules: bytes, games: Mapping[int, GameFactory] = GAMES) -> Gam
     return choice
 
 
-def load_games(
-    rules: bytes, games: Mapping[int, GameFactory] = GAMES
-) -> Mapping[int, GameRules] | str:
+def load_games(rules: bytes, games: Mapping[int, Game] = GAMES) -> Mapping[int, GameRules] | str:
     """Load `GameParams.rules` as a {game number: rules} mapping, or return an error message."""
     choice = decode_choice(rules, games)
     if isinstance(choice, str):
         return choice
-    game_rules = games[choice.game](choice.options)
+    game_rules = games[choice.game].load(choice.options)
     if isinstance(game_rules, str):
         return game_rules
     if choice.options and game_rules.options == type(game_rules.options)():
@@ -170,8 +221,7 @@ def rules_of_table(rules: bytes) -> GameRules | str:
 
 def named_options(game: int, overrides: Mapping[str, object]) -> Record | str:
     """Build a game's options from values by name and defaults, or return an error message."""
-    name = next(name for name, number in NUMBERS.items() if number == game)
-    return parse_options(OPTIONS[game], name, overrides)
+    return parse_options(GAMES[game].options, GAMES[game].name, overrides)
 
 
 def validate_params(params: GameParams, players: int) -> str | None:
@@ -250,24 +300,25 @@ def validate_edges(params: GameParams, rules: GameRules, on_progress: OnProgress
 
 def _is_preset(rules: GameRules) -> bool:
     """Return True if the rules equal one of the built-in `PRESETS`, apart from their limits."""
-    presets = (_options_of(preset) for preset in PRESETS if preset.game == rules.name)
-    return _without_limits(rules.options) in map(_without_limits, presets)
+    game = game_named(rules.name)
+    presets = (_options_of(preset) for preset in PRESETS if preset.game == game.name)
+    return _without_limits(game, rules.options) in (_without_limits(game, each) for each in presets)
 
 
 def _options_of(preset: Preset) -> Record:
-    game = NUMBERS[preset.game]
-    formats = OPTION_FORMATS[game]
+    game = game_named(preset.game)
+    formats = game.formats
     values = {
         name: formats[name].read(text) if name in formats else int(text)
         for name, text in preset.rules.items()
-        if name in OPTIONS[game].__struct_fields__
+        if name in game.options.__struct_fields__
     }
-    options = named_options(game, values)
+    options = named_options(game.number, values)
     assert not isinstance(options, str), options
     return options
 
 
-def _without_limits(options: Record) -> dict[str, object]:
+def _without_limits(game: Game, options: Record) -> dict[str, object]:
     """Return the options that can change a house edge, by name.
 
     A limit only decides which stakes are accepted. It never changes what a stake wins or the vig
@@ -276,5 +327,5 @@ def _without_limits(options: Record) -> dict[str, object]:
     return {
         name: value
         for name, value in msgspec.structs.asdict(options).items()
-        if not isinstance(value, StakeLimits) and name not in _OTHER_LIMITS.get(type(options), ())
+        if not isinstance(value, StakeLimits) and name not in game.other_limits
     }

@@ -238,6 +238,11 @@ class GameRules(Hashable, Protocol):
         ...
 
     @property
+    def shooter_bet(self) -> str:
+        """The `bet_name` of a bet that qualifies a player to roll. A bot makes it if it must."""
+        ...
+
+    @property
     def outcome_names(self) -> tuple[str, ...]:
         """The display name of each outcome, by index."""
         ...
@@ -280,7 +285,11 @@ class GameRules(Hashable, Protocol):
         ...
 
     def outcome(self, seed: bytes) -> tuple[int, tuple[int, ...]]:
-        """Derive the outcome index and the dice from a 32-byte seed, by rejection sampling."""
+        """Derive the outcome index and the dice from a 32-byte seed.
+
+        The dice must be those of `node.game.dice.roll_dice` with the tag `NAME/dice`, and always
+        equally many, because a page recomputes them to verify a roll (PROTOCOL 11.6).
+        """
         ...
 
     def check_bet(self, board: Board, bets: Bets, key: BetKey, amount: int) -> Refusal | None:
@@ -289,6 +298,13 @@ class GameRules(Hashable, Protocol):
         The caller checks whether the bank can cover the bet. If the stake is below the minimum or
         above the maximum, the refusal's values must be the bet's kind, the bet's number, the total
         stake and the limit.
+        """
+        ...
+
+    def limit_option(self, kind: int) -> str:
+        """Return the name of the `StakeLimits` in `options` that applies to a kind of bet.
+
+        A guest's page reads the limits from there. It is "" only for the odds bets of craps.
         """
         ...
 

@@ -22,7 +22,7 @@ from node.game.pause import HEARTBEAT_MS, HEARTBEATS_MAX, Pause
 from node.game.players import Account, parse_account
 from node.game.registry import (
     GAMES,
-    GameFactory,
+    Game,
     deciding_totals,
     load_games,
     rules_in_hand,
@@ -71,7 +71,7 @@ class SharedState(msgspec.Struct, eq=False):
         cls,
         params: GameParams,
         players: int,
-        games: Mapping[int, GameFactory] = GAMES,
+        games: Mapping[int, Game] = GAMES,
         *,
         stacks: Sequence[int] = (),
     ) -> Self:
@@ -393,7 +393,7 @@ class SharedState(msgspec.Struct, eq=False):
         cls,
         params: GameParams,
         leaves: GameLeaves,
-        games: Mapping[int, GameFactory] = GAMES,
+        games: Mapping[int, Game] = GAMES,
     ) -> Self:
         """Restore the state between two blocks from its leaves.
 
@@ -431,7 +431,7 @@ class SharedState(msgspec.Struct, eq=False):
         return state
 
 
-def _valid_games(params: GameParams, games: Mapping[int, GameFactory]) -> Mapping[int, GameRules]:
+def _valid_games(params: GameParams, games: Mapping[int, Game]) -> Mapping[int, GameRules]:
     rules = load_games(params.rules, games)
     assert not isinstance(rules, str), rules
     return rules

@@ -8,7 +8,7 @@ import msgspec
 
 from node.game.options import StakeLimits
 from node.game.params import CHIPS_MAX, GUESTS_MAX
-from node.game.registry import NUMBERS, OPTIONS
+from node.game.registry import game_named
 
 BUY_IN = 1_000
 MIN_BET = 5
@@ -43,7 +43,7 @@ def bet_limits(game: str, min_bet: int, max_bet: int) -> dict[str, StakeLimits]:
     The main bets get `min_bet` and `max_bet`. Classes with other default limits, such as the center
     bets, keep those, but with a maximum of at most `max_bet`.
     """
-    own = stake_limits(OPTIONS[NUMBERS[game]]())
+    own = stake_limits(game_named(game).options())
     main = next(iter(own.values()))
     return {
         name: StakeLimits(min_bet, max_bet)

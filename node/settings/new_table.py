@@ -15,12 +15,10 @@ from node.errors import OperatorError
 from node.game.options import StakeLimits, rule_help
 from node.game.params import GameParams, dice_text, encode_params
 from node.game.registry import (
-    NUMBERS,
-    OPTION_FORMATS,
-    OPTIONS,
     PRESETS,
     OnProgress,
     Preset,
+    game_named,
     game_title,
     odds_terms,
     stake_in_hand,
@@ -147,13 +145,13 @@ def _fields_shown(preset: Preset) -> tuple[RuleField, ...]:
 
 
 def _fields(game: str) -> tuple[RuleField, ...]:
-    number, fields = NUMBERS[game], []
-    options = OPTIONS[number]()
+    options, formats = game_named(game).options(), game_named(game).formats
+    fields = []
     for record, names in ((GameParams(), _TABLE_RULES_SHOWN), (options, options.__struct_fields__)):
         rules = rule_help(type(record))
         for name in names:
             value, rule = getattr(record, name), rules[name]
-            text = format_rule_value(name, value, OPTION_FORMATS[number])
+            text = format_rule_value(name, value, formats)
             is_limit = isinstance(value, StakeLimits)
             default = "" if is_limit else text
             meaning = _RULE_REFERENCE.sub("", rule.meaning)
@@ -169,7 +167,7 @@ def request_for(params: GameParams) -> TableRequest:
     The pace is the one closest to the table's time to bet.
     """
     rules = valid_rules(params.rules)
-    formats = OPTION_FORMATS[NUMBERS[rules.name]]
+    formats = game_named(rules.name).formats
     main = next(iter(stake_limits(rules.options).values()))
     values = msgspec.structs.asdict(params) | msgspec.structs.asdict(rules.options)
     usual = {field.name: field.default for field in _fields(rules.name)}

@@ -10,16 +10,15 @@ from typing import Any
 
 import msgspec
 
-from consensus.encoding import DecodeError, Record, convert_as
+from consensus.encoding import DecodeError, convert_as
 from node.errors import OperatorError
 from node.game.options import OptionFormat, StakeLimits, format_field_error, rule_help
 from node.game.params import GameParams
 from node.game.parsing import parse_amount
 from node.game.registry import (
     NUMBERS,
-    OPTION_FORMATS,
-    OPTIONS,
     encode_choice,
+    game_named,
     named_options,
     rules_of_table,
     valid_rules,
@@ -63,7 +62,7 @@ def rule_settings(params: GameParams, rules: GameRules) -> tuple[str, ...]:
 
 
 def _labeled_settings(params: GameParams, rules: GameRules) -> tuple[str, ...]:
-    formats = OPTION_FORMATS[NUMBERS[rules.name]]
+    formats = game_named(rules.name).formats
     settings = [f"Game: {rules.name}", f"Buy-in: {params.buy_in:,}"]
     for record in (params, rules.options):
         for name, rule in rule_help(type(record)).items():
@@ -102,7 +101,7 @@ def changed_settings(old: GameParams, new: GameParams) -> list[str]:
 
 def _changed_rules(params: GameParams, rules: GameRules) -> dict[str, str]:
     """Return the text of each rule that is not the default, by name."""
-    formats = OPTION_FORMATS[NUMBERS[rules.name]]
+    formats = game_named(rules.name).formats
     defaults = (
         _TABLE_RULES | _default_options(rules.name) | _default_limits(rules.name, params.buy_in)
     )
@@ -115,8 +114,7 @@ def _changed_rules(params: GameParams, rules: GameRules) -> dict[str, str]:
 
 
 def _default_options(game: str) -> dict[str, Any]:
-    kind: type[Record] = OPTIONS[NUMBERS[game]]
-    return msgspec.structs.asdict(kind())
+    return msgspec.structs.asdict(game_named(game).options())
 
 
 def _default_limits(game: str, buy_in: int) -> dict[str, StakeLimits]:
@@ -129,7 +127,7 @@ def _parse_rules(game: str, assignments: Sequence[str]) -> dict[str, object]:
     defaults = _TABLE_RULES | _default_options(game)
     by_name: dict[str, object] = {}
     for text in assignments:
-        name, value = _parse_rule(text, defaults, OPTION_FORMATS[NUMBERS[game]])
+        name, value = _parse_rule(text, defaults, game_named(game).formats)
         if name in by_name:
             raise OperatorError(f"rule {name} is given twice")
         by_name[name] = value

@@ -480,7 +480,7 @@ def help_text(
         if not rows and (word := _bet_word(topic, rules)):
             rows = [row for row in bets if word in _keywords(row)]
     else:
-        example = f"{bets[0][0].split()[0]} 10"
+        example = f"{rules.shooter_bet} 10"
         bet_usage = f"place a bet: name, then amount; `help bets` lists all {len(bets)}"
         help_usage = "explain one command, or what a bet pays"
         rows = [(example, bet_usage), *others, ("help NAME", help_usage)]

@@ -31,7 +31,7 @@ GOLDEN = ROOT / "tests/data/wire/rules.json"
 REPLICA_MODULES = ("execution", "genesis", "membership", "names", "state")
 LOCAL_MODULES = re.compile(r"\.(bet_\w+|felt|odds|packed_vector|parsing)$")
 """The modules of `node.game` that only display, parse, analyze or compute."""
-NOT_RULES = ("RULES_VERSION", "RULES_CACHE_SIZE", "VALUES_CACHED_MAX", "NO_YES", "NO_BET")
+NOT_RULES = ("RULES_VERSION", "RULES_CACHE_SIZE", "VALUES_CACHED_MAX", "NO_YES", "NO_BET", "GAMES")
 ROLLS = 4
 """Each bet is followed for this many rolls. Longer bets are covered by their pay tables."""
 

@@ -9,25 +9,36 @@ count its calls.
 from collections.abc import Callable, Mapping
 
 from node.bots.strategies import craps, fuzz, sicbo
-from node.bots.strategies.moves import Strategy
+from node.bots.strategies.moves import Strategy, unless_up
 from node.bots.strategies.user_file import StrategyFile
 from node.errors import OperatorError
-from node.game.registry import CRAPS, NUMBERS, SICBO
+from node.game.registry import CRAPS, GAMES, NUMBERS, SICBO
 from node.game.rules import GameRules
 
 StrategyFactory = Callable[[GameRules, int], Strategy]
 """Creates a strategy from the game's rules and a seed, which only random strategies use."""
+SHOOTER_STAKE = 10
+"""The chips that a bot puts on `GameRules.shooter_bet`, if the table's limits allow."""
 
 
 def _stateless(strategy: Strategy) -> StrategyFactory:
     return lambda _rules, _seed: strategy
 
 
+def shooter_command(rules: GameRules) -> str:
+    """Return a bet command that qualifies a player to roll the dice."""
+    return f"{rules.shooter_bet} {SHOOTER_STAKE}"
+
+
+def _flat(rules: GameRules, _seed: int) -> Strategy:
+    return lambda view: unless_up(view, shooter_command(rules))
+
+
 _ANY_GAME: Mapping[str, StrategyFactory] = {
     "random": fuzz.RandomLegal,
     "illegal": fuzz.RandomIllegal,
 }
-STRATEGIES: Mapping[int, Mapping[str, StrategyFactory]] = {
+_OWN_STRATEGIES: Mapping[int, Mapping[str, StrategyFactory]] = {
     CRAPS: {
         "pass": _stateless(craps.bet_pass),
         "place": _stateless(craps.bet_place),
@@ -37,7 +48,6 @@ STRATEGIES: Mapping[int, Mapping[str, StrategyFactory]] = {
         "cross": _stateless(craps.bet_cross),
         "hedge": _stateless(craps.bet_hedge),
         "martingale": lambda _rules, _seed: craps.double_pass(),
-        **_ANY_GAME,
     },
     SICBO: {
         "small": _stateless(sicbo.bet_small),
@@ -45,13 +55,12 @@ STRATEGIES: Mapping[int, Mapping[str, StrategyFactory]] = {
         "totals": _stateless(sicbo.bet_totals),
         "triples": _stateless(sicbo.bet_triples),
         "martingale": lambda _rules, _seed: sicbo.double_big(),
-        **_ANY_GAME,
     },
 }
-"""Strategies by game number and name. The demo's bots use the first four of each game."""
-
-SHOOTER_BETS: Mapping[int, str] = {CRAPS: craps.SHOOTER_BET, SICBO: sicbo.SHOOTER_BET}
-"""For each game, a bet command that qualifies a player to roll the dice."""
+STRATEGIES: Mapping[int, Mapping[str, StrategyFactory]] = {
+    game: {**_OWN_STRATEGIES.get(game, {"flat": _flat}), **_ANY_GAME} for game in GAMES
+}
+"""Strategies by game number and name. The demo's bots use the first ones of each game."""
 
 
 def is_strategy_file(name: str) -> bool:

@@ -6,7 +6,6 @@ from node.views.table import TableView
 
 FLAT = 10
 ODDS = 20
-SHOOTER_BET = "pass 10"
 MARTINGALE_BET_MAX = 320
 """Largest martingale bet. The progression restarts after six losses in a row."""
 _LAY_ODDS = {4: 20, 10: 20, 5: 30, 9: 30, 6: 24, 8: 24}

@@ -65,8 +65,7 @@ class RandomLegal(_RandomStrategy):
         for _ in range(TRIES):
             key, unit = self._pick()
             chips = unit * self._random.randint(1, UNITS_MAX)
-            if view.match:
-                chips = nearest_amount(rules, view.board, view.own_bets, key, chips)
+            chips = nearest_amount(rules, view.board, view.own_bets, key, chips)
             refusal = rules.check_bet(view.board, view.own_bets, key, chips)
             if refusal is None and chips <= view.own.stack // _STACK_DIVISOR:
                 return key, PlaceBet(view.session, *key, chips)

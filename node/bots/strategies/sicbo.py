@@ -3,7 +3,6 @@
 from node.bots.strategies.moves import Doubler, Move, Strategy, unless_up
 from node.views.table import TableView
 
-SHOOTER_BET = "small 10"
 MARTINGALE_BET_MAX = 320
 """Largest martingale bet. The progression restarts after six losses in a row."""
 

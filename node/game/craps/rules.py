@@ -134,6 +134,7 @@ class CrapsRules:
         self.options = params
         self.allows_unsound = bool(params.allow_unsound)
         self.shooter_requirement = SHOOTER_REQUIREMENT
+        self.shooter_bet = "pass"
         self.outcome_names = dice.NAMES
         self.outcome_weights = dice.WEIGHTS
         self.kind_names = KIND_NAMES
@@ -256,6 +257,11 @@ class CrapsRules:
         tenths = flat * self.params.odds_multiple(number)
         limit = (tenths * unit // win if kind in LAID_ODDS else tenths) // MULTIPLE_SCALE
         return (-(-limit // unit) if self.params.odds_round_up else limit // unit) * unit
+
+    def limit_option(self, kind: int) -> str:
+        """Return the name of the option that limits a kind of bet, or "" for odds."""
+        limit_class = KINDS[CrapsBet(kind)].limit_class
+        return "" if limit_class is None else limit_class.name.lower()
 
     def check_reduce(self, board: Board, bets: Bets, key: BetKey, amount: int) -> Refusal | None:
         """Return a `Refusal` if `amount` chips cannot be taken off a bet (R11 to R13, R23)."""

@@ -10,7 +10,7 @@ from typing import NamedTuple, TypeAlias
 from node.game import dice
 from node.game.dice import SIDES
 from node.game.one_roll import BetFamily, OneRollRules, Outcomes, PayLine
-from node.game.options import StakeLimits, load_options
+from node.game.options import load_options
 from node.game.rules import Odds
 from node.game.sicbo.params import SicboParams
 
@@ -121,7 +121,7 @@ def _family(params: SicboParams, kind: SicboBet) -> BetFamily:
         name=name,
         syntax=f"{word} {shape}CHIPS",
         rule=rule,
-        limits=_limits(params, kind),
+        limit_option=_limit_option(kind),
         lines={
             number: PayLine(
                 " ".join((word, *_number_tokens(kind, number))),
@@ -139,14 +139,14 @@ def _number_tokens(kind: SicboBet, number: int) -> tuple[str, ...]:
     return (str(number),) if number else ()
 
 
-def _limits(params: SicboParams, kind: SicboBet) -> StakeLimits:
+def _limit_option(kind: SicboBet) -> str:
     match kind:
         case SicboBet.SMALL | SicboBet.BIG | SicboBet.ODD | SicboBet.EVEN:
-            return params.even_money
+            return "even_money"
         case SicboBet.TRIPLE | SicboBet.ANY_TRIPLE:
-            return params.triple
+            return "triple"
         case _:
-            return params.number
+            return "number"
 
 
 def _payout(params: SicboParams, kind: SicboBet, number: int, roll: SicboRoll) -> Odds | None:

@@ -89,7 +89,7 @@ declare global {
     /** A tap has had no result for so long that the viewer would wonder. */
     isTapWaiting?: boolean;
     /** Shown, but not settled. */
-    earlyRoll?: { number: number; dice: number[]; outcome: Outcome } | null;
+    earlyRoll?: { game: string; number: number; dice: number[]; outcome: Outcome } | null;
     verificationFailed?: boolean;
     shooterChange?: ShooterChange | null;
   }
@@ -111,6 +111,7 @@ declare global {
   /** The shapes in verify/bet_codes.js. */
   type GameCodes = {
     name: string;
+    dice: number;
     defaults: Record<string, number | number[]>;
     kinds: (BetKind & { bets: [name: string, number: number, step: number, more?: BetExtras][] })[];
   };

@@ -7,8 +7,8 @@ import pytest
 from msgspec.structs import asdict
 
 from netsim import Outcome, Patcher, ScenarioError, load_scenario, parse_scenario, simulate
-from netsim.checkers.accounting import reference_for
 from netsim.checkers.craps_reference import BONUS_RULES, STANDARD_CRAPS
+from netsim.checkers.references import reference_for
 from netsim.runner.sweep import Sweep
 from netsim.scenario.resolve import resolve
 from netsim.tiers.core.run import CoreTierRun

@@ -8,7 +8,7 @@ from consensus.encoding import Record
 from node.cli.main import run_command
 from node.game.options import rule_help
 from node.game.params import GameParams
-from node.game.registry import NUMBERS, OPTIONS
+from node.game.registry import GAMES, NUMBERS, game_named
 from node.settings.table_rules import parse_params
 
 
@@ -19,7 +19,7 @@ def output_of(capsys: pytest.CaptureFixture[str], *argv: str) -> str:
 
 @pytest.mark.parametrize("game", NUMBERS)
 def test_every_house_rule_has_a_unit_and_a_meaning(game: str) -> None:
-    kind = OPTIONS[NUMBERS[game]]
+    kind = game_named(game).options
     assert tuple(rule_help(kind)) == kind.__struct_fields__
     assert all(
         rule.label and rule.unit and rule.meaning.endswith(".") for rule in rule_help(kind).values()
@@ -41,7 +41,7 @@ def test_rules_prints_one_line_per_rule_with_default_unit_and_meaning(
     assert re.search(r"^  betting_min_ms +15000 +ms +Time to bet", output, re.MULTILINE)
     assert re.search(r"^  odds +3-4-5x +times flat +Maximum odds", output, re.MULTILINE)
     names = re.findall(r"^  (?!rule )(\w+)", output, re.MULTILINE)
-    kinds: list[type[Record]] = [GameParams, *OPTIONS.values()]
+    kinds: list[type[Record]] = [GameParams, *(game.options for game in GAMES.values())]
     assert names == [name for kind in kinds for name in rule_help(kind)]
 
 

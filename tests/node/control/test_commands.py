@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given, settings, strategies as st
 from msgspec.structs import replace
 
-from node.bots.strategies import SHOOTER_BETS
+from node.bots.strategies import shooter_command
 from node.control.commands import Command, ListAddresses, Play, Refused, parse_line
 from node.control.requests import (
     DecideAddress,
@@ -27,7 +27,6 @@ from node.game.craps.params import CrapsParams
 from node.game.craps.rules import CrapsRules
 from node.game.operations import Operation, PlaceBet, Working, bets_of
 from node.game.options import StakeLimits
-from node.game.registry import CRAPS
 from node.game.rules import Bet, BetKey, Board
 from node.terminal.completion import complete_line
 from node.terminal.table_text import COMMAND_HELP, help_text
@@ -394,7 +393,7 @@ def test_example_bets_in_refusals_and_documents_all_parse() -> None:
 def test_help_finds_a_bet_by_its_alternative_names() -> None:
     for topic in ("any craps", "craps", "C&E", "eleven"):
         assert help_text(RULES, topic.lower())
-    assert SHOOTER_BETS[CRAPS] in help_text(RULES)
+    assert shooter_command(RULES) in help_text(RULES)
 
 
 @pytest.mark.parametrize(

@@ -13,7 +13,7 @@ from node.game.operations import CreateSession, Operation, PlaceBet, Ready, Roll
 from node.game.params import GameParams
 from node.game.pause import Pause
 from node.game.receipts import Receipt, RollResult
-from node.game.registry import GameFactory
+from node.game.registry import Game
 from node.game.session import GameSession, Phase, seats_root_of
 from node.game.snapshot import GameLeaves
 from node.game.state import GameState
@@ -94,7 +94,7 @@ class GameHarness:
         self,
         players: int = 4,
         params: GameParams = SHORT_TIMERS,
-        games: Mapping[int, GameFactory] = GAMES,
+        games: Mapping[int, Game] = GAMES,
     ) -> None:
         self.games = games
         self.state = GameState.genesis(params, players, games)

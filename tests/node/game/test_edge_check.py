@@ -15,10 +15,9 @@ from node.game.options import StakeLimits
 from node.game.params import CHIPS_MAX, GameParams, encode_params
 from node.game.registry import (
     CHECKING_EDGES,
-    NUMBERS,
-    OPTIONS,
     PRESETS,
     Preset,
+    game_named,
     validate_edges,
     validate_offered_params,
 )
@@ -55,7 +54,7 @@ def table_of(preset: Preset, changes: Sequence[str] = ()) -> tuple[GameParams, G
 
 def sample_limits(preset: Preset, seed: int) -> list[str]:
     """Return a random value for every limit of the preset's game, as `NAME=VALUE`."""
-    rng, defaults = Random(seed), OPTIONS[NUMBERS[preset.game]]()
+    rng, defaults = Random(seed), game_named(preset.game).options()
     limits = []
     for name, value in msgspec.structs.asdict(defaults).items():
         if isinstance(value, StakeLimits):
@@ -140,7 +139,7 @@ def test_any_rule_other_than_a_limit_starts_the_exact_check(preset: Preset) -> N
 
     changes = OTHER_VALUES[preset.game]
     covered = {change.partition("=")[0] for change in (*changes, *sample_limits(preset, seed=0))}
-    options = OPTIONS[NUMBERS[preset.game]].__struct_fields__
+    options = game_named(preset.game).options.__struct_fields__
     assert set(options) - covered <= {"crapless", "allow_unsound", "closed"}
     for change in changes:
         with pytest.raises(CheckStartedError):

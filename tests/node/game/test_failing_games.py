@@ -1,6 +1,7 @@
 """If a game's rules fail during a payout, its bets are refunded and play continues."""
 
 import pytest
+from msgspec.structs import replace
 from typing_extensions import override
 
 from node.game.operations import PlaceBet, Ready, Roll
@@ -9,7 +10,7 @@ from node.game.rules import BetKey, Bets, Board, Settlement
 from node.game.session import Phase
 from node.game.state import GameState
 from tests.node.game.tables import SHORT_TIMERS, GameHarness, roots
-from tests.node.game.tiny import GAME, LAY, RIDE, SIDE, TinyGame
+from tests.node.game.tiny import GAME, GAMES, LAY, RIDE, SIDE, TinyGame
 
 
 class FaultyGame(TinyGame):
@@ -44,7 +45,9 @@ def roll_with_fault(fault: str) -> tuple[GameHarness, RollResult]:
     Returns the harness and the roll result of session 0.
     """
     game = GameHarness(
-        players=3, params=SHORT_TIMERS, games={GAME: lambda _options: FaultyGame(fault)}
+        players=3,
+        params=SHORT_TIMERS,
+        games={GAME: replace(GAMES[GAME], load=lambda _options: FaultyGame(fault))},
     )
     game.open_session(0, 1).open_session(2)
     game.bet(0, RIDE, 10)
@@ -92,7 +95,10 @@ def test_failure_in_the_rules_refunds_the_sessions_bets_and_spares_other_session
 def test_failure_in_one_session_keeps_earlier_payouts_of_the_same_block() -> None:
     """Another session pays the same player first. The resulting roots must be reproducible."""
     game = (
-        GameHarness(players=2, games={GAME: lambda _options: FaultyGame("raises")})
+        GameHarness(
+            players=2,
+            games={GAME: replace(GAMES[GAME], load=lambda _options: FaultyGame("raises"))},
+        )
         .open_session(0, 1)
         .open_session(0, 1)
     )

@@ -15,7 +15,8 @@ last roll). An outcome index is the die's face minus 1. The kinds of bet are:
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-from node.game.options import NoOptions
+from consensus.encoding import Record
+from node.game.registry import Game
 from node.game.rules import Bet, BetKey, Bets, Board, CatalogEntry, Exposure, Refusal, Settlement
 
 RIDE, SIDE, FIELD, STAY, LAY, MOVE, ACE = range(1, 8)
@@ -34,6 +35,10 @@ class UnitResult(NamedTuple):
     moves_to: int | None = None
 
 
+class NoOptions(Record, frozen=True):
+    """The game has no house options."""
+
+
 class TinyGame:
     """The `GameRules` implementation of the game described in the module docstring."""
 
@@ -41,6 +46,7 @@ class TinyGame:
     options = NoOptions()
     allows_unsound = False
     shooter_requirement = "a ride bet"
+    shooter_bet = "ride"
     outcome_names = ("1", "2", "3", "4", "5", "6")
     outcome_weights = (1,) * 6
     kind_names: Mapping[int, str] = {
@@ -86,6 +92,9 @@ class TinyGame:
 
     def check_working(self, board: Board, bets: Bets, key: BetKey, working: int) -> Refusal | None:
         return None if key.kind == STAY else Refusal(CALL, (working,))
+
+    def limit_option(self, kind: int) -> str:
+        return ""
 
     def vig(self, key: BetKey, stake: int) -> int:
         return stake // LAY_UNIT if key.kind == LAY else 0
@@ -214,4 +223,4 @@ def tiny_game(params: bytes) -> TinyGame:
     return _RULES
 
 
-GAMES = {GAME: tiny_game}
+GAMES = {GAME: Game(GAME, TinyGame.name, NoOptions, tiny_game)}

@@ -7,7 +7,7 @@ from node.errors import OperatorError
 from node.game.craps.params import CrapsParams
 from node.game.options import rule_help
 from node.game.params import GameParams
-from node.game.registry import OPTIONS, rules_of_table
+from node.game.registry import GAMES, rules_of_table
 from node.settings.table_rules import (
     change_params,
     changed_settings,
@@ -83,7 +83,7 @@ def test_no_parameter_changes_unseen(name: str) -> None:
 
 
 def test_every_house_rule_has_a_label_of_its_own() -> None:
-    for options in OPTIONS.values():
+    for options in (game.options for game in GAMES.values()):
         labels = {rule.label for rule in rule_help(options).values()}
         labels -= {rule.label for rule in rule_help(GameParams).values()}
         assert len(labels) == len(options.__struct_fields__)

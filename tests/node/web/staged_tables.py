@@ -80,7 +80,7 @@ Every request fails at once. With `holdsReplies`, a tap instead waits for a call
 Open = Callable[..., Page]
 LOBBY = LobbyState(
     table="Friday", group="", chain="", host="Anna", you="Anna", is_host=True,
-    terms=(Text("terms_craps"),),
+    terms=(Text("terms_craps"),), game="craps",
     tolerated=0, count=1, players=(LobbyPlayer("Anna", "computer"),),
 )  # fmt: skip
 

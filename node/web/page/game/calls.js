@@ -10,19 +10,22 @@ const spelled = (n) => ({
   number: hasText(`english.numbers.${n}`) ? t(`english.numbers.${n}`) : n,
 });
 
+/** @typedef {{game: string, dice: number[], outcome: Outcome}} CalledRoll */
+
 /**
- * Return the call for a roll of two dice (craps) or three (sic bo).
+ * Return the call for a roll. A game without calls of its own gets the total.
  *
- * @param {{dice: number[], outcome: Outcome}} roll
+ * @param {CalledRoll} roll
  * @returns {string}
  */
-export function rollCall({ dice, outcome }) {
+export function rollCall({ game, dice, outcome }) {
   const n = total(dice);
   const isAllSame = dice.every((die) => die === dice[0]);
-  if (dice.length === 3) {
+  if (game === "sicbo") {
     if (isAllSame) return t("english.calls.triple", spelled(dice[0]));
     return t(n > 10 ? "english.calls.big" : "english.calls.small", spelled(n));
   }
+  if (game !== "craps") return t("english.calls.total", spelled(n));
   const listed = outcome === "number" ? `english.calls.number.${n}` : `english.calls.comeOut.${n}`;
   if (hasText(`english.calls.${outcome}`)) return t(`english.calls.${outcome}`, spelled(n));
   if (hasText(listed)) return t(listed);
@@ -33,8 +36,8 @@ export function rollCall({ dice, outcome }) {
  * Return what the stickman calls now.
  *
  * @param {object} table
- * @param {{dice: number[], outcome: Outcome}} [table.lastRoll]
- * @param {?{dice: number[], outcome: Outcome}} [table.earlyRoll] The roll that awaits its payouts.
+ * @param {CalledRoll} [table.lastRoll]
+ * @param {?CalledRoll} [table.earlyRoll] The roll that awaits its payouts.
  * @param {boolean} table.hasPuck
  * @param {number} table.point The point, or 0.
  * @param {boolean} table.rolling Whether the dice are out.

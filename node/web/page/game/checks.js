@@ -131,7 +131,7 @@ export function trackEarlyRoll() {
   checks.earlyRolls = checks.earlyRolls.filter((roll) => !settled.includes(roll));
   const early = shownAs(next);
   game.earlyRoll = early
-    ? { ...early, outcome: outcomeOf(early.dice, game.pointNumbers, game.point) }
+    ? { ...early, game: game.game, outcome: outcomeOf(early.dice, game.pointNumbers, game.point) }
     : null;
 }
 

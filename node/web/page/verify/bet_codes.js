@@ -18,7 +18,7 @@ export const MATCH = {"handsField": 20, "factors": [2, 4, 8, 12, 20, 30, 40, 50,
  * @type {Record<number, GameCodes>}
  */
 export const GAMES = {
-  1: { name: "craps", defaults: {"crapless": 0, "bar": 12, "field_2": 2, "field_12": 2, "odds": [30, 40, 50, 20, 10], "odds_round_up": 0, "vig_on_win": 0, "vig_rounding": 1, "vig_minimum": 1, "buy_numbers": [4, 5, 6, 8, 9, 10], "lay_numbers": [4, 5, 6, 8, 9, 10], "put_numbers": [5, 6, 8, 9], "place_lose": 1, "hard_off_come_out": 0, "lay_off_come_out": 0, "big_as_place": 0, "small_tall_pay": 34, "all_pay": 175, "new_shooter_only": 0, "closed": [], "line": [1, 2000], "number": [1, 2000], "field": [1, 2000], "center": [1, 1000], "feature": [1, 100], "prize_max": 100000, "allow_unsound": 0}, kinds: [
+  1: { name: "craps", dice: 2, defaults: {"crapless": 0, "bar": 12, "field_2": 2, "field_12": 2, "odds": [30, 40, 50, 20, 10], "odds_round_up": 0, "vig_on_win": 0, "vig_rounding": 1, "vig_minimum": 1, "buy_numbers": [4, 5, 6, 8, 9, 10], "lay_numbers": [4, 5, 6, 8, 9, 10], "put_numbers": [5, 6, 8, 9], "place_lose": 1, "hard_off_come_out": 0, "lay_off_come_out": 0, "big_as_place": 0, "small_tall_pay": 34, "all_pay": 175, "new_shooter_only": 0, "closed": [], "line": [1, 2000], "number": [1, 2000], "field": [1, 2000], "center": [1, 1000], "feature": [1, 100], "prize_max": 100000, "allow_unsound": 0}, kinds: [
     {"kind": 1, "group": "pass line", "limits": "line", "bets": [["pass", 0, 1]]},
     {"kind": 2, "group": "don't pass", "limits": "line", "bets": [["dont", 0, 1]]},
     {"kind": 3, "group": "come", "limits": "line", "bets": [["come", 0, 1], ["come 2", 2, 1], ["come 3", 3, 1], ["come 4", 4, 1], ["come 5", 5, 1], ["come 6", 6, 1], ["come 8", 8, 1], ["come 9", 9, 1], ["come 10", 10, 1], ["come 11", 11, 1], ["come 12", 12, 1]]},
@@ -55,7 +55,7 @@ export const GAMES = {
     {"kind": 34, "group": "replay", "limits": "feature", "bets": [["replay", 0, 1]]},
     {"kind": 35, "group": "different doubles", "limits": "feature", "bets": [["doubles", 0, 1]]},
   ] },
-  2: { name: "sicbo", defaults: {"totals": [60, 30, 18, 12, 8, 7, 6], "number_pays": [1, 2, 3], "double_pay": 10, "pair_pay": 5, "triple_pay": 180, "any_triple_pay": 30, "odd_even": 1, "even_money": [1, 2000], "number": [1, 2000], "triple": [1, 200], "allow_unsound": 0}, kinds: [
+  2: { name: "sicbo", dice: 3, defaults: {"totals": [60, 30, 18, 12, 8, 7, 6], "number_pays": [1, 2, 3], "double_pay": 10, "pair_pay": 5, "triple_pay": 180, "any_triple_pay": 30, "odd_even": 1, "even_money": [1, 2000], "number": [1, 2000], "triple": [1, 200], "allow_unsound": 0}, kinds: [
     {"kind": 1, "group": "small", "limits": "even_money", "bets": [["small", 0, 1]]},
     {"kind": 2, "group": "big", "limits": "even_money", "bets": [["big", 0, 1]]},
     {"kind": 3, "group": "odd", "limits": "even_money", "bets": [["odd", 0, 1]]},

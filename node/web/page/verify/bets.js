@@ -38,6 +38,10 @@ const betsOf = ({ kinds }) =>
 
 const BETS = new Map(Object.values(GAMES).map((game) => [game.name, betsOf(game)]));
 
+/** Return how many dice a game uses, or 0 for an unknown game. @param {string} gameName */
+export const diceCount = (gameName) =>
+  Object.values(GAMES).find(({ name }) => name === gameName)?.dice ?? 0;
+
 /**
  * Return [kind, number] of a bet. Throws a TypeError if the named game has no such bet.
  *

@@ -7,7 +7,7 @@ from node.game.craps.params import CrapsParams
 from node.game.craps.payouts import LAY_ODDS, TRUE_ODDS
 from node.game.craps.rules import CrapsRules, load_rules
 from node.game.options import StakeLimits
-from node.game.registry import CRAPS, OPTION_FORMATS, named_options
+from node.game.registry import CRAPS, GAMES, named_options
 from node.game.rules import GameRules, Odds
 
 
@@ -135,7 +135,7 @@ def test_options_given_by_name_are_parsed_and_range_checked() -> None:
 def test_options_for_max_odds_and_disabled_bets_are_parsed_from_craps_notation(
     name: str, text: str, value: list[int] | str
 ) -> None:
-    option_format = OPTION_FORMATS[CRAPS][name]
+    option_format = GAMES[CRAPS].formats[name]
     assert option_format.read(text) == value
     if not isinstance(value, str):
         assert option_format.read(option_format.show(value)) == value

@@ -4,7 +4,7 @@ import { chips, errorText, nodeText } from "../../lib/format.js";
 import { redraw } from "../../lib/store.js";
 import { nameProblem, parseAmount } from "../../lib/typed.js";
 import { request } from "../../net/api.js";
-import { ENGLISH, inEnglish, splitByLanguage, t } from "../../texts/catalog.js";
+import { ENGLISH, hasText, inEnglish, splitByLanguage, t } from "../../texts/catalog.js";
 import { captioned, checkedField, primaryButton, refusal } from "../../ui/controls.js";
 import { $, h } from "../../ui/dom.js";
 import { icon } from "../../ui/icons.js";
@@ -159,11 +159,11 @@ export function renderForm(app) {
   if (!values) return null;
   const back = h("button.back hbox", { onclick: closeForm }, icon("back"), t("newTable.back"));
   /** @type {Option<string>[]} */
-  const presets = form.presets.map(({ id }) => [
-    id,
-    t(`newTable.presets.${id}.label`),
-    t(`newTable.presets.${id}.summary`),
-  ]);
+  const presets = form.presets.map(({ id }) =>
+    hasText(`newTable.presets.${id}.label`)
+      ? [id, t(`newTable.presets.${id}.label`), t(`newTable.presets.${id}.summary`)]
+      : [id, nodeText(id), ""],
+  );
   /** @type {Option<boolean>[]} */
   const reaches = [
     [false, ...captioned("newTable.reaches.local")],
@@ -271,7 +271,7 @@ function sign() {
   return h(
     "div.sign",
     h("p.name", values.name),
-    h("p.game", t(`newTable.games.${game}`)),
+    h("p.game", hasText(`newTable.games.${game}`) ? t(`newTable.games.${game}`) : nodeText(game)),
     h(
       "dl",
       { class: figures[1][1].length > 5 && "long" },

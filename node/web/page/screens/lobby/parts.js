@@ -184,4 +184,5 @@ export function nameForm({ onName, problem, terms, freeName, remedy }) {
 export const termsLine = (lobby) => lobby.terms.map(nodeText).join(" · ");
 
 /** Return the help for a game, if there is any. @param {string} game @param {number} hands */
-export const lobbyHelp = (game, hands) => game !== "sicbo" && howToPlay(game === "crapless", hands);
+export const lobbyHelp = (game, hands) =>
+  ["craps", "crapless"].includes(game) && howToPlay(game === "crapless", hands);

@@ -294,13 +294,13 @@ const DICE_PER_NUMBER = { single: 1, pair: 1, double: 2, triple: 3 };
  */
 function labelInGroup(name) {
   const [word, ...numbers] = name.split(" ");
-  const length = DICE_PER_NUMBER[word];
+  const length = game.game === "sicbo" && DICE_PER_NUMBER[word];
   return length ? numbers.map((n) => Array.from({ length }, () => die(+n))) : numbers.join(" ");
 }
 
 /** Return a section for each group of bets that are not on the main felt. */
 export function moreBetGroups(heading = "h3") {
-  const displayed = mainFeltBets();
+  const displayed = game.hasPuck ? mainFeltBets() : new Set();
   const groups = game.hasPuck ? standardGroups() : {};
   for (const button of Object.values(groups).flat())
     if (button) displayed.add(String(button.properties["data-bet"]));

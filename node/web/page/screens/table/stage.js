@@ -10,6 +10,7 @@ import { t } from "../../texts/catalog.js";
 import { cue } from "../../ui/cues.js";
 import { $, h, patch } from "../../ui/dom.js";
 import { die } from "../../ui/icons.js";
+import { diceCount } from "../../verify/bets.js";
 import { drawHistory } from "./history.js";
 import { drawPlayers } from "./players.js";
 import {
@@ -120,7 +121,7 @@ function animateRoll(game, before) {
   const { shown, myThrow } = stage;
   const roll = game.earlyRoll ?? game.recentRolls.at(-1);
   const isStuck = game.connectionError || game.waitingFor.length || game.isInOtherTab;
-  if (shown.isOut && !isStuck) tumble(game.hasPuck ? 2 : 3, game.rolling ? 0.5 : myThrow.aim);
+  if (shown.isOut && !isStuck) tumble(diceCount(game.game), game.rolling ? 0.5 : myThrow.aim);
   else if (!shown.isOut && shown.landed > before.landed && roll) {
     land(roll.dice);
     revealOnLanding($("status"));
@@ -175,7 +176,7 @@ export function dial({ deadline, seconds }) {
 function drawDice(game) {
   const { shown, hand } = stage;
   const roll = shown.isOut ? null : (game.earlyRoll ?? game.recentRolls.at(-1));
-  const dice = roll?.dice ?? (game.hasPuck ? [0, 0] : [0, 0, 0]);
+  const dice = roll?.dice ?? Array(diceCount(game.game)).fill(0);
   const heat = Math.min(1, Math.max(0, hand - HOT_ROLLS + 1) / (HOTTEST_ROLLS - HOT_ROLLS + 1));
   // The page knows only the recent rolls, and the hand may have begun before them.
   const mayBeLonger = hand === game.recentRolls.length && hand < game.view.rolls;
