@@ -311,7 +311,9 @@ class Peers:
                     receive = partial(self._receive, peer, frame)
                     is_valid = frame[0] == ServiceFrame.PRESENCE and await turns.run(receive)
                 if not is_valid:
-                    log.info("group link closed peer=%s reason=unexpected frame", peer.link.remote)
+                    log.info(
+                        "group link closed peer=%s reason=%s", peer.link.remote, "unexpected frame"
+                    )
                     return
                 await trio.sleep(max(1 / FRAMES_PER_SECOND, len(frame) / BYTES_PER_SECOND))
 

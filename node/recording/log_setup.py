@@ -1,4 +1,4 @@
-"""The node's rotating log file, `DIR/node.log`, with one key=value line per event.
+"""The node's rotating log file, `DIR/node.log`, with one logfmt line per event.
 
 The log is for troubleshooting and monitoring. The authoritative record of play is the journal.
 
@@ -35,9 +35,11 @@ LOG_FILE = "node.log"
 LOG_BYTES_MAX = 4 << 20
 LOG_FILES_KEPT = 3
 """Number of rotated log files; enough for weeks of normal play or an hour of errors."""
+TORN_BYTES_MAX = 64 << 10
+"""How far back the start of an unfinished line is sought. A long traceback is shorter."""
 REPEAT_SECONDS = 60
 """Repeats of a log message within this time are collapsed into one line that gives their count."""
-STATE_CHANGE_PREFIXES = ("link up", "link down", "stall", "clock jumped")
+STATE_CHANGE_PREFIXES = ("link up", "link down", "stall", "clock jumped", "phones changed")
 """Prefixes of messages that report a change of state."""
 STATE_CHANGES_MAX = 5
 """The number of similar state changes that are logged before further ones are only counted.
@@ -59,39 +61,62 @@ Short numbers, such as a peer's slot, do not match.
 """
 
 
-_PLACEHOLDER = re.compile(r" ?(?:\b(\w+)=)?(%[-+.0-9]*[sdf])")
-"""Matches a placeholder in a log format string, together with its `key=` prefix if it has one."""
+_FIELD = re.compile(r" (\w+)=%[-+.0-9]*([sdfr])(?= |$)", re.ASCII)
+"""Matches a field in a log format string, such as ` peer=%d`."""
+_BARE_VALUE = re.compile(r'[^\s"=\\]+')
+
+
+def _fields_of(record: logging.LogRecord) -> dict[str, object]:
+    """Return a record's time, level, logger and event, followed by its named values.
+
+    Unless each value has a name of its own, as in a library's message, the whole text is the event.
+    """
+    timestamp = datetime.fromtimestamp(record.created, UTC).isoformat(timespec="milliseconds")
+    fields: dict[str, object] = {
+        "time": timestamp.replace("+00:00", "Z"),
+        "level": record.levelname,
+        "logger": record.name,
+        "event": record.getMessage(),
+    }
+    conversions = dict(_FIELD.findall(str(record.msg)))
+    values = record.args if isinstance(record.args, tuple) else ()
+    if values and len(values) == len(conversions) and fields.keys().isdisjoint(conversions):
+        fields["event"] = _FIELD.sub("", str(record.msg))
+        for (name, conversion), value in zip(conversions.items(), values, strict=True):
+            fields[name] = repr(value) if conversion == "r" else value
+    if repeats := getattr(record, "repeats", 0):
+        fields["times"] = repeats
+    elif record.exc_info:
+        fields["error"] = logging.Formatter().formatException(record.exc_info)
+    return fields
+
+
+def _to_json(value: object) -> str:
+    """Return JSON with only printable characters, so that a peer's text cannot forge a line."""
+    text = json.dumps(value, default=str, ensure_ascii=False)
+    return "".join(char if char.isprintable() else json.dumps(char)[1:-1] for char in text)
+
+
+def _quote(text: str) -> str:
+    return text if text.isprintable() and _BARE_VALUE.fullmatch(text) else _to_json(text)
 
 
 class _TextFormatter(logging.Formatter):
-    """Formats text lines in UTC, escaping newlines so that peer input cannot forge a log line."""
-
-    converter = staticmethod(time.gmtime)
-
-    @override
-    def formatMessage(self, record: logging.LogRecord) -> str:
-        record.message = record.message.replace("\n", "\\n").replace("\r", "\\r")
-        return super().formatMessage(record)
-
-
-class _JsonFormatter(logging.Formatter):
-    """Formats each record as one JSON object: time, level, logger, event, and named values."""
+    """Formats each record as one line of logfmt, whose quoted values are JSON strings."""
 
     @override
     def format(self, record: logging.LogRecord) -> str:
-        names = [name for name, _ in _PLACEHOLDER.findall(str(record.msg))]
-        values = record.args if isinstance(record.args, tuple) else (record.args,)
-        fields = dict(zip(names, values, strict=False)) if names and all(names) else {}
-        event = _PLACEHOLDER.sub("", str(record.msg)).strip() if fields else record.getMessage()
-        timestamp = datetime.fromtimestamp(record.created, UTC).isoformat(timespec="milliseconds")
-        line: dict[str, object] = {
-            "time": timestamp,
-            "level": record.levelname,
-            "logger": record.name,
-        }
-        if record.exc_info:
-            fields["error"] = self.formatException(record.exc_info)
-        return json.dumps({**line, "event": event, **fields}, default=str, ensure_ascii=False)
+        return " ".join(
+            f"{name}={_quote(str(value))}" for name, value in _fields_of(record).items()
+        )
+
+
+class _JsonFormatter(logging.Formatter):
+    """Formats each record as one JSON object."""
+
+    @override
+    def format(self, record: logging.LogRecord) -> str:
+        return _to_json(_fields_of(record))
 
 
 @dataclass(slots=True)
@@ -102,6 +127,16 @@ class _MessageGroup:
     last: logging.LogRecord
     unsuppressed_left: int = 0
     repeats: int = 0
+
+
+def _drop_torn_line(path: Path) -> None:
+    """Remove the part of a last line that a full disk has left, which would spoil the next one."""
+    if path.is_file():
+        with path.open("rb+") as file:
+            start = file.seek(max(0, path.stat().st_size - TORN_BYTES_MAX))
+            lines, newline, torn = file.read().rpartition(b"\n")
+            if newline and torn:
+                file.truncate(start + len(lines) + 1)
 
 
 class _LogFile(RotatingFileHandler):
@@ -147,17 +182,15 @@ class _LogFile(RotatingFileHandler):
             del self._groups[key]
             if group.repeats:
                 last = group.last
-                args = (*(last.args if isinstance(last.args, tuple) else ()), group.repeats)
-                text = f"{last.msg} times=%d"
-                summary = logging.LogRecord(key[0], last.levelno, "", 0, text, args, None)
-                # Use the time of the last repeat, which may be long ago.
-                summary.created, summary.msecs = last.created, last.msecs
-                super().emit(summary)
+                super().emit(logging.makeLogRecord(vars(last) | {"repeats": group.repeats}))
                 self._groups[key] = _MessageGroup(now, last)
 
     @override
     def _open(self) -> TextIOWrapper:
-        return Path(self.baseFilename).open("a", encoding="utf-8", newline="\n")
+        path = Path(self.baseFilename)
+        with suppress(OSError):
+            _drop_torn_line(path)
+        return path.open("a", encoding="utf-8", newline="\n")
 
     @override
     def rotate(self, source: str, dest: str) -> None:
@@ -194,8 +227,7 @@ def logging_to(
     path = data_dir / name
     with trying_to(f"write {path}"):
         handler = _LogFile(path)
-    text = "%(asctime)s.%(msecs)03dZ %(levelname)s %(name)s %(message)s"
-    handler.setFormatter(_JsonFormatter() if as_json else _TextFormatter(text, "%Y-%m-%dT%H:%M:%S"))
+    handler.setFormatter(_JsonFormatter() if as_json else _TextFormatter())
     handler.setLevel(level)
     root = logging.getLogger()
     previous_level = root.level

@@ -560,7 +560,9 @@ class ProtocolRuntime:
             log.warning("dice fairness alarm height=%d", executed.height)
         for failure in executed.result.failures:
             log.error(
-                "game failed and its bets were refunded height=%d %s", executed.height, failure
+                "game failed and its bets were refunded height=%d reason=%s",
+                executed.height,
+                failure,
             )
         self.counters.scan_sessions(self.replica.final.game.sessions, executed.result.time_ms)
         if executed.result.rolls:

@@ -112,7 +112,7 @@ def _read(path: Path, chain_id: str, height: int) -> SavedStatistics | None:
         log.warning("statistics reset file=%s reason=%s", path, error)
         return None
     if (saved.version, saved.chain_id) != (FORMAT_VERSION, chain_id) or saved.height > height:
-        log.warning("statistics reset file=%s reason=wrong table, version or height", path)
+        log.warning("statistics reset file=%s reason=%s", path, "wrong table, version or height")
         return None
     return saved
 

@@ -27,7 +27,7 @@ def lock_holder(data_dir: Path) -> int:
 
 def takeover_reasons(data_dir: Path) -> list[str]:
     log = (data_dir / LOG_FILE).read_text()
-    return re.findall("standby took over reason=the previous process (.*)", log)
+    return re.findall('"standby took over" reason="the previous process (.*)"', log)
 
 
 @pytest.mark.slow

@@ -3,6 +3,7 @@
 import contextlib
 import json
 import logging
+import re
 import signal
 import subprocess
 import sys
@@ -95,19 +96,49 @@ async def test_failed_assertion_exits_the_node_with_a_traceback_and_code_1(
             errors += data
     assert b"AssertionError: chips do not add up" in errors
     log_text = (tmp_path / LOG_FILE).read_text()
-    assert "CRITICAL node.runtime.runtime stopping after a failure" in log_text
+    assert 'CRITICAL logger=node.runtime.runtime event="stopping after a failure' in log_text
     assert "AssertionError: chips do not add up" in log_text
 
 
 # Logging
 
 
-def test_line_breaks_in_logged_values_are_escaped(tmp_path: Path) -> None:
+def parse_logfmt(line: str) -> dict[str, str]:
+    """Accept only pairs with distinct keys, whose values are bare words or quoted strings."""
+    pairs = re.findall(r'(\w+)=("(?:[^"\\]|\\.)*"|[^\s"=]+)', line)
+    assert " ".join(map("=".join, dict(pairs).items())) == line
+    return {key: json.loads(value) if value[0] == '"' else value for key, value in pairs}
+
+
+@pytest.mark.parametrize(
+    "text", ["", "a\nlevel=CRITICAL\r", 'x" y="', "a=b", "C:\\", "\x1b\x85\u2028", "\udc80", "5% é"]
+)
+def test_every_line_is_logfmt_and_keeps_its_values(tmp_path: Path, text: str) -> None:
+    logger = logging.Logger("a library")  # noqa: LOG001  (pytest must not capture a surrogate)
     with logging_to(tmp_path):
-        logging.getLogger("node.x").info("fault reason=%s", "a\nCRITICAL b\r")
-        logging.getLogger("node.x").debug("not shown")
-    (line,) = (tmp_path / LOG_FILE).read_text().splitlines()
-    assert line.endswith("Z INFO node.x fault reason=a\\nCRITICAL b\\r")
+        logger.addHandler(logging.getLogger().handlers[-1])
+        logger.info("link up name=%s peer=%d", text, 1)
+        logger.info("got %s", text)
+        logger.info("set level=%s", text)
+        logger.error("failed", exc_info=ValueError(f"<{text}>"))
+        logger.debug("not shown")
+        for _repeat in range(3):
+            logger.warning(text)
+    lines = (tmp_path / LOG_FILE).read_text("utf-8").splitlines()
+    named, unnamed, clashing, failed, _, repeated = map(parse_logfmt, lines)
+    assert all(map(str.isprintable, lines))
+    assert (named["event"], named["name"], named["peer"]) == ("link up", text, "1")
+    assert (unnamed["event"], clashing["level"]) == (f"got {text}", "INFO")
+    assert failed["error"] == f"ValueError: <{text}>"
+    assert (repeated["event"], repeated["times"]) == (text, "2")
+
+
+def test_line_that_a_full_disk_has_torn_does_not_spoil_the_next(tmp_path: Path) -> None:
+    (path := tmp_path / LOG_FILE).write_bytes(b'event=whole\nevent="to')
+    with logging_to(tmp_path):
+        logging.getLogger("node.x").info("next")
+    events = [parse_logfmt(line)["event"] for line in path.read_text().splitlines()]
+    assert events == ["whole", "next"]
 
 
 def test_log_files_are_rotated_and_their_total_size_is_bounded(
@@ -135,7 +166,7 @@ def test_repeated_log_messages_are_collapsed_to_one_line_per_minute(
             logger.warning("link refused peer=%s reason=%s", f"10.0.0.7:{50_000 + number}", "many")
             logger.warning("fault peer=%d reason=a message of %d bytes", number % 2, 1_000 + number)
     log_text = (tmp_path / LOG_FILE).read_text()
-    lines = [line.partition("node.x ")[2] for line in log_text.splitlines()]
+    lines = [line.partition("event=")[2].replace('"', "") for line in log_text.splitlines()]
     assert [line for line in lines if "refused" in line] == [
         "link refused peer=10.0.0.7:50000 reason=many",
         "link refused peer=10.0.0.7:51499 reason=many times=1499",
@@ -150,7 +181,10 @@ def test_each_link_state_change_is_logged_up_to_a_limit(tmp_path: Path) -> None:
             logging.getLogger("node.x").info("link down peer=%d", 1)
             logging.getLogger("node.x").info("link up peer=%d", 1)
         lines = (tmp_path / LOG_FILE).read_text().splitlines()
-    assert [line.split()[-2] for line in lines] == ["down", "up"] * STATE_CHANGES_MAX
+    assert [parse_logfmt(line)["event"] for line in lines] == [
+        "link down",
+        "link up",
+    ] * STATE_CHANGES_MAX
 
 
 def test_json_log_has_a_field_for_each_key_value_pair(tmp_path: Path) -> None:
