@@ -79,6 +79,22 @@ class Counters:
     writes: int = 0
 
 
+class PacketCounts(NamedTuple):
+    """The packets of a connection so far. Counts that the transport does not know are 0.
+
+    Attributes:
+        sent: The packets to the peer.
+        sent_lost: Those that TCP has retransmitted, or an estimate from a UDP peer's reports.
+        expected: The packets from the peer, according to their numbers.
+        expected_lost: Those that have not arrived.
+    """
+
+    sent: int = 0
+    sent_lost: int = 0
+    expected: int = 0
+    expected_lost: int = 0
+
+
 class PathInfo(NamedTuple):
     """Transport name and quality of a link's network path. Unknown values are 0."""
 
@@ -96,6 +112,7 @@ class PathInfo(NamedTuple):
     """The third party that was asked to carry the link: a member's identity key, or a broker's
     label. It is empty for a direct link.
     """
+    packets: PacketCounts = PacketCounts()
 
 
 class MonitoredPath(Protocol):

@@ -8,7 +8,14 @@ from typing import Protocol
 
 import trio
 
-from transport.base import RECORD_BYTES_MAX, LinkClosed, LinkFault, MonitoredPath, PathInfo
+from transport.base import (
+    RECORD_BYTES_MAX,
+    LinkClosed,
+    LinkFault,
+    MonitoredPath,
+    PacketCounts,
+    PathInfo,
+)
 from transport.features import TCP_INFO
 from transport.framing import FrameReader, join_frames
 from transport.wakeup import wait_for_tick
@@ -100,7 +107,8 @@ class StreamCarrier:
             return self._stream.path
         if info := self._tcp_info():
             round_trip_us, retransmits, sent = _TCP_ROUND_TRIP.unpack_from(info)
-            return PathInfo("tcp", round_trip_us / 1_000_000, retransmits / max(sent, 1))
+            loss, packets = retransmits / max(sent, 1), PacketCounts(sent, retransmits)
+            return PathInfo("tcp", round_trip_us / 1_000_000, loss, packets=packets)
         return PathInfo("tcp")
 
     def _tcp_info(self) -> bytes:

@@ -122,7 +122,13 @@ class DatagramStream(trio.abc.AsyncResource):
     def path(self) -> PathInfo:
         """The transport name, smoothed round-trip time, recent loss rate and size limit."""
         stream = self._reliable
-        return PathInfo("udp", stream.congestion.smoothed_rtt, stream.loss_rate, stream.mtu.limit)
+        return PathInfo(
+            "udp",
+            stream.congestion.smoothed_rtt,
+            stream.loss_rate,
+            stream.mtu.limit,
+            packets=stream.loss_counter.counts,
+        )
 
     @property
     def idle_seconds(self) -> float:

@@ -16,6 +16,7 @@ from copy import copy
 from dataclasses import dataclass
 
 from transport.udp.congestion import DATAGRAM_BYTES_MAX, CongestionController
+from transport.udp.loss_counter import LossCounter
 from transport.udp.path_mtu import DATAGRAM_BYTES_MIN, PathMtu
 from transport.udp.reassembly import ReassemblyBuffer
 
@@ -105,6 +106,7 @@ class ReliableStream:
         assert len(prefix) == PREFIX_BYTES, f"prefix has {len(prefix)} bytes"
         self.congestion = CongestionController(now)
         self.mtu = PathMtu()
+        self.loss_counter = LossCounter()
         self.loss_rate = 0.0
         """Fraction of recently sent datagrams that were lost, as reported by the peer."""
         self.has_timed_out = False
@@ -272,9 +274,14 @@ class ReliableStream:
             or data_start > len(datagram)
         ):
             return
+        self.loss_rate = loss / 255
+        self.loss_counter.on_report(
+            self.loss_rate,
+            self._packet_number - self._packet_number_at_receive,
+            now - self._waiting_since if self._awaits_response else 0,
+        )
         self._waiting_since = self.last_received_at = now
         self._packet_number_at_receive = self._packet_number
-        self.loss_rate = loss / 255
         self._peer_limit = max(self._peer_limit, acked_offset + window)
         ack_ranges = [
             (acked_offset + first, acked_offset + end)
@@ -308,8 +315,11 @@ class ReliableStream:
         """
         advance = number - self._largest_received
         if advance <= 0:
-            self._received_bitmap |= 1 << -advance if -advance < REORDER_WINDOW else 0
+            if -advance < REORDER_WINDOW and not self._received_bitmap >> -advance & 1:
+                self._received_bitmap |= 1 << -advance
+                self.loss_counter.on_packet(advance)
             return
+        self.loss_counter.on_packet(advance)
         self._largest_received, self._largest_received_at = number, now
         advance = min(advance, 2 * REORDER_WINDOW)
         self._received_bitmap = self._received_bitmap << advance | 1
