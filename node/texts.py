@@ -50,6 +50,11 @@ Wording: TypeAlias = Text | str
 """A `Text`, or a string that stays English, such as a diagnostic. "" means no message."""
 
 
+def outline_of(code: str) -> str:
+    """Return the English message of a code with "…" for its values, or "" if there is none."""
+    return re.sub(r"\{\{.*?\}\}", "…", _ENGLISH.get(code) or _ENGLISH.get(f"{code}_other", ""))
+
+
 def as_clause(wording: Wording) -> str:
     """Return the English text without a capital and a period, as in an error message.
 

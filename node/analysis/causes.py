@@ -14,11 +14,14 @@ from msgspec.structs import replace
 
 from consensus.protocol.messages import VoteKind
 from node.analysis.clock_skew import find_clock_skew
-from node.analysis.incidents import Incident, Kind, Table, account_for
+from node.analysis.computer_faults import find_errors, find_network_changes
+from node.analysis.incidents import CONNECT_MS, Incident, Kind, Table, account_for
 from node.analysis.leaders import find_byzantine_leaders
 from node.analysis.network_faults import find_network_faults
 from node.analysis.node_faults import find_node_faults, running_periods
+from node.analysis.packet_loss import find_packet_loss
 from node.analysis.periods import Period, merge_periods, overlap_ms
+from node.analysis.phones import find_absent_phones
 from node.analysis.slow_nodes import find_slow_disks, find_slow_links
 from node.analysis.stalls import SharedStall
 from node.analysis.traffic import ViewId
@@ -31,13 +34,40 @@ _ABSENCES = frozenset({Kind.CRASH, Kind.STOP, Kind.PAUSE})
 def find_incidents(table: Table, stalls: Sequence[SharedStall]) -> list[Incident]:
     """Return a table's incidents, sorted by lost time (longest first) and then by start time."""
     skews = [*find_clock_skew(table)]
-    slow = [*find_slow_disks(table), *find_slow_links(table)]
+    losses = [*find_packet_loss(table)]
+    slow = [*find_slow_disks(table), *find_network_changes(table), *losses]
+    slow += [link for link in find_slow_links(table) if not _is_due_to_loss(link, losses)]
     slow += [*find_byzantine_leaders(table, [*slow, *skews])]
     incidents = [*find_node_faults(table), *find_network_faults(table, slow), *slow, *skews]
     unexplained = [stall for stall in stalls if not is_explained(table, stall, incidents)]
     incidents += [_unknown_cause(table, stall) for stall in unexplained]
-    described = _with_ranges(table, _with_lost_time(table, incidents))
+    phones = [*find_absent_phones(table)]
+    timed = (_with_phones_time(each, phones) for each in _with_lost_time(table, incidents))
+    described = _with_ranges(table, [*timed, *find_errors(table), *phones])
     return sorted(described, key=lambda incident: (-incident.lost_ms, incident.start_ms))
+
+
+def _is_due_to_loss(slow_link: Incident, losses: Sequence[Incident]) -> bool:
+    """Return True if retransmissions explain why a link seemed slow."""
+    period = slow_link.start_ms, slow_link.end_ms or TIME_MS_MAX
+    lossy = merge_periods(
+        (loss.start_ms, loss.end_ms or TIME_MS_MAX)
+        for loss in losses
+        if set(loss.nodes) & set(slow_link.nodes) and loss.wait_ms_max >= slow_link.wait_ms_max
+    )
+    return 2 * overlap_ms(period, lossy) >= period[1] - period[0]
+
+
+def _with_phones_time(incident: Incident, phones: Sequence[Incident]) -> Incident:
+    """Charge a computer's outage with the absences of its phones that began with it."""
+    if incident.kind not in {*_ABSENCES, Kind.NETWORK_CHANGE}:
+        return incident
+    lost_ms = [
+        away.lost_ms
+        for away in phones
+        if incident.nodes in away.sides and abs(away.start_ms - incident.start_ms) <= CONNECT_MS
+    ]
+    return replace(incident, lost_ms=max([incident.lost_ms, *lost_ms]))
 
 
 def is_explained(table: Table, stall: SharedStall, incidents: Sequence[Incident]) -> bool:
@@ -134,7 +164,7 @@ def _unknown_cause(table: Table, stall: SharedStall) -> Incident:
     why = (
         f"there is no recording from {table.join(missing)} for this time"
         if missing
-        else "every validator was running, and no link or disk was seen to fail"
+        else "every validator was recording, and no fault that they show accounts for half of it"
     )
     text = f"the recordings do not show the cause of this stall: {why}"
     return Incident(Kind.UNKNOWN, (), stall.start_ms, stall.end_ms, text)
@@ -150,7 +180,8 @@ def _with_ranges(table: Table, incidents: Iterable[Incident]) -> Iterator[Incide
                 (block,) = log.blocks.values()
                 heights.append((log.own_votes[VoteKind.NOTARIZE], block.height))
     views.sort()
-    heights = sorted([*heights, (table.end_ms, max(table.newest.height, 1))])
+    if heights:  # The only computer of a table receives no blocks that would date them.
+        heights = sorted([*heights, (table.end_ms, max(table.newest.height, 1))])
     for incident in incidents:
         yield replace(incident, heights=_range(heights, incident), views=_range(views, incident))
 

@@ -35,10 +35,15 @@ class Kind(enum.StrEnum):
     PAUSE = "pause"
     PARTITION = "partition"
     ONE_WAY_LOSS = "one-way-loss"
+    PACKET_LOSS = "packet-loss"
+    NETWORK_CHANGE = "network-change"
     SLOW_LINK = "slow-link"
     SLOW_DISK = "slow-disk"
     CLOCK_SKEW = "clock-skew"
     BYZANTINE_LEADER = "byzantine-leader"
+    ERROR = "error"
+    PHONE_AWAY = "phone-away"
+    PHONE_LEFT = "phone-left"
     UNKNOWN = "unknown"
 
 
@@ -54,10 +59,11 @@ class Incident(msgspec.Struct, frozen=True):
         heights: The first and last block that the fault can have delayed.
         views: The first and last consensus view during the fault.
         sides: The slots on each side of a partition. For one-way loss, the senders and then the
-            receivers of the lost messages.
+            receivers of the lost messages. For phones, only the nodes that lost them.
         wait_ms_max: The most that the fault can add to one node's wait for a block. For an outage,
             there is no limit.
-        lost_ms: The most time that one validator lost to the fault, in waits for a block.
+        lost_ms: The most time that one validator lost to the fault, in waits for a block, or
+            that one phone was away.
     """
 
     kind: Kind
@@ -70,6 +76,11 @@ class Incident(msgspec.Struct, frozen=True):
     sides: tuple[tuple[int, ...], ...] = ()
     wait_ms_max: int = TIME_MS_MAX
     lost_ms: int = 0
+
+    @property
+    def is_of_phones(self) -> bool:
+        """True if `nodes` are phones."""
+        return self.kind in {Kind.PHONE_AWAY, Kind.PHONE_LEFT}
 
     def accounted_ms(self, wait: Period) -> int:
         """Return how many milliseconds of a node's wait for a block this fault can have caused.
@@ -129,6 +140,16 @@ class Table(msgspec.Struct, frozen=True, dict=True):
             self.reports, key=lambda report: report.runs[-1].until_ms - report.runs[0].since_ms
         )
         return {report.me: report for report in by_length if report.me is not None}
+
+    @property
+    def unrecorded(self) -> list[int]:
+        """The slots of the validators that have no report."""
+        return [slot for slot in self.validators if slot not in self.recorded]
+
+    @cached_property
+    def start_ms(self) -> int:
+        """The time of the first recorded input."""
+        return min(report.runs[0].since_ms for report in self.reports)
 
     @cached_property
     def end_ms(self) -> int:

@@ -93,16 +93,18 @@ class _Gap(msgspec.Struct, frozen=True):
 def find_network_faults(table: Table, slow: Sequence[Incident]) -> Iterator[Incident]:
     """Yield partitions, one-way loss, and members that were unreachable for an unknown reason.
 
-    `slow` holds the incidents already attributed to slow or Byzantine nodes. A gap in a link's
+    `slow` holds the incidents that other detectors have found. A gap in a link's
     traffic that one of them explains is not reported as a network fault.
     """
     away = {slot: absences(table, report) for slot, report in table.recorded.items()}
     gaps: list[_Gap] = []
     unverified: list[_Gap] = []
     for receiver, traffic in table.traffic.items():
+        recorded = running_periods(table.recorded[receiver])
+        unobserved = [*away[receiver], *subtract((recorded[0][0], recorded[-1][1]), recorded)]
         for sender in range(len(table.names)):
             if sender != receiver and (sender in traffic.links or sender in table.validators):
-                absent = merge_periods([*away[receiver], *away.get(sender, ())])
+                absent = merge_periods([*unobserved, *away.get(sender, ())])
                 for gap, is_verified in _gaps(table, sender, receiver, absent):
                     (gaps if is_verified else unverified).append(gap)
     explained = [gap for gap in gaps if _is_explained(gap, slow)]
@@ -435,6 +437,6 @@ def _unreachable(table: Table, gaps: Sequence[_Gap]) -> Iterator[Incident]:
         length = "any more" if end_ms is None else f"for {format_duration(end_ms - start_ms)}"
         text = (
             f"{receivers} received nothing from {senders} {length}; without a recording from "
-            f"{senders}, this may be a crash, a pause or a network fault at either end"
+            f"{senders}, this may be a stop, a crash, a pause or a network fault at either end"
         )
         yield Incident(Kind.UNKNOWN, (), start_ms, end_ms, text)

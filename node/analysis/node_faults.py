@@ -1,5 +1,6 @@
 """Find crashes, stops and pauses. Only a node's own recording can tell them apart."""
 
+import re
 from collections.abc import Iterator, Mapping
 
 from node.analysis.incidents import DATING_ERROR_MS, Incident, Kind, Table, account_for
@@ -7,7 +8,8 @@ from node.analysis.periods import Period, merge_periods, subtract
 from node.analysis.slow_nodes import slow_disk_periods
 from node.analysis.traffic import Traffic
 from node.recording.clock_log import CLOCK_JUMP_MS_MIN
-from node.recording.run_summary import FREEZE_MS_MIN, LOST, STOPPED, NodeReport
+from node.recording.notes import Signaled
+from node.recording.run_summary import FREEZE_MS_MIN, LOST, STOPPED, NodeReport, NodeRun
 from node.time_format import format_duration
 
 SESSION_END_WINDOW_MS = 60_000
@@ -20,6 +22,27 @@ WRITE_PAUSE_MS_MIN = 2_000
 
 A shorter one is ignored, as is a network outage of the same length.
 """
+_SYSTEM_ERRORS = {
+    "its disk was full": "disk is full|No space left|not enough space|quota exceeded",
+    "its disk was read-only": "Read-only file system",
+    "it ran out of file descriptors": "Too many open files",
+    "it ran out of memory": "MemoryError|Cannot allocate memory",
+    "its disk reported an error": "disk error on|Input/output error",
+}
+"""The cause that a recorded error shows if it matches a pattern. The first match counts."""
+
+
+def explain_error(error: str) -> str:
+    """Return a recorded error, after its cause in plain words if the system was at fault."""
+    error = error.removeprefix("OperatorError: ")
+    causes = (cause for cause, pattern in _SYSTEM_ERRORS.items() if re.search(pattern, error))
+    return next((f"{cause} ({error})" for cause in causes), error)
+
+
+def stop_signal(table: Table, report: NodeReport, run: NodeRun) -> str:
+    """Return the name of the signal that ended a run, or ""."""
+    notes = table.traffic.get(-1 if report.me is None else report.me, Traffic()).notes_of(Signaled)
+    return next((note.name for ms, note in notes if run.since_ms <= ms <= run.until_ms), "")
 
 
 def find_node_faults(table: Table) -> Iterator[Incident]:
@@ -41,6 +64,8 @@ def find_node_faults(table: Table) -> Iterator[Incident]:
             own = table.traffic.get(-1 if report.me is None else report.me, Traffic())
             if own.blocked_ms(start_ms, end_ms) >= WRITE_PAUSE_MS_MIN:
                 text += "; it was writing, so its disk may have hung instead"
+            elif len(table.validators) == 1:
+                text += "; without a second computer, a clock that was set forward looks the same"
             yield Incident(Kind.PAUSE, _slots(report), start_ms, end_ms, text)
 
 
@@ -112,11 +137,18 @@ def _ended_runs(
         if later is None and run.end is None and is_running:
             break
         if run.end is None:
-            kind, text = Kind.CRASH, "was killed or lost power at or after this time"
+            kind, text = (
+                Kind.CRASH,
+                (
+                    "ended at or after this time without recording why: it may have been killed, "
+                    "lost power, or been unable to write to its disk"
+                ),
+            )
         elif run.end == STOPPED:
-            kind, text = Kind.STOP, "was stopped"
+            signal = stop_signal(table, report, run)
+            kind, text = Kind.STOP, f"was stopped by {signal}" if signal else "was stopped"
         else:
-            kind, text = Kind.CRASH, f"stopped with an error ({run.end})"
+            kind, text = Kind.CRASH, f"stopped with an error: {explain_error(run.end)}"
         if later is not None:
             text += f"; it was back after {format_duration(later.since_ms - run.until_ms)}"
             text += " at most" * (run.end is None)  # Only the time of the last input is known.

@@ -114,7 +114,8 @@ def _periods(summary: RecordingSummary, start_ms: int, end_ms: int) -> Iterator[
 
     for incident in summary.incidents:
         text = incident_text(incident)
-        yield Period(*span(incident), incident.kind, incident.nodes, text, lost_text(incident))
+        nodes = incident.sides[0] if incident.is_of_phones else incident.nodes  # They have lanes.
+        yield Period(*span(incident), incident.kind, nodes, text, lost_text(incident))
     for stall in summary.stalls:
         nodes = () if stall.is_table_wide else stall.nodes
         yield Period(*span(stall), "stall", nodes, stall_text(stall))

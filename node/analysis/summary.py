@@ -8,7 +8,8 @@ from msgspec.structs import replace
 
 from node.analysis.causes import find_incidents, is_explained
 from node.analysis.incidents import Incident, Kind, Table
-from node.analysis.node_faults import has_outlived_recording
+from node.analysis.node_faults import has_outlived_recording, stop_signal
+from node.analysis.phones import phone_notes
 from node.analysis.run_summaries import node_reports, slow_validators
 from node.analysis.slow_nodes import SKIPPED_PROPOSALS_MIN, skipped_proposals
 from node.analysis.sources import Recording
@@ -17,6 +18,7 @@ from node.analysis.tables import RecordedTable
 from node.analysis.traffic import Traffic, read_traffic
 from node.errors import OperatorError
 from node.recording.entries import TIME_MS_MAX
+from node.recording.notes import Packets
 from node.recording.run_summary import NodeReport
 from node.texts import join_names
 from node.time_format import format_duration, format_time, local_time
@@ -37,7 +39,7 @@ class RecordingSummary(msgspec.Struct, frozen=True):
     gaps: tuple[str, ...]
     """Lines that describe the parts of the recordings that could not be read."""
     has_problems: bool
-    """True if there was a stall, a protocol violation, or a fault other than a clean stop."""
+    """True if there was a stall, a protocol violation, or a known fault that nobody chose."""
 
     @property
     def text(self) -> str:
@@ -48,7 +50,15 @@ class RecordingSummary(msgspec.Struct, frozen=True):
         lines += [_line(stall, "", "stall", stall_text(stall)) for stall in self.stalls]
         # A line break in a text from a forged recording must not start a line of the summary.
         return "\n".join(
-            line.replace("\n", " ") for line in (*self.header, *lines, *self.notes, *self.gaps)
+            line.replace("\n", " ")
+            for line in (*self.header, *lines, *self.notes, *_ends(self), *self.gaps)
+        )
+
+    def _may_be_packet_loss(self, incident: Incident) -> bool:
+        return incident.kind in {Kind.SLOW_LINK, Kind.ONE_WAY_LOSS} and not any(
+            {slot, note.peer} & {*incident.nodes}
+            for slot, traffic in self.table.traffic.items()
+            for _, note in traffic.notes_of(Packets)
         )
 
     def hints(self, options: str) -> Iterator[str]:
@@ -56,17 +66,18 @@ class RecordingSummary(msgspec.Struct, frozen=True):
 
         `options` select this table in a command.
         """
-        unrecorded = [slot for slot in self.table.validators if slot not in self.table.recorded]
-        if self.has_problems and unrecorded:
+        if (self.has_problems or self.incidents) and (unrecorded := self.table.unrecorded):
             yield (
                 f"missing   no recording of {self.table.join(unrecorded)}; a partition or a slow "
                 "link may show only if you add their data directories"
             )
-        for views in [incident.views for incident in self.incidents if any(incident.views)][:1]:
+        if any(map(self._may_be_packet_loss, self.incidents)):
+            yield "missing   no count of lost packets, which can look like a slow or one-way link"
+        for first in [incident for incident in self.incidents if any(incident.views)][:1]:
+            events = "--kind phones" if first.is_of_phones else "--view {}..{}".format(*first.views)
             yield (
                 "next      with the same paths, run `bitcraps log report` for a chart, or "
-                f"`bitcraps log show{options} --view {views[0]}..{views[1]}` for an incident's "
-                "events"
+                f"`bitcraps log show{options} {events}` for an incident's events"
             )
 
 
@@ -102,8 +113,16 @@ class SessionSummary(msgspec.Struct, frozen=True):
             if count > 1:
                 lines.append(f"problems found at {affected} of {count} tables")
         elif not any(summary.incidents for _, summary in self.tables):
-            lines.append("no problems found" + " in the readable parts" * bool(self.gaps))
+            lines.append(self._all_clear())
         return "\n".join(lines).rstrip()
+
+    def _all_clear(self) -> str:
+        """Say that no incident was found, and what that statement does not cover."""
+        summaries = [summary for _, summary in self.tables]
+        text = "no other problems" if any(each.notes for each in summaries) else "no problems"
+        text += " found" + " in the readable parts" * bool(self.gaps)
+        missing = {each.table.name(slot) for each in summaries for slot in each.table.unrecorded}
+        return text + f"; there is no recording of {join_names(sorted(missing))}" * bool(missing)
 
 
 class NothingRecordedError(OperatorError):
@@ -115,6 +134,19 @@ class NothingRecordedError(OperatorError):
         self.gaps = gaps
 
 
+def _ends(summary: RecordingSummary) -> Iterator[str]:
+    """Yield a line for each node that a signal stopped at the end, which is no incident."""
+    table, starts_ms = (
+        summary.table,
+        {each.start_ms for each in summary.incidents if each.kind is Kind.STOP},
+    )
+    for report in table.reports:
+        run = report.runs[-1]
+        if (signal := stop_signal(table, report, run)) and run.until_ms not in starts_ms:
+            name, time = table.name(report.me), format_time(run.until_ms)
+            yield f"end       {name}'s node was stopped by {signal} at {time}"
+
+
 def _line(event: Incident | SharedStall, lost: str, label: str, text: str) -> str:
     until = "onward" if event.end_ms is None else f"to {format_time(event.end_ms)}"
     return f"{format_time(event.start_ms)} {until:11}  {lost:11}  {label:{LABEL_WIDTH}}  {text}"
@@ -122,12 +154,15 @@ def _line(event: Incident | SharedStall, lost: str, label: str, text: str) -> st
 
 def lost_text(incident: Incident) -> str:
     """Say how much time an incident cost, such as "lost 1.5 s"."""
+    if incident.kind is Kind.CRASH and incident.end_ms is None and not incident.lost_ms:
+        return "lost ?"  # There may have been no node left to record the cost.
     return f"lost {format_duration(incident.lost_ms)}"
 
 
 def incident_text(incident: Incident) -> str:
     """Describe an incident, with the blocks and views to pass to `log show`."""
-    ranges = "blocks {}..{}, views {}..{}".format(*incident.heights, *incident.views)
+    ranges = "blocks {}..{}, ".format(*incident.heights) * any(incident.heights)
+    ranges += "views {}..{}".format(*incident.views)
     return incident.text + f" ({ranges})" * any(incident.views)
 
 
@@ -204,11 +239,14 @@ def summarize(
             replace(stall, reason="") if is_explained(table, stall, known) else stall
             for stall in stalls
         ),
-        (*_slow_notes(table, incidents), *_fault_notes(table)),
+        (*_slow_notes(table, incidents), *_fault_notes(table), *phone_notes(table)),
         tuple(f"gap       {gap}" for report in reports for gap in report.gaps),
         has_problems=bool(stalls)
         or any(report.faults for report in reports)
-        or any(incident.kind not in {Kind.STOP, Kind.UNKNOWN} for incident in incidents),
+        or any(
+            incident.kind not in {Kind.STOP, Kind.PHONE_LEFT, Kind.UNKNOWN}
+            for incident in incidents
+        ),
     )
 
 
@@ -279,7 +317,7 @@ def _slow_notes(table: Table, incidents: Sequence[Incident]) -> Iterator[str]:
         if slot in suspects:
             yield (
                 f"slow      {table.name(slot)}'s node took {format_duration(median_ms)} to "
-                f"respond, in {blocks} blocks; its recording would show why"
+                f"respond, in {blocks} blocks; its recording may show why"
             )
 
 

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator, Sequence
 from hashlib import blake2b
+from typing import get_args
 from zlib import compress
 
 import msgspec
@@ -34,11 +35,13 @@ from node.game.registry import valid_rules
 from node.game.rules import GameRules
 from node.proofs.receipt import operation_text
 from node.recording.entries import TIME_MS_MAX, InputKind
+from node.recording.notes import Note, decode_note, unpack_slots
 from node.recording.playback import submission_of
 from node.recording.ring_buffer import Gap
 from node.replica.effects import BlockExecuted, ReplicaEffect, StateSyncCompleted, SubmissionResult
 from node.replica.membership import offence_text
 from node.replica.replica import Replica
+from node.texts import some_names
 from node.time_format import format_exact_time
 from node.views.columns import max_width, pad
 from node.views.wording import name_at, plural
@@ -48,7 +51,8 @@ EVENT_KINDS = (
     *(number.name.lower() for number in FrameType if number is not FrameType.DRAFT),
     "malformed", "start", "link", "submit", "forward", "entropy", "deadline", "end", "error",
     "final", "roll", "receipt", "fault", "halt", "state-sync", "gap", "divergence", "slow-sync",
-    "view-change", "evidence", "conviction", "bet", "betting-closed",
+    "view-change", "evidence", "conviction", "bet", "betting-closed", "cut",
+    *(str(note.__struct_config__.tag) for note in get_args(Note)),
 )  # fmt: skip
 """All event kinds: message types, other inputs of a node, and their results."""
 
@@ -142,6 +146,8 @@ class TimelineBuilder:
                 yield self._event("end", entry.error or "stopped")
             case InputKind.SLOW_SYNC:
                 yield self._event("slow-sync", f"the disk took {entry.arguments[0][0]:,} ms")
+            case InputKind.NOTE:
+                yield self._note_event(decode_note(entry.arguments[0][1]))
             case InputKind.DEADLINE:
                 pass  # Any input can fire a timer, so this event is added below.
             case InputKind.START:
@@ -159,6 +165,18 @@ class TimelineBuilder:
             yield self._event("error", entry.error)
         for effect in step.effects:
             yield from self._effect_events(effect, replica, rules)
+
+    def _note_event(self, note: Note | None) -> TimelineEvent:
+        if note is None:
+            return self._event("malformed", "a note that this version cannot read")
+        fields = msgspec.structs.asdict(note)
+        peer, slots = fields.pop("peer", -1), unpack_slots(fields.pop("slots", b""))
+        words = [f"{name}={value}" for name, value in fields.items()]
+        words.append(some_names([name_at(self.names, slot) for slot in slots]))
+        kind = str(note.__struct_config__.tag)
+        return self._event(
+            kind, " ".join(words).strip(), peer=slots[0] if len(slots) == 1 else peer
+        )
 
     def _message_event(self, direction: str, peer: int, frame: bytes) -> TimelineEvent:
         info = self._describer.message(frame)

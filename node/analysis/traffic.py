@@ -9,7 +9,7 @@ from collections import defaultdict
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cached_property
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple, TypeAlias, TypeVar
 
 from consensus.crypto.signing import SIGNATURE_BYTES, Domain, parse_envelope
 from consensus.encoding import DecodeError, decode_as
@@ -26,6 +26,7 @@ from consensus.protocol.timing import CLOCK_STEP_MS_MAX
 from node.analysis.periods import Period, overlap_ms
 from node.analysis.sources import Recording
 from node.recording.entries import TIME_MS_MAX, Input, InputKind, RunStart
+from node.recording.notes import Note, PhonesChanged, decode_note
 
 CLOCK_PERIOD_MS = 600_000
 """The longest period for which the analysis treats the offset between two clocks as constant.
@@ -37,6 +38,7 @@ The offset is estimated again for each such period. The clocks of two computers 
 ViewId: TypeAlias = tuple[int, int]
 """An epoch and a view in it."""
 
+_NoteT = TypeVar("_NoteT", bound=Note)
 _VOTE, _ACTION = int(FrameType.VOTE), int(FrameType.ACTION)
 _LINK_KINDS = frozenset({InputKind.PEER_UP, InputKind.PEER_DOWN})
 _BLOCK_TYPES = frozenset({int(FrameType.DRAFT), int(FrameType.PROPOSAL)})
@@ -105,6 +107,8 @@ class Traffic:
         frames_ms: The arrival times of all frames from each peer.
         links: The periods in which the link to each peer was up.
         slow_syncs: The periods in which a write to the disk blocked the node.
+        notes: The node's notes, with their times.
+        cuts: The time and the error of each failure of the recording.
     """
 
     signed: dict[bytes, Stamp] = field(default_factory=dict)
@@ -113,6 +117,12 @@ class Traffic:
     frames_ms: dict[int, list[int]] = field(default_factory=lambda: defaultdict(list))
     links: dict[int, list[Period]] = field(default_factory=lambda: defaultdict(list))
     slow_syncs: list[Period] = field(default_factory=list)
+    notes: list[tuple[int, Note]] = field(default_factory=list)
+    cuts: list[tuple[int, str]] = field(default_factory=list)
+
+    def notes_of(self, kind: type[_NoteT]) -> list[tuple[int, _NoteT]]:
+        """Return the notes of one type, with their times."""
+        return [(ms, note) for ms, note in self.notes if isinstance(note, kind)]
 
     def link_end_ms(self, peer: int, ms: int) -> int:
         """Return when the link to `peer` that was up at `ms` closed; `ms` if there was none."""
@@ -162,12 +172,18 @@ def read_traffic(source: Recording, since_ms: int = 0, until_ms: int = TIME_MS_M
         for entry in run.read(until_ms):
             if isinstance(entry, Input):
                 corrected = correct(entry)
-                if corrected.wall_ms >= since_ms or entry.kind in _LINK_KINDS:
+                if corrected.wall_ms >= since_ms or _changes_connections(entry):
                     reader.add(corrected)
             elif not (isinstance(entry, RunStart) and entry.same_process):
                 reader.close_links()
     reader.close_links()
     return reader.traffic
+
+
+def _changes_connections(entry: Input) -> bool:
+    if entry.kind == InputKind.NOTE:
+        return isinstance(decode_note(entry.arguments[0][1]), PhonesChanged)
+    return entry.kind in _LINK_KINDS
 
 
 class _TrafficReader:
@@ -195,6 +211,10 @@ class _TrafficReader:
                 self._close_link(value)
             elif entry.kind == InputKind.SLOW_SYNC:
                 self._on_slow_sync(value)
+            elif entry.kind == InputKind.NOTE and (note := decode_note(frame)) is not None:
+                self.traffic.notes.append((entry.wall_ms, note))
+        if entry.kind == InputKind.CUT:
+            self.traffic.cuts.append((entry.wall_ms, entry.error))
         for result in entry.results:
             match result:
                 case (bytes(message), bytes(signature)) if len(signature) == SIGNATURE_BYTES:

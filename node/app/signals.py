@@ -49,7 +49,7 @@ async def _run(main: Callable[[], Awaitable[T]], exit_on_eof: bool) -> T | None:
             task_status.started()
             async for number in signals:
                 interrupted = number == signal.SIGINT
-                nursery.cancel_scope.cancel()
+                nursery.cancel_scope.cancel(signal.Signals(number).name)  # For the recording.
 
     async def watch_stdin() -> None:
         while await trio.to_thread.run_sync(_read_stdin, abandon_on_cancel=True):
@@ -62,7 +62,7 @@ async def _run(main: Callable[[], Awaitable[T]], exit_on_eof: bool) -> T | None:
             if exit_on_eof:
                 nursery.start_soon(watch_stdin)
             token = trio.lowlevel.current_trio_token()
-            with on_sighup(lambda: token.run_sync_soon(nursery.cancel_scope.cancel)):
+            with on_sighup(lambda: token.run_sync_soon(nursery.cancel_scope.cancel, "SIGHUP")):
                 result = await main()
             nursery.cancel_scope.cancel()
     except BaseExceptionGroup as group:

@@ -550,7 +550,7 @@ class Node:
             if activity.ended.is_set():
                 raise
             activity.failures.append(error)
-            activity.scope.cancel()
+            activity.scope.cancel(repr(error))  # The table records this reason.
             await activity.ended.wait()
 
 

@@ -27,6 +27,8 @@ class AddressAnnouncer:
         """Store announcements in `book` and broadcast them over `mesh`."""
         self._book = book
         self._mesh = mesh
+        self.local_hosts: frozenset[str] = frozenset()
+        """The addresses at the last poll. IPv6 ones rotate, so they count only without others."""
         self._external_address: Address | None = None
         self._changed = trio.Event()
 
@@ -63,6 +65,8 @@ class AddressAnnouncer:
                 if has_moved or wall_clock_ms() - online_ms > OUTAGE_MS_MIN:
                     self._mesh.redial_all(has_moved=has_moved)
                 previous, online_ms = set(local), wall_clock_ms()
+            hosts = frozenset(address.host for address in local if not address.is_loopback)
+            self.local_hosts = frozenset(host for host in hosts if ":" not in host) or hosts
             external = (self._external_address,) if self._external_address is not None else ()
             own = current_addresses(listen, public) if public else local
             addresses = tuple(map(str, (*own, *external)))

@@ -59,8 +59,7 @@ RUN_START, INPUT, BARE_INPUT, RUN_REPORT = 0, 1, 2, 3
 class InputKind(enum.IntEnum):
     """Type of a recorded input.
 
-    Each value names a `Replica` method, except `END` and `SLOW_SYNC`, which the replica never
-    receives.
+    Each value before `END` names a `Replica` method. The replica never receives the others.
     """
 
     START = 0
@@ -75,6 +74,10 @@ class InputKind(enum.IntEnum):
     """The last entry of a run, with the error that ended it, if any. A killed node has none."""
     SLOW_SYNC = 9
     """A slow write to the disk, dated at its start. The argument is its duration in ms."""
+    NOTE = 10
+    """An observation. The argument is an encoded `Note`."""
+    CUT = 11
+    """The recording failed with this entry's error. Only the run's `END` can follow."""
 
 
 SLOW_LINK = b"slow"
@@ -84,7 +87,7 @@ For any other link, the data is empty.
 """
 _PEER_KINDS = {InputKind.PEER_UP, InputKind.PEER_DOWN, InputKind.RECEIVE}
 _SINGLE_ARGUMENT_KINDS = {
-    InputKind.PEER_UP, InputKind.PEER_DOWN, InputKind.ENTROPY, InputKind.SLOW_SYNC
+    InputKind.PEER_UP, InputKind.PEER_DOWN, InputKind.ENTROPY, InputKind.SLOW_SYNC, InputKind.NOTE
 }  # fmt: skip
 
 

@@ -155,7 +155,7 @@ class Playback:
                 return replica.entropy(arguments[0][1], now)
             case InputKind.DEADLINE:
                 return replica.handle_deadline(now)
-            case InputKind.END | InputKind.SLOW_SYNC:
+            case InputKind.END | InputKind.SLOW_SYNC | InputKind.NOTE | InputKind.CUT:
                 self.expired = 0, ()
                 return []
 

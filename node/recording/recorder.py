@@ -24,6 +24,7 @@ from node.recording.entries import (
     describe_error,
     encode_recovered,
 )
+from node.recording.notes import Note
 from node.recording.run_summary import RunObserver
 from node.recording.tape import ResultT, attach_tape
 from node.replica.effects import PeerId, ReplicaEffect, Submission
@@ -61,6 +62,8 @@ class RecordingTape:
         self.observer: RunObserver | None = None
         """Summarizes the current run. None if it has failed, or if there is no replica."""
         self._has_started = False
+        self.has_ended = False
+        """True if the last event was the `END`."""
 
     def call(self, _kind: type[ResultT], compute: Callable[[], ResultT]) -> ResultT:
         """Call `compute`, record its result and return it."""
@@ -139,14 +142,21 @@ class RecordingTape:
         self._emit((INPUT, *self._input, self._results, self._overrides, error_text))
         self._results, self._overrides = [], []
 
-    def record_event(self, kind: InputKind, now: Now, value: int = 0, error: str = "") -> None:
+    def record_event(
+        self, kind: InputKind, now: Now, value: int = 0, error: str = "", data: bytes = b""
+    ) -> None:
         """Record an event that the replica does not receive, such as the end of the run.
 
-        `value` is the duration in ms for `SLOW_SYNC`.
+        `value` is the duration in ms for `SLOW_SYNC`, and `data` is the content of a `NOTE`.
         """
-        self.begin_input(int(kind), now, [(value, b"")])
+        self.begin_input(int(kind), now, [(value, data)])
         self._emit((INPUT, *self._input, (), (), error))
         self._observe(error)
+        self.has_ended = kind is InputKind.END
+
+    def record_note(self, now: Now, note: Note) -> None:
+        """Record an observation. The caller limits their rate."""
+        self.record_event(InputKind.NOTE, now, data=msgspec.msgpack.encode(note))
 
     def record_sync(self, start: Now, duration_ms: int) -> None:
         """Record a write to the disk if it blocked the node for `SLOW_SYNC_MS` or longer."""

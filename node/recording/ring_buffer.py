@@ -6,6 +6,9 @@ reader can detect a torn or modified segment and still read the segments after i
 
 Entries are buffered in memory briefly, so that recording never delays a vote. Files are not synced,
 because the operating system still writes out the data of a killed process.
+
+A spare file reserves space for the reason why a recording has failed, such as a full disk. It then
+becomes the last file of the ring.
 """
 
 import logging
@@ -23,7 +26,15 @@ import trio
 from msgspec import DecodeError, Meta, msgpack
 
 from node import system
-from node.recording.entries import RUN_REPORT, RUN_START, BareInput, Entry, RunReportEntry
+from node.recording.entries import (
+    INPUT,
+    RUN_REPORT,
+    RUN_START,
+    BareInput,
+    Entry,
+    InputKind,
+    RunReportEntry,
+)
 from node.recording.recorder import EntryValues
 
 log = logging.getLogger(__name__)
@@ -60,6 +71,10 @@ SMALL_REPORT_BYTES = 1_024
 
 A larger summary is written less often, to save space.
 """
+SPARE_FILE = "spare"
+SPARE_BYTES = 4_096
+SPARE_ERROR_CHARS_MAX = 400
+"""Two errors of this length fit into the spare file."""
 MAGIC = b"BCrec\3\0\0"
 CHAIN_HASH_BYTES = 16
 HEADER_BYTES = len(MAGIC) + CHAIN_HASH_BYTES
@@ -108,7 +123,8 @@ class RecordingRing:
         self._file_number = 0
         self._file: int | None = None
         self._size = 0
-        self._is_stopped = False
+        self._is_stopped = self._is_in_spare = self._has_written = False
+        self._times: EntryValues = ()  # Those of the first input of the latest flush.
 
     def append(self, entry: EntryValues) -> None:
         """Buffer an entry. It is encoded later, so the caller must not modify it."""
@@ -133,22 +149,49 @@ class RecordingRing:
     def close(self) -> None:
         """Flush the remaining entries and close the file."""
         self.flush(ends_run=True)
-        self._is_stopped = True
-        if self._file is not None:
-            os.close(self._file)
-            self._file = None
+        self._is_stopped, self._is_in_spare = True, False
+        self._close_file()
+        with suppress(OSError):
+            (self._ring_dir / SPARE_FILE).unlink()
+
+    def _close_file(self) -> None:
+        file, self._file = self._file, None
+        if file is not None:
+            with suppress(OSError):  # A network drive may repeat the error of a write.
+                os.close(file)
 
     def _stop(self, reason: str) -> None:
         """Stop recording permanently, because a run with missing inputs cannot be replayed."""
         log.warning("recording stopped; the node keeps running reason=%s", reason)
         self._is_stopped = True
+        self._close_file()
+        if not (self._has_written and self._chain_hash and self._times):
+            return  # A reader would add the reason to the run of an earlier process.
+        with suppress(OSError):  # The disk takes no writes at all.
+            system.replace(self._ring_dir / SPARE_FILE, path := self._next_path())
+            self._file = system.open_private(path, os.O_WRONLY)
+            self._size = os.write(self._file, MAGIC + self._chain_hash)
+            self._is_in_spare = True
+            self._write_to_spare(InputKind.CUT, self._times, reason)
+
+    def _write_to_spare(self, kind: InputKind, times: EntryValues, error: str) -> None:
+        entry = (INPUT, kind, *times, (), (), (), error[:SPARE_ERROR_CHARS_MAX])
+        with suppress(OSError):
+            self._write_segment(msgpack.encode([entry]))
 
     def flush(self, *, ends_run: bool = False) -> None:
         """Write the buffered entries, and the run report if it is due or `ends_run` is set."""
         entries, self._buffer = self._buffer, []
+        if not self._is_stopped:
+            self._write_entries(entries, ends_run=ends_run)
         if self._is_stopped:
             self._run_bytes = 0
-            return
+        for entry in entries if self._is_in_spare else ():
+            if entry[1] == InputKind.END:
+                self._write_to_spare(InputKind.END, entry[2:4], str(entry[-1]))
+
+    def _write_entries(self, entries: Sequence[EntryValues], *, ends_run: bool) -> None:
+        self._times = next((entry[2:4] for entry in entries if entry[0] != RUN_START), self._times)
         try:
             for first in range(0, len(entries), SEGMENT_ENTRIES_MAX):
                 self._write_segment(msgpack.encode(entries[first : first + SEGMENT_ENTRIES_MAX]))
@@ -178,17 +221,26 @@ class RecordingRing:
             self._open_next()
         assert self._file is not None, "a file is open"
         assert self._chain_hash is not None, "the chain hash was loaded when the file was opened"
-        self._chain_hash = _chain_hash(self._chain_hash, segment)
-        data = _SEGMENT_HEADER.pack(len(segment), self._chain_hash) + segment
+        chain_hash = _chain_hash(self._chain_hash, segment)
+        data = _SEGMENT_HEADER.pack(len(segment), chain_hash) + segment
         self._size += len(data)
         self._run_bytes += len(data)
         self._bytes_since_report += len(data)
         while data:
             data = data[os.write(self._file, data) :]
+        self._chain_hash, self._has_written = chain_hash, True
+
+    def _next_path(self) -> Path:
+        self._file_number += 1
+        return self._ring_dir / f"{self._file_number:08}.rec"
+
+    def _reserve_spare(self) -> None:
+        spare = system.open_private(self._ring_dir / SPARE_FILE, os.O_WRONLY | os.O_CREAT)
+        with os.fdopen(spare, "wb") as file:
+            file.write(bytes(SPARE_BYTES))
 
     def _open_next(self) -> None:
-        if self._file is not None:
-            os.close(self._file)
+        self._close_file()
         self._ring_dir.parent.mkdir(parents=True, exist_ok=True)
         system.make_private_directory(self._ring_dir)
         files = ring_files(self._ring_dir)
@@ -206,9 +258,8 @@ class RecordingRing:
             # On Windows `bitcraps log` may keep the file open for long. The next call removes it.
             with suppress(PermissionError):
                 file.unlink()
-        self._file_number += 1
-        path = self._ring_dir / f"{self._file_number:08}.rec"
-        self._file = system.open_private(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL)
+        self._reserve_spare()
+        self._file = system.open_private(self._next_path(), os.O_WRONLY | os.O_CREAT | os.O_EXCL)
         self._size = os.write(self._file, MAGIC + self._chain_hash)
 
 

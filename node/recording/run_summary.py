@@ -58,7 +58,7 @@ PLAY_SESSION_GAP_MS = 4 * 3_600_000
 STOPPED = "stopped"
 """Value of `NodeRun.end` after a clean shutdown."""
 LOST = "lost"
-"""Value of `NodeRun.end` if the rest of the run cannot be read or replayed."""
+"""Value of `NodeRun.end` if the rest of the run was not written, or cannot be replayed."""
 SLOW_ROUND_TRIP_MS = 300
 """A validator is slow if its round-trip time is at least this and far above the median."""
 SLOW_ROUND_TRIP_FACTOR = 3
@@ -111,7 +111,7 @@ class Stall(msgspec.Struct, array_like=True):
 class NodeRun(msgspec.Struct, array_like=True):
     """One period in which a node was running, in wall-clock milliseconds.
 
-    `end` is the reason why it ended, or None if the node was killed or is still running.
+    `end` is the reason why it ended, or None if the recording has none.
     """
 
     since_ms: WallMs
@@ -323,6 +323,9 @@ class RunObserver:
         A running node calls this for every input, so it must be fast.
         """
         wall_ms = self._clock.read(mono_ms, wall_ms)
+        if self._first and (kind == InputKind.CUT or self.report.runs[-1].end == LOST):
+            self._observe_cut(kind, mono_ms, wall_ms, error)
+            return
         if self._clock.jump_ms or not self._first or wall_ms > self._last[1] + PLAY_SESSION_GAP_MS:
             self._on_clock_change(mono_ms, wall_ms, self._clock.jump_ms)
         elif mono_ms - self._last[0] >= FREEZE_MS_MIN:
@@ -350,6 +353,16 @@ class RunObserver:
             self.waiting_since_ms, self.next_sample_ms = None, _NEVER_MS
             self._round_frames.clear()
             self._end_stall(wall_ms)
+
+    def _observe_cut(self, kind: int, mono_ms: int, wall_ms: int, error: str) -> None:
+        """Handle a failure of the recording, or the `END` after it. The time between is unknown."""
+        runs = self.report.runs
+        if kind == InputKind.CUT:
+            runs[-1].until_ms, runs[-1].end = wall_ms, LOST
+        else:
+            runs.append(NodeRun(wall_ms, wall_ms, error or STOPPED))
+        self._last, self.next_sample_ms = (mono_ms, wall_ms), _NEVER_MS
+        self._end_stall(wall_ms)
 
     def _on_clock_change(self, mono_ms: int, wall_ms: int, jump_ms: int) -> None:
         """Handle a recorded change of the node's wall clock.

@@ -147,8 +147,10 @@ def log_start(runtime: ProtocolRuntime, data_dir: Path) -> None:
             last_stop = "none (first run)"
         case Input(kind=InputKind.END, error=error):
             last_stop = error or CLEAN_SHUTDOWN
+        case Input(kind=InputKind.CUT, error=error):
+            last_stop = f"unknown, because the recording had failed: {error}"
         case _:
-            last_stop = "killed or lost power"
+            last_stop = "unknown"
     log.info(
         "start version=%s table=%s height=%d last_stop=%s",
         __version__,

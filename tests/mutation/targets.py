@@ -314,6 +314,7 @@ AREAS = {
             "tests/node/web/test_live.py",
             "tests/node/web/test_public_address.py",
             "tests/node/runtime/test_guest_actions.py",
+            "tests/node/analysis/test_evidence.py",
         ),
     ),
     "relay": Area(

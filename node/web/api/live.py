@@ -233,7 +233,7 @@ class LiveSession:
     ) -> None:
         """Create a session, which sends nothing before it has admitted a `hello`."""
         self._sessions, self._server = sessions, sessions.server
-        self._request, self._channel, self._identify = request, channel, identify
+        self._request, self.channel, self._identify = request, channel, identify
         self._budget = self._server.budget
         self._scope = trio.CancelScope(relative_deadline=HELLO_SECONDS)
         self._keepalive = _DEFAULT_KEEPALIVE
@@ -252,17 +252,17 @@ class LiveSession:
     @property
     def client(self) -> Client:
         """Who is charged for the socket."""
-        return self._channel.ticket.client
+        return self.channel.ticket.client
 
     async def run(self) -> None:
         """Handle the client's messages in their order, until one side ends the socket."""
-        self._channel.on_drained = self._on_drained
+        self.channel.on_drained = self._on_drained
         try:
             with self._scope:
                 async with trio.open_nursery() as nursery:
                     try:
                         while True:
-                            await self._handle(await self._channel.receive(), nursery)
+                            await self._handle(await self.channel.receive(), nursery)
                     except trio.EndOfChannel:
                         self._scope.cancel()
                     except OperatorError as error:
@@ -276,7 +276,7 @@ class LiveSession:
         self._scope.cancel()
 
     def _leave(self) -> None:
-        self._channel.on_drained = lambda: None
+        self.channel.on_drained = lambda: None
         self._stop_watching()
         self._keep(None)
         if self._push_payer is not None:
@@ -308,11 +308,11 @@ class LiveSession:
         )
 
     def _hold(self, client: Client) -> None:
-        self._channel.hold(client, sum(self._waiting) + self._viewer.seat_bytes)
+        self.channel.hold(client, sum(self._waiting) + self._viewer.seat_bytes)
 
     def _send(self, message: Message) -> None:
         if not self._scope.cancel_called:
-            self._channel.send(message)
+            self.channel.send(message)
             self._heartbeat_due_at = trio.current_time() + self._keepalive.seconds
 
     def _send_error(self, request_id: int, error: OperatorError) -> None:
@@ -364,7 +364,7 @@ class LiveSession:
         self._viewer = Viewer(self._visitor.viewer(hello.key))
         self._sessions.admitted[self] = None
         self._count_viewers()
-        payer = self._channel.ticket.payer
+        payer = self.channel.ticket.payer
         if payer.part is Part.KNOWN and self.client.part is Part.SEATS:
             # A seat has reconnected, and cannot tap before it has the state. The state goes to the
             # front of the queue in which the `hello` waited. Taps wait in another queue.
@@ -424,7 +424,7 @@ class LiveSession:
 
     def _renew(self) -> None:
         self._owes_renewal = False
-        if self._application is not None and self._channel.probe():
+        if self._application is not None and self.channel.probe():
             request, last, latest = self._application
             self._applied_at = trio.current_time()
             is_latest = request.envelope == latest.envelope
@@ -441,7 +441,7 @@ class LiveSession:
 
     def send_heartbeat(self) -> None:
         """Send a heartbeat, unless other messages wait."""
-        if not self._channel.is_behind:
+        if not self.channel.is_behind:
             self._keepalive = self._sessions.keepalive
             self._send(self._keepalive.message)
 
@@ -452,7 +452,7 @@ class LiveSession:
 
     def _push_soon(self, payer: Client, *, goes_ahead: bool = False) -> None:
         self._owes_push = True
-        if self._push_payer is None and not self._channel.is_behind:
+        if self._push_payer is None and not self.channel.is_behind:
             self._push_payer = payer
             self._budget.submit(payer, self._push, goes_ahead=goes_ahead)
 

@@ -42,7 +42,10 @@ class JoinAsGuest(LiveRequest, frozen=True, tag="join"):
     new_seat: bool = False
 
     async def handle(self, caller: Guest) -> JoinReply:
-        return self._ask(await caller.node.place(), caller)
+        reply = self._ask(await caller.node.place(), caller)
+        if reply.held:  # Renewals would count the same wait again and again.
+            _count_refusal(caller, reply.held)
+        return reply
 
     def renew(self, caller: Guest) -> JoinReply | None:
         """Repeat the request, and return its result, or None while the node changes tables."""
@@ -70,15 +73,21 @@ class JoinAsGuest(LiveRequest, frozen=True, tag="join"):
         )
         if isinstance(outcome, NameTaken):
             text = Text("join_name_taken", {"name": outcome.name})
+            _count_refusal(caller, text)
             return JoinReply("refused", str(text), outcome, text=text)
         if isinstance(outcome, Held):
             return JoinReply("waiting", held=outcome.reason)
         if not outcome:
             return JoinReply("done")
         if isinstance(outcome, Wording):
+            _count_refusal(caller, outcome)
             return JoinReply("refused", as_clause(outcome), text=text_of(outcome))
         is_seated = venue.seats and outcome.standing(venue.roster) != Standing.UNINVITED
         return JoinReply("seated" if is_seated else "waiting")
+
+
+def _count_refusal(caller: Guest, reason: Wording) -> None:
+    caller.server.refusals.add(reason.code if isinstance(reason, Text) else "")
 
 
 @ROUTES.add(callers=Callers.GUESTS)

@@ -40,6 +40,7 @@ from node.network.interfaces import (
 )
 from node.results.game_report import Excerpts
 from node.runtime.events import GroupChanged
+from node.runtime.surroundings import Tally
 from node.storage.app_settings import load_app_settings, update_app_settings
 from node.system import raise_open_files_limit
 from node.texts import Text
@@ -47,6 +48,7 @@ from node.watched import Watched
 from node.web.api.live import REQUEST_BYTES
 from node.web.api.routes import API, LIVE_PATH, BaseServer
 from node.web.api.visitor import Visitor
+from node.web.guests.attendance import Attendance
 from node.web.http.budget import Budget
 from node.web.http.channel import SOCKET_BYTES
 from node.web.http.proxy import ReverseProxy
@@ -143,6 +145,7 @@ class GuestServer(BaseServer):
         address: The `host:port` that guests open, or "" while the server is closed.
         proxy: The reverse proxy that serves the group's public address, if it has one.
         is_backup: True if the server opened by itself, for the guests of another member.
+        refusals: Counts the phones that get no seat, by the code of the `Text` that they are shown.
     """
 
     def __init__(self, feed: TableFeed, routes: Sequence[Route], group: OpenGroup) -> None:
@@ -162,6 +165,7 @@ class GuestServer(BaseServer):
         self.proxy = ReverseProxy(
             lambda: group.public_url, self._node.options.public.proxies, saved.forgeable_url
         )
+        self.refusals = Tally()
         self.report = SharedReport()
         self._hall_bytes = HALL_BYTES  # Less if this process may open only a few files.
         self._has_warned_of_files = False
@@ -174,6 +178,7 @@ class GuestServer(BaseServer):
                 nursery.start_soon(self.live.run, self._app)
                 nursery.start_soon(self._show_lobby)
                 nursery.start_soon(self._node.for_each_table, self._follow_table)
+                nursery.start_soon(self._node.for_each_table, self._take_attendance)
                 while True:
                     await self.address.wait_for(bool)
                     async with trio.open_nursery() as local:
@@ -324,6 +329,9 @@ class GuestServer(BaseServer):
         await runtime.members_changed.wait_for(lambda _: runtime.replica.final.membership.is_hall)
         self._make_room_for_hall()
 
+    async def _take_attendance(self, table: OpenTable) -> None:
+        await Attendance(table, self.live, self.refusals).run()
+
     def _make_room_for_hall(self) -> None:
         """Raise the budget, and tell the owner once if too few files may be open for a hall."""
         self.budget.bytes_max, self.live.is_hall = self._hall_bytes, True
@@ -422,6 +430,7 @@ class GuestServer(BaseServer):
         or join the lobby. It also does for one from outside that has neither the code nor a seat.
         """
         if request.is_outside and not self._ask_desk(request):
+            self.refusals.add(NEEDS_LINK.code)
             raise OperatorError(NEEDS_LINK, ErrorCode.UNAUTHORIZED)
         if request.path not in {f"{API}/app", LIVE_PATH}:
             _require_game(self._app.value)

@@ -3,6 +3,7 @@
 import zlib
 from abc import ABC, abstractmethod
 from collections.abc import Callable
+from dataclasses import dataclass
 from functools import cached_property
 from typing import TypeAlias
 
@@ -38,6 +39,34 @@ def text_of(message: Message) -> bytes:
     return b"".join(piece.text for piece in message)
 
 
+@dataclass(slots=True)
+class Liveness:
+    """What shows whether a channel's client is still there. Times are on trio's clock.
+
+    Attributes:
+        listening_since: Since when the channel has waited for input. It is None while the node is
+            busy with earlier input, because an answer may then lie unread.
+        pinged_at: The time of a ping, until the client sends anything.
+        has_said_goodbye: True if the client has closed the channel in order.
+    """
+
+    listening_since: float | None = None
+    pinged_at: float | None = None
+    has_said_goodbye: bool = False
+
+    def quiet_seconds(self, now: float) -> float:
+        """Return how long the channel has waited for input, or 0 if it has sent a ping."""
+        if self.listening_since is None or self.pinged_at is not None:
+            return 0
+        return now - self.listening_since
+
+    def unanswered_seconds(self, now: float) -> float:
+        """Return how long the channel has waited for the answer to a ping."""
+        if self.listening_since is None or self.pinged_at is None:
+            return 0
+        return now - max(self.listening_since, self.pinged_at)
+
+
 class Channel(ABC):
     """Carries messages in both directions, and holds a ticket for their memory.
 
@@ -51,6 +80,7 @@ class Channel(ABC):
         """Create a channel, which belongs to the ticket's client until `hold` names another."""
         self.ticket, self.own_bytes = ticket, SOCKET_BYTES
         self.on_drained: Callable[[], None] = lambda: None
+        self.liveness = Liveness()
         self._session_bytes = 0
         self._is_lasting = False
         self._held = ticket.client, 0, False
@@ -62,6 +92,10 @@ class Channel(ABC):
         """
         self._session_bytes, self._is_lasting = session_bytes, True
         self._charge(client)
+
+    def ping(self) -> None:
+        """Ask the client for an answer, unless the channel closes by itself when that is silent."""
+        return
 
     def probe(self) -> bool:
         """Return False if the client has stopped answering. Call this again and again.

@@ -111,7 +111,6 @@ class WebSocket(Channel):
         self._text, self._unsent = bytearray(), bytearray()
         self._drained = trio.Event()
         self._received_at = trio.current_time()
-        self._pinged_at: float | None = None  # Set while the client has sent nothing since.
         self._close_code = CloseCode.POLICY_VIOLATION
 
     @asynccontextmanager
@@ -154,12 +153,18 @@ class WebSocket(Channel):
     def probe(self) -> bool:
         """Ping a silent client. TCP would take a quarter of an hour to notice that it has gone."""
         now = trio.current_time()
-        if self._pinged_at is not None:
-            return now < self._pinged_at + PING_SECONDS
+        if self.liveness.pinged_at is not None:
+            return now < self.liveness.pinged_at + PING_SECONDS
         if now >= self._received_at + PING_SECONDS:
-            self._pinged_at = now
-            self._write_frame(Opcode.PING, b"")
+            self.ping()
         return True
+
+    @override
+    def ping(self) -> None:
+        """Send a ping, unless one still waits for its answer."""
+        if self.liveness.pinged_at is None:
+            self.liveness.pinged_at = trio.current_time()
+            self._write_frame(Opcode.PING, b"")
 
     def _write_frame(self, opcode: Opcode, payload: bytes, *extensions: Extension) -> None:
         self._write(Frame(opcode, payload).serialize(mask=False, extensions=extensions))
@@ -211,6 +216,7 @@ class WebSocket(Channel):
             case Opcode.BINARY:
                 raise self._end(CloseCode.UNSUPPORTED_DATA)
             case Opcode.CLOSE:
+                self.liveness.has_said_goodbye = True
                 raise self._end(CloseCode.NORMAL_CLOSURE)
         return None
 
@@ -259,10 +265,13 @@ class WebSocket(Channel):
 
     async def _read(self) -> None:
         """Wait for input and a turn."""
-        if not (data := await self._stream.receive_some(READ_BYTES)):
+        self.liveness.listening_since = trio.current_time()
+        data = await self._stream.receive_some(READ_BYTES)
+        self.liveness.listening_since = None
+        if not data:
             raise self._end(CloseCode.GOING_AWAY)
         self._received_at = trio.current_time()
-        self._pinged_at = None
+        self.liveness.pinged_at = None
         if len(data) < READ_BYTES:  # A long message waits only once.
             await self._budget.wait_for_batch()
         await self._take_turn()

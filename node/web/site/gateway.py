@@ -25,7 +25,7 @@ from node.network.site_link import guest_secret
 from node.views.lobby import RELAY
 from node.web.api.routes import LIVE_PATH
 from node.web.http.budget import SLICE_SECONDS, Budget, Client, Part, Ticket
-from node.web.http.channel import Channel, Message, text_of
+from node.web.http.channel import Channel, Liveness, Message, text_of
 from node.web.http.server import (
     CONNECTION_BYTES,
     COPIES,
@@ -132,6 +132,7 @@ class _Inbox:
 
     def __init__(self, first: bytes) -> None:
         self.messages = deque([first])
+        self.liveness = Liveness()
         self.arrival = trio.lowlevel.ParkingLot()
 
 
@@ -266,6 +267,7 @@ class _LinkChannel(Channel):
     ) -> None:
         super().__init__(ticket)
         self._link, self._id, self._inbox, self._budget = link, request_id, inbox, budget
+        self.liveness = inbox.liveness
         self._unsent = deque[tuple[int, bytes]]()
         self._is_behind = False
         self._has_output = trio.lowlevel.ParkingLot()
@@ -496,7 +498,8 @@ class Gateway:
                 link.send_record()
             case FrameKind.CANCEL:
                 link.requests.pop(request_id, trio.CancelScope()).cancel()
-                link.inboxes.pop(request_id, None)
+                if inbox := link.inboxes.pop(request_id, None):
+                    inbox.liveness.has_said_goodbye = True
             case FrameKind.MESSAGE:
                 link.deliver(request_id, content)
             case FrameKind.SEAT:

@@ -65,9 +65,9 @@ def test_summary_finds_faults_from_data_dirs_from_their_bundle_and_from_a_subset
     stall = r"stall +the table finalized no block"
     assert sorted(re.findall(r"pause +(player \d).* for [789]", output)) == ["player 1", "player 2"]
     assert re.search(stall, output), output
-    assert re.search(r"player 3's node was killed or lost power .*; it was back after", output), (
-        output
-    )
+    assert re.search(
+        r"player 3's node ended .* without recording why.*; it was back after", output
+    ), output
     assert re.search("slow-link +player 0's link was slow", output), output
     assert log("bundle", tmp_path / "bundle.zip", nodes)[0] == 0
     assert log(tmp_path / "bundle.zip", "--replay") == (code, pseudonymized(output))

@@ -43,7 +43,7 @@ def test_summary_reports_each_fault_with_its_time_and_cause(
     assert re.search(r"22:13:2\d to 22:13:3\d +stall +the table finalized no block for", output)
     assert sorted(re.findall(r"pause +(player \d)'s computer", output)) == ["player 1", "player 2"]
     assert re.search(
-        r"player 3's node was killed .* or after this time; it was back after 1\.\d s at most",
+        r"player 3's node ended .* without recording why.*; it was back after 1\.\d s at most",
         output,
     )
 

@@ -170,7 +170,7 @@ async def test_first_state_goes_ahead_only_for_a_seat_that_reconnects_from_its_a
         await socket.next("table")
         (session,) = host.server.live.admitted
         await until(lambda: session._push_payer is None)
-        session._channel.ticket.payer = Client(part, session.client.name)
+        session.channel.ticket.payer = Client(part, session.client.name)
         payer = Client(part if part is Part.KNOWN else Part.STREAMS, session.client.name)
         was_passed = []
         host.server.budget.submit(payer, lambda: was_passed.append(session._push_payer is None))

@@ -1,0 +1,140 @@
+"""Notes: what a node observes beside its replica, as evidence for `bitcraps log`.
+
+A note has slots, numbers and words from the source code, but never a name or an address. A problem
+report can therefore include it unchanged.
+"""
+
+import enum
+from collections.abc import Callable, Iterable
+from typing import Annotated, TypeAlias
+
+import msgspec
+from msgspec import Meta
+
+from node.game.params import PLAYERS_MAX
+
+SAMPLE_SECONDS = 2
+"""The interval at which a node looks at its links, its computer and its phones."""
+LOSS_MEMORY_SECONDS = 15
+"""For this long after a loss, samples without one are recorded too, so that the rate is right."""
+WORD_CHARS_MAX = 200
+PINGS_MAX = 128
+"""The most phones that a node pings in one sample. Those of a hall therefore take turns."""
+_Count: TypeAlias = Annotated[int, Meta(ge=0, lt=1 << 32)]
+_Word: TypeAlias = Annotated[str, Meta(max_length=WORD_CHARS_MAX)]
+_Slots: TypeAlias = Annotated[bytes, Meta(max_length=PLAYERS_MAX // 8 + 1)]
+"""A result of `pack_slots`. With a bit for each slot, a whole hall takes less than a kilobyte."""
+
+
+class _Note(msgspec.Struct, frozen=True, array_like=True):
+    """The base class. A note's tag is its kind of event in `bitcraps log show`."""
+
+
+class Packets(_Note, frozen=True, tag="packets"):
+    """How the `PacketCounts` of the link to `peer` have grown in one sampling interval."""
+
+    peer: Annotated[int, Meta(ge=0, lt=PLAYERS_MAX)]
+    sent: _Count
+    sent_lost: _Count
+    expected: _Count
+    expected_lost: _Count
+
+
+class Change(enum.StrEnum):
+    """Something that happens to a node's computer."""
+
+    OFFLINE = "offline"
+    ONLINE = "online"
+    NEW_ADDRESS = "new address"
+    CLOCK_JUMP = "clock jump"
+
+
+class ComputerChanged(_Note, frozen=True, tag="computer"):
+    """A change has happened since the last sample."""
+
+    change: Change
+
+
+class Signaled(_Note, frozen=True, tag="signal"):
+    """The node is stopping because of a signal, such as "SIGTERM"."""
+
+    name: _Word
+
+
+class ErrorsLogged(_Note, frozen=True, tag="logged-error"):
+    """The node has logged `count` errors of one type, and has kept running."""
+
+    error: _Word
+    count: _Count
+
+
+class Contact(enum.StrEnum):
+    """The state of the connection between a node and a seated phone."""
+
+    CONNECTED = "connected"
+    SILENT = "silent"
+    """The socket is open, but a ping got no answer."""
+    CLOSED = "closed"
+    """The page has closed its socket in order, so the network worked."""
+    BROKEN = "broken"
+    """The socket has ended in any other way."""
+    DONE = "done"
+    """The phone was removed, or the game is over."""
+
+
+class PhonesChanged(_Note, frozen=True, tag="phones"):
+    """These phones have been in a new state for about `ago_ms`."""
+
+    contact: Contact
+    slots: _Slots
+    ago_ms: _Count = 0
+
+
+class TapsLate(_Note, frozen=True, tag="late-taps"):
+    """Since the last sample, the table has refused taps of these phones as too late."""
+
+    slots: _Slots
+
+
+class Rolled(_Note, frozen=True, tag="phones-roll"):
+    """A block has settled a roll, which an absent phone has missed."""
+
+
+class PhonesRefused(_Note, frozen=True, tag="phones-refused"):
+    """Phones were denied a seat `count` times, with the `Text` that has this code, if any."""
+
+    code: _Word
+    count: _Count
+
+
+Note: TypeAlias = (
+    Packets | ComputerChanged | Signaled | ErrorsLogged | PhonesChanged | TapsLate | Rolled
+    | PhonesRefused
+)  # fmt: skip
+RecordNote: TypeAlias = Callable[[Note], None]
+_DECODER: msgspec.msgpack.Decoder[Note] = msgspec.msgpack.Decoder(Note)
+
+
+def decode_note(data: bytes) -> Note | None:
+    """Return a recorded note, or None if it is malformed or from another version."""
+    try:
+        return _DECODER.decode(data)
+    except (msgspec.DecodeError, UnicodeDecodeError):
+        return None
+
+
+def pack_slots(slots: Iterable[int]) -> bytes:
+    """Return a little-endian bitmap of distinct slots."""
+    bits = sum(1 << slot for slot in slots)
+    return bits.to_bytes((bits.bit_length() + 7) // 8, "little")
+
+
+def unpack_slots(packed: bytes) -> list[int]:
+    """Return the slots in a bitmap, in order."""
+    return [
+        8 * at + bit
+        for at, byte in enumerate(packed)
+        if byte
+        for bit in range(8)
+        if byte >> bit & 1
+    ]

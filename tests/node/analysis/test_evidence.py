@@ -1,0 +1,150 @@
+"""Running nodes record the evidence from which the summary names a cause."""
+
+import errno
+import logging
+import os
+import signal
+from pathlib import Path
+from zipfile import ZipFile
+
+import pytest
+import trio
+from trio.testing import MockClock
+
+from netsim.runner.simulate import simulate
+from netsim.scenario.schema import parse_scenario
+from node.analysis.sources import find_sources
+from node.analysis.summary import summarize_recordings
+from node.analysis.traffic import read_traffic
+from node.app.signals import run_until_ended
+from node.game.operations import Sit
+from node.recording import ring_buffer
+from node.recording.notes import Contact, PhonesChanged, PhonesRefused
+from node.storage.keystore import Keys
+from tests.node.analysis.recordings import LogCommand
+from tests.node.web.guest_host import hosting_lobby, hosting_table
+
+pytestmark = pytest.mark.slow
+
+
+def record_party(directory: Path, fault: str, guests: str = "") -> Path:
+    text = (
+        'name = "two"\ntier = "node"\nduration = "31s"\n[nodes]\ncount = 2\n'
+        f'[link]\ntransport = "{"tcp" if guests else "udp"}"\n[workload]\n'
+        f'think = "1s"\n[table]\nguests = [{guests}]\n[[fault]]\nat = "8s"\nfor = "14s"\n{fault}\n'
+    )
+    outcome, _ = simulate(parse_scenario(text), 1, until_ms=30_000, directory=directory)
+    assert not outcome.violations
+    return directory
+
+
+def summary_text(directory: Path) -> str:
+    return summarize_recordings(find_sources([directory])).text
+
+
+@pytest.mark.parametrize(
+    ("fault", "kind"),
+    [
+        ('kind = "degraded-links"\nloss = 0.35', "packet-loss"),
+        ('kind = "partition"\nnodes = [0]', "partition"),
+    ],
+)
+def test_loss_and_an_outage_are_told_apart(
+    tmp_path: Path, log: LogCommand, fault: str, kind: str
+) -> None:
+    assert log.incidents(record_party(tmp_path, fault)) == [(kind, ["player 0", "player 1"])]
+
+
+def test_problem_report_shows_a_failover_without_the_phone_s_name(
+    tmp_path: Path, log: LogCommand
+) -> None:
+    party = record_party(tmp_path / "party", 'kind = "crash"\nnodes = [0]', guests="0")
+    assert "guest 0's phone lost player 0's node, which was not running" in log(party)[1]
+    assert "contact=connected" in log("show", party, "--kind", "phones", "--peer", "guest 0")[1]
+    assert [kind for kind, _ in log.incidents(party)] == ["crash", "phone-away"]
+    log("bundle", report := tmp_path / "report.zip", party)
+    assert "moved to Bbbbbbbb's node" in log(report)[1]
+    with ZipFile(report) as bundle:
+        assert b"guest 0" not in b"".join(map(bundle.read, bundle.namelist()))
+
+
+async def test_silent_phone_is_noticed_and_a_flood_of_refusals_is_only_counted(
+    tmp_path: Path, mock_clock: MockClock, caplog: pytest.LogCaptureFixture
+) -> None:
+    mock_clock.rate = 1
+    async with hosting_lobby(tmp_path, seconds=600) as host:
+        await host.start_game()
+        await host.join(keys := Keys(bytes(32)), "Cleo")
+        async with host.socket(keys) as unread:
+            await unread.next_view()
+            while "state=silent" not in caplog.text:
+                mock_clock.jump(1)
+                await trio.sleep(0.01)
+        for _ in range(30):
+            await host.ask(Keys(b"1" * 32), "Cleo", new_seat=True)
+        await host.ask(Keys(b"1" * 32), "Dora", guest=0)
+    traffic = read_traffic(find_sources([tmp_path])[0])
+    contacts = [note.contact for _, note in traffic.notes_of(PhonesChanged)]
+    assert contacts == [Contact.CONNECTED, Contact.SILENT]
+    assert len(traffic.notes_of(PhonesRefused)) <= 3
+    assert "gave no seat to 30 requests" in (text := summary_text(tmp_path))
+    assert "The name … is taken" in text
+    assert "the answer was not recorded" in text
+
+
+@pytest.mark.parametrize("is_service", [True, False])
+async def test_exception_beside_the_table_is_no_clean_stop(
+    tmp_path: Path, is_service: bool
+) -> None:
+    async def fail(_table: object) -> None:
+        raise ZeroDivisionError
+
+    with pytest.RaisesGroup(ZeroDivisionError, flatten_subgroups=True, allow_unwrapped=True):
+        async with hosting_table(tmp_path) as host:
+            await (host.node.for_each_table(fail) if is_service else fail(None))
+    assert "stopped with an error: " in (text := summary_text(tmp_path))
+    assert "ZeroDivisionError" in text
+
+
+@pytest.mark.posix("sends SIGTERM")
+def test_signal_and_logged_error_are_named_without_the_error_s_message(tmp_path: Path) -> None:
+    async def main() -> None:
+        async with hosting_table(tmp_path) as host:
+            await host.table.runtime.submit([Sit(0)])
+            logging.getLogger("x").error("Cleo", exc_info=OSError(errno.EMFILE, "Cleo"))
+            signal.raise_signal(signal.SIGTERM)
+            await trio.sleep_forever()
+
+    run_until_ended(main)
+    assert "stopped by SIGTERM" in (text := summary_text(tmp_path))
+    assert "ran out of file descriptors" in text
+    assert "Cleo" not in text
+
+
+async def test_reason_is_recorded_although_no_file_can_grow(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    write = os.write
+
+    def write_in_place(file: int, data: bytes) -> int:
+        status = os.fstat(file)
+        is_recording = any(os.path.samestat(status, path.stat()) for path in recordings())
+        if is_recording and os.lseek(file, 0, os.SEEK_CUR) + len(data) > status.st_size:
+            write(file, data[:25])  # The last block had some room.
+            raise OSError(errno.ENOSPC, "No space left on device")
+        return write(file, data)
+
+    def recordings() -> list[Path]:
+        return [*tmp_path.rglob("*.rec")]
+
+    monkeypatch.setattr(ring_buffer, "FLUSH_SECONDS", 0)
+    with pytest.RaisesGroup(OSError, flatten_subgroups=True, allow_unwrapped=True):
+        async with hosting_table(tmp_path) as host:
+            while "recording stopped" not in caplog.text:
+                if recordings():
+                    monkeypatch.setattr(os, "write", write_in_place)
+                await host.table.runtime.submit([Sit(0)])
+            raise OSError(errno.ENOSPC, "No space left on device")
+    summary = summarize_recordings(find_sources([tmp_path]))
+    assert "stopped with an error: its disk was full" in summary.text
+    assert not summary.gaps
