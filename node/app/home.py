@@ -144,7 +144,7 @@ class Home(OwnerPage):
         """Start the web server for phones if requested, then save the settings to resume the game.
 
         The settings are saved once the node is at a table. A restarted app uses them to return to
-        that table, and to serve phones again if the player had let them in.
+        that table.
         """
         guests = await self._own_pages.wait_for_guests()
         if self._opens_guests:
@@ -156,14 +156,9 @@ class Home(OwnerPage):
                 self._node.notices.warn(Text("warning_no_phones", {"detail": detail}))
             self._opens_guests = False
             self._show_stage()
-        while not isinstance(stage := self._node.stage.value, AtTable):
-            await self._node.stage.changed.wait()
-        group = stage.table.runtime.table.descriptor.group
+        await self._node.stage.wait_for(lambda stage: isinstance(stage, AtTable))
         with suppress(OperatorError):
             update_app_settings(self._data_dir, is_playing=True, used_ms=wall_clock_ms())
-            await guests.address.wait_for(bool)  # The player may let phones in at any time.
-            if not guests.is_backup:
-                update_app_settings(self._data_dir, guest_group=group)
 
     async def _show_home(self, message: Wording) -> None:
         groups: tuple[HomeGroup, ...] = ()

@@ -144,7 +144,6 @@ class GuestServer(BaseServer):
         feed: The feed of the node's table.
         address: The `host:port` that guests open, or "" while the server is closed.
         proxy: The reverse proxy that serves the group's public address, if it has one.
-        is_backup: True if the server opened by itself, for the guests of another member.
         refusals: Counts the phones that get no seat, by the code of the `Text` that they are shown.
     """
 
@@ -153,11 +152,10 @@ class GuestServer(BaseServer):
         super().__init__(routes, Callers.GUESTS, lambda: feed, Budget(PARTY_BYTES))
         self.feed, self._node, self._group = feed, feed.node, group
         self.address = Watched("")
-        self.is_backup = False
         has_lobby = isinstance(self._node.stage.value, Joining | Hosting)
         self._app = Watched(AppState(stage="lobby" if has_lobby else "table"))
         self._rate, self._viewers = operation_rate(), Watched(0)
-        self._port = 0
+        self._port, self._must_remember = 0, False
         saved = load_app_settings(self._node.data_dir)
         self._network = saved.guest_network
         self._opening = trio.Lock()
@@ -193,14 +191,16 @@ class GuestServer(BaseServer):
         for listener in self._listeners:
             listener.socket.close()
         self._listeners, self._port = [], 0
-        self.is_backup = False
         self._announce("")
 
-    async def open(self) -> None:
+    async def open(self, *, is_backup: bool = False) -> None:
         """Listen for guests on the local network, unless the server already does.
 
         Guests are players who use only a phone's browser. If this computer hides its IP address, it
         opens no port, and guests can join only through the group's website and a relay.
+
+        Once the node is at a table, the app will serve phones after a restart too. That does not
+        hold for a server that only `is_backup` for the guests of another member.
 
         Raises:
             OperatorError: This computer has no network address or hides it without a site, no port
@@ -219,6 +219,15 @@ class GuestServer(BaseServer):
                 Text("phones_need_site"), hint="name one with --site, or leave out --relay-only"
             )
         group.serve_phones(serves=True)
+        self._must_remember |= bool(self._port) and not is_backup
+        if self._node.table is not None:
+            self._remember_group()
+
+    def _remember_group(self) -> None:
+        if self._must_remember:
+            with suppress(OperatorError):
+                update_app_settings(self._node.data_dir, guest_group=self._group.id)
+            self._must_remember = False
 
     async def open_unasked(self, host: str) -> None:
         """Start the server for browser-only guests automatically, and notify the local player.
@@ -228,8 +237,7 @@ class GuestServer(BaseServer):
         """
         if self.address.value:
             return
-        await self.open()
-        self.is_backup = bool(host)
+        await self.open(is_backup=bool(host))
         reason = f", so that they can play on without {host}'s computer" if host else ""
         self._node.notices.tell(
             f"This computer now serves phones at {self.address.value}{reason}. To decline, type "
@@ -322,6 +330,7 @@ class GuestServer(BaseServer):
             table.runtime.announcer.set_guest_address(address)
 
     async def _follow_table(self, table: OpenTable) -> None:
+        self._remember_group()
         if self.address.value:
             table.runtime.announcer.set_guest_address(self.address.value)
         self._app.set(AppState())
