@@ -120,12 +120,12 @@ def true_time() -> float:
 
 
 def simulate_processes() -> None:
-    """Give this trio run suspensions and clocks by process. It needs a `MockClock` at rate 0.
-
-    Call this before any timer is set.
-    """
-    runner = GLOBAL_RUN_CONTEXT.runner
-    runner.deadlines = _Timers()  # type: ignore[assignment]
+    """Give this trio run suspensions and clocks by process. It needs a `MockClock`."""
+    runner, timers = GLOBAL_RUN_CONTEXT.runner, _Timers()
+    for deadline, _, scope in runner.deadlines._heap:
+        if deadline == scope._registered_deadline:
+            timers.add(deadline, scope)
+    runner.deadlines = timers  # type: ignore[assignment]
     runner.clock.current_time = lambda: _loop_time() - uncounted_seconds()  # type: ignore[method-assign]
     trio.lowlevel.add_instrument(_Suspender())
 

@@ -32,7 +32,8 @@ from netsim.model.determinism import PLUGIN_PREFIX, NondeterminismError
 from netsim.runner.patcher import Patcher
 from netsim.scenario.counters import COUNTERS, EventCounter
 from netsim.scenario.plugin_file import PluginError, PluginFile
-from netsim.scenario.schema import EVENTS, Scenario, ScenarioError, parse_scenario
+from netsim.scenario.schema import Scenario, ScenarioError, parse_scenario
+from netsim.scenario.targets import EVENTS
 from netsim.scenario.toml_errors import format_error
 from netsim.tiers.outcome import INTERRUPTIONS
 from netsim.tiers.registry import Registry

@@ -171,8 +171,9 @@ def merge_results(
     is_complete = is_done and not violations
     due = [each for each in run.requests if is_complete and each.table in run.traces]
     # A seed in which nothing that it drew has happened has tested nothing.
-    optional = [each for each in due if each.is_optional and faults]
-    missing += _find_unmet((each for each in due if not (each.is_optional and faults)), faults)
+    has_tested = faults or run.resolved.workload.whims
+    optional = [each for each in due if each.is_optional and has_tested]
+    missing += _find_unmet((each for each in due if not (each.is_optional and has_tested)), faults)
     if is_complete:
         # The requests already cover a strategy that the scenario names, and a seed may not draw it.
         named = {f"strategy {name}" for each in run.scenario.byzantine for name in each.strategies}

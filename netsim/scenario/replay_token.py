@@ -22,9 +22,8 @@ from netsim.scenario.schema import (
     list_builtin_scenarios,
     load_scenario,
     parse_scenario,
-    scenario_hash,
 )
-from netsim.scenario.toml_format import format_scenario
+from netsim.scenario.toml_format import format_scenario, scenario_hash
 from node.errors import OperatorError
 
 PREFIX = "netsim1"

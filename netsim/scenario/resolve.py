@@ -14,6 +14,7 @@ from msgspec.structs import asdict, replace
 
 from netsim.model.distributions import DURATION_US_MAX, Duration, DurationDistribution, Window
 from netsim.scenario import schema as s
+from netsim.scenario.targets import FRAME_KINDS
 
 CRASH_EFFECTS_MAX = 8
 """Bound on the random number of effects that a node performs before a `crash` fault stops it.
@@ -302,7 +303,7 @@ def _resolve_occurrence(
     if isinstance(resolved, s.Cheat) and resolved.peers in {"one", "some"}:
         resolved = replace(resolved, peers=_draw_items(resolved.peers, candidates, rng))
     if isinstance(resolved, s.FrameCheat) and resolved.frames in {"one", "some"}:
-        resolved = replace(resolved, frames=_draw_items(resolved.frames, s.FRAME_KINDS, rng))
+        resolved = replace(resolved, frames=_draw_items(resolved.frames, FRAME_KINDS, rng))
     if isinstance(resolved, s.Distance | s.DelayFrames):
         resolved = replace(resolved, delay=_draw_constant(resolved.delay, rng))
     if isinstance(resolved, s.HonestRestore):

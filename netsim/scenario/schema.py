@@ -5,9 +5,7 @@ reason. A scenario may leave times and nodes to chance. `netsim.scenario.resolve
 choices for a seed, and returns the resolved scenario that is stored, shrunk and replayed.
 """
 
-import json
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from hashlib import blake2b
 from importlib import resources
 from itertools import chain, product
 from math import prod
@@ -16,7 +14,6 @@ from typing import Annotated, Any, ClassVar, Literal, TypeAlias, get_args
 
 import msgspec
 
-from consensus.protocol.messages import ENVELOPE_TYPES, RECORD_TYPES, FrameType, VoteKind
 from netsim.model.distributions import (
     US_PER_S,
     ClockJump,
@@ -28,8 +25,9 @@ from netsim.model.distributions import (
 )
 from netsim.model.nat import NatKind
 from netsim.model.topology import CITIES
-from netsim.scenario.buttons import CLICKS, WHIMS
+from netsim.scenario.buttons import WHIMS
 from netsim.scenario.plugin_file import PluginFile
+from netsim.scenario.targets import FRAME_KINDS, NODE_TIER_EVENTS
 from netsim.scenario.toml_errors import explain_validation_error, format_error
 from node.errors import OperatorError
 from node.game.params import GUESTS_MAX, GameParams, JoinRule
@@ -73,22 +71,6 @@ Node = Annotated[int, msgspec.Meta(ge=0, lt=TABLE_MAX)]
 Role: TypeAlias = Literal["leader", "next-leader", "shooter", "host", "decider"]
 Nodes: TypeAlias = tuple[Node, ...] | Literal["random", "all", Role]
 ROLES: tuple[Role, ...] = get_args(Role)
-EVENTS: Mapping[str, str] = {
-    "betting_closes": "A final block closes the betting for a roll.",
-    "rolls": "A final block settles a roll.",
-    "view_changes": "A view times out: a certificate skips it.",
-    "epochs": "The first block of a new epoch becomes final.",
-    "endings": "The game at a table ends. Node tier only.",
-    "finales": "For the first time at a table, the next roll can end its match. Node tier only.",
-    "podiums": "A match ends with its last hand. Node tier only.",
-    "tables": "A node opens a table that no node has opened before. Node tier only.",
-    "decisions": "A node has accepted a decision that must outlast a restart. Node tier only.",
-}
-"""The events that can trigger a fault, each with its description.
-
-An event counts once, at the moment when the first node reports it.
-"""
-_NODE_TIER_EVENTS = (*CLICKS, *(name for name in EVENTS if "Node tier only" in EVENTS[name]))
 _NODE_TIER_ROLES = "host", "decider"
 Button: TypeAlias = Literal["play-again", "continue", "offer"]
 Tier: TypeAlias = Literal["core", "node", "process"]
@@ -100,15 +82,6 @@ Verdict: TypeAlias = Literal["ok", "violated", "unknown"]
 FaultyCount: TypeAlias = Literal["f", "f+1", "max(f,1)", "quorum-1"]
 SCRIPTED = "scripted"
 """The Byzantine strategy that carries out a scenario's `Cheat` faults."""
-FRAME_KINDS = tuple(
-    kind.name.lower().replace("_", "-")
-    for kind in (*VoteKind, *sorted({*ENVELOPE_TYPES, *RECORD_TYPES}))
-    if kind is not FrameType.VOTE and kind is not FrameType.DRAFT
-)
-"""The message types that a `FrameCheat` fault can select with its key `frames`.
-
-A draft, the unsigned copy of a proposed block, counts as a proposal.
-"""
 
 
 class ScenarioError(OperatorError):
@@ -1563,7 +1536,7 @@ def _validate_aim(scenario: Scenario, fault: Fault, path: str) -> Iterator[tuple
         yield path, "nth and after need an event in `on`"
     if scenario.tier == "process" and (fault.on or role):
         yield f"{path}.{'on' if fault.on else 'nodes'}", "events and roles need tier core or node"
-    if scenario.tier == "core" and (fault.on in _NODE_TIER_EVENTS or role in _NODE_TIER_ROLES):
+    if scenario.tier == "core" and (fault.on in NODE_TIER_EVENTS or role in _NODE_TIER_ROLES):
         key, value = ("nodes", role) if role in _NODE_TIER_ROLES else ("on", fault.on)
         yield f"{path}.{key}", f"{value} needs tier node"
     if fault.on and isinstance(fault, HonestRestore):
@@ -1693,9 +1666,3 @@ def to_dict(value: msgspec.Struct) -> dict[str, Any]:
     """Convert a scenario or one of its sections to a JSON-serializable dict."""
     fields: dict[str, Any] = msgspec.to_builtins(value, enc_hook=str)
     return fields
-
-
-def scenario_hash(scenario: Scenario) -> str:
-    """Return a short hash of a scenario's content, including its default values."""
-    text = json.dumps(to_dict(scenario), sort_keys=True, separators=(",", ":"))
-    return blake2b(text.encode(), digest_size=6).hexdigest()

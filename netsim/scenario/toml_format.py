@@ -3,6 +3,7 @@
 import json
 from collections.abc import Sequence
 from functools import cache
+from hashlib import blake2b
 from typing import Any
 
 import msgspec
@@ -22,6 +23,12 @@ def format_scenario(scenario: Scenario) -> str:
             continue
         nested.append(name)
     return "\n".join((_format_keys(scenario, nested), *blocks))
+
+
+def scenario_hash(scenario: Scenario) -> str:
+    """Return a short hash of a scenario's content, including its default values."""
+    text = json.dumps(to_dict(scenario), sort_keys=True, separators=(",", ":"))
+    return blake2b(text.encode(), digest_size=6).hexdigest()
 
 
 def _format_keys(section: msgspec.Struct, skipped: Sequence[str] = ()) -> str:

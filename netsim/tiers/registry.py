@@ -12,7 +12,8 @@ from netsim.checkers.custom import Invariant
 from netsim.cluster.players import BEHAVIORS, Behavior
 from netsim.scenario.buttons import CLICKS
 from netsim.scenario.counters import COUNTERS, EventCounter
-from netsim.scenario.schema import EVENTS, Scenario, WorkloadSection
+from netsim.scenario.schema import Scenario, WorkloadSection
+from netsim.scenario.targets import EVENTS
 
 
 class Registry(msgspec.Struct):

@@ -26,6 +26,7 @@ from netsim.scenario import schema as s
 from netsim.scenario.buttons import USUAL_BUTTONS, WHIMS
 from netsim.scenario.counters import COUNTERS
 from netsim.scenario.plugin_file import PluginFile
+from netsim.scenario.targets import EVENTS, FRAME_KINDS
 from node.game.craps.bets import CrapsBet
 
 LINE_CHARS = 120
@@ -172,7 +173,7 @@ def _faults() -> Iterator[str]:
         "The key `on` accepts these events. Each happens once, when the first node that is not "
         "faulty sees it. `on` also accepts the counter of a [button](#buttons) or of a plug-in."
     )
-    yield _table(("Event", "Meaning"), ((f"`{name}`", text) for name, text in s.EVENTS.items()))
+    yield _table(("Event", "Meaning"), ((f"`{name}`", text) for name, text in EVENTS.items()))
     yield "### Buttons"
     yield _wrap(
         "The people of the node tier press these. Each has a counter, such as `play_again_clicks`. "
@@ -189,7 +190,7 @@ def _faults() -> Iterator[str]:
         "`decisions`. [Aim a fault](../how-to/aim-a-fault.md) has examples."
     )
     yield "### Kinds of frame"
-    names = ", ".join(f"`{name}`" for name in s.FRAME_KINDS)
+    names = ", ".join(f"`{name}`" for name in FRAME_KINDS)
     yield _wrap(f"The key `frames` accepts {names}. The first three are votes.")
 
 

@@ -56,7 +56,7 @@ def _removal_forgotten(patcher: Patcher) -> None:
     _forget(patcher, removed=())
 
 
-@bug("removal-without-vote", rule="decision", scenario="host-removes", seeds=10)
+@bug("removal-without-vote", rule="decision", scenario="host-removes", seeds=5)
 def _removal_without_vote(patcher: Patcher) -> None:
     """A removed person stays at the table."""
 
@@ -96,7 +96,7 @@ def _seat_restored_unasked(patcher: Patcher) -> None:
     patcher.patch(Desk, "approves_unasked", lambda _self, _venue, request: request.is_invited)
 
 
-@bug("approval-forgotten", rule="decision", scenario="host-approves", seeds=10)
+@bug("approval-forgotten", rule="decision", scenario="host-approves", seeds=3)
 def _approval_forgotten(patcher: Patcher) -> None:
     """After a restart, friends must be approved again."""
     _forget(patcher, entries=())

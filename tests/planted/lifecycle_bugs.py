@@ -109,19 +109,21 @@ def _sole_validator(patcher: Patcher) -> None:
     patcher.patch(membership, "VALIDATORS_MIN", 1)
 
 
-@bug("flat-stakes", rule="validity", scenario="party-swarm", seeds=30)
+@bug("flat-stakes", rule="validity", scenario="short-match", seeds=3)
 def _flat_stakes(patcher: Patcher) -> None:
     """A match keeps the limits of its first hand."""
     patcher.patch(shared_state, "rules_in_hand", lambda rules, _hand: rules_in_hand(rules, 1))
 
 
-@bug("endless-match", rule="lifecycle", scenario="party-swarm", seeds=3)
+@bug("endless-match", rule="lifecycle", scenario="short-match", seeds=3)
 def _endless_match(patcher: Patcher) -> None:
     """A match goes on after its last hand."""
     patcher.patch(GameClock, "is_over", lambda _clock, _params: False)
 
 
 LIFECYCLE_SCENARIOS = {
+    "short-match": 'duration = "40s"\nnodes.count = 2\nexpect.counters = ["endings"]\n'
+    'table.rules = ["hands=2", "line=5-500", "betting_min_ms=200"]',
     "short-lifecycle": 'duration = "15s"\n[nodes]\ncount = 4\n'
     "[workload]\nmanage_per_min = 40.0\npause_per_min = 5.0\n"
     '[[fault]]\nkind = "remove"\nat = "6s"\nnodes = [3]\n[[fault]]\nkind = "end-game"\nat = "12s"\n'

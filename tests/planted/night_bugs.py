@@ -118,38 +118,38 @@ def _change_rows(
     patcher.patch(report, "standings", add_up)
 
 
-@bug("last-player-wins", rule="standings", scenario=RESULT, seeds=3)
+@bug("last-player-wins", rule="screen", scenario=RESULT, seeds=3)
 def _last_player_wins(patcher: Patcher) -> None:
     """The player who has lost most takes first place."""
     patcher.patch(standings, "_best_first", lambda row: (-row.wins, row.net, row.name))
 
 
-@bug("runners-up-swapped", rule="standings", scenario=RESULT, seeds=3)
+@bug("runners-up-swapped", rule="screen", scenario=RESULT, seeds=3)
 def _runners_up_swapped(patcher: Patcher) -> None:
     """A result swaps the second and third place."""
     swap = {2: 3, 3: 2}
     _change_rows(patcher, lambda rows: [replace(r, place=swap.get(r.place, r.place)) for r in rows])
 
 
-@bug("winnings-off-by-one", rule="standings", scenario=RESULT, seeds=3)
+@bug("winnings-off-by-one", rule="screen", scenario=RESULT, seeds=3)
 def _winnings_off_by_one(patcher: Patcher) -> None:
     """A result gives its winner one chip too many."""
     _change_rows(patcher, lambda rows: [replace(r, net=r.net + (r.place == 1)) for r in rows])
 
 
-@bug("player-unlisted", rule="standings", scenario=RESULT, seeds=3)
+@bug("player-unlisted", rule="screen", scenario=RESULT, seeds=3)
 def _player_unlisted(patcher: Patcher) -> None:
     """A result omits its last player."""
     _change_rows(patcher, lambda rows: rows[:-1])
 
 
-@bug("removed-player-placed", rule="standings", scenario=RESULT, seeds=3)
+@bug("removed-player-placed", rule="screen", scenario=RESULT, seeds=3)
 def _removed_player_placed(patcher: Patcher) -> None:
     """A removed player keeps a place."""
     patcher.patch(standings, "UNRANKED_REMOVAL_VERSION", 2**32)
 
 
-@bug("win-miscredited", rule="standings", scenario=RESULT, seeds=3)
+@bug("win-miscredited", rule="screen", scenario=RESULT, seeds=3)
 def _win_miscredited(patcher: Patcher) -> None:
     """The group credits each win to the last player."""
 
@@ -165,7 +165,7 @@ def _win_uncounted(patcher: Patcher) -> None:
     patcher.patch(standings, "winners", lambda _games: [])
 
 
-@bug("award-unearned", rule="standings", scenario=RESULT, seeds=3)
+@bug("award-unearned", rule="screen", scenario=RESULT, seeds=3)
 def _award_unearned(patcher: Patcher) -> None:
     """The winner gets every award for a record."""
     patcher.patch(game_report, "_sole_record", lambda amounts: (0, max(amounts)))

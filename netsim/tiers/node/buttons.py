@@ -6,7 +6,7 @@ button is shown, the likelier it is.
 
 import random
 from collections.abc import Iterator, Sequence
-from typing import TypeAlias
+from typing import Any, TypeAlias
 
 from msgspec.structs import replace
 
@@ -16,6 +16,7 @@ from netsim.scenario import schema as s
 from netsim.tiers.node.party import Press
 from node.app import requests as app
 from node.control import requests as control
+from node.control.api import Handled
 from node.game.registry import valid_rules
 from node.network.invite import parse_invite
 from node.results.report import ResultView
@@ -48,11 +49,11 @@ CANCEL_NEXT_GAME = Press("cancel", "Cancel", control.NextGame("cancel"))
 QUIT = Press("quit", "Quit", app.Quit())
 ALLOW_PHONES = Press(
     "allow-phones",
-    "Allow phones",
+    "Let phones join",
     app.HostGuests(),
     [Decision(Fact.PHONES), Decision(Fact.NO_PHONES, holds=False)],
 )
-_STOP_SERVING = Press(
+STOP_SERVING = Press(
     "stop-serving",
     "Stop serving phones",
     app.HostGuests(serves=False),
@@ -99,6 +100,14 @@ def remove(player: PlayerView, link: str = "") -> Press:
     return Press("remove", f"Remove {name}", control.RemovePlayer(name), decides, click)
 
 
+def not_voted_out(view: TableView) -> list[str]:
+    """Return the names at the table whose removal the viewer has not voted for."""
+    voted = [motion.removes for motion in view.motions if view.me in motion.approvers]
+    return [
+        each.name for slot, each in enumerate(view.players) if not (each.removed or slot in voted)
+    ]
+
+
 def let_back(name: str) -> Press:
     """Return the button that undoes a removal."""
     decides = [Decision(Fact.REMOVED, name, holds=False)]
@@ -140,7 +149,7 @@ def lobby_whims(lobby: LobbyState) -> Whims:
     if lobby.agreement.has_agreed:
         yield OFTEN, Press("cancel", "Cancel", control.CancelClick())
     if not lobby.is_host:
-        yield SOMETIMES, replace(_STOP_SERVING, request=app.AllowPhones(allows=False))
+        yield SOMETIMES, replace(STOP_SERVING, request=app.AllowPhones(allows=False))
         return
     yield from _request_whims(lobby.requests)
     for player in (player for player in lobby.players if player.request):
@@ -177,11 +186,16 @@ def menu_whims(view: TableView, link: str, outcasts: Sequence[str], rng: random.
     yield SOMETIMES, Press("reset-link", "Reset the link", control.ResetInvite(), [ended_link])
     yield SOMETIMES, QUIT
     yield 2 * SOMETIMES if view.ended else RARELY, LEAVE
-    reads = [web.GetPlayers(), web.GetOdds("field"), web.GetReport(), web.GetStandingsCsv()]
+    reads: list[Handled[Any, object]] = [
+        web.GetPlayers(),
+        web.GetOdds("field"),
+        web.GetReport(),
+        web.GetStandingsCsv(),
+    ]
     reads += (web.GetRoll(roll.number) for roll in view.recent_rolls[:1])
     yield SOMETIMES, Press("browse", "Browse", rng.choice(reads))
     if view.own.name in dict(view.guest_servers):
-        yield RARELY, _STOP_SERVING
+        yield RARELY, STOP_SERVING
     for name in view.removed_names:
         yield SOMETIMES, let_back(name)
     if not view.own.votes or view.ended:

@@ -9,16 +9,17 @@ import trio
 from consensus.crypto.signing import key_id
 from netsim.checkers.consent import person_of
 from netsim.checkers.decisions import Decision, Fact
-from netsim.tiers.node.buttons import secret_of
+from netsim.tiers.node.buttons import not_voted_out, secret_of
 from netsim.tiers.node.computer import Computer
 from netsim.tiers.node.party import Party, Press
 from netsim.tiers.node.tables import ObservedTable
-from node.control.requests import DecideRequest, GetStandings
+from node.control.requests import DecideRequest, GetStandings, RemovePlayer, RemoveReply
 from node.game.params import JoinRule
 from node.results.report import StandingsReport
 from node.storage.table_file import params_of
 from node.views.lobby import JoinRequestView
 from node.views.table import TableView
+from node.web.api.requests import OperationResult
 from node.web.state.app_state import AppState
 
 SETTLE_SECONDS = 5
@@ -28,11 +29,11 @@ SETTLE_SECONDS = 5
 class _Agreement(NamedTuple):
     """The names that a click for a new table approves, and those that were removed by then."""
 
-    approved: set[str]
-    removed: set[str]
+    approved: Sequence[str] = ()
+    removed: Sequence[str] = ()
 
 
-_NO_AGREEMENT = _Agreement(set(), set())
+_NO_AGREEMENT = _Agreement()
 """Stands for a way to a table that promises nothing, such as a link."""
 
 
@@ -63,9 +64,11 @@ class DecisionWatch:
         """Record a click, whose request is the `with` body."""
         decisions = self.decisions
         if (click := press.founds) is not None:
-            shown = {*click.computers, *click.phones} - {*click.without}
-            self._agreements.append(_Agreement(shown, {*decisions.subjects(Fact.REMOVED)}))
-            for name in sorted(shown):
+            shown = [
+                name for name in (*click.computers, *click.phones) if name not in click.without
+            ]
+            self._agreements.append(_Agreement(shown, decisions.subjects(Fact.REMOVED)))
+            for name in shown:
                 decisions.allow(Decision(Fact.APPROVED, name))
         if press.follows or press.button == "resume":
             self._agreements.append(_NO_AGREEMENT)
@@ -122,6 +125,16 @@ class DecisionWatch:
         if self._lasts("not serving", holds=view.me >= 0 and not is_serving):
             decisions.check(Fact.PHONES, shown=False)
         self._see_requests(view.join_requests, link)
+        self._check_roster()
+
+    def _check_roster(self) -> None:
+        """Check the approved people. A screen would show a loss only after they miss a game."""
+        if (feed := self._computer.feed) is None or (group := feed.node.group) is None:
+            return
+        listed = {person_of(entry.name) for entry in group.roster.entries}
+        for name in self.decisions.subjects(Fact.APPROVED):
+            if person_of(name) not in {self._computer.name, *self._party.outcasts}:
+                self.decisions.check(Fact.APPROVED, name, shown=person_of(name) in listed)
 
     def _see_new_table(self, table: ObservedTable) -> None:
         """Founding a table approves those on the screen, and bars the removed (PROTOCOL 15.4)."""
@@ -130,13 +143,14 @@ class DecisionWatch:
         founders = table.hosts[: len(table.table.descriptor.members)]
         if not agreements or self._computer.index not in founders:
             return
-        approved, removed = (set.intersection(*sets) for sets in zip(*agreements, strict=True))
-        for name in sorted(approved):
-            if decisions.holds(Fact.APPROVED, name) is None:
+        for name in agreements[0].approved:
+            is_agreed = all(name in each.approved for each in agreements)
+            if is_agreed and decisions.holds(Fact.APPROVED, name) is None:
                 decisions.record(Decision(Fact.APPROVED, name))
         ids = {hosts.names[host]: key_id(key) for key, host in hosts.numbers.items()}
         for name in decisions.subjects(Fact.REMOVED):
-            if name in removed and ids[person_of(name)] not in params_of(table.table).barred:
+            was_removed = all(name in each.removed for each in agreements)
+            if was_removed and ids[person_of(name)] not in params_of(table.table).barred:
                 decisions.fail(f"has founded table {table.number}, which does not bar {name}")
 
     def _see_requests(self, requests: Sequence[JoinRequestView], link: str) -> None:
@@ -155,15 +169,24 @@ class DecisionWatch:
             if has_code and (request.uninvited or hosts.params.join_rule == JoinRule.CODE):
                 decisions.fail(f"asks whether to admit {name}, who has its code")
 
-    def see_outcome(self, press: Press, view: TableView, height: int) -> None:
-        """Check the table right after a click, whose operation succeeded at `height` if not 0."""
-        if isinstance(request := press.request, DecideRequest):
-            asked = [each for each in view.join_requests if each.id == request.id]
-            if any(request.decision == "decline" or not each.approved for each in asked):
-                self.decisions.fail(f"still asks after the click on {press.label}")
-        if not height or view.height != height:
-            return
-        _, body, *_ = self._party.tables.by_chain[bytes.fromhex(view.chain)].blocks[height - 1]
+    def see_outcome(self, press: Press, reply: object, view: TableView) -> None:
+        """Check the table right after the reply to a click."""
+        match press.request, reply:
+            case DecideRequest() as click, _:
+                asked = (each for each in view.join_requests if each.id == click.id)
+                has_effect = all(click.decision == "approve" and each.approved for each in asked)
+            case RemovePlayer(name=name), RemoveReply(continues=False) if view.own.votes:
+                has_effect = view.ended or name not in not_voted_out(view)
+            case _, [OperationResult(refused="", height=view.height)]:
+                has_effect = self._shows_operation(press.button, view)
+            case _:
+                has_effect = True
+        if not has_effect:
+            self.decisions.fail(f"shows no effect of the click on {press.label}")
+
+    def _shows_operation(self, button: str, view: TableView) -> bool:
+        """Return True if the view's block has had a button's effect, or may have undone it."""
+        _, body, *_ = self._party.tables.by_chain[bytes.fromhex(view.chain)].blocks[view.height - 1]
         outcomes = {
             "lock": view.locked,
             "unlock": not view.locked,
@@ -171,8 +194,7 @@ class DecisionWatch:
             "unpause": not view.paused_by,
             "sit-out": not view.own.seated,
         }
-        if len(body.actions) == 1 and not outcomes.get(press.button, True):
-            self.decisions.fail(f"shows no effect of the click on {press.label}")
+        return len(body.actions) > 1 or outcomes.get(button, True)
 
     async def read_standings(self) -> StandingsReport:
         """Return the checked standings. Raises `OperatorError` if there are none."""

@@ -27,7 +27,7 @@ from node.results.report import StandingsReport
 from node.views.lobby import JoinRequestView
 from node.views.table import TableView
 from node.watched import Watched
-from node.web.api.requests import OperationResult, SubmitOperations
+from node.web.api.requests import SubmitOperations
 from node.web.state.app_state import AppState
 from node.web.state.lobby import LobbyState
 
@@ -176,7 +176,7 @@ class Player:
             await self._follow_up(press, reply)
 
     async def _follow_up(self, press: Press, reply: object) -> None:
-        party, index, height = self._party, self.computer.index, 0
+        party, index = self._party, self.computer.index
         match reply:
             case control.LeaveReply(stalls_on=()):
                 await trio.sleep(SETTLE_SECONDS)
@@ -187,14 +187,12 @@ class Player:
                 party.take_break(index, self._rng)
             case control.LeaveReply():
                 await self._press(buttons.LEAVE_ANYWAY)
-            case [OperationResult(refused="") as result]:
-                height = result.height
             case _:
                 pass
         if press.button == "sit-out":
             party.take_break(index, self._rng)
         if self.computer.runtime is not None:
-            self._watch.see_outcome(press, await self.computer.call(control.GetView()), height)
+            self._watch.see_outcome(press, reply, await self.computer.call(control.GetView()))
         if press.decides and press.button not in {"new-table", "allow-phones"}:
             party.decider = index
             party.tables.log.count("decisions")
@@ -353,15 +351,15 @@ class Player:
         """Remove whom the others remove, and let back whom they do."""
         for name in (name for name in view.removed_names if not self._is_unwelcome(name)):
             return buttons.let_back(name)
-        voted_out = [motion.removes for motion in view.motions if view.me in motion.approvers]
         can_vote = view.own.votes and not (view.ended or view.next_game.is_possible)
-        for slot, player in enumerate(view.players):
+        for player in view.players:
             if player.removed or not self._is_unwelcome(player.name):
                 continue
             if player.name not in view.removed_names:
                 return buttons.remove(player, link)
             # The page says "still here" if a crash or an outage has cost the vote.
-            if can_vote and slot not in voted_out and (view.tolerated or not player.votes):
+            is_needed = player.votes and not view.tolerated
+            if can_vote and not is_needed and player.name in buttons.not_voted_out(view):
                 return buttons.remove(player)
         return None
 

@@ -367,7 +367,9 @@ class NodeObserver:
 
     def _check_admission(self, join: bytes) -> None:
         hosts, membership = self._tables.hosts, self._runtime.replica.final.membership
-        proposed = {request_id(each.member): each.member for each in membership.join_requests}
+        proposed = {
+            bytes(request_id(each.member)): each.member for each in membership.join_requests
+        }
         applicant = proposed.get(join) or verified_applicant(join, self._table.table.chain_id)
         decisions = hosts.decisions[self._host]
         if isinstance(applicant, str) or applicant.identity not in hosts.numbers:

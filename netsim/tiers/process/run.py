@@ -27,7 +27,7 @@ from netsim.checkers.store_consistency import StoreChecker, check_final_state, v
 from netsim.cluster.genesis import build_signed_table
 from netsim.model.distributions import US_PER_S
 from netsim.scenario import schema as s
-from netsim.scenario.schema import scenario_hash
+from netsim.scenario.toml_format import scenario_hash
 from netsim.tiers.faults import Injection
 from netsim.tiers.network_faults import NetworkFaults, build_network_model
 from netsim.tiers.outcome import FaultRecord, Run, TableResult

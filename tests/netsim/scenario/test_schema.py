@@ -11,9 +11,8 @@ from netsim.scenario.schema import (
     list_builtin_scenarios,
     load_scenario,
     parse_scenario,
-    scenario_hash,
 )
-from netsim.scenario.toml_format import format_scenario
+from netsim.scenario.toml_format import format_scenario, scenario_hash
 
 SCENARIO_TEXT = """
 name = "try"

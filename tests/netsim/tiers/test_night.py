@@ -153,8 +153,8 @@ def test_others_play_on_without_a_removed_player(nodes: int, tables: int) -> Non
 @pytest.mark.slow
 @pytest.mark.simulation
 def test_wrong_payout_under_house_rules_is_found_in_this_tier_too() -> None:
-    table = '[table]\ngame = "sicbo"\nrules = ["pair_pay=6"]\nguests = [1]'
-    play(table, "8s", nodes=2, think="400ms")[0].assert_ok()
+    table = '[table]\ngame = "sicbo"\nrules = ["pair_pay=6"]'
+    play(f"{table}\nguests = [1]", "8s", nodes=2, think="400ms")[0].assert_ok()
     with planted(next(bug for bug in BUGS if bug.name == "wrong-sicbo-payout")):
         outcome, _ = play(table, "60s", nodes=2, think="400ms")
     assert [violation.rule for violation in outcome.violations] == ["payout"]
@@ -232,9 +232,9 @@ def test_result_of_a_game_with_a_removed_player_matches_the_ledger() -> None:
     ("name", "subject"),
     [("last-player-wins", "places"), ("win-miscredited", "wins"), ("award-unearned", "awards")],
 )
-def test_wrong_result_violates_the_rule_on_standings(name: str, subject: str) -> None:
+def test_wrong_result_violates_the_rule_on_screens(name: str, subject: str) -> None:
     [bug] = [bug for bug in BUGS if bug.name == name]
-    assert search_for_bug(bug).text.startswith(f"standings: node 0 shows the {subject}")
+    assert re.match(rf"screen: player \d is shown the {subject}", search_for_bug(bug).text)
 
 
 ONE_PASS_BET = """
@@ -263,7 +263,7 @@ def test_spectator_does_not_win_a_game_that_ends_on_its_first_point(tmp_path: Pa
 
 @pytest.mark.slow
 @pytest.mark.simulation
-def test_wrong_rank_on_a_phone_is_a_violation(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_wrong_rank_on_a_screen_is_a_violation(monkeypatch: pytest.MonkeyPatch) -> None:
     rank = Ranking.rank
     monkeypatch.setattr(Ranking, "rank", lambda *args: rank(*args) and rank(*args) + 1)
     text = (  # A phone has a rank only after one of its bets is decided, which can take many rolls.
@@ -271,4 +271,4 @@ def test_wrong_rank_on_a_phone_is_a_violation(monkeypatch: pytest.MonkeyPatch) -
         'workload.think = "500ms"'
     )
     [violation] = simulate(parse_scenario(text), 1)[0].violations
-    assert violation.text.startswith("phone: guest 0 shows the rank")
+    assert re.match(r"screen: \w+ 0 is shown `rank`", violation.text)
