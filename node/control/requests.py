@@ -381,6 +381,7 @@ class LeaveTable(Request, frozen=True):
         runtime = table.runtime
         if not self.force and (names := runtime.departure.would_stall_on()):
             return LeaveReply(stalls_on=names)
+        table.place.cancel()
         handed_over = await runtime.departure.leave()
         log.info("the local player has left handed_over=%s", handed_over)
         ended = runtime.replica.final.membership.has_ended
@@ -389,6 +390,8 @@ class LeaveTable(Request, frozen=True):
                 await trio.sleep(GAME_OVER_NOTICE_SECONDS)
         finally:
             runtime.stop()
+            if table.place.next_table is not None:  # It was too late to cancel the move.
+                caller.node.go_home()
         return LeaveReply(handed_over=handed_over, ended=ended)
 
 
