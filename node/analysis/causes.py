@@ -36,9 +36,17 @@ def find_incidents(table: Table, stalls: Sequence[SharedStall]) -> list[Incident
     skews = [*find_clock_skew(table)]
     losses = [*find_packet_loss(table)]
     slow = [*find_slow_disks(table), *find_network_changes(table), *losses]
-    slow += [link for link in find_slow_links(table) if not _is_due_to_loss(link, losses)]
+    slow += [link for link in find_slow_links(table) if not _is_due_to(link, losses)]
     slow += [*find_byzantine_leaders(table, [*slow, *skews])]
     incidents = [*find_node_faults(table), *find_network_faults(table, slow), *slow, *skews]
+    # A series of pauses also looks like a slow link. That link is dropped only now, so that its
+    # late votes are not blamed on a leader or an outage instead.
+    series = [
+        each for each in incidents if each.kind is Kind.PAUSE and each.wait_ms_max < TIME_MS_MAX
+    ]
+    incidents = [
+        each for each in incidents if not (each.kind is Kind.SLOW_LINK and _is_due_to(each, series))
+    ]
     unexplained = [stall for stall in stalls if not is_explained(table, stall, incidents)]
     incidents += [_unknown_cause(table, stall) for stall in unexplained]
     phones = [*find_absent_phones(table)]
@@ -47,15 +55,15 @@ def find_incidents(table: Table, stalls: Sequence[SharedStall]) -> list[Incident
     return sorted(described, key=lambda incident: (-incident.lost_ms, incident.start_ms))
 
 
-def _is_due_to_loss(slow_link: Incident, losses: Sequence[Incident]) -> bool:
-    """Return True if retransmissions explain why a link seemed slow."""
+def _is_due_to(slow_link: Incident, causes: Sequence[Incident]) -> bool:
+    """Return True if other delays at one of its ends explain why a link seemed slow."""
     period = slow_link.start_ms, slow_link.end_ms or TIME_MS_MAX
-    lossy = merge_periods(
-        (loss.start_ms, loss.end_ms or TIME_MS_MAX)
-        for loss in losses
-        if set(loss.nodes) & set(slow_link.nodes) and loss.wait_ms_max >= slow_link.wait_ms_max
+    covered = merge_periods(
+        (cause.start_ms, cause.end_ms or TIME_MS_MAX)
+        for cause in causes
+        if set(cause.nodes) & set(slow_link.nodes) and cause.wait_ms_max >= slow_link.wait_ms_max
     )
-    return 2 * overlap_ms(period, lossy) >= period[1] - period[0]
+    return 2 * overlap_ms(period, covered) >= period[1] - period[0]
 
 
 def _with_phones_time(incident: Incident, phones: Sequence[Incident]) -> Incident:

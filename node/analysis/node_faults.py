@@ -1,11 +1,12 @@
 """Find crashes, stops and pauses. Only a node's own recording can tell them apart."""
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import pairwise
 
 from node.analysis.incidents import DATING_ERROR_MS, Incident, Kind, Table, account_for
-from node.analysis.periods import Period, merge_periods, subtract
-from node.analysis.slow_nodes import slow_disk_periods
+from node.analysis.periods import Period, merge_periods, split_where, subtract
+from node.analysis.slow_nodes import DELAYS_PER_WAIT, slow_disk_periods
 from node.analysis.traffic import Traffic
 from node.recording.clock_log import CLOCK_JUMP_MS_MIN
 from node.recording.notes import Signaled
@@ -22,6 +23,10 @@ WRITE_PAUSE_MS_MIN = 2_000
 
 A shorter one is ignored, as is a network outage of the same length.
 """
+SERIES_PAUSES_MIN = 3
+"""This many short pauses in a row form one incident, because no computer sleeps that often."""
+SERIES_STEP_MS_MAX = 5_000
+"""The longest pause in such a series, and the longest time between two of them."""
 _SYSTEM_ERRORS = {
     "its disk was full": "disk is full|No space left|not enough space|quota exceeded",
     "its disk was read-only": "Read-only file system",
@@ -41,7 +46,7 @@ def explain_error(error: str) -> str:
 
 def stop_signal(table: Table, report: NodeReport, run: NodeRun) -> str:
     """Return the name of the signal that ended a run, or ""."""
-    notes = table.traffic.get(-1 if report.me is None else report.me, Traffic()).notes_of(Signaled)
+    notes = _own_traffic(table, report).notes_of(Signaled)
     return next((note.name for ms, note in notes if run.since_ms <= ms <= run.until_ms), "")
 
 
@@ -56,17 +61,47 @@ def find_node_faults(table: Table) -> Iterator[Incident]:
     for report, is_running in zip(table.reports, table.live, strict=True):
         last_ms = table.end_ms - SESSION_END_WINDOW_MS if is_running else ending_ms
         yield from _ended_runs(table, report, last_ms, is_running=is_running)
-        for start_ms, end_ms in _pauses(table, report):
-            text = (
-                f"{table.name(report.me)}'s computer slept, or its node was paused, for "
-                f"{format_duration(end_ms - start_ms)}"
+        for series in split_where(_pauses(table, report), _starts_series):
+            if len(series) >= SERIES_PAUSES_MIN:
+                yield _repeated_pauses(table, report, series)
+            else:
+                yield from (_single_pause(table, report, pause) for pause in series)
+
+
+def _starts_series(series: Sequence[Period], pause: Period) -> bool:
+    return any(later - ms > SERIES_STEP_MS_MAX for ms, later in pairwise((*series[-1], *pause)))
+
+
+def _repeated_pauses(table: Table, report: NodeReport, series: Sequence[Period]) -> Incident:
+    longest_ms = max(end_ms - start_ms for start_ms, end_ms in series)
+    text = (
+        f"{table.name(report.me)}'s node stood still at least {len(series):,} times, for up to "
+        f"{format_duration(longest_ms)} each; its computer may have been overloaded"
+    )
+    start_ms, end_ms, wait_ms = series[0][0], series[-1][1], DELAYS_PER_WAIT * longest_ms
+    return Incident(Kind.PAUSE, _slots(report), start_ms, end_ms, text, wait_ms_max=wait_ms)
+
+
+def _single_pause(table: Table, report: NodeReport, pause: Period) -> Incident:
+    start_ms, end_ms = pause
+    name, length = table.name(report.me), format_duration(end_ms - start_ms)
+    kind, text = Kind.PAUSE, f"{name}'s computer slept, or its node was paused, for {length}"
+    if _own_traffic(table, report).blocked_ms(*pause) >= WRITE_PAUSE_MS_MIN:
+        failures_ms = (run.until_ms for run in report.runs if run.end not in {None, STOPPED, LOST})
+        if any(abs(ms - end_ms) <= DATING_ERROR_MS for ms in failures_ms):
+            kind, text = (
+                Kind.SLOW_DISK,
+                f"{name}'s node waited {length} for a write, and then failed",
             )
-            own = table.traffic.get(-1 if report.me is None else report.me, Traffic())
-            if own.blocked_ms(start_ms, end_ms) >= WRITE_PAUSE_MS_MIN:
-                text += "; it was writing, so its disk may have hung instead"
-            elif len(table.validators) == 1:
-                text += "; without a second computer, a clock that was set forward looks the same"
-            yield Incident(Kind.PAUSE, _slots(report), start_ms, end_ms, text)
+        else:
+            text += "; it was writing, so its disk may have hung instead, or a file was locked"
+    elif len(table.validators) == 1:
+        text += "; without a second computer, a clock that was set forward looks the same"
+    return Incident(kind, _slots(report), start_ms, end_ms, text)
+
+
+def _own_traffic(table: Table, report: NodeReport) -> Traffic:
+    return table.traffic.get(-1 if report.me is None else report.me, Traffic())
 
 
 def absences(table: Table, report: NodeReport) -> list[Period]:
@@ -152,6 +187,9 @@ def _ended_runs(
         if later is not None:
             text += f"; it was back after {format_duration(later.since_ms - run.until_ms)}"
             text += " at most" * (run.end is None)  # Only the time of the last input is known.
+            starts_ms = _own_traffic(table, report).empty_starts_ms
+            if any(run.until_ms < ms <= later.until_ms for ms in starts_ms):
+                text += ", with an empty database"
         elif run.end is None:
             text += ", unless its directory was copied while it ran"
         end_ms = None if later is None else later.since_ms

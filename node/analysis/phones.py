@@ -11,7 +11,8 @@ from dataclasses import dataclass
 from statistics import median_low
 from typing import NamedTuple
 
-from node.analysis.incidents import Incident, Kind, Table
+from node.analysis.computer_faults import find_network_changes
+from node.analysis.incidents import CONNECT_MS, Incident, Kind, Table
 from node.analysis.node_faults import absences
 from node.analysis.periods import split_where
 from node.recording.notes import (
@@ -170,6 +171,12 @@ def _lengths(group: Sequence[_Absence]) -> str:
     return f"about {median}" if median == longest else f"a median of {median} and at most {longest}"
 
 
+def _network_change(table: Table, event: _Event) -> Incident | None:
+    """Return a change of the host's own network that began together with `event`, if any."""
+    own = (each for each in find_network_changes(table) if event.host in each.nodes)
+    return next((each for each in own if abs(event.ms - each.start_ms) <= CONNECT_MS), None)
+
+
 def _describe(table: Table, group: Sequence[_Absence]) -> Iterator[str]:
     """Yield clauses on phones that one node lost together: how they went, and how they returned."""
     cause, stayed = group[0].cause, group[-1].stayed
@@ -180,6 +187,8 @@ def _describe(table: Table, group: Sequence[_Absence]) -> Iterator[str]:
             yield "a crowd is checked in turns, so more phones may have been away, and for longer"
         elif stayed:
             yield f"the node kept {plural(stayed, 'other phone')}"
+        elif change := _network_change(table, cause):
+            yield f"at about that time, {change.text}"
         elif len(group) > 1:
             yield f"these were all of its phones, which points to the network or {host}'s computer"
         else:

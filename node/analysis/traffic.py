@@ -109,6 +109,7 @@ class Traffic:
         slow_syncs: The periods in which a write to the disk blocked the node.
         notes: The node's notes, with their times.
         cuts: The time and the error of each failure of the recording.
+        empty_starts_ms: The times at which the node started without any stored record.
     """
 
     signed: dict[bytes, Stamp] = field(default_factory=dict)
@@ -119,6 +120,7 @@ class Traffic:
     slow_syncs: list[Period] = field(default_factory=list)
     notes: list[tuple[int, Note]] = field(default_factory=list)
     cuts: list[tuple[int, str]] = field(default_factory=list)
+    empty_starts_ms: list[int] = field(default_factory=list)
 
     def notes_of(self, kind: type[_NoteT]) -> list[tuple[int, _NoteT]]:
         """Return the notes of one type, with their times."""
@@ -169,12 +171,16 @@ def read_traffic(source: Recording, since_ms: int = 0, until_ms: int = TIME_MS_M
     reader = _TrafficReader()
     for run in source.runs(since_ms, until_ms):
         correct = run.clock.input_corrector()
+        is_empty = False
         for entry in run.read(until_ms):
             if isinstance(entry, Input):
                 corrected = correct(entry)
                 if corrected.wall_ms >= since_ms or _changes_connections(entry):
                     reader.add(corrected)
+                if is_empty and entry.kind == InputKind.START:
+                    reader.traffic.empty_starts_ms.append(corrected.wall_ms)
             elif not (isinstance(entry, RunStart) and entry.same_process):
+                is_empty = isinstance(entry, RunStart) and not entry.recovered
                 reader.close_links()
     reader.close_links()
     return reader.traffic

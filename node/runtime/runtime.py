@@ -413,8 +413,10 @@ class ProtocolRuntime:
     def _write(self, write: Callable[[], None], now: Now) -> None:
         """Perform a write to the disk, and report how long it blocked the event loop."""
         started_ns = time.perf_counter_ns()
-        write()
-        self._on_sync(now, (time.perf_counter_ns() - started_ns) // 1_000_000)
+        try:
+            write()
+        finally:  # Otherwise the wait for a write that fails would look like a sleep.
+            self._on_sync(now, (time.perf_counter_ns() - started_ns) // 1_000_000)
 
     def _step(self) -> None:
         """Pass all queued inputs to the replica, then perform the resulting effects."""

@@ -340,3 +340,21 @@ def test_silence_of_a_member_without_a_recording_is_listed_before_mildly_slow_di
     session.partition([DAN])
     first, *_ = session.summary([ANNA, BEN]).incidents
     assert (first.kind, first.lost_ms) == (Kind.UNKNOWN, 4_010)
+
+
+def test_long_write_just_before_an_error_is_no_sleep(session: Session) -> None:
+    session.silence(DAN, (FAULT_START_MS, END_MS))
+    session.writes[DAN] = [FAULT]
+    session.reports[DAN].runs = [NodeRun(START_MS, FAULT_END_MS + 50, "store.db is locked")]
+    assert set(session.causes()) == {(Kind.SLOW_DISK, (DAN,)), (Kind.CRASH, (DAN,))}
+
+
+@pytest.mark.parametrize(
+    ("length_ms", "step_ms", "count"), [(1_500, 3_000, 1), (1_500, 9_000, 3), (8_000, 9_000, 3)]
+)
+def test_only_short_pauses_in_a_row_are_one_incident(
+    session: Session, length_ms: int, step_ms: int, count: int
+) -> None:
+    starts_ms = [FAULT_START_MS + turn * step_ms for turn in range(3)]
+    session.reports[DAN].freezes = [(ms, ms + length_ms) for ms in starts_ms]
+    assert session.causes() == [(Kind.PAUSE, (DAN,))] * count

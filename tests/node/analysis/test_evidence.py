@@ -4,6 +4,8 @@ import errno
 import logging
 import os
 import signal
+import sqlite3
+from contextlib import ExitStack, closing
 from pathlib import Path
 from zipfile import ZipFile
 
@@ -17,11 +19,13 @@ from node.analysis.sources import find_sources
 from node.analysis.summary import summarize_recordings
 from node.analysis.traffic import read_traffic
 from node.app.signals import run_until_ended
+from node.errors import OperatorError
 from node.game.operations import Sit
 from node.recording import ring_buffer
 from node.recording.notes import Contact, PhonesChanged, PhonesRefused
+from node.storage import sqlite_connection
 from node.storage.keystore import Keys
-from tests.node.analysis.recordings import LogCommand
+from tests.node.analysis.recordings import HEALTHY_SCENARIO, LogCommand, record_scenario
 from tests.node.web.guest_host import hosting_lobby, hosting_table
 
 pytestmark = pytest.mark.slow
@@ -148,3 +152,29 @@ async def test_reason_is_recorded_although_no_file_can_grow(
     summary = summarize_recordings(find_sources([tmp_path]))
     assert "stopped with an error: its disk was full" in summary.text
     assert not summary.gaps
+
+
+async def test_wait_for_a_locked_database_is_recorded_although_the_write_fails(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(sqlite_connection, "BUSY_TIMEOUT_MS", 300)
+    with (
+        ExitStack() as stack,
+        pytest.RaisesGroup(OperatorError, flatten_subgroups=True, allow_unwrapped=True),
+    ):
+        async with hosting_table(tmp_path) as host:
+            (database,) = await trio.Path(tmp_path).rglob("store.db")
+            other = stack.enter_context(closing(sqlite3.connect(database)))
+            other.execute("BEGIN IMMEDIATE")
+            await host.table.runtime.submit([Sit(0)])
+            await trio.sleep_forever()
+    writes = read_traffic(find_sources([tmp_path])[0]).slow_syncs
+    assert any(end_ms - start_ms >= 250 for start_ms, end_ms in writes)
+
+
+@pytest.mark.parametrize("kind", ["wipe", "crash"])
+def test_restart_without_the_database_is_named(tmp_path: Path, kind: str) -> None:
+    fault = f'[[fault]]\nkind = "{kind}"\nat = "1s"\nfor = "1s"\nnodes = [3]\n'
+    text = summary_text(record_scenario(HEALTHY_SCENARIO.replace("9s", "4s") + fault, tmp_path))
+    assert "it was back" in text
+    assert ("with an empty database" in text) == (kind == "wipe")

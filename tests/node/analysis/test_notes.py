@@ -131,3 +131,19 @@ def test_computer_that_lost_its_network_is_listed_before_its_phones() -> None:
     cause, effect = summary_of(1, {ANNA: notes}).incidents
     assert cause.text == "anna's computer was on no network for about 20 s"
     assert effect.kind is Kind.PHONE_AWAY
+
+
+@pytest.mark.parametrize(
+    ("computer", "ms", "is_named"),
+    [(ANNA, 19_000, True), (ANNA, 5_000, False), (BEN, 19_000, False)],
+)
+def test_silent_phone_names_only_its_own_node_s_recent_change_of_address(
+    computer: int, ms: int, is_named: bool
+) -> None:
+    notes: dict[int, Notes] = {
+        ANNA: [phones(2, Contact.CONNECTED, CLEO), phones(20, Contact.SILENT, CLEO)],
+        BEN: [],
+    }
+    notes[computer].append((ms, ComputerChanged(Change.NEW_ADDRESS)))
+    (away,) = (each for each in summary_of(2, notes).incidents if each.is_of_phones)
+    assert ("changed its network address" in away.text) == is_named

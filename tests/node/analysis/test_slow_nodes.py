@@ -8,6 +8,7 @@ from typing import TypeAlias
 
 import pytest
 
+from node.analysis.causes import find_incidents
 from node.analysis.incidents import Incident, Kind, Table
 from node.analysis.slow_nodes import find_slow_disks, find_slow_links
 from node.analysis.traffic import Stamp, Traffic
@@ -166,3 +167,17 @@ def test_mildly_slow_disks_do_not_hide_that_all_packets_to_a_node_were_dropped(
     assert (first["kind"], first["slots"]) == ("one-way-loss", [3])
     assert 18_000 < first["lost"] < 25_000
     assert [(each["kind"], each["lost"] < 3_000) for each in others] == [("slow-disk", True)] * 4
+
+
+@pytest.mark.parametrize(
+    ("slow", "delay_ms", "is_reported"),
+    [(ANNA, 1_200, False), (ANNA, 4_000, True), (BEN, 1_200, True)],
+)
+def test_series_of_pauses_replaces_only_the_slow_link_that_it_explains(
+    slow: int, delay_ms: int, is_reported: bool
+) -> None:
+    traffic = table_with(lambda _, receiver, ms: ms + delay_ms * (receiver == slow)).traffic
+    reports = [NodeReport(me, NAMES, runs=[NodeRun(0, RUN_MS)]) for me in traffic]
+    reports[ANNA].freezes = [(ms, ms + 1_400) for ms in range(START_MS, END_MS, 3_000)]
+    kinds = [each.kind for each in find_incidents(Table(reports, [True] * 4, traffic), [])]
+    assert sorted(kinds) == [Kind.PAUSE] + [Kind.SLOW_LINK] * is_reported
