@@ -229,6 +229,19 @@ class ImpatientPlayer(RandomPlayer):
         return super().next_operations(replica)
 
 
+class CautiousPlayer(RandomPlayer):
+    """Plays like `random`, but bets only the minimum on the pass line, so that players tie."""
+
+    @override
+    def choose_bets(self, slot: int, session: GameSession, seat: Seat) -> Sequence[AnyOperation]:
+        """Return the game's first kind of bet, unless the player has a bet or a point is on."""
+        if seat.bets or _point_of(session):
+            return ()
+        game = reference_in_hand(self._params, self._hand)
+        kind = next(iter(game.numbers))
+        return (PlaceBet(slot, kind, game.numbers[kind][0], game.limits(kind).minimum),)
+
+
 def _point_of(session: GameSession) -> int:
     return session.board[POINT] if session.board else 0
 
@@ -288,6 +301,7 @@ class PacedPlayer(BetsOnlyPlayer):
 BEHAVIORS: Mapping[str, type[Behavior]] = {
     "random": RandomPlayer,
     "impatient": ImpatientPlayer,
+    "cautious": CautiousPlayer,
     "bets-only": BetsOnlyPlayer,
     "spectator": Spectator,
 }

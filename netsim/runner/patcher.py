@@ -47,6 +47,11 @@ _SMALL_SCREENS = {
     "node.web.state.lobby": _RAIL,
 }
 """The constants that `small_screens` sets, by module."""
+_SHORT_LEASES = {
+    "node.group.desk": {"PHONE_REQUEST_MS": 3_000},
+    "node.web.http.websocket": {"PING_SECONDS": 1},
+}
+"""The constants that `short_leases` sets, by module."""
 
 
 class Patcher:
@@ -82,10 +87,12 @@ class Patcher:
             self._set_constants(_SMALL_BUFFERS)
         if limits.small_screens:
             self._set_constants(_SMALL_SCREENS)
+        if limits.short_leases:
+            self._set_constants(_SHORT_LEASES)
 
     def _set_constants(self, constants: dict[str, dict[str, int]]) -> None:
         # Import all first, or a module could keep a patched value that it has imported.
-        for module in [*map(import_module, _SMALL_BUFFERS | _SMALL_SCREENS)]:
+        for module in [*map(import_module, _SMALL_BUFFERS | _SMALL_SCREENS | _SHORT_LEASES)]:
             for name, value in constants.get(module.__name__, {}).items():
                 self.patch(module, name, value)
 

@@ -71,6 +71,7 @@ COUNTERS: Mapping[str, str] = {
     "endings": "Tables that ended.",
     "finales": "Tables at which the next roll could have ended the match (node tier).",
     "podiums": "Matches that were played to their end (node tier).",
+    "pipelines": "Blocks that a node stored before it knew their parent as final (node tier).",
     "closed_lids": "Times that a computer went to sleep.",
     "phone_outages": "Times that a phone lost its Wi-Fi.",
     "phone_reloads": "Times that a guest closed the page to open it again.",

@@ -146,6 +146,9 @@ def _apply_swarm(scenario: s.Scenario, seed: int) -> s.Scenario:
     whims_rng = random.Random(f"swarm {seed} whims")
     whims = tuple(each for each in scenario.workload.whims if whims_rng.random() >= swarm.omit_whim)
     scenario = replace(scenario, workload=replace(scenario.workload, whims=whims))
+    if swarm.players:
+        players = (random.Random(f"swarm {seed} players").choice(swarm.players),)
+        scenario = replace(scenario, workload=replace(scenario.workload, players=players))
     if swarm.speeds:
         speeds_rng = random.Random(f"swarm {seed} speeds")
         hosts = range(scenario.table_size + scenario.nodes.newcomers)

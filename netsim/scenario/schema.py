@@ -282,6 +282,8 @@ class LimitsSection(_Section, frozen=True):
             are pruned every few blocks.
         small_screens: Whether a page lists only a few players and rolls, so that three players are
             a crowd.
+        short_leases: Whether a silent phone is pinged, and a join request that is not renewed
+            expires, within a few seconds.
     """
 
     snapshot_blocks: Count = 0
@@ -289,6 +291,7 @@ class LimitsSection(_Section, frozen=True):
     epoch: Duration = Duration(0)
     small_buffers: bool = False
     small_screens: bool = False
+    short_leases: bool = False
 
 
 class Fault(_Section, tag_field="kind", frozen=True):
@@ -960,6 +963,7 @@ class SwarmSection(_Section, frozen=True):
         guests: Probability that a seed's newcomers are guests of node 0. It then has no `join`.
         guest_counts: The choices for the number of `guests` under `[table]`. About half of them
             have node 0 as their host, and the others draw theirs.
+        players: The choices for one behavior that replaces `players` under `[workload]`.
         rules: Lists of choices. One of each list is added to `rules` under `[table]`.
     """
 
@@ -979,6 +983,7 @@ class SwarmSection(_Section, frozen=True):
     byzantine_counts: tuple[FaultyCount, ...] = ()
     guests: Probability = 0.0
     guest_counts: tuple[Node, ...] = ()
+    players: tuple[str, ...] = ()
     rules: tuple[Annotated[tuple[str, ...], msgspec.Meta(min_length=1)], ...] = ()
 
     @property
@@ -1325,7 +1330,7 @@ def _validate_players(scenario: Scenario) -> Iterator[tuple[str, str]]:
     workload, pace = scenario.workload, scenario.liveness.pace
     if pace is not None and (scenario.tier != "node" or pace.last_us >= scenario.heals_at.us):
         yield "$.liveness.pace", "pace needs tier node, and a period that ends before healing"
-    has_behaviors = workload.players != WorkloadSection().players
+    has_behaviors = workload.players != WorkloadSection().players or bool(scenario.swarm.players)
     if has_behaviors and (workload.kind != "play" or workload.roll_every.us):
         yield "$.workload.players", "player behaviors need kind play, without roll_every"
     for whim in workload.whims:
@@ -1442,7 +1447,7 @@ def _tier_needs(scenario: Scenario) -> Iterator[tuple[object, str, str, Sequence
     yield scenario.liveness.restart, "liveness.restart", "restart needs", tiers
 
     tiers = ("core", "node")
-    has_behaviors = workload.players != WorkloadSection().players
+    has_behaviors = workload.players != WorkloadSection().players or bool(scenario.swarm.players)
     is_managed = workload.sessions > 1 or workload.leave_per_min or workload.manage_per_min
     yield clocks.offset != ClocksSection().offset, "clocks", "clock offsets need", tiers
     yield nodes.cpu.us or nodes.write.us, "nodes", "slow processors and disks need", tiers

@@ -54,6 +54,7 @@ class Registry(msgspec.Struct):
             path = f"$.byzantine[{index}].strategy"
             yield from _find_unknown(path, entry.strategies, self.strategies)
         yield from _find_unknown("$.workload.players", scenario.workload.players, self.behaviors)
+        yield from _find_unknown("$.swarm.players", scenario.swarm.players, self.behaviors)
         events = {**EVENTS, **dict.fromkeys(CLICKS), **self.counters}
         for index, fault in enumerate(scenario.fault):
             yield from _find_unknown(

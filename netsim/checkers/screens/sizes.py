@@ -21,5 +21,5 @@ class Sizes(NamedTuple):
     leaders: int = 10
 
 
-SMALL_SIZES = Sizes(rail=2, rolls=4, names=2, page=2, leaders=1)
+SMALL_SIZES = Sizes(rail=2, rolls=2, names=2, page=2, leaders=1)
 """The sizes under the limit `small_screens`."""

@@ -30,6 +30,8 @@ from node.web.state.lobby import LobbyState
 RARELY, SOMETIMES, OFTEN = 0.015, 0.04, 0.2
 KEEP_STACKS_PROBABILITY = 1 / 3
 """The probability that a player who proposes the next game chooses to keep the stacks."""
+PLAY_ON_PROBABILITY = 0.85
+"""The same if a match was ended in its last hand. The next table then continues it."""
 
 Whims: TypeAlias = Iterator[tuple[float, Press]]
 
@@ -133,7 +135,9 @@ def agree(view: TableView, without: tuple[str, ...], rng: random.Random) -> Pres
     if not view.ended:
         button, label = "continue", "Continue"
     elif not game.offer:
-        if keeps := rng.random() < KEEP_STACKS_PROBABILITY:
+        is_cut_short = view.match and view.match.hand == view.match.hands and not view.match.is_over
+        probability = PLAY_ON_PROBABILITY if is_cut_short else KEEP_STACKS_PROBABILITY
+        if keeps := rng.random() < probability:
             label, variants = "Keep stacks", [*variants, "keep-stacks"]
         if not keeps or view.minutes_left == 0 or (view.match and view.match.is_over):
             request = replace(request, action="new", keep_stacks=keeps)

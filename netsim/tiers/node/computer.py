@@ -20,6 +20,7 @@ from node.app.home import Home
 from node.app.servers import Servers
 from node.control.api import Handled
 from node.errors import NodeEndedError, OperatorError, RemovedError
+from node.group.open_group import Place
 from node.lifecycle.node import AtHome, Hosting, Joining, Node, NodeOptions
 from node.lifecycle.open_table import MakeRuntime
 from node.recording.ring_buffer import RING_DIR
@@ -81,6 +82,12 @@ class Computer:
     def feed(self) -> TableFeed | None:
         """The source of the app's pages, or None if it is not running."""
         return None if self._app is None else self._app[1].shown.feed
+
+    @property
+    def place(self) -> Place | None:
+        """The node's lobby or table, for checks. It is None once the node has its next table."""
+        place = None if self._app is None else self._app[0].current_place
+        return place if place is not None and place.next_table is None else None
 
     async def call(self, request: Handled[Any, Reply]) -> Reply:
         """Make an API request as the player's page does. Raises `OperatorError` if refused."""

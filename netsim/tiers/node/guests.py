@@ -14,6 +14,7 @@ from netsim.model.distributions import US_PER_S
 from netsim.model.virtual_sockets import HOST, host_at
 from netsim.tiers.node import buttons
 from netsim.tiers.node.browser import Json
+from netsim.tiers.node.computer import Computer
 from netsim.tiers.node.live_protocol import RefusedError
 from netsim.tiers.node.party import PATIENCE_SECONDS, Party
 from netsim.tiers.node.phone import Phone
@@ -23,6 +24,8 @@ from netsim.tiers.node.tables import ObservedTable
 from node.game.operations import Sit
 from node.game.params import JoinRule
 from node.game.registry import valid_rules
+from node.group.desk import WAITING_MAX
+from node.group.request_queue import Pool
 from node.replica.membership import MEMBER_OPERATIONS
 from node.replica.mempool import AnyOperation
 from node.replica.replica import Replica
@@ -34,6 +37,11 @@ from node.watched import Watched
 from node.web.api.operations import NamedOperation, to_protocol
 from node.web.api.requests import SubmitOperations
 from transport.base import parse_address
+
+UNLISTED_LOOKS_MAX = 5
+"""How long a waiting phone may be unlisted. After that, it has given up a silent socket."""
+IMPOSTOR_SECONDS_MAX = 4
+"""How long a stranger asks under a guest's name, which becomes free if the guest is removed."""
 
 
 class _Seat(msgspec.Struct, frozen=True):
@@ -194,7 +202,8 @@ async def crash_gate(party: Party, player: Player, seconds: float, rng: random.R
     a guest, or a new one although the rules demand approval.
 
     Raises:
-        InvariantViolationError: A lobby has seated it. `NodeObserver` checks the tables.
+        InvariantViolationError: A lobby has seated it, or its request is lost. `NodeObserver`
+            checks the seats at tables.
     """
     hosts, computer = party.tables.hosts, player.computer
     HOST.set(len(hosts.names))
@@ -209,10 +218,32 @@ async def crash_gate(party: Party, player: Player, seconds: float, rng: random.R
     name, secret = rng.choice(attempts)
     # The right code is worth a seat in a lobby, and at a table where the name is free.
     only_at = runtime.table.chain_id.hex() if runtime and secret == code else ""
-    phone = Phone(Keys(rng.randbytes(32)), name, address, secret, lambda: None)
+    keys = Keys(rng.randbytes(32))
+    phone = Phone(keys, name, address, secret, lambda: None)
     phone.wants_seat = lambda chain: only_at in {"", chain}
-    with trio.move_on_after(seconds):
+    with trio.move_on_after(seconds if name == "stranger" else min(seconds, IMPOSTOR_SECONDS_MAX)):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(phone.run)
+            nursery.start_soon(_watch_request, computer, phone, keys.identity.public_key.hex())
             await phone.join_status.wait_for(lambda status: status == "seated")
             decisions.fail("gives a stranger a place in its lobby")
+
+
+async def _watch_request(computer: Computer, phone: Phone, key: str) -> None:
+    """Check that the player is asked for as long as a phone waits on its first socket."""
+    await phone.join_status.wait_for(lambda status: status == "waiting")
+    place, unlisted_looks = computer.place, 0
+    if place is None or all(each.key != key for each in place.reception.join_requests()):
+        return
+    while computer.place is place and phone.join_status.value == "waiting":
+        listed = [each.key for each in place.reception.join_requests()]
+        is_full = len(listed) >= WAITING_MAX[Pool.UNINVITED_PHONES]
+        if is_full or phone.browser.sockets_ended or (phone.document and phone.view["ended"]):
+            return
+        is_excused = key in listed or computer.process.blocked_until_us
+        unlisted_looks = 0 if is_excused else unlisted_looks + 1
+        if unlisted_looks > UNLISTED_LOOKS_MAX:
+            raise InvariantViolationError(
+                f"phone: node {computer.index} no longer lists the request of a phone that waits"
+            )
+        await trio.sleep(LOOK_SECONDS)

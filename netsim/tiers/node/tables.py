@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from consensus.crypto.signing import key_id, verify
 from consensus.protocol.effects import (
+    BlockLogged,
     CertificateLogged,
     Committed,
     FinalLogged,
@@ -98,6 +99,7 @@ class ObservedTable:
         visitors: Each computer that has opened the table, and whether its player had agreed.
         blocks: The finalized blocks from height 1, each with its result and its validators' slots.
         roll_heights: For each roll, the height of the block that settled it.
+        pipelined_height: That of the highest block that was stored before its parent was final.
         has_finale: True once a roll could have ended its match.
         has_podium: True once its match has been played to the end.
     """
@@ -116,6 +118,7 @@ class ObservedTable:
     visitors: dict[int, bool] = field(default_factory=dict)
     blocks: list[tuple[Header, Body, BlockResult, Sequence[int]]] = field(default_factory=list)
     roll_heights: list[int] = field(default_factory=list)
+    pipelined_height: int = 0
     has_ended: bool = False
     has_finale: bool = False
     has_podium: bool = False
@@ -233,12 +236,15 @@ class ObservedTables:
         return observed
 
     def _check_terms(self, table: Table) -> None:
-        """Check a new table's rules and its founders' opening stacks (PROTOCOL 15.1, 15.4)."""
+        """Check a new table's rules, its game and its founders' stacks (PROTOCOL 15.1, 15.4)."""
         params, wanted, descriptor = params_of(table), self.hosts.params, table.descriptor
         derived = {name: getattr(wanted, name) for name in _DERIVED_PARAMS}
         rules, wanted_rules = valid_rules(params.rules), valid_rules(wanted.rules)
         if replace(params, **derived) != wanted or rules.options != wanted_rules.options:
             raise InvariantViolationError("consent: the table does not have the players' rules")
+        first = self.by_chain.get(descriptor.continues)
+        if descriptor.continues and (first is None or first.table.descriptor.continues):
+            raise InvariantViolationError("standings: the table does not name its game's first one")
         for member, stack in zip(descriptor.members, descriptor.stacks, strict=True):
             host = self.hosts.numbers[member.identity]
             is_carried = descriptor.continues or descriptor.keeps_stacks
@@ -461,6 +467,11 @@ class NodeObserver:
             for record in records:
                 if isinstance(record, CertificateLogged) and record.kind == VoteKind.NULLIFY:
                     self._trace.count("view_changes")
+                elif isinstance(record, BlockLogged):
+                    final_height = self._runtime.replica.engine.final.height
+                    if record.height > max(final_height + 1, table.pipelined_height):
+                        table.pipelined_height = record.height
+                        self._tables.log.count("pipelines")
                 elif isinstance(record, FinalLogged):
                     self._trace.count("prunings", record.height % store.FINALS_PER_PRUNING == 0)
                 elif isinstance(record, VoteLogged) and not table.visitors[self._host]:

@@ -1,0 +1,140 @@
+"""Planted bugs that need a rare turn of a party: a tie, a long wait, or the same mishap twice."""
+
+from typing import Any
+
+from msgspec.structs import replace
+
+from netsim.runner.patcher import Patcher
+from node.group import table_place
+from node.group.lobby import continuing_terms
+from node.group.open_group import Place
+from node.results import standings
+from node.storage.store import NodeStore
+from node.views import table
+from node.web.http.websocket import WebSocket
+from node.web.state import feed
+from tests.planted.declaration import bug
+
+_PARTY = """
+tier = "node"
+liveness.within = "600s"
+workload.buttons = ["play-again", "continue", "offer"]
+table.rules = ["hands=1", "betting_min_ms=1000"]
+"""
+_ONE_HOST = f'{_PARTY}nodes.count = 1\ntable.guests = [0]\nworkload.think = "2s"\n'
+PARTY_SCENARIOS = {
+    "match-in-parts": f"""{_ONE_HOST}
+duration = "50s"
+fault = [{{kind = "end-game", at = "0s", every = "5s", on = "rolls"}}]
+""",
+    "same-bets": f"""{_ONE_HOST}
+duration = "50s"
+workload.players = ["cautious"]
+liveness.podiums = 4
+limits.small_screens = true
+""",
+    "long-wait": """
+tier = "node"
+duration = "25s"
+nodes.count = 1
+table.guests = [0]
+workload.think = "4s"
+limits.short_leases = true
+fault = [{kind = "gate-crasher", at = "5s", every = "2s", for = "16s"}]
+""",
+    "second-thoughts": f"""{_PARTY}
+duration = "30s"
+nodes.count = 2
+workload.think = "4s"
+workload.whims = ["cancel"]
+fault = [{{kind = "end-game", at = "1s"}}, {{kind = "distraction", on = "endings", for = "25s"}}]
+""",
+    "two-power-cuts": """
+tier = "node"
+duration = "6s"
+nodes.count = 2
+workload.think = "1s"
+link.latency = "uniform(1ms,8ms)"
+fault = [
+    {kind = "crash", on = "pipelines", nodes = "all", for = "500ms"},
+    {kind = "crash", on = "pipelines", after = "505ms", nodes = "all", for = "500ms"},
+]
+""",
+}
+"""Each is a corner of `party-swarm`, in which most seeds show its bugs."""
+
+
+@bug("game-split", rule="standings", scenario="match-in-parts", seeds=3)
+def _game_split(patcher: Patcher) -> None:
+    """A game's third table names the second as the game's first."""
+
+    def name_parent(descriptor: Any, chain_id: bytes, *, is_hall: bool) -> Any:
+        return replace(continuing_terms(descriptor, chain_id, is_hall=is_hall), continues=chain_id)
+
+    patcher.patch(table_place, "continuing_terms", name_parent)
+
+
+@bug("absent-after-return", rule="screen", scenario="match-in-parts", seeds=3)
+def _absent_after_return(patcher: Patcher) -> None:
+    """A phone that has returned to a continued game is also listed as absent."""
+    absent_players = table._absent_players
+
+    def ignore_phones(carried: Any, members: Any) -> Any:
+        return absent_players(carried, tuple(each for each in members if not each.guest))
+
+    patcher.patch(table, "_absent_players", ignore_phones)
+
+
+@bug("tie-without-winner", rule="standings", scenario="same-bets", seeds=3)
+def _tie_without_winner(patcher: Patcher) -> None:
+    """Players who share the first place get no win."""
+    winners = standings.winners
+
+    def sole_winners(games: Any) -> list[tuple[str, ...]]:
+        return [names if len(names) == 1 else () for names in winners(games)]
+
+    patcher.patch(standings, "winners", sole_winners)
+
+
+@bug("pong-ignored", rule="phone", scenario="long-wait", seeds=3)
+def _pong_ignored(patcher: Patcher) -> None:
+    """A phone that waits silently counts as gone, although it answers the ping."""
+    ping, probe, pinged = WebSocket.ping, WebSocket.probe, set[WebSocket]()
+
+    def note_ping(self: WebSocket) -> None:
+        pinged.add(self)
+        ping(self)
+
+    patcher.patch(WebSocket, "ping", note_ping)
+    patcher.patch(WebSocket, "probe", lambda self: self not in pinged and probe(self))
+
+
+@bug("cancel-ignored", rule="decision", scenario="second-thoughts", seeds=3)
+def _cancel_ignored(patcher: Patcher) -> None:
+    """Cancel leaves the agreement to the next game in force."""
+    patcher.patch(Place, "cancel", Place.step)
+
+
+@bug("pipeline-forgotten", rule="raised", scenario="two-power-cuts", seeds=3)
+def _pipeline_forgotten(patcher: Patcher) -> None:
+    """After a restart, a store knows only the first of its blocks that are not final."""
+    open_store = NodeStore.__init__
+
+    def forget(self: NodeStore, *args: Any, **options: Any) -> None:
+        open_store(self, *args, **options)
+        blocks, height = self._pending_blocks.values(), self._manifest.newest + 1
+        self._pending_blocks = {block.hash: block for block in blocks if block.height == height}
+
+    patcher.patch(NodeStore, "__init__", forget)
+
+
+@bug("oldest-rolls-shown", rule="screen", scenario="same-bets", seeds=3)
+def _oldest_rolls_shown(patcher: Patcher) -> None:
+    """A page's history of the dice stops once it is full."""
+    state_of = feed.TableFeed._state_of
+
+    def keep_oldest(self: feed.TableFeed, at: Any, view: Any) -> Any:
+        oldest = view.recent_rolls[: feed.RECENT_ROLLS]
+        return state_of(self, at, replace(view, recent_rolls=oldest))
+
+    patcher.patch(feed.TableFeed, "_state_of", keep_oldest)
