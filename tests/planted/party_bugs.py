@@ -33,6 +33,14 @@ workload.players = ["cautious"]
 liveness.podiums = 4
 limits.small_screens = true
 """,
+    "close-race": f"""{_PARTY}
+duration = "30s"
+nodes.count = 1
+table.guests = [0, 0, 0]
+workload.think = "2s"
+liveness.podiums = 3
+limits.small_screens = true
+""",
     "long-wait": """
 tier = "node"
 duration = "25s"

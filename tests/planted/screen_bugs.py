@@ -21,7 +21,7 @@ from tests.planted.declaration import bug
 PARTY = "party-swarm"
 
 
-@bug("tie-broken", rule="screen", scenario=PARTY, seeds=20)
+@bug("tie-broken", rule="screen", scenario="same-bets", seeds=3)
 def _tie_broken(patcher: Patcher) -> None:
     """Tied players are shown different places."""
     rank = Ranking.rank
@@ -35,7 +35,7 @@ def _finale_misplaced(patcher: Patcher) -> None:
     patcher.patch(Finale, "places", lambda self, _slot: places(self, 0))
 
 
-@bug("seat-outdated", rule="screen", scenario=PARTY, seeds=10)
+@bug("seat-outdated", rule="screen", scenario="close-race", seeds=3)
 def _seat_outdated(patcher: Patcher) -> None:
     """A phone keeps its forecast when only another player has bet."""
     look = TableFeed._look
@@ -72,7 +72,7 @@ def _losses_unlisted(patcher: Patcher) -> None:
     patcher.patch(table, "_bet_results", wins)
 
 
-@bug("top-wins-miscredited", rule="screen", scenario=PARTY, seeds=20)
+@bug("top-wins-miscredited", rule="screen", scenario="close-race", seeds=3)
 def _top_wins_miscredited(patcher: Patcher) -> None:
     """A crowd's top wins are shown under the wrong names."""
     winners = vars(RollView)["winners"].func
