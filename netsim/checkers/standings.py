@@ -25,6 +25,7 @@ class CountedTable(msgspec.Struct, frozen=True, kw_only=True):
         nets: The winnings of each member by name, in slot order. The ledger allows them.
         rolls: The rolls, which the ledger has checked.
         is_current: The node is at this table, and so knows more than the table's summary.
+        is_behind: It may lack the counted block, and then knows only some of that.
         is_pending: Some chips depend on a roll that is not settled.
     """
 
@@ -34,6 +35,7 @@ class CountedTable(msgspec.Struct, frozen=True, kw_only=True):
     time_ms: int
     has_ended: bool
     is_current: bool
+    is_behind: bool
     is_pending: bool
 
     @property
@@ -81,7 +83,9 @@ class CountedGame:
         if self.tables[-1].has_ended and bettors:
             listed = bettors
         else:  # Any member may be listed, because the spectators are not known yet.
-            bettors = bettors.union(*(table.bettors for table in self.tables if table.is_current))
+            placed = {row.name for row in shown.players if row.place}
+            for table in (table for table in self.tables if table.is_current):
+                bettors = bettors | (table.bettors & placed if table.is_behind else table.bettors)
             listed = bettors | (listed & self._nets.keys())
         expect("the game's players", sorted(row.name for row in shown.players), sorted(listed))
         for row in shown.players:

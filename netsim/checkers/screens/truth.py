@@ -213,8 +213,7 @@ class Truth:
 
     def _may_shoot(self, slot: int) -> bool:
         keys = self.session.seats.get(slot, {}).keys()
-        has_bet = keys & {(PASS, 0), (DONT_PASS, 0)} if self._craps else keys
-        return bool(self._params.hands or self.session.point or has_bet)
+        return bool(self._params.hands) or self.position.game.may_shoot(self.session.point, keys)
 
     def _totals(self) -> Json:
         chips, sides = Counter[str](), Counter[int]()

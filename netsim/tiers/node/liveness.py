@@ -176,7 +176,8 @@ class Recovery:
             is_same = report.results == shown.results == page.standings.results
             if not is_same or runtime is None or computer.runtime is not runtime:
                 raise OperatorError(f"the standings of node {computer.index} keep changing")
-            parts = [self._tables.count(part, self._tables.of(runtime)) for part in shown.tables]
+            current, height = self._tables.of(runtime), runtime.replica.final.height
+            parts = [self._tables.count(part, current, height) for part in shown.tables]
             game = CountedGame(parts, shown.game)
             game.check_standings()
             if not page.standings.history.omitted:  # A page lists only a part of a crowd.

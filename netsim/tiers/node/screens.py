@@ -121,7 +121,7 @@ class _Screen:
         require(is_current, f"a result without block {height}")
         if [part.result for part in standings.tables] != [p.result for p in whole.standings.tables]:
             return  # The table has moved on between an excerpt and the whole report.
-        parts = [self._tables.count(part, table) for part in whole.standings.tables]
+        parts = [self._tables.count(part, table, height) for part in whole.standings.tables]
         game = CountedGame(parts, whole.standings.game)
         game.check_standings()
         if whole.charts is not None:

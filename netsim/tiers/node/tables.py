@@ -260,8 +260,8 @@ class ObservedTables:
                     "the buy-in of a new game nor a closing stack"
                 )
 
-    def count(self, part: GameTable, current: ObservedTable | None) -> CountedTable:
-        """Check the result of one table, as a node at the table `current` shows it."""
+    def count(self, part: GameTable, current: ObservedTable, own_height: int) -> CountedTable:
+        """Check the result of one table, as a node shows it that has `own_height` of `current`."""
         table, height = self.by_chain[bytes.fromhex(part.result.chain)], part.result.height
         ledger, blocks = table.ledger_at(height), table.blocks[:height]
         where = f"at block {height} of table {table.number}"
@@ -277,6 +277,7 @@ class ObservedTables:
             time_ms=max((header.time_ms for header, *_ in blocks), default=0),
             has_ended=has_ended,
             is_current=table is current,
+            is_behind=own_height < height,
             is_pending=min(possible) != max(possible),
         )
 

@@ -25,6 +25,7 @@ pytestmark = [pytest.mark.simulation, pytest.mark.slow]
 CHEATER = '[[byzantine]]\nstrategy = "scripted"\nnodes = [2]\n'
 NEWCOMER = "[nodes]\nnewcomers = 1\n"
 RELAY = "[relays]\ncount = 1\nonly = true\n"
+PHONE = "[table]\nguests = [1]\n"
 
 KINDS = {
     "degraded-links": "loss = 0.1\n", "partition": NODE_1, "clog": NODE_1,
@@ -38,11 +39,14 @@ KINDS = {
     "distance": NODE_1, "honest-restore": NODE_1, "omit": CHEATER, "delay": CHEATER,
     "replay": CHEATER, "lie": CHEATER, "refuse-links": CHEATER, "meddle": CHEATER,
     "censor": CHEATER, "faulty-forwarder": NODE_1,
+    "closed-lid": NODE_1, "distraction": NODE_1 + PHONE, "gate-crasher": NODE_1 + PHONE,
+    "phone-offline": PHONE, "phone-reload": PHONE,
     "phone-flood": 'phones = [2]\nactions = [10]\ntactics = ["hold-dice"]\n',
 }  # fmt: skip
 """The keys and sections with which each kind of fault must happen at a busy table."""
 NOT_FOR_A_TIME = {
     "reset", "relay-disconnect", "join", "leave", "remove", "end-game", "bit-rot", "distance",
+    "gate-crasher",
 }  # fmt: skip
 
 
@@ -71,11 +75,12 @@ def test_every_kind_of_fault_has_a_case() -> None:
 @pytest.mark.parametrize(("kind", "tier"), kinds_and_tiers())
 def test_every_kind_of_fault_is_recorded_with_its_node_and_times(kind: str, tier: str) -> None:
     keys = KINDS[kind]
-    scenario = scenario_of(fault(kind, keys, at="600ms", duration="1500ms"), tier)
+    at = "3400ms" if kind == "gate-crasher" else "600ms"  # It needs a QR code on the screen.
+    scenario = scenario_of(fault(kind, keys, at=at, duration="1500ms"), tier)
     outcome, _ = simulate(scenario, 1, until_ms=3_500)
     assert not outcome.violations
     [record] = [each for each in outcome.faults if each.index == 0]
-    nodes = (4,) if kind == "join" else (1,) if NODE_1 in keys else ()
+    nodes = (4,) if kind == "join" or keys == PHONE else (1,) if NODE_1 in keys else ()
     assert (record.kind, record.nodes) == (kind, nodes)
     if kind not in NOT_FOR_A_TIME:
         restart_ms = 300 if (kind, tier) == ("version", "node") else 0
@@ -264,7 +269,7 @@ class Ticking(Invariant):
 def test_fault_starts_at_the_counter_of_a_plugin(tier: str, tmp_path: Path) -> None:
     (plugin := tmp_path / "counting.py").write_text(COUNTING, encoding="utf-8")
     text = format_scenario(scenario_of(IDLE + aimed("ticks", "leader", "nth = 2"), tier))
-    with pytest.raises(s.ScenarioError, match="'ticks' is not one of betting_closes, "):
+    with pytest.raises(s.ScenarioError, match=r"'ticks' is not one of .*betting_closes, "):
         api.parse_scenario(text)
     outcome = api.simulate(api.parse_scenario(text, [plugin]), 1)
     assert (outcome.verdict, [each.start_ms for each in outcome.faults]) == ("ok", [2_000])
