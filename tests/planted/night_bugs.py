@@ -188,7 +188,7 @@ def _refusal_hidden(patcher: Patcher) -> None:
     patcher.patch(ForwardAction, "handle", hide)
 
 
-@bug("fallback-unannounced", rule="phone", scenario=NIGHT, seeds=3)
+@bug("fallback-unannounced", rule="decision", scenario=NIGHT, seeds=3)
 def _fallback_unannounced(patcher: Patcher) -> None:
     """A guest server is not announced at the next table."""
 

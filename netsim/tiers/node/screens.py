@@ -163,7 +163,7 @@ class OwnerScreen(_Screen):
                         await self._check_home(group)
 
     async def _check_home(self, group: HomeGroup) -> None:
-        computer, count = self._computer, partial(self._tables.count, current=None)
+        computer, count = self._computer, self._tables.count
         report = await computer.call(GetStandings(group.id))
         counted = (each for each in report.results if each.state not in {"waiting", "rejected"})
         reports = [await computer.call(GetStandings(group.id, each.id)) for each in counted]

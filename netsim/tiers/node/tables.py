@@ -260,7 +260,9 @@ class ObservedTables:
                     "the buy-in of a new game nor a closing stack"
                 )
 
-    def count(self, part: GameTable, current: ObservedTable, own_height: int) -> CountedTable:
+    def count(
+        self, part: GameTable, current: ObservedTable | None = None, own_height: int = 0
+    ) -> CountedTable:
         """Check the result of one table, as a node shows it that has `own_height` of `current`."""
         table, height = self.by_chain[bytes.fromhex(part.result.chain)], part.result.height
         ledger, blocks = table.ledger_at(height), table.blocks[:height]

@@ -75,9 +75,9 @@ def test_every_kind_of_fault_has_a_case() -> None:
 @pytest.mark.parametrize(("kind", "tier"), kinds_and_tiers())
 def test_every_kind_of_fault_is_recorded_with_its_node_and_times(kind: str, tier: str) -> None:
     keys = KINDS[kind]
-    at = "3400ms" if kind == "gate-crasher" else "600ms"  # It needs a QR code on the screen.
-    scenario = scenario_of(fault(kind, keys, at=at, duration="1500ms"), tier)
-    outcome, _ = simulate(scenario, 1, until_ms=3_500)
+    at_ms = 6_000 if kind == "gate-crasher" else 600  # It needs a QR code on the screen.
+    text = fault(kind, keys, at=f"{at_ms}ms", duration="1500ms")
+    outcome, _ = simulate(scenario_of(text, tier, f"{at_ms + 3_400}ms"), 1, until_ms=at_ms + 2_900)
     assert not outcome.violations
     [record] = [each for each in outcome.faults if each.index == 0]
     nodes = (4,) if kind == "join" or keys == PHONE else (1,) if NODE_1 in keys else ()
