@@ -82,16 +82,16 @@ def validators_of(keys: Sequence[bytes], leader_seed: bytes) -> Validators | str
     return Validators(tuple(map(PublicKey, keys)), Digest(leader_seed))
 
 
-def trust_genesis(chain_id: bytes, keys: Sequence[bytes]) -> TrustedEpoch | str:
+def trust_genesis(chain_id: bytes, keys: Sequence[bytes], height: int = 0) -> TrustedEpoch | str:
     """Return epoch 0 of a chain, or an error message if the keys are invalid.
 
-    The caller must take `keys` from the genesis descriptor whose hash is `chain_id`.
+    The caller must take `keys`, and the `height` before the first block, from the genesis
+    descriptor whose hash is `chain_id`.
     """
     validators = validators_of(keys, chain_id)
     if isinstance(validators, str):
         return validators
-    base = genesis(chain_id)
-    return TrustedEpoch(chain_id, 0, validators, base.height, base.hash)
+    return TrustedEpoch(chain_id, 0, validators, height, genesis(chain_id).hash)
 
 
 def trust_next(trusted: TrustedEpoch, seal: bytes, keys: Sequence[bytes]) -> TrustedEpoch | str:

@@ -298,6 +298,12 @@ class Engine:
         return self._chain.final
 
     @property
+    def tip_certificate(self) -> bytes:
+        """The encoded notarization or finalization of `tip`, or b"" if this node has neither."""
+        known = (*(each.notarization for each in self._views.open), self._views.finalization)
+        return next((each.data for each in known if each and each.digest == self.tip.hash), b"")
+
+    @property
     def view(self) -> int:
         """The current view."""
         return self._views.view

@@ -93,7 +93,7 @@ class AccountingChecker:
         By default, their opening `stacks` are the buy-in, and all of them are `validators`.
         """
         self.chain_id, self._params, self._verify = chain_id, params, verify
-        self._hand = params.length_played + 1
+        self._hand = 1
         self._game = reference_in_hand(params, self._hand)
         self._distinct_rolls = [dice for dice in self._game.rolls if list(dice) == sorted(dice)]
         self.guests: list[int] = []
@@ -244,7 +244,7 @@ class AccountingChecker:
         if not params.minutes or self._pauses.is_paused() or not (self._played_ms or with_bets):
             return
         self._played_ms += min(time_ms - self._time_ms, CLOCK_STEP_MS)
-        if self._played_ms >= (params.minutes - params.length_played) * 60_000:
+        if self._played_ms >= params.minutes * 60_000:
             begun = [slot for slot, s in sessions.items() if s.is_in_hand or slot in with_bets]
             self._last_hands = [
                 slot
@@ -726,7 +726,7 @@ class AccountingChecker:
         The table parameters list the counts by a hash of the nickname (PROTOCOL 12.8).
         """
         name_id = _hash(b"name", name_key(nickname).encode())[:8]
-        return dict(self._params.rebuys_used).get(name_id, 0)
+        return 0
 
     def _rebuy(self, player: int) -> None:
         chips = self._params.buy_in - self.chips_of(player)

@@ -33,9 +33,9 @@ class GameClock(Record, frozen=True):
     """How much of a game's length, in minutes or in hands, has been played.
 
     Attributes:
-        played_ms: The time of play at this table. It stays 0 unless the game is timed.
+        played_ms: The time of play. It stays 0 unless the game is timed.
         last_hands: Once time is up, the indexes of the game sessions whose last hand has not ended.
-        hands: The hands that have ended at this table. It stays 0 unless the game is a match.
+        hands: The hands that have ended. It stays 0 unless the game is a match.
     """
 
     played_ms: Uint = 0
@@ -44,25 +44,15 @@ class GameClock(Record, frozen=True):
 
     def hand(self, params: GameParams) -> int:
         """Return the number of a match's current or final hand, from 1, or 0 in other games."""
-        return min(params.length_played + self.hands + 1, params.hands)
+        return min(self.hands + 1, params.hands)
 
     def left_ms(self, params: GameParams) -> int:
         """Return the playing time left in a timed game; negative if a hand runs past the end."""
-        return (params.minutes - params.length_played) * MINUTE_MS - self.played_ms
+        return params.minutes * MINUTE_MS - self.played_ms
 
     def minutes_left(self, params: GameParams) -> int | None:
         """Return the minutes left, rounded up: 0 once time is up, and None if open-ended."""
         return max(0, -(-self.left_ms(params) // MINUTE_MS)) if params.minutes else None
-
-    def length_played(self, params: GameParams) -> int:
-        """Return the minutes that are used up, rounded up, or the hands before the current one.
-
-        If the players continue the game at a new table, this is that table's
-        `GameParams.length_played`.
-        """
-        if params.hands:
-            return self.hand(params) - 1
-        return params.minutes - max(0, self.left_ms(params) // MINUTE_MS)
 
     def is_up(self, params: GameParams) -> bool:
         """Return True if the clock has started and run out."""
@@ -71,7 +61,7 @@ class GameClock(Record, frozen=True):
     def is_over(self, params: GameParams) -> bool:
         """Return True if the game's last hand has ended, so that the table ends."""
         if params.hands:
-            return params.length_played + self.hands >= params.hands
+            return self.hands >= params.hands
         return self.is_up(params) and (not self.last_hands or self.left_ms(params) <= -OVERTIME_MS)
 
     def after_hand(self, slot: int, params: GameParams) -> "GameClock":

@@ -55,14 +55,12 @@ Minutes = Annotated[int, msgspec.Meta(ge=0, le=MINUTES_MAX)]
 
 PEOPLE_MAX = 64
 """The most players whose display colors carry over to the next table."""
-NAME_ID_BYTES = 8
 BARRED_MAX = 512
 """The most keys on a table's list of banned players, `GameParams.barred`.
 
 Each of a table's up to 16 founders can contribute the 32 keys that it has removed.
 """
 BarredId = Annotated[bytes, msgspec.Meta(min_length=8, max_length=8)]
-_NameId = Annotated[bytes, msgspec.Meta(min_length=NAME_ID_BYTES, max_length=NAME_ID_BYTES)]
 
 
 class JoinRule(enum.IntEnum):
@@ -151,14 +149,6 @@ class GameParams(Record, frozen=True):
         msgspec.Meta(ge=0, le=REBUYS_MAX),
         RuleHelp("Rebuys", "rebuys", "How often each player may top up to the buy-in in one game."),
     ] = 3
-    rebuys_used: Annotated[
-        tuple[tuple[_NameId, Annotated[int, msgspec.Meta(ge=1, le=REBUYS_MAX)]], ...],
-        msgspec.Meta(max_length=PLAYERS_MAX),
-    ] = ()
-    """The rebuys that each player made at earlier tables, if this table continues their game.
-
-    Each entry is a short hash of the player's name (`name_id`) and the number of rebuys.
-    """
     barred: Annotated[tuple[BarredId, ...], msgspec.Meta(max_length=BARRED_MAX)] = ()
     """The ids of the keys that may never join, because a founder of the table has banned them."""
     minutes: Annotated[
@@ -169,8 +159,6 @@ class GameParams(Record, frozen=True):
             "Minutes of play until the last shooter, from the first bet; 0 is open-ended (R32).",
         ),
     ] = 0
-    length_played: Minutes = 0
-    """How many of its `minutes` or `hands` this game has used up at earlier tables."""
     kb_per_minute: Annotated[
         int,
         msgspec.Meta(ge=KB_PER_MINUTE_MIN, le=KB_PER_MINUTE_MAX),

@@ -238,8 +238,6 @@ def validate_params(params: GameParams, players: int) -> str | None:
         )
     if params.hands:
         return _validate_match(params)
-    if params.length_played > params.minutes:
-        return f"{params.length_played} minutes played; the game has only {params.minutes}"
     return None
 
 
@@ -259,8 +257,6 @@ def _validate_match(params: GameParams) -> str | None:
             f"the last hand's stake of {stake:,} is above the buy-in of {params.buy_in:,}: "
             "raise the buy-in, or lower the min bet"
         )
-    if params.length_played >= hands:
-        return f"{params.length_played} hands played; a match of {hands} has none left"
     return None
 
 

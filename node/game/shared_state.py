@@ -250,7 +250,7 @@ class SharedState(msgspec.Struct, eq=False):
 
     def ending_totals(self, session: GameSession) -> tuple[int, ...]:
         """Return the totals with which a session's next roll would end the match, lowest first."""
-        is_last_hand = self.params.length_played + self.clock.hands + 1 == self.params.hands
+        is_last_hand = self.clock.hands + 1 == self.params.hands
         return deciding_totals(session.board) if is_last_hand else ()
 
     def _current_rules(self, session: GameSession) -> GameRules:

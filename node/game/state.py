@@ -77,6 +77,12 @@ class GameState(SharedState):
                 if session is not None and session.phase == Phase.CLOSED:
                     self._writable_session(slot).restart_timers(time_ms, with_window=False)
 
+    def continue_at(self, time_ms: int) -> None:
+        """Skip the time that a move to a new table took. Call this before its first block."""
+        self.time_ms = time_ms
+        self.pause = replace(self.pause, resumed_ms=0)  # Even a restarted window restarts again.
+        self._restart_timers()
+
     def apply(self, player: int, operation: Record, index: int) -> Receipt:
         """Apply a player's operation at `index` in the block, and return its receipt."""
         handler = self._HANDLERS.get(type(operation))
@@ -241,6 +247,12 @@ class GameState(SharedState):
         """
         for slot in range(len(self.sessions)):
             self._leave(player, op.Leave(slot), 0)
+
+    def sit_out(self, player: int) -> None:
+        """Stop waiting for a player in every session. Their seats and bets stay."""
+        for slot, session in enumerate(self.sessions):
+            if session is not None and (index := session.seated_at(player)) is not None:
+                self._writable_session(slot).writable_seat(index).sitting_out = True
 
     def _vacate(self, slot: int, index: int) -> int:
         """Remove a seat's player, and return the number of chips refunded to their stack (R30)."""

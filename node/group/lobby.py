@@ -23,7 +23,6 @@ from node.game.params import (
     CHIPS_MAX,
     GUESTS_MAX,
     PEOPLE_MAX,
-    PLAYERS_MAX,
     GameParams,
     decode_params,
     encode_params,
@@ -37,7 +36,6 @@ from node.replica.genesis import (
     Descriptor,
     build_descriptor,
     color_order,
-    name_id,
     validate_descriptor,
 )
 from node.replica.membership import Member
@@ -61,12 +59,6 @@ SCREENS_KEPT = 32
 
 A `Screen` is the proposed table as the player saw it. The proposal may change before they click.
 """
-MINUTES_APART_MAX = 1
-"""How many minutes the host and this node may disagree on the time that a game has been played.
-
-The host puts its value, `length_played`, into the descriptor of a table that continues the game. A
-node may be a block behind the host, and one block can start another minute.
-"""
 
 
 class Screen(msgspec.Struct, frozen=True, kw_only=True):
@@ -79,8 +71,9 @@ class Screen(msgspec.Struct, frozen=True, kw_only=True):
         barred: The devices that this player has approved, but that other players who would start
             the table have removed.
         stacks: The opening stacks by identity key, if the host's proposal is shown.
-        rebuys: The rebuys that each player has already used, if the host's proposal is shown.
-        length_played: The minutes or hands already played, if the host's proposal is shown.
+        shows_draft: The screen shows the host's draft, which differs from what the player has
+            agreed to.
+        is_roll_held: The game cannot continue, so Continue would end it without a winner.
         offered_by: The identity key of a computer that is already at another table, which the
             player can join instead.
         new: The devices that are marked as new. By agreeing, the player recognizes them.
@@ -91,18 +84,10 @@ class Screen(msgspec.Struct, frozen=True, kw_only=True):
     phones: tuple[Entry, ...] = ()
     barred: tuple[Entry, ...] = ()
     stacks: tuple[tuple[bytes, int], ...] = ()
-    rebuys: tuple[tuple[bytes, int], ...] | None = None
-    length_played: int | None = None
+    shows_draft: bool = False
+    is_roll_held: bool = False
     offered_by: bytes = b""
     new: tuple[Entry, ...] = ()
-
-    @property
-    def shows_draft(self) -> bool:
-        """True if this screen shows the host's draft of the new table.
-
-        The draft is shown only if it differs from what the player has agreed to.
-        """
-        return self.rebuys is not None
 
     @property
     def id(self) -> str:
@@ -110,8 +95,7 @@ class Screen(msgspec.Struct, frozen=True, kw_only=True):
 
         A client sends it with the player's agreement, which then covers only what the player saw.
         """
-        optional = self.terms, self.rebuys, self.length_played
-        named = (() if value is None else (value,) for value in optional)
+        named = (self.terms,) if self.terms else (), int(self.shows_draft), int(self.is_roll_held)
         fields = (self.computers, self.phones, self.barred, self.stacks, self.offered_by, *named)
         return digest("screen", encode((*fields, self.new)))[:16].hex()
 
@@ -127,8 +111,8 @@ class Situation(msgspec.Struct, frozen=True, kw_only=True):
             the host has proposed a table that differs from what the player agreed to.
         host: The identity key of a new table's host. If it is empty, the lowest key hosts.
         closing_stacks: Each person's chips at the end of their last known table, by `name_key`.
-        rebuys: The rebuys that each player has used, if the new table continues a game.
-        length_played: The minutes or hands already played, if the new table continues a game.
+        checkpoint: The id of the checkpoint that this node reports, if it continues a game.
+        successor: Returns a draft with the origin and start that this node would sign, or None.
         people: The players' names, in the order in which colors are assigned to them.
         may_sign: Whether the node may sign a new table. False while the old table can still play,
             and while a node that is alone is still looking for the other members.
@@ -141,8 +125,8 @@ class Situation(msgspec.Struct, frozen=True, kw_only=True):
     present: Screen
     host: bytes = b""
     closing_stacks: Mapping[str, int] = msgspec.field(default_factory=dict)
-    rebuys: tuple[tuple[bytes, int], ...] = ()
-    length_played: int = 0
+    checkpoint: bytes = b""
+    successor: Callable[[Descriptor], Descriptor | None] = lambda _: None
     people: Sequence[str] = ()
     may_sign: bool = True
     devices: Sequence[Entry] = ()
@@ -151,10 +135,12 @@ class Situation(msgspec.Struct, frozen=True, kw_only=True):
         """Return the chips that `name` should start with at a new table with these `terms`.
 
         That is the buy-in or, if stacks carry over, their last closing stack that this node knows.
+        It is 0 in a continued game, whose chips are all in its start.
         """
+        if terms.continues:
+            return 0
         buy_in = decode_params(terms.params).buy_in
-        is_kept = terms.keeps_stacks or terms.continues
-        return self.closing_stacks.get(name_key(name), buy_in) if is_kept else buy_in
+        return self.closing_stacks.get(name_key(name), buy_in) if terms.keeps_stacks else buy_in
 
 
 class Click(msgspec.Struct, frozen=True):
@@ -185,6 +171,17 @@ class Lobby:
         self._listed: dict[bytes, Computer] = {}
         self._draft: Descriptor | None = None
         self._since_ms: int | None = None  # When everyone on the list had clicked.
+        self._signed: Descriptor | None = None  # One click signs one table that continues a game.
+
+    @property
+    def founders(self) -> Collection[bytes]:
+        """The identity keys of the next table's computers once all have clicked, or else none."""
+        return () if self._since_ms is None else self._listed.keys()
+
+    @property
+    def has_signed_move(self) -> bool:
+        """True if the current click has signed a table that continues a game."""
+        return self._signed is not None
 
     @property
     def last_click(self) -> Click:
@@ -248,7 +245,7 @@ class Lobby:
         consent = Consent(terms, nonce, int(is_proposal), tuple(left_out))
         new = tuple(entry for entry in screen.new if entry.identity not in left_out)
         self.click = Click(replace(screen, computers=tuple(computers), new=new), consent)
-        self._since_ms = None
+        self._since_ms = self._signed = None
 
     def cancel(self) -> None:
         """Withdraw the player's agreement to found a table.
@@ -256,6 +253,7 @@ class Lobby:
         The node will then not move to that table, even if it has already signed its descriptor.
         """
         self.click, self._draft, self._since_ms, self._listed = None, None, None, {}
+        self._signed = None
 
     def step(self, situation: Situation, now_ms: int) -> Table | None:
         """Advance the agreement on the next table: draft and sign its descriptor when possible.
@@ -290,6 +288,8 @@ class Lobby:
         accept = b""
         if draft is not None and situation.may_sign and self._covers(draft, situation):
             accept = sign_accept(self._keys, draft)
+            if draft.continues and not is_host:
+                self._signed = draft
             if is_host and not self._unsigned(draft, situation):
                 accepts = {key: consent.accept for key, consent in consents.items()}
                 ordered = tuple(accepts.get(member.identity, accept) for member in draft.members)
@@ -362,6 +362,13 @@ class Lobby:
         consents = _consents(situation, self.last_click.consent.terms)
         return [key for key in self._listed if key != self._identity and key not in consents]
 
+    def _out_of_step(self, situation: Situation) -> list[bytes]:
+        """Return the other founders of a continued game that report another checkpoint."""
+        if not self.last_click.consent.terms.continues:
+            return []
+        others = (key for key in self._listed if key != self._identity)
+        return [key for key in others if situation.peers[key].checkpoint != situation.checkpoint]
+
     def _unsigned(self, draft: Descriptor, situation: Situation) -> list[bytes]:
         """Return the founders who have not signed `draft`, except the host and this node."""
         consents = _consents(situation, self.last_click.consent.terms)
@@ -385,9 +392,8 @@ class Lobby:
         nonces = {key: consent.nonce for key, consent in consents.items()}
         stacks = {c.identity: situation.expected_stack(terms, c.member.nickname) for c in computers}
         barred = {*situation.roster.removed_ids}.union(*(peer.removed for peer in peers))
-        used = (situation.rebuys, situation.length_played) if terms.continues else ((), 0)
-        params = _params_for(terms, stacks.values(), tuple(sorted(barred)), *used)
-        if params is None:
+        params = _params_for(terms, stacks.values(), tuple(sorted(barred)))
+        if params is None or self._out_of_step(situation):
             return None
         draft = build_descriptor(
             terms.name, self.last_click.consent.nonce, [computer.member for computer in computers],
@@ -395,7 +401,8 @@ class Lobby:
             group=self._group, stacks=stacks, keeps_stacks=bool(terms.keeps_stacks),
             continues=terms.continues, people=situation.people, nonces=nonces,
         )  # fmt: skip
-        return None if _validate_descriptor(draft) else draft
+        complete = situation.successor(draft) if terms.continues else draft
+        return None if complete is None or _validate_descriptor(complete) else complete
 
     def _covers(self, draft: Descriptor, situation: Situation) -> bool:
         """Return True if the proposed table `draft` is within what the player has agreed to.
@@ -428,6 +435,7 @@ class Lobby:
             and Terms(draft.name, terms.params, draft.keeps_stacks, draft.continues) == terms
             and (votes == own.votes or _all_must_vote(draft, founders))
             and {*situation.roster.removed_ids} <= {*params.barred}
+            and (not terms.continues or situation.successor(draft) == draft)
         )
         return params if is_acceptable else None
 
@@ -452,7 +460,7 @@ class Lobby:
             if member == situation.own.member and votes == situation.own.votes:
                 pass
             elif member not in shown:
-                if not self._may_add(member.identity, name, situation):
+                if terms.continues or not self._may_add(member.identity, name, situation):
                     texts.append(Text("note_plays_too", {"name": name}))
             elif votes != shown[member].votes and not _all_must_vote(draft, shown.values()):
                 texts.append(
@@ -462,14 +470,8 @@ class Lobby:
                 )
             if stack not in {stacks.get(member.identity), situation.expected_stack(terms, name)}:
                 texts.append(Text("note_stack", {"name": name, "stack": stack}))
-        if params.rebuys_used not in {situation.rebuys if terms.continues else (), screen.rebuys}:
-            texts.append(Text("note_rebuys"))
-        played, expected = params.length_played, situation.length_played if terms.continues else 0
-        if played not in {expected, screen.length_played}:
-            if params.hands:
-                texts.append(Text("note_hand", {"hand": played + 1, "hands": params.hands}))
-            elif abs(played - expected) > MINUTES_APART_MAX:
-                texts.append(Text("note_minutes", {"count": params.minutes - played}))
+        if self._signed not in {None, draft} and not texts:
+            texts.append(Text("note_move_interrupted"))
         barred = _entries_among(situation.roster, params.barred)
         return texts + [
             Text("note_barred", {"name": entry.name})
@@ -562,8 +564,7 @@ class Lobby:
             return Screen(
                 terms=self.last_click.consent.terms, computers=_sorted(founders),
                 barred=_entries_among(roster, params.barred), stacks=tuple(stacks),
-                rebuys=params.rebuys_used, length_played=params.length_played,
-                phones=present.phones, offered_by=present.offered_by,
+                shows_draft=True, phones=present.phones, offered_by=present.offered_by,
             ), differences  # fmt: skip
         computers = {computer.identity: computer for computer in present.computers}
         if self.click is not None and situation.host in {b"", self._identity}:
@@ -629,6 +630,8 @@ class Lobby:
             return [host] if is_refused else []
         if (missing := self._missing(situation)) or not (is_late and situation.may_sign):
             return missing
+        if self._draft is None and (out_of_step := self._out_of_step(situation)):
+            return out_of_step
         if host == self._identity:
             if self._draft is None:
                 return [key for key in _clashing(self._listed.values()) if key != host]
@@ -774,7 +777,7 @@ def continuing_terms(descriptor: Descriptor, chain_id: bytes, *, is_hall: bool =
     Pass `is_hall=True` if the validators have made the table a hall. The new one starts as a hall.
     """
     params = decode_params(descriptor.params)
-    params = replace(params, barred=(), rebuys_used=(), length_played=0, hall=params.hall | is_hall)
+    params = replace(params, barred=(), hall=params.hall | is_hall)
     game = descriptor.continues or chain_id
     return Terms(descriptor.name, encode_params(params), descriptor.keeps_stacks, game)
 
@@ -783,31 +786,13 @@ def has_rules(descriptor: Descriptor, terms: Terms) -> bool:
     """Return True if the table in `descriptor` has the game parameters that `terms` specify.
 
     Some values may differ, because they are filled in only when the table is created: the keys that
-    may not join, the rebuys and length used at earlier tables of the same game, and the size of
-    the bank if it had to be reduced to keep the total of chips within its limit.
+    may not join, and the bank if it had to be reduced to keep the total of chips within its limit.
     """
     try:
         params = decode_params(descriptor.params)
     except DecodeError:
         return False
-    used = params.rebuys_used, params.length_played
-    return params == _params_for(terms, descriptor.stacks, params.barred, *used)
-
-
-def rebuys_after(
-    descriptor: Descriptor, players: Iterable[PlayerResult]
-) -> tuple[tuple[bytes, int], ...]:
-    """Return how many rebuys each person has used, for a new table that continues a game.
-
-    `descriptor` and `players` are the previous table's descriptor and results. The return value has
-    the form of `GameParams.rebuys_used`.
-    """
-    params = decode_params(descriptor.params)
-    counts = dict(params.rebuys_used)
-    for player in (player for player in players if player.rebuys):
-        counts[name_id(player.name)] = max(player.rebuys, counts.get(name_id(player.name), 0))
-    limited = ((key, min(count, params.rebuys_max)) for key, count in counts.items())
-    return tuple((key, count) for key, count in limited if count)[:PLAYERS_MAX]
+    return params == _params_for(terms, descriptor.stacks, params.barred)
 
 
 def people_after(descriptor: Descriptor, players: Iterable[PlayerResult]) -> list[str]:
@@ -827,7 +812,7 @@ def validate_terms(terms: Terms) -> str | None:
         params = decode_params(terms.params)
     except DecodeError as error:
         return f"they cannot be decoded: {error}"
-    if terms.continues or params.rebuys_used or params.length_played or params.barred:
+    if terms.continues or params.barred:
         return "they continue another game"
     if params.buy_in < 1:
         return "the buy-in must be at least 1, or nobody could bet"
@@ -906,22 +891,16 @@ def _clashing(computers: Collection[Computer]) -> list[bytes]:
 
 
 def _params_for(
-    terms: Terms,
-    stacks: Collection[int],
-    barred: tuple[bytes, ...],
-    rebuys: tuple[tuple[bytes, int], ...],
-    length_played: int,
+    terms: Terms, stacks: Collection[int], barred: tuple[bytes, ...]
 ) -> GameParams | None:
     """Return the game parameters of a new table, or None if they would be invalid.
 
-    They are the parameters in `terms`, with the barred keys, the rebuys used and the length played
-    filled in. The bank is reduced if it and the opening `stacks` together would exceed `CHIPS_MAX`.
+    They are the parameters in `terms`, with the barred keys filled in. The bank is reduced if it
+    and the opening `stacks` together would exceed `CHIPS_MAX`.
     """
     params = decode_params(terms.params)
     bank = min(params.bank, CHIPS_MAX - sum(stacks))
-    params = replace(
-        params, bank=bank, barred=barred, rebuys_used=rebuys, length_played=length_played
-    )
+    params = replace(params, bank=bank, barred=barred)
     return None if bank < 0 or validate_params(params, len(stacks)) else params
 
 

@@ -21,7 +21,7 @@ import msgspec
 import trio
 from msgspec.structs import replace
 
-from consensus.crypto.signing import key_id
+from consensus.crypto.signing import key_id, verify
 from node.clock import monotonic_ms, wall_clock_ms
 from node.errors import ErrorCode, OperatorError
 from node.game.registry import validate_params
@@ -29,6 +29,7 @@ from node.group.addresses import SEATS_PER_ADDRESS, load_addresses
 from node.group.copy_warnings import CopyWarnings
 from node.group.credentials import Codes
 from node.group.desk import Approves, Desk, Venue
+from node.group.downloads import Downloads
 from node.group.lobby import Lobby, Screen, Situation
 from node.group.notices import Notices
 from node.group.peers import STRANGER_SECONDS, Peer, Peers, Session
@@ -50,12 +51,13 @@ from node.network.invite import Invite, format_invite
 from node.network.mdns import DiscoveredTable
 from node.network.mesh import PAUSE_FACTOR, LocalLinkFactory
 from node.network.site_link import site_link
+from node.proofs.checkpoint import verify_checkpoint
+from node.proofs.replay import RefutedError
 from node.replica.genesis import NONCE_BYTES, Join, lobby_id_of
 from node.replica.names import normalize_name
 from node.results.result_store import ResultStore
 from node.runtime.events import EventDispatcher, GroupChanged
 from node.storage.config import Config, DataDir
-from node.storage.files import write_file
 from node.storage.internet import (
     NO_OPTIONS,
     InternetOptions,
@@ -353,6 +355,7 @@ class Place(ABC):
             self._take_seat,
             lambda: self.next_table is not None,
         )
+        self._downloads = Downloads()
         self._rules_check = RulesCheck(checked_params, self.step)
         self._counters = Counters()  # Those of the place's link handshakes.
         self._earlier_members = _last_members(group.results, group.id, before=chain_id)
@@ -557,10 +560,26 @@ class Place(ABC):
             if problem := validate_params(params_of(table), len(table.descriptor.members)):
                 raise OperatorError(f"cannot play with these rules: {problem}")
             is_wanted = self._seat_request.inviter == presence.sender.identity
-            if self.next_table is None and is_wanted:
-                store_admitted(data_dir, table, members, self.own, internet=self._inherited)
-                self._announce_addresses(table, wall_clock_ms())
-                self._move_to(table)
+            is_wanted = is_wanted and self.next_table is None
+            if is_wanted and (complete := self._with_start(table, presence)):
+                store_admitted(data_dir, complete, members, self.own, internet=self._inherited)
+                self._announce_addresses(complete, wall_clock_ms())
+                self._move_to(complete)
+
+    def _with_start(self, table: Table, presence: Presence) -> Table | None:
+        """Return `table` with its verified start, or None while that is being downloaded."""
+        if not table.descriptor.continues:
+            return table
+        asked = self._downloads.request(presence.sender.identity)
+        if (data := self._downloads.fetch(presence, table.chain_id)) is None:
+            if asked != self._downloads.request(presence.sender.identity):
+                self.group.wake()
+            return None
+        self._downloads.clear()
+        try:
+            return verify_checkpoint(data, verify).complete(table)
+        except RefutedError as error:
+            raise OperatorError(f"the other computer sent an invalid table: {error}") from None
 
     def _has_run(self, chain_id: bytes) -> bool:
         """Return True if this node has run the table `chain_id` before, and so has its database.
@@ -673,8 +692,7 @@ class Place(ABC):
             self._observe()
             situation = self._situation()
             if (table := self._lobby.step(situation, now_ms)) is not None:
-                self._store_founded(table)
-                self._move_to(table)
+                self._move_to(self._store_founded(table))
             else:
                 self.agreement = self._lobby.view(situation, now_ms)
                 self._update(situation)
@@ -688,16 +706,14 @@ class Place(ABC):
         )
         self.stepped.set(self.stepped.value + 1)
 
-    def _store_founded(self, table: Table) -> None:
-        """Store a table that the lobby has agreed on, and the approval of its founders."""
+    def _store_founded(self, table: Table) -> Table:
+        """Store and return a table that the lobby has agreed on, and approve its founders."""
         group = self.group
         group.set_roster(self._lobby.roster_after(table, group.roster))
         self._recognize(self._lobby.last_click.screen.new)
         self._announce_addresses(table, FOUNDING_MS)
         store_new_table(group.player.data_dir, table, internet=self._inherited)
-        if table.descriptor.continues:
-            marker = group.player.data_dir.table_dir(self._chain_id).superseded
-            write_file(marker, f"{table.chain_id.hex()}\n".encode(), replace=True)
+        return table
 
     def _announce_addresses(self, table: Table, time_ms: int) -> None:
         """Sign this node's addresses, which the others may know only from the host or inviter."""
@@ -745,6 +761,7 @@ class Place(ABC):
             signed_for = lobby_id_of(self.group.id) if chain_id == NO_CHAIN else chain_id
             envelope = sign_join(self.group.player.keys, signed_for, Join(self.own.member))
             presence = replace(presence, requests=(SignedRequest(envelope),), secret=secret)
+        presence = replace(presence, fetch=self._downloads.request(peer.link.peer))
         return presence if answer is None else replace(presence, answer=(answer,))
 
 

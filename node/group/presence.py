@@ -54,6 +54,8 @@ FORWARDED_MAX = 16
 
 Further requests are forwarded as earlier ones leave the node's queue.
 """
+CHUNK_BYTES = 128 << 10
+"""The bytes of a checkpoint that one presence carries. A party's checkpoint needs only one."""
 DECLINED_MAX = 64
 LEFT_OUT_MAX = 64
 REFUSAL_CHARS_MAX = 200
@@ -66,8 +68,7 @@ class Terms(Record, frozen=True):
 
     The fields have the same meaning as in `Descriptor`, the table's genesis record.
 
-    `params` omits the list of keys that may never join, and the rebuys and minutes already used,
-    because those depend on which players found the table.
+    `params` omits the list of keys that may never join, because that depends on the founders.
     """
 
     name: Text
@@ -169,6 +170,23 @@ class Answer(Record, frozen=True):
     count: Uint = 0
 
 
+class Fetch(Record, frozen=True):
+    """A request for the part of a checkpoint that starts at `offset`.
+
+    `id` is that of the checkpoint that the recipient reports, or of the table that starts from it.
+    """
+
+    id: Annotated[bytes, Meta(max_length=DIGEST_BYTES)]
+    offset: Uint
+
+
+class Chunk(Record, frozen=True):
+    """The reply to `request`. The last part of a checkpoint is shorter than `CHUNK_BYTES`."""
+
+    request: Fetch
+    data: Annotated[bytes, Meta(max_length=CHUNK_BYTES)]
+
+
 class Presence(Record, frozen=True):
     """The status message that a node sends to one peer: its table, lobby and join requests.
 
@@ -180,7 +198,7 @@ class Presence(Record, frozen=True):
             unless the recipient is at another table, and the sender's table can play or is waiting
             for the recipient in order to start.
         house: For a recipient at another table, the validator's name if `table` has only one.
-        is_suspended: 1 if the node has stopped voting, because its player has removed a validator.
+        is_suspended: 1 if the node has stopped voting, for a move or the removal of a validator.
         removed: The key ids of the devices that the sender's player has removed from the group.
         room: The lobby that the sender hosts, if any.
         consent: Its player's agreement to start a new table, if any.
@@ -194,6 +212,9 @@ class Presence(Record, frozen=True):
         sees_copy: 1 if two programs use the recipient's identity key on their links to the node.
         removals: How many guests its table has removed, as far as the node knows.
         wants_hall: 1 if a phone waits at the node because the table is not a hall.
+        checkpoint: The id of the node's newest checkpoint, once all founders have clicked Continue.
+        fetch: The part of a checkpoint that the node wants from the recipient.
+        chunk: The reply to the recipient's `fetch`.
     """
 
     sender: Computer
@@ -213,6 +234,9 @@ class Presence(Record, frozen=True):
     sees_copy: Bit = 0
     removals: Uint = 0
     wants_hall: Bit = 0
+    checkpoint: Annotated[bytes, Meta(max_length=DIGEST_BYTES)] = b""
+    fetch: Annotated[tuple[Fetch, ...], _OPTIONAL] = ()
+    chunk: Annotated[tuple[Chunk, ...], _OPTIONAL] = ()
 
 
 def presence_frame(presence: Presence) -> bytes:

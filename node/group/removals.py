@@ -34,6 +34,7 @@ class Removals:
 
     Attributes:
         removers: The identity keys of the peers that last said that they have removed this player.
+        is_suspended: The node must not vote, because its player has removed a needed validator.
     """
 
     def __init__(
@@ -47,6 +48,7 @@ class Removals:
         self._runtime, self._notices = runtime, notices
         self._roster, self._set_roster = roster, set_roster
         self.removers: set[bytes] = set()
+        self.is_suspended = False
         self._suspends_at = math.inf
         self._known_unwelcome: set[bytes] = set()  # Removed keys that need no further warning.
         self._reported: dict[bytes, set[bytes]] = {}  # The key ids that each member has removed.
@@ -172,7 +174,7 @@ class Removals:
         deadline = now + PENDING_ROLL_SECONDS
         self._suspends_at = min(self._suspends_at, deadline) if self.must_suspend else math.inf
         is_due = now >= self._suspends_at or not runtime.replica.final.closed
-        runtime.is_suspended = self.must_suspend and (is_due or runtime.is_suspended)
+        self.is_suspended = self.must_suspend and (is_due or self.is_suspended)
         unwelcome = [self._membership.members[slot] for slot in self.unwelcome()]
         self.withdraw_warnings(keep={member.identity for member in unwelcome})
         for member in unwelcome:

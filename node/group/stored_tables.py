@@ -127,8 +127,11 @@ def _write_result(
 def own_shares(data_dir: DataDir, keys: Keys, chain_id: bytes) -> Recovered:
     """Return the epoch-ending blocks and the dice shares that this node stored for a table.
 
-    The result is empty if the table's store cannot be read.
+    The result is empty if the table's store cannot be read, or if the node has left the table for
+    one that continues its game: that one may have thrown a closed roll (PROTOCOL 15.6).
     """
+    if data_dir.table_dir(chain_id).superseded.exists():
+        return NOTHING_RECOVERED
     try:
         return read_own_shares(data_dir.table_dir(chain_id).root, keys)
     except OperatorError as error:

@@ -18,23 +18,24 @@ from node.errors import NoTableError, OperatorError
 from node.game.params import decode_params, encode_params
 from node.game.receipts import receipt_text
 from node.group.desk import Venue
+from node.group.downloads import chunk_for
 from node.group.lobby import (
     Screen,
     Situation,
     continuing_terms,
     people_after,
-    rebuys_after,
     validate_terms,
     with_valid_terms,
 )
+from node.group.move import Move, may_lose_bets, remaining_validators
 from node.group.open_group import OpenGroup, Place
 from node.group.other_tables import OtherTables
 from node.group.peers import Peer, Session
-from node.group.presence import Computer, Presence, Terms
+from node.group.presence import Chunk, Computer, Presence, Terms
 from node.group.removals import Removals
 from node.group.roster import Entry
 from node.group.stall_watch import StallWatch
-from node.network.address_book import AddressEntry
+from node.network.address_book import AddressEntry, load_address_book
 from node.replica.execution import MEMBER_OPERATIONS_MAX
 from node.replica.genesis import MEMBERS_MAX, Descriptor
 from node.replica.membership import Member, Membership, OpenHall
@@ -47,6 +48,7 @@ from node.runtime.events import GroupChanged
 from node.runtime.reporting import absent_validators
 from node.runtime.runtime import ProtocolRuntime
 from node.settings.table_rules import change_params, changed_settings
+from node.storage.files import write_file
 from node.storage.internet import InternetSettings
 from node.storage.table_file import Table, member_of
 from node.texts import Text, Wording
@@ -108,6 +110,9 @@ class TablePlace(Place):
         self._runtime, self._exchange = runtime, exchange
         self._counters = runtime.mesh.counters
         self.removals = Removals(runtime, group.notices, lambda: group.roster, group.set_roster)
+        self._marker = group.player.data_dir.table_dir(table.chain_id).superseded
+        self._move = Move(table, self._downloads, has_left=self._marker.exists())
+        runtime.is_suspended = self._move.has_left
         self._stall = StallWatch(runtime, group.peers)
         self._other_tables = OtherTables(
             runtime, group.peers, self._stall, self._seat_request,
@@ -197,7 +202,7 @@ class TablePlace(Place):
         nickname in its message differs from its nickname at the table.
         """
         return {
-            identity: presence
+            identity: _without_vote(presence) if member.offence else presence
             for identity, (peer, presence) in self.group.peers.heard().items()
             if peer.is_member and (member := self._member_with(identity)) and self.knows(identity)
             if member.nickname == presence.sender.member.nickname
@@ -259,7 +264,7 @@ class TablePlace(Place):
         stacks = closing_stacks()
         if not terms.keeps_stacks:
             stacks = dict.fromkeys(stacks, decode_params(terms.params).buy_in)
-        return stacks | closing_stacks(game=terms.continues) if terms.continues else stacks
+        return stacks
 
     @override
     def _introduce(self, newcomer: Computer) -> tuple[AddressEntry, ...]:
@@ -282,19 +287,22 @@ class TablePlace(Place):
             return presence
         venue = self.venue()
         return replace(
-            presence, is_suspended=int(self._runtime.is_suspended),
+            presence, is_suspended=int(self._runtime.is_suspended), checkpoint=self._move.report,
             requests=desk.forwarded(venue), declined=desk.declined,
             removals=len(self._membership.removed_guests), wants_hall=int(desk.wants_hall(venue)),
         )  # fmt: skip
 
     @override
     def _presence_for(self, peer: Peer, presence: Presence) -> Presence:
+        if peer.presence is not None and peer.presence.fetch:
+            presence = replace(presence, chunk=self._chunk_for(peer, peer.presence))
         if peer.is_member:
             return presence
         runtime, members = self._runtime, self._membership.members
         validators, online = self._membership.validator_slots, list[str]()
         # A table that has never started may wait for this very founder.
-        is_awaited = not runtime.progress[0] and runtime.table.slot_of(peer.link.peer) is not None
+        has_started = runtime.progress[0] > runtime.table.descriptor.start_height
+        is_awaited = not has_started and runtime.table.slot_of(peer.link.peer) is not None
         if is_awaited or self._stall.is_live:
             online = sorted(
                 m.nickname for slot, m in enumerate(members) if runtime.mesh.is_up(slot)
@@ -304,6 +312,14 @@ class TablePlace(Place):
             house=(members[validators[0]].nickname,) if len(validators) == 1 else (),
             requests=(), declined=(), wants_hall=0,
         )  # fmt: skip
+
+    def _chunk_for(self, peer: Peer, presence: Presence) -> tuple[Chunk, ...]:
+        """Serve the checkpoint of a move to its founders, and this table's to arriving members."""
+        if not (self._member_with(peer.link.peer) and self.knows(peer.link.peer)):
+            return ()
+        if peer.is_member:
+            return self._move.serve(presence)
+        return chunk_for(presence, self._chain_id, self._runtime.table.checkpoint)
 
     async def _follow_members(self) -> None:
         """After each membership change, withdraw the approval of members that the table removed.
@@ -381,11 +397,10 @@ class TablePlace(Place):
         """The terms that continue this game under the rules that it has now."""
         return self._terms_by_hall[self._membership.is_hall]
 
-    @property
-    def _terms_to_play_on(self) -> Terms:
-        """The terms of Continue. After the last hand it is a new game, so that the winner stays."""
-        game = self._runtime.replica.final.game
-        if game.clock.is_over(game.params):
+    def _terms_to_play_on(self, *, is_roll_held: bool) -> Terms:
+        """Return the terms of Continue: a new game with the same stacks, if this one is over."""
+        membership = self._membership
+        if is_roll_held or (membership.has_ended and not membership.lacks_validators):
             return replace(self._same_terms, keeps_stacks=1, continues=b"")
         return self._same_terms
 
@@ -414,7 +429,8 @@ class TablePlace(Place):
             self._seat_request.begin(inviter)
             self.step()
         else:
-            await self.press(shown, self._terms_to_play_on, without=without, is_proposal=True)
+            terms = self._terms_to_play_on(is_roll_held=self._screen(shown).is_roll_held)
+            await self.press(shown, terms, without=without, is_proposal=True)
 
     async def new_game(
         self, rules: Sequence[str], shown: str, without: Collection[str], *, keeps_stacks: bool
@@ -502,11 +518,58 @@ class TablePlace(Place):
         self._note_removals()
         self.removals.enforce()
         self._cancel_moot_click(has_rolled=self._stall.sample())
+        self._advance_move()
         inviter = self._seat_request.inviter
         if inviter and (self._stall.has_company or not self.knows(inviter)):
             self._seat_request.withdraw()  # This table has resumed, or that player was removed.
         if self._hears_member:
             self._linked_at = trio.current_time()
+
+    @property
+    def _is_moving(self) -> bool:
+        """True if all founders of a table that continues this game have clicked."""
+        click = self._lobby.click
+        is_agreed = click and click.consent.terms.continues and self._lobby.founders
+        return bool(is_agreed) and not self._is_looking
+
+    @property
+    def _is_looking(self) -> bool:
+        """True while a node that would play alone still looks for the other members."""
+        click = self._lobby.click
+        is_alone = click is not None and len(click.screen.computers) == 1 and not self._hears_member
+        return is_alone and self._linked_at < trio.current_time() < self._linked_at + ALONE_SECONDS
+
+    def _advance_move(self) -> None:
+        """Stop or resume voting as a move requires, and pass it what this node has learned."""
+        move, lobby, replica = self._move, self._lobby, self._runtime.replica
+        has_roll = bool(replica.notarized.closed) or move.is_roll_held
+        if not lobby.has_signed_move and (self._is_moving or (has_roll and self._is_stopped)):
+            move.observe(replica, self.group.results.verified(self._chain_id))
+            present = self._present().items() if self._is_moving else ()
+            move.hear(presence for key, presence in present if key in lobby.founders)
+        if move.is_roll_held and lobby.click and lobby.click.consent.terms.continues:
+            lobby.cancel()
+        move.set_leaving(is_leaving=self._is_moving)
+        self._runtime.is_suspended = move.has_left or move.is_leaving or self.removals.is_suspended
+
+    def _leave(self) -> None:
+        """Record durably that this node has stopped voting here. Raises `OperatorError`."""
+        if not self._move.has_left:
+            write_file(self._marker, b"This game has moved to another table.\n", replace=True)
+            self._move.has_left = True
+
+    @override
+    def _store_founded(self, table: Table) -> Table:
+        if table.descriptor.continues:
+            assert self._move.checkpoint is not None, "this node has signed the table's start"
+            table = self._move.checkpoint.complete(table)
+            self._leave()
+            path = self.group.player.data_dir.table_dir(table.chain_id).address_book
+            book = load_address_book(path, table)
+            for entry in self._runtime.book.entries():  # The new table dials those who are absent.
+                if entry.addresses and table.slot_of(entry.identity) is None:
+                    book.prefer_addresses(entry.identity, entry.addresses)
+        return super()._store_founded(table)
 
     @property
     def _hears_member(self) -> bool:
@@ -520,8 +583,11 @@ class TablePlace(Place):
             for identity, (peer, presence) in group.peers.heard().items()
             if not (peer.is_member or presence.room) and self.knows(identity)
         }
-        linked = (elsewhere | present).items()
-        peers = {key: with_valid_terms(peer, self._terms_to_play_on) for key, peer in linked}
+        terms = self._terms_to_play_on(is_roll_held=self._move.is_roll_held)
+        # A computer at another table has another state of the game, so it can only start a new one.
+        new_game = self._terms_to_play_on(is_roll_held=True)
+        peers = {key: with_valid_terms(peer, new_game) for key, peer in elsewhere.items()}
+        peers |= {key: with_valid_terms(peer, terms) for key, peer in present.items()}
         situation = Situation(
             own=own, roster=group.roster, peers=peers, present=Screen(computers=(own,))
         )
@@ -533,6 +599,7 @@ class TablePlace(Place):
             terms=None if offer is None else offer[0],
             computers=(own, *(presence.sender for presence in present.values())),
             phones=self.phones(),
+            is_roll_held=self._move.is_roll_held,
             offered_by=next((identity for identity, _ in self._other_tables.offers()), b""),
         )
         if self._membership.has_ended:
@@ -540,23 +607,19 @@ class TablePlace(Place):
             situation = replace(situation, devices=(*computers, *screen.phones))
         if click is None:
             return replace(situation, present=screen)
+        member = self._member_with(group.identity)
+        may_sign = is_stopped and not (self._is_looking or member is None or member.removed)
+        situation = replace(situation, present=screen, may_sign=may_sign)
+        if click.consent.terms.continues:
+            return replace(situation, checkpoint=self._move.report, successor=self._move.successor)
         players, descriptor = self._players(), self._runtime.table.descriptor
         stacks = {
             name_key(self._counts_as(p.identity, p.name) if p.guest else p.name): p.stack
             for p in players
         }
-        is_looking = (
-            len(click.screen.computers) == 1
-            and not self._hears_member
-            and self._linked_at < trio.current_time() < self._linked_at + ALONE_SECONDS
-        )
-        member, game = self._member_with(group.identity), self._runtime.replica.final.game
         return replace(
-            situation, present=screen, rebuys=rebuys_after(descriptor, players),
-            length_played=game.clock.length_played(game.params),
+            situation, people=people_after(descriptor, players),
             closing_stacks=self._stacks_at(click.consent.terms, self._chain_id) | stacks,
-            people=people_after(descriptor, players),
-            may_sign=is_stopped and not (is_looking or member is None or member.removed),
         )  # fmt: skip
 
     def _players(self) -> tuple[PlayerResult, ...]:
@@ -588,14 +651,18 @@ class TablePlace(Place):
 
     @override
     def _update(self, situation: Situation) -> None:
+        if self._lobby.has_signed_move:
+            self._leave()  # The signature is sent after this step.
+        if self._is_moving != self._move.is_leaving:
+            self.group.wake()
         if self._lobby.click is not None:  # The player has pressed Continue in the meantime.
             self._continues_when_suspended = False
-        if self._continues_when_suspended and self._runtime.is_suspended and self._has_heard_all:
+        if self._continues_when_suspended and self.removals.is_suspended and self._has_heard_all:
             self._continues_when_suspended = False
             # The player has not seen this screen, and the removed one may have let anyone in.
-            if not self.agreement.notes:
+            if not (self.agreement.notes or self._move.is_roll_held):
                 screen = replace(self._screen(), phones=())
-                self._press(screen, self._terms_to_play_on, is_proposal=True)
+                self._press(screen, self._same_terms, is_proposal=True)
                 return  # `agreement` lacks this click until the next step.
         self.removals.warn_if_removed(
             key_id(self.group.identity), self.group.peers, self._known_name
@@ -652,6 +719,7 @@ class TablePlace(Place):
             terms=() if terms is None else _terms_text(terms, self._same_terms),
             supporters=tuple(names[key] for key in supporters),
         )
+        view = self._describe_move(view)
         if self.group.identity not in supporters:  # The others have proposed something else.
             view = replace(view, has_agreed=False, must_confirm=False, waiting_for=())
         if checking := self._rules_check.progress:
@@ -659,6 +727,21 @@ class TablePlace(Place):
         is_removal = self._runtime.is_suspended or (bool(view.without) and self._stall.lacks_quorum)
         is_suggested = terms is not None or is_removal or self._stall.is_stalled_for_long
         return replace(view, text=next_game_text(view)) if is_suggested and not self.offer else view
+
+    def _describe_move(self, view: NextGameView) -> NextGameView:
+        """Add who would make the dice after Continue, and what it would risk."""
+        membership = self._membership
+        computers = [c for c in self._screen().computers if c.member.nickname not in view.without]
+        founders = {computer.identity for computer in computers}
+        dealers = [computer for computer in computers if computer.votes] or computers
+        remaining = remaining_validators(membership, founders)
+        return replace(
+            view,
+            dealers=tuple(sorted(computer.member.nickname for computer in dealers)),
+            may_lose_bets=may_lose_bets(membership, founders) and not membership.has_ended,
+            is_minority=2 * remaining < len(membership.validator_slots),
+            is_roll_held=self._move.is_roll_held,
+        )
 
     # The group's other tables.
 
@@ -682,6 +765,10 @@ def _unless_results_are_lost() -> Iterator[None]:
         raise
     except OperatorError:
         pass
+
+
+def _without_vote(presence: Presence) -> Presence:
+    return replace(presence, sender=replace(presence.sender, votes=0))
 
 
 def _terms_text(terms: Terms, same_terms: Terms) -> tuple[Wording, ...]:

@@ -408,9 +408,11 @@ def validate_address_entry(chain_id: bytes, entry: AddressEntry) -> str:
 
 def genesis_entries(table: Table) -> tuple[AddressEntry, ...]:
     """Return address book entries for the genesis members, with their initial addresses."""
+    founders = (member.identity for member in table.descriptor.members)
+    addresses = dict(zip(founders, table.addresses, strict=True))
     return tuple(
-        AddressEntry(member.identity, member.nickname, addresses)
-        for member, addresses in zip(table.descriptor.members, table.addresses, strict=True)
+        AddressEntry(member.identity, member.nickname, addresses.get(member.identity, ()))
+        for member in table.first_members()
     )
 
 

@@ -208,7 +208,7 @@ def prove_epochs(table: Table, changes: Sequence[bytes], verify: Verify) -> list
     """
     if problem := table.validate():
         raise RefutedError(f"the table: {problem}")
-    trusted = trust_genesis(table.chain_id, table.validators().keys)
+    trusted = trust_genesis(table.chain_id, table.validators().keys, table.descriptor.start_height)
     assert isinstance(trusted, TrustedEpoch), "a valid table has validators"
     epochs = [trusted]
     for encoded in changes:

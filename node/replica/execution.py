@@ -24,10 +24,9 @@ from consensus.simplex.engine import BuiltBlock
 from node.game.operations import CreateSession, Finish, Roll, SetPaused, Tick
 from node.game.params import OPENING_STACK_MAX, JoinRule
 from node.game.receipts import DONE, BlockResult, Receipt, ReceiptCode, RollResult
-from node.game.session import CROWD_MS_MAX, SHORT_WINDOW_MS, GameSession
+from node.game.session import CROWD_MS_MAX, SHORT_WINDOW_MS, GameSession, Phase
 from node.replica.batch_wait import BatchWait
 from node.replica.block_space import BlockSpace, RateLimit, is_full, rotation, select_actions
-from node.replica.genesis import rebuys_used
 from node.replica.inclusion import InclusionList
 from node.replica.membership import (
     MEMBER_OPERATIONS,
@@ -444,6 +443,8 @@ class _Transition:
         self.membership = parent_state.membership.fork()
         self.closed = dict(parent_state.closed)
         self.beacon.bind(parent)
+        if parent_state.is_carried:
+            self.game.continue_at(time_ms)
         self.game.begin_block(self.height, time_ms, can_close=False)
         self._stage = 0
         self._rolls: list[RollResult] = []
@@ -639,7 +640,6 @@ class _Transition:
             return slot
         admitted = self.game.admit(stack)
         assert admitted == slot, f"account {admitted} was created for member {slot}"
-        self.game.accounts[slot].rebuys = rebuys_used(params, applicant.nickname)
         if applicant.guest:
             self._seating.append(operation)
         return DONE
@@ -671,18 +671,28 @@ class _Transition:
         self.game.accounts[slot].rebuys = self.game.accounts[old].rebuys
         return DONE
 
+    def _carried_sessions(self) -> tuple[int, ...]:
+        """Return the sessions whose betting an earlier table closed, and that have no roll yet."""
+        if self.beacon.next_roll:
+            return ()
+        sessions = enumerate(self.game.sessions)
+        return tuple(slot for slot, each in sessions if each and each.phase == Phase.CLOSED)
+
     def finish(self) -> ChainState:
         """Finish executing the block, and return the resulting state.
 
         This closes betting in each session whose roll was requested in the block. It also ends the
         epoch if a validator change is due and no roll is pending.
         """
+        carried = self._carried_sessions()
         closed = self.game.end_block()
+        if carried and self.beacon.can_close():
+            closed = tuple(sorted(closed + carried))
         if closed:
             self.closed[self.beacon.close(self.height)] = closed
         flags = BlockFlag.PLAIN
         next_validator_keys: tuple[bytes, ...] = ()
-        if not self.closed and self._is_validator_change_due():
+        if not (self.closed or carried) and self._is_validator_change_due():
             flags = BlockFlag.SEAL
             self.membership.seal(self.time_ms)
             next_validator_keys = self.membership.validators(self._chain_context.chain_id).keys

@@ -11,16 +11,27 @@ from typing import Annotated
 import msgspec
 
 from consensus.crypto.signing import SIGNATURE_BYTES, is_acceptable_key, key_id
-from consensus.encoding import DIGEST_BYTES, Bytes32, DecodeError, Digest, Record, digest, encode
+from consensus.encoding import (
+    DIGEST_BYTES,
+    Bytes32,
+    DecodeError,
+    Digest,
+    Record,
+    Uint,
+    digest,
+    encode,
+)
 from node.game.options import Bit
-from node.game.params import CHIPS_MAX, NAME_ID_BYTES, PEOPLE_MAX, Chips, GameParams, decode_params
+from node.game.params import CHIPS_MAX, PEOPLE_MAX, Chips, GameParams, decode_params
 from node.replica.names import NAME_CHARS_MAX, name_key, validate_name
 
-RULES_VERSION = 16
+RULES_VERSION = 17
 """Version of all rules that determine a table's state. Descriptors and invites contain it, so nodes
 with different versions report the mismatch instead of diverging.
 """
 MEMBERS_MAX = 16
+ORIGINS_MAX = 32
+"""How many of a game's earlier tables a descriptor names. The oldest are dropped first."""
 ADDRESSES_MAX = 8
 ADDRESS_CHARS_MAX = 80
 NONCE_BYTES = 16
@@ -38,7 +49,7 @@ Indices = Annotated[
 ]
 
 
-ParamsBytes = Annotated[bytes, msgspec.Meta(max_length=86 << 10)]
+ParamsBytes = Annotated[bytes, msgspec.Meta(max_length=16 << 10)]
 """An encoded `GameParams`. The lobby treats it as opaque bytes, and the game decodes it."""
 
 
@@ -51,6 +62,18 @@ class MemberKeys(Record, frozen=True):
     nickname: Text
 
 
+class Origin(Record, frozen=True):
+    """An earlier table of a game, and the block from which the game was carried on.
+
+    `validators` are the nicknames of that table's validators after the block, in sorted order.
+    """
+
+    chain_id: Bytes32
+    height: Uint
+    block: Bytes32
+    validators: Annotated[tuple[Text, ...], msgspec.Meta(max_length=MEMBERS_MAX)]
+
+
 class Descriptor(Record, frozen=True):
     """The genesis record of a table: its name, members and table parameters.
 
@@ -58,12 +81,14 @@ class Descriptor(Record, frozen=True):
         nonces: The random number that each member drew for this table.
         members: The founders, sorted by consensus key.
         validators: The validators of the first epoch, as indices into `members`.
-        stacks: Each member's opening stack, which counts as a buy-in.
+        stacks: Each member's opening stack, which counts as a buy-in, or 0 in a continued game.
         group: The id that all games of the same group of players share.
         keeps_stacks: 1 if a player enters the game with their last closing stack, 0 with the
             buy-in. A table that continues a game has that game's value.
         continues: The chain id of the first table of the game that this table continues, or b"".
         people: Nicknames in the order of their colors. It may list guests and absent players.
+        origins: The tables from which the game was carried to this one, oldest first.
+        start: The `start_hash` of the carried state, in which members have their earlier slots.
     """
 
     version: Annotated[int, msgspec.Meta(ge=RULES_VERSION, le=RULES_VERSION)]
@@ -77,6 +102,13 @@ class Descriptor(Record, frozen=True):
     keeps_stacks: Bit
     continues: Annotated[bytes, msgspec.Meta(max_length=DIGEST_BYTES)]
     people: Annotated[tuple[Text, ...], msgspec.Meta(max_length=PEOPLE_MAX)]
+    origins: Annotated[tuple[Origin, ...], msgspec.Meta(max_length=ORIGINS_MAX)] = ()
+    start: Annotated[bytes, msgspec.Meta(max_length=DIGEST_BYTES)] = b""
+
+    @property
+    def start_height(self) -> int:
+        """The height before the table's first block. A move counts as one block."""
+        return self.origins[-1].height + 1 if self.origins else 0
 
 
 class Join(Record, frozen=True):
@@ -124,15 +156,9 @@ def build_descriptor(
     )  # fmt: skip
 
 
-def name_id(nickname: str) -> bytes:
-    """Return the short hash of a nickname that identifies a person in `GameParams.rebuys_used`."""
-    return digest("name", name_key(nickname).encode())[:NAME_ID_BYTES]
-
-
-def rebuys_used(params: GameParams, nickname: str) -> int:
-    """Return the rebuys that a person has made at the earlier tables of this game."""
-    wanted = name_id(nickname)
-    return next((count for name, count in reversed(params.rebuys_used) if name == wanted), 0)
+def start_hash(snapshot: bytes) -> bytes:
+    """Return the value of `Descriptor.start` for the snapshot of a start, or b"" for none."""
+    return snapshot and digest("start", snapshot)
 
 
 def color_order(descriptor: Descriptor, nicknames: Iterable[str]) -> dict[str, str]:
@@ -188,15 +214,14 @@ def validate_descriptor(descriptor: Descriptor) -> str | None:
         return error
     if error := validate_members(members):
         return error
-    if error := next(
-        filter(None, (validate_name("nickname", name) for name in descriptor.people)), None
-    ):
+    names = (*descriptor.people, *(n for origin in descriptor.origins for n in origin.validators))
+    if error := next(filter(None, (validate_name("nickname", name) for name in names)), None):
         return error
     if len(descriptor.continues) not in {0, DIGEST_BYTES}:
         return f"the id of the continued game has {len(descriptor.continues)} bytes"
     params = _read_params(descriptor.params)
-    if (params.rebuys_used or params.length_played) and not descriptor.continues:
-        return "a new game cannot start with used rebuys or minutes"
+    if not bool(descriptor.continues) == bool(descriptor.origins) == bool(descriptor.start):
+        return "a table has an origin and a start exactly if it continues a game"
     keys = [member.consensus_key for member in members]
     if keys != sorted(keys):
         return "the members are not sorted by consensus key"

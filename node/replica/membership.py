@@ -6,7 +6,7 @@ while no roll is pending. A terminal seal ends the table: it keeps the validator
 follow it. All records are immutable, so a fork shares them with the original until one is replaced.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from functools import lru_cache
 from itertools import zip_longest
 from typing import Annotated, NamedTuple, TypeAlias, get_args
@@ -33,7 +33,7 @@ from consensus.protocol.validators import Validators, faults_tolerated, quorum
 from node.game.options import Bit
 from node.game.params import GUESTS_MAX, PLAYERS_MAX, Chips, GameParams, JoinRule
 from node.game.receipts import DONE, Receipt, ReceiptCode
-from node.replica.genesis import Descriptor, Join
+from node.replica.genesis import Descriptor, Join, MemberKeys
 from node.replica.guest_budget import PARTY_GUESTS_MAX
 from node.replica.names import TABLE_MARK, name_key, validate_name, validate_person_name
 
@@ -290,6 +290,8 @@ class Member(Record, frozen=True):
         opening_stack: The chips with which the member started at this table.
         replaces: The slot of the guest whose seat this member took over, if any.
         sponsor: For a guest, the slot of the validator that first approved it.
+        first_keys: The consensus and dealing keys with which the member joined, once it has
+            registered others. It has them again at a table that continues the game.
     """
 
     identity: Bytes32
@@ -309,6 +311,12 @@ class Member(Record, frozen=True):
     opening_stack: Chips = 0
     replaces: OptionalSlot = ()
     sponsor: OptionalSlot = ()
+    first_keys: Annotated[tuple[tuple[Bytes32, Bytes32], ...], msgspec.Meta(max_length=1)] = ()
+
+    def as_founder(self) -> MemberKeys:
+        """Return the member's name and the keys with which it joined."""
+        (keys,) = self.first_keys or ((self.consensus_key, self.dealing_key),)
+        return MemberKeys(self.identity, *keys, self.nickname)
 
     @property
     def is_table(self) -> bool:
@@ -492,6 +500,33 @@ class Membership(msgspec.Struct, eq=False):
         """Return a copy that can be changed without affecting this membership."""
         return msgspec.structs.replace(self)
 
+    def continued(
+        self, founders: Collection[int], voters: Sequence[int], barred: Collection[bytes]
+    ) -> "Membership":
+        """Return the membership with which a new table continues the game (PROTOCOL 15.6).
+
+        `founders` and its subset `voters` are slots. The other computers become inactive followers,
+        and the members whose key ids are in `barred` are removed. Open votes are dropped.
+        """
+        members = []
+        for slot, old in enumerate(self.members):
+            keys, is_absent = old.as_founder(), slot not in founders
+            is_removed = bool(old.removed) or key_id(old.identity) in barred
+            votes = bool(old.wants_vote) and not is_removed if is_absent else slot in voters
+            member = new_member(
+                old.identity, old.nickname, keys.consensus_key, keys.dealing_key, votes=votes,
+                stack=old.opening_stack,
+            )  # fmt: skip
+            member = msgspec.structs.replace(
+                member, dropped=int(is_absent and votes), removed=int(is_removed),
+                offence=old.offence, guest=old.guest, replaces=old.replaces, sponsor=old.sponsor,
+            )  # fmt: skip
+            members.append(member)
+        return msgspec.structs.replace(
+            self.genesis(members, voters), is_locked=self.is_locked, is_hall=self.is_hall,
+            _must_end=self._must_end,
+        )  # fmt: skip
+
     def leaves(self) -> tuple[bytes, ...]:
         """Return the leaves of the members tree: one per member, then the epoch leaf."""
         return (*map(encode, self.members), encode(self._epoch_leaf()))
@@ -656,7 +691,10 @@ class Membership(msgspec.Struct, eq=False):
         self._replace(
             slot,
             msgspec.structs.replace(
-                member, next_consensus_key=keys.consensus_key, next_dealing_key=keys.dealing_key
+                member,
+                next_consensus_key=keys.consensus_key,
+                next_dealing_key=keys.dealing_key,
+                first_keys=member.first_keys or ((member.consensus_key, member.dealing_key),),
             ),
         )
         return DONE
@@ -666,7 +704,14 @@ class Membership(msgspec.Struct, eq=False):
         # A guest has not proven its consensus key, which may be a copy of someone else's.
         computers = (self.members[slot] for slot in self.computer_slots)
         keys = (
-            k for m in computers for k in (m.consensus_key, m.next_consensus_key, m.previous_key)
+            k
+            for m in computers
+            for k in (
+                m.consensus_key,
+                m.next_consensus_key,
+                m.previous_key,
+                m.as_founder().consensus_key,
+            )
         )
         return self.slot_of(kid) is None and all(key_id(key) != kid for key in keys if key)
 

@@ -84,6 +84,7 @@ from node.replica.rebroadcast import Rebroadcaster
 from node.replica.state import (
     ChainContext,
     ChainState,
+    carried_state,
     decode_snapshot,
     encode_snapshot,
     genesis_state,
@@ -132,6 +133,8 @@ class Setup(msgspec.Struct, frozen=True, kw_only=True):
     verify: Verify
     parse: Parse = parse_frame
     """Decodes frames. Nodes in the same process can share a caching implementation."""
+    start: bytes = b""
+    """The snapshot with which a continued game starts. It replaces `members` and their slots."""
     slot_count: int = 0
     """The number of member slots that this node knows of.
 
@@ -220,6 +223,9 @@ class Replica:
 
     def _load_base(self, newest: SnapshotLogged | None) -> tuple[BlockHash, ChainState]:
         """Return the hash and state of the block to start from: the newest snapshot or genesis."""
+        if newest is None and self.setup.start:
+            start = carried_state(self._chain_context, self.setup.start)
+            return genesis(self.setup.chain_id).hash, start
         if newest is None:
             membership = Membership.genesis(self.setup.members, self.setup.validator_slots)
             return genesis(self.setup.chain_id).hash, genesis_state(self._chain_context, membership)
@@ -395,6 +401,14 @@ class Replica:
     def final(self) -> ChainState:
         """The replicated state after the newest final block."""
         return self._epoch.execution.final
+
+    @property
+    def notarized(self) -> ChainState:
+        """The state after `engine.tip`, or after the seal if that is a tail block."""
+        tip = self._tip
+        if tip.position.flags == BlockFlag.TAIL:
+            return self._epoch.execution.state_of(BlockHash(tip.receipts_root))
+        return tip
 
     @property
     def player(self) -> int | None:

@@ -33,8 +33,8 @@ from node.game.receipts import BlockResult, Receipt
 from node.game.session import Phase
 from node.game.snapshot import GameLeaves
 from node.game.state import GameState
-from node.replica.genesis import rebuys_used
-from node.replica.membership import EPOCH_MS_MIN, Membership
+from node.replica.genesis import Descriptor, start_hash
+from node.replica.membership import EPOCH_MS_MIN, Membership, genesis_members
 
 NO_SESSION = -1
 """Placeholder that `ChainState.next_due` returns instead of a session slot if the next deadline is
@@ -88,6 +88,11 @@ class ChainState(msgspec.Struct, frozen=True, kw_only=True):
         """True if the epoch has ended, so that only empty blocks may follow in it."""
         return self.position.flags != BlockFlag.PLAIN
 
+    @property
+    def is_carried(self) -> bool:
+        """True for the start of a table that continues a game (PROTOCOL 15.6)."""
+        return self.height > 0 == self.position.view == self.membership.epoch
+
     def next_due(self) -> tuple[int, int] | None:
         """Return the block time and session slot of the next timer or heartbeat, or None.
 
@@ -98,6 +103,8 @@ class ChainState(msgspec.Struct, frozen=True, kw_only=True):
         """
         if self.membership.has_ended:
             return None
+        if self.is_carried:  # The first block restarts the timers, or ends a finished game.
+            return self.time_ms, NO_SESSION
         is_change_due = is_validator_change_due(
             self.game, self.beacon, self.membership, self.time_ms
         )
@@ -158,10 +165,29 @@ def genesis_state(context: ChainContext, membership: Membership) -> ChainState:
     position = BlockPosition(0, 0, 0, BlockFlag.PLAIN, context.chain_id)
     stacks = [member.opening_stack for member in membership.members]
     game = GameState.genesis(context.params, len(stacks), stacks=stacks)
-    for account, member in zip(game.accounts, membership.members, strict=True):
-        account.rebuys = rebuys_used(context.params, member.nickname)
     beacon = BeaconState.genesis(context.beacon_context(membership))
     return assemble_state(position, {}, game, membership, beacon)
+
+
+def carried_state(context: ChainContext, start: bytes) -> ChainState:
+    """Return the state before the first block of a table that continues a game.
+
+    Raises `DecodeError` if the snapshot `start` is invalid.
+    """
+    return open_epoch(decode_snapshot(start, context), context.chain_id)
+
+
+def start_state(context: ChainContext, descriptor: Descriptor, start: bytes) -> ChainState:
+    """Return the state before the first block of any table. `start` is empty for a new game.
+
+    Raises `DecodeError` if `start` is invalid, or is not the snapshot that `descriptor` names.
+    """
+    if start_hash(start) != descriptor.start:
+        raise DecodeError("the start is not the one that the founders have signed")
+    if start:
+        return carried_state(context, start)
+    membership = Membership.genesis(genesis_members(descriptor), descriptor.validators)
+    return genesis_state(context, membership)
 
 
 def encode_snapshot(state: ChainState) -> bytes:
@@ -191,8 +217,11 @@ def decode_snapshot(data: bytes, context: ChainContext, *, is_trusted: bool = Fa
     if len(game.accounts) != len(membership.members):
         raise DecodeError(f"{len(game.accounts)} accounts for {len(membership.members)} members")
     waiting = [slot for slot, s in enumerate(game.sessions) if s and s.phase == Phase.CLOSED]
-    if [*closed] != [roll.roll for roll in beacon.pending] or waiting != sorted(
-        slot for slots in closed.values() for slot in slots
+    rolling = sorted(slot for slots in closed.values() for slot in slots)
+    # Until its first roll, a table can have sessions that an earlier table has closed.
+    is_carried = not (membership.epoch or beacon.next_roll or closed)
+    if [*closed] != [roll.roll for roll in beacon.pending] or not (
+        is_carried or waiting == rolling
     ):
         raise DecodeError("the pending rolls do not match the sessions in which betting is closed")
     return assemble_state(record.position, closed, game, membership, beacon)

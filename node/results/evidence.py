@@ -32,15 +32,15 @@ from node.game.receipts import RollResult
 from node.game.session import Phase
 from node.proofs.replay import MissingError, RefutedError
 from node.proofs.verifier import prove_epochs, read_table_params
+from node.replica.carry import settle_rolls
 from node.replica.genesis import Descriptor
-from node.replica.membership import Membership, genesis_members
 from node.replica.state import (
     BlockPosition,
     ChainContext,
     ChainState,
     decode_snapshot,
     encode_snapshot,
-    genesis_state,
+    start_state,
 )
 from node.results.summary import Result, summarize
 from node.storage.table_file import Table
@@ -67,7 +67,7 @@ class ResultEvidence(Record, frozen=True):
         accepts: The founders' signatures of the descriptor.
         epochs: The encoded epoch change proofs of all epochs before the block's own.
         block: The finality proof of the block, or nothing if the table has no final block.
-        snapshot: The state after the block, or empty if there is no block.
+        snapshot: The state after the block, or `Table.start` if there is no block.
         shares: The known secret shares of the dice for rolls that are not yet settled in that
             state.
     """
@@ -128,7 +128,7 @@ def build_evidence(
         shares: The secret shares that the replica knows for rolls that are not yet settled.
     """
     seals = sorted(seals, key=lambda seal: seal.epoch)
-    epoch, snapshot = 0, b""
+    epoch, snapshot = 0, table.start
     if block is not None:
         header = decode_as(block.header, Header)
         epoch = header.epoch
@@ -184,10 +184,11 @@ def read_evidence(data: bytes, verify: Verify, *, is_trusted: bool = False) -> P
     epochs = prove_epochs(table, evidence.epochs, verify_votes)
     context = ChainContext(table.chain_id, read_table_params(descriptor)[0], verify)
     if not evidence.block:
-        if evidence.epochs or evidence.snapshot:
-            raise RefutedError("it has a snapshot or an epoch change, but no block")
-        membership = Membership.genesis(genesis_members(descriptor), descriptor.validators)
-        return ProvedState(evidence, genesis_state(context, membership), ())
+        if evidence.epochs:
+            raise RefutedError("it has an epoch change, but no block")
+        state = start_state(context, descriptor, evidence.snapshot)
+        _limit_work(state)
+        return ProvedState(evidence, state, ())
     [block] = evidence.block
     header = check_final(epochs[-1], block, verify_votes)
     if isinstance(header, str):
@@ -198,13 +199,17 @@ def read_evidence(data: bytes, verify: Verify, *, is_trusted: bool = False) -> P
         raise RefutedError(f"the snapshot is not the state after block {header.height}")
     if state.height != header.height:
         raise RefutedError(f"the state of block {header.height} has height {state.height}")
-    limit = max(WORK_MAX, WORK_PER_MEMBER * len(state.membership.members))
-    if (work := _work_of(state)) > limit:
-        raise RefutedError(f"the state needs {work} units of work, but the limit is {limit}")
+    _limit_work(state)
     seals: list[bytes] = [epoch.hash for epoch in epochs[1:]]
     if header.flags == BlockFlag.SEAL:
         seals.append(block_hash(block.header))
     return ProvedState(evidence, state, tuple(seals))
+
+
+def _limit_work(state: ChainState) -> None:
+    limit = max(WORK_MAX, WORK_PER_MEMBER * len(state.membership.members))
+    if (work := _work_of(state)) > limit:
+        raise RefutedError(f"the state needs {work} units of work, but the limit is {limit}")
 
 
 def _work_of(state: ChainState) -> int:
@@ -336,15 +341,8 @@ def settle_offline(proved: ProvedState) -> tuple[ChainState, tuple[RollResult, .
     items = [known.settle for known in proved.evidence.shares if known.settle]
     if not items:
         return state, ()
-    game, beacon, closed = state.game.fork(), state.beacon.fork(), dict(state.closed)
-    game.begin_block(state.height + 1, state.time_ms + 1, can_close=False)
-    beacon.bind(block_hash(proved.evidence.block[0].header))
-    rolls: list[RollResult] = []
-    for item in items:
-        if isinstance(settled := beacon.settle(item), SettledRoll):
-            rolls += [game.settle(session, settled.seed) for session in closed.pop(settled.roll)]
-    game.end_block()
-    return replace(state, game=game, beacon=beacon, closed=closed), tuple(rolls)
+    settled, _ = settle_rolls(state, block_hash(proved.evidence.block[0].header), items)
+    return settled, settled.result.rolls
 
 
 def _merge_shares(

@@ -170,14 +170,14 @@ class ResultKeeper:
     def _draft(self) -> _Draft:
         replica, store = self._replica(), self._store
         state, seals = replica.final, store.all_records(SealLogged)
-        newest = self._newest_block()
+        newest, has_block = self._newest_block(), state.height > self._table.descriptor.start_height
         if newest is not None and newest.height == state.height and newest.certificate:
             block: FinalHeader | None = FinalHeader(encode(newest.header), (), newest.certificate)
         else:
             chain = StoredChain.of(store, seals)
-            block = finality_of(chain, state.height) if state.height else None
+            block = finality_of(chain, state.height) if has_block else None
         evidence = b""
-        if block is not None or not state.height:
+        if block is not None or not has_block:
             evidence = build_evidence(self._table, state, block, seals, replica.known_shares())
         slot, floor = state.membership.slot_of(key_id(self._identity)), 0
         if slot is not None:

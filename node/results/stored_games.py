@@ -129,10 +129,11 @@ def list_games(data_dir: DataDir, results: ResultStore) -> list[StoredGame]:
             )
         )  # fmt: skip
     games.sort(key=lambda game: (game.time_ms, game.chain_id))
-    unmarked = (
-        game for game in games if not is_present(data_dir.table_dir(game.chain_id).superseded)
-    )
-    latest = {game.game: game for game in sorted(unmarked, key=lambda game: game.is_current)}
+
+    def precedence(game: StoredGame) -> tuple[bool, bool]:
+        return game.is_current, not is_present(data_dir.table_dir(game.chain_id).superseded)
+
+    latest = {game.game: game for game in sorted(games, key=precedence)}
     return [
         replace(game, is_superseded=not game.has_ended)
         if game.group and game is not latest.get(game.game)

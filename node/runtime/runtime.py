@@ -126,6 +126,7 @@ def replica_setup(table: Table, keys: Keys, *, slots: int = 0) -> Setup:
         keys=EpochKeys(keys.consensus, BoxKey(keys.dealing_secret)),
         make_signer=SigningKey,
         verify=verify,
+        start=table.start,
         slot_count=slots,
         stopwatch=Stopwatch(time.perf_counter_ns),
     )
@@ -195,8 +196,7 @@ class ProtocolRuntime:
 
         It covers the members, the validators, the join requests, and locking or ending the table.
         """
-        self.is_suspended = False
-        """While True, frames from peers are discarded, so this node takes no part in consensus."""
+        self._is_suspended = self._must_greet = False
         self.halted: str | None = None
         """The reason why this node halted, or None if it has not."""
         self.bound_addresses: tuple[Address, ...] = ()
@@ -262,6 +262,17 @@ class ProtocolRuntime:
     def stop(self) -> None:
         """Request a graceful shutdown of `run`."""
         self._scope.cancel()
+
+    @property
+    def is_suspended(self) -> bool:
+        """While True, the replica stands still: it gets no input, and sends nothing."""
+        return self._is_suspended
+
+    @is_suspended.setter
+    def is_suspended(self, is_suspended: bool) -> None:
+        if is_suspended != self._is_suspended:
+            self._is_suspended, self._must_greet = is_suspended, not is_suspended
+            self._wakeup.wake()
 
     def flush(self) -> None:
         """Write the journal records that are still in memory. Call this before shutdown.
@@ -380,7 +391,11 @@ class ProtocolRuntime:
             steps = 0
             while self.halted is None and not self.replica.is_done:
                 steps += 1
-                if not (self.mesh.has_input or self._can_submit or self._guest_actions.queued):
+                if self.is_suspended:
+                    await self._discard_input()
+                    continue
+                has_input = self.mesh.has_input or self._must_greet
+                if not (has_input or self._can_submit or self._guest_actions.queued):
                     steps = 0
                     await self._wakeup.wait(self.replica.deadline_ms)
                 elif steps % STEPS_WITHOUT_YIELD_MAX == 0:
@@ -397,6 +412,16 @@ class ProtocolRuntime:
                 "stopping after a failure in the replica, disk or event loop", exc_info=True
             )
             raise
+
+    async def _discard_input(self) -> None:
+        """Drop the frames that reach a suspended node, and wait. Operations stay queued."""
+        self.mesh.take(BATCH_FRAMES_MAX)
+        for peer, up in self.mesh.take_changes():
+            self.events.publish(LinkChanged(peer, up))
+        if self.mesh.has_input:
+            await trio.lowlevel.checkpoint()
+        else:
+            await self._wakeup.wait(None)
 
     async def _checkpoint_periodically(self) -> None:
         """Checkpoint the journal when writes pause, or at the latest one second after a write."""
@@ -420,10 +445,15 @@ class ProtocolRuntime:
 
     def _step(self) -> None:
         """Pass all queued inputs to the replica, then perform the resulting effects."""
+        if self.is_suspended:
+            return
         replica = self.replica
         now = self.now()
         effects = self._handle_link_changes(now)
-        if (frames := self.mesh.take(BATCH_FRAMES_MAX)) and not self.is_suspended:
+        if self._must_greet:
+            self._must_greet = False
+            effects += self._report_links(now)
+        if frames := self.mesh.take(BATCH_FRAMES_MAX):
             effects += self._receive(frames, now)
         if self._can_submit:
             effects += replica.submit(self.submissions.take(), now)
@@ -471,6 +501,8 @@ class ProtocolRuntime:
         sockets and share the next commit. And a table view can never show state that is not yet
         durable.
         """
+        if self.is_suspended:  # A replica has to start even at a table that the node has left.
+            effects = [effect for effect in effects if not isinstance(effect, Send)]
         early_sends, records, answers, others = partition_effects(effects)
         for send in early_sends:
             self.mesh.send(send.to, send.frame)
@@ -543,10 +575,16 @@ class ProtocolRuntime:
         self.replica.on_final = self.recent_blocks.add
         self._guest_actions.requeue()
         self.sync_members()
-        effects = self.replica.start(now)
+        return self.replica.start(now) + self._report_links(now)
+
+    def _report_links(self, now: Now) -> list[ReplicaEffect]:
+        """Tell the replica which links are up, so that it resends what a peer may have missed."""
+        effects: list[ReplicaEffect] = []
         for slot, peer in enumerate(self.mesh.statistics()):
             if peer.up and slot != self.replica.player:
                 effects += self.replica.peer_up(PeerId(slot), now, is_slow=self.mesh.is_slow(slot))
+            elif slot in self.replica.linked:
+                effects += self.replica.peer_down(PeerId(slot), now)
         return effects
 
     @property

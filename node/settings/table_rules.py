@@ -32,7 +32,7 @@ _TABLE_RULES = {name: getattr(GameParams(), name) for name in rule_help(GamePara
 
 The other fields have options of their own, or are not for players to choose.
 """
-_SHOWN_ELSEWHERE = {"buy_in", "bank", "rules", "barred", "rebuys_used", "length_played"}
+_SHOWN_ELSEWHERE = {"buy_in", "bank", "rules", "barred"}
 """The fields of `GameParams` that are no table rules, but have texts of their own."""
 
 

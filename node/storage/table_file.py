@@ -35,16 +35,21 @@ from node.replica.genesis import (
     Join,
     MemberKeys,
     chain_id_of,
+    start_hash,
     validate_descriptor,
 )
-from node.replica.membership import is_key_proven, prove_key
+from node.replica.membership import Member, Membership, genesis_members, is_key_proven, prove_key
 from node.replica.names import validate_name
-from node.storage.files import read_checksummed, write_atomic
+from node.replica.state import Snapshot
+from node.storage.files import read_checksummed, read_record, write_atomic
 from node.storage.keystore import Keys
 from transport.base import parse_address
 
 TABLE_BYTES_MAX = 128 << 10
 TABLE_TAG = "table-file"
+CHECKPOINT_BYTES_MAX = 16 << 20
+"""Size limit of a checkpoint, in which a player with 64 bets takes about 2.2 kB."""
+START_FILE, _START_TAG = "start.bin", "start-file"
 
 
 class OtherVersionError(OperatorError):
@@ -71,6 +76,11 @@ class SignedTable(Record, frozen=True):
         msgspec.Meta(max_length=MEMBERS_MAX),
     ]
     addresses: Annotated[tuple[Addresses, ...], msgspec.Meta(max_length=MEMBERS_MAX)]
+
+
+class _StartFile(Record, frozen=True):
+    start: bytes
+    checkpoint: bytes
 
 
 def member_of(keys: Keys, nickname: str) -> MemberKeys:
@@ -120,12 +130,16 @@ def is_accepted_by(member: MemberKeys, descriptor: Descriptor, envelope: bytes) 
 class Table:
     """A table descriptor with the genesis members' signed acceptances and known addresses.
 
-    `accepts` and `addresses` are in the same order as the descriptor's members.
+    `accepts` and `addresses` are in the same order as the descriptor's members. A stored table
+    that continues a game also has the snapshot of its `start`, and the encoded `checkpoint` from
+    which that follows (PROTOCOL 15.6).
     """
 
     descriptor: Descriptor
     accepts: tuple[bytes, ...]
     addresses: tuple[tuple[str, ...], ...]
+    start: bytes = field(default=b"", repr=False)
+    checkpoint: bytes = field(default=b"", repr=False)
     chain_id: Digest = field(init=False)
 
     def __post_init__(self) -> None:
@@ -155,8 +169,14 @@ class Table:
         keys = tuple(PublicKey(members[slot].consensus_key) for slot in self.descriptor.validators)
         return Validators(keys, self.chain_id)
 
+    def first_members(self) -> tuple[Member, ...]:
+        """Return the members before the first block, in slot order."""
+        if not self.start:
+            return genesis_members(self.descriptor)
+        return Membership.from_leaves(decode_as(self.start, Snapshot).membership).members
+
     def slot_of(self, identity: bytes) -> PeerId | None:
-        """Return the slot of the genesis member with this identity key, or None."""
+        """Return a founder's index in the descriptor, which is its slot in a new game, or None."""
         for slot, member in enumerate(self.descriptor.members):
             if member.identity == identity:
                 return PeerId(slot)
@@ -175,6 +195,9 @@ def validate_addresses(addresses: Sequence[str]) -> str | None:
 
 def save_table(path: Path, table: Table) -> None:
     """Write the table file atomically. Raises `OperatorError` if the write fails."""
+    if table.start:
+        data = encode(_StartFile(table.start, table.checkpoint))
+        write_atomic(path.with_name(START_FILE), _START_TAG, data, replace=True)
     write_atomic(path, TABLE_TAG, encode(table.record), replace=True)
 
 
@@ -192,7 +215,14 @@ def load_table(path: Path) -> Table:
         record = decode_as(data, SignedTable)
     except DecodeError as error:
         raise OperatorError(f"{path} is not a table file: {error}") from None
-    table = Table(record.descriptor, record.accepts, record.addresses)
+    carried, start_path = _StartFile(b"", b""), path.with_name(START_FILE)
+    if record.descriptor.start:
+        carried = read_record(start_path, _START_TAG, 2 * CHECKPOINT_BYTES_MAX, _StartFile)
+    if start_hash(carried.start) != record.descriptor.start:
+        raise OperatorError(f"{start_path} belongs to another table")
+    table = Table(
+        record.descriptor, record.accepts, record.addresses, carried.start, carried.checkpoint
+    )
     if error_message := table.validate():
         raise OperatorError(f"{path} contains an invalid table: {error_message}")
     return table

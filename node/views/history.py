@@ -146,10 +146,7 @@ class GameHistory(msgspec.Struct, kw_only=True):
         if game is not None:
             for slot, account in enumerate(game.accounts):
                 self.nets[slot] = game.chips_of(slot) - account.bought_in
-                # At a table that continues a game, a player can arrive with earlier rebuys.
-                before = self.rebuy_counts.get(
-                    slot, account.rebuys if game.params.rebuys_used else 0
-                )
+                before = self.rebuy_counts.get(slot, 0)
                 if account.rebuys > before and len(self.rebuys) < MARKS_MAX:
                     self.rebuys.append((slot, self.rolls - self.stride))
                 self.rebuy_counts[slot] = account.rebuys

@@ -52,6 +52,11 @@ class NextGameView(Agreement, frozen=True, kw_only=True):
         offer: The id of the terms with the most support, or "" if nobody has proposed any.
         terms: The stacks and each changed rule of these terms. Empty if both stay the same.
         supporters: The players who have consented to the offer, proposers first.
+        dealers: The players whose computers would make the dice at the next table.
+        may_lose_bets: So few validators would continue that they may lack the last final bets.
+        is_minority: Fewer than half of the validators remain, so the others may be playing on.
+        is_roll_held: A closed roll can be neither settled nor thrown. Continue then ends the game
+            without a winner, and starts a new one with the same stacks.
         is_checking: The node is computing the house edges of unusual rules, and `text` says so.
         text: What the node's owner should know or type now, as sentences, or "".
         has_moved: The node has moved to this table, and no roll has been settled since.
@@ -68,6 +73,10 @@ class NextGameView(Agreement, frozen=True, kw_only=True):
     offer: str = ""
     terms: tuple[Wording, ...] = ()
     supporters: tuple[str, ...] = ()
+    dealers: tuple[str, ...] = ()
+    may_lose_bets: bool = False
+    is_minority: bool = False
+    is_roll_held: bool = False
     is_checking: bool = False
     text: str = ""
     has_moved: bool = False

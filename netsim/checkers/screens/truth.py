@@ -142,7 +142,7 @@ class Truth:
     def view(self) -> Json:
         """The fields of the table's view that all viewers share."""
         params, position, membership = self._params, self.position, self.agreed.membership
-        minutes = params.minutes - params.length_played - position.played_ms / 60_000
+        minutes = params.minutes - position.played_ms / 60_000
         pauser = self.agreed.game.pause.paused_by
         return self._session_view() | {
             "table": self.record.table.descriptor.name,

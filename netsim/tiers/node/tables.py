@@ -55,7 +55,7 @@ from node.runtime.runtime import ProtocolRuntime
 from node.storage import store
 from node.storage.table_file import Table, params_of
 
-_DERIVED_PARAMS = ("bank", "barred", "rebuys_used", "length_played", "rules")
+_DERIVED_PARAMS = ("bank", "barred", "rules")
 """The parameters that depend on the group's history, or that have several encodings."""
 
 
