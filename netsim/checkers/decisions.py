@@ -102,7 +102,7 @@ class Decisions:
             self.fail(f"votes to admit {name}, whom its player has not approved")
 
     def check_removal(self, name: str) -> None:
-        """Check that the node may vote to remove `name` (PROTOCOL 15.6)."""
+        """Check that the node may vote to remove `name` (PROTOCOL 15.7)."""
         if self.holds(Fact.REMOVED, name) is False:
             self.fail(f"votes to remove {name}, unasked")
 

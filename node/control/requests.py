@@ -207,7 +207,7 @@ class DecideHall(Request, frozen=True):
 
 @ROUTES.add("POST /addresses", body=ALL_FIELDS)
 class DecideAddress(Request, frozen=True):
-    """Decide on the phones of one address, for all games of the group (PROTOCOL 15.3, 15.6).
+    """Decide on the phones of one address, for all games of the group (PROTOCOL 15.3, 15.7).
 
     Attributes:
         address: One of the `addresses` in the table view or in the lobby.
@@ -235,7 +235,7 @@ class RemoveReply(msgspec.Struct, frozen=True):
 
 @ROUTES.add("POST /remove", body=ALL_FIELDS)
 class RemovePlayer(Request, frozen=True):
-    """Remove all devices of a person from the group, and from the table (PROTOCOL 15.6).
+    """Remove all devices of a person from the group, and from the table (PROTOCOL 15.7).
 
     This node votes to remove the person. A table with only two or three validators cannot vote a
     validator out. In that case, this node stops voting instead, and proposes to continue at a new

@@ -93,7 +93,7 @@ export async function removeGuests({ guests, names }) {
 export const isNeeded = (player) => player.votes && !game.view.tolerated;
 
 /**
- * Remove all devices of a player from the group and from the table (PROTOCOL 15.6).
+ * Remove all devices of a player from the group and from the table (PROTOCOL 15.7).
  *
  * @param {PlayerView} player
  */
