@@ -21,7 +21,7 @@ from node.analysis.run_cache import RecordedRun, map_runs_cached, read_reports
 from node.analysis.sources import replay_entries
 from node.errors import OperatorError
 from node.game.params import PLAYERS_MAX
-from node.recording.entries import INPUT, RUN_REPORT, RUN_START
+from node.recording.entries import INPUT, RUN_REPORT, RUN_START, RunStart
 from node.recording.hash_substitution import observe_hashes, substituting_sha256
 from node.recording.ring_buffer import Gap, RingSegment
 from node.replica.names import NAME_CHARS_MAX, name_key, validate_name
@@ -45,6 +45,8 @@ PLAYER_RECORDS_MAX = 4 * PLAYERS_MAX
 
 There is a limit because each replacement costs a pass over the recordings.
 """
+_ERROR_INDEX = 1 + RunStart.__struct_fields__.index("error")
+"""The position of `error`, which `hashes` follows, in an encoded `RunStart`."""
 _FIRST_EMOTICON = 0x1F600
 """First code point of the Unicode emoticons block. Each emoticon takes four bytes in UTF-8."""
 
@@ -103,8 +105,8 @@ class Pseudonyms(msgspec.Struct, frozen=True, dict=True):
         entries = decode(self.apply(segment.content()))
         for entry in entries:
             if entry[0] == RUN_START:
-                entry[-1] = decode(hashes)
-                entry[-2] = self._redact_error(entry[-2])
+                error = self._redact_error(entry[_ERROR_INDEX])
+                entry[_ERROR_INDEX : _ERROR_INDEX + 2] = error, decode(hashes)
             elif entry[0] == INPUT:
                 entry[-1] = self._redact_error(entry[-1])
         return encode(entries)

@@ -127,6 +127,8 @@ class RunStart(Record, frozen=True, tag=RUN_START):
     Each pair is (hash of the data with pseudonyms, hash of the original data). A recording that
     still has its real names has no pairs.
     """
+    carried: bytes = b""
+    """`Setup.start`, unless `recovered` has a later snapshot."""
 
 
 class Input(Record, frozen=True, tag=INPUT):

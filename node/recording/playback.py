@@ -101,6 +101,7 @@ class Playback:
             make_dice_key=PublicKeyOnly,
             verify=lambda *_signed: False,
             parse=parse,
+            start=start.carried,
             slot_count=start.slots,
         )
         setup, load_block = attach_tape(setup, lambda _hash: None, self._tape)

@@ -293,4 +293,5 @@ def build_run_start(setup: Setup, recovered: Recovered, signing_floor: SigningFl
         results=(),
         overrides=(),
         error="",
+        carried=setup.start if recovered.snapshot is None else b"",
     )  # fmt: skip
