@@ -18,7 +18,6 @@ from msgspec.structs import replace
 from consensus.encoding import INT_MAX, encode
 from node import system
 from node.errors import ErrorCode, OperatorError
-from node.replica.genesis import Descriptor
 from node.replica.names import name_key, normalize_name, validate_name
 from node.results.people import Labels, People, Recognition
 from node.results.report import ID_CHARS, find_result
@@ -30,13 +29,10 @@ from node.results.standings import (
     games_of,
     merge,
     own_identity,
-    standings,
-    table_order,
 )
 from node.results.summary import ENTRIES_MAX, EVIDENCE_BYTES_MAX, Result, summary_id
 from node.storage.files import read_record, write_atomic
 from node.texts import Text
-from node.views.table import Carried, PlayerView
 
 __all__ = ["ResultStore", "Source"]
 
@@ -99,7 +95,6 @@ class ResultStore:
                 self._tables.setdefault(held.summary.chain_id, []).append(held)
         self._tables = {chain_id: merge(held) for chain_id, held in self._tables.items()}
         self._people: dict[bytes, People] = {}
-        self._carried: dict[bytes, Carried] = {}
         self._stacks: dict[tuple[bytes, bytes, bytes], dict[str, int]] = {}
         self.labels = Labels()
         if (path := directory / LABELS_FILE).exists():
@@ -171,38 +166,6 @@ class ResultStore:
         best = self.best(chain_id)
         counts = () if best is None else self._counts(best.summary.group)
         return next((held for held in counts if held.summary.chain_id == chain_id), None)
-
-    def carried(self, descriptor: Descriptor, chain_id: bytes) -> Carried:
-        """Return each player's totals from the other tables of this game.
-
-        A game that has stopped can be continued at a new table. `descriptor` and `chain_id`
-        identify such a new table, which is left out of the totals. A device gets the totals of its
-        row in the standings, once a stored result of the game lists it.
-        """
-        if chain_id not in self._carried:
-            self._carried[chain_id] = self._compute_carried(descriptor, chain_id)
-        return self._carried[chain_id]
-
-    def _compute_carried(self, descriptor: Descriptor, chain_id: bytes) -> Carried:
-        people = self.people(descriptor.group)
-        summaries = [
-            held.summary
-            for held in self._counts(descriptor.group)
-            if held.summary.game == descriptor.continues
-        ]
-        tables = [people.named(summary) for summary in sorted(summaries, key=table_order)]
-        other_tables = [table for table in tables if table.chain_id != chain_id]
-        totals = {
-            name_key(row.name): PlayerView(
-                name=row.name, color=row.color, stack=row.stack, bought_in=row.bought_in,
-                net=row.net, is_ranked=row.place > 0, votes=False, wants_vote=False,
-            )
-            for row in standings(other_tables).players
-        }  # fmt: skip
-        names = {
-            player.identity: name_key(player.name) for table in tables for player in table.players
-        }
-        return {identity: totals[name] for identity, name in names.items() if name in totals}
 
     def get(self, chain_id: bytes) -> Result | None:
         """Return a table's best stored result, even if the standings exclude it, or None."""
@@ -380,7 +343,7 @@ class ResultStore:
         self._clear_caches()
 
     def _clear_caches(self) -> None:
-        for cache in (self._counted, self._people, self._carried, self._stacks):
+        for cache in (self._counted, self._people, self._stacks):
             cache.clear()
 
     def _counts(self, group: bytes) -> list[HeldResult]:

@@ -65,7 +65,7 @@ from node.runtime.statistics import RuntimeCounters
 from node.runtime.submissions import Callback, PendingSubmissions
 from node.storage.keystore import Keys
 from node.storage.table_file import Table, params_of
-from node.views.table import ROLLS_SHOWN, Carried, PlayerViews
+from node.views.table import ROLLS_SHOWN, PlayerViews
 from node.watched import Watched
 from transport.base import Address
 from transport.wakeup import Wakeup
@@ -155,7 +155,6 @@ class ProtocolRuntime:
         links: LinkSetup,
         *,
         events: EventDispatcher | None = None,
-        carried: Callable[[], Carried] = dict,
         earlier_players: Callable[[], Container[str]] = tuple,
         book: AddressBook | None = None,
         wall_ms: Callable[[], int] = wall_clock_ms,
@@ -173,7 +172,6 @@ class ProtocolRuntime:
             table: The table file's contents.
             links: How this node links to its peers.
             events: Receives the table's events.
-            carried: Returns the players' totals from the other tables of a continued game.
             earlier_players: Returns the `name_key` of everyone who has played in the group before.
             book: The members' addresses. Defaults to those in the table file.
             wall_ms: Returns the wall-clock time in milliseconds.
@@ -223,7 +221,7 @@ class ProtocolRuntime:
         self._guest_actions = GuestActions(self._wakeup.wake)
         self.departure = Departure(lambda: self.replica, self.mesh.is_up, self.submit)
         self.rolls: deque[RollResult] = deque(rolls, maxlen=ROLLS_KEPT)
-        self.player_views = PlayerViews(table.descriptor, carried)
+        self.player_views = PlayerViews(table.descriptor)
         self._scope = trio.CancelScope()
         self._last_membership: tuple[object, ...] = (None, None, None)
 

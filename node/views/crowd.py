@@ -17,7 +17,7 @@ class Totals(msgspec.Struct, frozen=True):
     """How many players are not removed, how many are ready, and the chips on each bet by name.
 
     `betting` counts the seated players who have not said that they are done with this roll.
-    `ranked` counts those who have a rank, even if absent. `with_shooter` and `against_shooter`
+    `ranked` counts those who have a rank. `with_shooter` and `against_shooter`
     count those who have more chips on that side than on the other.
     """
 
@@ -42,7 +42,7 @@ def totals_of(view: TableView) -> Totals:
     sides = [sum(side_of(bet.name) * bet.stake for bet in p.bets) for p in present]
     return Totals(
         len(present), ready, dict(chips), betting,
-        ranked=sum(player.is_ranked for player in present) + len(view.absent_players),
+        ranked=sum(player.is_ranked for player in present),
         with_shooter=sum(side > 0 for side in sides),
         against_shooter=sum(side < 0 for side in sides),
     )  # fmt: skip
@@ -56,7 +56,7 @@ class Rival(msgspec.Struct, frozen=True):
 
 
 class Ranking:
-    """The players of a view by net winnings. Its `absent_players` count for ranks and rivals.
+    """The players of a view by net winnings.
 
     Attributes:
         slots: The players who are not removed, the biggest winner first and the unranked last.
@@ -68,12 +68,11 @@ class Ranking:
 
     def __init__(self, view: TableView) -> None:
         """Rank the players of `view`."""
-        self._players = view.players + view.absent_players
+        self._players = view.players
         counted = {slot: p for slot, p in enumerate(self._players) if not (p.removed or p.is_table)}
         self._losses = {slot: -player.net for slot, player in counted.items() if player.is_ranked}
         self._ranked = sorted(self._losses, key=self._losses.__getitem__)
-        order = self._ranked + [slot for slot in counted if slot not in self._losses]
-        self.slots = [slot for slot in order if slot < len(view.players)]
+        self.slots = self._ranked + [slot for slot in counted if slot not in self._losses]
         self.is_crowd = len(self.slots) > RAIL_PLAYERS
         self.shown: Sequence[int] = range(len(view.players))
         if self.is_crowd or sum(player.removed for player in view.players) > RAIL_PLAYERS:

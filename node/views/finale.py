@@ -96,7 +96,7 @@ def finale_of(rules: GameRules, view: TableView) -> Finale | None:
     """
     if not (view.match and view.match.ending_totals):
         return None
-    return _latest_finale(rules, view.board, view.rake_bp, view.players + view.absent_players)
+    return _latest_finale(rules, view.board, view.rake_bp, view.players)
 
 
 def _nets(player: PlayerView, gains: Sequence[_Gains]) -> tuple[int | None, ...]:

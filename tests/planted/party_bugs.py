@@ -10,7 +10,6 @@ from node.group.lobby import continuing_terms
 from node.group.open_group import Place
 from node.results import standings
 from node.storage.store import NodeStore
-from node.views import table
 from node.web.http.websocket import WebSocket
 from node.web.state import feed
 from tests.planted.declaration import bug
@@ -80,17 +79,6 @@ def _game_split(patcher: Patcher) -> None:
         return replace(continuing_terms(descriptor, chain_id, is_hall=is_hall), continues=chain_id)
 
     patcher.patch(table_place, "continuing_terms", name_parent)
-
-
-@bug("absent-after-return", rule="screen", scenario="match-in-parts", seeds=3)
-def _absent_after_return(patcher: Patcher) -> None:
-    """A phone that has returned to a continued game is also listed as absent."""
-    absent_players = table._absent_players
-
-    def ignore_phones(carried: Any, members: Any) -> Any:
-        return absent_players(carried, tuple(each for each in members if not each.guest))
-
-    patcher.patch(table, "_absent_players", ignore_phones)
 
 
 @bug("tie-without-winner", rule="standings", scenario="same-bets", seeds=3)

@@ -133,10 +133,6 @@ def _check_players(state: Json, truth: Truth) -> None:
     expect("the keys", by_slot(view["member_keys"]), {slot: truth.keys[slot] for slot in listed})
     for slot, player in players.items():
         expect_fields(truth.players[slot]["name"], player, truth.players[slot])
-    absent = truth.absent[: truth.sizes.rail]
-    expect("the number of absent players", len(view["absent_players"]), len(absent))
-    for player, right in zip(view["absent_players"], absent, strict=True):
-        expect_fields("an absent player", player, right)
     needs = {str(slot): nets for slot, nets in truth.needs.items() if slot in shared}
     expect("what the leaders need", state["needs"], needs)
     sessions = [each | {"seated": sorted(each["seated"] & shared)} for each in truth.sessions]

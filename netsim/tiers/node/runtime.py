@@ -2,7 +2,6 @@
 
 import math
 from collections.abc import Callable, Iterator, Sequence
-from functools import partial
 from typing import Any
 
 import msgspec
@@ -22,7 +21,6 @@ from node.replica.replica import Replica
 from node.runtime.runtime import Journal, ProtocolRuntime
 from node.storage.encryption import EncryptedJournal
 from node.storage.table_file import Table
-from node.views.table import Carried
 
 LONG_WAIT_SECONDS = 1.0
 """A wait of this length for the result of an action or a roll counts as noticeable to a player."""
@@ -70,7 +68,6 @@ class SimulatedRuntime(ProtocolRuntime):
         """Create a `ProtocolRuntime` that runs on `computer`, and reports to `tables`."""
         process = computer.process
         observed = ObservedJournal(journal, computer, self._on_durable)
-        options["carried"] = partial(self._note_results, options["carried"])
         super().__init__(replica, observed, table, links, **options)
         self._computer, self._tables = computer, tables
         self._processor = Processor(process.speed or 1)
@@ -94,14 +91,6 @@ class SimulatedRuntime(ProtocolRuntime):
         if self._computer.is_running:
             self._observer.on_submit(operations)
         return await super().submit(operations)
-
-    def _note_results(self, carried: Callable[[], Carried]) -> Carried:
-        """Tell the checks which results a view of a continued game may add to the winnings."""
-        feed = self._computer.feed
-        if self.table.descriptor.continues and feed and (group := feed.node.group):
-            counted = [held.summary for game in group.results.games(group.id) for held in game]
-            self._tables.note_results(self._computer.index, self, counted)
-        return carried()
 
     def _forward(self, recipient: bytes, frame: bytes) -> bool:
         if (attack := self._computer.forwarder) is None:

@@ -283,7 +283,6 @@ def _headline(view: TableView) -> TableView:
     return replace(
         view, height=0, state_root="", clock_ms=0, players=(), member_keys=(), connections=(),
         bank=0, layout=0, minted=0, bank_spare=0, bank_share=0, sessions=(), recent_rolls=(),
-        absent_players=(),
     )  # fmt: skip
 
 
@@ -311,10 +310,7 @@ class TablePart:
         self._patches: dict[int, Piece | None] = {}
         shown = set(self.ranking.shown)
         sessions = [replace(s, seated=tuple(sorted(shown & {*s.seated}))) for s in view.sessions]
-        shared = {
-            "players": None, "recent_rolls": None, "sessions": sessions,
-            "absent_players": view.absent_players[:RAIL_PLAYERS],
-        }  # fmt: skip
+        shared = {"players": None, "recent_rolls": None, "sessions": sessions}
         keyed = {"view": asdict(view) | self.listing(self.ranking.shown) | shared}
         self.document = _Document(
             msgspec.to_builtins(asdict(state) | keyed | {"betting_areas": ()})

@@ -6,18 +6,13 @@ import pytest
 from msgspec.structs import replace
 
 from node.errors import OperatorError
-from node.game.params import GameParams
-from node.game.state import GameState
 from node.results.game_report import build_game_report
 from node.results.result_store import ResultStore, Source
 from node.results.standings_text import standings_csv, standings_text
-from node.results.summary import NO_COLOR, Status
+from node.results.summary import NO_COLOR
 from node.views.history import GameHistory, Hand
-from node.views.table import PlayerViews
 from tests.english import english
-from tests.node.replica.memberships import make_membership
 from tests.node.results.summaries import GROUP, decide_best, key_of, nets_of, report_of, result_of
-from tests.node.tables import make_table
 
 ANN, BEN = key_of("Ann"), key_of("Ben")
 FIRST = result_of("first", {"Ann": -1_000, "Ben": 50, "Cy": 20}, buy_ins={"Ann": 2_000})
@@ -51,25 +46,6 @@ def test_continued_game_has_one_winner_and_one_row_in_the_history(store: ResultS
     report = report_of(store)
     assert "All games" not in standings_text(report)
     assert f"game,player,Ann,{ANN.hex()},,1,0,2000,1070,-930" in standings_csv(report).splitlines()
-
-
-@pytest.mark.parametrize("status", [Status.OPEN, Status.ENDED])
-def test_continued_table_ranks_those_whom_the_summary_ranks(
-    store: ResultStore, status: Status
-) -> None:
-    first = result_of("first", {"Ben": 0, "Cy": 900, "Di": -5, "Ann": 500})
-    membership = make_membership(1)
-    ben, cy, *others = first.summary.players
-    players = replace(ben, identity=membership.members[0].identity), replace(cy, removed=1), *others
-    summary = replace(first.summary, players=players, status=status, rules_version=15)
-    store.add(replace(first, summary=summary), Source.OWN)
-    second = replace(make_table(1)[0].descriptor, group=GROUP, continues=key_of("first"))
-    views = PlayerViews(second, lambda: store.carried(second, key_of("second")))
-    (member,) = views.build(GameState.genesis(GameParams(), 1), None, ["Ben"], membership)
-    assert member.is_ranked == (status == Status.ENDED)
-    podium = [(row.name, row.net) for row in report_of(store).game.players if row.place and row.net]
-    assert [(player.name, player.net) for player in views.absent_players] == podium
-    assert podium == [("Ann", 500), ("Di", -5)]
 
 
 def test_continued_game_has_one_chart(store: ResultStore) -> None:

@@ -111,8 +111,6 @@ async def test_continued_game_has_one_score_and_one_limit_on_rebuys(tmp_path: Pa
             await anna.wait_for_view(lambda view: view.own.seated)
             view = await anna.view()
             assert Ranking(view).rival(view.me) == Rival(GINA, 0), "she counts while absent"
-            await admit_gina(clients, second)
-            assert (await anna.view()).absent_players == ()
             await submit_all(anna, *WINNING_BETS)
             height = (await roll(nodes[0])).height
             for client in clients:

@@ -11,7 +11,7 @@ from node.game.cash_out import cash_out
 from node.game.craps.bets import CrapsBet
 from node.game.craps.dice import SUMS, outcome_of
 from node.game.registry import CRAPS, GAMES
-from node.views.crowd import RAIL_PLAYERS, Ranking, Rival, totals_of
+from node.views.crowd import Ranking, totals_of
 from node.views.finale import BETS_CACHED, Ending, finale_of
 from node.views.table import BetView, PlayerView, TableView, build_view
 from node.web.state.feed import TablePart, game_page_state
@@ -101,22 +101,6 @@ def test_finale_counts_all_tied_winners_but_no_removed_player() -> None:
     *players, last = part.state.view.players
     restored = replace(view, players=(*players, replace(last, replaces=(0,))))
     assert Ending(4, ("P7",), 1, 300) in part_of(game, restored).state.finale
-
-
-def test_all_absent_players_are_ranked_but_a_page_gets_only_the_leaders() -> None:
-    game = last_hand()
-    game.bet(0, CrapsBet.PASS, 100)
-    game.roll(outcome_of(3, 4))
-    game.bet(0, CrapsBet.PASS, 100)
-    game.roll(outcome_of(1, 3))
-    absent = (PlayerView(name=f"A{n}", stack=0, net=500 - n, is_ranked=True) for n in range(5_000))
-    part = part_of(game, replace(view_of(game), absent_players=tuple(absent)))
-    assert part.state.finale == (Ending(4, ("A0",), 1, 500), Ending(7, ("A0",), 1, 500))
-    assert (part.places(0)[4 - 2], part.places(0)[7 - 2]) == (301, 501)
-    assert (part.ranking.rank(0), part.ranking.rival(0)) == (401, Rival("A399", 1))
-    assert (part.state.totals.ranked, part.ranking.is_crowd) == (5_001, False)
-    assert len(part.document["view"]["absent_players"]) == RAIL_PLAYERS
-    assert "absent_players" not in part.seat(0)["view"]
 
 
 def test_player_without_a_decided_bet_is_not_ahead_of_those_who_lost() -> None:

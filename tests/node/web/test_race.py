@@ -110,15 +110,6 @@ def test_shooter_who_lost_the_dice_to_the_clock_is_named(
     expect(page.locator(where)).not_to_contain_text("Ben")
 
 
-def test_absent_player_of_a_continued_game_can_lead_and_win(show: Open) -> None:
-    absent = PlayerView(name="Dev", stack=1_500, net=500, is_ranked=True, color=3)
-    page = show(replace(MATCH, match=FINALE, absent_players=(absent,)), query=BIG)
-    expect(page.locator("#felt h2")).to_have_text("Dev leads by 410")
-    expect(page.locator("#race strong")).to_have_text(["Dev", "Ben", "Anna", "Carla"])
-    expect(page.locator("#race .first .riding")).to_have_text("Not at the table")
-    expect(page.locator(".finale strong")).to_have_text(["Dev wins", "Dev wins"])
-
-
 def test_rules_stay_until_the_first_roll_although_players_have_bet(show: Open) -> None:
     page = show(before_first_roll(MATCH), query=BIG)
     rules = page.get_by_role("list", name="How to play")

@@ -61,7 +61,7 @@ function drawLastState(error) {
   // In a crowd, the view has too few of the players to rank them. While the report loads, a
   // ledger would give away the podium.
   if (game.isCrowd || !error) return note;
-  const players = game.view.players.concat(game.view.absent_players);
+  const { players } = game.view;
   const ranked = players.filter((player) => player.is_ranked);
   const ranking = players
     .flatMap(({ name, bought_in, net, color, guest, seated, is_ranked }, slot) => {

@@ -16,7 +16,6 @@ const TOTALS_BY_CHANCE = [7, 6, 8, 5, 9, 4, 10, 3, 11, 2, 12];
 const CROWD_ROWS = 12;
 const TALL_ROWS_MAX = 4;
 const SCALE_STAKES_MIN = 5; // A small lead must look small.
-const FIRST_ABSENT_SLOT = -2; // Absent players are numbered down from here, since -1 is nobody.
 const OVERTAKE_MS = 700;
 
 /**
@@ -38,11 +37,7 @@ function extremesOf(slot) {
 /** Return the players to show, the leader first. `place` is 0 for a player without a rank. */
 export function raceRows() {
   const players = game.view.players
-    .map((player, slot) => ({ ...player, slot }))
-    .concat(
-      game.view.absent_players.map((player, n) => ({ ...player, slot: FIRST_ABSENT_SLOT - n })),
-    )
-    .map((player) => ({ ...player, ...extremesOf(player.slot) }))
+    .map((player, slot) => ({ ...player, slot, ...extremesOf(slot) }))
     .filter((player) => !(player.removed || player.is_table))
     .sort((a, b) => Number(b.is_ranked) - Number(a.is_ranked) || b.net - a.net)
     .slice(0, game.isCrowd ? CROWD_ROWS : LISTED_MAX);
@@ -74,7 +69,6 @@ export const nameTag = ({ name, color, slot, ready }) =>
 
 /** Describe a player's best and worst result on the next roll. @param {RaceRow} row */
 function nextRollResults({ slot, best, worst }) {
-  if (slot < 0) return h("small", t("race.notAtTable"));
   if (!best.net && !worst.net) {
     const status = game.players.find(({ index }) => index === slot)?.status ?? "watching";
     const key = `race.absent.${status}`;
