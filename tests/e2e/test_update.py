@@ -44,7 +44,7 @@ pytestmark = pytest.mark.extended
 
 CHANGES = (
     ("replica/genesis.py", "\nRULES_VERSION = ", "\nRULES_VERSION = 1 + "),
-    ("game/params.py", "\n    length_played:", "\n    added: int = 0\n    length_played:"),
+    ("game/params.py", "\n    kb_per_minute:", "\n    added: int = 0\n    kb_per_minute:"),
     ("web/static/index.html", "<title>", '<meta name="newer" /><title>'),
 )
 

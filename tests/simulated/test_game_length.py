@@ -57,15 +57,18 @@ def test_outage_does_not_use_up_the_time() -> None:
 
 
 def test_last_roll_is_a_seven_out() -> None:
-    params = GameParams(minutes=1, length_played=1, betting_min_ms=0, betting_max_ms=1_000)
+    params = GameParams(minutes=1, betting_min_ms=0, betting_max_ms=1_000)
     table = CrapsCluster(4, seed=1, params=params)
     table.submit_and_wait(0, Sit(0))
-    for _ in range(100):
+    in_time = 0
+    for _ in range(220):
         table.submit(0, PlaceBet(0, CrapsBet.FIELD, 0, 5))
+        if not table.replicas[0].final.game.clock.is_up(params):
+            in_time = len(table.rolls)
         if ended_after(table, 500) == {True}:
             break
     assert ended_after(table, 1_000) == {True}
-    *earlier, last = table.rolls
+    *earlier, last = table.rolls[in_time:]
     assert (any(roll.hand_ended for roll in earlier), last.hand_ended) == (False, 1)
 
 

@@ -78,7 +78,7 @@ class PlayerRecord:
         assert self.click is not None, "a node does not sign or move without a click"
         screen, terms = self.click
         params, agreed = decode_params(descriptor.params), decode_params(terms.params)
-        chosen = replace(params, barred=(), length_played=0)
+        chosen = replace(params, barred=())
         rules = chosen, descriptor.keeps_stacks, descriptor.continues
         is_agreed = rules == (agreed, terms.keeps_stacks, terms.continues)
         require(is_agreed, "consent: the terms are not those of the click")

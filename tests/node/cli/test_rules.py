@@ -29,7 +29,7 @@ def test_every_house_rule_has_a_unit_and_a_meaning(game: str) -> None:
 def test_every_table_parameter_that_the_rule_option_can_set_has_help_text() -> None:
     without_help = set(GameParams.__struct_fields__) - set(rule_help(GameParams))
     assert without_help == {
-        "version", "buy_in", "bank", "rules", "rebuys_used", "barred", "length_played",
+        "version", "buy_in", "bank", "rules", "barred",
         "reserve_bp", "sessions_per_player", "operations_per_block", "bets_per_seat",
     }  # fmt: skip
 

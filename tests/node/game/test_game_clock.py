@@ -6,7 +6,6 @@ from msgspec.structs import replace
 from node.game.game_clock import CLOCK_STEP_MS_MAX, CLOCK_TICK_MS, MINUTE_MS, OVERTIME_MS, GameClock
 from node.game.operations import CreateSession, Finish, Leave, PlaceBet, SetPaused, TakeDown, Tick
 from node.game.params import GameParams
-from node.game.registry import validate_params
 from node.game.sicbo.rules import SicboBet
 from tests.node.game.real_games import sicbo_game
 from tests.node.game.tables import SHORT_TIMERS, GameHarness
@@ -171,27 +170,19 @@ def test_sic_bo_finishes_its_roll() -> None:
 
 
 @pytest.mark.parametrize(
-    ("played_ms", "shown", "carried"),
-    [(0, 8, 8), (1, 8, 7), (MINUTE_MS, 7, 7), (8 * MINUTE_MS - 1, 1, 0), (HOUR_MS, 0, 0)],
+    ("played_ms", "shown"), [(0, 8), (1, 8), (MINUTE_MS, 7), (8 * MINUTE_MS - 1, 1), (HOUR_MS, 0)]
 )
-def test_minutes_are_shown_rounded_up_and_carried_rounded_down(
-    played_ms: int, shown: int, carried: int
-) -> None:
-    clock, params = GameClock(played_ms), GameParams(minutes=10, length_played=2)
-    assert (clock.minutes_left(params), 10 - clock.length_played(params)) == (shown, carried)
+def test_minutes_are_shown_rounded_up(played_ms: int, shown: int) -> None:
+    assert GameClock(played_ms).minutes_left(GameParams(minutes=8)) == shown
 
 
-def test_game_that_is_continued_without_minutes_has_one_last_hand() -> None:
-    game = timed_game(length_played=1)
-    game.roll(DECIDES_NOTHING)
-    assert not is_over(game)
-    game.roll(ENDS_HAND)
-    assert is_over(game)
-
-
-def test_table_cannot_have_played_more_than_its_length() -> None:
-    problem = validate_params(GameParams(minutes=5, length_played=6), 1)
-    assert problem == "6 minutes played; the game has only 5"
+def test_move_to_a_new_table_costs_no_playing_time_and_no_time_to_bet() -> None:
+    game = timed_game()
+    run_out(game, until_ms=50_000)
+    state, time_ms = game.state, game.state.time_ms + HOUR_MS
+    state.continue_at(time_ms)
+    state.begin_block(state.height + 1, time_ms, can_close=True)
+    assert (left_ms(game), state.session_in(0).since_ms) == (50_000, time_ms)
 
 
 def test_clock_does_not_run_backward_from_a_state_with_a_forged_time() -> None:

@@ -10,6 +10,7 @@ from node.game.craps.bets import CrapsBet
 from node.game.craps.dice import outcome_of
 from node.game.craps.match import STAKE_FACTORS
 from node.game.craps.refusals import CrapsRefusal
+from node.game.game_clock import GameClock
 from node.game.params import GUESTS_MAX, HANDS_MAX
 from node.game.receipts import ReceiptCode
 from node.game.registry import CRAPS, GAMES, SICBO, encode_choice, validate_params
@@ -23,9 +24,11 @@ FOUR, FIVE, SEVEN = outcome_of(1, 3), outcome_of(2, 3), outcome_of(3, 4)
 OFF = 2
 
 
-def start(betting_min_ms: int = 0, **changes: Any) -> GameHarness:
+def start(hands_played: int = 0, betting_min_ms: int = 0, **changes: Any) -> GameHarness:
     params = replace(MATCH, betting_min_ms=betting_min_ms, **changes)
-    return GameHarness(2, params, GAMES).open_session(0, 1, game=CRAPS)
+    game = GameHarness(2, params, GAMES)
+    game.state.clock = GameClock(hands=hands_played)
+    return game.open_session(0, 1, game=CRAPS)
 
 
 def hand(game: GameHarness) -> int:
@@ -151,7 +154,7 @@ def test_watching_costs_nothing_but_an_abandoned_match_pauses() -> None:
 
 @pytest.mark.parametrize("outcome", [FOUR, SEVEN])
 def test_only_the_last_hand_ends_with_its_first_point(outcome: int) -> None:
-    game = start(length_played=3)
+    game = start(hands_played=3)
     for ending, rolls in ((), (FOUR,)), ((), (SEVEN,)), ((4, 7), (FIVE, outcome)):
         game.bet(0, FIELD, 100)
         game.roll(SEVEN)
@@ -177,7 +180,7 @@ def test_bets_are_one_to_three_stakes_until_the_last_seven_out() -> None:
 
 @pytest.mark.parametrize("accomplice", [op.Leave(0), op.Ready(0), op.Ready(0, op.STAY_READY)])
 def test_only_the_first_roll_waits_for_players_without_a_seat(accomplice: op.Operation) -> None:
-    game = start(betting_min_ms=15_000, length_played=2)
+    game = start(betting_min_ms=15_000, hands_played=2)
     game.expect_ok((0, op.PlaceBet(0, PASS, 0, 40)), (1, accomplice))
     assert game.run_block((0, op.Roll(0)), ms=14_999)[0].code == ReceiptCode.TOO_EARLY
     game.roll(FOUR, ms=1)
@@ -185,7 +188,7 @@ def test_only_the_first_roll_waits_for_players_without_a_seat(accomplice: op.Ope
 
 
 def test_combining_reducing_and_odds_do_not_evade_the_limits() -> None:
-    game = start(length_played=2)
+    game = start(hands_played=2)
     game.bet(0, PASS, 120)
     game.bet(0, FIELD, 40)
     assert game.expect_refusal(0, op.Reduce(0, FIELD, 0, 1)).code == CrapsRefusal.UNDER_LIMIT
@@ -198,7 +201,7 @@ def test_combining_reducing_and_odds_do_not_evade_the_limits() -> None:
 
 def test_longest_match_stays_within_the_table_maximum() -> None:
     assert len(STAKE_FACTORS) == HANDS_MAX
-    game = start(hands=HANDS_MAX, length_played=HANDS_MAX - 1)
+    game = start(hands=HANDS_MAX, hands_played=HANDS_MAX - 1)
     game.bet(0, FIELD, 400)
     assert game.expect_refusal(0, op.PlaceBet(0, FIELD, 0, 101)).values[3] == 500
 
@@ -238,26 +241,18 @@ def test_any_bet_moves_the_match_on_although_another_player_stalls() -> None:
     assert is_over(game)
 
 
-def test_continued_match_goes_on_with_its_hand() -> None:
-    game = start(length_played=3)
-    lose_hand(game, 60)
-    game = start(length_played=game.state.clock.length_played(game.state.params))
-    assert (hand(game), is_over(game)) == (5, False)
-    lose_hand(game, 100)
-    assert is_over(game)
-
-
 @pytest.mark.parametrize(("lost", "code"), [(60, ReceiptCode.NO_REBUYS_LEFT), (61, 0)])
 def test_player_below_the_stake_may_rebuy_beyond_the_limit(lost: int, code: int) -> None:
-    game = start(length_played=3, buy_in=160, rebuys_max=0)
+    game = start(hands_played=3, buy_in=160, rebuys_max=0)
     lose_hand(game, lost)
     assert game.run_block((0, op.Rebuy()))[0].code == code
 
 
 @pytest.mark.long
 def test_bank_covers_a_full_table_with_every_bet_at_the_last_maximum() -> None:
-    params = replace(MATCH, length_played=4, betting_min_ms=0)
+    params = replace(MATCH, betting_min_ms=0)
     state = GameState.genesis(params, GUESTS_MAX, stacks=[10_000] * GUESTS_MAX)
+    state.clock = GameClock(hands=4)
 
     def everyone(*operations: op.Operation) -> None:
         assert not any(state.apply(p, o, 0).code for p in range(GUESTS_MAX) for o in operations)
@@ -282,7 +277,6 @@ def test_bank_covers_a_full_table_with_every_bet_at_the_last_maximum() -> None:
         ({"rules": encode_choice(SICBO)}, "play craps"),
         ({"rules": b"\xff"}, "invalid game choice"),
         ({"buy_in": 99}, "stake of 100 is above the buy-in of 99"),
-        ({"length_played": 5}, "none left"),
     ],
 )
 def test_impossible_match_is_refused(changes: dict[str, Any], problem: str) -> None:

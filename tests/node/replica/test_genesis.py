@@ -12,8 +12,6 @@ from node.errors import OperatorError
 from node.game.params import (
     BARRED_MAX,
     CHIPS_MAX,
-    PLAYERS_MAX,
-    REBUYS_MAX,
     RULES_BYTES_MAX,
     GameParams,
     encode_params,
@@ -172,10 +170,9 @@ def test_founder_with_an_invalid_name_or_another_founders_key_is_rejected(
     assert error in descriptor_error(MEMBERS[0], msgspec.structs.replace(MEMBERS[1], **changes))
 
 
-def test_new_game_with_used_minutes_is_rejected() -> None:
-    params = encode_params(GameParams(minutes=5, length_played=1))
-    error = validate_descriptor(build_descriptor("t", bytes(16), MEMBERS, params))
-    assert error == "a new game cannot start with used rebuys or minutes"
+def test_continued_game_without_a_start_is_rejected() -> None:
+    error = validate_descriptor(build_descriptor("t", bytes(16), MEMBERS, b"", continues=bytes(32)))
+    assert error == "a table has an origin and a start exactly if it continues a game"
 
 
 @pytest.mark.parametrize(
@@ -348,10 +345,9 @@ def test_founder_cannot_use_the_consensus_key_of_an_absent_player() -> None:
         assert is_accepted_by(founder, descriptor, sign_accept(KEYS[0], descriptor)) == is_valid
 
 
-def test_descriptor_has_room_for_the_rebuys_of_every_member() -> None:
+def test_descriptor_has_room_for_the_largest_parameters() -> None:
     params = GameParams(
         rules=bytes(RULES_BYTES_MAX),
-        rebuys_used=((bytes(8), REBUYS_MAX),) * PLAYERS_MAX,
         barred=(bytes(8),) * BARRED_MAX,
     )
     assert decode_as(msgspec.convert(encode_params(params), ParamsBytes), GameParams) == params

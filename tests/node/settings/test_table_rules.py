@@ -69,10 +69,9 @@ def test_default_minimum_bet_is_at_most_the_buy_in(
     assert (rules.options.field.minimum, rules.options.field.maximum) == limits
 
 
-# A proposal cannot have `length_played`: the lobby refuses it.
 @pytest.mark.parametrize(
     "name",
-    [n for n, v in asdict(GameParams()).items() if isinstance(v, int) and n != "length_played"],
+    [n for n, v in asdict(GameParams()).items() if isinstance(v, int)],
 )
 def test_no_parameter_changes_unseen(name: str) -> None:
     old, rules = parse_params("craps", ["absent_ms=1000000", "join_rule=1"])

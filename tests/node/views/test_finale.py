@@ -10,6 +10,7 @@ from node.game import operations as op
 from node.game.cash_out import cash_out
 from node.game.craps.bets import CrapsBet
 from node.game.craps.dice import SUMS, outcome_of
+from node.game.game_clock import GameClock
 from node.game.registry import CRAPS, GAMES
 from node.views.crowd import Ranking, totals_of
 from node.views.finale import BETS_CACHED, Ending, finale_of
@@ -24,8 +25,10 @@ LATECOMER, SPECTATOR = 6, 7
 
 
 def last_hand(rake_bp: int = 0) -> GameHarness:
-    params = replace(MATCH, betting_min_ms=0, length_played=4, buy_in=9_000, rake_bp=rake_bp)
-    return GameHarness(len(NAMES), params, GAMES).open_session(*range(len(NAMES)), game=CRAPS)
+    params = replace(MATCH, betting_min_ms=0, buy_in=9_000, rake_bp=rake_bp)
+    game = GameHarness(len(NAMES), params, GAMES)
+    game.state.clock = GameClock(hands=4)
+    return game.open_session(*range(len(NAMES)), game=CRAPS)
 
 
 def view_of(game: GameHarness) -> TableView:
