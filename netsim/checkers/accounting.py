@@ -19,6 +19,7 @@ from consensus import encoding
 from consensus.crypto.signing import Domain, PublicKey, Verify, parse_envelope, verify_envelope
 from consensus.protocol.messages import Body, Header, block_hash
 from netsim.checkers import house_edge
+from netsim.checkers.blocks import MoveHeader
 from netsim.checkers.game_reference import GameReference, Resolution
 from netsim.checkers.invariants import InvariantViolationError
 from netsim.checkers.lifecycle import LifecycleChecker
@@ -33,7 +34,6 @@ from node.game.options import StakeLimits
 from node.game.params import GameParams
 from node.game.receipts import BlockResult, Receipt, ReturnedBet, RollResult
 from node.game.registry import valid_rules
-from node.replica.names import name_key
 from node.replica.state import ChainState
 
 BET_CHANGES = frozenset(
@@ -72,7 +72,7 @@ def reference_in_hand(params: GameParams, hand: int) -> GameReference:
 
 
 class AccountingChecker:
-    """Maintains an independent ledger for one table, and checks each block against it.
+    """Maintains an independent ledger for one game, and checks each block against it.
 
     The methods raise `InvariantViolationError` when a replica's result differs from the ledger.
     """
@@ -82,13 +82,12 @@ class AccountingChecker:
         chain_id: bytes,
         params: GameParams,
         identities: Sequence[PublicKey],
-        nicknames: Sequence[str],
         verify: Verify,
         *,
         stacks: Sequence[int] = (),
         validators: int = 0,
     ) -> None:
-        """Create the genesis ledger of the players with these keys and names, in slot order.
+        """Create the genesis ledger of the players with these keys, in slot order.
 
         By default, their opening `stacks` are the buy-in, and all of them are `validators`.
         """
@@ -100,8 +99,8 @@ class AccountingChecker:
         self.identities = list(identities)
         self.chips = list(stacks) or [params.buy_in] * len(identities)
         self.bought_in = list(self.chips)
-        self.rebuys = [self._earlier_rebuys(nickname) for nickname in nicknames]
-        self._applicants: dict[bytes, tuple[bytes, str, int]] = {}  # identity, nickname, is guest
+        self.rebuys = [0] * len(identities)
+        self._applicants: dict[bytes, tuple[bytes, int]] = {}  # identity, is guest
         self.seqs = [0] * len(identities)
         self._rate_limit = RateLimitChecker(params.kb_per_minute, self.guests)
         self.bank = params.bank
@@ -117,6 +116,7 @@ class AccountingChecker:
         self._provisional_stacks: Sequence[int] = ()  # as reported for the previous block
         self._closing: Sequence[int] = ()  # the sessions that close in the current block
         self.height = self._time_ms = 0
+        self._has_just_moved = False
         self._sessions: dict[int, SessionModel] = {}
         self._closes: dict[int, bytes] = {}  # height -> block hash
         self.roll_proofs: dict[tuple[int, int], bytes] = {}
@@ -138,16 +138,46 @@ class AccountingChecker:
     # Blocks.
 
     def post_block(
-        self, header: Header, body: Body, result: BlockResult, validators: Sequence[int]
+        self,
+        header: Header | MoveHeader,
+        body: Body,
+        result: BlockResult,
+        validators: Sequence[int],
     ) -> None:
         """Apply the next finalized block, whose epoch has the members in `validators`.
 
         This adds to `apply_block` what depends on the epoch.
         """
+        if isinstance(header, MoveHeader):
+            self.tally = PlayCounts()
+            self.apply_block(b"", self._time_ms, body, result)
+            self._move(header, validators)
+            return
+        if self._has_just_moved:  # The time that the move took does not count.
+            self._has_just_moved, self._time_ms, self._resumed_ms = False, header.time_ms, 0
+            self._restart_timers(was_manual=False)
         if header.parent_view == 0 and header.epoch:
             self._secrets_left.clear()  # Secrets are valid only in the epoch of their dealing.
-        self.lifecycle.on_block(header.epoch, validators, closes_betting=bool(result.closed))
+        carried = {slot for slot, session in self._sessions.items() if session.is_carried}
+        closes_betting = not carried.issuperset(result.closed)
+        self.lifecycle.on_block(header.epoch, validators, closes_betting=closes_betting)
         self.apply_block(block_hash(encoding.encode(header)), header.time_ms, body, result)
+
+    def _move(self, move: MoveHeader, validators: Sequence[int]) -> None:
+        """Go on at a new table, which has its own validators and dice (PROTOCOL 15.6)."""
+        self.chain_id, self._params, self._has_just_moved = move.chain_id, move.params, True
+        self._secrets_left, self._used_secret_ids, self._applicants = {}, {}, {}
+        barred = [slot for slot, key in enumerate(self.identities) if self._is_barred(key)]
+        self.lifecycle.on_move(validators, barred)
+        for slot in barred:
+            self._unseat(slot)
+        present = {*move.founders, *self.guests}
+        for session in self._sessions.values():
+            session.is_carried = session.closed_at > 0
+            session.sitting_out |= {slot: None for slot in session.seats if slot not in present}
+
+    def _is_barred(self, identity: bytes) -> bool:
+        return hashlib.sha256(identity).digest()[:8] in self._params.barred
 
     def apply_block(self, hash_: bytes, time_ms: int, body: Body, result: BlockResult) -> None:
         """Apply the next finalized block, and check the result that a replica reported for it."""
@@ -197,7 +227,7 @@ class AccountingChecker:
                     charged.append(operation)
             self._rate_limit.charge(player, size, charged, guests, time_ms)
         for slot in result.closed:
-            self._sessions[slot].closed_at = height
+            self._sessions[slot].closed_at, self._sessions[slot].is_carried = height, False
         if result.closed:
             self._pauses.on_close()
             self._check_cover()
@@ -587,8 +617,12 @@ class AccountingChecker:
             self._approve(player, operation[1], operation[2])
         elif operation[0] == Tag.SET_LOCKED and operation[1]:
             self.tally.locks += 1
+        if removed is not None:
+            self._unseat(removed)
+
+    def _unseat(self, removed: int) -> None:
         for session in self._sessions.values():
-            if removed is not None and removed in session.seats and removed not in session.departed:
+            if removed in session.seats and removed not in session.departed:
                 if session.closed_at or (session.is_called and session.caller == removed):
                     session.removed.append(removed)
                 else:
@@ -720,14 +754,6 @@ class AccountingChecker:
         seats = (session.seats.get(player, {}).values() for session in self._sessions.values())
         return self.chips[player] + sum(bet.stake + bet.vig for bets in seats for bet in bets)
 
-    def _earlier_rebuys(self, nickname: str) -> int:
-        """Return how many rebuys this player has made at the tables that this one continues.
-
-        The table parameters list the counts by a hash of the nickname (PROTOCOL 12.8).
-        """
-        name_id = _hash(b"name", name_key(nickname).encode())[:8]
-        return 0
-
     def _rebuy(self, player: int) -> None:
         chips = self._params.buy_in - self.chips_of(player)
         count = self.rebuys[player] = self.rebuys[player] + 1
@@ -751,15 +777,15 @@ class AccountingChecker:
             (identity, *keys, nickname), is_guest, _proof = _decode(parse_envelope(join).payload)
             fields = identity, nickname, *keys, is_guest
             request_id = _hash(b"join-request", encoding.encode(fields))
-            self._applicants[request_id] = identity, nickname, is_guest
+            self._applicants[request_id] = identity, is_guest
         if request_id not in self._applicants:
             raise InvariantViolationError(f"validity: player {player} approved an unknown request")
         if not self._params.join_rule:
             raise InvariantViolationError(
                 "validity: a table without late arrivals took an approval"
             )
-        identity, nickname, is_guest = self._applicants[request_id]
-        if hashlib.sha256(identity).digest()[:8] in self._params.barred:
+        identity, is_guest = self._applicants[request_id]
+        if self._is_barred(identity):
             raise InvariantViolationError(f"validity: player {player} approved a barred key")
         is_agreed = self.lifecycle.admits(player, request_id, stack, is_guest=bool(is_guest))
         needs_one = is_guest and stack == self._params.buy_in and self._params.join_rule == 2
@@ -770,7 +796,7 @@ class AccountingChecker:
         self.identities.append(PublicKey(identity))
         self.chips.append(stack)
         self.bought_in.append(stack)
-        self.rebuys.append(self._earlier_rebuys(nickname))
+        self.rebuys.append(0)
         self.seqs.append(0)
 
     # Dice.

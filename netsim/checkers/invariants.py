@@ -10,7 +10,7 @@ actions. It also checks G1, G2 and G4 directly, to detect a fork by more than f 
 """
 
 import functools
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Sequence
 from typing import TypeAlias
 
@@ -97,6 +97,7 @@ class Invariants:
         *,
         hosts: Sequence[int] = (),
         byzantine: Sequence[int] = (),
+        start_height: int = 0,
     ) -> None:
         """Create the checker for a table at genesis.
 
@@ -106,6 +107,7 @@ class Invariants:
             verify: The signature verification function.
             hosts: The host of each validator of epoch 0. By default, validator i runs on host i.
             byzantine: The hosts that are exempt from the checks. The caller may add new hosts.
+            start_height: The height before the table's first block.
         """
         self._validator_sets = {0: validators}
         self._hosts = {0: tuple(hosts or range(validators.n))}  # the validators' hosts, by epoch
@@ -133,13 +135,16 @@ class Invariants:
         """For each certificate, the only host that has it, or None once it has been sent."""
         self._stored_certificates: dict[tuple[int, EpochView, int], bytes] = {}
         self._blocks: dict[bytes, tuple[bytes, bytes]] = {}  # blocks that any host has stored
-        self._chain: list[tuple[bytes, Header]] = []  # the finalized chain, starting at height 1
+        self._chain: list[tuple[bytes, Header]] = []  # the finalized chain
+        self._first_height = start_height + 1
         # for each finalized block, the parent (epoch, view) that its child must have
         self._child_parent_views: list[EpochView] = []
         self._promotions: Counter[int] = Counter()  # times that each host became a validator
         self._actions: dict[bytes, int] = {}
-        self._reported: Counter[int] = Counter()  # reported final height, by host
-        self._stored: Counter[int] = Counter()  # stored final height, by host
+        self._reported = defaultdict[int, int](
+            lambda: start_height
+        )  # reported final height, by host
+        self._stored = defaultdict[int, int](lambda: start_height)  # stored final height, by host
         self._final_views: dict[int, EpochView] = {}
 
     def enter_epoch(self, replica: Replica) -> None:
@@ -181,7 +186,7 @@ class Invariants:
 
     def hash_at(self, height: int) -> bytes:
         """Return the hash of the finalized block at `height`."""
-        return self._chain[height - 1][0]
+        return self._chain[height - self._first_height][0]
 
     def set_reported_height(self, host: int, height: int) -> None:
         """Tell the checker the height that `host` has finalized, such as after a restart.
@@ -197,7 +202,7 @@ class Invariants:
     @property
     def height(self) -> int:
         """The greatest height that any honest host has finalized."""
-        return len(self._chain)
+        return self._first_height - 1 + len(self._chain)
 
     def replace_disk(self, host: int, records: Sequence[LogRecord]) -> None:
         """Record that a host's disk now holds only `records`.
@@ -208,7 +213,7 @@ class Invariants:
         if host not in self.byzantine:
             self._conformance.replace_disk(host, records)
         finals = (record.height for record in records if isinstance(record, FinalLogged))
-        self._stored[host] = max(finals, default=0)
+        self._stored[host] = max(finals, default=self._first_height - 1)
         self._final_views.pop(host, None)
 
     def check_restart(self, host: int, height: int, root: bytes) -> None:
@@ -227,7 +232,9 @@ class Invariants:
 
     def check_state_root(self, host: int, height: int, root: bytes) -> None:
         """Check that an honest host's state has the root in the final header at `height`."""
-        if height and host not in self.byzantine and root != self._chain[height - 1][1].state_root:
+        if height < self._first_height or host in self.byzantine:
+            return
+        if root != self._chain[height - self._first_height][1].state_root:
             raise InvariantViolationError(
                 f"G6 host {host} has a different state root than the header at height {height}"
             )
@@ -480,13 +487,13 @@ class Invariants:
                 f"G5 host {host} stored height {height} directly after height {stored}"
             )
         self._stored[host] = height
-        if height > len(self._chain):
+        if height > self.height:
             self._extend(height, record.hash, record.view)
-        elif self._chain[height - 1][0] != record.hash:
+        elif self._chain[height - self._first_height][0] != record.hash:
             raise InvariantViolationError(f"G4 two different blocks are final at height {height}")
-        self._final_views[host] = self._child_parent_views[height - 1]
+        self._final_views[host] = self._child_parent_views[height - self._first_height]
         if record.certificate:
-            header = self._chain[height - 1][1]
+            header = self._chain[height - self._first_height][1]
             self._check_finalization(host, "stored", record.certificate, header, record.hash)
 
     def _check_finalization(
@@ -507,9 +514,9 @@ class Invariants:
                 f"{self._reported[host]}"
             )
         self._reported[host] = height
-        if height > len(self._chain):
+        if height > self.height:
             self._extend(height, block.hash, block.header.view)
-        if (block.hash, block.header) != self._chain[height - 1]:
+        if (block.hash, block.header) != self._chain[height - self._first_height]:
             raise InvariantViolationError(
                 f"G4 host {host} reported a different block at height {height} than other hosts"
             )

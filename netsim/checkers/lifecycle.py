@@ -66,6 +66,14 @@ class LifecycleChecker:
             approvers[:] = (slot for slot in approvers if slot in validators)
         self._validators_min = min(VALIDATORS_MIN, len(validators))
 
+    def on_move(self, validators: Sequence[int], barred: Sequence[int]) -> None:
+        """Record a move to a new table, which drops all open votes and removes the barred slots."""
+        self._epoch, self._validators = 0, validators
+        self._validators_min = min(VALIDATORS_MIN, len(validators))
+        self._approvals, self._admissions = {}, {}
+        self._removed |= dict.fromkeys(barred)
+        self._without_vote = dict(self._removed)
+
     def on_operation(self, player: int, operation: Sequence[Any], time_ms: int) -> int | None:
         """Record a successful operation. Return the slot of the member that it removes, if any."""
         tag = operation[0]

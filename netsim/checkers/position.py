@@ -14,7 +14,7 @@ class Position(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         game: The reference model, with the limits of `hand`.
         hand: The number of a match's hand, from 1. After the last hand, it is one more.
-        played_ms: The playing time at this table, in a game with a time limit.
+        played_ms: The playing time, in a game with a time limit.
         sessions: The last session in each slot, even if it has finished.
     """
 

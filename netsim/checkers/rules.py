@@ -56,6 +56,8 @@ RULES = {
     "reveal": "No honest node reveals shares before the close of betting is final.",
     "spent-twice": "No player action is executed twice, regardless of its sequence number.",
     "start": "All nodes start within the time limit.",
+    "carried": "A table that continues a game starts with exactly the ledger's game.",
+    "absent": "A player who is absent at a move sits out, and loses at most her open bets.",
     "step": "In a flood of phones, no step of a node does more than a bounded amount of work.",
     "store": "A node's store remains readable after any fault.",
     "validity": "Every bet was signed by its owner and legal when it was made.",

@@ -38,6 +38,8 @@ class SessionModel:
     active_ms: int = 0
     closed_at: int = 0
     """The height of the block that closed betting, or 0 while betting is open."""
+    is_carried: bool = False
+    """True if an earlier table has closed betting, and this one has not yet drawn the secrets."""
     seats: dict[int, dict[Key, BetModel]] = field(default_factory=dict)
     departed: dict[int, None] = field(default_factory=dict)
     last_ms: dict[int, int] = field(default_factory=dict)

@@ -2,12 +2,9 @@
 
 from collections import Counter
 from collections.abc import Sequence
-from contextlib import suppress
 from functools import cache, lru_cache, partial
 
 from consensus.encoding import encode
-from netsim.checkers.invariants import InvariantViolationError
-from netsim.checkers.screens.carried import add_up
 from netsim.checkers.screens.compare import Json, by_slot, expect_fields, require
 from netsim.checkers.screens.offers import Offers
 from netsim.checkers.screens.record import TableRecord, payout_order
@@ -15,7 +12,6 @@ from netsim.checkers.screens.sizes import Sizes
 from netsim.checkers.screens.truth import Truth
 from netsim.checkers.standings import expect
 from node.replica.membership import EndGame, OpenHall, Remove, RemoveGuests
-from node.results.summary import Summary
 
 _MOTIONS = {
     Remove: "remove",
@@ -35,12 +31,12 @@ class PageChecker:
         self._truth = lru_cache(self._compute_truth)
         self._offers = cache(partial(Offers, record))
 
-    def _compute_truth(self, height: int, session: int, others: Sequence[Summary]) -> Truth:
+    def _compute_truth(self, height: int, session: int) -> Truth:
         require(height in self._record.states, "a block that no node has finalized")
         sessions = self._record.states[height].game.sessions
         slots = [slot for slot, each in enumerate(sessions) if each] or [-1]
         require(session in slots, f"the session {session}, which is not open")
-        return Truth(self._record, height, session, add_up(others))
+        return Truth(self._record, height, session)
 
     def check(self, state: Json, key: str, node: int, node_key: str) -> Truth:
         """Check a `PageState`, and return the truth that it matches.
@@ -54,15 +50,8 @@ class PageChecker:
         Raises:
             InvariantViolationError: The message says what the page shows.
         """
-        height, session = state["view"]["height"], state["view"]["session"]
-        *earlier, latest = self._record.counted.get((node, height)) or [()]
-        for others in earlier:  # The node has got a result while it was at this height.
-            with suppress(InvariantViolationError):
-                return self._match(state, key, node, node_key, self._truth(height, session, others))
-        return self._match(state, key, node, node_key, self._truth(height, session, latest))
-
-    def _match(self, state: Json, key: str, node: int, node_key: str, truth: Truth) -> Truth:
         view = state["view"]
+        truth = self._truth(view["height"], view["session"])
         me = truth.keys.index(key) if key in truth.keys else -1
         seq = truth.players[me]["seq"] if me >= 0 else 0
         host = truth.players[truth.keys.index(node_key)]["name"] if node_key in truth.keys else ""

@@ -13,7 +13,6 @@ from netsim.checkers.screens.sizes import Sizes
 from node.game.receipts import BlockResult, RollResult
 from node.game.rules import BetKey
 from node.replica.state import ChainState
-from node.results.summary import Summary
 from node.storage.table_file import Table, params_of, rules_of
 
 
@@ -41,13 +40,11 @@ class TableRecord:
         early_dice: The dice that screens have shown before the roll was settled, likewise.
         first_decided: For each slot, the height at which a roll first affected one of its bets.
         executed: For each node, the heights of the blocks whose rolls it must know.
-        counted: For each node and height, the results of the game's other tables that the node
-            counted, each time that these had changed.
         restarted_at: For each node, the table's height when the node last opened it.
     """
 
     def __init__(self, table: Table, ledger: AccountingChecker, sizes: Sizes) -> None:
-        """Follow `ledger`, which is at the table's genesis."""
+        """Follow `ledger`, which is at the beginning of the table's game."""
         self.table, self.ledger, self.sizes = table, ledger, sizes
         self.params, self.rules = params_of(table), rules_of(table)
         self.positions = [ledger.position()]
@@ -56,7 +53,6 @@ class TableRecord:
         self.early_dice: dict[tuple[int, int], list[int]] = {}
         self.first_decided: dict[int, int] = {}
         self.executed = defaultdict[int, set[int]](set)
-        self.counted = defaultdict[tuple[int, int], dict[tuple[Summary, ...], None]](dict)
         self.restarted_at: dict[int, int] = {}
 
     def on_start(self, node: int, state: ChainState, *, has_snapshot: bool) -> None:

@@ -7,7 +7,6 @@ from math import ceil
 
 from netsim.checkers.accounting import STAKE_FACTORS
 from netsim.checkers.craps_reference import DONT_PASS, PASS
-from netsim.checkers.screens.carried import Carry
 from netsim.checkers.screens.compare import Json
 from netsim.checkers.screens.forecasts import TOTALS, finale_gains, outlook
 from netsim.checkers.screens.record import TableRecord
@@ -28,14 +27,11 @@ class Truth:
         agreed: The replicated state, for what the ledger does not model.
         bets: The open bets in the session, by player.
         players: The fields of each member.
-        absent: Those of the ranked people who are only at the game's other tables.
-        nets: The winnings of all who have a rank, by index into `players` and then `absent`.
+        nets: The winnings of all who have a rank, by slot.
         order: The slots of those who count as players, the biggest winner first.
     """
 
-    def __init__(
-        self, record: TableRecord, height: int, slot: int, carried: Mapping[bytes, Carry]
-    ) -> None:
+    def __init__(self, record: TableRecord, height: int, slot: int) -> None:
         """Describe the session at `slot`, which is -1 if none is open."""
         self.record, self.height, self._slot, self._params = record, height, slot, record.params
         self.sizes = record.sizes
@@ -52,11 +48,8 @@ class Truth:
                 self._at_stake[player] += bet.stake + bet.vig
         keys = record.ledger.identities[: len(self.position.chips)]
         self.keys = [key.hex() for key in keys]
-        self.players = [self._player(n, carried.get(key, Carry())) for n, key in enumerate(keys)]
-        absent = (each for key, each in carried.items() if each.is_ranked and key not in keys)
-        self.absent = [each._asdict() for each in sorted(absent, key=lambda c: (-c.net, c.name))]
-        self._people = self.players + self.absent
-        self.nets = {n: each["net"] for n, each in enumerate(self._people) if each["is_ranked"]}
+        self.players = [self._player(slot) for slot in range(len(keys))]
+        self.nets = {n: each["net"] for n, each in enumerate(self.players) if each["is_ranked"]}
         present = (n for n, p in enumerate(self.players) if not (p["removed"] or p["is_table"]))
         self.order = sorted(present, key=lambda n: (n not in self.nets, -self.nets.get(n, 0)))
         self.is_crowd = len(self.order) > self.sizes.rail
@@ -64,23 +57,23 @@ class Truth:
 
     # Players.
 
-    def _player(self, slot: int, carry: Carry) -> Json:
+    def _player(self, slot: int) -> Json:
         position, session, membership = self.position, self.session, self.agreed.membership
         member, bets = membership.members[slot], self.bets.get(slot, ())
         owned, bought_in = position.chips[slot] + self._at_stake[slot], position.bought_in[slot]
         is_decided = self.record.first_decided.get(slot, self.height + 1) <= self.height
         is_seated = slot in session.seats and slot not in session.departed
-        has_played = is_decided or carry.bought_in or position.rebuys[slot] or is_seated or bets
+        has_played = is_decided or position.rebuys[slot] or is_seated or bets
         may_rebuy = position.rebuys[slot] < self._params.rebuys_max or owned < self._stake(0)
         agreed = self._agreed_session
         return {
             "name": member.nickname,
             "color": self._colors[member.nickname],
             "stack": position.chips[slot],
-            "net": carry.net + owned - bought_in,
-            "bought_in": max(carry.bought_in, bought_in - carry.net),
+            "net": owned - bought_in,
+            "bought_in": bought_in,
             "rebuy": max(0, self._params.buy_in - owned) if may_rebuy else 0,
-            "is_ranked": bool(is_decided or carry.is_ranked or carry.net) and not member.removed,
+            "is_ranked": is_decided and not member.removed,
             "is_table": member.is_table and not has_played,
             "seq": position.seqs[slot],
             "guest": slot in self.record.ledger.guests,
@@ -272,7 +265,7 @@ class Truth:
     def _ending(self, total: int) -> Json:
         nets = self._finale[total]
         best = max(nets.values(), default=0)
-        names = sorted(self._people[n]["name"] for n, net in nets.items() if net == best)
+        names = sorted(self.players[n]["name"] for n, net in nets.items() if net == best)
         winners = {"winners": names[: self.sizes.names], "winner_count": len(names)}
         return winners | {"total": total, "net": best}
 
@@ -306,4 +299,4 @@ class Truth:
             return [None]
         leads = {n: net - self.nets[me] for n, net in self.nets.items() if n != me}
         lead = min((each for each in leads.values() if each > 0), default=max(leads.values()))
-        return [{"name": self._people[n]["name"], "lead": lead} for n in leads if leads[n] == lead]
+        return [{"name": self.players[n]["name"], "lead": lead} for n in leads if leads[n] == lead]

@@ -96,8 +96,7 @@ class CoreTierRun(TableRun):
         self.cluster = cluster = self._build_cluster(chain_id, params)
         self.network = cluster.network
         identities = [PublicKey(cluster.identity_of(slot)) for slot in range(scenario.table_size)]
-        nicknames = [cluster.nickname_of(slot) for slot in range(scenario.table_size)]
-        self._ledger = AccountingChecker(chain_id, params, identities, nicknames, cluster.verify)
+        self._ledger = AccountingChecker(chain_id, params, identities, cluster.verify)
         self._observer = EffectObserver(self, cluster, self._ledger)
         self._evidence = EvidenceMonitor(self, cluster)
         self._players = PlayerDriver(self, cluster)

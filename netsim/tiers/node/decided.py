@@ -143,7 +143,7 @@ class DecisionWatch:
         """Founding a table approves those on the screen, and bars the removed (PROTOCOL 15.4)."""
         agreements, self._agreements, self._table = self._agreements, [], table
         hosts, decisions = self._party.tables.hosts, self.decisions
-        founders = table.hosts[: len(table.table.descriptor.members)]
+        founders = [hosts.numbers[each.identity] for each in table.table.descriptor.members]
         if not agreements or self._computer.index not in founders:
             return
         for name in agreements[0].approved:

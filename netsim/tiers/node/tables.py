@@ -28,18 +28,20 @@ from consensus.protocol.effects import (
 )
 from consensus.protocol.messages import Body, Header, VoteKind
 from netsim.checkers.accounting import AccountingChecker
+from netsim.checkers.blocks import GameBlock, MoveHeader
 from netsim.checkers.consent import Consents
 from netsim.checkers.custom import InvariantMonitor, TableView
 from netsim.checkers.decisions import Decisions
 from netsim.checkers.durability import check_recovered
 from netsim.checkers.invariants import Invariants, InvariantViolationError
-from netsim.checkers.screens.carried import check_result
 from netsim.checkers.screens.page import PageChecker
 from netsim.checkers.screens.record import TableRecord
 from netsim.checkers.screens.sizes import SMALL_SIZES, Sizes
 from netsim.checkers.standings import CountedTable, expect
+from netsim.checkers.start import check_absent, check_start
 from netsim.model.host import Disk
 from netsim.tiers.node.frame_capture import FrameCapture
+from netsim.tiers.node.lineage import Lineage, NotarizedBlocks
 from netsim.tiers.table_run import TableRun
 from node.game.params import GameParams, JoinRule
 from node.game.receipts import BlockResult
@@ -50,7 +52,6 @@ from node.replica.membership import Admit, Remove, request_id
 from node.replica.mempool import AnyOperation
 from node.replica.replica import Replica
 from node.results.report import GameTable
-from node.results.summary import Summary
 from node.runtime.runtime import ProtocolRuntime
 from node.storage import store
 from node.storage.table_file import Table, params_of
@@ -97,8 +98,9 @@ class ObservedTable:
         journals: What each computer has written to its journal, by host.
         names: The nickname of each member slot.
         visitors: Each computer that has opened the table, and whether its player had agreed.
-        blocks: The finalized blocks from height 1, each with its result and its validators' slots.
-        roll_heights: For each roll, the height of the block that settled it.
+        lineage: The whole game up to this table's newest final block.
+        earlier: The table whose game this one continues.
+        roll_heights: For each roll of the game, the height of the block that settled it.
         pipelined_height: That of the highest block that was stored before its parent was final.
         has_finale: True once a roll could have ended its match.
         has_podium: True once its match has been played to the end.
@@ -106,6 +108,8 @@ class ObservedTable:
 
     number: int
     table: Table
+    lineage: Lineage
+    earlier: "ObservedTable | None"
     invariants: Invariants
     ledger: AccountingChecker
     record: TableRecord
@@ -116,22 +120,37 @@ class ObservedTable:
     journals: dict[int, Disk] = field(default_factory=lambda: defaultdict(Disk))
     names: list[str] = field(default_factory=list)
     visitors: dict[int, bool] = field(default_factory=dict)
-    blocks: list[tuple[Header, Body, BlockResult, Sequence[int]]] = field(default_factory=list)
+    notarized: NotarizedBlocks = field(default_factory=NotarizedBlocks)
     roll_heights: list[int] = field(default_factory=list)
     pipelined_height: int = 0
     has_ended: bool = False
     has_finale: bool = False
     has_podium: bool = False
 
+    @property
+    def blocks(self) -> Sequence[GameBlock]:
+        """The blocks of the game from height 1, including those of its earlier tables."""
+        return self.lineage.blocks
+
+    @property
+    def start_height(self) -> int:
+        """The height before the table's first block."""
+        return self.table.descriptor.start_height
+
+    @property
+    def game(self) -> bytes:
+        """The chain id of the first table of its game."""
+        return self.lineage.first.chain_id
+
+    def post(self, block: GameBlock) -> None:
+        """Check the next block of `lineage` against the ledger."""
+        self.roll_heights += [block.result.height] * len(block.result.rolls)
+        self.ledger.post_block(*block)
+        self.record.on_block(block.result)
+
     def ledger_at(self, height: int) -> AccountingChecker:
         """Return the independent ledger after the finalized block at `height`."""
-        if height == self.ledger.height:
-            return self.ledger
-        ledger = _open_ledger(self.table)
-        ledger.roll_proofs = self.ledger.roll_proofs
-        for block in self.blocks[:height]:
-            ledger.post_block(*block)
-        return ledger
+        return self.ledger if height == self.ledger.height else self.lineage.ledger_at(height)
 
     def closing_stacks(self, host: int) -> Iterator[int]:
         """Yield the stacks that a member may carry to a later table, the likeliest first.
@@ -149,15 +168,6 @@ class ObservedTable:
         return self.invariants.stored_height(self.hosts.index(host))
 
 
-def _open_ledger(table: Table) -> AccountingChecker:
-    members = table.descriptor.members
-    return AccountingChecker(
-        table.chain_id, params_of(table), [member.identity for member in members],  # type: ignore[misc]
-        [member.nickname for member in members], verify, stacks=table.descriptor.stacks,
-        validators=len(table.descriptor.validators),
-    )  # fmt: skip
-
-
 class ObservedTables:
     """All tables of a run, by chain id and in the order in which a node first opened them."""
 
@@ -170,7 +180,6 @@ class ObservedTables:
         self.hosts, self.log, self.trace, self.now_ms = hosts, run.log, run.trace, run.now_ms
         self.capture = FrameCapture(run.trace, run.now_ms) if run.trace.keep else None
         self.sizes = SMALL_SIZES if run.scenario.limits.small_screens else Sizes()
-        self._checked_results: set[Summary] = set()
         self._invariants, self._fail = run.registry.invariants, fail
 
     def __iter__(self) -> Iterator[ObservedTable]:
@@ -212,13 +221,20 @@ class ObservedTables:
     def _add(self, table: Table) -> ObservedTable:
         chain_id, descriptor, equivocators = table.chain_id, table.descriptor, list[int]()
         view = TableView(self.now_ms, lambda: self.honest_replicas(chain_id))
-        record = TableRecord(table, _open_ledger(table), self.sizes)
+        earlier, lineage, validators = None, Lineage(table), [*descriptor.validators]
+        for origin in descriptor.origins[-1:]:
+            earlier = self.by_chain[origin.chain_id]
+            lineage = earlier.notarized.continue_at(table, earlier.lineage, earlier.invariants)
+            validators = [*lineage.blocks[-1].validators]
+        record = TableRecord(table, lineage.open_ledger(), self.sizes)
         observed = self.by_chain[chain_id] = ObservedTable(
             number=len(self.by_chain) + 1,
             table=table,
+            lineage=lineage,
+            earlier=earlier,
             invariants=Invariants(
-                table.validators(), chain_id, verify, hosts=descriptor.validators,
-                byzantine=equivocators,
+                table.validators(), chain_id, verify, hosts=validators,
+                byzantine=equivocators, start_height=descriptor.start_height,
             ),
             ledger=record.ledger,
             record=record,
@@ -231,24 +247,32 @@ class ObservedTables:
         self.trace.note(self.now_ms(), -1, "table", f"table {observed.number} {game}: {names}")
         self.log.count("tables")
         with self.checking(observed):
+            for block in lineage.blocks:
+                observed.post(block)
             observed.monitor.start()
             self._check_terms(table)
+            if earlier is None:
+                self._check_stacks(table)
         return observed
 
     def _check_terms(self, table: Table) -> None:
-        """Check a new table's rules, its game and its founders' stacks (PROTOCOL 15.1, 15.4)."""
+        """Check a new table's rules and its game (PROTOCOL 15.1)."""
         params, wanted, descriptor = params_of(table), self.hosts.params, table.descriptor
         derived = {name: getattr(wanted, name) for name in _DERIVED_PARAMS}
         rules, wanted_rules = valid_rules(params.rules), valid_rules(wanted.rules)
         if replace(params, **derived) != wanted or rules.options != wanted_rules.options:
             raise InvariantViolationError("consent: the table does not have the players' rules")
-        first = self.by_chain.get(descriptor.continues)
-        if descriptor.continues and (first is None or first.table.descriptor.continues):
+        if (descriptor.continues or table.chain_id) != self.by_chain[table.chain_id].game:
             raise InvariantViolationError("standings: the table does not name its game's first one")
+
+    def _check_stacks(self, table: Table) -> None:
+        """Check the stacks with which the founders start a new game (PROTOCOL 15.4)."""
+        params, descriptor = params_of(table), table.descriptor
         for member, stack in zip(descriptor.members, descriptor.stacks, strict=True):
             host = self.hosts.numbers[member.identity]
-            is_carried = descriptor.continues or descriptor.keeps_stacks
-            earlier = [each for each in self if is_carried and host in each.hosts][::-1]
+            earlier = [each for each in self if descriptor.keeps_stacks and host in each.hosts][
+                ::-1
+            ]
             # A node that has played no roll of this game may know of no closing stack.
             is_known = any(host in each.visitors and each.roll_heights for each in earlier[:1])
             is_right = (stack == params.buy_in and not is_known) or any(
@@ -276,23 +300,12 @@ class ObservedTables:
             ledger=ledger,
             nets=dict(zip(table.names, part.nets, strict=False)),
             rolls=[roll for _, _, result, _ in blocks for roll in result.rolls],
-            time_ms=max((header.time_ms for header, *_ in blocks), default=0),
+            time_ms=max((block.result.time_ms for block in blocks), default=0),
             has_ended=has_ended,
             is_current=table is current,
             is_behind=own_height < height,
             is_pending=min(possible) != max(possible),
         )
-
-    def note_results(self, host: int, runtime: ProtocolRuntime, counted: Sequence[Summary]) -> None:
-        """Note which results a node counts while it builds a view, and check those of its game."""
-        table, game = self.of(runtime), runtime.table.descriptor.continues
-        chain_id = table.table.chain_id
-        others = tuple(each for each in counted if each.game == game and each.chain_id != chain_id)
-        table.record.counted[host, runtime.replica.final.height][others] = None
-        for result in (each for each in others if each not in self._checked_results):
-            self._checked_results.add(result)
-            with self.checking(source := self.by_chain[result.chain_id]):
-                check_result(result, source.ledger_at(result.height))
 
     @contextmanager
     def checking(self, table: ObservedTable) -> Iterator[None]:
@@ -340,7 +353,10 @@ class NodeObserver:
         """Check the state from which the node's replica has just started."""
         table, replica, invariants = self._table, self._runtime.replica, self._table.invariants
         with self._tables.checking(table):
-            if table.has_ended and not (table.roll_heights or replica.final.height):
+            is_at_start = replica.final.height == table.start_height
+            if is_at_start and table.earlier is not None:
+                self._check_start(table.earlier)
+            if table.has_ended and is_at_start and not table.roll_heights:
                 invariants.replace_disk(self._slot, ())  # Home deletes a game without a roll.
                 table.journals.pop(self._host, None)
             table.record.on_start(
@@ -349,6 +365,15 @@ class NodeObserver:
             invariants.enter_epoch(replica)
             invariants.check_restart(self._slot, replica.engine.final.height, replica.final.root)
             invariants.set_reported_height(self._slot, replica.final.height)
+
+    def _check_start(self, earlier: ObservedTable) -> None:
+        table, start = self._table, self._runtime.replica.final
+        origin = earlier.notarized.states[table.table.descriptor.origins[-1].block]
+        move, _, _, validators = table.blocks[table.start_height - 1]
+        assert isinstance(move, MoveHeader), "a continued table begins with a move"
+        check_absent(start, origin, move.founders)
+        check_start(start, table.ledger_at(table.start_height), origin)
+        expect("carried: the validators", [*start.membership.validator_slots], validators)
 
     def on_recovered(self, recovered: Recovered) -> None:
         """Check the records with which the node has opened the table."""
@@ -409,6 +434,7 @@ class NodeObserver:
             self._follow_members()
             table.invariants.enter_epoch(replica)
             table.record.states.setdefault(replica.final.height, replica.final)
+            table.notarized.observe(replica)
             for effect in effects:
                 match effect:
                     case Persist(records):
@@ -434,10 +460,8 @@ class NodeObserver:
         """Check a block that no node has executed before, and trace it."""
         table, now_ms, final = self._table, self._now_ms(), self._runtime.replica.final
         validators = [slot for slot, _ in table.invariants.keys_at(header.epoch)]
-        table.blocks.append((header, body, result, validators))
-        table.roll_heights += [header.height] * len(result.rolls)
-        table.ledger.post_block(header, body, result, validators)
-        table.record.on_block(result)
+        table.lineage.blocks.append(GameBlock(header, body, result, validators))
+        table.post(table.blocks[-1])
         if final.height == header.height:
             table.ledger.compare_state(self._slot, final)
             self._trace.note_convictions(now_ms, final.membership)

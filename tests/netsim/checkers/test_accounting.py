@@ -1,4 +1,4 @@
-"""The ledger checks admissions, and counts the rebuys that a continued game brings along."""
+"""The ledger checks admissions and rebuys."""
 
 import pytest
 from msgspec.structs import replace
@@ -7,30 +7,18 @@ from consensus.crypto.signing import key_id
 from netsim.scenario.resolve import resolve
 from netsim.scenario.schema import PLAYER_PARAMS, parse_scenario
 from netsim.tiers.core.run import CoreTierRun
-from node.replica.genesis import name_id
 
 pytestmark = [pytest.mark.simulation, pytest.mark.slow]
 
 SCENARIO = 'name = "x"\nduration = "40s"\n[nodes]\ncount = 4\n[workload]\nmanage_per_min = 30.0\n'
 
 
-@pytest.mark.parametrize("is_renewed", [False, True])
-def test_rebuy_beyond_the_limit_of_the_whole_game_is_a_violation(
-    monkeypatch: pytest.MonkeyPatch, *, is_renewed: bool
-) -> None:
-    used = tuple((name_id(f"player {slot}"), PLAYER_PARAMS.rebuys_max) for slot in range(4))
-    monkeypatch.setattr(
-        "netsim.scenario.schema.PLAYER_PARAMS", replace(PLAYER_PARAMS, rebuys_used=used)
-    )
-    if is_renewed:
-        monkeypatch.setattr("node.replica.state.rebuys_used", lambda _params, _nickname: 0)
+def test_rebuy_beyond_the_limit_is_a_violation(monkeypatch: pytest.MonkeyPatch) -> None:
     run = CoreTierRun(resolve(parse_scenario(SCENARIO), 1), 1)
+    monkeypatch.setattr(run._ledger, "rebuys", [PLAYER_PARAMS.rebuys_max] * 4)
     run.advance(10**7)
-    if is_renewed:
-        assert run.violation is not None
-        assert f"made rebuy {PLAYER_PARAMS.rebuys_max + 1}," in run.violation.text
-    else:
-        assert run.violation is None
+    assert run.violation is not None
+    assert f"made rebuy {PLAYER_PARAMS.rebuys_max + 1}," in run.violation.text
 
 
 @pytest.mark.parametrize(
