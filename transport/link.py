@@ -264,6 +264,8 @@ class Link:
         """When the handshake began, on trio's clock. The peer's handshake signature proves that the
         peer was running at some time after this.
         """
+        self.heard_at = trio.current_time()
+        """When `keep_alive` last found new bytes, up to `TIMEOUT_POLL_SECONDS` after they came."""
         self.has_received = False
         """True once a frame other than a ping has been received."""
         self.in_transit = InTransit()
@@ -384,7 +386,9 @@ class Link:
                     now = int(trio.current_time())  # A late tick must not postpone the next ping.
                 since = self._writing_since
                 silent = sent.seconds(self._sending.nonce, now)
-                if received.seconds(self._carrier.bytes_received, now) >= self.idle_timeout_seconds:
+                idle = received.seconds(self._carrier.bytes_received, now)
+                self.heard_at = now - idle
+                if idle >= self.idle_timeout_seconds:
                     await self._close(LinkClosed(LinkFault.IDLE_TIMEOUT))
                 elif since is not None and now - since >= WRITE_TIMEOUT_SECONDS:
                     await self._close(LinkClosed(LinkFault.STALLED))

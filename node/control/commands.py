@@ -51,6 +51,7 @@ from node.replica.mempool import AnyOperation
 from node.replica.names import name_key, normalize_name
 from node.texts import as_clause, join_names
 from node.views.lobby import AddressState, JoinRequestView, LobbyView
+from node.views.next_game import next_game_text
 from node.views.table import MotionView, PayoutView, TableView
 
 LINE_CHARS_MAX = 200
@@ -70,7 +71,7 @@ COMMAND_NAMES = (
     "roll", "ready", "down", "off", "on", "default", "decline", "sit", "leave", "table", "quit",
     "help", "games", "players", "open", "finish", "game", "admit", "remove", "lock", "unlock",
     "end", "same", "rebuy", "pause", "resume", "continue", "start", "new", "standings",
-    "restore", "guests", "invite", "hall", "address", "agree",
+    "restore", "guests", "invite", "hall", "address", "agree", "accept",
 )  # fmt: skip
 _FILLER_WORDS = frozenset(
     ("all", "everything", "me", "them", "it", "im", "i'm", "my", "the", "bets")
@@ -260,10 +261,12 @@ def parse_line(line: str, view: TableView, rules: GameRules) -> Command:
 
 
 def _parse_next_game(words: Sequence[str], view: TableView) -> NextGame | Refused | None:
-    """Parse `continue`, `start`, `cancel` and `new game`. Return None for any other command."""
+    """Parse a command about the next game. Return None for any other command."""
     shown, without = view.next_game.shown, view.next_game.without
     match words:
-        case ["continue"]:
+        case ["continue"] if view.next_game.is_roll_held and view.offer is None:
+            return Refused(next_game_text(view.next_game))
+        case ["continue" | "accept"]:
             return NextGame(offer=view.next_game.offer, shown=shown, without=without)
         case ["cancel"]:
             return NextGame(action="cancel")
@@ -304,8 +307,8 @@ def _parse_group_command(words: Sequence[str], view: TableView) -> RemoteCommand
             return RemovePlayer(" ".join(name))
         case ["agree", *code]:
             return _parse_agreement(" ".join(code), view)
-        case ["leave", "table"] | ["leave", "table", "anyway"]:
-            return LeaveTable(force="anyway" in words)
+        case ["leave", "table"]:
+            return LeaveTable()
         case _:
             return _parse_invitation(words)
 

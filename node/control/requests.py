@@ -354,14 +354,11 @@ class LeaveReply(msgspec.Struct, frozen=True):
     """The outcome of a request to leave the table.
 
     Attributes:
-        stalls_on: If not empty, the node has not left, because the table would then have to wait
-            for these offline validators.
         handed_over: The node gave up its seats and its role as a validator before the timeout, so
             the table no longer needs it.
         ended: The game is over.
     """
 
-    stalls_on: tuple[str, ...] = ()
     handed_over: bool = False
     ended: bool = False
 
@@ -370,19 +367,15 @@ class LeaveReply(msgspec.Struct, frozen=True):
 class LeaveTable(Request, frozen=True):
     """Leave the table: give up the player's seats and validator role, then close the table here.
 
-    The node first waits until the table no longer needs it. If leaving would stall the other
-    players, nothing happens unless `force` is set.
+    The node first waits until the table no longer needs it. One of two validators keeps its seat
+    and its role, and is absent until it returns.
     """
-
-    force: bool = False
 
     async def handle(self, caller: Caller) -> LeaveReply:
         table = await caller.node.at_table()
         runtime = table.runtime
-        if not self.force and (names := runtime.departure.would_stall_on()):
-            return LeaveReply(stalls_on=names)
         table.place.cancel()
-        handed_over = await runtime.departure.leave()
+        handed_over = not runtime.is_suspended and await runtime.departure.leave()
         log.info("the local player has left handed_over=%s", handed_over)
         ended = runtime.replica.final.membership.has_ended
         try:
@@ -403,7 +396,8 @@ class NextGame(Request, frozen=True):
     starts, `chain` changes in the table view (`GET /table`).
 
     Attributes:
-        action: `continue` agrees to play on with the same rules and stacks, `new` proposes a new
+        action: `continue` agrees to play on (in a new game with the same stacks if this one is
+            over; it is refused while `next_game.is_roll_held`), `new` proposes a new
             game, `start` starts without the players who have not agreed, and `cancel` withdraws the
             agreement. If the table view has an `offer` to join another table, `continue` asks for a
             seat there, and `cancel` declines it unless there is an agreement to withdraw.

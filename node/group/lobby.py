@@ -73,7 +73,6 @@ class Screen(msgspec.Struct, frozen=True, kw_only=True):
         stacks: The opening stacks by identity key, if the host's proposal is shown.
         shows_draft: The screen shows the host's draft, which differs from what the player has
             agreed to.
-        is_roll_held: The game cannot continue, so Continue would end it without a winner.
         offered_by: The identity key of a computer that is already at another table, which the
             player can join instead.
         new: The devices that are marked as new. By agreeing, the player recognizes them.
@@ -85,7 +84,6 @@ class Screen(msgspec.Struct, frozen=True, kw_only=True):
     barred: tuple[Entry, ...] = ()
     stacks: tuple[tuple[bytes, int], ...] = ()
     shows_draft: bool = False
-    is_roll_held: bool = False
     offered_by: bytes = b""
     new: tuple[Entry, ...] = ()
 
@@ -95,7 +93,7 @@ class Screen(msgspec.Struct, frozen=True, kw_only=True):
 
         A client sends it with the player's agreement, which then covers only what the player saw.
         """
-        named = (self.terms,) if self.terms else (), int(self.shows_draft), int(self.is_roll_held)
+        named = (self.terms,) if self.terms else (), int(self.shows_draft)
         fields = (self.computers, self.phones, self.barred, self.stacks, self.offered_by, *named)
         return digest("screen", encode((*fields, self.new)))[:16].hex()
 

@@ -53,7 +53,7 @@ from node.storage.internet import InternetSettings
 from node.storage.table_file import Table, member_of
 from node.texts import Text, Wording
 from node.views.lobby import AddressState
-from node.views.next_game import NextGameView, OfferView, next_game_text
+from node.views.next_game import NextGameView, OfferView, next_game_text, with_outlook
 
 ALONE_SECONDS = 7.0
 """How long a node must have had no link to a member before it may start a new table alone.
@@ -414,7 +414,8 @@ class TablePlace(Place):
         `shown` is the id of the screen that the player saw. It and `without` are passed to `press`.
 
         Raises:
-            OperatorError: The game is running, the offer has changed, or `press` failed.
+            OperatorError: The game is running or cannot continue, the offer has changed, or `press`
+                failed.
         """
         self._require_stopped(shown)
         if offer:
@@ -428,8 +429,10 @@ class TablePlace(Place):
             self._lobby.cancel()
             self._seat_request.begin(inviter)
             self.step()
+        elif self._move.is_roll_held:
+            raise OperatorError(Text("cannot_continue"))
         else:
-            terms = self._terms_to_play_on(is_roll_held=self._screen(shown).is_roll_held)
+            terms = self._terms_to_play_on(is_roll_held=False)
             await self.press(shown, terms, without=without, is_proposal=True)
 
     async def new_game(
@@ -599,7 +602,6 @@ class TablePlace(Place):
             terms=None if offer is None else offer[0],
             computers=(own, *(presence.sender for presence in present.values())),
             phones=self.phones(),
-            is_roll_held=self._move.is_roll_held,
             offered_by=next((identity for identity, _ in self._other_tables.offers()), b""),
         )
         if self._membership.has_ended:
@@ -719,29 +721,42 @@ class TablePlace(Place):
             terms=() if terms is None else _terms_text(terms, self._same_terms),
             supporters=tuple(names[key] for key in supporters),
         )
-        view = self._describe_move(view)
+        if self._terms_to_play_on(is_roll_held=False).continues:
+            view = self._describe_move(view)
         if self.group.identity not in supporters:  # The others have proposed something else.
             view = replace(view, has_agreed=False, must_confirm=False, waiting_for=())
         if checking := self._rules_check.progress:
             return replace(view, is_checking=True, text=str(checking))
-        is_removal = self._runtime.is_suspended or (bool(view.without) and self._stall.lacks_quorum)
-        is_suggested = terms is not None or is_removal or self._stall.is_stalled_for_long
-        return replace(view, text=next_game_text(view)) if is_suggested and not self.offer else view
+        return view if self.offer else self._with_advice(view)
+
+    def _with_advice(self, view: NextGameView) -> NextGameView:
+        """Add `text` and `is_suggested` once the player should hear of a next table."""
+        replica, has_left = self._runtime.replica, self._move.has_left
+        is_removal = self.removals.is_suspended or bool(view.without and self._stall.lacks_quorum)
+        is_asked = bool(view.offer) or is_removal or (has_left and not view.absent)
+        is_due, is_paused = self._stall.has_waited_enough, replica.final.game.pause.is_paused
+        # At a paused table, only a player who tries to play on is waiting for anything.
+        if not (is_asked or has_left or (is_due and (replica.pending or not is_paused))):
+            return view
+        is_suggested = is_asked or (is_due and not (is_paused or view.is_minority))
+        return replace(view, text=next_game_text(view), is_suggested=is_suggested)
 
     def _describe_move(self, view: NextGameView) -> NextGameView:
         """Add who would make the dice after Continue, and what it would risk."""
-        membership = self._membership
+        membership, move = self._membership, self._move
         computers = [c for c in self._screen().computers if c.member.nickname not in view.without]
         founders = {computer.identity for computer in computers}
         dealers = [computer for computer in computers if computer.votes] or computers
         remaining = remaining_validators(membership, founders)
-        return replace(
+        view = replace(
             view,
             dealers=tuple(sorted(computer.member.nickname for computer in dealers)),
             may_lose_bets=may_lose_bets(membership, founders) and not membership.has_ended,
-            is_minority=2 * remaining < len(membership.validator_slots),
-            is_roll_held=self._move.is_roll_held,
+            is_minority=2 * remaining < len(membership.validator_slots) and bool(view.absent),
+            is_roll_held=move.is_roll_held,
+            lacks_game=move.is_leaving and move.checkpoint is None,
         )
+        return with_outlook(view, self._stall.holders, has_left=move.has_left)
 
     # The group's other tables.
 

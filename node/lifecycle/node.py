@@ -44,7 +44,6 @@ from node.group.seating import (
     make_current,
 )
 from node.group.stored_tables import recover_results
-from node.lifecycle.handover import Handover
 from node.lifecycle.open_table import MakeRuntime, OpenTable, open_table
 from node.network.adapter import Adapter, bluetooth_notice
 from node.network.invite import Invite
@@ -342,9 +341,9 @@ class Node:
         if group.player.adapter is not None:
             await self._check_bluetooth()
         table: Table | None = await activity.find_table(group)
-        handover = None
+        was_seated = False
         while table is not None:
-            table, handover = await self._play_at(group, table, handover)
+            table, was_seated = await self._play_at(group, table, was_seated=was_seated)
 
     async def _check_bluetooth(self) -> None:
         """Check that the Bluetooth adapter works.
@@ -367,24 +366,22 @@ class Node:
         self.notices.warn_about("bluetooth", warning)
 
     async def _play_at(
-        self, group: OpenGroup, table: Table, handover: Handover | None
-    ) -> tuple[Table | None, Handover | None]:
-        """Run one table until it closes, and return the next table and the `Handover` for it.
+        self, group: OpenGroup, table: Table, *, was_seated: bool
+    ) -> tuple[Table | None, bool]:
+        """Run one table until it closes. Return the next one, and whether the player had a seat.
 
-        Both are None if the node does not move to another table. The argument `handover` is what
-        the node remembers of its previous table, if any.
+        `was_seated` says whether they had one at the table from which the node has just moved.
         """
         self._enter(Starting())
         async with open_table(
-            group, table, handover=handover, make_runtime=self._make_runtime
+            group, table, was_seated=was_seated, make_runtime=self._make_runtime
         ) as opened:
             if (internet := opened.runtime.mesh.internet) is not None:
                 self.notices.tell_once(internet.notice)
             self.notices.tell(f"{table.descriptor.name}: at the table")
             self._enter(AtTable(opened))
             await opened.runtime.ended.wait()
-        successor = opened.place.next_table
-        return successor, None if successor is None else Handover.of(opened.runtime)
+        return opened.place.next_table, opened.is_seated
 
     # What the node owns.
 

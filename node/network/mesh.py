@@ -178,6 +178,8 @@ class Mesh:
         self.counters = Counters()
         self.changes: list[tuple[PeerId, bool]] = []
         """Link changes that `take_changes` has not returned yet, as (peer, is_up) pairs."""
+        self.woke_at = -math.inf
+        """When this computer last woke up or joined a network, on trio's clock."""
         internet, group_links = links.internet, links.group_links
         self.local_links, self.internet = links.local_links, internet
         self.is_relay_only = internet is not None and bool(internet.relay_only)
@@ -422,6 +424,7 @@ class Mesh:
         If its address has changed (`has_moved`), also reconnect all TCP links. UDP links migrate to
         the new address without reconnecting.
         """
+        self.woke_at = trio.current_time()
         for peer in self.other_peers:
             peer.dial_schedule.reset()
             peer.has_new_network = True

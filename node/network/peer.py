@@ -127,6 +127,10 @@ class PeerState:
     """Until when the path counts as slow because of its round-trip time."""
     slow_via: bytes = b""
     """The third party on that slow path, if any. It cannot make another path count as slow."""
+    lost_at: float | None = None
+    """When the last link that has closed fell silent, or None if none has closed."""
+    was_slow_or_indirect: bool = False
+    """True if that link was slow, or a third party carried it."""
     counters: PeerCounters = field(default_factory=PeerCounters)
 
     @property
@@ -185,8 +189,11 @@ class PeerState:
         return permit
 
     def set_channel(self, new: Channel | None) -> None:
-        """Replace or remove the link, and remember how a third party has carried the old one."""
-        old, self.channel, now = self.channel, new, trio.current_time()
+        """Replace or remove the link, and remember how the old one has served."""
+        if (old := self.channel) is not None:
+            self.lost_at = old.link.heard_at
+            self.was_slow_or_indirect = self.is_slow or bool(old.via)
+        self.channel, now = new, trio.current_time()
         if old is not None and old.via and (new is None or new.via):
             # The greater key starts no trials, so it dials only if the link has broken there.
             is_compared = new is not None and new.dialed_by_smaller

@@ -13,7 +13,7 @@ from consensus.protocol.validators import faults_tolerated
 from node.errors import NoTableError, OperatorError
 from node.game.operations import Leave
 from node.replica.effects import SubmissionResult
-from node.replica.membership import Membership, SetVote
+from node.replica.membership import VALIDATORS_MIN, Membership, SetVote
 from node.replica.mempool import AnyOperation
 from node.replica.replica import Replica
 from node.replica.table_timers import REQUEST_RETRY_MS
@@ -87,28 +87,27 @@ class Departure:
             member = self._membership.members[me]
             if member.wants_vote == votes or member.offence or member.removed:
                 return
-            if not votes and (self._without_vote(me).is_ending or self.would_stall_on()):
+            if not votes and not self._plays_on_without(me):
                 log.warning("keeping the vote, because the table needs it")
                 return
             if not await self._try_submit(SetVote(int(votes))):
                 wait_ms = self._membership.vote_request_ms(me) - self._replica().final.time_ms
                 await trio.sleep(max(wait_ms, REQUEST_RETRY_MS) / 1000)
 
-    def would_stall_on(self) -> tuple[str, ...]:
-        """Return the names of the offline validators that would stall the table if this node left.
+    def _plays_on_without(self, me: int) -> bool:
+        """Return True if the table would neither end nor lose its quorum without this vote."""
+        membership = self._without_vote(me)
+        remaining = membership.next_validators()
+        offline = sum(not self._is_up(slot) for slot in remaining)
+        return not membership.is_ending and offline <= faults_tolerated(len(remaining))
 
-        Without this node's vote, a quorum would need some of them. The result is empty if play
-        would continue, if the game would end, or if the table is stalled already.
-        """
-        me, membership = self._replica().player, self._membership
-        if me not in membership.validator_slots or membership.has_ended or self._is_stalled:
-            return ()
-        assert me is not None, "a validator has a slot"
-        remaining = self._without_vote(me).next_validators()
-        offline = [slot for slot in remaining if not self._is_up(slot)]
-        if not offline or len(offline) <= faults_tolerated(len(remaining)):
-            return ()
-        return tuple(membership.members[slot].nickname for slot in offline)
+    @property
+    def _is_one_of_two(self) -> bool:
+        """True if this node and one other are the last validators of a game that goes on."""
+        membership = self._membership
+        staying = {*membership.validator_slots} & {*membership.next_validators()}
+        is_needed = self._replica().player in staying and len(staying) == VALIDATORS_MIN
+        return is_needed and not membership.is_ending
 
     def _without_vote(self, me: int) -> Membership:
         membership = self._membership.fork()
@@ -123,12 +122,12 @@ class Departure:
     async def leave(self) -> bool:
         """Give up the player's seats and voting rights, and wait until this node is not needed.
 
-        If the table has no quorum, the request to leave is not submitted. It would stay pending,
-        and would take effect when the player returns and restores the quorum, which could end the
-        game.
+        One of two validators gives up nothing, because that would let it end the game when it
+        likes. It is simply absent, and the other can continue without it. Nor is anything submitted
+        to a table without a quorum, where it would take effect when the player returns.
 
         Returns:
-            False if the table has no quorum, or if `LEAVE_SECONDS_MAX` passed first.
+            False if the table still needs this node.
 
         Raises:
             NoTableError: The node stopped.
@@ -144,6 +143,8 @@ class Departure:
     async def _hand_over(self) -> bool:
         with trio.move_on_after(LEAVE_SECONDS_MAX) as timeout:
             while (operation := self._next_operation()) or not self._has_handed_over():
+                if self._is_one_of_two and (self._is_stalled or self._is_between_rolls):
+                    return False
                 if operation is not None:
                     await self._try_submit(operation)  # A seat is refused while the dice are out.
                 await trio.sleep(POLL_SECONDS)
@@ -160,13 +161,20 @@ class Departure:
         """
         replica = self._replica()
         me, membership = replica.player, self._membership
-        if me is None or membership.has_ended or membership.is_removed(me):
+        if me is None or membership.has_ended or membership.is_removed(me) or self._is_one_of_two:
             return None
         if (session := replica.final.game.seated_in(me)) is not None:
             return Leave(session)
         if membership.members[me].wants_vote or SetVote in map(type, replica.pending):
             return SetVote(0)
         return None
+
+    @property
+    def _is_between_rolls(self) -> bool:
+        """True if neither a roll nor another validator's departure is waiting for this node."""
+        replica, slots = self._replica(), self._membership.validator_slots
+        is_rolling = replica.notarized.closed or replica.final.closed
+        return not is_rolling and len(slots) == VALIDATORS_MIN and self._hold_the_seal(slots)
 
     def _has_handed_over(self) -> bool:
         """Return True if this node is no longer a validator, and may leave without stalling others.

@@ -91,11 +91,7 @@ async def execute(
             serves = "serves" if command.serves else "no longer serves"
             return Answer(f"This computer {serves} this group's phones.")
         case LeaveTable():
-            reply = await node.call(command)
-            text = leave_text(reply, override="Type `leave table anyway` to leave now.")
-            if reply.stalls_on:
-                raise OperatorError(text)
-            return Answer(text)
+            return Answer(leave_text(await node.call(command)))
         case ShowStandings():
             return Answer(lines=standings_text(await node.call(GetStandings())))
         case ListPlayers():

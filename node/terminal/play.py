@@ -97,8 +97,6 @@ class Terminal:
         self._changed = trio.Event()
         self._shown_session = -1
         self._is_quitting = False
-        self._was_warned = False
-        """True if the previous command was a `quit` that would have stalled the table."""
 
     async def run(
         self, read_line: Callable[[], Awaitable[str]], *, first: str = "", sequential: bool
@@ -171,7 +169,6 @@ class Terminal:
 
     async def _dispatch(self, line: str, command: Command, nursery: trio.Nursery) -> None:
         """Carry out a command, or start a task for it if the player can go on typing meanwhile."""
-        was_warned, self._was_warned = self._was_warned, False
         match command:
             case Redraw():
                 self._draw()
@@ -184,7 +181,7 @@ class Terminal:
             case WatchSession(session):
                 await self._show_session(session)
             case Quit():
-                await self._quit(force=was_warned)
+                await self._quit()
             case LeaveTable():
                 self._show("  Leaving the table...\n")
                 self._is_quitting = True
@@ -254,22 +251,12 @@ class Terminal:
             if command in self._pending:
                 self._show(f"  {line}: pending. {as_sentence(reason)}\n")
 
-    async def _quit(self, *, force: bool) -> None:
-        """Carry out `quit`, and set `has_quit`.
-
-        If `quit` also leaves the table and that would stall the other players, only print a
-        warning, unless `force` is set.
-        """
+    async def _quit(self) -> None:
+        """Carry out `quit`, and set `has_quit`."""
         if self._quit_texts.leaves_table:
             self._show("  Leaving the table...\n")
             self._is_quitting = True
-            reply = await self._node.call(LeaveTable(force=force))
-            text = leave_text(reply, override="Type `quit` again to leave anyway.")
-            if reply.stalls_on:
-                self._is_quitting, self._was_warned = False, True
-                self._refuse(text)
-                return
-            self._show(f"  {text}\n")
+            self._show(f"  {leave_text(await self._node.call(LeaveTable()))}\n")
         texts = quit_messages(self._view, self._pending_lines, self._quit_texts)
         self._show("".join(f"  {text}\n" for text in texts))
         self.has_quit = True

@@ -45,6 +45,7 @@ from node.terminal.status_text import (
     removal_progress,
     session_changes,
     sessions_text,
+    table_notices,
     waiting_text,
 )
 from node.terminal.table_text import (
@@ -92,7 +93,7 @@ async def run_line(node: NodeAccess, line: str) -> Answer:
             return Answer(lines=render_table(view, view.pending))
         case WatchSession(session):
             return Answer(lines=render_table(await node.view(session), view.pending))
-        case NextGame():  # Nobody has seen the rules that another player may have proposed.
+        case NextGame() if line.strip().lower() != "accept":  # Nobody has seen what is proposed.
             return await _run_at_table(node, replace(command, offer=""), view, rules)
         case _:
             return await _run_at_table(node, command, view, rules)
@@ -175,7 +176,7 @@ async def _outcome(node: NodeAccess, command: RemoteCommand, before: TableView) 
         case DecideRequest():
             return await _approval_outcome(node, _request(command, before.join_requests))
         case NextGame():
-            return await _next_game_outcome(node, command, before.chain)
+            return await _next_game_outcome(node, command, before)
         case _:
             return ""
 
@@ -220,7 +221,7 @@ async def _approval_outcome(node: NodeAccess, before: JoinRequestView) -> str:
     return f"{name}'s seat is restored." if before.replaces else f"{name} has joined the table."
 
 
-async def _next_game_outcome(node: NodeAccess, command: NextGame, old_chain: str) -> str:
+async def _next_game_outcome(node: NodeAccess, command: NextGame, before: TableView) -> str:
     """Return how the agreement on the next game stands.
 
     Raises:
@@ -228,13 +229,15 @@ async def _next_game_outcome(node: NodeAccess, command: NextGame, old_chain: str
     """
 
     def is_waiting(view: TableView) -> bool:
-        if view.chain != old_chain:
+        if view.chain != before.chain:
             return view.me < 0 or view.next_game.is_seating
         return view.next_game.is_agreed or bool(view.offer and view.offer.is_asking)
 
     view = await _wait(node, lambda view: not is_waiting(view))
-    if view.chain != old_chain:
-        return "\n".join((*view.next_game.move_notices, "The next game has started."))
+    if view.chain != before.chain:
+        if command.action == "new" or not before.next_game.outlook or before.next_game.terms:
+            return "The next game has started."
+        return " ".join(("The game continues at a new table.", *table_notices(view)))
     text = str(view.offer_text) or view.next_game.text or turn_text(view)
     if view.next_game.is_possible and command.action != "cancel" and not is_waiting(view):
         raise OperatorError(text)

@@ -117,23 +117,16 @@ def lobby_advice(
     return ""
 
 
-def leave_text(reply: LeaveReply, *, override: str) -> str:
-    """Return the message that tells a player the outcome of their request to leave the table.
-
-    If leaving would stall the table, the message is a warning. It then ends with `override`, a
-    sentence that explains how to leave anyway.
-    """
-    if reply.stalls_on:
-        verb = "is" if len(reply.stalls_on) == 1 else "are"
-        return (
-            f"{join_names(reply.stalls_on)} {verb} offline, so the table would stop without you. "
-            f"The others could then only wait, or `continue` in a new game. {override}"
-        )
+def leave_text(reply: LeaveReply) -> str:
+    """Return the message that tells a player the outcome of their request to leave the table."""
     if reply.ended:
         return "The game is over, and anyone who stays can `continue` at a new table."
     if reply.handed_over:
         return "You have left the table, and it no longer needs your computer."
-    return "Too few players responded, so the table may wait for you until the others `continue`."
+    return (
+        "The game is not over. The others can wait for you, or `continue` without you, and their "
+        "dice then decide the bets that you left up."
+    )
 
 
 def table_notices(view: TableView) -> list[str]:

@@ -69,10 +69,10 @@ DETAILED_HELP = (
     ("agree CODE", "join another player's vote to remove several phones"),
     ("let back NAME", "let a removed player ask to join again"),
     ("leave table", "give up your seat and your vote, and stop your node"),
-    ("leave table anyway", "do so even if the table then stops"),
     ("invite qr", "show the invite as a QR code"),
     ("invite reset", "replace the invite and the QR code"),
     ("start without NAME", "start the next game without waiting for a player"),
+    ("accept", "agree to a proposed game, even if that ends this one"),
     ("cancel", "take back your `continue`, or decline to rejoin the others"),
     ("restore NAME", "give a guest's seat to their new browser"),
     ("new game keep", "keep everyone's stack instead of starting with the buy-in"),
@@ -92,7 +92,7 @@ def render_table(view: TableView, pending: Sequence[str] = (), width: int = WIDT
     members = sum(not player.removed for player in view.players)
     tolerance = fault_tolerance_text(members, view.tolerated, len(view.voters))
     notices = [] if view.ended or view.me < 0 else [tolerance]
-    notices += [*member_notices(view), *view.next_game.move_notices]
+    notices += member_notices(view)
     notices += filter(None, (turn_text(view), view.next_game.text))
     parts = [*_header(view, width), *_board(view, width), "", *_players(view, width)]
     parts += _rolls(view, width)

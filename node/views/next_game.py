@@ -6,9 +6,16 @@ The agreement is specified in PROTOCOL 15.4.
 from collections.abc import Sequence
 
 import msgspec
+from msgspec.structs import replace
 
 from node.texts import Text, Wording, join_names
 from node.views.lobby import Agreement
+
+_WAIT_OR_END = (
+    "Wait, or type `new game keep` to end this game without a winner and start a new one with the "
+    "same stacks."
+)
+_VOTER_NOTES = "note_house", "note_voters"
 
 
 class OfferView(msgspec.Struct, frozen=True):
@@ -55,15 +62,13 @@ class NextGameView(Agreement, frozen=True, kw_only=True):
         dealers: The players whose computers would make the dice at the next table.
         may_lose_bets: So few validators would continue that they may lack the last final bets.
         is_minority: Fewer than half of the validators remain, so the others may be playing on.
-        is_roll_held: A closed roll can be neither settled nor thrown. Continue then ends the game
-            without a winner, and starts a new one with the same stacks.
+        is_roll_held: A closed roll can be neither settled nor thrown, so `continue` is refused.
+        lacks_game: The player has agreed to continue, but this node cannot prove the game's state.
+        outlook: Sentences on what the next table would mean for a game that is not over.
+        is_suggested: The player should be asked now, without having to look for the button.
         is_checking: The node is computing the house edges of unusual rules, and `text` says so.
         text: What the node's owner should know or type now, as sentences, or "".
-        has_moved: The node has moved to this table, and no roll has been settled since.
-        cashed_out: While `has_moved`, a sentence for each bet that the viewer had at the old table.
-        is_seating: While `has_moved`, the node is taking a seat for the viewer, who had one before.
-        was_locked: While `has_moved`, the old table was locked and this one is not. A new table
-            starts unlocked, because guests and absent players have to join it.
+        is_seating: The node has just moved here, and is taking a seat for the viewer.
     """
 
     is_possible: bool = False
@@ -77,28 +82,44 @@ class NextGameView(Agreement, frozen=True, kw_only=True):
     may_lose_bets: bool = False
     is_minority: bool = False
     is_roll_held: bool = False
+    lacks_game: bool = False
+    outlook: tuple[Text, ...] = ()
+    is_suggested: bool = False
     is_checking: bool = False
     text: str = ""
-    has_moved: bool = False
-    cashed_out: tuple[Text, ...] = ()
     is_seating: bool = False
-    was_locked: bool = False
 
     @property
     def is_agreed(self) -> bool:
         """True if the player has agreed to the next game, and need not act again to start it."""
-        return self.is_possible and self.has_agreed and not (self.must_confirm or self.disputed)
+        is_blocked = self.must_confirm or self.disputed or self.lacks_game
+        return self.is_possible and self.has_agreed and not is_blocked
 
-    @property
-    def move_notices(self) -> tuple[str, ...]:
-        """Terminal messages on what changed when the game continued at a new table.
 
-        They say what became of open bets, and that the new table is unlocked if the old one was
-        locked.
-        """
-        unlocked = "The new table is unlocked, so that players can return. Type `lock` to lock it."
-        bets = tuple(map(str, self.cashed_out))
-        return (*bets, unlocked) if self.was_locked else bets
+def with_outlook(view: NextGameView, holders: tuple[str, ...], *, has_left: bool) -> NextGameView:
+    """Return `view` with its `outlook`, which replaces the lobby's notes on who votes.
+
+    `holders` are those whom a closed roll waits for. `has_left` is `Move.has_left`.
+    """
+    texts = [Text("move_has_left")] if has_left and not view.has_agreed else []
+    if view.is_minority:
+        texts.append(Text("move_minority"))
+    if view.is_roll_held:
+        texts.append(Text("move_held_by", {"names": holders}) if holders else Text("move_held"))
+    elif view.lacks_game:
+        texts.append(Text("move_lacks_game"))
+    elif not view.terms:
+        texts.append(Text("move_may_lose_bets") if view.may_lose_bets else Text("move_keeps_game"))
+        if away := tuple(name for name in view.absent if name not in view.computers):
+            texts.append(Text("move_absent", {"names": away, "count": len(away)}))
+    if view.terms:
+        texts.append(Text("move_ends_game"))
+    if len(view.dealers) == 1:
+        texts.append(Text("move_house", {"names": view.dealers}))
+    else:
+        texts.append(Text("move_dealers", {"names": view.dealers}))
+    notes = tuple(note for note in view.notes if note.code not in _VOTER_NOTES)
+    return replace(view, outlook=tuple(texts), notes=notes)
 
 
 def start_without_text(names: Sequence[str]) -> str:
@@ -114,16 +135,22 @@ def next_game_text(view: NextGameView) -> str:
     Depending on `view`, it suggests the command `continue`, shows what other players propose, or
     lists those who have yet to agree.
     """
-    absent, notes = join_names(view.absent), "".join(f"{note} " for note in view.notes)
+    absent = join_names(view.absent)
+    notes = "".join(f"{note} " for note in (*view.outlook, *view.notes))
+    if view.lacks_game or (view.is_roll_held and not view.offer):
+        return f"{notes}{_WAIT_OR_END}"
+    command = "accept" if view.is_roll_held else "continue"
     if view.must_confirm:
         awaited = join_names(view.waiting_for) if view.waiting_for != view.without else ""
         refusal = f", or `start` to go on without {awaited}" if awaited else ""
-        return f"{notes}Type `continue` to agree{refusal}."
+        return f"{notes}Type `{command}` to agree{refusal}."
     if view.disputed and (view.has_agreed or not view.without):
         return f"{notes}{start_without_text(view.disputed)}"
     if view.has_agreed:
         if awaited := join_names(view.waiting_for):
             return f"Waiting for {awaited} to agree. Type `start` to go on without {awaited}."
+        if view.outlook and not view.terms:  # The player may have typed before being asked.
+            return f"{notes}Moving the game to a new table."
         return "Starting the next game."
     if view.offer:
         wish = f"a new game ({'; '.join(map(str, view.terms))})" if view.terms else "to continue"
@@ -131,7 +158,7 @@ def next_game_text(view: NextGameView) -> str:
         without = f" without {left_out}" if left_out else ""
         verb = "wants" if len(view.supporters) == 1 else "want"
         proposal = f"{join_names(view.supporters)} {verb} {wish}{without}"
-        return f"{proposal}. {notes}Type `continue` to agree."
+        return f"{proposal}. {notes}Type `{command}` to agree."
     if absent:
         verb = "is" if len(view.absent) == 1 else "are"
         advice = f"Wait, or type `continue` to go on without {absent}."

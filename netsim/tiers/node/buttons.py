@@ -45,7 +45,6 @@ END_GAME = operate("end-game", named.EndGameOperation())
 UNLOCK = operate("unlock", named.UnlockOperation())
 UNPAUSE = operate("unpause", named.ResumeOperation())
 LEAVE = Press("leave", "Leave", control.LeaveTable(), [Decision(Fact.PLAYING, holds=None)])
-LEAVE_ANYWAY = replace(LEAVE, label="Leave anyway", request=control.LeaveTable(force=True))
 LEAVE_LOBBY = Press("leave-lobby", "Leave the lobby", app.GoHome(), LEAVE.decides)
 CANCEL_NEXT_GAME = Press("cancel", "Cancel", control.NextGame("cancel"))
 QUIT = Press("quit", "Quit", app.Quit())
@@ -134,6 +133,9 @@ def agree(view: TableView, without: tuple[str, ...], rng: random.Random) -> Pres
     button, label, variants = "play-again", "Play again", ["start-without"] if without else []
     if not view.ended:
         button, label = "continue", "Continue"
+        if game.is_roll_held and not game.offer:
+            label = "End without a winner"
+            request = replace(request, action="new", keep_stacks=True)
     elif not game.offer:
         is_cut_short = view.match and view.match.hand == view.match.hands and not view.match.is_over
         probability = PLAY_ON_PROBABILITY if is_cut_short else KEEP_STACKS_PROBABILITY

@@ -178,15 +178,13 @@ class Player:
     async def _follow_up(self, press: Press, reply: object) -> None:
         party, index = self._party, self.computer.index
         match reply:
-            case control.LeaveReply(stalls_on=()):
+            case control.LeaveReply():
                 await trio.sleep(SETTLE_SECONDS)
                 if self._screen.stage != "home":
                     self._watch.decisions.fail("is still at a table after the click on Leave")
                 self._watch.see_app(self._screen)
                 self._has_left = True
                 party.take_break(index, self._rng)
-            case control.LeaveReply():
-                await self._press(buttons.LEAVE_ANYWAY)
             case _:
                 pass
         if press.button == "sit-out":

@@ -676,7 +676,7 @@ class TableFeed:
         viewer.place = view.chain, slot, view.players[slot].removed
         basis = (
             view.players[slot], part.ranking.rank(slot), _may_pass_dice(table.rules, view, slot),
-            view.chain, view.session, view.rolls, view.board, view.ended, view.next_game.has_moved,
+            view.chain, view.session, view.rolls, view.board, view.ended,
             part.ranking.is_crowd, part.ranking.rival(slot), part.state.proof,
             slot in part.ranking.shown, part.places(slot),
         )  # fmt: skip
@@ -684,13 +684,10 @@ class TableFeed:
         return part, viewer.seat if is_valid else self._seat(table, part, slot)
 
     def _seat(self, table: OpenTable, part: TablePart, slot: int) -> Json:
-        seat, view = part.seat(slot), part.state.view
+        seat = part.seat(slot)
         seat["view"]["welcome_text"] = welcome_text(table.runtime, slot)
         if proof := self.proofs(table).account_proof(slot):
             seat["account_proof"] = msgspec.to_builtins(proof)
-        if view.next_game.has_moved:
-            cashed_out = table.cashed_out(bytes.fromhex(view.member_keys[slot]))
-            seat["view"]["next_game"] = {"cashed_out": cashed_out}
         return seat
 
     def _applicants_seat(self, table: OpenTable, member: bytes) -> Json:

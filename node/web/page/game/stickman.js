@@ -1,9 +1,9 @@
 /** @file Chooses the status text and the countdown from the game model. */
 
-import { formatList, formatNames, memberName, nodeText } from "../lib/format.js";
+import { formatList, formatNames, memberName } from "../lib/format.js";
 import { app } from "../lib/store.js";
 import { total } from "../lib/total.js";
-import { hasControls, isBigScreen } from "../lib/viewer.js";
+import { isBigScreen } from "../lib/viewer.js";
 import { msUntil } from "../net/clock.js";
 import { t } from "../texts/catalog.js";
 import { canAffordBet } from "./amounts.js";
@@ -29,12 +29,6 @@ export function statusOf(game) {
   const [headline, hint] = key ? noticeTexts(game, key) : [callOf(game), hintOf(game, result)];
   if (game.isTapWaiting && !key && !game.rolling)
     return { headline, result: "", hint: t("table.hint.tapWaiting"), net, isCall: true };
-  // These sentences stay until the viewer's first bet or the first roll of the next game.
-  const cashedOut = hasControls ? game.view.next_game.cashed_out.map(nodeText) : [];
-  if (cashedOut.length && !game.connectionError && !Object.keys(game.myBets).length) {
-    const sentences = game.isSeated ? cashedOut : [hint, ...cashedOut];
-    return { headline, result: "", hint: sentences.join(" "), net, isCall: false };
-  }
   const hidesResult = game.view.paused || game.connectionError;
   return { headline, result: hidesResult ? "" : result, hint, net, isCall: !key };
 }

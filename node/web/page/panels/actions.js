@@ -1,7 +1,7 @@
 /** @file What the controls send to the node, and the questions that they ask first. */
 
 import { op, submit } from "../game/operations.js";
-import { formatList, formatNames, ownerName, refusalOf } from "../lib/format.js";
+import { formatNames, ownerName, refusalOf } from "../lib/format.js";
 import { sessionStorage } from "../lib/storage.js";
 import { app, game } from "../lib/store.js";
 import { isOwner, isPublicAddress } from "../lib/viewer.js";
@@ -129,21 +129,21 @@ export const guestsWarning = () =>
     ? t("panels.confirm.guests")
     : "";
 
-/** Give up the seat. The owner also hands the vote back and stops the node. */
+function leaveQuestion() {
+  if (isOwner && app?.practice) return "leavePractice";
+  if (isOwner && game.view.quorum_shortfall) return "leaveAsAbsent";
+  if (!mayModerate() || game.validators.length > 2) return "leave";
+  return game.validators.length === 2 ? "leaveAsAbsent" : "leaveAndEnd";
+}
+
+/** Give up the seat. The owner also hands the vote back if the table can spare it, and goes home. */
 export async function leave() {
-  const endsGame = mayModerate() && game.validators.length <= 2 && !game.view.quorum_shortfall;
-  const question = isOwner && app?.practice ? "leavePractice" : endsGame ? "leaveAndEnd" : "leave";
-  if (!(await ask(question, { guests: guestsWarning() }))) return;
+  if (!(await ask(leaveQuestion(), { guests: guestsWarning() }))) return;
   closeSheet();
   if (!isOwner) {
     if (await submit([op.leave()])) sessionStorage.setItem("left", game.chain);
     return;
   }
   toast(t("panels.leaving"));
-  const absent = (await post("leave"))?.stalls_on ?? [];
-  if (
-    absent.length &&
-    (await ask("leaveAndStall", { name: formatList(absent), count: absent.length }))
-  )
-    post("leave?force=1");
+  await post("leave");
 }

@@ -78,19 +78,29 @@ function controls(choices) {
   if (next.is_checking) return statusLine(t("node.progress_edges"));
   if (offer && !next.has_agreed) return offerControls(offer);
   if (!next.is_possible) return null; // The node has no screen to agree to yet.
-  const isAlone = next.computers.length === 1 && game.validators.length > 1;
+  const isAlone = next.computers.length === 1 && game.validators.length > 1 && !next.outlook.length;
   const agreement = { ...next, remarks: isAlone ? [t("panels.stalled.alone")] : [] };
+  const outlook = next.outlook.map((text) => h("li", nodeText(text)));
   return [
     offer ? offerControls(offer) : reasonLine(problem),
     !next.has_agreed && proposal(),
-    agreementControls(agreement, {
-      choices: next.offer
-        ? [{ ...choices[0], fields: { offer: next.offer }, hidesCaption: Boolean(game.view.ended) }]
-        : choices,
+    outlook.length > 0 && h("ul.outlook", outlook),
+    agreementControls(next.lacks_game ? { ...agreement, has_agreed: false } : agreement, {
+      choices:
+        next.offer && !next.lacks_game
+          ? [
+              {
+                ...choices[0],
+                fields: { offer: next.offer },
+                hidesCaption: game.view.ended || next.terms.length > 0,
+              },
+            ]
+          : choices,
       send,
       cancel,
       absent: next.absent,
     }),
+    next.lacks_game && h("button.secondary", { onclick: cancel }, t("agreement.cancel")),
   ];
 }
 
@@ -123,8 +133,12 @@ function computers() {
 
 function stalledSheet() {
   const { next_game: next, offer, offline, quorum_shortfall: shortfall } = game.view;
-  const choices = () =>
-    h("div.choices wrapping", controls([{ prefix: "panels.stalled.continue" }]));
+  const endsGame = next.is_roll_held || next.lacks_game || next.terms.length > 0;
+  /** @type {Choice} */
+  const choice = endsGame
+    ? { prefix: "panels.stalled.end", fields: { action: "new", keep_stacks: true } }
+    : { prefix: "panels.stalled.continue" };
+  const choices = () => h("div.choices wrapping", controls([choice]));
   if (isOwner && offer) return [t("panels.stalled.movedTitle"), choices()];
   const online = game.validators.filter((name) => !offline.includes(name));
   const isRemoval =
@@ -150,7 +164,6 @@ function stalledSheet() {
     !shortfall && reasonLine(next.reason),
     choices(),
     !next.has_agreed && h("button.secondary", { onclick: closeSheet }, t("panels.stalled.wait")),
-    !next.terms.length && h("small", t("panels.stalled.terms")),
   ];
 }
 
@@ -176,7 +189,7 @@ export function promptIfStalled() {
   const situation =
     isOwner && offer
       ? "moved"
-      : next.text && `stalled ${isOwner ? [next.offer, next.must_confirm] : ""}`;
+      : next.is_suggested && `stalled ${isOwner ? [next.offer, next.must_confirm] : ""}`;
   if (!situation || situation === state.promptedFor) return;
   state.promptedFor = situation;
   openStalled();

@@ -114,6 +114,10 @@ function* allNotices() {
     const text = t("panels.notices.stuck");
     yield { key: "stuck", text, accept: [t("panels.notices.options"), openStalled] };
   }
+  if (isStalled() && view.next_game.is_minority && view.next_game.text) {
+    const text = t("panels.notices.minority");
+    yield { key: "minority", text, accept: [t("panels.notices.options"), openStalled] };
+  }
   if (view.ended || game.waitingFor.length || game.isRemoved) return; // No vote could take effect.
   // What the node approves by itself needs no notice.
   /** @param {Api<"JoinRequestView">} request */
@@ -132,11 +136,6 @@ function* allNotices() {
       text: isMe ? t("panels.notices.youPaused") : t("panels.notices.paused", { name }),
       accept: [t("panels.players.resume"), resume],
     };
-  }
-  if (view.next_game.was_locked) {
-    const text = t("panels.notices.unlocked");
-    const lock = () => submit([op.setLocked(true)]);
-    yield { key: "unlocked", text, accept: [t("panels.players.lock"), lock] };
   }
 }
 
