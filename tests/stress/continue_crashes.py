@@ -4,7 +4,7 @@ A table of three has lost one computer, so the other two continue at a new table
 Each trial starts from a copy of their data directories, and strace injects a fault into the next
 system call of one node. That node is restarted if it exits.
 
-Both nodes must then reach the same new table with their closing stacks, and roll there. Their
+Both nodes must then reach the same new table with their chips and bets, and roll there. Their
 players repeat `continue` while neither node has moved. A node forgets its consent when it restarts,
 so the player of the faulty node also accepts an offer to join the new table.
 """
@@ -22,6 +22,7 @@ from typing import NamedTuple
 
 import trio
 
+from consensus.crypto.signing import verify
 from netsim.checkers.invariants import InvariantViolationError
 from netsim.checkers.store_consistency import StoreChecker, check_final_state
 from node.control.api import Caller, Handled
@@ -31,10 +32,12 @@ from node.errors import OperatorError
 from node.game.craps.bets import CrapsBet
 from node.game.operations import PlaceBet, Roll, Sit
 from node.game.params import GameParams
+from node.replica.state import ChainContext, start_state
 from node.results.result_store import ResultStore
+from node.results.summary import summarize
 from node.storage.config import DataDir
 from node.storage.store import STORE_FILE
-from node.storage.table_file import Table, load_table
+from node.storage.table_file import Table, load_table, params_of
 from node.storage.watermark import WATERMARK_FILE, SigningWatermark
 from node.views.table import TableView
 from tests.harness.data_dirs import create_data_dirs
@@ -233,9 +236,9 @@ class StalledTable:
         async def step(views: Sequence[TableView]) -> bool:
             first, second = views
             if await self._are_linked(views):
-                if not first.next_game.has_agreed:
+                if not first.next_game.is_agreed:
                     await nodes[0].request(NextGame())
-                elif second.next_game.offer and not second.next_game.has_agreed:
+                elif second.next_game.offer and not second.next_game.is_agreed:
                     await nodes[1].request(NextGame())
             offer = views[nodes.index(faulty)].offer
             if offer is not None and not offer.is_asking:
@@ -248,18 +251,13 @@ class StalledTable:
         """Check the nodes' data directories after a stalled game has moved to a new table.
 
         The old table's blocks and result must be intact. The nodes must have opened exactly one new
-        table, at which each player starts with their closing stack from the old one.
+        table, at which each player starts with the chips and bets of the old one.
         """
         new = load_table(self._nodes[0].data_dir.require_current().table)
-        descriptor = new.descriptor
-        opening = dict(
-            zip((m.identity for m in descriptor.members), descriptor.stacks, strict=True)
-        )
-        founders = [member.identity for member in self._table.descriptor.members[:2]]
-        if opening != {identity: self._stacks[identity] for identity in founders}:
-            raise InvariantViolationError(
-                f"standings: the new table opens with {descriptor.stacks}"
-            )
+        context = ChainContext(new.chain_id, params_of(new), verify)
+        start = summarize(new.descriptor, start_state(context, new.descriptor, new.start))
+        if (opening := {p.identity: p.stack for p in start.players}) != self._stacks:
+            raise InvariantViolationError(f"standings: the new table opens with {opening}")
         for index, node in enumerate(self._nodes):
             # A host that crashes while it stores a table leaves files of one that nobody opens.
             stores = node.data_dir.tables_root.glob(f"*/{STORE_FILE}")

@@ -3,7 +3,7 @@
 The simulation uses the real `Lobby`, `Desk`, `Roster` and `Membership`, and `GroupNode` replaces
 the I/O code in `node/lifecycle`. No consensus runs: a table is one shared `Membership` object, and
 at any time its players can admit others or agree on a new table. A link delivers status messages in
-order, and loses those in transit when it closes.
+order, and loses those in transit when it closes. Continue needs a chain, so only `netsim` has it.
 """
 
 from collections import Counter, defaultdict, deque
@@ -173,7 +173,7 @@ class GroupNode:
             chain_id=table.chain_id, membership=membership, params=params_of(table),
             me=membership.slot_of(key_id(self.identity)), roster=self.roster, members=members,
             closing_stacks=self.stacks,
-            keeps_stacks=bool(table.descriptor.keeps_stacks or table.descriptor.continues),
+            keeps_stacks=bool(table.descriptor.keeps_stacks),
         )  # fmt: skip
 
     def _situation(self, venue: Venue | None) -> Situation:

@@ -120,7 +120,8 @@ class GroupRun:
         ):
             case "press" if node.table:
                 same = continuing_terms(node.table.descriptor, node.table.chain_id)
-                terms = random.choice((same, same, FRESH_TERMS, OTHER_TERMS))
+                again = replace(same, keeps_stacks=1, continues=b"")
+                terms = random.choice((again, again, FRESH_TERMS, OTHER_TERMS))
                 for player in self._some(self._running, 0.85):
                     if player.table == node.table and not player.host:
                         player.press(terms, self._some(HONEST + HOSTILE, 0.1))

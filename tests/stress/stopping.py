@@ -6,7 +6,7 @@ player's final chips, as if the game had never resumed. The nodes verify and mer
 results. The attacker shares its own only if that is to its advantage. The next trial reuses the
 same table, because a new one would first have to deal secrets for its dice.
 
-At the end of a run the attacker really disappears. The others must found the next table with their
+At the end of a run the attacker really disappears. The others must start a new game with their
 closing stacks, and roll there.
 """
 
