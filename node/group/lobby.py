@@ -115,6 +115,7 @@ class Situation(msgspec.Struct, frozen=True, kw_only=True):
         may_sign: Whether the node may sign a new table. False while the old table can still play,
             and while a node that is alone is still looking for the other members.
         devices: Those that would play in a new game, and are marked if they are new.
+        members: Those of an unfinished game. A table that continues it removes whom it bars.
     """
 
     own: Computer
@@ -128,6 +129,12 @@ class Situation(msgspec.Struct, frozen=True, kw_only=True):
     people: Sequence[str] = ()
     may_sign: bool = True
     devices: Sequence[Entry] = ()
+    members: Sequence[Entry] = ()
+
+    def entries_among(self, key_ids: Collection[bytes]) -> tuple[Entry, ...]:
+        """Return the devices with these key ids that may be barred only if the player is told."""
+        by_others = {*key_ids}.difference(self.roster.removed_ids)
+        return _entries_among((*self.roster.entries, *self.members), by_others)
 
     def expected_stack(self, terms: Terms, name: str) -> int:
         """Return the chips that `name` should start with at a new table with these `terms`.
@@ -178,8 +185,8 @@ class Lobby:
 
     @property
     def has_signed_move(self) -> bool:
-        """True if the current click has signed a table that continues a game."""
-        return self._signed is not None
+        """True while the node's consent has its signature of a table that continues a game."""
+        return self._signed is not None and bool(self.last_click.consent.accept)
 
     @property
     def last_click(self) -> Click:
@@ -333,7 +340,8 @@ class Lobby:
         one's record is taken from its latest status message, unless that gives another nickname.
 
         If the new table follows an earlier game, the result also includes approved computers that
-        are still at the old table or have agreed to the same rules.
+        are still at the old table or have agreed to the same rules. Once a move is drafted, it no
+        longer waits for one that returns, because a founder may have left the old table for good.
         """
         shown = (c for c in click.screen.computers if not situation.roster.is_removed(c.identity))
         listed = {computer.identity: computer for computer in shown}
@@ -342,7 +350,10 @@ class Lobby:
                 listed[key] = peer.sender
         if not situation.host:
             agreeing = (situation.peers[key].sender for key in consents)
-            for computer in (*situation.present.computers, *agreeing):
+            added = [*situation.present.computers, *agreeing]
+            if self._draft is not None and self._draft.continues:
+                added = [computer for computer in added if computer.member in self._draft.members]
+            for computer in added:
                 if self._may_add(computer.identity, computer.member.nickname, situation):
                     listed.setdefault(computer.identity, computer)
         listed[self._identity] = situation.own
@@ -470,7 +481,7 @@ class Lobby:
                 texts.append(Text("note_stack", {"name": name, "stack": stack}))
         if self._signed not in {None, draft} and not texts:
             texts.append(Text("note_move_interrupted"))
-        barred = _entries_among(situation.roster, params.barred)
+        barred = situation.entries_among(params.barred)
         return texts + [
             Text("note_barred", {"name": entry.name})
             for entry in barred
@@ -561,7 +572,7 @@ class Lobby:
             stacks = zip((member.identity for member in draft.members), draft.stacks, strict=True)
             return Screen(
                 terms=self.last_click.consent.terms, computers=_sorted(founders),
-                barred=_entries_among(roster, params.barred), stacks=tuple(stacks),
+                barred=situation.entries_among(params.barred), stacks=tuple(stacks),
                 shows_draft=True, phones=present.phones, offered_by=present.offered_by,
             ), differences  # fmt: skip
         computers = {computer.identity: computer for computer in present.computers}
@@ -573,7 +584,7 @@ class Lobby:
         kept = [c for key, c in computers.items() if not roster.is_removed(key)]
         peers = (situation.peers[c.identity] for c in kept if c.identity in situation.peers)
         removed = {removed for peer in peers for removed in peer.removed}
-        barred = dict.fromkeys((*present.barred, *_entries_among(roster, removed)))
+        barred = dict.fromkeys((*present.barred, *situation.entries_among(removed)))
         return replace(present, computers=_sorted(kept), barred=tuple(barred)), []
 
     def _new_devices(self, screen: Screen, situation: Situation) -> tuple[Entry, ...]:
@@ -746,7 +757,8 @@ def joining_situation(
         devices = [*(Entry.of(computer.member) for computer in room.computers), *room.phones]
         identities = (computer.identity for computer in room.computers)
         present = Screen(
-            terms=room.terms, computers=room.computers, barred=_entries_among(roster, room.barred),
+            terms=room.terms, computers=room.computers,
+            barred=_entries_among(roster.entries, room.barred),
             stacks=tuple(zip(identities, room.stacks, strict=True)),
         )  # fmt: skip
     return Situation(
@@ -873,9 +885,9 @@ def _all_must_vote(draft: Descriptor, computers: Iterable[Computer]) -> bool:
     return len(draft.validators) == len(draft.members) and not any(c.votes for c in computers)
 
 
-def _entries_among(roster: Roster, key_ids: Collection[bytes]) -> tuple[Entry, ...]:
-    entries = roster.entries if key_ids else ()
-    return tuple(entry for entry in entries if key_id(entry.identity) in key_ids)
+def _entries_among(entries: Sequence[Entry], key_ids: Collection[bytes]) -> tuple[Entry, ...]:
+    distinct = dict.fromkeys(entries if key_ids else ())
+    return tuple(entry for entry in distinct if key_id(entry.identity) in key_ids)
 
 
 def _clashing(computers: Collection[Computer]) -> list[bytes]:

@@ -9,11 +9,11 @@ from collections.abc import Collection, Iterable
 from contextlib import suppress
 
 from consensus.crypto.signing import verify
-from consensus.encoding import decode_as, encode
-from consensus.protocol.validators import faults_tolerated
+from consensus.encoding import DecodeError, decode_as, encode
+from consensus.protocol.validators import faults_tolerated, quorum
 from node.group.downloads import Downloads, chunk_for
 from node.group.presence import Chunk, Presence
-from node.proofs.checkpoint import Checkpoint, own_checkpoint, verify_checkpoint
+from node.proofs.checkpoint import Checkpoint, CheckpointProof, own_checkpoint, verify_checkpoint
 from node.proofs.replay import RefutedError
 from node.replica.carry import needs_every_share
 from node.replica.genesis import MEMBERS_MAX, Descriptor
@@ -28,7 +28,8 @@ class Move:
     """Finds the state from which a stopped table's game continues, and whether it may.
 
     Attributes:
-        has_left: This node has signed a successor. It then neither votes nor reveals here again.
+        has_left: This node has signed a successor. It then neither votes nor reveals here, unless
+            the table plays on without it.
         is_leaving: All founders have clicked. The node has stopped voting, but can still go back.
         checkpoint: The newest checkpoint that this node knows, once it has needed one.
     """
@@ -72,8 +73,22 @@ class Move:
             if self.checkpoint is None or presence.checkpoint in {b"", self.checkpoint.id}:
                 continue
             if (data := self._downloads.fetch(presence, presence.checkpoint)) is not None:
-                with suppress(RefutedError):  # The lobby names whoever keeps reporting another.
-                    self._adopt(self.checkpoint.merge(verify_checkpoint(data, verify)))
+                # The lobby names whoever keeps reporting another.
+                with suppress(DecodeError, RefutedError):
+                    # At a table of its own, a cheater can certify a state of any cost.
+                    if decode_as(data, CheckpointProof).descriptor == self._table.descriptor:
+                        self._adopt(self.checkpoint.merge(verify_checkpoint(data, verify)))
+
+    def may_go_back(self, membership: Membership, others: Iterable[Presence]) -> bool:
+        """Return True if this node has left, but a quorum of the others stays at the table.
+
+        They can finalize and roll whatever this node does, so its silence protects nobody.
+        """
+        if self.is_leaving or not self.has_left:
+            return False
+        here = (each for each in others if each.chain_id == self._table.chain_id)
+        staying = [each.sender.identity for each in here if not each.is_suspended]
+        return remaining_validators(membership, staying) >= quorum(len(membership.validator_slots))
 
     def _adopt(self, checkpoint: Checkpoint | None) -> None:
         # Two proofs of one checkpoint can differ, so a download must not span a change of proof.

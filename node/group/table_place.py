@@ -14,7 +14,8 @@ from msgspec.structs import replace
 from typing_extensions import override
 
 from consensus.crypto.signing import key_id
-from node.errors import NoTableError, OperatorError
+from node import system
+from node.errors import NoTableError, OperatorError, trying_to
 from node.game.params import decode_params, encode_params
 from node.game.receipts import receipt_text
 from node.group.desk import Venue
@@ -553,7 +554,15 @@ class TablePlace(Place):
         if move.is_roll_held and lobby.click and lobby.click.consent.terms.continues:
             lobby.cancel()
         move.set_leaving(is_leaving=self._is_moving)
-        self._runtime.is_suspended = move.has_left or move.is_leaving or self.removals.is_suspended
+        if move.may_go_back(self._membership, self._present().values()):
+            with trying_to(f"delete {self._marker}"):
+                system.remove(self._marker)
+                system.sync_directory(self._marker.parent)
+            move.has_left = False
+        # A node that is catching up has no checkpoint to report, and must first go on.
+        self._runtime.is_suspended = (
+            move.has_left or bool(move.report) or self.removals.is_suspended
+        )
 
     def _leave(self) -> None:
         """Record durably that this node has stopped voting here. Raises `OperatorError`."""
@@ -607,6 +616,9 @@ class TablePlace(Place):
         if self._membership.has_ended:
             computers = (Entry.of(computer.member) for computer in screen.computers)
             situation = replace(situation, devices=(*computers, *screen.phones))
+        if terms.continues:
+            members = (m for m in self._membership.members if not m.removed)
+            situation = replace(situation, members=tuple(map(Entry.of, members)))
         if click is None:
             return replace(situation, present=screen)
         member = self._member_with(group.identity)

@@ -27,20 +27,20 @@ class ScriptedGuest:
 
     def __init__(self, number: int, chain_id: bytes) -> None:
         """Derive the guest's keys and name from `number`."""
-        self.keys = Keys(digest("bench", bytes((number,))))
+        self.keys = Keys(digest("bench", chr(number).encode()))
         self.name = f"guest {number}"
-        self._chain_id = chain_id
+        self.chain_id = chain_id
         self._actions = 0
 
     @property
     def join(self) -> bytes:
         """The guest's signed join request."""
-        return sign_join(self.keys, self._chain_id, Join(member_of(self.keys, self.name), guest=1))
+        return sign_join(self.keys, self.chain_id, Join(member_of(self.keys, self.name), guest=1))
 
     def sign(self, *operations: Operation) -> bytes:
         """Return the envelope of the guest's next action."""
         self._actions += 1
-        signed = sign_action(self.keys.identity, self._chain_id, 0, self._actions, operations)
+        signed = sign_action(self.keys.identity, self.chain_id, 0, self._actions, operations)
         return signed.envelope
 
     async def submit(self, table: OpenTable, *operations: Operation) -> None:
