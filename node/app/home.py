@@ -38,6 +38,7 @@ from node.recording.log_setup import log_failure
 from node.replica.names import TABLE_MARK, name_key, table_nickname
 from node.results.standings import PlayerStanding, group_standings, standings, winners
 from node.results.stored_games import StoredGame, find_group, hides_address, previous_params
+from node.results.summary import Status
 from node.settings.new_table import TableForm, TableRequest, request_for, table_form, table_settings
 from node.storage.app_settings import load_app_settings, update_app_settings
 from node.storage.config import Config, DataDir
@@ -439,22 +440,26 @@ def _describe_group(tables: Sequence[StoredGame], node: Node) -> HomeGroup:
         (group, game[0].summary.game): [results.people(group).named(held.summary) for held in game]
         for game in results.games(group)
     }
-    people = group_standings([*summaries.values()]).players
-    won_by = dict(zip(summaries, winners([*summaries.values()]), strict=True))
+    void = results.tally(group).void
+    people = group_standings([*summaries.values()], void).players
+    won_by = dict(zip(summaries, winners([*summaries.values()], void), strict=True))
     games: dict[tuple[bytes, bytes], EarlierGame] = {}
-    for table in sorted(tables, key=lambda table: table.unfinished_table is None):
+    for table in sorted(tables, key=lambda table: (table.unfinished_table is None, table.is_left)):
         stored = [other for other in tables if other.game == table.game and other.has_files]
         if not stored or table.game in games:
             continue
         rows = standings(summaries.get(table.game, ())).players
         players = () if table.summary is None else table.summary.players
         is_removed = any(player.identity == me and player.removed for player in players)
+        counted = summaries.get(table.game)
+        is_over = counted and (counted[-1].status == Status.ENDED or table.game != [*summaries][-1])
         games[table.game] = EarlierGame(
             id=table.chain_id.hex(),
             name=table.name,
             date_ms=table.time_ms,
             players=len(rows) or (len(table.table.descriptor.members) if table.table else 0),
             winners=won_by.get(table.game, ()),
+            has_no_winner=bool(is_over) and table.game[1] in void,
             net=sum(row.net for row in rows if is_me(row)),
             can_resume=table.unfinished_table is not None and not is_removed,
             has_result=table.summary is not None,

@@ -109,7 +109,8 @@ def recover_results(
             with closing(open_for_reading(table_dir.root)) as store:
                 height = store.final_height()
                 is_behind = stored is not None and stored.summary.height > height
-                if not (is_behind or is_stored(results, chain_id, height)):
+                is_left = stored and stored.summary.height == height and results.has_left(chain_id)
+                if not (is_behind or is_left or is_stored(results, chain_id, height)):
                     _write_result(results, load_table(table_dir.table), store, data_dir, keys)
         except (OperatorError, DecodeError) as error:
             log.info("result not updated table=%s reason=%s", chain_id[:4].hex(), error)

@@ -640,12 +640,15 @@ class TablePlace(Place):
         """Return each player's result at this table, as of the latest block that this node knows.
 
         That is this node's newest final block, unless the node has verified a peer's result for a
-        later block.
+        later block, or the player has confirmed another table of this game.
         """
         runtime = self._runtime
         if self._summary is None or self._summary.height != runtime.replica.final.height:
             self._summary = summarize(runtime.table.descriptor, runtime.replica.final)
-        summary, held = self._summary, self.group.results.counting(self._chain_id)
+        game = self.group.results.game_at(self._chain_id)
+        summary, held = self._summary, game and game.chosen
+        if held is not None and held.summary.chain_id != self._chain_id:
+            return held.summary.players
         if held is not None and held.is_verified:
             summary = max(held.summary, summary, key=progress)
         return summary.players
@@ -698,8 +701,14 @@ class TablePlace(Place):
         return (
             self.next_game, self.offer, self.offer_text, self.reception.version_text,
             self.reception.join_requests(), self.group.roster.removed, self.group.serves_phones,
-            self.reception.addresses(), self.reception.asks_for_hall(),
+            self.reception.addresses(), self.reception.asks_for_hall(), self.is_disputed,
         )  # fmt: skip
+
+    @property
+    def is_disputed(self) -> bool:
+        """The value of `TableView.is_disputed`."""
+        game = self.group.results.game_at(self._chain_id) if self._membership.has_ended else None
+        return bool(game and game.chosen and game.is_disputed(game.chosen))
 
     @override
     def _move_to(self, table: Table) -> None:

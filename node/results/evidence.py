@@ -42,7 +42,7 @@ from node.replica.state import (
     encode_snapshot,
     start_state,
 )
-from node.results.summary import Result, summarize
+from node.results.summary import Result, result_at
 from node.storage.table_file import Table
 
 log = logging.getLogger(__name__)
@@ -123,7 +123,7 @@ def build_evidence(
     Args:
         table: The table.
         state: The replica's final state.
-        block: The finality proof of the state's block; None at height 0.
+        block: The finality proof of the state's block; None before the first block.
         seals: The journal's records of the last block of each completed epoch.
         shares: The secret shares that the replica knows for rolls that are not yet settled.
     """
@@ -154,7 +154,7 @@ def verify_result(result: Result, verify: Verify) -> ProvedState | str:
     """
     try:
         proved = read_evidence(result.evidence, verify)
-        if result_of(proved).summary != result.summary:
+        if replace(result_of(proved), evidence=result.evidence) != result:
             return "the summary does not follow from the evidence"
     except (DecodeError, MissingError, RefutedError) as error:
         return f"invalid evidence: {error}"
@@ -187,6 +187,8 @@ def read_evidence(data: bytes, verify: Verify, *, is_trusted: bool = False) -> P
         if evidence.epochs:
             raise RefutedError("it has an epoch change, but no block")
         state = start_state(context, descriptor, evidence.snapshot)
+        if state.height != descriptor.start_height or state.closed:
+            raise RefutedError("its start has another height than its origin, or a pending roll")
         _limit_work(state)
         return ProvedState(evidence, state, ())
     [block] = evidence.block
@@ -324,7 +326,7 @@ def result_of(proved: ProvedState, own: dict[bytes, HeldShares] | None = None) -
     shares = [_merge_shares(beacon, roll, known, own or {}) for roll in proved.pending_rolls()]
     proved = proved.with_shares(shares)
     state, _ = settle_offline(proved)
-    return Result(summarize(proved.evidence.descriptor, state), encode(proved.evidence))
+    return result_at(proved.evidence.descriptor, state, encode(proved.evidence))
 
 
 def settle_offline(proved: ProvedState) -> tuple[ChainState, tuple[RollResult, ...]]:

@@ -191,10 +191,10 @@ class _Rows:
 
 
 class _Course:
-    """The players' winnings over one game, which may have been played at several tables in turn.
+    """The players' winnings over one game. A player is identified by their row in its standings.
 
-    The tables' histories are joined in the order of play. Each table numbers its players
-    differently, so here a player is identified by their row in the game's standings.
+    Before rules version 17, each table of a game had its own history and slots. Those histories are
+    joined in the order of play.
     """
 
     def __init__(self, rows: int) -> None:

@@ -17,7 +17,7 @@ from node.errors import ErrorCode, OperatorError
 from node.game.rules import GameRules
 from node.replica.membership import member_to_dict
 from node.replica.replica import Replica
-from node.results.summary import Summary, summarize
+from node.results.summary import Result, result_at
 from node.runtime.runtime import replica_setup
 from node.runtime.saved_statistics import recompute_roll
 from node.storage.config import TableDir
@@ -132,7 +132,7 @@ def read_members(table_dir: TableDir) -> dict[str, list[dict[str, object]]]:
     }
 
 
-def read_result_summary(table_dir: TableDir) -> Summary | None:
+def read_result(table_dir: TableDir) -> Result | None:
     """Return a table's result at its last stored block, or None if its node has never started.
 
     Raises:
@@ -142,7 +142,7 @@ def read_result_summary(table_dir: TableDir) -> Summary | None:
     if not (table_dir.root / STORE_FILE).exists():
         return None
     with open_store(table_dir) as store:
-        return summarize(table.descriptor, _replica_of(table, store).final)
+        return result_at(table.descriptor, _replica_of(table, store).final)
 
 
 def read_diagnosis(table_dir: TableDir) -> Diagnosis:

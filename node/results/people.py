@@ -41,12 +41,15 @@ class Labels(Record, frozen=True):
         empty: The chain ids of the tables of games that ended without a roll. Their results are
             not kept, and are refused if a peer sends them.
         recognitions: The new devices that the player has agreed to, oldest first.
+        choices: The ids of the tables that the player has opened, and of the results that they have
+            confirmed, the latest last. The last one of each game decides which table counts.
     """
 
     aliases: tuple[tuple[bytes, str], ...] = ()
     hosted: tuple[bytes, ...] = ()
     empty: tuple[bytes, ...] = ()
     recognitions: tuple[Recognition, ...] = ()
+    choices: tuple[bytes, ...] = ()
 
 
 NO_LABELS = Labels()

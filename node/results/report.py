@@ -1,20 +1,20 @@
 """The standings as the control API, the HTTP API and `bitcraps standings` report them."""
 
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import Literal, TypeAlias
 
 import msgspec
 
 from node.errors import ErrorCode, OperatorError
 from node.replica.names import name_key
-from node.results.people import NO_LABELS, Labels, People
+from node.results.branches import WHOLE_GAME_VERSION, ResultState, Tally
+from node.results.people import KEY_CHARS, NO_LABELS, Labels, People
 from node.results.standings import (
     Decision,
     HeldResult,
     Source,
     Standings,
     charges_player,
-    counted,
     games_of,
     group_standings,
     merge,
@@ -22,7 +22,7 @@ from node.results.standings import (
     own_names,
     standings,
 )
-from node.results.summary import Result, Status, Summary, summary_id
+from node.results.summary import Match, Result, Status, Summary, summary_id
 from node.texts import Text
 
 ID_CHARS = 16
@@ -32,14 +32,17 @@ With fewer, a forger could find a second result with the same digits, and have i
 of the one that the player saw.
 """
 
-ResultState: TypeAlias = Literal["played", "verified", "confirmed", "waiting", "rejected"]
+NoWinner: TypeAlias = Literal["", "unfinished", "disputed"]
 _VERDICTS = {
     "played": Text("result_played"),
     "verified": Text("result_verified"),
     "confirmed": Text("result_confirmed"),
     "waiting": Text("result_waiting"),
     "rejected": Text("result_rejected"),
+    "replaced": Text("result_replaced"),
 }
+UNCOUNTED = frozenset({"waiting", "rejected", "replaced"})
+"""The states of results that the standings leave out."""
 
 
 class ResultView(msgspec.Struct, frozen=True, kw_only=True):
@@ -54,8 +57,11 @@ class ResultView(msgspec.Struct, frozen=True, kw_only=True):
         status: "open", "roll_pending" or "ended". It is "superseded" instead of "open" if the group
             has gone on to a later table.
         state: "played", "verified" or "confirmed" if the result counts in the standings; otherwise
-            "waiting" (for the player's confirmation) or "rejected".
+            "waiting" (for the player's confirmation), "rejected", or "replaced" (by another table
+            of its game).
         trust: Sentences on where the result comes from, and on whether it counts.
+        no_winner: Why a match that is over has no winner: it was "unfinished", or is "disputed" by
+            other computers that finished it separately. Otherwise "".
     """
 
     id: str
@@ -66,6 +72,7 @@ class ResultView(msgspec.Struct, frozen=True, kw_only=True):
     status: str
     state: ResultState
     trust: tuple[Text, ...]
+    no_winner: NoWinner = ""
 
 
 class GameTable(msgspec.Struct, frozen=True, kw_only=True):
@@ -107,13 +114,13 @@ class NewDevice(msgspec.Struct, frozen=True):
 class StandingsReport(msgspec.Struct, frozen=True, kw_only=True):
     """The standings of one game, and the overall standings of the group that played it.
 
-    A game spans several tables if its players used Continue to move to a new one with their chips.
-
     Attributes:
         group: The group.
         result: The result of the game's last table.
         game: The standings of the game.
-        tables: The game's tables, in the order of play.
+        tables: The table that has the game. A game from before rules version 17 can be the sum of
+            several, in the order of play.
+        other_tables: The ids of the game's other tables at which this node has been.
         history: The overall standings: the sum of the group's games, including the current one.
             Results that this node does not trust, or that the player rejected, are left out.
         results: The last table's result for each game in `history`, and all results that are left
@@ -132,11 +139,12 @@ class StandingsReport(msgspec.Struct, frozen=True, kw_only=True):
     groups: tuple[GroupView, ...]
     damaged: tuple[str, ...]
     new_devices: tuple[NewDevice, ...]
+    other_tables: tuple[str, ...] = ()
 
 
 def build_report(
     stored: Iterable[HeldResult],
-    current: Summary | None,
+    current: Result | None,
     *,
     group: str = "",
     result: str = "",
@@ -151,7 +159,7 @@ def build_report(
         current: The latest state of the player's current table, if there is one.
         group: The name of a group, or the start of its id. By default, the current or latest one.
         result: Selects the game to show. It is the id of one of the game's results, or the full
-            chain id of one of its tables that counts in the standings. By default, the group's
+            chain id of one of its tables whose result is accepted. By default, the group's
             current or latest game is shown.
         labels: The player's notes on whose devices are whose.
         damaged: Messages about files that were skipped.
@@ -165,36 +173,38 @@ def build_report(
     for entry in held:
         by_group.setdefault(entry.summary.group, []).append(entry)
     me = own_identity(held)
-    counts = {key: counted(entries, me) for key, entries in by_group.items()}
-    # The current table ranks as the latest one, even if another has a later block.
+    tallies = {key: Tally(entries, me, labels.choices) for key, entries in by_group.items()}
+    current_game = current and (current.summary.group, current.summary.game)
+    # The current game ranks as the latest one, even if another has a later block.
     tables = sorted(
-        (entry for entries in counts.values() for entry in entries),
+        (entry for tally in tallies.values() for entry in tally.counted),
         key=lambda entry: (
-            current is not None and entry.summary.chain_id == current.chain_id,
+            (entry.summary.group, entry.summary.game) == current_game,
             entry.summary.time_ms,
         ),
     )
     latest = {entry.summary.group: entry for entry in tables}
-    shown = next((entry for entry in tables if entry.summary.chain_id.hex() == result), None) or (
-        find_result(held, result) if result else _latest_table(tables, latest, group)
-    )
+    shown = _find_shown(held, tallies, result) if result else _latest_table(tables, latest, group)
     group_id = shown.summary.group
-    counting = counts[group_id]
+    tally = tallies[group_id]
+    counting = tally.counted
 
     def group_view(summary: Summary) -> GroupView:
         name = latest[summary.group].summary.name if summary.group in latest else summary.name
         return GroupView(
-            id=summary.group.hex(), name=name, games=len(games_of(counts[summary.group]))
+            id=summary.group.hex(), name=name, games=len(games_of(tallies[summary.group].counted))
         )
 
-    views = _result_views(by_group[group_id], counting, latest.get(group_id), me)
+    views = _result_views(by_group[group_id], tally, latest.get(group_id), me)
     games = games_of(counting)
     others = (entry for entry in counting if entry.summary.chain_id != shown.summary.chain_id)
-    game = games_of([*others, shown])[-1]
-    own = (entry for entry in by_group[group_id] if entry.source == Source.OWN)
+    is_whole = shown.summary.rules_version >= WHOLE_GAME_VERSION
+    game = [shown] if is_whole else games_of([*others, shown])[-1]
+    own = [entry for entry in by_group[group_id] if entry.source == Source.OWN]
+    left = (entry.summary for entry in own if entry.id not in views)
     people = People([*own, *counting], labels, group_id)
     named = {entry.id: people.named(entry.summary) for entry in (*counting, shown)}
-    is_current = current is not None and current.game == shown.summary.game
+    is_current = current is not None and current.summary.chain_id == shown.summary.chain_id
     totals = standings([named[entry.id] for entry in game], decided if is_current else ())
     aliases = dict(labels.aliases)
     new_devices = (
@@ -204,18 +214,30 @@ def build_report(
         if player.has_played and row.name != player.name and player.identity not in aliases
     )
     listed = {tables[-1].id for tables in games}
-    listed |= {key for key, view in views.items() if view.state in {"waiting", "rejected"}}
+    listed |= {key for key, view in views.items() if view.state in UNCOUNTED}
     return StandingsReport(
         group=group_view(shown.summary),
         result=views[game[-1].id],
         game=totals,
         tables=tuple(_game_table(named[entry.id], views[entry.id], totals) for entry in game),
-        history=group_standings([[named[entry.id] for entry in tables] for tables in games]),
+        history=group_standings(
+            [[named[entry.id] for entry in each] for each in games], tally.void
+        ),
         results=tuple(view for key, view in views.items() if key in listed),
         groups=tuple(group_view(entry.summary) for entry in latest.values()),
         damaged=tuple(damaged),
         new_devices=tuple(dict.fromkeys(new_devices)),
+        other_tables=tuple(each.chain_id.hex() for each in left if each.game == shown.summary.game),
     )
+
+
+def _find_shown(held: Sequence[HeldResult], tallies: dict[bytes, Tally], result: str) -> HeldResult:
+    """Return the result with an id, or the one that counts for the game of a table id."""
+    accepted = (entry for tally in tallies.values() for entry in tally.accepted)
+    table = next((entry for entry in accepted if entry.summary.chain_id.hex() == result), None)
+    found = table or find_result(held, result)
+    game = tallies[found.summary.group].games[found.summary.game]
+    return (game.chosen or found) if table or found.id not in game.states else found
 
 
 def _game_table(summary: Summary, result: ResultView, totals: Standings) -> GameTable:
@@ -242,15 +264,15 @@ def find_result(held: Iterable[HeldResult], result: str) -> HeldResult:
     )
 
 
-def _with_current(stored: Sequence[HeldResult], current: Summary) -> list[HeldResult]:
-    """Return the stored results together with `current`, the summary of the current table.
+def _with_current(stored: Sequence[HeldResult], result: Result) -> list[HeldResult]:
+    """Return the stored results together with `result`, that of the current table.
 
-    If a stored result of the same table describes a later block than `current`, both are returned.
+    If a stored result of the same table describes a later block than `result`, both are returned.
     """
+    current = result.summary
     same_table = [entry for entry in stored if entry.summary.chain_id == current.chain_id]
     others = [entry for entry in stored if entry.summary.chain_id != current.chain_id]
     floor = next((entry.floor for entry in same_table if entry.source == Source.OWN), 0)
-    result = Result(current, b"")
     me = own_identity(stored)
     live = HeldResult(summary_id(current), result, Source.OWN, Decision.NONE, me, floor)
     return [*others, *merge([*same_table, live])]
@@ -277,7 +299,7 @@ def _latest_table(
 
 def _result_views(
     results: Sequence[HeldResult],
-    counts: Sequence[HeldResult],
+    tally: Tally,
     latest: HeldResult | None,
     me: bytes,
 ) -> dict[bytes, ResultView]:
@@ -285,30 +307,40 @@ def _result_views(
 
     Args:
         results: All results of the group.
-        counts: The results that count in the standings.
+        tally: Which of them count. Those that have no state get no view.
         latest: The counted result of the group's latest table. Any other counted result whose
             table was still open is shown as superseded.
         me: The local player's identity key.
     """
-    names = {player.identity: player.name for held in counts for player in held.summary.players}
+    counts = tally.counted
+    own_last = sorted(tally.accepted, key=lambda held: held.source)
+    names = {player.identity: player.name for held in own_last for player in held.summary.players}
     attended = {held.summary.chain_id for held in results if held.source == Source.OWN}
     counting, my_names = {held.id for held in counts}, own_names(results, me)
     views = {}
     for held in sorted(results, key=lambda held: held.summary.time_ms):
-        summary = held.summary
-        state: ResultState = "verified" if held.id in counting else "waiting"
-        if held.source == Source.OWN:
-            state = "played"
-        elif held.decision:
-            state = "confirmed" if held.decision == Decision.CONFIRMED else "rejected"
+        summary, game = held.summary, tally.games[held.summary.game]
+        if (state := tally.state_of(held)) is None:
+            continue
         sender = names.get(held.sender) or Text("result_unknown_sender")
+        dice: Iterable[Text] = ()
+        if held.is_verified and (held.result.origins or game.is_elsewhere(held)):
+            dice = _dice_makers(game.branch_of(held), names)
         if summary.chain_id in attended:
             origin = Text("result_beyond_own", {"sender": sender})
+        elif held.is_verified and attended.intersection(dict(held.result.origins)):
+            origin = Text("result_continued", {"sender": sender})
         elif charges_player(summary, me, my_names):
             origin = Text("result_not_attended", {"sender": sender})
         else:
             origin = _dice_doubt(held, state, sender)
-        is_superseded = summary.status == Status.OPEN and held.id in counting and held is not latest
+        is_followed = held.id in counting and held is not latest
+        is_superseded = summary.status == Status.OPEN and is_followed
+        no_winner: NoWinner = ""
+        if held.result.match == Match.UNFINISHED:
+            no_winner = "unfinished" if is_followed or summary.status == Status.ENDED else ""
+        elif game.is_disputed(held):
+            no_winner = "disputed"
         views[held.id] = ResultView(
             id=held.id.hex()[:ID_CHARS],
             chain=summary.chain_id.hex(),
@@ -317,9 +349,20 @@ def _result_views(
             time_ms=summary.time_ms,
             status="superseded" if is_superseded else summary.status.name.lower(),
             state=state,
-            trust=(_VERDICTS[state],) if state == "played" else (origin, _VERDICTS[state]),
+            trust=(_VERDICTS[state],) if state == "played" else (origin, *dice, _VERDICTS[state]),
+            no_winner=no_winner,
         )
     return views
+
+
+def _dice_makers(branch: Sequence[HeldResult], names: dict[bytes, str]) -> Iterator[Text]:
+    """Name the founders of the tables of a branch, by the `names` that this node knows."""
+    for founders in dict.fromkeys(held.summary.founders for held in branch):
+        makers = sorted(names.get(key) or key.hex()[:KEY_CHARS] for key in founders)
+        if len(makers) == 1:
+            yield Text("result_house_dice", {"name": makers[0]})
+        else:
+            yield Text("result_dice_makers", {"names": tuple(makers)})
 
 
 def _dice_doubt(held: HeldResult, state: ResultState, sender: str | Text) -> Text:

@@ -1,6 +1,6 @@
 """Exchange of a group's results over a link to another computer (PROTOCOL 16.6).
 
-Each side offers the game results that are in its standings, and offers a table's result again when
+Each side offers the game results that it accepts, and offers a table's result again when
 it has a better one. The other side fetches what it lacks, one chunk at a time, then verifies,
 merges and stores it.
 
@@ -207,12 +207,12 @@ class ResultExchange:
         changed.set()
 
     def supplied(self, peer: bytes) -> list[Result]:
-        """Return the game results to offer to `peer`: those that count in the group's standings.
+        """Return the game results to offer to `peer`: the accepted one of each table.
 
         If this node's player has removed `peer` from the group, it gets only the results of tables
         at which it played.
         """
-        results = self._store.results(self._group)
+        results = (held.result for held in self._store.tally(self._group).accepted)
         return [r for r in results if not self._is_removed(peer) or r.summary.player(peer)]
 
     def wants(self, peer: bytes, offer: ResultOffer) -> bool:

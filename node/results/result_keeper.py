@@ -10,6 +10,7 @@ from collections.abc import Callable
 
 import msgspec
 import trio
+from msgspec.structs import replace
 
 from consensus.crypto.signing import key_id, verify
 from consensus.encoding import DecodeError, encode
@@ -29,7 +30,7 @@ from node.results.evidence import (
 )
 from node.results.result_exchange import ResultExchange
 from node.results.result_store import ResultStore, Source
-from node.results.summary import EVIDENCE_BYTES_MAX, Result, Status, Summary, summarize
+from node.results.summary import EVIDENCE_BYTES_MAX, Result, Status, Summary, result_at
 from node.storage.store import Store
 from node.storage.table_file import Table
 from transport.wakeup import wait_for_tick
@@ -210,8 +211,8 @@ class ResultKeeper:
             proved = read_evidence(draft.evidence, verify, is_trusted=True)
         except (DecodeError, RefutedError) as error:
             log.warning("result has no evidence height=%d reason=%s", state.height, error)
-            summary = summarize(self._table.descriptor, state)
-            return stored if stored and stored.summary == summary else Result(summary, b""), ""
+            own = result_at(self._table.descriptor, state)
+            return stored if stored and stored.summary == own.summary else own, ""
         if stored is not None and stored.summary.height < state.height and not state.closed:
             stored = None  # It has nothing to add.
         merged = merge_result(proved, stored, self._identity, self._load_own_shares)
@@ -222,7 +223,7 @@ class ResultKeeper:
         if len(result.evidence) > EVIDENCE_BYTES_MAX:
             reason = f"it has {len(result.evidence)} bytes; the limit is {EVIDENCE_BYTES_MAX}"
             log.warning("result has no evidence height=%d reason=%s", state.height, reason)
-            result = Result(result.summary, b"")
+            result = replace(result, evidence=b"")
         return result, conflict
 
     def _save(self, result: Result, conflict: str, floor: int, version: object) -> None:

@@ -18,14 +18,15 @@ from msgspec.structs import replace
 from consensus.encoding import INT_MAX, encode
 from node import system
 from node.errors import ErrorCode, OperatorError
+from node.replica.genesis import Descriptor
 from node.replica.names import name_key, normalize_name, validate_name
+from node.results.branches import WHOLE_GAME_VERSION, Game, Tally
 from node.results.people import Labels, People, Recognition
 from node.results.report import ID_CHARS, find_result
 from node.results.standings import (
     Decision,
     HeldResult,
     Source,
-    counted,
     games_of,
     merge,
     own_identity,
@@ -84,7 +85,7 @@ class ResultStore:
         """
         self._directory, self._own_identity = directory, identity
         self._tables: dict[bytes, list[HeldResult]] = {}
-        self._counted: dict[bytes, list[HeldResult]] = {}
+        self._tallies: dict[bytes, Tally] = {}
         self.damaged: list[str] = []
         for path in sorted(directory.glob(f"*{SUFFIX}")):
             try:
@@ -95,7 +96,7 @@ class ResultStore:
                 self._tables.setdefault(held.summary.chain_id, []).append(held)
         self._tables = {chain_id: merge(held) for chain_id, held in self._tables.items()}
         self._people: dict[bytes, People] = {}
-        self._stacks: dict[tuple[bytes, bytes, bytes], dict[str, int]] = {}
+        self._stacks: dict[tuple[bytes, bytes], dict[str, int]] = {}
         self.labels = Labels()
         if (path := directory / LABELS_FILE).exists():
             try:
@@ -114,14 +115,23 @@ class ResultStore:
         }
         return sorted(latest, key=lambda group: (latest[group], group), reverse=True)
 
+    def tally(self, group: bytes) -> Tally:
+        """Return which of a group's results count."""
+        if group in self._tallies:
+            return self._tallies[group]
+        tally = Tally(self.held(group), own_identity(self.all()), self.labels.choices)
+        if tally.games:  # A peer can name any number of other groups.
+            self._tallies[group] = tally
+        return tally
+
     def results(self, group: bytes) -> list[Result]:
-        """Return the results that enter a group's standings, one per table, oldest first."""
+        """Return the results that enter a group's standings, oldest first."""
         return [held.result for held in self._counts(group)]
 
     def games(self, group: bytes) -> list[list[HeldResult]]:
         """Return the results that count in a group's standings, as one list per game.
 
-        A game has several results, one per table, if its players continued it at a new table.
+        Only a game from before `WHOLE_GAME_VERSION` can have several results, one per table.
         """
         return games_of(self._counts(group))
 
@@ -142,11 +152,8 @@ class ResultStore:
 
     def count_waiting(self, group: bytes) -> int:
         """Count a group's results from peers that await the player's confirmation or rejection."""
-        counting = {held.id for held in self._counts(group)}
-        return sum(
-            held.source != Source.OWN and not held.decision and held.id not in counting
-            for held in self.held(group)
-        )
+        tally = self.tally(group)
+        return sum(tally.state_of(held) == "waiting" for held in self.held(group))
 
     def best(self, chain_id: bytes) -> HeldResult | None:
         """Return a table's best stored result with its source, or None.
@@ -162,10 +169,15 @@ class ResultStore:
         )
 
     def counting(self, chain_id: bytes) -> HeldResult | None:
-        """Return the result of table `chain_id` that counts toward the standings, or None."""
+        """Return the result that counts for a table if that table counts for its game, or None."""
         best = self.best(chain_id)
-        counts = () if best is None else self._counts(best.summary.group)
-        return next((held for held in counts if held.summary.chain_id == chain_id), None)
+        accepted = () if best is None else self.tally(best.summary.group).accepted
+        return next((held for held in accepted if held.summary.chain_id == chain_id), None)
+
+    def game_at(self, chain_id: bytes) -> Game | None:
+        """Return the game of a table, or None if no result of that table is stored."""
+        best = self.best(chain_id)
+        return best and self.tally(best.summary.group).games[best.summary.game]
 
     def get(self, chain_id: bytes) -> Result | None:
         """Return a table's best stored result, even if the standings exclude it, or None."""
@@ -182,23 +194,20 @@ class ResultStore:
                 return held.result
         return None
 
-    def closing_stacks(
-        self, group: bytes, *, before: bytes = b"", game: bytes = b""
-    ) -> dict[str, int]:
-        """Return the chips with which each person finished their latest table in a group.
+    def closing_stacks(self, group: bytes, *, before: bytes = b"") -> dict[str, int]:
+        """Return the chips with which each person finished their latest game in a group.
 
-        The keys are the `name_key` of `People.name_of`. The table whose chain id is `before` is
-        ignored. If `game` is given, only the tables of that game are considered.
+        The keys are the `name_key` of `People.name_of`. The game of the table `before` is ignored.
         """
-        if (key := (group, before, game)) not in self._stacks:
+        if (key := (group, before)) not in self._stacks:
             if len(self._stacks) >= STACKS_CACHED:
                 self._stacks.clear()
-            summaries = (h.summary for h in self._counts(group) if game in {b"", h.summary.game})
+            ignored = result.summary.game if (result := self.get(before)) else before
+            summaries = (h.summary for h in self._counts(group) if h.summary.game != ignored)
             name_of = self.people(group).name_of
             self._stacks[key] = {
                 name_key(name_of(player.identity, player.name, summary.game)): player.stack
                 for summary in summaries
-                if summary.chain_id != before
                 for player in summary.players
             }
         return self._stacks[key]
@@ -264,10 +273,36 @@ class ResultStore:
         if held.source == Source.OWN:
             raise OperatorError(Text("own_result_counts"))
         chain_id = held.summary.chain_id
+        if counts:
+            self._choose(held.id)
         decided = replace(held, decision=Decision.CONFIRMED if counts else Decision.REJECTED)
         self._replace(chain_id, merge([*self._tables[chain_id], decided]))
         kept = [entry.id for entry in self._tables[chain_id]]
         return result if held.id in kept else kept[0].hex()[:ID_CHARS]
+
+    def mark_opened(self, descriptor: Descriptor, chain_id: bytes) -> None:
+        """Durably make this the table that counts for its game. Raises `OperatorError`.
+
+        Opening the same table again, as a restart does, does not undo the confirmation of another.
+        """
+        game = descriptor.continues or chain_id
+        if self._last_opened(descriptor.group, game) != chain_id:
+            self._choose(chain_id)
+
+    def has_left(self, chain_id: bytes) -> bool:
+        """Return True if this node has gone from this table to another that has the whole game."""
+        own = self.own(chain_id)
+        if own is None or own.summary.rules_version < WHOLE_GAME_VERSION:
+            return False
+        return self._last_opened(own.summary.group, own.summary.game) not in {chain_id, None}
+
+    def _last_opened(self, group: bytes, game: bytes) -> bytes | None:
+        opened = (own.summary for own in map(self.own, reversed(self.labels.choices)) if own)
+        return next((s.chain_id for s in opened if (s.group, s.game) == (group, game)), None)
+
+    def _choose(self, choice: bytes) -> None:
+        others = (other for other in self.labels.choices if other != choice)
+        self._set_labels(choices=(*others, choice))
 
     def set_alias(self, device: str, name: str, seated: Collection[bytes] = ()) -> None:
         """Credit a device's results to the player `name` in the standings of all games.
@@ -331,7 +366,9 @@ class ResultStore:
         aliases = tuple(pair for pair in self.labels.aliases if pair[0] in devices)
         hosted = tuple(other for other in self.labels.hosted if other != group)
         clicks = tuple(click for click in self.labels.recognitions if click.group != group)
-        self._set_labels(aliases=aliases, hosted=hosted, recognitions=clicks)
+        ids = {each for held in self.held(group) for each in (held.id, held.summary.chain_id)}
+        choices = tuple(choice for choice in self.labels.choices if choice not in ids)
+        self._set_labels(aliases=aliases, hosted=hosted, recognitions=clicks, choices=choices)
         for held in sorted(self.held(group), key=lambda held: held.source):
             table = self._tables[chain_id := held.summary.chain_id]
             self._replace(chain_id, [other for other in table if other.summary.group != group])
@@ -343,16 +380,11 @@ class ResultStore:
         self._clear_caches()
 
     def _clear_caches(self) -> None:
-        for cache in (self._counted, self._people, self._stacks):
+        for cache in (self._tallies, self._people, self._stacks):
             cache.clear()
 
     def _counts(self, group: bytes) -> list[HeldResult]:
-        if group not in self._counted:
-            counts = counted(self.held(group), own_identity(self.all()))
-            if not counts:
-                return []  # Not cached, because a peer can name any number of groups.
-            self._counted[group] = counts
-        return self._counted[group]
+        return self.tally(group).counted
 
     def _has_room(self, old: Sequence[HeldResult], new: Sequence[HeldResult]) -> bool:
         """Return True if replacing the results `old` with `new` stays within the storage limits.

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from consensus.encoding import Bytes32, Record, Uint
 from node.replica.names import name_key
-from node.results.summary import PlayerResult, Result, Status, Summary
+from node.results.summary import Match, PlayerResult, Result, Status, Summary
 
 KNOWN_FOUNDERS_MIN = 2
 """How many of a table's founders must be known for its result to count in the standings.
@@ -175,6 +175,8 @@ def _could_follow(later: Summary, own: HeldResult, names: Collection[str]) -> bo
     chips either, because the standings would charge that loss to the same person.
     """
     me = own.sender
+    if own.result.match == Match.FINISHED:
+        return False
     if own.summary.player(me) is None:
         return not charges_player(later, me, names)
     before, after = (
@@ -188,19 +190,18 @@ def _could_follow(later: Summary, own: HeldResult, names: Collection[str]) -> bo
     )
 
 
-def counted(results: Sequence[HeldResult], me: bytes) -> list[HeldResult]:
-    """Return the results of one group's tables that count in the standings of the player `me`.
+def accepted(results: Sequence[HeldResult], me: bytes) -> list[HeldResult]:
+    """Return the results of one group's tables that may count in the standings of the player `me`.
 
-    There is one per table, oldest first. A result counts if this node computed it from its own
+    There is one per table, oldest first. A result is accepted if this node computed it from its own
     chain, or if the player confirmed it.
 
-    Any other result counts only if all of these hold:
+    Any other result is accepted only if all of these hold:
 
     - It is verified, and the player has not rejected it.
     - It takes no chips from the player that they have not bet.
     - This node attended its table, or at least `KNOWN_FOUNDERS_MIN` of the table's first validators
-      are players in other results that count. Accepting one result can thus make further ones
-      count.
+      are players in other accepted results.
     """
     own = {held.summary.chain_id: held for held in results if held.source == Source.OWN}
     names = own_names(results, me)
@@ -238,7 +239,8 @@ def counted(results: Sequence[HeldResult], me: bytes) -> list[HeldResult]:
 def games_of(results: Iterable[HeldResult]) -> list[list[HeldResult]]:
     """Group results of different tables into games, each with its tables in the order of play.
 
-    The games are ordered by their last results in `results`.
+    The games are ordered by their last results in `results`. Among the results that count, only a
+    game from before rules version 17 has several tables.
     """
     games: dict[bytes, list[HeldResult]] = {}
     for held in results:
@@ -387,11 +389,14 @@ def _ranked(rows: Iterable[PlayerStanding]) -> tuple[PlayerStanding, ...]:
     return tuple(replace(row, place=places.setdefault((row.wins, row.net), n)) for n, row in ranked)
 
 
-def winners(games: Sequence[Sequence[Summary]]) -> list[tuple[str, ...]]:
+def winners(
+    games: Sequence[Sequence[Summary]], void: Collection[bytes] = ()
+) -> list[tuple[str, ...]]:
     """Return the names of those who took first place, for each of a group's games.
 
     `games` and their tables are in the order of play. A game has winners once it has ended or
     another has followed it, if at least two have bet, and chips on hold cannot change the lead.
+    The games whose ids are in `void` have none.
     """
     names = []
     for tables in games:
@@ -400,13 +405,13 @@ def winners(games: Sequence[Sequence[Summary]]) -> list[tuple[str, ...]]:
         close = tuple(row.name for row in rows if row.net + totals.on_hold >= rows[0].net)
         is_over = tables[-1].status == Status.ENDED or tables is not games[-1]
         is_decided = len(_bettors(tables)) > 1 and (len(close) == 1 or not totals.on_hold)
-        names.append(close if is_over and is_decided else ())
+        names.append(close if is_over and is_decided and tables[0].game not in void else ())
     return names
 
 
-def group_standings(games: Sequence[Sequence[Summary]]) -> Standings:
+def group_standings(games: Sequence[Sequence[Summary]], void: Collection[bytes] = ()) -> Standings:
     """Add up a group's `games`, and rank by wins, so that one wild game cannot decide a season."""
     totals = standings([summary for tables in games for summary in tables])
-    wins = Counter(name_key(name) for names in winners(games) for name in names)
+    wins = Counter(name_key(name) for names in winners(games, void) for name in names)
     rows = (replace(row, wins=wins[name_key(row.name)]) for row in totals.players)
     return replace(totals, players=_ranked(rows), ranked=len(totals.players))

@@ -9,7 +9,7 @@ from collections.abc import Iterator, Sequence
 
 from node.errors import printable_line
 from node.results.people import KEY_CHARS
-from node.results.report import ID_CHARS, ResultView, StandingsReport
+from node.results.report import ID_CHARS, UNCOUNTED, ResultView, StandingsReport
 from node.results.standings import Standings
 from node.time_format import local_time
 from node.views.columns import max_width, pad
@@ -21,12 +21,18 @@ _STATUS_TEXTS = {
     "roll_pending": "a roll is pending",
     "ended": "ended",
 }
+_NO_WINNER_TEXTS = {
+    "unfinished": "it was not played to its end",
+    "disputed": "other computers finished it separately",
+}
 
 
 def standings_text(report: StandingsReport) -> str:
     """Return the standings of one game, then the totals of all its group's games if they differ."""
     result = report.result
     lines = [f"{printable_line(result.name)} ({_STATUS_TEXTS[result.status]})"]
+    if result.no_winner:
+        lines.append(f"  This match has no winner: {_NO_WINNER_TEXTS[result.no_winner]}.")
     for table in report.tables:
         if table.result.state != "played":
             prefix = f"Table result {table.result.id}: " if len(report.tables) > 1 else ""
@@ -34,7 +40,7 @@ def standings_text(report: StandingsReport) -> str:
     lines += _standings_rows(report.game, has_games=False)
     if result.status != "ended":
         lines.append("  Stacks include the cash-out value of any bets that are up.")
-    if report.group.games > 1 or result.state in {"waiting", "rejected"}:
+    if report.group.games > 1 or result.state in UNCOUNTED:
         lines += ["", f"All games of this group ({report.group.games})"]
         lines += _standings_rows(report.history, has_games=True)
     if report.new_devices:

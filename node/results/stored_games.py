@@ -17,8 +17,8 @@ from node.recording.ring_buffer import RING_DIR
 from node.replica.genesis import RULES_VERSION
 from node.results.evidence import read_evidence
 from node.results.result_store import ResultStore, Source
-from node.results.standings import table_order
 from node.results.summary import Status, Summary
+from node.runtime.saved_statistics import read_history
 from node.storage.config import (
     TABLE_FILES,
     DataDir,
@@ -47,6 +47,7 @@ class StoredGame(msgspec.Struct, frozen=True, kw_only=True):
         summary: The stored result, or None.
         is_superseded: The game has not ended, but it was continued at another table. Playing here
             again would use the same chips twice.
+        is_left: The node has since opened another table that has this whole game.
     """
 
     chain_id: bytes
@@ -59,6 +60,7 @@ class StoredGame(msgspec.Struct, frozen=True, kw_only=True):
     error: OperatorError | None
     summary: Summary | None
     is_superseded: bool = False
+    is_left: bool = False
 
     @property
     def game(self) -> tuple[bytes, bytes]:
@@ -87,6 +89,8 @@ class StoredGame(msgspec.Struct, frozen=True, kw_only=True):
 
         It is False if the table's files are gone or are from another version of the rules.
         """
+        if self.is_left:  # The move has settled the roll, or has carried it along.
+            return False
         # No node of this version can settle a roll of another.
         is_usable = self.has_files and not isinstance(self.error, OtherVersionError)
         return is_usable and self.summary is not None and self.summary.status == Status.ROLL_PENDING
@@ -125,13 +129,14 @@ def list_games(data_dir: DataDir, results: ResultStore) -> list[StoredGame]:
             StoredGame(
                 chain_id=chain_id, group=group, name=name, time_ms=time_ms,
                 is_current=table_dir == current, has_files=has_files,
-                table=table, error=error, summary=summary,
+                table=table, error=error, summary=summary, is_left=results.has_left(chain_id),
             )
         )  # fmt: skip
     games.sort(key=lambda game: (game.time_ms, game.chain_id))
 
-    def precedence(game: StoredGame) -> tuple[bool, bool]:
-        return game.is_current, not is_present(data_dir.table_dir(game.chain_id).superseded)
+    def precedence(game: StoredGame) -> tuple[bool, ...]:
+        has_signed_move = is_present(data_dir.table_dir(game.chain_id).superseded)
+        return game.is_current, not game.is_left, not has_signed_move
 
     latest = {game.game: game for game in sorted(games, key=precedence)}
     return [
@@ -148,7 +153,9 @@ def latest_game(games: Iterable[StoredGame]) -> StoredGame | None:
     Games whose group is unknown are ignored.
     """
     known = (game for game in games if game.group)
-    return max(known, key=lambda game: (game.is_current, game.time_ms), default=None)
+    return max(
+        known, key=lambda game: (game.is_current, not game.is_left, game.time_ms), default=None
+    )
 
 
 def hides_address(
@@ -272,13 +279,16 @@ def _is_empty(data_dir: DataDir, tables: Sequence[StoredGame], results: ResultSt
     if (
         {summary.chain_id for summary in summaries} != {table.chain_id for table in tables}
         or not all(table.table and table.summary for table in tables)
-        or max(summaries, key=table_order).status != Status.ENDED
+        or not max(tables, key=lambda table: (not table.is_left, table.time_ms)).has_ended
         or any(table.has_unsettled_roll or table.unfinished_table for table in tables)
         or any(player.net for summary in summaries for player in summary.players)
     ):
         return False
     try:
         for table in tables:
+            history = read_history(data_dir, table.chain_id)
+            if history and history.rolls:  # No block has a roll that a move has settled.
+                return False
             with closing(open_for_reading(data_dir.table_dir(table.chain_id).root)) as store:
                 if store.newest_roll() is not None:
                     return False

@@ -7,7 +7,7 @@ import trio
 
 from node.errors import OperatorError
 from node.results.game_report import GameReport, build_game_report
-from node.results.inspection import read_result_summary
+from node.results.inspection import read_result
 from node.results.report import StandingsReport, build_report, find_result
 from node.results.result_store import ResultStore
 from node.runtime.saved_statistics import read_history
@@ -73,7 +73,7 @@ class StoredReports:
         current, problems = None, list(store.damaged)
         try:
             table_dir = self._data_dir.current()
-            current = None if table_dir is None else read_result_summary(table_dir)
+            current = None if table_dir is None else read_result(table_dir)
         except OtherVersionError:
             pass  # A table with other rules cannot be replayed, so its stored result is used.
         except OperatorError as error:

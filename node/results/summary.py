@@ -13,7 +13,7 @@ from consensus.encoding import Bytes32, Digest, Record, Uint, digest, encode
 from node.game.cash_out import cash_out
 from node.game.params import PLAYERS_MAX
 from node.game.session import Phase
-from node.replica.genesis import Descriptor, chain_id_of, colors_of
+from node.replica.genesis import ORIGINS_MAX, Descriptor, chain_id_of, colors_of
 from node.replica.state import ChainState
 
 ENTRIES_MAX = PLAYERS_MAX
@@ -42,11 +42,20 @@ class Status(enum.IntEnum):
     ENDED = 2
 
 
+class Match(enum.IntEnum):
+    """Whether a game is a match, and has ended with its last hand. Only that gives a win."""
+
+    NONE = 0
+    """A casino game, or any game from before rules version 17."""
+    UNFINISHED = 1
+    FINISHED = 2
+
+
 class PlayerResult(Record, frozen=True):
     """One member's result at one table.
 
     Attributes:
-        bought_in: The opening stack plus the rebuys at this table, in chips.
+        bought_in: The opening stack plus the rebuys, in chips.
         stack: The closing stack.
         rebuys: The number of rebuys in the whole game so far.
         color: The number of the member's color, or `NO_COLOR`.
@@ -142,15 +151,31 @@ class Result(Record, frozen=True):
     """The summary of a table's outcome, with evidence from which it can be recomputed.
 
     Only a node with the same version of the rules can recompute it.
+
+    Attributes:
+        match: Tells a podium from an early end, which the summary's frozen format cannot.
+        origins: The chain id and height of each of `Descriptor.origins`.
     """
 
     summary: Summary
     evidence: Annotated[bytes, msgspec.Meta(max_length=EVIDENCE_BYTES_MAX)]
+    match: Match = Match.NONE
+    origins: Annotated[tuple[tuple[Bytes32, Uint], ...], msgspec.Meta(max_length=ORIGINS_MAX)] = ()
 
 
 def summary_id(summary: Summary) -> Digest:
     """Return the hash by which a player confirms or rejects exactly this summary."""
     return digest("summary", encode(summary))
+
+
+def result_at(descriptor: Descriptor, state: ChainState, evidence: bytes = b"") -> Result:
+    """Return the `Result` of the table that `descriptor` created, at the block of `state`."""
+    game, match = state.game, Match.NONE
+    if game.params.hands:
+        is_finished = state.membership.has_ended and game.clock.is_over(game.params)
+        match = Match.FINISHED if is_finished else Match.UNFINISHED
+    origins = tuple((origin.chain_id, origin.height) for origin in descriptor.origins)
+    return Result(summarize(descriptor, state), evidence, match, origins)
 
 
 def summarize(descriptor: Descriptor, state: ChainState) -> Summary:

@@ -30,6 +30,7 @@ from node.runtime.statistics import (
 from node.storage.config import DataDir
 from node.storage.files import read_if_present, write_file
 from node.storage.store import Store
+from node.storage.table_file import Table, rules_of
 from node.views.fairness import FairnessMeter
 from node.views.history import GameHistory
 from transport.wakeup import next_tick, wait_for_tick
@@ -44,7 +45,7 @@ SAVE_INTERVAL_SECONDS = 20
 
 
 def load_statistics(
-    data_dir: Path, store: Store, rules: GameRules, replayed: Sequence[BlockResult]
+    data_dir: Path, store: Store, table: Table, replayed: Sequence[BlockResult]
 ) -> tuple[RuntimeCounters, list[RollResult]]:
     """Return the saved counters and recent rolls, brought up to date from the journal.
 
@@ -55,7 +56,8 @@ def load_statistics(
     Raises:
         OperatorError: The rolls stored in the journal are corrupt.
     """
-    saved = _read(data_dir / STATISTICS_FILE, store.chain_id.hex(), store.final_height())
+    rules, final_height = rules_of(table), max(store.final_height(), table.descriptor.start_height)
+    saved = _read(data_dir / STATISTICS_FILE, store.chain_id.hex(), final_height)
     counters, rolls, height = RuntimeCounters(), [], 0
     meter, meter_height = FairnessMeter.of(rules), 0
     if saved is not None:
@@ -130,15 +132,7 @@ def _snapshot(runtime: ProtocolRuntime) -> SavedStatistics:
     """Return the statistics to save for the node's next start."""
     counters, counts = runtime.counters, runtime.counters.counts
     counts.ran_ms = counters.baseline.ran_ms + runtime.now().mono_ms - counters.started_ms
-    return SavedStatistics(
-        chain_id=runtime.table.chain_id.hex(),
-        height=runtime.replica.final.height,
-        counts=counts,
-        latencies=counters.latencies.buckets,
-        fairness=None if counters.fairness is None else counters.fairness.state(),
-        rolls=list(runtime.rolls),
-        history=counters.history,
-    )
+    return counters.saved(runtime.table.chain_id, runtime.replica.final.height, runtime.rolls)
 
 
 async def save_statistics_periodically(runtime: ProtocolRuntime, data_dir: Path) -> None:

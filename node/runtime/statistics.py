@@ -5,7 +5,7 @@ is requested. `node/runtime/saved_statistics.py` persists the counts across rest
 """
 
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
 import msgspec
@@ -203,6 +203,18 @@ class RuntimeCounters:
         if fault not in faults and len(faults) >= FAULT_NAMES_MAX:
             fault = "other"
         faults[fault] = faults.get(fault, 0) + 1
+
+    def saved(self, chain_id: bytes, height: int, rolls: Iterable[RollResult]) -> "SavedStatistics":
+        """Return what to save of these counters and of the recent `rolls`, as of block `height`."""
+        return SavedStatistics(
+            chain_id=chain_id.hex(),
+            height=height,
+            counts=self.counts,
+            latencies=self.latencies.buckets,
+            fairness=None if self.fairness is None else self.fairness.state(),
+            rolls=list(rolls),
+            history=self.history,
+        )
 
 
 class SavedStatistics(msgspec.Struct, kw_only=True):

@@ -288,9 +288,7 @@ class Terminal:
         view = await self._node.view(session, since=self._view.rolls)
         if view.chain != self._view.chain:
             raise TableClosedError
-        final = (
-            await self._node.call(GetStandings()) if view.ended and not self._view.ended else None
-        )
+        final = await self._node.call(GetStandings()) if _has_new_result(self._view, view) else None
         is_unchanged = view.is_same_except_clock(self._view)
         if session != self._shown_session or view.height < self._view.height or is_unchanged:
             return
@@ -298,8 +296,12 @@ class Terminal:
         self._changed.set()
         if lines := describe_changes(before, view, self._width, is_quitting=self._is_quitting):
             self._show("\n".join(lines) + "\n")
-        if final is not None and not before.ended:
+        if final is not None and _has_new_result(before, view):
             self._show(standings_text(final))
+
+
+def _has_new_result(before: TableView, after: TableView) -> bool:
+    return after.ended and (not before.ended or before.is_disputed != after.is_disputed)
 
 
 def _is_busy(view: TableView) -> bool:

@@ -45,7 +45,7 @@ class Hand(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class GameHistory(msgspec.Struct, kw_only=True):
-    """What a node has recorded about the rolls of one table, in all of its game sessions.
+    """What a node has recorded about the rolls of one game, in all of its sessions.
 
     Players are identified by slot, which is their index among the table's members.
 

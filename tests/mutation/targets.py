@@ -133,7 +133,7 @@ AREAS = {
             "node/game/cash_out.py": (),
             "node/results/evidence.py": (),
             "node/results/result_store.py": (),
-            "node/results/standings.py": ("merge", "counted"),
+            "node/results/standings.py": ("merge", "accepted"),
             "node/results/summary.py": (),
             "node/results/result_exchange.py": ("wants", "_check", "_check_timed"),
             "node/results/result_keeper.py": (),

@@ -153,7 +153,7 @@ def _removed_player_placed(patcher: Patcher) -> None:
 def _win_miscredited(patcher: Patcher) -> None:
     """The group credits each win to the last player."""
 
-    def losers(games: Any) -> list[list[str]]:
+    def losers(games: Any, _void: Any) -> list[list[str]]:
         return [[row.name for row in standings.standings(game).players[-1:]] for game in games]
 
     patcher.patch(standings, "winners", losers)
@@ -162,7 +162,7 @@ def _win_miscredited(patcher: Patcher) -> None:
 @bug("win-uncounted", rule="standings", scenario=RESULT, seeds=3)
 def _win_uncounted(patcher: Patcher) -> None:
     """No game has a winner."""
-    patcher.patch(standings, "winners", lambda _games: [])
+    patcher.patch(standings, "winners", lambda *_: [])
 
 
 @bug("award-unearned", rule="screen", scenario=RESULT, seeds=3)

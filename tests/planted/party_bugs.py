@@ -86,8 +86,8 @@ def _tie_without_winner(patcher: Patcher) -> None:
     """Players who share the first place get no win."""
     winners = standings.winners
 
-    def sole_winners(games: Any) -> list[tuple[str, ...]]:
-        return [names if len(names) == 1 else () for names in winners(games)]
+    def sole_winners(*args: Any) -> list[tuple[str, ...]]:
+        return [names if len(names) == 1 else () for names in winners(*args)]
 
     patcher.patch(standings, "winners", sole_winners)
 

@@ -26,7 +26,7 @@ from node.replica.genesis import Descriptor, build_descriptor, chain_id_of
 from node.replica.membership import Membership, genesis_members
 from node.replica.state import ChainContext, genesis_state
 from node.results import evidence
-from node.results.standings import Decision, HeldResult, Source, counted, merge, standings
+from node.results.standings import Decision, HeldResult, Source, accepted, merge, standings
 from node.results.summary import Result, Summary, summarize, summary_id
 from tests.harness.craps_cluster import CrapsCluster
 from tests.harness.data_dirs import chain_of_records
@@ -247,7 +247,7 @@ class StoppingRun:
             chain_id = result.summary.chain_id
             tables[chain_id] = merge([*tables.get(chain_id, ()), held])
         return [
-            held.summary for held in counted([h for kept in tables.values() for h in kept], b"")
+            held.summary for held in accepted([h for kept in tables.values() for h in kept], b"")
         ]
 
     def _best_net(self, honest: Sequence[Result], own: Result) -> int:

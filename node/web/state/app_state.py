@@ -26,6 +26,7 @@ class EarlierGame(msgspec.Struct, frozen=True, kw_only=True):
         has_result: True if a result is stored.
         has_unsettled_roll: True if a roll is pending. Deleting the game then needs `force`.
         has_older_rules: True if the game was played before an update that changed the rules.
+        has_no_winner: True for a match that is over, but is unfinished or disputed.
     """
 
     id: str
@@ -38,6 +39,7 @@ class EarlierGame(msgspec.Struct, frozen=True, kw_only=True):
     has_result: bool
     has_unsettled_roll: bool
     has_older_rules: bool = False
+    has_no_winner: bool = False
 
 
 class HomeGroup(msgspec.Struct, frozen=True, kw_only=True):

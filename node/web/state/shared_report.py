@@ -22,7 +22,7 @@ class SharedReport:
         """Start without a report."""
         self._lock = trio.Lock()
         self._report: Excerpts | None = None
-        self._basis: tuple[bytes, Labels] | None = None  # With the chain id.
+        self._basis: tuple[bytes, Labels, bool] | None = None  # With the chain id.
         self._height = 0
         self._expires_at = self._resumes_at = -math.inf
 
@@ -31,7 +31,11 @@ class SharedReport:
         runtime = table.runtime
         height = runtime.replica.final.height
         async with self._lock:
-            basis = runtime.table.chain_id, table.place.group.results.labels
+            basis = (
+                runtime.table.chain_id,
+                table.place.group.results.labels,
+                table.place.is_disputed,
+            )
             is_current = self._basis == basis and self._height >= height
             if self._report and is_current and trio.current_time() < self._expires_at:
                 return self._report

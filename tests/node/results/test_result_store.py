@@ -13,7 +13,7 @@ from node.results import result_store
 from node.results.report import ID_CHARS
 from node.results.result_keeper import is_stored
 from node.results.result_store import RESULT_BYTES_MIN, ResultStore, Source
-from node.results.standings import Decision, HeldResult, counted, merge
+from node.results.standings import Decision, HeldResult, accepted, merge
 from node.results.summary import EVIDENCE_BYTES_MAX, Result, Status, Summary, summary_id
 from tests.node.results.summaries import GROUP, decide_best, key_of, result_of
 
@@ -289,7 +289,7 @@ def test_merging_is_independent_of_order_and_repetition(
         for held in arrivals:
             chain_id = held.summary.chain_id
             tables[chain_id] = merge([*tables.get(chain_id, ()), held])
-        return tables, counted([held for table in tables.values() for held in table], ME)
+        return tables, accepted([held for table in tables.values() for held in table], ME)
 
     assert merged(data.draw(st.permutations(results * 2))) == merged(results)
 

@@ -25,7 +25,7 @@ def roll(game: GameHarness, history: GameHistory, low: int, high: int) -> None:
 
 
 def charts_of(history: GameHistory, height: int, **nets: int) -> GameCharts:
-    standings = build_report([], result_of("friday", nets, height=height).summary)
+    standings = build_report([], result_of("friday", nets, height=height))
     charts = build_game_report(standings, lambda _chain_id: history.copy()).charts
     assert charts is not None
     return charts

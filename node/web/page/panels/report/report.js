@@ -48,6 +48,7 @@ export class Report {
       if (version !== this.#version) return;
       const results = reply.standings?.tables.map((table) => table.result);
       if (
+        reply.standings?.other_tables.includes(this.id) ||
         results?.some((each) => each.height >= height && [each.id, each.chain].includes(this.id))
       ) {
         this.data = /** @type {Api<"ReportReply">} */ (reply);
@@ -68,6 +69,7 @@ const phaseOf = ({ result }) =>
 /** @param {Api<"ReportReply">} report */
 export const hasPodium = ({ standings }) =>
   phaseOf(standings) === "final" &&
+  !standings.result.no_winner &&
   !standings.game.on_hold &&
   standings.game.players.some(({ net, place }) => net && place);
 
@@ -77,7 +79,9 @@ export function drawSummary({ standings, charts }, me) {
   const [ranking, phase] = [sections.rankingOf(totals, me), phaseOf(standings)];
   const note = `results.status.${result.status}`;
   return [
-    sections.summary(result.name, charts, ranking, phase, totals.on_hold, totals.ranked),
+    result.no_winner
+      ? sections.noWinner(result.name, charts, ranking, result.no_winner)
+      : sections.summary(result.name, charts, ranking, phase, totals.on_hold, totals.ranked),
     hasText(note) && h("p.note", t(note)),
   ];
 }
@@ -85,7 +89,8 @@ export function drawSummary({ standings, charts }, me) {
 /** @param {Api<"ReportReply">} report */
 function drawReport(report) {
   const { standings, charts, owner } = report;
-  const isAtTable = standings.tables.some(({ result }) => result.chain === game?.chain);
+  const chains = standings.tables.map(({ result }) => result.chain).concat(standings.other_tables);
+  const isAtTable = chains.includes(game?.chain);
   const me = isBigScreen ? "" : isAtTable ? ownKey() : owner;
   const { on_hold: onHold, omitted } = standings.game;
   const ranking = sections.rankingOf(standings.game, me);

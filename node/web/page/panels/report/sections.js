@@ -58,11 +58,6 @@ export function headline(ranking, phase, ranked) {
 export function summary(name, charts, lines, phase, onHold, count) {
   const ranking = lines.filter((player) => player.place);
   const me = ranking.find((player) => player.isMe);
-  const facts = [
-    name,
-    charts && t("results.rollCount", { count: charts.rolls }),
-    duration(charts?.duration_ms ?? 0),
-  ];
   const place = me && ordinal(me.place);
   const isTied = ranking.filter((player) => player.net === me?.net).length > 1;
   /** @param {Line} line */
@@ -76,11 +71,43 @@ export function summary(name, charts, lines, phase, onHold, count) {
   const placeKey = isTied ? `results.tied.${phase}` : `results.place.${phase}`;
   const settledText = hasWon ? t("results.youWin") : t(placeKey, { place, total: count });
   const placeText = me && onHold && mayMove(me) ? t("results.atLeast") : settledText;
+  return banner(name, charts, title, me, placeText);
+}
+
+/**
+ * Return what takes the place of `summary` for a match without a winner.
+ *
+ * @param {string} name
+ * @param {?GameCharts} charts
+ * @param {Line[]} lines
+ * @param {"unfinished" | "disputed"} reason
+ */
+export function noWinner(name, charts, lines, reason) {
+  const me = lines.find((player) => player.isMe && player.net);
+  return [
+    banner(name, charts, t("results.noWinner.title"), me, t("results.noWinner.mine")),
+    h("p.note", t(`results.noWinner.${reason}`)),
+  ];
+}
+
+/**
+ * @param {string} name
+ * @param {?GameCharts} charts
+ * @param {string} title
+ * @param {Line | undefined} me
+ * @param {string} ownText
+ */
+function banner(name, charts, title, me, ownText) {
+  const facts = [
+    name,
+    charts && t("results.rollCount", { count: charts.rolls }),
+    duration(charts?.duration_ms ?? 0),
+  ];
   return h(
     "div.summary",
     { role: "status" },
     h("div", h("p.rules", facts.filter(Boolean).join(" · ")), h("h1", title)),
-    me && h("p.mine", h("span", placeText), me.net !== 0 && netChips(me.net)),
+    me && h("p.mine", h("span", ownText), me.net !== 0 && netChips(me.net)),
   );
 }
 
@@ -209,7 +236,7 @@ export function chartPanels(charts, ranking, width) {
  * @param {string} myIdentity
  */
 export function groupStandings({ group, history, result }, myIdentity) {
-  if (group.games < 2 && !["waiting", "rejected"].includes(result.state)) return null;
+  if (group.games < 2 && !["waiting", "rejected", "replaced"].includes(result.state)) return null;
   /** @type {Column[]} */
   const columns = [
     [t("results.wins"), "wins"],

@@ -216,6 +216,7 @@ function gameRow(game, canDelete) {
     [
       dateMs && shortDate(dateMs),
       t("home.players", { count: players }),
+      game.has_no_winner && t("home.noWinner"),
       game.net && t("home.yourResult", { net: signed(game.net) }),
       game.has_older_rules && t("home.olderRules"),
     ],

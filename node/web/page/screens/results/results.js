@@ -72,15 +72,11 @@ function drawLastState(error) {
     })
     .sort((a, b) => Number(!a.place) - Number(!b.place) || b.net - a.net);
   const isSettled = game.view.sessions.every((session) => session.betting);
+  const { table, match, is_disputed: isDisputed } = game.view;
   return [
-    sections.summary(
-      game.view.table,
-      null,
-      ranking,
-      "final",
-      isSettled ? 0 : Infinity,
-      ranked.length,
-    ),
+    isDisputed || (match && !match.is_over)
+      ? sections.noWinner(table, null, ranking, isDisputed ? "disputed" : "unfinished")
+      : sections.summary(table, null, ranking, "final", isSettled ? 0 : Infinity, ranked.length),
     note,
     game.view.layout > 0 && h("p.note", t("results.faceValue")),
     h("div.columns", h("div", sections.ledger(ranking, "final", 0))),
@@ -121,7 +117,7 @@ export function render({ app }) {
   }
   if (state.finalReport?.id !== game.chain) state.finalReport = new Report(game.chain);
   const report = state.finalReport;
-  report.load(reports.decisions, game.view.height);
+  report.load(`${reports.decisions} ${game.view.is_disputed}`, game.view.height);
   const openDetails = () => openReport(t("results.details"), report);
   const isRevealing = state.watchedChain === game.chain && report.data && hasPodium(report.data);
   if (isRevealing) playFanfare();
