@@ -87,6 +87,7 @@ AREAS = {
             "tests/node/replica/test_replica.py",
             "tests/node/replica/test_own_votes.py",
             "tests/simulated/test_time_attacks.py",
+            "tests/node/results/test_branches.py",
             "tests/node/results/test_evidence.py",
             "tests/simulated/test_state_sync.py",
         ),
@@ -131,6 +132,7 @@ AREAS = {
     "results": Area(
         {
             "node/game/cash_out.py": (),
+            "node/results/branches.py": (),
             "node/results/evidence.py": (),
             "node/results/result_store.py": (),
             "node/results/standings.py": ("merge", "accepted"),

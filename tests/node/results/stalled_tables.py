@@ -23,7 +23,7 @@ from node.results.evidence import (
     read_evidence,
     verify_result,
 )
-from node.results.summary import Result, Summary, summarize
+from node.results.summary import Result, Summary, result_at
 from node.runtime.runtime import ProtocolRuntime
 from node.storage.table_file import Table
 from tests.harness.data_dirs import chain_of_records
@@ -59,8 +59,8 @@ def forge_result(
     )
     certificate = Certificate(VoteKind.FINALIZE, 0, 9, hashed, bitmap(range(n), n), signatures)
     block = FinalHeader(encode(header), (), encode(certificate))
-    summary = summary or summarize(table.descriptor, state)
-    return Result(summary, build_evidence(table, state, block, ()))
+    evidence = build_evidence(table, state, block, ())
+    return Result(summary, evidence) if summary else result_at(table.descriptor, state, evidence)
 
 
 class ResultTable(SignedTable):

@@ -35,7 +35,7 @@ from node.results.evidence import (
     settle_offline,
     verify_result,
 )
-from node.results.summary import Result, Status, Summary
+from node.results.summary import Match, Result, Status, Summary
 from tests.node.results.stalled_tables import ResultTable
 
 pytestmark = [pytest.mark.simulation, pytest.mark.slow]
@@ -148,7 +148,7 @@ def test_forged_evidence_is_refused(withheld: Withheld) -> None:
         ({"snapshot": encode(swapped)}, "is not the state after block"),
         ({"snapshot": evidence_of(withheld.stalled[0]).snapshot}, "is not the state after block"),
         ({"block": (replace(block, certificate=encode(unsigned)),)}, "is not final"),
-        ({"block": (), "epochs": ()}, "but no block"),
+        ({"block": (), "epochs": ()}, "the start is not the one"),
         ({"block": (), "snapshot": b""}, "but no block"),
         ({"epochs": ()}, "belongs to epoch 1"),
         ({"epochs": evidence.epochs * 2}, "invalid seal"),
@@ -157,6 +157,8 @@ def test_forged_evidence_is_refused(withheld: Withheld) -> None:
     ]
     for changes, problem in forgeries:
         assert problem in str(verify_result(with_evidence(result, **changes), verify)), changes
+    for forged in replace(result, match=Match.FINISHED), replace(result, origins=((bytes(32), 1),)):
+        assert "does not follow" in str(verify_result(forged, verify))
     for length in range(0, len(result.evidence), 97):
         truncated = replace(result, evidence=result.evidence[:length])
         assert "invalid evidence" in str(verify_result(truncated, verify))

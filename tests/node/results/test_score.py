@@ -31,7 +31,9 @@ def states_of(store: ResultStore) -> list[str]:
     return [result.state for result in report_of(store).results]
 
 
-def test_continued_game_has_one_winner_and_one_row_in_the_history(store: ResultStore) -> None:
+def test_older_game_of_two_tables_has_one_winner_and_one_row_in_the_history(
+    store: ResultStore,
+) -> None:
     store.add(FIRST, Source.OWN)
     store.add(SECOND, Source.OWN)
     for table in ("", key_of("first").hex(), key_of("second").hex()):
@@ -48,7 +50,7 @@ def test_continued_game_has_one_winner_and_one_row_in_the_history(store: ResultS
     assert f"game,player,Ann,{ANN.hex()},,1,0,2000,1070,-930" in standings_csv(report).splitlines()
 
 
-def test_continued_game_has_one_chart(store: ResultStore) -> None:
+def test_older_game_of_two_tables_has_one_chart(store: ResultStore) -> None:
     store.add(FIRST, Source.OWN)
     store.add(SECOND, Source.OWN)
     histories = {

@@ -30,7 +30,6 @@ from node.results.summary import Result
 from node.storage.config import DataDir
 from node.storage.keystore import Keys
 from node.storage.table_file import Table, member_of, sign_join
-from node.views.crowd import Ranking, Rival
 from node.views.table import TableView
 from tests.node.group.stored_groups import BUY_IN, KEYS, identity, running_group
 from tests.node.nodes import run_node, submit_all, table_after, until
@@ -110,15 +109,16 @@ async def test_continued_game_has_one_score_and_one_limit_on_rebuys(tmp_path: Pa
             assert await table_after(first, nodes[1]) == second
             await anna.wait_for_view(lambda view: view.own.seated)
             view = await anna.view()
-            assert Ranking(view).rival(view.me) == Rival(GINA, 0), "she counts while absent"
+            assert (scores(view), view.recent_rolls) == (scores(before), before.recent_rolls)
             await submit_all(anna, *WINNING_BETS)
             height = (await roll(nodes[0])).height
             for client in clients:
                 view = await client.wait_for_view(lambda view: view.height >= height)
-                assert scores(view) == {
-                    ANNA: (1, 2_000, -940), BEN: (2, 1_000, 0), GINA: (3, 2_000, -1_000)
-                }  # fmt: skip
+                assert scores(view) == scores(before) | {ANNA: (1, 2_000, -940)}
                 check_one_game(await client.call(GetStandings()))
+            charts = (await nodes[0].reports.game_report()).charts
+            assert charts is not None
+            assert (charts.rolls, charts.gaps) == (before.rolls + 1, ())
             assert (await anna.submit([Rebuy()]))[0].receipt.code == ReceiptCode.NO_REBUYS_LEFT
             assert (await ben.submit([Rebuy()]))[0].receipt.code == ReceiptCode.REBUY_NOT_NEEDED
             assert await play_as_gina(nodes[0], Rebuy()) == [ReceiptCode.NO_REBUYS_LEFT]
@@ -143,7 +143,7 @@ async def test_continued_game_has_one_score_and_one_limit_on_rebuys(tmp_path: Pa
 
 
 def check_one_game(report: StandingsReport) -> None:
-    assert (report.group.games, len(report.results), len(report.tables)) == (1, 1, 2)
+    assert (report.group.games, len(report.results), len(report.tables)) == (1, 1, 1)
     without_wins = tuple(replace(row, wins=0) for row in report.history.players)
     assert replace(report.history, players=without_wins) == report.game
     # The other two computers never took a seat, so they are not listed.
@@ -221,6 +221,7 @@ async def test_state_that_a_sole_validator_invents_costs_its_victim_nothing(
         await client.wait_for_view(lambda view: view.next_game.is_possible)
         await client.call(NextGame())
         await client.call(NextGame(action="start"))
-        assert (await table_after(table, group.nodes["Carla"])).descriptor.stacks == (BUY_IN,)
-        await client.call(DecideResult(await check_score("waiting"), "reject"))
+        await table_after(table, group.nodes["Carla"])
+        assert (await client.view()).own.stack == BUY_IN
+        await client.call(DecideResult(await check_score("replaced"), "reject"))
         await check_score("rejected")

@@ -12,7 +12,7 @@ from node.game.craps.rules import CrapsRules
 from node.game.options import StakeLimits
 from node.results.game_report import Excerpts, build_game_report
 from node.results.report import NewDevice, build_report
-from node.results.summary import Result, Status
+from node.results.summary import Match, Result, Status
 from node.views.history import GameHistory, Hand
 from node.views.table import MatchView, PayoutView, TableView
 from node.web.state.feed import game_page_state
@@ -49,14 +49,16 @@ RIVALS = player("Anna", 10, {"pass": 40}), player("Ben", 0, {"dont": 40})
 FINALE = replace(TARGET, match=LAST_HAND, shooter=1, players=RIVALS)
 
 
-def show_ending(page: Page, nets: Mapping[str, int], *new_devices: NewDevice) -> Page:
+def show_ending(
+    page: Page, nets: Mapping[str, int], *new_devices: NewDevice, match: Match = Match.NONE
+) -> Page:
     """End the game on a page of the fixture `show`."""
     summary = replace(result_of("Friday", nets).summary, status=Status.ENDED)
     history = GameHistory(
         height=1, rolls=9, dice=2, totals={7: 9}, samples=[(-120,)], best_rolls={0: 300},
         longest=Hand(shooter=len(nets) - 1, start=0, rolls=9, points=2),
     )  # fmt: skip
-    standings = replace(build_report([], Result(summary, b"")), new_devices=new_devices)
+    standings = replace(build_report([], Result(summary, b"", match)), new_devices=new_devices)
     report = Excerpts(build_game_report(standings, lambda _: history)).for_device("")
     script = "(json) => { window.fetch = async () => new Response(json); }"
     page.evaluate(script, msgspec.json.encode(report).decode())

@@ -7,6 +7,7 @@ import pytest
 from playwright.sync_api import expect
 
 from node.results.report import NewDevice
+from node.results.summary import Match
 from node.web.state.app_state import AppState
 from tests.node.web.accessibility import assert_accessible
 from tests.node.web.apps import UNTIMED_RULES, App
@@ -40,6 +41,14 @@ def test_tied_players_share_a_step(show: Open, nets: tuple[int, ...], steps: lis
     assert [" ".join(item.locator("strong, p").all_text_contents()) for item in items] == steps
     page.set_viewport_size(SMALL)
     assert_accessible(page)
+
+
+def test_match_that_ended_early_has_no_podium_and_says_why(show: Open) -> None:
+    page = show_ending(show(ENDING), {"Anna": 9, "Ben": 5}, match=Match.UNFINISHED)
+    expect(page.locator(".summary h1")).to_have_text("This match has no winner.")
+    expect(page.locator(".summary .mine")).to_have_text("Your result+9")
+    expect(page.get_by_text("It was not played to its end.")).to_be_visible()
+    expect(page.locator(".podium")).to_have_count(0)
 
 
 def test_winner_is_revealed_last_unless_motion_is_reduced(show: Open) -> None:

@@ -1,0 +1,196 @@
+"""Which table of a continued game counts, and when a match has no winner (PROTOCOL 16.3)."""
+
+from itertools import permutations
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from node.replica.genesis import RULES_VERSION
+from node.replica.names import name_key
+from node.results.result_store import ResultStore, Source
+from node.results.standings_text import standings_text
+from node.results.summary import Match, Result, Status
+from tests.node.results.summaries import GROUP, decide_best, key_of, nets_of, report_of, result_of
+from tests.node.tables import make_table
+
+DESCRIPTOR = replace(make_table(1)[0].descriptor, group=GROUP)
+
+
+def table(founders: str, after: Result | None = None, *, blocks: int = 10) -> Result:
+    """Return an unfinished match at the computers with these letters. The first one leads by 40."""
+    nets = dict.fromkeys("ABCDE", -10) | {founders[0]: 30}
+    height = blocks + (after.summary.height if after else 0)
+    summary = result_of(founders, nets, height=height, founders=tuple(founders)).summary
+    game = after.summary.game if after else b""
+    origins = (*after.origins, (after.summary.chain_id, after.summary.height)) if after else ()
+    summary = replace(summary, rules_version=RULES_VERSION, continues=game)
+    return Result(summary, b"", Match.UNFINISHED, origins)
+
+
+def ended(result: Result, match: Match = Match.FINISHED, validators: str = "") -> Result:
+    keys = tuple(map(key_of, validators)) or result.summary.validators
+    summary = replace(result.summary, status=Status.ENDED, validators=keys)
+    return replace(result, summary=summary, match=match)
+
+
+def attend(store: ResultStore, *results: Result) -> None:
+    for result in results:
+        summary = result.summary
+        store.mark_opened(replace(DESCRIPTOR, continues=summary.continues), summary.chain_id)
+        store.add(result, Source.OWN)
+
+
+def receive(store: ResultStore, *results: Result) -> None:
+    for result in results:
+        assert store.add(result, Source.VERIFIED, key_of("B"))
+
+
+def states(store: ResultStore) -> dict[str, str]:
+    listed: dict[str, str] = {result.name: result.state for result in report_of(store).results}
+    assert store.count_waiting(GROUP) == [*listed.values()].count("waiting")
+    return listed
+
+
+def winner(store: ResultStore) -> str:
+    return "".join(row.name * row.wins for row in report_of(store).history.players)
+
+
+@pytest.fixture
+def store(tmp_path: Path) -> ResultStore:
+    """The results of A."""
+    return ResultStore(tmp_path, key_of("A"))
+
+
+FOUR, FIVE = table("ABCD"), table("ABCDE")
+AB, CD, CDE = table("AB", FOUR), table("CD", FOUR), table("CDE", FIVE)
+
+
+def test_table_that_was_opened_last_counts_alone(store: ResultStore, tmp_path: Path) -> None:
+    for result, net in (FOUR, 30), (table("BA", FOUR, blocks=99), -10), (AB, 30), (FOUR, 30):
+        attend(store, result)
+        for loaded in store, ResultStore(tmp_path, key_of("A")):
+            assert states(loaded) == {result.summary.name: "played"}
+            assert nets_of(loaded)["A"] == net
+            assert loaded.closing_stacks(GROUP)[name_key("A")] == 1_000 + net
+            assert loaded.closing_stacks(GROUP, before=key_of("ABCD")) == {}
+            assert report_of(loaded, key_of("ABCD").hex()) == report_of(loaded)
+    assert {*report_of(store).other_tables} == {key_of("BA").hex(), key_of("AB").hex()}
+
+
+def test_earlier_tables_and_a_discarded_branch_ask_nothing(store: ResultStore) -> None:
+    attend(store, table("ABCD", blocks=9), AB, CD)
+    receive(store, FOUR, table("AB", FOUR, blocks=99))
+    assert states(store) == {"CD": "played", "AB": "replaced"}
+
+
+@pytest.mark.parametrize("me", ["A", "without a net"])
+def test_play_without_the_player_counts_only_while_she_confirms_it(tmp_path: Path, me: str) -> None:
+    store, house = ResultStore(tmp_path, key_of(me)), table("C", FOUR)
+    attend(store, FOUR)
+    receive(store, house, ended(table("CD", house)))
+    assert (states(store), winner(store)) == (
+        {"ABCD": "played", "C": "replaced", "CD": "waiting"}, ""
+    )  # fmt: skip
+    question = standings_text(report_of(store, report_of(store).results[-1].id))
+    assert "C was the house" in question
+    assert "The computers of C and D made the dice." in question
+    decide_best(store, "CD", counts=True)
+    attend(store := ResultStore(tmp_path, key_of(me)), FOUR)  # A restart is no decision.
+    assert (states(store), winner(store), nets_of(store)["C"]) == ({"CD": "confirmed"}, "C", 30)
+    decide_best(store, "CD", counts=False)
+    assert (winner(store), nets_of(store)["C"]) == ("", -10)
+
+
+def test_confirming_the_table_that_the_majority_stayed_at_can_be_undone(store: ResultStore) -> None:
+    attend(store, FOUR, table("A", FOUR))
+    receive(store, ended(table("ABCD", blocks=50)))
+    assert states(store) == {"A": "played", "ABCD": "waiting"}
+    decide_best(store, "ABCD", counts=True)
+    assert states(store)["ABCD"] == "confirmed"
+    decide_best(store, "ABCD", counts=False)
+    assert states(store) == {"A": "played", "ABCD": "rejected"}
+
+
+@pytest.mark.parametrize("is_followed", [False, True])
+@pytest.mark.parametrize("match", [Match.NONE, Match.UNFINISHED])
+def test_early_end_gives_a_win_only_in_a_casino_game(
+    store: ResultStore, match: Match, *, is_followed: bool
+) -> None:
+    attend(store, replace(FOUR, match=match))
+    assert not report_of(store).result.no_winner
+    attend(store, table("BA", blocks=99) if is_followed else ended(table("ABCD", blocks=11), match))
+    says_so = "no winner: it was not played" in standings_text(
+        report_of(store, key_of("ABCD").hex())
+    )
+    assert (winner(store), says_so) == (("", True) if match else ("A", False))
+
+
+def test_unfinished_match_gives_no_win_where_it_cannot_be_verified(store: ResultStore) -> None:
+    store.add(ended(FOUR, Match.UNFINISHED), Source.UNVERIFIED, key_of("B"))
+    decide_best(store, "ABCD", counts=True)
+    assert (winner(store), nets_of(store)["A"]) == ("", 30)
+
+
+MAJORITY = table("ABC", FIVE)
+BRANCHES = {
+    "equal halves": ([FOUR, ended(AB)], [ended(CD)], ""),
+    "half that has shrunk": ([FOUR, ended(AB)], [CD, ended(table("C", CD))], ""),
+    "own minority": ([FIVE, ended(table("AB", FIVE))], [ended(CDE)], ""),
+    "unfinished half": ([FOUR, ended(AB)], [ended(CD, Match.UNFINISHED)], "A"),
+    "same result": ([FOUR, ended(AB)], [ended(table("ACD", FOUR))], "A"),
+    "majority that has shrunk": (
+        [FIVE, MAJORITY, ended(table("A", MAJORITY))], [ended(table("DE", FIVE))], "A"
+    ),
+    "invented computers": ([FOUR, ended(AB)], [ended(table("CXYZ", FOUR), validators="CD")], "A"),
+    "invented lineage": ([FOUR, ended(AB)], [CD, ended(table("E", CD))], "A"),
+    "half that came over": ([FOUR, ended(AB, validators="AC")], [ended(CD)], "A"),
+    "half of long ago": ([FOUR, ended(AB, validators="ABE")], [ended(CD)], "A"),
+    "after the end": ([ended(FOUR)], [ended(table("BCD", FOUR))], "A"),
+    "later block after the end": ([ended(FOUR)], [table("ABCD", blocks=99)], "A"),
+}  # fmt: skip
+
+
+@pytest.mark.parametrize("case", BRANCHES)
+def test_only_a_finished_branch_of_at_least_half_takes_a_win_away(
+    store: ResultStore, case: str
+) -> None:
+    own, others, name = BRANCHES[case]
+    attend(store, *own)
+    receive(store, *others)
+    shown = report_of(store).result
+    assert (shown.state, shown.name) == ("played", own[-1].summary.name)
+    assert (winner(store), shown.no_winner) == (name, "" if name else "disputed")
+
+
+@pytest.mark.parametrize(
+    ("results", "name"),
+    [
+        ([FIVE, ended(CDE), ended(table("ABXY", FIVE, blocks=99))], "C"),
+        ([FIVE, ended(CDE), ended(table("DE", CDE))], "C"),
+        ([FIVE, CDE, ended(table("AB", CDE))], ""),
+        ([FIVE, CDE, ended(table("DE", CDE)), ended(table("AB", FIVE, blocks=99))], "D"),
+        ([ended(FIVE, Match.NONE), ended(table("DE", FIVE), Match.NONE)], "A"),
+        ([FOUR, ended(AB), ended(CD)], ""),
+    ],
+)
+def test_largest_branch_of_a_missed_game_counts_in_any_order(
+    tmp_path: Path, results: list[Result], name: str
+) -> None:
+    chosen = set()
+    for number, order in enumerate(permutations(results)):
+        store = ResultStore(tmp_path / str(number), key_of("Me"))
+        attend(store, result_of("last week", dict.fromkeys("ABCDE", 0)))
+        receive(store, *order)
+        _, result = store.results(GROUP)
+        chosen.add(result)
+        assert winner(store) == name
+    assert len(chosen) == 1
+
+
+def test_invented_table_does_not_replace_a_game_of_an_older_version(store: ResultStore) -> None:
+    first = result_of("first", {"A": 1, "C": 2, "D": 3})
+    for result in first, result_of("second", {"A": 4}, continues="first", height=2):
+        store.add(result, Source.OWN)
+    receive(store, table("CD", first))
+    assert nets_of(store) == {"A": 5, "C": 2, "D": 3}
